@@ -1,4 +1,7 @@
-//! The one table of commands: what proxy, node and `COMMAND` know about each.
+//! The command table: the name, arity, flags, key positions and documentation of every command.
+//!
+//! Proxies, nodes and the COMMAND command all read this one table, so they agree on which arguments are keys and which
+//! commands write. The table and its indexes by name and by number are built at compile time.
 
 mod arguments;
 mod describe;
@@ -15,7 +18,9 @@ pub use spec::{CommandSpec, KeyIndexes, Keys, Scope};
 
 use table::{INTERNAL, SPECS};
 
-/// A command this version serves. The number is part of the log format: it never changes and is never reused.
+/// A command that this version supports.
+///
+/// The number is part of the log format, so it never changes and is never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u16)]
 #[expect(missing_docs, reason = "each variant is the Redis command of that name")]
@@ -68,7 +73,8 @@ pub enum Command {
     Scan = 46,
     Keys = 47,
     RandomKey = 48,
-    // CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT as a partition executes them; no client can name them.
+    // Internal: the part of CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT that a partition executes. Clients cannot call
+    // these.
     SlotCount = 49,
     SlotKeys = 50,
     HSet = 51,
@@ -161,7 +167,7 @@ pub enum Command {
     SwapDb = 138,
     Exec = 139,
     Watch = 140,
-    // What INFO asks a partition: of each database its keys, and those with an expiry. No client can name it.
+    // Internal, for INFO: counts a partition's keys and expiring keys per database. Clients cannot call it.
     Keyspace = 141,
     BitCount = 142,
     BitField = 143,
@@ -224,7 +230,7 @@ pub enum Command {
     HPTtl = 200,
     HSetEx = 201,
     HTtl = 202,
-    // What sessions and leaders ask of a partition about its scripts. No client can name them.
+    // Internal: sessions and leaders use these to manage a partition's scripts and functions. Clients cannot call them.
     ScriptKeep = 230,
     ScriptCount = 231,
     ScriptBody = 232,
@@ -233,9 +239,10 @@ pub enum Command {
     ScriptBudget = 235,
     FunctionKeep = 240,
     FunctionStats = 241,
-    // `lpush`, `rpush` or `zadd` and its arguments: returns what a blocking pop took for a client that is gone.
+    // Internal: puts back what a blocking pop took for a client that has disconnected. Its arguments are `lpush`,
+    // `rpush` or `zadd`, followed by the arguments of that command.
     PutBack = 245,
-    // From here on: answered by the session that holds the connection; never in a log.
+    // Commands from 1000 on are answered by the client's session, and never enter a log.
     Ping = 1000,
     Echo = 1001,
     Hello = 1002,
@@ -278,21 +285,23 @@ pub enum Command {
     Unsubscribe = 1044,
 }
 
-/// Finds a command by its name, in any case. Allocates nothing; five or so comparisons of integers.
+/// Finds a command by its name, ignoring case.
+///
+/// It does not allocate. Names of up to 16 bytes are found by a binary search over integers.
 pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
     if name.len() > NAME_BYTES_MAX {
         return SPECS.iter().find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name));
     }
     let mut lower = [0; NAME_BYTES_MAX];
     lower[..name.len()].copy_from_slice(name);
-    // All of it, for it is then one step for the machine; the padding stays NUL.
+    // Convert the whole array: its fixed size makes that cheap, and the NUL padding is unchanged.
     lower.make_ascii_lowercase();
     let spec = &SPECS[NAMES.binary_search(&u128::from_be_bytes(lower)).ok()?];
-    // A name that ends with NUL looks like a shorter one.
+    // Compare the lengths too: a name with trailing NULs has the same padded form as the name without them.
     (spec.name.len() == name.len()).then_some(spec)
 }
 
-/// Finds a command, or a subcommand under its full name (`client|list`), in any case.
+/// Finds a command, or a subcommand by its full name (`client|list`), ignoring case.
 pub fn find(name: &[u8]) -> Option<&'static CommandSpec> {
     match memchr::memchr(b'|', name) {
         None => lookup(name),
@@ -300,25 +309,26 @@ pub fn find(name: &[u8]) -> Option<&'static CommandSpec> {
     }
 }
 
-/// Every command, ordered by name.
+/// Returns every command, ordered by name.
 pub fn all() -> &'static [CommandSpec] {
     &SPECS
 }
 
-/// Every command, each followed by its subcommands: the one at [`CommandSpec::row`], and so on.
+/// Returns every command, each followed by its subcommands. [`CommandSpec::row`] is an index into this sequence.
 pub fn rows() -> impl Iterator<Item = &'static CommandSpec> {
     SPECS.iter().flat_map(|spec| core::iter::once(spec).chain(spec.subcommands))
 }
 
 impl Command {
-    /// Whether it runs Lua: EVAL, EVALSHA, FCALL, or one of their read-only forms.
+    /// Whether the command runs Lua: EVAL, EVALSHA, FCALL, or one of their read-only forms.
     #[inline]
     pub fn is_script(self) -> bool {
         (Self::Eval..=Self::FCallRo).contains(&self)
     }
 
-    /// Whether the command may write, and also have a reply that is far larger than its arguments. SET is not counted,
-    /// although its option GET makes it such a command.
+    /// Whether the command may write and may also have a reply that is far larger than its arguments.
+    ///
+    /// Returns `false` for SET, although SET with the GET option is such a command.
     #[inline]
     pub fn may_return_data(self) -> bool {
         !matches!(self, Self::Get | Self::Set)
@@ -331,40 +341,40 @@ impl Command {
                 || (Self::BLMove..=Self::BZPopMin).contains(&self))
     }
 
-    /// Whether it is FCALL or FCALL_RO.
+    /// Whether the command is FCALL or FCALL_RO.
     #[inline]
     pub fn is_function_call(self) -> bool {
         matches!(self, Self::FCall | Self::FCallRo)
     }
 
-    /// Whether it asks a partition about its scripts.
+    /// Whether this is one of the internal commands that manage a partition's scripts and functions.
     #[inline]
     pub fn is_about_scripts(self) -> bool {
         (Self::ScriptKeep..=Self::FunctionStats).contains(&self)
     }
 
-    /// The command of a number from a frame or a log; `None` when this version does not know it.
+    /// Converts a command number from a frame or a log entry. Returns `None` if this version does not know the number.
     pub fn from_u16(n: u16) -> Option<Self> {
         let row = *ROWS.get(usize::from(n))?;
         (row != NO_ROW).then(|| row_of(row).command)
     }
 
-    /// Its row of the table.
+    /// Returns the command's row in the table.
     pub fn spec(self) -> &'static CommandSpec {
         row_of(ROWS[self as usize])
     }
 }
 
-/// A row by its number in `ROWS`.
+/// Returns the row that an entry of `ROWS` refers to.
 fn row_of(row: u16) -> &'static CommandSpec {
     let row = usize::from(row);
     if row < SPECS.len() { &SPECS[row] } else { &INTERNAL[row - SPECS.len()] }
 }
 
-/// Room for all but two names of the table; a `u128` of it, big-endian, sorts as the names do.
+/// Bytes of a name that fit in its `u128` search key. Only GEORADIUSBYMEMBER and GEORADIUSBYMEMBER_RO are longer.
 const NAME_BYTES_MAX: usize = 16;
 
-/// The names of `SPECS` in its order, each padded with NUL to one integer.
+/// The search key of each row of `SPECS`, in the same order.
 static NAMES: [u128; SPECS.len()] = {
     let mut names = [0; SPECS.len()];
     let mut i = 0;
@@ -376,6 +386,7 @@ static NAMES: [u128; SPECS.len()] = {
     names
 };
 
+/// Returns the search key of a name: its bytes, padded with NUL, as a big-endian integer. Keys sort like their names.
 const fn padded(name: &str) -> u128 {
     let name = name.as_bytes();
     let mut padded = [0; NAME_BYTES_MAX];
@@ -385,7 +396,7 @@ const fn padded(name: &str) -> u128 {
         i += 1;
     }
     if NAME_BYTES_MAX < name.len() {
-        // One of these two begins with the other.
+        // The two long names have the same first 16 bytes, so put the length into the key to keep them distinct.
         padded[NAME_BYTES_MAX - 1] = name.len() as u8;
     }
     u128::from_be_bytes(padded)
@@ -394,10 +405,10 @@ const fn padded(name: &str) -> u128 {
 /// One more than the highest number that a [`Command`] may have.
 const NUMBERS: usize = 1100;
 
-/// Entry of `ROWS` for a number that no command has.
+/// Marks an entry of `ROWS` whose number belongs to no command.
 const NO_ROW: u16 = u16::MAX;
 
-/// Row by the command's number: of `SPECS`, and from its length on of `INTERNAL`.
+/// Maps a command's number to its row: an index into `SPECS`, or `SPECS.len()` plus an index into `INTERNAL`.
 static ROWS: [u16; NUMBERS] = {
     let mut rows = [NO_ROW; NUMBERS];
     let mut i = 0;
@@ -411,7 +422,7 @@ static ROWS: [u16; NUMBERS] = {
     rows
 };
 
-/// Place in [`rows`] of each row of `SPECS`.
+/// The index in [`rows`] of each row of `SPECS`. A command's subcommands have the indexes that follow it.
 static FIRST_ROWS: [u16; SPECS.len()] = {
     let mut first = [0; SPECS.len()];
     let mut i = 1;
@@ -441,7 +452,7 @@ mod tests {
         for (i, spec) in rows().enumerate() {
             assert_eq!(spec.row(), i, "{}", spec.name);
         }
-        // Numbers that have a row; a variant without one would end its `spec()` in a panic.
+        // Count the numbers that have a row. `spec()` would panic for a variant without one.
         let known: Vec<u16> = (0..=u16::MAX).filter(|n| Command::from_u16(*n).is_some()).collect();
         assert_eq!(known.len(), all().len() + INTERNAL.len());
         for spec in &INTERNAL {
@@ -484,7 +495,7 @@ mod tests {
                     "{}",
                     row.name
                 );
-                // The keys of EXEC are those of its commands.
+                // EXEC has no key arguments, but is routed by the keys of its queued commands.
                 let has_slot = (has_keys && !row.flags.contains(&"pubsub")) || row.command == Command::Exec;
                 assert_eq!(has_slot, matches!(row.scope, Scope::Slot | Scope::Split), "{}", row.name);
                 assert_eq!(row.keys != Keys::NONE, !row.key_flags.is_empty(), "{}", row.name);

@@ -1,6 +1,7 @@
-//! The one form of a whole number that Redis accepts on the wire.
+//! Parses integers in the only form that Redis accepts in requests.
 
-/// Reads a decimal number as Redis's `string2ll` does: no sign `+`, no leading zeros, no `-0`, no blanks.
+/// Parses a decimal integer as Redis's `string2ll` does. Returns `None` on overflow, and for a `+` sign, leading zeros,
+/// `-0` or whitespace.
 pub fn parse_i64(text: &[u8]) -> Option<i64> {
     let (digits, is_negative) = match text {
         [b'-', digits @ ..] => (digits, true),
@@ -12,7 +13,7 @@ pub fn parse_i64(text: &[u8]) -> Option<i64> {
         [b'0', ..] => return None,
         _ => {}
     }
-    // Built downwards from 0, where the one number more lies: i64::MIN has no positive counterpart.
+    // Accumulate a negative number, because `i64::MIN` has no positive counterpart.
     let mut n: i64 = 0;
     for digit in digits {
         let digit = digit.wrapping_sub(b'0');

@@ -1,4 +1,8 @@
-//! Client bytes -> commands.
+//! Splits the bytes that a client sends into commands.
+//!
+//! A command may arrive in any number of pieces, and the client is not trusted. [`CommandDecoder`] therefore keeps its
+//! position between calls and enforces [`Limits`]. It returns arguments as ranges of the caller's buffer, so only
+//! inline commands with quotes are copied. Most commands arrive whole, and take the fast path in [`split_whole`].
 
 mod whole;
 
@@ -10,16 +14,16 @@ use memchr::{memchr, memchr2};
 
 use crate::decimal::parse_i64;
 
-/// Bounds on what a client may send; passing one ends the connection with Redis's own error text.
+/// Limits on what a client may send. A client that exceeds one gets Redis's error text and is disconnected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Largest bulk string, bytes (Redis: `proto-max-bulk-len`).
+    /// Maximum length of a bulk string, in bytes (Redis: `proto-max-bulk-len`).
     pub bulk_bytes_max: usize,
-    /// Most arguments of one command, the name included.
+    /// Maximum number of arguments of one command, including its name.
     pub args_max: usize,
-    /// Longest inline command, and longest line of a header, bytes without the line's end; at least 3.
+    /// Maximum length of an inline command or a header line, in bytes without the line ending. Values below 3 act as 3.
     pub inline_bytes_max: usize,
-    /// Most bytes of one whole command; the argument that would pass it is refused as a bulk string too long.
+    /// Maximum length of a whole command, in bytes. The argument that would exceed it fails with "invalid bulk length".
     pub command_bytes_max: usize,
 }
 
@@ -34,18 +38,18 @@ impl Default for Limits {
     }
 }
 
-/// Why a client's bytes are not a command; the text is what Redis answers after `-ERR Protocol error: `.
+/// Why a client's bytes are not a valid command. The message is what Redis sends after `-ERR Protocol error: `.
 ///
-/// [`ReplyWriter::protocol_error`](crate::ReplyWriter::protocol_error) writes the whole answer.
+/// [`ReplyWriter::protocol_error`](crate::ReplyWriter::protocol_error) writes the whole reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
-    /// `*N` with N out of range or not a number, or an inline command of too many arguments.
+    /// The N of `*N` is out of range or not a number, or an inline command has too many arguments.
     #[error("invalid multibulk length")]
     MultibulkLength,
-    /// `$N` with N out of range or not a number, or a command of too many bytes.
+    /// The N of `$N` is out of range or not a number, or the whole command is too long.
     #[error("invalid bulk length")]
     BulkLength,
-    /// Something else than `$` where a bulk string must start; the byte as a Latin-1 character.
+    /// A bulk string does not start with `$`. Holds the byte that was found, as a Latin-1 character.
     #[error("expected '$', got '{0}'")]
     ExpectedBulk(char),
     /// An inline command longer than the limit.
@@ -65,17 +69,18 @@ pub enum ProtocolError {
 /// Outcome of one [`CommandDecoder::decode`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
-    /// A whole command: its arguments are in [`CommandDecoder::args`]; drop `consumed` bytes from the buffer after use.
-    /// Zero arguments (an empty line, `*0`) are to be skipped without a reply.
+    /// A whole command was decoded, and [`CommandDecoder::args`] has its arguments. After using them, drop `consumed`
+    /// bytes from the buffer. A command without arguments (an empty line or `*0`) must be skipped without a reply.
     Complete {
-        /// Bytes of the buffer that the command took.
+        /// Length of the command in the buffer, in bytes.
         consumed: usize,
     },
-    /// More bytes are needed; call again with the same buffer, longer. Nothing already scanned is scanned again.
+    /// More bytes are needed. Call again after appending to the same buffer, and decoding resumes where it stopped.
     Incomplete,
 }
 
-/// Incremental decoder of one connection. The caller keeps the bytes; the decoder keeps offsets into them.
+/// The incremental command decoder of one connection. The caller owns the buffer, and the decoder keeps offsets into
+/// it.
 ///
 /// ```text
 ///         "*N"           "$L"
@@ -87,25 +92,26 @@ pub enum Status {
 ///    +----------------------------> Complete, then Start again
 /// ```
 ///
-/// It takes what Redis 7 takes (checked against 7.0.15), and so is as lenient: any two bytes may end a bulk string, and any
-/// byte may follow the CR of a header line. Two differences: a NUL is a byte like others, where Redis waits for ever,
-/// and the limit of a line holds even when its end arrived in the same read.
+/// The decoder accepts what Redis 7 accepts (checked against 7.0.15), and is equally lenient: any two bytes may end a
+/// bulk string, and any byte may follow the CR of a header line. There are two differences. A NUL in a line is an
+/// ordinary byte, whereas Redis waits forever. The limit on a line's length applies even if its end arrives in the same
+/// read.
 ///
 /// # Invariants
-/// - Memory is bounded by the bytes received, never by a count or length that was announced.
-/// - `offset <= scanned`, and no line end lies between them.
+/// - Memory use is bounded by the bytes received, and never depends on a count or length that the client announced.
+/// - `offset <= scanned`, and no line ending lies between them.
 #[derive(Debug, Default)]
 pub struct CommandDecoder {
     limits: Limits,
     args: Vec<Range<usize>>,
-    /// Arguments of an inline command with quotes, unescaped.
+    /// The unescaped arguments of an inline command that contains quotes.
     scratch: Vec<u8>,
     /// Whether `args` are ranges of `scratch` instead of the buffer.
     is_in_scratch: bool,
     state: State,
     /// Start of the line or bulk string that is being read.
     offset: usize,
-    /// Where to go on looking for the end of the current line.
+    /// Offset at which the search for the end of the current line resumes.
     scanned: usize,
 }
 
@@ -114,26 +120,26 @@ enum State {
     /// At the first byte of a command, or in its first line.
     #[default]
     Start,
-    /// In the line `$L` of an argument; `left` arguments are to come.
+    /// In the header line `$L` of an argument. `left` arguments remain, including this one.
     Header { left: usize },
-    /// In the `len` bytes of an argument; `left` arguments are to come, this one included.
+    /// In the `len` bytes of an argument. `left` arguments remain, including this one.
     Body { left: usize, len: usize },
 }
 
-/// Arguments for which memory is kept from one command to the next.
+/// Maximum capacity of `args` that is kept between commands, so that one huge command does not hold memory forever.
 const ARGS_KEPT_MAX: usize = 1024;
 
-/// Bytes of unescaped text for which memory is kept from one command to the next.
+/// Maximum capacity of `scratch` that is kept between commands, in bytes.
 const SCRATCH_BYTES_KEPT_MAX: usize = 4096;
 
-/// Longest header line that is found without a search: its kind and two digits.
+/// Longest header line whose end is found without a search, in bytes: the type byte and two digits.
 const SHORT_HEADER_BYTES: usize = 3;
 
-/// CR LF after a bulk string.
+/// Length of the CR LF after a header line or a bulk string.
 const LINE_END_BYTES: usize = 2;
 
 impl CommandDecoder {
-    /// Creates a decoder with the given bounds.
+    /// Creates a decoder that enforces `limits`.
     pub fn new(mut limits: Limits) -> Self {
         limits.inline_bytes_max = limits.inline_bytes_max.max(SHORT_HEADER_BYTES);
         Self { limits, ..Self::default() }
@@ -141,14 +147,16 @@ impl CommandDecoder {
 
     /// Decodes the next command at the start of `buf`.
     ///
-    /// After `Incomplete` the next call must pass the same bytes with more behind them.
+    /// After `Incomplete`, the next call must pass the same bytes with more appended.
     ///
     /// # Errors
-    /// The bytes can never become a command: answer the error and close the connection.
+    /// The bytes can never become a valid command. Send the error to the client and close the connection.
     #[inline]
     pub fn decode(&mut self, buf: &[u8]) -> Result<Status, ProtocolError> {
         if matches!(self.state, State::Start) {
             self.forget_last();
+            // Try the fast path. It does not know this decoder's limits, so use its result only if none can be
+            // exceeded. Otherwise the state machine decodes the command again and reports the exact error.
             let Limits { bulk_bytes_max, args_max, inline_bytes_max, command_bytes_max } = self.limits;
             if let Some(consumed) = split_whole(buf, 0, &mut self.args)
                 && consumed <= bulk_bytes_max.min(command_bytes_max)
@@ -162,17 +170,19 @@ impl CommandDecoder {
         self.decode_in_steps(buf)
     }
 
-    /// Forgets what it has seen of a command that was incomplete.
+    /// Discards the progress on an incomplete command, so that the next call decodes from the start of its buffer.
     #[inline]
     pub fn start_anew(&mut self) {
         self.go_to(0);
         self.state = State::Start;
     }
 
+    /// The general path: runs the state machine until the command is complete or the buffer is exhausted.
     fn decode_in_steps(&mut self, buf: &[u8]) -> Result<Status, ProtocolError> {
         loop {
             match self.state {
                 State::Start => {
+                    // The fast path may have added arguments before its result was rejected.
                     self.args.clear();
                     match buf.first() {
                         None => return Ok(Status::Incomplete),
@@ -183,6 +193,7 @@ impl CommandDecoder {
                         return Ok(Status::Incomplete);
                     };
                     let count = parse_i64(&buf[1..line.end]).ok_or(ProtocolError::MultibulkLength)?;
+                    // As in Redis, a negative count is an empty command and not an error.
                     let left = usize::try_from(count).unwrap_or(0);
                     if left > self.limits.args_max {
                         return Err(ProtocolError::MultibulkLength);
@@ -205,6 +216,7 @@ impl CommandDecoder {
                         .and_then(|len| usize::try_from(len).ok())
                         .filter(|len| *len <= self.limits.bulk_bytes_max)
                         .ok_or(ProtocolError::BulkLength)?;
+                    // Check the total length now, so that an oversized command fails before its body has been buffered.
                     let body = line.end + LINE_END_BYTES;
                     if body.saturating_add(len) > self.limits.command_bytes_max.saturating_sub(LINE_END_BYTES)
                     {
@@ -229,35 +241,40 @@ impl CommandDecoder {
         }
     }
 
-    /// Byte ranges (into the buffer that was decoded) of the arguments of the last complete command, its name first.
-    /// For an inline command with quoting the unescaped text is not in the buffer: see [`CommandDecoder::arg`].
+    /// Returns the byte ranges of the last complete command's arguments, with its name first.
+    ///
+    /// They are ranges of the decoded buffer, except for an inline command with quotes, whose unescaped text the
+    /// decoder holds. [`CommandDecoder::arg`] handles both cases.
     pub fn args(&self) -> &[Range<usize>] {
         &self.args
     }
 
-    /// Argument `i` of the last complete command; `buf` is the buffer that was decoded.
+    /// Returns argument `i` of the last complete command. `buf` must be the buffer that was decoded.
     ///
     /// # Panics
-    /// If there is no argument `i`, or `buf` is another buffer.
+    /// If there is no argument `i`. It may also panic if `buf` is a different buffer.
     pub fn arg<'a>(&'a self, buf: &'a [u8], i: usize) -> &'a [u8] {
         &self.source(buf)[self.args[i].clone()]
     }
 
-    /// The arguments of the last complete command, its name first; `buf` is the buffer that was decoded.
+    /// Iterates over the arguments of the last complete command, with its name first. `buf` must be the buffer that was
+    /// decoded.
     ///
     /// # Panics
-    /// The iterator panics if `buf` is another buffer.
+    /// The iterator may panic if `buf` is a different buffer.
     pub fn iter<'a>(&'a self, buf: &'a [u8]) -> impl ExactSizeIterator<Item = &'a [u8]> {
         let source = self.source(buf);
         self.args.iter().map(move |range| &source[range.clone()])
     }
 
-    /// What the ranges of [`CommandDecoder::args`] are ranges of; `buf` is the buffer that was decoded.
+    /// Returns the bytes that the ranges of [`CommandDecoder::args`] refer to: the decoded buffer `buf`, or the
+    /// unescaped text of an inline command with quotes.
     #[inline]
     pub fn source<'a>(&'a self, buf: &'a [u8]) -> &'a [u8] {
         if self.is_in_scratch { &self.scratch } else { buf }
     }
 
+    /// Clears the previous command's arguments, and frees excess capacity.
     #[inline]
     fn forget_last(&mut self) {
         self.args.clear();
@@ -278,13 +295,14 @@ impl CommandDecoder {
         Status::Complete { consumed }
     }
 
-    /// The header line at `offset` without its end; `None` until the line and the byte after its CR are there.
+    /// Returns the range of the header line at `offset`, without its line ending. Returns `None` until the line's CR
+    /// and the byte after it have arrived.
     fn header_line(
         &mut self,
         buf: &[u8],
         too_big: ProtocolError,
     ) -> Result<Option<Range<usize>>, ProtocolError> {
-        // Most headers have one or two digits: a look at two bytes costs less than a search.
+        // Most headers have one or two digits, and checking those positions costs less than a search.
         let end = match buf.get(self.offset..self.offset + SHORT_HEADER_BYTES + 1) {
             Some([kind, digit, b'\r', _]) if ![kind, digit].contains(&&b'\r') => self.offset + 2,
             Some([kind, digit, second, b'\r']) if ![kind, digit, second].contains(&&b'\r') => {
@@ -295,17 +313,20 @@ impl CommandDecoder {
                 None => return Ok(None),
             },
         };
+        // Resume at the CR and not after it, because the byte that follows may not have arrived yet.
         self.scanned = end;
         Ok((end + 1 < buf.len()).then_some(self.offset..end))
     }
 
-    /// Where the line at `offset` ends: the first `end_byte`, at most `inline_bytes_max` bytes on.
+    /// Returns the offset of the first `end_byte` in the line at `offset`, or `None` if it has not arrived yet. Fails
+    /// with `too_big` if the line is longer than `inline_bytes_max`.
     fn line_end(
         &mut self,
         buf: &[u8],
         end_byte: u8,
         too_big: ProtocolError,
     ) -> Result<Option<usize>, ProtocolError> {
+        // Search only up to the limit, so that the result does not depend on how the input was split into reads.
         let window_end =
             buf.len().min(self.offset.saturating_add(self.limits.inline_bytes_max).saturating_add(1));
         let unseen = buf.get(self.scanned..window_end).unwrap_or_default();
@@ -319,6 +340,7 @@ impl CommandDecoder {
         Ok(None)
     }
 
+    /// Decodes an inline command: one line of arguments separated by whitespace, as typed into telnet.
     fn decode_inline(&mut self, buf: &[u8]) -> Result<Status, ProtocolError> {
         let Some(end) = self.line_end(buf, b'\n', ProtocolError::InlineTooBig)? else {
             return Ok(Status::Incomplete);
@@ -338,7 +360,7 @@ impl CommandDecoder {
         Ok(self.complete())
     }
 
-    /// Splits a line without quotes; the arguments stay where they are.
+    /// Splits a line without quotes into arguments, without copying them.
     fn split_bare(&mut self, line: &[u8]) {
         let mut i = skip_blanks(line, 0);
         while i < line.len() {
@@ -348,7 +370,8 @@ impl CommandDecoder {
         }
     }
 
-    /// Splits and unescapes a line into `scratch` (Redis's `sdssplitargs`); `None` when the quotes are not balanced.
+    /// Splits a line and unescapes it into `scratch`, like Redis's `sdssplitargs`. Returns `None` if the quotes are
+    /// unbalanced.
     fn split_quoted(&mut self, line: &[u8]) -> Option<()> {
         let mut i = skip_blanks(line, 0);
         while i < line.len() {
@@ -366,7 +389,7 @@ impl CommandDecoder {
                     b'"' => self.unescape_double_quoted(line, i + 1)?,
                     _ => self.unescape_single_quoted(line, i + 1)?,
                 };
-                // A closing quote ends the argument: nothing but a blank may follow it.
+                // A closing quote ends the argument, so only whitespace may follow it.
                 if line.get(i).is_some_and(|b| !is_blank(*b)) {
                     return None;
                 }
@@ -378,7 +401,8 @@ impl CommandDecoder {
         Some(())
     }
 
-    /// Unescapes from `i`, behind the opening quote; returns where the text behind the closing quote starts.
+    /// Unescapes a double-quoted string that starts at `i`, after its opening quote, into `scratch`. Returns the index
+    /// after the closing quote, or `None` if there is no closing quote.
     fn unescape_double_quoted(&mut self, line: &[u8], mut i: usize) -> Option<usize> {
         loop {
             match *line.get(i..)? {
@@ -407,7 +431,7 @@ impl CommandDecoder {
         }
     }
 
-    /// As [`Self::unescape_double_quoted`]; only `\'` is an escape here.
+    /// Like [`Self::unescape_double_quoted`], for a single-quoted string, in which `\'` is the only escape.
     fn unescape_single_quoted(&mut self, line: &[u8], mut i: usize) -> Option<usize> {
         loop {
             match *line.get(i..)? {
@@ -426,12 +450,13 @@ impl CommandDecoder {
     }
 }
 
-/// C's `isspace`.
+/// Whether `byte` is whitespace according to C's `isspace`.
 fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t'..=b'\r')
 }
 
-/// Narrower than [`is_blank`], as in Redis: a vertical tab or form feed inside a word belongs to it.
+/// Whether `byte` ends an unquoted word. As in Redis, a vertical tab or form feed does not, although [`is_blank`]
+/// accepts it.
 fn ends_bare_word(byte: u8) -> bool {
     matches!(byte, b' ' | b'\n' | b'\r' | b'\t')
 }
@@ -440,7 +465,7 @@ fn skip_blanks(line: &[u8], from: usize) -> usize {
     line[from..].iter().position(|b| !is_blank(*b)).map_or(line.len(), |blanks| from + blanks)
 }
 
-/// Value of an ASCII hexadecimal digit.
+/// Returns the value of an ASCII hexadecimal digit.
 fn hex_value(digit: u8) -> u8 {
     match digit {
         b'0'..=b'9' => digit - b'0',
@@ -453,7 +478,7 @@ fn hex_value(digit: u8) -> u8 {
 mod tests {
     use super::*;
 
-    /// What a connection made of some bytes: its commands, and the error that ended it.
+    /// The commands that were decoded from some bytes, and the error that stopped decoding, if any.
     type Outcome = (Vec<Vec<Vec<u8>>>, Option<ProtocolError>);
 
     /// Feeds `bytes` in pieces of `piece` bytes, as a connection would.
@@ -478,7 +503,7 @@ mod tests {
         (commands, None)
     }
 
-    /// The outcome, which must not depend on the pieces.
+    /// Decodes `bytes`, and asserts that the outcome is the same for several piece sizes.
     fn outcome(limits: Limits, bytes: &[u8]) -> Outcome {
         let whole = feed(limits, bytes, bytes.len().max(1));
         for piece in [1, 2, 3, 7] {
@@ -523,7 +548,7 @@ mod tests {
         assert_eq!(decoder.arg(buf, 1), b"hi");
     }
 
-    /// Requests and the errors that redis-server 7.0.15 answered.
+    /// The expected errors are the replies of redis-server 7.0.15.
     #[test]
     fn refuses_arrays_with_the_words_of_redis() {
         for (bytes, text) in [
@@ -547,11 +572,10 @@ mod tests {
         ] {
             assert_eq!(error(bytes), text, "{}", bytes.escape_ascii());
         }
-        // Redis waits for the line to end before it looks at it.
+        // Like Redis, the decoder checks a header line only once the line is complete.
         assert_eq!(outcome(Limits::default(), b"*1\r\nxxxx"), (vec![], None));
     }
 
-    /// Lines and the arguments that redis-server 7.0.15 understood.
     #[test]
     fn an_empty_header_line_is_refused_as_soon_as_it_is_there() {
         let error = ProtocolError::ExpectedBulk('\r');
@@ -565,6 +589,7 @@ mod tests {
         }
     }
 
+    /// The expected arguments are those that redis-server 7.0.15 parsed from these lines.
     #[test]
     fn splits_inline_commands_as_redis_does() {
         for (line, expected) in [
@@ -617,7 +642,7 @@ mod tests {
             assert_eq!(feed(limits, &bytes, 1000), (vec![], None));
             bytes.push(b'1');
             assert_eq!(feed(limits, &bytes, 1000), (vec![], Some(expected.clone())));
-            // The same when the end is there: what a line may be does not depend on the reads.
+            // The error is the same if the line ending arrives in the same read.
             bytes.extend_from_slice(b"\r\n");
             assert_eq!(feed(limits, &bytes, bytes.len()), (vec![], Some(expected)));
         }

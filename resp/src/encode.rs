@@ -1,4 +1,4 @@
-//! Replies -> bytes.
+//! Writes replies in RESP2 or RESP3, and commands as a client sends them.
 
 use core::fmt::{self, Write as _};
 
@@ -14,10 +14,10 @@ pub enum Protocol {
     Resp3,
 }
 
-/// Appends replies to a buffer in the form of one protocol version.
+/// Appends replies to a buffer, in one protocol version.
 ///
-/// A header method (`array`, `map`, `set`, `push`) is followed by the calls that write its elements.
-/// What RESP2 lacks is written as Redis 7 writes it there.
+/// After a header method (`array`, `map`, `set`, `push`), the caller writes the announced number of elements. Types
+/// that RESP2 lacks are written as Redis 7 writes them to a RESP2 client.
 #[derive(Debug)]
 pub struct ReplyWriter<'a> {
     out: &'a mut Vec<u8>,
@@ -30,91 +30,93 @@ impl<'a> ReplyWriter<'a> {
         Self { out, protocol }
     }
 
-    /// The buffer, for somebody who writes RESP by other means.
+    /// Returns the underlying buffer, for callers that encode RESP themselves.
     #[inline]
     pub fn buffer(&mut self) -> &mut Vec<u8> {
         self.out
     }
 
-    /// A writer to the same buffer, for one who wants to own it for a while.
+    /// Returns a shorter-lived writer to the same buffer, for callers that take a writer by value.
     #[inline]
     pub fn reborrow(&mut self) -> ReplyWriter<'_> {
         ReplyWriter { out: self.out, protocol: self.protocol }
     }
 
-    /// The protocol version that is written.
+    /// Returns the protocol version that this writer uses.
     pub fn protocol(&self) -> Protocol {
         self.protocol
     }
 
-    /// Number of bytes in the buffer.
+    /// Returns the number of bytes in the buffer, including those from before this writer was created.
     pub fn len(&self) -> usize {
         self.out.len()
     }
 
-    /// Whether nothing is in the buffer.
+    /// Whether the buffer is empty.
     pub fn is_empty(&self) -> bool {
         self.out.is_empty()
     }
 
-    /// Makes room for so many more bytes.
+    /// Reserves capacity for `bytes` more bytes.
     pub fn reserve(&mut self, bytes: usize) {
         self.out.reserve(bytes);
     }
 
-    /// Takes back what was written since the buffer had so many bytes.
+    /// Discards everything after the first `len` bytes of the buffer.
     pub fn truncate(&mut self, len: usize) {
         self.out.truncate(len);
     }
 
-    /// As [`ReplyWriter::truncate`], and returns what is taken back.
+    /// Removes everything after the first `len` bytes of the buffer, and returns it.
     pub fn split_off(&mut self, len: usize) -> Vec<u8> {
         self.out.split_off(len)
     }
 
-    /// Puts what was written since the buffer had `tail` bytes before what was written since it had `start`: a header that
-    /// says how many elements there are, when that is known behind the last one. O(bytes moved).
+    /// Moves the bytes from offset `tail` to the end of the buffer in front of the bytes at offset `start`.
+    ///
+    /// This lets a caller write a header after its elements, when their number is not known in advance. The cost is
+    /// linear in the bytes after `start`.
     pub fn put_before(&mut self, start: usize, tail: usize) {
         let len = self.out.len() - tail;
         self.out[start..].rotate_right(len);
     }
 
-    /// Appends bytes that are a whole reply already.
+    /// Appends bytes that are already encoded as RESP.
     #[inline]
     pub fn raw(&mut self, bytes: &[u8]) {
         self.out.extend_from_slice(bytes);
     }
 
-    /// `+OK`.
+    /// Writes `+OK`.
     #[inline]
     pub fn ok(&mut self) {
         self.raw(b"+OK\r\n");
     }
 
-    /// A simple string. CR and LF become spaces.
+    /// Writes a simple string. CR and LF become spaces.
     pub fn simple(&mut self, text: &str) {
         self.one_line(b'+', text.as_bytes());
     }
 
-    /// An error with its prefix, such as `ERR syntax error`. CR and LF become spaces.
+    /// Writes an error. `text` includes the error code, as in `ERR syntax error`. CR and LF become spaces.
     pub fn error(&mut self, text: &str) {
         self.one_line(b'-', text.as_bytes());
     }
 
-    /// As [`ReplyWriter::simple`], for bytes that need not be UTF-8.
+    /// Writes a simple string that need not be UTF-8. CR and LF become spaces.
     pub fn simple_bytes(&mut self, text: &[u8]) {
         self.one_line(b'+', text);
     }
 
-    /// As [`ReplyWriter::error`], for bytes that need not be UTF-8.
+    /// Writes an error, including its code, that need not be UTF-8. CR and LF become spaces.
     pub fn error_bytes(&mut self, text: &[u8]) {
         self.one_line(b'-', text);
     }
 
-    /// Redis's answer to bytes that are no command; the connection is closed after it.
+    /// Writes Redis's reply to a malformed command. The caller must close the connection after sending it.
     pub fn protocol_error(&mut self, error: &ProtocolError) {
         match error {
-            // The byte as it came, like Redis: as a `char` it could become two bytes.
+            // Echo the raw byte, as Redis does. Formatting it as a `char` could produce two bytes of UTF-8.
             ProtocolError::ExpectedBulk(got) => {
                 let got = u8::try_from(u32::from(*got)).unwrap_or(b'?');
                 self.one_line(b'-', &[b"ERR Protocol error: expected '$', got '", &[got][..], b"'"].concat());
@@ -128,7 +130,7 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// An integer.
+    /// Writes an integer.
     #[inline]
     pub fn integer(&mut self, n: i64) {
         if n < 0 {
@@ -139,21 +141,22 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// A bulk string.
+    /// Writes a bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
+        // Reserve once for everything. The 5 bytes are the `$` and two line endings.
         self.out.reserve(bytes.len() + DECIMAL_BYTES_MAX + 5);
         self.header(b'$', bytes.len() as u64);
         self.raw(bytes);
         self.raw(b"\r\n");
     }
 
-    /// The head of a bulk string of `len` bytes, which the caller sends behind it, with a line end.
+    /// Writes only the header of a bulk string of `len` bytes. The caller must send the bytes and a CR LF after it.
     pub fn bulk_head(&mut self, len: usize) {
         self.header(b'$', len as u64);
     }
 
-    /// The null of a missing value: `$-1` (RESP2) or `_` (RESP3).
+    /// Writes the null that stands for a missing value: `$-1` (RESP2) or `_` (RESP3).
     #[inline]
     pub fn null(&mut self) {
         match self.protocol {
@@ -162,7 +165,7 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// The null in place of an array: `*-1` (RESP2) or `_` (RESP3).
+    /// Writes the null that stands for a missing array: `*-1` (RESP2) or `_` (RESP3).
     pub fn null_array(&mut self) {
         match self.protocol {
             Protocol::Resp2 => self.raw(b"*-1\r\n"),
@@ -170,18 +173,18 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// The header of an array of `len` elements, which the caller writes next.
+    /// Writes the header of an array of `len` elements, which the caller writes next.
     #[inline]
     pub fn array(&mut self, len: usize) {
         self.header(b'*', len as u64);
     }
 
-    /// An array without elements.
+    /// Writes an empty array.
     pub fn empty_array(&mut self) {
         self.raw(b"*0\r\n");
     }
 
-    /// The header of a map of `pairs` keys and values (RESP2: an array of twice as many elements).
+    /// Writes the header of a map of `pairs` keys and values (RESP2: an array of twice as many elements).
     pub fn map(&mut self, pairs: usize) {
         match self.protocol {
             Protocol::Resp2 => self.array(pairs * 2),
@@ -189,7 +192,7 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// The header of a set of `len` elements (RESP2: an array).
+    /// Writes the header of a set of `len` elements (RESP2: an array).
     pub fn set(&mut self, len: usize) {
         match self.protocol {
             Protocol::Resp2 => self.array(len),
@@ -197,7 +200,7 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// The header of a push message of `len` elements, its kind first (RESP2: an array).
+    /// Writes the header of a push message of `len` elements, of which the first names its kind (RESP2: an array).
     pub fn push(&mut self, len: usize) {
         match self.protocol {
             Protocol::Resp2 => self.array(len),
@@ -205,7 +208,7 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// A floating point number in its shortest exact form (RESP2: a bulk string).
+    /// Writes a floating-point number, formatted by [`DoubleText`] (RESP2: a bulk string).
     pub fn double(&mut self, n: f64) {
         let text = DoubleText::new(n);
         match self.protocol {
@@ -214,7 +217,7 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// A truth value (RESP2: the integer 1 or 0).
+    /// Writes a boolean (RESP2: the integer 1 or 0).
     pub fn boolean(&mut self, is_true: bool) {
         self.raw(match (self.protocol, is_true) {
             (Protocol::Resp2, true) => b":1\r\n",
@@ -224,7 +227,7 @@ impl<'a> ReplyWriter<'a> {
         });
     }
 
-    /// Text to be shown as it is, with its format such as `txt` or `mkd` (RESP2: a bulk string).
+    /// Writes a verbatim string with its format, such as `txt` or `mkd` (RESP2: a bulk string of the text alone).
     pub fn verbatim(&mut self, format: &[u8; 3], text: &[u8]) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(text),
@@ -238,7 +241,7 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// A whole number of any size, in decimal digits with an optional sign (RESP2: a bulk string).
+    /// Writes an integer of any size, given as decimal digits with an optional sign (RESP2: a bulk string).
     pub fn big_number(&mut self, digits: &str) {
         match self.protocol {
             Protocol::Resp2 => self.bulk(digits.as_bytes()),
@@ -246,6 +249,8 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
+    /// Writes a type byte and a line of untrusted text. CR and LF become spaces, so the text cannot end the reply
+    /// early.
     fn one_line(&mut self, kind: u8, text: &[u8]) {
         self.out.push(kind);
         self.out.extend(text.iter().map(|&b| if b == b'\r' || b == b'\n' { b' ' } else { b }));
@@ -260,7 +265,7 @@ impl<'a> ReplyWriter<'a> {
 
     #[inline]
     fn header(&mut self, kind: u8, n: u64) {
-        // Most headers and counters: one copy of known size.
+        // Most lengths and counters have one or two digits, and are written with one copy of constant size.
         if n < 10 {
             self.raw(&[kind, b'0' + n as u8, b'\r', b'\n']);
         } else if n < 100 {
@@ -271,7 +276,8 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// Digits and line end in one copy, without the formatting machinery: every reply with a length passes here.
+    /// Writes `n` in decimal and a CR LF with one copy. It avoids `core::fmt`, because it is on the hot path of
+    /// replies.
     #[inline]
     fn decimal(&mut self, mut n: u64) {
         let mut text = [0; DECIMAL_BYTES_MAX + 2];
@@ -289,34 +295,35 @@ impl<'a> ReplyWriter<'a> {
     }
 }
 
-/// Digits of the largest `u64`.
+/// Number of digits in the largest `u64`.
 const DECIMAL_BYTES_MAX: usize = 20;
 
-/// The text of a floating point number as Redis 7.2 writes it.
+/// A floating-point number formatted as Redis 7.2 formats it, without allocating.
 ///
-/// Whole numbers up to 2^62 have all their digits, others the fewest that read back equal. An exponent takes the place of
-/// many zeroes.
+/// Integers up to 2^62 are written with all their digits. Other numbers get the fewest digits that parse back to the
+/// same value, with an exponent in place of a long run of zeros.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct DoubleText {
     bytes: [u8; DOUBLE_BYTES_MAX],
     len: usize,
 }
 
-/// Longest text of a floating point number: 17 digits and 7 zeroes, or a sign, 17 digits, a point and an exponent.
+/// Buffer size for a formatted number. The longest forms are 17 digits with 7 zeros, and a sign, 17 digits, a point and
+/// an exponent.
 const DOUBLE_BYTES_MAX: usize = 32;
 
-/// Up to here a whole number has all its digits.
+/// Largest magnitude at which an integer is still written with all its digits.
 const WHOLE_MAX: f64 = (1_u64 << 62) as f64;
 
 impl DoubleText {
-    /// Writes a number down.
+    /// Formats `n`.
     pub fn new(n: f64) -> Self {
         let mut text = Self::default();
         text.write(n).expect("there is room for every number");
         text
     }
 
-    /// The text.
+    /// Returns the formatted number as ASCII.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes[..self.len]
     }
@@ -329,21 +336,25 @@ impl DoubleText {
             return self.write_str(if n > 0.0 { "inf" } else { "-inf" });
         }
         let whole = n as i64;
+        // Compare the bits, so that -0.0 does not count as the integer 0 and keeps its sign.
         if n.abs() <= WHOLE_MAX && (whole as f64).to_bits() == n.to_bits() {
             return write!(self, "{whole}");
         }
+        // Format with an exponent first, to learn the shortest digits. Their number and the exponent then select the
+        // notation.
         write!(self, "{n:e}")?;
         let mark = self.as_bytes().iter().rposition(|byte| *byte == b'e').unwrap_or(self.len);
         let (digits, exponent) = self.as_bytes().split_at(mark);
         let len = digits.iter().filter(|byte| byte.is_ascii_digit()).count() as i64;
         let exponent = parse_i64(exponent.get(1..).unwrap_or_default()).unwrap_or(0);
-        // How many zeroes stand behind the digits, or how many digits behind the point if it is negative.
+        // The number of zeros after the digits. If negative, it is minus the number of digits after the decimal point.
         let zeroes = exponent + 1 - len;
         let is_plain = if zeroes < 0 { -7 < zeroes || exponent.abs() < 4 } else { exponent < len + 7 };
         if is_plain {
             self.len = 0;
             return write!(self, "{n}");
         }
+        // Redis writes a positive exponent with a plus sign, and Rust does not.
         if 0 < exponent {
             self.len = mark;
             return write!(self, "e+{exponent}");
@@ -380,7 +391,7 @@ mod tests {
         String::from_utf8(out).unwrap()
     }
 
-    /// Writes with both protocols.
+    /// Returns what `write` produces in RESP2 and in RESP3.
     fn both(write: impl Fn(&mut ReplyWriter<'_>)) -> [String; 2] {
         [written(Protocol::Resp2, &write), written(Protocol::Resp3, &write)]
     }

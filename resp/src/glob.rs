@@ -1,21 +1,26 @@
-//! Redis's glob-style patterns, as KEYS, SCAN MATCH and CONFIG GET take them.
+//! Redis's glob-style patterns, as used by KEYS, SCAN MATCH and CONFIG GET.
 //!
-//! | in the pattern | stands for |
+//! | pattern | matches |
 //! | --- | --- |
-//! | `*` | any bytes, none included |
+//! | `*` | zero or more bytes |
 //! | `?` | any one byte |
-//! | `[abx-z]` | one byte of the set; a range may be written backwards |
-//! | `[^ab]` | one byte that is not of the set |
-//! | `\x` | the byte `x` itself, within a set too |
+//! | `[abx-z]` | one byte in the set; a range may be written backwards |
+//! | `[^ab]` | one byte that is not in the set |
+//! | `\x` | the byte `x` itself, also within a set |
 //!
-//! The odd cases are Redis's too: a set without `]` ends where the pattern does; in `[a-]` the bracket ends the range and
-//! not the set; a backslash at the end stands for itself; the empty text is matched by the empty pattern alone; ranges go
-//! by *signed* bytes.
+//! The edge cases match Redis too:
+//!
+//! - A set without `]` ends where the pattern ends.
+//! - In `[a-]`, the bracket is the end of the range and does not close the set.
+//! - A trailing backslash matches itself.
+//! - Only the empty pattern matches the empty text.
+//! - Ranges compare bytes as *signed* values.
 
 /// A compiled pattern.
 ///
-/// Matching goes back to the last `*` only, which is enough because an earlier one could but take bytes that the last one
-/// can take as well. It takes O(pattern x text) steps at most, and about the text's length in practice.
+/// Matching backtracks only to the most recent `*`. That is enough, because any further bytes that an earlier `*` could
+/// consume can be consumed by the later one instead. A match takes O(pattern x text) steps at worst, and usually about
+/// as many as the text has bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Glob {
     tokens: Vec<Token>,
@@ -24,46 +29,48 @@ pub struct Glob {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Token {
-    /// Any bytes; never twice in a row.
+    /// Zero or more bytes. The compiler merges consecutive stars into one.
     Star,
-    /// Any byte.
+    /// Any one byte.
     Any,
-    /// This byte.
+    /// Exactly this byte.
     Byte(u8),
-    /// This byte, an ASCII letter in lower case, or its upper case.
+    /// This ASCII letter in either case. It is stored in lower case.
     Letter(u8),
-    /// A byte of this set.
+    /// One byte of the set with this index in `Glob::sets`.
     Set(u32),
 }
 
-/// How far the match of one text has come; see [`Glob::resume`].
+/// The saved state of a paused match. Start with the default value, and pass it to [`Glob::resume`].
 #[derive(Debug, Clone, Copy, Default)]
 pub struct GlobProgress {
+    /// Index of the next token to compare.
     token: usize,
+    /// Index of the next byte of the text to compare.
     at: usize,
-    /// Where to go on when the tokens after the last star do not fit: the token after it, the next byte to begin at.
+    /// Where to backtrack to after a mismatch: the token after the last star, and the next text position to try it at.
+    /// `None` until a star has been passed.
     retry: Option<(usize, usize)>,
     comparisons: usize,
 }
 
 impl GlobProgress {
-    /// How often a token has been compared with a byte so far.
+    /// Returns how many comparisons of a token with a byte the match has made so far.
     pub fn comparisons(&self) -> usize {
         self.comparisons
     }
 }
 
-/// A bit for each byte.
+/// A set of byte values, with one bit for each.
 type ByteSet = [u64; 4];
 
 impl Glob {
-    /// Compiles a pattern. Every pattern has a meaning. O(pattern).
+    /// Compiles a pattern, in time linear in its length. Every byte string is a valid pattern.
     pub fn new(pattern: &[u8]) -> Self {
         Compiler { pattern, is_nocase: false, glob: Self::empty() }.compile()
     }
 
-    /// Compiles a pattern that takes ASCII letters of either case for equal (but, as in Redis, not after a backslash within
-    /// a set).
+    /// Compiles a pattern that ignores ASCII case. As in Redis, an escaped letter within a set stays case-sensitive.
     pub fn nocase(pattern: &[u8]) -> Self {
         Compiler { pattern, is_nocase: true, glob: Self::empty() }.compile()
     }
@@ -73,10 +80,12 @@ impl Glob {
         self.resume(text, &mut GlobProgress::default(), usize::MAX) == Some(true)
     }
 
-    /// Continues the match of a text for at most `comparisons_max` comparisons. `None`: the outcome is still open, and the caller
-    /// resumes with the same text and `progress`.
+    /// Continues matching `text` for at most `comparisons_max` comparisons, so that a slow match can run in slices.
+    ///
+    /// Returns `None` if the match is still undecided. The caller then calls again with the same text and `progress`.
     #[inline]
     pub fn resume(&self, text: &[u8], progress: &mut GlobProgress, comparisons_max: usize) -> Option<bool> {
+        // As in Redis, not even `*` matches the empty text.
         if text.is_empty() {
             return Some(self.tokens.is_empty());
         }
@@ -93,6 +102,7 @@ impl Glob {
             match self.tokens.get(token) {
                 Some(Token::Star) if token + 1 == self.tokens.len() => break Some(true),
                 Some(Token::Star) => {
+                    // Let the star match nothing at first. Each later mismatch makes it consume one more byte.
                     token += 1;
                     retry = Some((token, at + 1));
                 }
@@ -112,6 +122,7 @@ impl Glob {
         Self { tokens: Vec::new(), sets: Vec::new() }
     }
 
+    /// Whether `token` matches the single `byte`. Stars are handled by the caller.
     fn takes(&self, token: Token, byte: u8) -> bool {
         match token {
             Token::Star => false,
@@ -124,7 +135,7 @@ impl Glob {
 }
 
 struct Compiler<'a> {
-    /// What is left of the pattern.
+    /// The part of the pattern that is not yet compiled.
     pattern: &'a [u8],
     is_nocase: bool,
     glob: Glob,
@@ -160,7 +171,7 @@ impl Compiler<'_> {
         }
     }
 
-    /// Reads a set behind its opening bracket.
+    /// Compiles a set. The opening bracket has already been consumed.
     fn set(&mut self) -> Token {
         let is_not = self.pattern.first() == Some(&b'^');
         if is_not {
@@ -199,7 +210,8 @@ impl Compiler<'_> {
         Token::Set((self.glob.sets.len() - 1) as u32)
     }
 
-    /// Redis puts the ends in order first and takes their lower case then, so that `[Z-a]` without case is empty.
+    /// Adds a range to `bits`. Like Redis, it orders the ends before it lowercases them, so `[Z-a]` is empty if case is
+    /// ignored.
     fn insert_range(&self, bits: &mut ByteSet, first: u8, last: u8) {
         let fold = |byte: u8| {
             let byte = if self.is_nocase { byte.to_ascii_lowercase() } else { byte };
@@ -224,7 +236,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// The rules once more, as simple as they can be: tries every way, in exponential time.
+    /// A reference matcher that is as simple as possible. It backtracks fully, in exponential time.
     fn naive(pattern: &[u8], text: &[u8], is_nocase: bool) -> bool {
         let fold = |byte: u8| if is_nocase { byte.to_ascii_lowercase() } else { byte };
         match (pattern, text) {
@@ -295,7 +307,8 @@ mod tests {
         }
     }
 
-    /// `pattern`, key, and whether `KEYS pattern` of a real server names the key.
+    /// Each line of the data file has a pattern, a key, and whether `KEYS pattern` returned that key on a real Redis
+    /// server.
     #[test]
     fn agrees_with_recorded_answers_of_redis() {
         let mut checked = 0;
@@ -310,7 +323,7 @@ mod tests {
         assert!(checked > 500, "{checked}");
     }
 
-    /// `\xHH` stands for a byte.
+    /// Replaces each `\xHH` with the byte that it denotes.
     fn unescaped(text: &str) -> Vec<u8> {
         let mut parts = text.split("\\x");
         let mut out = parts.next().unwrap_or_default().as_bytes().to_vec();

@@ -1,52 +1,57 @@
-//! Feature levels: what commands, log entries, snapshots, the cluster map and frames mean.
+//! Feature levels, which let a cluster upgrade node by node while all replicas still compute the same results.
 //!
-//! A cluster has one level, in its map, and every process knows all levels up to [`NEWEST`]:
+//! A level fixes the meaning of commands, log entries, snapshots, the cluster map and frames.
 //!
-//! - whatever is written has the form of the cluster's level; whatever is read may have any level from 1 on;
-//! - an entry carries its level and is executed as that level says, for ever: replies are replicated, so even a mended error
-//!   text needs a new one;
-//! - the meta group raises the level when every member, and every proxy that is linked, knows the new one
-//!   (`ringfort upgrade`). Until then each process can go back to its former version. Afterwards a process that does not know
-//!   the level is refused.
+//! A cluster has one level, stored in its map, and every process supports all levels up to its [`NEWEST`]:
 //!
-//! | level | since | what it brought |
+//! - Data is written in the format of the cluster's level, and can be read at any level from 1 on.
+//! - A log entry carries its level, and is always executed by the rules of that level. Replies are replicated state, so
+//!   even a corrected error text needs a new level.
+//! - The meta group raises the level when every member and every connected proxy supports the new one (`ringfort
+//!   upgrade`). Until then, each process can be rolled back. Afterwards, a process that does not support the level is
+//!   refused.
+//!
+//! | level | since | what it added |
 //! | --- | --- | --- |
-//! | 1 | 0.1.0 | everything that commit `34473f5` has |
-//! | 2 | 0.2.0 | a clock that leaps ahead ends no session ([`QUIET_LEAPS`]); 0.1.0 cannot open the map any more |
+//! | 1 | 0.1.0 | everything in commit `34473f5` |
+//! | 2 | 0.2.0 | a clock that jumps ahead expires no session ([`QUIET_LEAPS`]); 0.1.0 can no longer open the map |
 //! | 3 | 0.2.0 | hashes and sets; snapshots that hold them, and databases other than 0 ([`COLLECTIONS`]) |
 //! | 4 | 0.2.0 | lists and sorted sets, SORT, DUMP and RESTORE ([`LISTS`]) |
 //! | 5 | 0.2.0 | MULTI, EXEC and WATCH; SELECT, MOVE, SWAPDB and COPY to another database; ports of workers in the map ([`TRANSACTIONS`]) |
-//! | 6 | 0.2.0 | scripts and functions; everything that waits or pushes; streams, bitmaps, HyperLogLog, geo, expiring fields ([`SCRIPTS`]) |
+//! | 6 | 0.2.0 | scripts and functions; blocking commands, pub/sub and tracking; streams, bitmaps, HyperLogLog, geo, expiring fields ([`SCRIPTS`]) |
 //! | 7 | 0.3.0 | kept replies are bounded in bytes; scripts are charged for the work that they do ([`BOUNDS`]) |
 //!
-//! Who changes what is replicated adds a row, a constant, and raises [`NEWEST`]; the change itself asks the level that it is
-//! given.
+//! To change replicated behaviour, add a row and a constant, and raise [`NEWEST`]. The changed code must check the
+//! level that it is given, and keep the old behaviour for lower levels.
 //!
 //! # Drafts
 //!
-//! Between two releases the newest level may still change, so that no code is kept for levels that nobody ran. Meanwhile it has
-//! a draft number, [`DRAFT`]. Log entries, snapshots and cluster maps of that level store the number, and the handshake sends
-//! it. Data and peers of another draft are refused, because the same entry could have another result there.
+//! Between two releases the newest level may still change, so that no code has to be kept for levels that were never
+//! released. During that time the level has a draft number, [`DRAFT`]. Log entries, snapshots and cluster maps of that
+//! level store the number, and the handshake sends it. Data and peers of another draft are refused, because the same
+//! entry could have a different result there.
 
 /// The level of the first release.
 pub const FIRST: u16 = 1;
 
-/// From here on an entry counts as a minute of silence at most, however much later than the one before it is.
+/// From this level on, one log entry adds at most a minute to a session's idle time, however far its timestamp jumps
+/// ahead.
 pub const QUIET_LEAPS: u16 = 2;
 
-/// From here on there are hashes and sets.
+/// The level that adds hashes and sets.
 pub const COLLECTIONS: u16 = 3;
 
-/// From here on there are lists and sorted sets.
+/// The level that adds lists and sorted sets.
 pub const LISTS: u16 = 4;
 
-/// From here on there are transactions, and clients reach the databases other than 0.
+/// The level that adds transactions, and lets clients use databases other than 0.
 pub const TRANSACTIONS: u16 = 5;
 
-/// From here on there are scripts, watches, streams and the rest of Redis's data.
+/// The level that adds scripts, blocking commands, pub/sub, tracking, streams and the remaining data types.
 pub const SCRIPTS: u16 = 6;
 
-/// From here on the replies that a partition keeps are bounded in bytes, and scripts are charged for the work that they do.
+/// From this level on, the replies that a partition keeps are bounded in bytes, and scripts are charged for the work
+/// that they do.
 pub const BOUNDS: u16 = 7;
 
 /// The newest level that this version knows.
@@ -59,7 +64,7 @@ pub const DRAFT: u8 = 1;
 /// The newest level that will not change any more.
 pub const NEWEST_FINAL: u16 = if DRAFT == 0 { NEWEST } else { NEWEST - 1 };
 
-/// The draft of `level` that this build has; 0 if the level is final.
+/// Returns this build's draft number for `level`, or 0 if the level is final.
 #[inline]
 pub const fn draft_of(level: u16) -> u8 {
     if level == NEWEST { DRAFT } else { 0 }
@@ -67,13 +72,15 @@ pub const fn draft_of(level: u16) -> u8 {
 
 /// Encodes a level for a binary format: the level in the low byte, its draft in the high byte.
 ///
-/// Version 0.2.0 reads the result as a level above its own. So it accepts such a peer and refuses such data, as it should.
+/// Version 0.2.0 reads a draft as a level above its own. It therefore accepts such a peer and refuses such data, as it
+/// should.
 #[inline]
 pub const fn encode(level: u16) -> u16 {
     level | (draft_of(level) as u16) << 8
 }
 
-/// Decodes what [`encode`] wrote. A level above [`NEWEST`] is returned unchanged, for the caller to judge.
+/// Decodes what [`encode`] wrote. A level above [`NEWEST`] is returned still encoded, and the caller decides whether to
+/// accept it.
 ///
 /// # Errors
 /// The writer had another draft of the level.
@@ -104,7 +111,7 @@ pub struct OtherDraft {
 }
 
 impl OtherDraft {
-    /// The message for stored data. The caller names the file or entry before it.
+    /// Returns the error message for stored data. The caller puts the name of the file or entry before it.
     pub fn data_message(self) -> String {
         let (theirs, ours) = self.names();
         format!(
@@ -114,7 +121,7 @@ impl OtherDraft {
         )
     }
 
-    /// The message with which a node refuses a link. Both ends of the link log it.
+    /// Returns the message with which a node refuses a link. Both ends of the link log it.
     pub fn link_message(self) -> String {
         let (theirs, ours) = self.names();
         format!(
@@ -130,7 +137,8 @@ impl OtherDraft {
     }
 }
 
-/// What a process is told that does not know the level of its cluster. `who`: the process, as its reader knows it.
+/// Returns the error message for a process that supports levels up to `known` in a cluster at level `needed`. `who`
+/// names that process for the reader of the message.
 pub fn too_old(who: &str, known: u16, needed: u16) -> String {
     format!(
         "{who} knows feature levels up to {known}, and the cluster is at level {needed}: install the version of Ringfort that \

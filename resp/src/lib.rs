@@ -1,14 +1,15 @@
-//! The Redis serialization protocol (RESP2 and RESP3) and the one table of commands.
+//! The Redis serialization protocol (RESP2 and RESP3), the command table and the feature levels.
 //!
-//! No I/O happens here: bytes come in as slices, replies go out into a `Vec<u8>`.
+//! This crate does no I/O: input arrives as byte slices, and replies are appended to a `Vec<u8>`.
 //!
-//! - [`decode`]: client bytes -> commands, in place, incrementally.
-//! - [`encode`]: replies -> bytes, for the protocol version of the connection.
-//! - [`reply`]: reply bytes -> element boundaries (to split and join replies without copying values), or owned values.
-//! - [`glob`]: the patterns of KEYS, SCAN and CONFIG GET.
-//! - [`scan`]: the arguments and the cursor of SCAN.
-//! - [`commands`]: name, arity, flags and key positions of every command.
-//! - [`level`]: the feature levels of a cluster.
+//! - [`decode`] splits a client's bytes into commands, incrementally and without copying.
+//! - [`encode`] writes replies in the protocol version of the connection.
+//! - [`reply`] reads replies, either as owned values or as element boundaries, which lets a proxy split and join them.
+//! - [`glob`] matches the patterns of KEYS, SCAN and CONFIG GET.
+//! - [`scan`] parses the arguments of SCAN and defines its cursor.
+//! - [`timeout`] parses the timeout of blocking commands.
+//! - [`commands`] has the name, arity, flags and key positions of every command.
+//! - [`level`] defines the feature levels of a cluster.
 
 pub mod commands;
 mod decimal;

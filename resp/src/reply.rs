@@ -1,26 +1,31 @@
-//! Reply bytes -> element boundaries, or owned values.
+//! Reads RESP2 and RESP3 replies.
+//!
+//! [`frame_len`], [`FrameScanner`] and [`array_elements`] find only the boundaries of replies and elements, so that
+//! replies can be split and joined without decoding their values. [`parse`] builds an owned [`Value`]. All of them read
+//! through [`item`], and so agree on what is valid.
 
 use memchr::memchr;
 
 use crate::ReplyWriter;
 use crate::decimal::parse_i64;
 
-/// Most arrays, maps, sets and pushes inside each other.
+/// Maximum nesting depth of arrays, maps, sets and push messages.
 pub const DEPTH_MAX: usize = 32;
 
-/// Longest bulk string of a reply, bytes: Redis's own limit.
+/// Maximum length of a bulk string in a reply, in bytes. This is Redis's own limit.
 pub const BULK_BYTES_MAX: usize = 512 << 20;
 
-/// Longest line of a reply (simple string, error, number), bytes without its kind and its end.
+/// Maximum length of a line (a simple string, error or number), in bytes without its type byte and line ending.
 pub const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// Most elements of one array, set or push, and most pairs of one map. Nothing is reserved by an announced count.
+/// Maximum number of elements in an array, set or push message, and of pairs in a map. An announced count alone never
+/// causes an allocation.
 pub const ELEMENTS_MAX: usize = 1 << 28;
 
-/// Why bytes are no reply.
+/// Why some bytes are not a valid reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ReplyError {
-    /// The first byte of a reply or element is of no known type.
+    /// The first byte of a reply or element is not a known type byte.
     #[error("unknown reply type '{}'", .0.escape_ascii())]
     UnknownType(u8),
     /// A line longer than [`LINE_BYTES_MAX`].
@@ -29,40 +34,41 @@ pub enum ReplyError {
     /// A line or bulk string does not end with CR LF.
     #[error("reply line does not end with CR LF")]
     LineEnd,
-    /// A number, double, boolean, null or big number that reads as none.
+    /// A malformed integer, double, boolean, null or big number.
     #[error("malformed number in reply")]
     Number,
-    /// A length or count that is no number or out of range.
+    /// A length or count that is not a number or is out of range.
     #[error("invalid length in reply")]
     Length,
-    /// A verbatim string without a format of three bytes and a colon.
+    /// A verbatim string that does not start with a three-byte format and a colon.
     #[error("malformed verbatim string in reply")]
     Verbatim,
-    /// More than [`DEPTH_MAX`] levels.
+    /// The reply is nested more than [`DEPTH_MAX`] levels deep.
     #[error("reply nested too deep")]
     TooDeep,
 }
 
-/// Returns the length in bytes of the first whole reply (RESP2 or RESP3, nested) in `buf`; `None` when it is not complete.
+/// Returns the length in bytes of the first reply in `buf`, including nested elements, or `None` if it is incomplete.
 ///
-/// `O(elements)` each time: for large replies that arrive in pieces, keep a [`FrameScanner`].
+/// Each call scans all elements again. For large replies that arrive in pieces, keep a [`FrameScanner`] instead.
 ///
 /// # Errors
-/// The bytes are no reply.
+/// The bytes are not a valid reply.
 pub fn frame_len(buf: &[u8]) -> Result<Option<usize>, ReplyError> {
     match item(buf, 0)? {
-        // Most replies; a scanner would be half a kilobyte to clear.
+        // Most replies are scalars. Avoid initialising a scanner for them, which takes half a kilobyte.
         Some((Item::Scalar(_) | Item::Integer(_), end)) => Ok(Some(end)),
         Some(_) => FrameScanner::default().scan(buf),
         None => Ok(None),
     }
 }
 
-/// Splits the reply `*N` array in `buf` into its N element slices; `None` when `buf` is not exactly one whole array.
+/// Splits an array reply into one slice per element. Returns `None` unless `buf` is exactly one complete array.
 pub fn array_elements(buf: &[u8]) -> Option<Vec<&[u8]>> {
     let (Item::Array(count), mut at) = item(buf, 0).ok()?? else {
         return None;
     };
+    // The count is not trusted, so reserve no more elements than `buf` could hold.
     let mut elements = Vec::with_capacity(count.min(buf.len() / ELEMENT_BYTES_MIN));
     for _ in 0..count {
         let rest = &buf[at..];
@@ -73,7 +79,7 @@ pub fn array_elements(buf: &[u8]) -> Option<Vec<&[u8]>> {
     (at == buf.len()).then_some(elements)
 }
 
-/// Reads the integer of a `:N` reply; `None` when `buf` is not exactly that.
+/// Returns the value of an integer reply, or `None` unless `buf` is exactly one such reply.
 pub fn integer(buf: &[u8]) -> Option<i64> {
     match item(buf, 0).ok()?? {
         (Item::Integer(n), end) if end == buf.len() => Some(n),
@@ -81,35 +87,36 @@ pub fn integer(buf: &[u8]) -> Option<i64> {
     }
 }
 
-/// Reads the first whole reply in `buf`; returns it with its length in bytes, or `None` when it is not complete.
+/// Parses the first reply in `buf`, and returns it with its length in bytes, or `None` if it is incomplete.
 ///
 /// Attributes (RESP3 `|`) are skipped.
 ///
 /// # Errors
-/// The bytes are no reply.
+/// The bytes are not a valid reply.
 pub fn parse(buf: &[u8]) -> Result<Option<(Value, usize)>, ReplyError> {
-    // Only a whole frame is built, so that its depth is known and nothing is built in vain.
+    // Find the end first. That bounds the depth before `build` recurses, and avoids allocating for an incomplete reply.
     match frame_len(buf)? {
         Some(len) => build(&buf[..len], 0),
         None => Ok(None),
     }
 }
 
-/// Finds the end of one reply after another in a growing buffer; elements already seen are not read again.
+/// Finds the end of each reply in a growing buffer, without scanning complete elements again.
 #[derive(Debug, Clone)]
 pub struct FrameScanner {
-    /// Where the next element starts.
+    /// Offset at which the next element starts.
     at: usize,
-    /// How many of `levels` are open.
+    /// Number of entries of `levels` that are in use, one for each aggregate that is still open.
     depth: usize,
     levels: [Level; DEPTH_MAX],
 }
 
+/// An aggregate (array, map, set, push message or attribute) whose elements are still being scanned.
 #[derive(Debug, Clone, Copy)]
 struct Level {
-    /// Elements still to come, at least 1 while the level is open.
+    /// Number of elements that remain. It is at least 1 while the aggregate is open.
     left: usize,
-    /// Whether the level stands before an element instead of being one.
+    /// Whether the aggregate is an attribute, which precedes an element and does not count as one.
     is_attribute: bool,
 }
 
@@ -120,11 +127,13 @@ impl Default for FrameScanner {
 }
 
 impl FrameScanner {
-    /// Returns the length of the first whole reply in `buf`, after which it starts anew behind that reply.
-    /// After `None` the next call must pass the same bytes with more behind them.
+    /// Returns the length in bytes of the first reply in `buf`, or `None` if it is incomplete.
+    ///
+    /// After a length, the next call must pass the bytes that follow that reply. After `None`, it must pass the same
+    /// bytes with more appended.
     ///
     /// # Errors
-    /// The bytes are no reply: drop the connection.
+    /// The bytes are not a valid reply. Close the connection.
     pub fn scan(&mut self, buf: &[u8]) -> Result<Option<usize>, ReplyError> {
         while let Some((item, end)) = item(buf, self.at)? {
             let (count, is_attribute) = match item {
@@ -139,6 +148,8 @@ impl FrameScanner {
                 self.depth += 1;
             }
             self.at = end;
+            // A scalar or an empty aggregate completes an element. An empty attribute does not, because its element
+            // still follows.
             if count == 0 && !is_attribute && self.is_last() {
                 let len = self.at;
                 self.at = 0;
@@ -148,7 +159,8 @@ impl FrameScanner {
         Ok(None)
     }
 
-    /// Counts an element that has ended, and each level that ends with it; whether the whole reply has ended.
+    /// Counts one completed element, and closes each aggregate that this completes. Returns whether the whole reply has
+    /// ended.
     fn is_last(&mut self) -> bool {
         while let Some(open) = self.depth.checked_sub(1) {
             let level = &mut self.levels[open];
@@ -157,6 +169,7 @@ impl FrameScanner {
                 return false;
             }
             self.depth = open;
+            // An attribute is not an element of its parent, so the parent's count stays the same.
             if level.is_attribute {
                 return false;
             }
@@ -165,14 +178,14 @@ impl FrameScanner {
     }
 }
 
-/// A reply, owned.
+/// A parsed reply that owns its data.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
     /// A missing value: `_`, `$-1` or `*-1`.
     Null,
-    /// A simple string. Bytes that are not UTF-8 became U+FFFD.
+    /// A simple string. Invalid UTF-8 is replaced with U+FFFD.
     Simple(String),
-    /// An error with its prefix, such as `ERR syntax error`. Bytes that are not UTF-8 became U+FFFD.
+    /// An error including its code, such as `ERR syntax error`. Invalid UTF-8 is replaced with U+FFFD.
     Error(String),
     /// An integer.
     Integer(i64),
@@ -180,24 +193,24 @@ pub enum Value {
     Bulk(Vec<u8>),
     /// An array.
     Array(Vec<Self>),
-    /// A map, in the order of the wire.
+    /// A map, with its pairs in the order received.
     Map(Vec<(Self, Self)>),
-    /// A set, in the order of the wire.
+    /// A set, with its members in the order received.
     Set(Vec<Self>),
-    /// A push message, its kind first.
+    /// A push message. The first element names its kind.
     Push(Vec<Self>),
     /// A floating point number.
     Double(f64),
-    /// A truth value.
+    /// A boolean.
     Boolean(bool),
-    /// Decimal digits with an optional sign.
+    /// An integer of any size, as decimal digits with an optional sign.
     BigNumber(String),
-    /// Text with its format, such as `txt`.
+    /// A verbatim string: its format, such as `txt`, and its text.
     Verbatim([u8; 3], Vec<u8>),
 }
 
 impl Value {
-    /// The text of a simple, bulk or verbatim string.
+    /// Returns the text of a simple, bulk or verbatim string, or `None` for any other type.
     pub fn as_bytes(&self) -> Option<&[u8]> {
         match self {
             Self::Simple(text) => Some(text.as_bytes()),
@@ -206,7 +219,7 @@ impl Value {
         }
     }
 
-    /// The number of an integer.
+    /// Returns the value of an integer, or `None` for any other type.
     pub fn as_integer(&self) -> Option<i64> {
         match self {
             Self::Integer(n) => Some(*n),
@@ -214,7 +227,7 @@ impl Value {
         }
     }
 
-    /// The text of an error.
+    /// Returns the text of an error, or `None` for any other type.
     pub fn as_error(&self) -> Option<&str> {
         match self {
             Self::Error(text) => Some(text),
@@ -222,7 +235,7 @@ impl Value {
         }
     }
 
-    /// The elements of an array, set or push.
+    /// Returns the elements of an array, set or push message, or `None` for any other type.
     pub fn elements(&self) -> Option<&[Self]> {
         match self {
             Self::Array(elements) | Self::Set(elements) | Self::Push(elements) => Some(elements),
@@ -230,7 +243,8 @@ impl Value {
         }
     }
 
-    /// Writes the value; in RESP3 [`parse`] reads it back, but for line ends in [`Value::Simple`] and [`Value::Error`].
+    /// Encodes the value. In RESP3, [`parse`] reads the same value back, except that CR and LF in [`Value::Simple`] and
+    /// [`Value::Error`] become spaces.
     pub fn write(&self, out: &mut ReplyWriter<'_>) {
         match self {
             Self::Null => out.null(),
@@ -265,59 +279,60 @@ impl Value {
     }
 }
 
-/// Bytes of the shortest element, `_` and CR LF.
+/// Length of the shortest possible element, `_` and CR LF, in bytes.
 const ELEMENT_BYTES_MIN: usize = 3;
 
 /// One scalar, or the header of an aggregate with its count of elements or pairs.
 #[derive(Debug, Clone, Copy)]
 pub enum Item<'a> {
-    /// A whole value that is no integer.
+    /// A complete scalar other than an integer.
     Scalar(Scalar<'a>),
     /// An integer.
     Integer(i64),
-    /// So many elements follow.
+    /// The header of an array, with its number of elements.
     Array(usize),
-    /// So many pairs follow.
+    /// The header of a map, with its number of pairs.
     Map(usize),
-    /// So many members follow.
+    /// The header of a set, with its number of members.
     Set(usize),
-    /// So many elements of a push message follow.
+    /// The header of a push message, with its number of elements.
     Push(usize),
-    /// So many pairs follow, and then the element that they tell of.
+    /// The header of an attribute, with its number of pairs. The element that it describes follows those pairs.
     Attribute(usize),
 }
 
-/// A value without elements, where it lies in a reply.
+/// A value without nested elements, borrowed from the bytes of a reply.
 #[derive(Debug, Clone, Copy)]
 pub enum Scalar<'a> {
-    /// `_`, `$-1` or `*-1`.
+    /// A missing value: `_`, `$-1` or `*-1`.
     Null,
     /// A simple string.
     Simple(&'a [u8]),
-    /// An error with its prefix.
+    /// An error, including its code.
     Error(&'a [u8]),
     /// A bulk string.
     Bulk(&'a [u8]),
-    /// Text with its format.
+    /// A verbatim string: its format, such as `txt`, and its text.
     Verbatim([u8; 3], &'a [u8]),
     /// A floating point number.
     Double(f64),
-    /// A truth value.
+    /// A boolean.
     Boolean(bool),
-    /// Decimal digits with an optional sign.
+    /// An integer of any size, as decimal digits with an optional sign.
     BigNumber(&'a [u8]),
 }
 
-/// Reads the item at `at` with the place of the next one; `None` when it is not complete.
+/// Reads the item at offset `at`, and returns it with the offset of the next item, or `None` if it is incomplete.
 ///
-/// The one place that judges bytes, so that all readers of this module agree on what a reply is.
+/// Every reader in this module calls this function, so they all agree on what a valid reply is.
 ///
 /// # Errors
-/// The bytes are no reply.
+/// The bytes are not a valid reply.
 pub fn item(buf: &[u8], at: usize) -> Result<Option<(Item<'_>, usize)>, ReplyError> {
     let Some((&kind, rest)) = buf.get(at..).and_then(<[u8]>::split_first) else {
         return Ok(None);
     };
+    // Check the type first, so that garbage fails at once instead of waiting for a line ending.
     if !b"+-:$*_#,(=!%~>|".contains(&kind) {
         return Err(ReplyError::UnknownType(kind));
     }
@@ -346,7 +361,8 @@ pub fn item(buf: &[u8], at: usize) -> Result<Option<(Item<'_>, usize)>, ReplyErr
     Ok(Some((item, next)))
 }
 
-/// The bulk string at `start` whose header line holds `len`: `$`, `!` (error) or `=` (verbatim).
+/// Reads the body at `start` of a bulk string (`$`), bulk error (`!`) or verbatim string (`=`). `len` is the length as
+/// written in its header line.
 fn bulk<'a>(
     kind: u8,
     buf: &'a [u8],
@@ -370,7 +386,7 @@ fn bulk<'a>(
     Ok(Some((Item::Scalar(scalar), end + 2)))
 }
 
-/// The bytes before the first CR LF; `None` when it is not there yet.
+/// Returns the bytes before the first CR LF, or `None` if the line is incomplete.
 fn line(buf: &[u8]) -> Result<Option<&[u8]>, ReplyError> {
     let window = &buf[..buf.len().min(LINE_BYTES_MAX + 1)];
     match memchr(b'\r', window) {
@@ -401,7 +417,8 @@ fn is_whole_number(line: &[u8]) -> bool {
     !digits.is_empty() && digits.iter().all(u8::is_ascii_digit)
 }
 
-/// Builds the value at `at` of a whole frame. Recurses as deep as the frame is nested, which [`frame_len`] has bounded.
+/// Builds the value at offset `at` of a complete reply. It recurses once per nesting level, which [`frame_len`] has
+/// bounded.
 fn build(buf: &[u8], mut at: usize) -> Result<Option<(Value, usize)>, ReplyError> {
     loop {
         let Some((item, next)) = item(buf, at)? else {
@@ -423,6 +440,7 @@ fn build(buf: &[u8], mut at: usize) -> Result<Option<(Value, usize)>, ReplyError
                 Value::Map(pairs)
             }
             Item::Attribute(n) => {
+                // Discard the attribute, and continue with the element that it describes.
                 build_all(buf, &mut at, n * 2)?;
                 continue;
             }
@@ -431,7 +449,7 @@ fn build(buf: &[u8], mut at: usize) -> Result<Option<(Value, usize)>, ReplyError
     }
 }
 
-/// Builds `count` values from `at` on and moves `at` behind them.
+/// Builds `count` values starting at offset `at`, and advances `at` past them.
 fn build_all(buf: &[u8], at: &mut usize, count: usize) -> Result<Vec<Value>, ReplyError> {
     let mut values = Vec::with_capacity(count.min((buf.len() - *at) / ELEMENT_BYTES_MIN));
     for _ in 0..count {
@@ -462,7 +480,8 @@ fn owned(scalar: Scalar<'_>) -> Value {
 mod tests {
     use super::*;
 
-    /// Parses `bytes`, checks that every reader agrees on its length and that no shorter piece is taken for it.
+    /// Parses `bytes`, and asserts that `parse` and `frame_len` agree on its length and treat every prefix as
+    /// incomplete.
     fn value(bytes: &[u8]) -> Value {
         for len in 0..bytes.len() {
             assert_eq!(parse(&bytes[..len]), Ok(None), "{}", bytes[..len].escape_ascii());

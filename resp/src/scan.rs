@@ -1,113 +1,117 @@
-//! The arguments of SCAN, HSCAN and SSCAN, and what the cursor of SCAN means.
+//! The arguments of SCAN, HSCAN, SSCAN and ZSCAN, and the format of SCAN's cursor.
 //!
-//! A cursor names the next key to look at by its slot and, within the slot, by the first bits of its hash. Both depend on
-//! the key alone, so a cursor stays good over growth, restarts, snapshots and changes of the leader, and a key that is
-//! there from the first call to the last is returned at least once.
+//! A cursor identifies the next key to visit by its slot and by its *position* in the slot, which is the leading bits
+//! of its hash. Both depend only on the key, so a cursor stays valid across table growth, restarts, snapshots and
+//! leader changes. A key that exists from the first call to the last is returned at least once.
 
 use crate::decimal::parse_i64;
 
-/// Longest pattern, bytes; with it the time to match one key is bounded.
+/// Maximum length of a pattern, in bytes. It bounds the time needed to match one key.
 pub const PATTERN_BYTES_MAX: usize = 1024;
 
-/// How many keys a call looks at when COUNT does not say.
+/// Number of keys that a call visits if COUNT is not given.
 const COUNT_DEFAULT: u64 = 10;
 
-/// Bits of a cursor below the slot. With the 14 bits of a slot they are 53: as many as JavaScript's numbers hold exactly.
+/// Bits of a cursor that hold the position. With the slot's 14 bits that makes 53, which JavaScript's numbers hold
+/// exactly.
 const POSITION_BITS: u32 = 39;
 
-/// Slots of a cluster.
+/// Number of hash slots in a cluster.
 const SLOTS: u64 = 16384;
 
-/// Where a scan goes on.
+/// The point at which a scan resumes: a slot in the high bits, and a position within it in the low 39 bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cursor(u64);
 
 impl Cursor {
-    /// Where a slot begins; from slot 16384 on: the end.
+    /// Returns the cursor at the start of `slot`. For slot 16384 and above it returns cursor 0, which ends the scan.
     pub fn slot_start(slot: u16) -> Self {
         Self::new(slot, 0)
     }
 
-    /// At or behind a position of a slot. A position is below 2^39, or 2^39 for the end of the slot.
+    /// Returns the cursor at `position` in `slot`. A position is below 2^39, or exactly 2^39 for the end of the slot.
+    /// The end of the last slot becomes cursor 0.
     pub fn new(slot: u16, position: u64) -> Self {
         let at = (u64::from(slot) << POSITION_BITS) + position;
         Self(if at < SLOTS << POSITION_BITS { at } else { 0 })
     }
 
-    /// The cursor of a number; any number is one. `None`: it lies behind all slots.
+    /// Converts a number from a client into a cursor. Returns `None` if the number lies beyond the last slot.
     pub fn from_number(number: u64) -> Option<Self> {
         (number < SLOTS << POSITION_BITS).then_some(Self(number))
     }
 
-    /// The number that a client gets; 0 begins and ends a scan.
+    /// Returns the number that is sent to the client. The number 0 both starts and ends a scan.
     pub fn number(self) -> u64 {
         self.0
     }
 
-    /// Its slot.
+    /// Returns the slot in which the scan resumes.
     pub fn slot(self) -> u16 {
         (self.0 >> POSITION_BITS) as u16
     }
 
-    /// Its position within the slot.
+    /// Returns the position within the slot at which the scan resumes.
     pub fn position(self) -> u64 {
         self.0 & ((1 << POSITION_BITS) - 1)
     }
 
-    /// The least hash at a position; the greatest hash of all behind the last position.
+    /// Returns the smallest hash that has `position`, or `u64::MAX` if `position` is beyond the last one.
     pub fn hash_min(position: u64) -> u64 {
         if position >> POSITION_BITS == 0 { position << (u64::BITS - POSITION_BITS) } else { u64::MAX }
     }
 
-    /// The position of a key by its hash.
+    /// Returns the position of a key with this hash: the hash's leading 39 bits.
     pub fn position_of(hash: u64) -> u64 {
         hash >> (u64::BITS - POSITION_BITS)
     }
 }
 
-/// The arguments of SCAN, and of HSCAN and SSCAN behind the key. Of these the number of the cursor alone has a meaning.
+/// The arguments of SCAN, or those after the key in the scan of a collection. For a collection, only the cursor's
+/// number has a meaning, not its slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ScanArgs<'a> {
-    /// Where to go on; `None`: behind all slots, where there is nothing more.
+    /// Where to resume. `None` means that the cursor lies beyond the last slot, where nothing is left to scan.
     pub cursor: Option<Cursor>,
-    /// How many keys to look at, about; at least 1.
+    /// Roughly how many keys to visit. It is at least 1.
     pub count: u64,
-    /// Only keys that match; `None`: all.
+    /// The MATCH pattern. `None` matches every key.
     pub pattern: Option<&'a [u8]>,
-    /// Only keys of this type, in any case.
+    /// The TYPE filter, which is compared ignoring case. `None` matches every type.
     pub type_name: Option<&'a [u8]>,
 }
 
-/// Why the arguments of SCAN are none, in Redis's words.
+/// Why the arguments of SCAN are invalid. The messages are Redis's error replies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ScanError {
-    /// The cursor is no unsigned 64-bit number.
+    /// The cursor is not an unsigned 64-bit integer.
     #[error("ERR invalid cursor")]
     Cursor,
-    /// COUNT is no integer.
+    /// COUNT is not an integer.
     #[error("ERR value is not an integer or out of range")]
     Count,
-    /// An unknown option, one without its value, or a COUNT below 1.
+    /// An option is unknown or lacks its value, or COUNT is below 1.
     #[error("ERR syntax error")]
     Syntax,
-    /// The pattern is longer than [`PATTERN_BYTES_MAX`]; not in Redis, which has no limit.
+    /// The pattern is longer than [`PATTERN_BYTES_MAX`]. Redis has no such limit.
     #[error("ERR pattern exceeds maximum allowed size ({PATTERN_BYTES_MAX} bytes)")]
     PatternTooLong,
 }
 
 impl<'a> ScanArgs<'a> {
-    /// Reads the arguments after the command's name.
+    /// Parses the arguments of SCAN that follow the command's name.
     ///
     /// # Errors
-    /// They are malformed; the error's text is the reply.
+    /// The arguments are malformed. The error's message is the reply to send.
     pub fn parse(args: &[&'a [u8]]) -> Result<Self, ScanError> {
         Self::parse_all(args, true)
     }
 
-    /// Reads the arguments of HSCAN and SSCAN after the key, which have no TYPE.
+    /// Parses the arguments that follow the key in the scan of a collection, such as HSCAN. TYPE is not allowed there.
     ///
     /// # Errors
-    /// As [`ScanArgs::parse`]. Redis looks at the cursor before it looks for the key, and at the rest afterwards.
+    /// The arguments are malformed. Note that Redis checks the cursor before it looks up the key, and the options
+    /// afterwards.
     pub fn parse_of_elements(args: &[&'a [u8]]) -> Result<Self, ScanError> {
         Self::parse_all(args, false)
     }
@@ -139,10 +143,11 @@ impl<'a> ScanArgs<'a> {
     }
 }
 
-/// Checks a pattern of KEYS or SCAN; `None`: it is `*`, which even the empty key matches.
+/// Checks the length of a KEYS or SCAN pattern. Returns `None` for `*`, which here matches every key, even the empty
+/// one.
 ///
 /// # Errors
-/// It is too long.
+/// The pattern is longer than [`PATTERN_BYTES_MAX`].
 pub fn parse_pattern(pattern: &[u8]) -> Result<Option<&[u8]>, ScanError> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(ScanError::PatternTooLong);
@@ -150,8 +155,8 @@ pub fn parse_pattern(pattern: &[u8]) -> Result<Option<&[u8]>, ScanError> {
     Ok((pattern != b"*").then_some(pattern))
 }
 
-/// Reads a cursor as C's `strtoul` does, to which Redis leaves it: up to the first zero byte, empty for 0, with a sign,
-/// modulo 2^64; but without blanks.
+/// Parses a cursor as Redis does with C's `strtoul`. The text ends at its first NUL, an empty text is 0, and a negative
+/// number wraps modulo 2^64. Whitespace is not allowed.
 fn parse_cursor(text: &[u8]) -> Option<u64> {
     let text = c_str(text);
     let (is_negative, digits) = match text {
@@ -167,7 +172,7 @@ fn parse_cursor(text: &[u8]) -> Option<u64> {
     Some(if is_negative { number.wrapping_neg() } else { number })
 }
 
-/// The text up to its first zero byte.
+/// Returns the text before the first NUL, as C would see it.
 fn c_str(text: &[u8]) -> &[u8] {
     text.split(|byte| *byte == 0).next().unwrap_or_default()
 }

@@ -1,21 +1,21 @@
-//! The timeout of BLPOP and its kin: seconds, as C's `strtold` reads them.
+//! Parses the timeout of BLPOP and similar commands: a number of seconds in any form that C's `strtold` accepts.
 
-/// Redis reads no longer number.
+/// Length of the longest number that Redis parses, in bytes.
 const TEXT_BYTES_MAX: usize = 5 * 1024 - 1;
 
 /// Why a timeout is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TimeoutError {
-    /// It is no number.
+    /// The timeout is not a number, or does not fit in a `long double`.
     NotAFloat,
-    /// It is below 0.
+    /// The timeout is negative.
     Negative,
-    /// Its end is beyond 2^63 ms.
+    /// The deadline, as Unix time in milliseconds, does not fit in an `i64`.
     OutOfRange,
 }
 
 impl TimeoutError {
-    /// Redis's reply, with its code.
+    /// Returns Redis's error reply, including its error code.
     #[must_use]
     pub fn text(self) -> &'static str {
         match self {
@@ -26,10 +26,11 @@ impl TimeoutError {
     }
 }
 
-/// How many milliseconds to wait, rounded up; `None` is for ever. `now_ms` is the Unix time.
+/// Parses a timeout in seconds, and returns it in milliseconds, rounded up. `None` means to wait forever. `now_ms` is
+/// the current Unix time in milliseconds.
 ///
 /// # Errors
-/// What Redis 7.2 refuses.
+/// Redis 7.2 would refuse the timeout.
 pub fn parse_seconds(text: &[u8], now_ms: u64) -> Result<Option<u64>, TimeoutError> {
     let (is_negative, magnitude) = match text {
         [b'-', rest @ ..] => (true, rest),
@@ -39,7 +40,7 @@ pub fn parse_seconds(text: &[u8], now_ms: u64) -> Result<Option<u64>, TimeoutErr
     let magnitude = core::str::from_utf8(magnitude).ok().filter(|_| text.len() <= TEXT_BYTES_MAX);
     let seconds = magnitude.and_then(read).ok_or(TimeoutError::NotAFloat)?;
     if is_negative {
-        // Redis rounds up before it looks at the sign.
+        // Redis rounds up to whole milliseconds before it checks the sign, so a tiny negative timeout counts as 0.
         return if seconds > 0.001 { Err(TimeoutError::Negative) } else { Ok(None) };
     }
     let wait_ms = (seconds * 1000.0).ceil() as u64;
@@ -49,7 +50,8 @@ pub fn parse_seconds(text: &[u8], now_ms: u64) -> Result<Option<u64>, TimeoutErr
     }
 }
 
-/// A number without a sign. What only a `long double` can hold becomes infinite or tiny.
+/// Parses an unsigned decimal or hexadecimal number. Returns `None` if it is malformed or does not fit in a `long
+/// double`. A value that fits in a `long double` but not in an `f64` becomes huge or tiny.
 fn read(text: &str) -> Option<f64> {
     if text.eq_ignore_ascii_case("inf") || text.eq_ignore_ascii_case("infinity") {
         return Some(f64::INFINITY);
@@ -64,9 +66,11 @@ fn read(text: &str) -> Option<f64> {
         return None;
     }
     let Some(zeroes) = digits.clone().position(|digit| digit != Some(0)) else { return Some(0.0) };
-    // The power of the radix that the first digit which counts stands for.
+    // The power of the radix that the first significant digit stands for.
     let place = i64::try_from(whole.len()).ok()? - i64::try_from(zeroes).ok()? - 1;
     let (number, is_in_range) = if hexadecimal.is_some() {
+        // Rust cannot parse hexadecimal floats. Take 13 digits, whose 52 bits an `f64` holds exactly, and scale them by
+        // a power of two.
         let digits = digits.flatten().skip(zeroes).chain(core::iter::repeat(0)).take(13);
         let leading = digits.fold(0.0, |sum, digit| sum * 16.0 + f64::from(digit));
         let power = 4 * place + exponent;
@@ -75,6 +79,7 @@ fn read(text: &str) -> Option<f64> {
     } else {
         (text.parse::<f64>().ok()?, (-4950..=4932).contains(&(place + exponent)))
     };
+    // A non-zero timeout must not underflow to 0, which would mean to wait forever.
     is_in_range.then_some(number.max(f64::MIN_POSITIVE))
 }
 

@@ -251,7 +251,7 @@ fn reason<'a>(list: &[(&str, &'a str)], name: &str) -> Option<&'a str> {
     list.iter().find(|(listed, _)| *listed == name).map(|(_, reason)| *reason)
 }
 
-/// The version that introduced a command, as COMMAND DOCS reports it, without the patch number.
+/// Returns the version that introduced a command, as COMMAND DOCS reports it, without the patch number.
 fn first_version(spec: &CommandSpec) -> String {
     let mut docs = Vec::new();
     write_command_docs(spec, &mut ReplyWriter::new(&mut docs, Protocol::Resp2));
@@ -261,7 +261,7 @@ fn first_version(spec: &CommandSpec) -> String {
     version.rsplit_once('.').expect("a patch number").0.to_owned()
 }
 
-/// The table row of one Redis command: its name or syntax, whether it is supported, and a note.
+/// Returns the table row of one Redis command: its name or syntax, whether it is supported, and a note.
 fn line(name: &str) -> String {
     let container = name.split('|').next().expect("a name");
     let Some(spec) = find(name.as_bytes()) else {
@@ -283,7 +283,7 @@ fn page() -> String {
     for (group, title) in GROUPS {
         write!(page, "## {title}\n\n| command | support | note |\n| --- | --- | --- |\n")
             .expect("a String takes every write");
-        // The rows of subcommands stand for their container.
+        // Omit a container such as CLIENT, because each of its subcommands has a row.
         let names = redis[group].iter();
         let is_container = |name: &str| {
             redis[group].iter().any(|n| n.strip_prefix(name).is_some_and(|r| r.starts_with('|')))

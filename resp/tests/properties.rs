@@ -1,4 +1,4 @@
-//! Laws of the codec, over random commands, replies, bytes and ways in which they arrive.
+//! Property tests of the codec, with random commands, replies and bytes that arrive in random pieces.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -9,10 +9,10 @@ use ringfort_resp::{
 
 type Command = Vec<Vec<u8>>;
 
-/// What a connection made of some bytes: its commands, the bytes left over, the error that ended it.
+/// The result of decoding some bytes: the commands, the bytes left over, and the error that stopped decoding, if any.
 type Outcome = (Vec<Command>, Vec<u8>, Option<ProtocolError>);
 
-/// Small bounds, so that random input passes them often.
+/// Small limits, so that random input often exceeds them.
 const LIMITS: Limits =
     Limits { bulk_bytes_max: 40, args_max: 6, inline_bytes_max: 48, command_bytes_max: 200 };
 
@@ -33,7 +33,7 @@ fn decode(limits: Limits, bytes: &[u8], cuts: &[usize]) -> Outcome {
                     buf.drain(..consumed);
                 }
                 Ok(Status::Incomplete) => break,
-                // How much of the broken command had arrived is the one thing that may differ.
+                // Omit the leftover bytes: how much of the malformed command has arrived depends on the pieces.
                 Err(error) => return (commands, Vec::new(), Some(error)),
             }
         }
@@ -59,7 +59,7 @@ fn encoded(commands: &[Command]) -> Vec<u8> {
     out
 }
 
-/// An argument quoted so that any byte may be in it.
+/// Quotes an argument for an inline command, with every byte escaped as hexadecimal.
 fn quoted(arg: &[u8]) -> Vec<u8> {
     let hex: String = arg.iter().map(|b| format!("\\x{b:02x}")).collect();
     format!("\"{hex}\"").into_bytes()
@@ -69,7 +69,7 @@ fn any_command() -> impl Strategy<Value = Command> {
     vec(vec(any::<u8>(), 0..40), 1..6)
 }
 
-/// Bytes that look like the protocol often enough to reach its corners.
+/// Generates bytes that resemble RESP closely enough to reach the decoder's edge cases.
 fn protocol_like() -> impl Strategy<Value = Vec<u8>> {
     let token = prop_oneof![
         4 => (0..6_i64).prop_map(|n| format!("*{n}\r\n").into_bytes()),
@@ -114,7 +114,7 @@ fn written(value: &Value, protocol: Protocol) -> Vec<u8> {
     out
 }
 
-/// Bytes of replies, whole, cut off or damaged.
+/// Generates a mix of complete, truncated and corrupted replies.
 fn reply_like() -> impl Strategy<Value = Vec<u8>> {
     let damaged = (any_value(), any::<prop::sample::Index>(), any::<u8>(), any::<bool>()).prop_map(
         |(value, index, byte, is_cut)| {
@@ -199,7 +199,7 @@ proptest! {
         let len = frame_len(&bytes);
         prop_assert_eq!(parse(&bytes).map(|whole| whole.map(|(_, len)| len)), len);
 
-        // The parts of an array are its elements. Compared as text, in which nan equals nan.
+        // The slices of an array must parse to its elements. Compare them as text, so that NaN equals NaN.
         if let (Ok(Some(len)), Some(b'*')) = (len, bytes.first()) {
             let (value, _) = parse(&bytes).unwrap().unwrap();
             let elements = array_elements(&bytes[..len]);

@@ -1,4 +1,6 @@
-//! Every row of the table beside a real `redis-server`: COMMAND INFO and COMMAND DOCS answer the same bytes. Without `redis-server` in the path the test passes with a note.
+//! Compares COMMAND INFO and COMMAND DOCS of every row of the command table with a real `redis-server`, byte for byte.
+//!
+//! Without `redis-server` in the path the test is skipped, unless `RINGFORT_REQUIRE_TOOLS` is set.
 
 use std::{
     io::{BufRead as _, BufReader, Read as _, Write as _},
@@ -31,22 +33,22 @@ const OWN: &[&str] = &[
     "waitaof",
 ];
 
-/// Rows whose arguments a line of the table cannot tell (`ip:port`, which is deprecated), so that their DOCS differ.
+/// Rows whose COMMAND DOCS differ, because the table's notation cannot express an argument (the deprecated `ip:port`).
 const OTHER_ARGUMENTS: &[&str] = &["client|kill"];
 
-/// Rows that have what Redis 7.2 added.
+/// Rows that include additions of Redis 7.2, and so are not compared.
 const NEWER: &[&str] = &["zrank", "zrevrank"];
 
-/// A `redis-server` of this test's own; ends with it.
+/// A `redis-server` that this test started. It is killed on drop.
 struct Redis {
     process: Child,
     stream: TcpStream,
 }
 
 impl Redis {
-    /// Starts a server on a free port; `None` when there is no `redis-server`.
+    /// Starts a server on a free port. Returns `None` if `redis-server` is not installed.
     fn start() -> Option<Self> {
-        // The free port may be taken by somebody else before the server binds it.
+        // Retry, because another process may take the free port before the server binds it.
         (0..5)
             .find_map(|_| match Self::try_start() {
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -67,7 +69,7 @@ impl Redis {
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()?;
-        // The log ends when the server does, so this waits neither blindly nor for ever.
+        // Wait for the ready line. The log ends if the server exits, so a failed start does not hang the test.
         let log = BufReader::new(process.stdout.take().expect("standard output is piped"));
         log.lines().map_while(Result::ok).any(|line| line.contains("Ready to accept"));
         match TcpStream::connect(("127.0.0.1", port)) {
@@ -113,7 +115,7 @@ fn written(protocol: Protocol, write: impl FnOnce(&mut ReplyWriter<'_>)) -> Vec<
     out
 }
 
-/// COMMAND INFO and COMMAND DOCS of one row.
+/// Returns Ringfort's replies to COMMAND INFO and COMMAND DOCS for one row.
 fn ours(protocol: Protocol, row: &CommandSpec) -> [Vec<u8>; 2] {
     let info = written(protocol, |w| {
         w.array(1);
@@ -126,7 +128,7 @@ fn ours(protocol: Protocol, row: &CommandSpec) -> [Vec<u8>; 2] {
     [info, docs]
 }
 
-/// A reply under RESP3 without a container's subcommands, which have rows of their own.
+/// Parses a RESP3 reply and removes the container's subcommands, which are compared as rows of their own.
 fn without_subcommands(reply: &[u8]) -> Value {
     let mut value = reply::parse(reply).expect("a reply").expect("a whole reply").0;
     match &mut value {

@@ -1,15 +1,25 @@
-//! The arguments of a command as the table writes them in one line, for COMMAND DOCS and for people.
+//! Parses the one-line notation in which the command table describes arguments.
+//!
+//! The result is written as the reply to COMMAND DOCS, or as the syntax shown by HELP and in the manual. An example:
 //!
 //! ```text
 //! key#0 value:string condition:oneof@2.6.12?(nx=NX xx=XX) expiration:oneof?(seconds:integer=EX keepttl=KEEPTTL)
 //! ```
 //!
-//! An argument is `name`, then what applies of: `#0` (a key, of the key specification 0), `:type` (without either it is
-//! a pure token), `=TOKEN`, `@since`, `?` (optional), `*` (multiple), `+` (its token is repeated too), `(its arguments)`.
+//! Each argument is a name, followed by any of these parts in this order:
+//!
+//! | part | meaning |
+//! | --- | --- |
+//! | `#0` | the argument is a key of key specification 0 |
+//! | `:type` | its type; an argument with neither `#` nor `:` is a pure token |
+//! | `=TOKEN` | its token, such as `EX` |
+//! | `@since` | the Redis version that added it |
+//! | `?`, `*`, `+` | it is optional; it may be repeated; its token is repeated with it |
+//! | `(...)` | its nested arguments |
 
 use crate::ReplyWriter;
 
-/// One argument, borrowed from the line.
+/// One parsed argument. Its strings are borrowed from the notation, and are empty for absent parts.
 #[derive(Debug, Default)]
 struct Argument<'a> {
     name: &'a str,
@@ -17,20 +27,20 @@ struct Argument<'a> {
     key_spec: Option<i64>,
     token: &'a str,
     since: &'a str,
-    /// `?`, `*`, `+` as far as they apply.
+    /// The characters `?`, `*` and `+` that the argument has.
     marks: &'a str,
     inner: Vec<Self>,
 }
 
-/// Redis's flags, by their marks and in Redis's order.
+/// The COMMAND DOCS flag for each character of `Argument::marks`, in Redis's order.
 const FLAGS: [(char, &str); 3] = [('?', "optional"), ('*', "multiple"), ('+', "multiple_token")];
 
-/// Writes the array of COMMAND DOCS.
+/// Writes the arguments in `line` as the `arguments` array of COMMAND DOCS.
 pub(super) fn write(line: &str, out: &mut ReplyWriter<'_>) {
     write_all(&parse(line), out);
 }
 
-/// The line as people read it: `key value [NX | XX] [EX seconds | KEEPTTL]`.
+/// Formats the arguments in `line` as the Redis manual does: `key value [NX | XX] [EX seconds | KEEPTTL]`.
 pub(super) fn syntax(line: &str) -> String {
     join(&parse(line), " ")
 }
@@ -39,7 +49,7 @@ fn parse(line: &str) -> Vec<Argument<'_>> {
     arguments(&mut { line })
 }
 
-/// Takes arguments off the front up to the end or a closing parenthesis, which it takes too.
+/// Consumes arguments from `rest`, up to its end or up to and including a closing parenthesis.
 fn arguments<'a>(rest: &mut &'a str) -> Vec<Argument<'a>> {
     let mut found = Vec::new();
     loop {
@@ -55,6 +65,7 @@ fn arguments<'a>(rest: &mut &'a str) -> Vec<Argument<'a>> {
     }
 }
 
+/// Consumes one argument from `rest`, with its nested arguments.
 fn argument<'a>(rest: &mut &'a str) -> Argument<'a> {
     let mut argument = Argument { name: take_word(rest, 0), kind: "pure-token", ..Argument::default() };
     if let Some(after) = rest.strip_prefix('#') {
@@ -68,7 +79,7 @@ fn argument<'a>(rest: &mut &'a str) -> Argument<'a> {
     }
     if let Some(after) = rest.strip_prefix('=') {
         *rest = after;
-        // A token may be a sign, such as `=` or `*`.
+        // A token may itself be a delimiter, such as `=` or `*`, so its first byte is always taken.
         argument.token = take_word(rest, 1);
     }
     if let Some(after) = rest.strip_prefix('@') {
@@ -84,7 +95,7 @@ fn argument<'a>(rest: &mut &'a str) -> Argument<'a> {
     argument
 }
 
-/// Takes what stands before the next sign; the first `from` bytes are no signs.
+/// Consumes the text before the next delimiter. The first `from` bytes are never treated as delimiters.
 fn take_word<'a>(rest: &mut &'a str, from: usize) -> &'a str {
     let signs = [' ', '#', ':', '=', '@', '?', '*', '+', '(', ')'];
     let end = rest.get(from..).and_then(|tail| tail.find(signs)).map_or(rest.len(), |at| from + at);
@@ -135,6 +146,7 @@ fn join(arguments: &[Argument<'_>], between: &str) -> String {
     arguments.iter().map(shown).collect::<Vec<_>>().join(between)
 }
 
+/// Formats one argument for [`syntax`].
 fn shown(argument: &Argument<'_>) -> String {
     let value = match argument.kind {
         "pure-token" => String::new(),

@@ -1,9 +1,9 @@
-//! What COMMAND and HELP tell of the rows of the table, in Redis's forms.
+//! Writes rows of the command table as the replies to COMMAND and HELP, in Redis's formats.
 
 use super::{CommandSpec, Keys, arguments, keyword::Keyword, spec::HiddenKeys};
 use crate::ReplyWriter;
 
-/// Writes the element of `COMMAND` and `COMMAND INFO` for one command: Redis 7's ten fields.
+/// Writes one command's element of the reply to `COMMAND` or `COMMAND INFO`: the ten fields of Redis 7.
 pub fn write_command_info(spec: &CommandSpec, out: &mut ReplyWriter<'_>) {
     out.array(10);
     out.bulk(spec.name.as_bytes());
@@ -17,6 +17,7 @@ pub fn write_command_info(spec: &CommandSpec, out: &mut ReplyWriter<'_>) {
     out.set(spec.tips.len());
     spec.tips.iter().for_each(|tip| out.bulk(tip.as_bytes()));
     out.set(spec.key_flags.len() + spec.hidden_keys.len() + spec.keyword.map_or(0, |it| it.words().len()));
+    // Write one key specification per entry of `key_flags`. They share the positions in `spec.keys` between them.
     match spec.key_flags {
         [only] => write_key_spec(spec, only, spec.keys, out),
         [target, counted] if spec.keys.count != 0 => {
@@ -38,9 +39,9 @@ pub fn write_command_info(spec: &CommandSpec, out: &mut ReplyWriter<'_>) {
     spec.subcommands.iter().for_each(|sub| write_command_info(sub, out));
 }
 
-/// Writes the pair of `COMMAND DOCS` for one command: its name and what is known of it.
+/// Writes one command's entry in the reply to `COMMAND DOCS`: its name, then its documentation.
 ///
-/// The caller writes the header first: a map of as many pairs as there are commands.
+/// The caller must first write the header of a map with one pair per command.
 pub fn write_command_docs(spec: &CommandSpec, out: &mut ReplyWriter<'_>) {
     let docs = &spec.docs;
     let (since, replaced_by) = docs.deprecated.unwrap_or_default();
@@ -55,6 +56,7 @@ pub fn write_command_docs(spec: &CommandSpec, out: &mut ReplyWriter<'_>) {
     let count = |texts: &[(&str, &str)]| texts.iter().filter(|(_, text)| !text.is_empty()).count();
 
     out.bulk(spec.name.as_bytes());
+    // Empty fields are omitted, so count the others for the map's header.
     let deprecated_fields = if since.is_empty() { 0 } else { 1 + count(&deprecation) };
     out.map(count(&texts) + deprecated_fields + lists.iter().filter(|is_empty| !**is_empty).count());
     write_texts(&texts, out);
@@ -83,7 +85,7 @@ pub fn write_command_docs(spec: &CommandSpec, out: &mut ReplyWriter<'_>) {
     }
 }
 
-/// Writes the set of flags of a command's key that is its `nth`, from 0, as `COMMAND GETKEYSANDFLAGS` shows them.
+/// Writes the flags of a command's `nth` key, counted from 0, as `COMMAND GETKEYSANDFLAGS` shows them.
 pub fn write_key_flags(spec: &CommandSpec, nth: usize, out: &mut ReplyWriter<'_>) {
     let flags = spec
         .key_flags
@@ -96,14 +98,14 @@ pub fn write_key_flags(spec: &CommandSpec, nth: usize, out: &mut ReplyWriter<'_>
     write_simple_set(flags, out);
 }
 
-/// A command with its arguments as people write them: `SET key value [NX | XX] ...`.
+/// Returns a command's syntax as the Redis manual writes it: `SET key value [NX | XX] ...`.
 pub fn syntax(spec: &CommandSpec) -> String {
     let name = spec.name.replace('|', " ").to_ascii_uppercase();
     let arguments = arguments::syntax(spec.docs.arguments);
     if arguments.is_empty() { name } else { format!("{name} {arguments}") }
 }
 
-/// Writes the reply to HELP of a container: Redis's form, with the syntax and the summary of each subcommand.
+/// Writes the reply to a container's HELP subcommand, such as CLIENT HELP: the syntax and summary of each subcommand.
 pub fn write_help(container: &CommandSpec, out: &mut ReplyWriter<'_>) {
     let name = container.name.to_ascii_uppercase();
     out.array(1 + 2 * container.subcommands.len());
@@ -128,12 +130,15 @@ fn write_simple_set(words: &[&str], out: &mut ReplyWriter<'_>) {
     }
 }
 
-/// Redis 7's form of "from argument `first` on, a range" (the last key is relative to the first unless it is negative), or of
-/// "as many as argument `count` says".
+/// Writes one key specification in Redis 7's format.
+///
+/// It is a `range` that starts at argument `keys.first`, or a `keynum` if argument `keys.count` holds the number of
+/// keys.
 fn write_key_spec(spec: &CommandSpec, flags: &[&str], keys: Keys, out: &mut ReplyWriter<'_>) {
     let index = i64::from(keys.first.max(keys.count));
     let last = i64::from(keys.last);
     let (kind, find) = if keys.count == 0 {
+        // Redis gives the last key relative to the first, unless it is counted from the end.
         let last = if last < 0 { last } else { last - index };
         ("range", [("lastkey", last), ("keystep", keys.step.into()), ("limit", 0)])
     } else {
@@ -158,6 +163,7 @@ fn write_key_spec(spec: &CommandSpec, flags: &[&str], keys: Keys, out: &mut Repl
     write_find_keys(kind, find, out);
 }
 
+/// Writes one key specification for each word that `keyword` searches for.
 fn write_keyword(keyword: Keyword, out: &mut ReplyWriter<'_>) {
     let (from, last, limit) = match keyword {
         Keyword::Streams { from } => (from, -1, 2),
@@ -192,6 +198,7 @@ fn write_find_keys(kind: &str, find: [(&str, i64); 3], out: &mut ReplyWriter<'_>
     }
 }
 
+/// Writes a key specification of the type `unknown`.
 fn write_hidden_keys(keys: &HiddenKeys, out: &mut ReplyWriter<'_>) {
     out.map(4);
     write_texts(&[("notes", keys.notes)], out);

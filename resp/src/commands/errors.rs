@@ -1,17 +1,17 @@
-//! Redis 7's errors for commands that do not exist or are not complete.
+//! Redis 7's error texts for unknown commands and for a wrong number of arguments.
 
 use super::CommandSpec;
 use super::refused::refused_error;
 
-/// How much of a name, and of all arguments together, an error repeats, bytes (Redis: `%.128s`).
+/// Maximum bytes that an error quotes of a name, and of all arguments together (Redis: `%.128s`).
 const ERROR_QUOTE_BYTES_MAX: usize = 128;
 
-/// Redis 7's error for a name that is no command: ``ERR unknown command 'foo', with args beginning with: 'a' 'b' ``.
+/// Returns Redis 7's error for an unknown command: ``ERR unknown command 'foo', with args beginning with: 'a' 'b' ``.
 ///
-/// What Ringfort refuses on purpose is answered with the reason instead ([`super::refusal`]).
+/// For a command that Ringfort deliberately does not support, the error gives the reason instead ([`super::refusal`]).
 ///
-/// `args` are the arguments after the name. Cut as Redis cuts: the name at 128 bytes, arguments until 128 bytes are
-/// quoted, each at its first NUL; CR and LF become spaces. Unlike in Redis, bytes that are not UTF-8 become U+FFFD.
+/// `args` are the arguments after the name. As in Redis, the name and the quoted arguments are truncated at 128 bytes,
+/// each string ends at its first NUL, and CR and LF become spaces. Unlike in Redis, invalid UTF-8 becomes U+FFFD.
 pub fn unknown_command_error<'a>(name: &[u8], args: impl IntoIterator<Item = &'a [u8]>) -> String {
     if let Some(error) = core::str::from_utf8(name).ok().and_then(refused_error) {
         return error;
@@ -33,9 +33,9 @@ pub fn unknown_command_error<'a>(name: &[u8], args: impl IntoIterator<Item = &'a
     )
 }
 
-/// Redis 7's error for a container's subcommand that does not exist: `ERR unknown subcommand 'foo'. Try CLIENT HELP.`
+/// Returns Redis 7's error for an unknown subcommand: `ERR unknown subcommand 'foo'. Try CLIENT HELP.`
 ///
-/// Cut and cleaned, and refused on purpose, as in [`unknown_command_error`].
+/// Like [`unknown_command_error`], it truncates and sanitises the name, and gives the reason for a deliberate refusal.
 pub fn unknown_subcommand_error(container: &CommandSpec, subcommand: &[u8]) -> String {
     let full_name = core::str::from_utf8(subcommand).map(|short| format!("{}|{short}", container.name));
     if let Some(error) = full_name.ok().and_then(|name| refused_error(&name)) {
@@ -45,14 +45,14 @@ pub fn unknown_subcommand_error(container: &CommandSpec, subcommand: &[u8]) -> S
     format!("ERR unknown subcommand '{quoted}'. Try {} HELP.", container.name.to_ascii_uppercase())
 }
 
-/// Redis 7's error for a wrong number of arguments: `ERR wrong number of arguments for 'get' command`.
+/// Returns Redis 7's error for a wrong number of arguments: `ERR wrong number of arguments for 'get' command`.
 ///
-/// `name` is the command's name in lower case; of a container's subcommand `client|setname`.
+/// `name` is the command's name in lower case, or a subcommand's full name, such as `client|setname`.
 pub fn wrong_arity_error(name: &str) -> String {
     format!("ERR wrong number of arguments for '{name}' command")
 }
 
-/// C's `%.*s`: up to `bytes_max` bytes, ending before the first NUL.
+/// Truncates `text` as C's `%.*s` does: after `bytes_max` bytes, or before the first NUL.
 fn cut(text: &[u8], bytes_max: usize) -> &[u8] {
     let text = &text[..text.len().min(bytes_max)];
     memchr::memchr(0, text).map_or(text, |end| &text[..end])
@@ -67,7 +67,7 @@ mod tests {
     use super::super::Command;
     use super::*;
 
-    /// Names and arguments with the answers of redis-server 7.0.15.
+    /// The expected errors are the replies of redis-server 7.0.15.
     #[test]
     fn unknown_commands_are_named_as_redis_names_them() {
         let y = |n: usize| "y".repeat(n);

@@ -1,18 +1,19 @@
-//! Keys that stand behind a word among a command's options.
+//! Finds keys that follow a keyword among a command's options, such as STREAMS in XREAD or STORE in SORT.
 
 use core::ops::Range;
 
-/// The word, and the argument from which on Redis's key specification looks for it.
+/// A keyword that introduces keys. `from` is the argument at which Redis's key specification starts to search for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Keyword {
-    /// The first half of what follows STREAMS.
+    /// The keys are the first half of the arguments after STREAMS. The second half are their stream IDs.
     Streams { from: u8 },
-    /// What follows the last STORE or STOREDIST.
+    /// The key is the argument after the last STORE or STOREDIST.
     Store { from: u8 },
 }
 
 impl Keyword {
-    /// Indexes of those keys among `argc` arguments.
+    /// Returns the indexes of the keys that this keyword introduces among `argc` arguments. `arg` returns an argument
+    /// by index.
     pub(super) fn keys<'a>(self, argc: usize, arg: impl Fn(usize) -> &'a [u8]) -> Range<usize> {
         match self {
             Self::Streams { .. } => streams(argc, arg),
@@ -20,7 +21,7 @@ impl Keyword {
         }
     }
 
-    /// How the command uses them.
+    /// Returns the flags of the key specification, which say how the command uses these keys.
     pub(super) fn flags(self) -> &'static [&'static str] {
         match self {
             Self::Streams { .. } => &["RO", "access"],
@@ -28,7 +29,7 @@ impl Keyword {
         }
     }
 
-    /// Each has a key specification.
+    /// Returns the words to search for. COMMAND INFO lists one key specification for each.
     pub(super) fn words(self) -> &'static [&'static str] {
         match self {
             Self::Streams { .. } => &["STREAMS"],
@@ -37,11 +38,12 @@ impl Keyword {
     }
 }
 
-/// As in Redis, a zero byte ends an option.
+/// Whether `arg` is the option `name`, ignoring case. As in Redis, the comparison ends at the first NUL.
 fn is_option(arg: &[u8], name: &str) -> bool {
     arg.split(|byte| *byte == 0).next().is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()))
 }
 
+/// Returns the indexes of the keys of XREAD or XREADGROUP. The range is empty unless every key has a stream ID.
 fn streams<'a>(argc: usize, arg: impl Fn(usize) -> &'a [u8]) -> Range<usize> {
     let mut at = 1;
     while at < argc {
@@ -50,11 +52,13 @@ fn streams<'a>(argc: usize, arg: impl Fn(usize) -> &'a [u8]) -> Range<usize> {
             let rest = argc - at - 1;
             return if rest.is_multiple_of(2) { at + 1..at + 1 + rest / 2 } else { 0..0 };
         }
+        // Skip the values of options too, so that a group or consumer called "streams" is not mistaken for the keyword.
         at += 1 + usize::from(is("count") || is("block")) + 2 * usize::from(is("group"));
     }
     0..0
 }
 
+/// Returns the index of the destination of GEORADIUS or GEORADIUSBYMEMBER, searching from `at`, or an empty range.
 fn geo_target<'a>(mut at: usize, argc: usize, arg: impl Fn(usize) -> &'a [u8]) -> Range<usize> {
     let mut target = 0..0;
     while at + 1 < argc {
@@ -67,7 +71,7 @@ fn geo_target<'a>(mut at: usize, argc: usize, arg: impl Fn(usize) -> &'a [u8]) -
     target
 }
 
-/// The index of the destination of SORT, if it has one: what stands behind the last STORE.
+/// Returns the index of SORT's destination, the argument after the last STORE, or an empty range if there is none.
 pub(super) fn sort_target<'a>(argc: usize, arg: impl Fn(usize) -> &'a [u8]) -> Range<usize> {
     let (mut at, mut target) = (2, 0..0);
     while at + 1 < argc {
@@ -75,6 +79,7 @@ pub(super) fn sort_target<'a>(argc: usize, arg: impl Fn(usize) -> &'a [u8]) -> R
         if is("store") {
             target = at + 1..at + 2;
         }
+        // Skip the values of options too, so that a pattern or key called "store" is not mistaken for the keyword.
         at += 1 + usize::from(is("store") || is("by") || is("get")) + 2 * usize::from(is("limit"));
     }
     target

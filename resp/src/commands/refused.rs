@@ -1,6 +1,6 @@
-//! Commands of Redis that Ringfort does not have, and what to do instead.
+//! Redis commands that Ringfort deliberately does not support, with the reason that clients and the manual are given.
 
-/// Full name, and why not or what to do instead.
+/// Pairs of a command's full name and the reason or alternative, ordered by name.
 const REFUSED: &[(&str, &str)] = &[
     ("acl|cat", USERS),
     ("acl|deluser", USERS),
@@ -65,12 +65,12 @@ const TRANSFER: &str = "use `ringfort transfer` to hand leaderships over";
 const MEMORY: &str = "INFO memory and `ringfort status` tell what is known";
 const REPLICATION: &str = "replicas follow by Raft, among Ringfort's own nodes";
 
-/// Why a command, or a subcommand under its full name (`cluster|meet`), is refused; `None` when nothing is said of it.
+/// Returns why a command or subcommand (`cluster|meet`) is not supported, or `None` if it is not listed as refused.
 pub fn refusal(name: &str) -> Option<&'static str> {
     REFUSED.iter().find(|(refused, _)| refused.eq_ignore_ascii_case(name)).map(|(_, why)| *why)
 }
 
-/// The error reply to a command that is refused.
+/// Returns the error reply for a deliberately unsupported command, or `None` for any other name.
 pub(super) fn refused_error(name: &str) -> Option<String> {
     let why = refusal(name)?;
     Some(format!("ERR {} is not supported: {why}", name.replace('|', " ").to_ascii_uppercase()))

@@ -1,4 +1,5 @@
-//! One row of the table, and the builder that writes rows.
+//! [`CommandSpec`], one row of the command table, and the `const` builder methods that the table uses to write its
+//! rows.
 
 use core::iter::{Chain, StepBy};
 use core::ops::Range;
@@ -8,44 +9,46 @@ use super::errors::{unknown_subcommand_error, wrong_arity_error};
 use super::keyword::{Keyword, sort_target};
 use crate::decimal::parse_i64;
 
-/// Who answers a command.
+/// Where a command is executed, which determines how it is routed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
-    /// The session that holds the connection (PING, HELLO, CLIENT, COMMAND, ...).
+    /// The client's session answers the command itself (PING, HELLO, CLIENT, COMMAND, ...).
     Connection,
-    /// The partition of its key or keys, which all lie in one slot.
+    /// One partition executes the command. All of its keys must be in one slot.
     Slot,
-    /// Several keys that may be split by partition and joined again (MGET, MSET, DEL, UNLINK, EXISTS, TOUCH).
+    /// The command may be split by partition, and the replies joined (MGET, MSET, DEL, UNLINK, EXISTS, TOUCH).
     Split,
-    /// Every partition; the answers are joined: summed (DBSIZE), put behind one another (KEYS), and so on.
+    /// Every partition executes the command, and the replies are joined, for example summed (DBSIZE) or concatenated
+    /// (KEYS).
     AllPartitions,
-    /// The partition of the slot that its cursor names (SCAN).
+    /// The command goes to the partition of the slot that its cursor names (SCAN).
     Cursor,
 }
 
-/// Positions of the keys among the arguments; 0 is the command's name.
+/// The positions of a command's keys among its arguments. Index 0 is the command's name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Keys {
-    /// First key; 0 when the command has none.
+    /// Index of the first key, or 0 if no key has a fixed position.
     pub first: u16,
-    /// Last key; negative counts from the end (-1 is the last argument).
+    /// Index of the last key. A negative index counts from the end, so -1 is the last argument.
     pub last: i16,
     /// Distance from one key to the next.
     pub step: u16,
-    /// The argument that says how many keys stand behind it; 0: the others say where the keys are. Else those are 0, as in
-    /// Redis, or tell of the one key that stands before it.
+    /// Index of the `numkeys` argument, which says how many keys follow it, or 0 if the command has none.
+    ///
+    /// With such an argument, the other fields are 0 as in Redis, or describe the one destination key before it.
     pub count: u16,
 }
 
-/// Indexes of keys, ascending: those at fixed positions, then those that other arguments tell of.
+/// The indexes of a command's keys, ascending: first those at fixed positions, then those found from other arguments.
 pub type KeyIndexes = Chain<StepBy<Range<usize>>, Range<usize>>;
 
 impl Keys {
-    /// A command without keys.
+    /// The positions for a command without keys.
     pub const NONE: Self = Self { first: 0, last: 0, step: 0, count: 0 };
 
-    /// Indexes of the keys that stand at fixed positions among `argc` arguments (the name included), ascending; none is `argc`
-    /// or above.
+    /// Returns the ascending indexes of the keys at fixed positions, for `argc` arguments including the name. Every
+    /// index is below `argc`.
     #[inline]
     pub fn indexes(self, argc: usize) -> StepBy<Range<usize>> {
         let from_end = if self.last < 0 { argc } else { 0 };
@@ -53,7 +56,8 @@ impl Keys {
         (usize::from(self.first)..argc.min(end)).step_by(usize::from(self.step.max(1)))
     }
 
-    /// Those of the keys that an argument counts. A number that is none, or more than there are, leaves none.
+    /// Returns the indexes of the keys that follow the `numkeys` argument. The range is empty if that argument is not a
+    /// valid count, or exceeds the remaining arguments.
     fn counted<'a>(self, argc: usize, arg: impl Fn(usize) -> &'a [u8]) -> Range<usize> {
         let first = usize::from(self.count) + 1;
         let count = if first <= argc { parse_i64(arg(first - 1)) } else { None };
@@ -62,71 +66,77 @@ impl Keys {
     }
 }
 
-/// What is known of one command, or of one subcommand of a container (CLIENT, CONFIG, OBJECT, ...).
+/// The description of one command, or of one subcommand of a *container* such as CLIENT, CONFIG or OBJECT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CommandSpec {
-    /// Its number; a subcommand has its container's.
+    /// The command's number. A subcommand has the number of its container.
     pub command: Command,
-    /// Its name in lower case; of a subcommand `client|list`.
+    /// The name in lower case. A subcommand has its full name, such as `client|list`.
     pub name: &'static str,
-    /// As in Redis: exact count of arguments, the name included (of a subcommand both names); negative: at least so many.
+    /// The number of arguments, including the command's name and any subcommand's name. As in Redis, -N means at least
+    /// N.
     pub arity: i16,
-    /// Who answers it.
+    /// Where the command is executed.
     pub scope: Scope,
-    /// Whether it may change the keyspace: whether `write` is among the flags.
+    /// Whether the command may change the keyspace, that is, whether it has the `write` flag.
     pub is_write: bool,
-    /// Whether `blocking` is among the flags.
+    /// Whether the command has the `blocking` flag.
     pub is_blocking: bool,
-    /// Whether `noscript` is among the flags.
+    /// Whether the command has the `noscript` flag, which forbids it in scripts.
     pub is_noscript: bool,
     is_denyoom: bool,
     /// Redis's command flags, as COMMAND shows them.
     pub flags: &'static [&'static str],
-    /// Its key positions.
+    /// The positions of the command's keys.
     pub keys: Keys,
     /// The subcommands of a container, ordered by name; empty for every other command.
     pub subcommands: &'static [Self],
-    /// The feature level that brought it: a cluster at a lower one refuses it. Of interest where a partition executes it.
+    /// The feature level that introduced the command. A cluster at a lower level refuses it. This matters for commands
+    /// that a partition executes.
     pub feature_level: u16,
-    /// Redis's ACL categories without `@`, but for those that the flags imply.
+    /// Redis's ACL categories without `@`, except those that the flags imply.
     pub(super) acl: &'static [&'static str],
     /// Redis's tips for clients and proxies.
     pub(super) tips: &'static [&'static str],
-    /// How it uses its keys: the flags of Redis's key specifications. The only one has the positions of `keys`; of
-    /// several, each has the position of one key, in order, and the last one also those of all other keys.
+    /// The flags of each of Redis's key specifications, which say how the command uses its keys.
+    ///
+    /// A single entry covers all positions in `keys`. With several entries, each covers one key, in order, and the last
+    /// also covers all remaining keys.
     pub(super) key_flags: &'static [&'static [&'static str]],
-    /// Redis's remark on the key specification.
+    /// The `notes` field of Redis's key specification.
     pub(super) key_notes: Option<&'static str>,
-    /// Key specifications behind those of `key_flags`.
+    /// Key specifications of the type `unknown`, which COMMAND INFO lists after the others.
     pub(super) hidden_keys: &'static [HiddenKeys],
+    /// The keyword that introduces further keys, if the command has one.
     pub(super) keyword: Option<Keyword>,
     pub(super) docs: Docs,
 }
 
-/// Keys whose positions no specification can tell.
+/// Keys whose positions a key specification cannot describe, such as those that SORT's patterns refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct HiddenKeys {
     pub(super) notes: &'static str,
     pub(super) flags: &'static [&'static str],
 }
 
-/// What COMMAND DOCS tells, in Redis's words.
+/// The fields of COMMAND DOCS, with Redis's texts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Docs {
     pub(super) summary: &'static str,
-    /// The version of Redis (RINGFORT: of Ringfort, DELIFEQ: of Valkey) that had it first.
+    /// The Redis version that introduced the command. For RINGFORT it is a Ringfort version, and for DELIFEQ a Valkey
+    /// version.
     pub(super) since: &'static str,
     pub(super) group: &'static str,
     pub(super) complexity: &'static str,
-    /// Since which version it is deprecated, and what replaces it.
+    /// The version that deprecated the command, and its replacement.
     pub(super) deprecated: Option<(&'static str, &'static str)>,
-    /// Version and change.
+    /// Pairs of a version and what it changed.
     pub(super) history: &'static [(&'static str, &'static str)],
-    /// Its arguments; see [`super::arguments`].
+    /// The arguments, in the notation of [`super::arguments`].
     pub(super) arguments: &'static str,
 }
 
-/// A row without flags, keys and words; the functions below add them.
+/// Creates a row without flags, keys or documentation. The builder methods of [`CommandSpec`] add them.
 pub(super) const fn row(command: Command, name: &'static str, arity: i16, scope: Scope) -> CommandSpec {
     CommandSpec {
         command,
@@ -160,6 +170,7 @@ pub(super) const fn row(command: Command, name: &'static str, arity: i16, scope:
 }
 
 impl CommandSpec {
+    /// Sets Redis's command flags, and derives the boolean fields from them.
     pub(super) const fn flags(mut self, flags: &'static [&'static str]) -> Self {
         self.flags = flags;
         let mut i = 0;
@@ -183,11 +194,12 @@ impl CommandSpec {
         self
     }
 
-    /// Its only key is the first argument.
+    /// Declares the first argument to be the only key.
     pub(super) const fn key(self, flags: &'static [&'static [&'static str]; 1]) -> Self {
         self.keys_at(1, 1, 1, flags)
     }
 
+    /// Declares keys at fixed positions. The arguments mean the same as the fields of [`Keys`].
     pub(super) const fn keys_at(
         mut self,
         first: u16,
@@ -200,7 +212,7 @@ impl CommandSpec {
         self
     }
 
-    /// An argument says how many keys stand behind it.
+    /// Declares that argument `count` says how many keys follow it, as in SINTERCARD.
     pub(super) const fn counted_keys(
         mut self,
         count: u16,
@@ -211,7 +223,7 @@ impl CommandSpec {
         self
     }
 
-    /// Its first key is the first argument; the next one says how many others stand behind it.
+    /// Declares a destination key as the first argument, followed by a count and that many keys, as in ZUNIONSTORE.
     pub(super) const fn target_and_counted_keys(
         mut self,
         flags: &'static [&'static [&'static str]; 2],
@@ -231,7 +243,7 @@ impl CommandSpec {
         self
     }
 
-    /// Came with this feature level.
+    /// Sets the feature level that introduced the command.
     pub(super) const fn level(mut self, level: u16) -> Self {
         self.feature_level = level;
         self
@@ -279,17 +291,17 @@ impl CommandSpec {
         self
     }
 
-    /// Whether it is refused when memory is full.
+    /// Whether the command has the `denyoom` flag, and so is refused when memory is full.
     pub fn may_need_memory(&self) -> bool {
         self.is_denyoom
     }
 
-    /// Whether any of its arguments can be a key.
+    /// Whether any of the command's arguments can be a key.
     pub fn has_keys(&self) -> bool {
         self.keys != Keys::NONE || self.keyword.is_some()
     }
 
-    /// The read that does the same if no destination is named.
+    /// Returns the read-only command that does the same when no destination is given, such as SORT_RO for SORT.
     #[inline]
     pub fn without_destination(&self) -> Option<Command> {
         match self.command {
@@ -306,10 +318,11 @@ impl CommandSpec {
         if self.arity >= 0 { argc == arity } else { argc >= arity }
     }
 
-    /// Its place in [`rows`](super::rows).
+    /// Returns this row's index in [`rows`](super::rows). An internal command gets the index of the client command that
+    /// it serves.
     #[inline]
     pub fn row(&self) -> usize {
-        // A subcommand has no key where its name stands.
+        // If argument 1 is a key, it is not a subcommand's name, so no search among subcommands is needed.
         match self.keys.first {
             1 => usize::from(super::FIRST_ROWS[usize::from(super::ROWS[self.command as usize])]),
             _ => self.searched_row(),
@@ -318,6 +331,7 @@ impl CommandSpec {
 
     #[inline(never)]
     fn searched_row(&self) -> usize {
+        // Internal commands are not in `SPECS`, so map each to a client command first.
         let listed = match self.command {
             Command::PutBack => Command::LPush,
             Command::SlotCount | Command::SlotKeys => Command::Cluster,
@@ -332,13 +346,14 @@ impl CommandSpec {
         usize::from(super::FIRST_ROWS[container]) + place
     }
 
-    /// Indexes of those of its keys that stand at fixed positions; see [`Keys::indexes`].
+    /// Returns the indexes of the command's keys at fixed positions. See [`Keys::indexes`].
     pub fn keys(&self, argc: usize) -> StepBy<Range<usize>> {
         self.keys.indexes(argc)
     }
 
-    /// Indexes of all its keys among `argc` arguments (the name included), ascending; none is `argc` or above. `arg`: the
-    /// argument of an index.
+    /// Returns the ascending indexes of all of the command's keys, for `argc` arguments including the name.
+    ///
+    /// `arg` returns an argument by its index. Every returned index is below `argc`.
     #[inline]
     pub fn keys_among<'a>(&self, argc: usize, arg: impl Fn(usize) -> &'a [u8]) -> KeyIndexes {
         self.keys(argc).chain(match self.command {
@@ -348,20 +363,22 @@ impl CommandSpec {
         })
     }
 
-    /// The subcommand of a container, by its short name in any case.
+    /// Finds a subcommand of this container by its short name, ignoring case.
     pub fn subcommand(&self, name: &[u8]) -> Option<&'static Self> {
         self.subcommands.iter().find(|sub| sub.short_name().as_bytes().eq_ignore_ascii_case(name))
     }
 
-    /// Of a subcommand what stands behind its container's name, of a command its name.
+    /// Returns the name without its container: `list` for `client|list`, and `get` for `get`.
     pub fn short_name(&self) -> &'static str {
         self.name.split_once('|').map_or(self.name, |(_, short)| short)
     }
 
-    /// The row that tells of a command with these arguments (its name not among them): its own, or its subcommand's.
+    /// Checks the number of arguments, and returns the row that applies: this one, or that of the named subcommand.
+    ///
+    /// `args` are the arguments after the command's name.
     ///
     /// # Errors
-    /// Redis's reply to a subcommand that does not exist or to a wrong number of arguments.
+    /// The subcommand is unknown, or the number of arguments is wrong. The error is Redis's reply text.
     pub fn judge<'a>(
         &'static self,
         mut args: impl ExactSizeIterator<Item = &'a [u8]>,
@@ -373,7 +390,7 @@ impl CommandSpec {
         {
             spec = self.subcommand(name).ok_or_else(|| unknown_subcommand_error(self, name))?;
         }
-        // Pairs of key or field and value, of which Redis checks that they are whole.
+        // These commands take pairs of a key or field and a value. Redis reports an incomplete pair as an arity error.
         let is_half_a_pair = match spec.command {
             Command::MSet | Command::MSetNx => argc.is_multiple_of(2),
             Command::HSet | Command::HMSet => !argc.is_multiple_of(2),
@@ -385,7 +402,7 @@ impl CommandSpec {
         Ok(spec)
     }
 
-    /// Its ACL categories without `@`, in Redis's order.
+    /// Returns the command's ACL categories without `@`, including those that its flags imply, in Redis's order.
     pub fn categories(&self) -> impl Iterator<Item = &'static str> {
         ACL_CATEGORIES.into_iter().filter(|category| {
             let has = |flag| self.flags.contains(&flag);

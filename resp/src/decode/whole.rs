@@ -1,22 +1,26 @@
-//! The usual case of decoding: a command that is all there, of moderate size, and written as client libraries write it.
+//! The fast path of decoding, for a command that has arrived whole, is of moderate size, and is an array of bulk
+//! strings as client libraries send it.
 
 use core::ops::Range;
 
-/// Most arguments, so that to try again with each byte that comes is cheap.
+/// Maximum number of arguments. The fast path keeps no state, so this bounds the work that is wasted on an incomplete
+/// command.
 const ARGS_MAX: usize = 64;
 
-/// Longest line of a header that [`split_whole`] takes, without its end.
+/// Longest header line that [`split_whole`] accepts, in bytes without its line ending: the type byte and five digits.
 pub(super) const HEADER_BYTES_MAX: usize = 6;
 
-/// Appends where in `buf` the arguments of the command at `start` stand, and returns its end.
+/// Appends the ranges in `buf` of the arguments of the command at `start`, and returns the offset of the command's end.
 ///
-/// `None`: nothing is appended, and only a [`CommandDecoder`](super::CommandDecoder) can tell what stands there. What this takes
-/// is within the default limits, has a name, and means the same to that.
+/// Returns `None` and appends nothing if the command is incomplete, malformed or unusual. The caller must then use a
+/// [`CommandDecoder`](super::CommandDecoder). An accepted command is within the default limits, has at least its name,
+/// and has the same arguments as that decoder would find.
 #[inline]
 pub fn split_whole(buf: &[u8], start: usize, args: &mut Vec<Range<usize>>) -> Option<usize> {
     let (count @ 1..=ARGS_MAX, mut rest) = header(b'*', buf.get(start..)?)? else { return None };
     let before = args.len();
     for _ in 0..count {
+        // Skip the argument and the two bytes after it. Like Redis, do not check that they are CR LF.
         let Some((len, [_, _, next @ ..])) =
             header(b'$', rest).and_then(|(len, arg)| Some((len, arg.get(len..)?)))
         else {
@@ -30,7 +34,7 @@ pub fn split_whole(buf: &[u8], start: usize, args: &mut Vec<Range<usize>>) -> Op
     Some(buf.len() - rest.len())
 }
 
-/// The number in a line of that kind, and what follows the line.
+/// Parses a header line with the type byte `kind`. Returns its number and the bytes after the line.
 #[inline(always)]
 fn header(kind: u8, bytes: &[u8]) -> Option<(usize, &[u8])> {
     let value = |digit: &u8| usize::from(digit - b'0');
@@ -45,6 +49,7 @@ fn header(kind: u8, bytes: &[u8]) -> Option<(usize, &[u8])> {
     }
 }
 
+/// Parses a header line with three to five digits. The caller has checked the type byte and the first digit.
 fn long_header(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let mut number = 0;
     for at in 1..=HEADER_BYTES_MAX {

@@ -1,4 +1,4 @@
-//! Bitmaps.
+//! The rows of the bitmap commands.
 
 use super::{Command, CommandSpec, Scope, row};
 use crate::level::SCRIPTS;

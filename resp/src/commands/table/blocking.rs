@@ -1,4 +1,4 @@
-//! Pops of lists and sorted sets that wait.
+//! The rows of the blocking pops and moves of lists and sorted sets.
 
 use super::{Command, CommandSpec, Scope, row};
 use crate::level::SCRIPTS;

@@ -1,4 +1,4 @@
-//! Redis Cluster.
+//! The rows of the Redis Cluster commands.
 
 use super::{Command, CommandSpec, Scope, row};
 

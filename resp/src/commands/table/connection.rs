@@ -1,4 +1,4 @@
-//! The connection.
+//! The rows of the commands that manage a connection.
 
 use super::{Command, CommandSpec, Scope, row};
 

@@ -1,4 +1,4 @@
-//! Fields of hashes that expire.
+//! The rows of the commands for expiring hash fields.
 
 use super::{Command, CommandSpec, Scope, row};
 use crate::level::SCRIPTS;

@@ -1,4 +1,4 @@
-//! Keys of any type.
+//! The rows of the commands that work on keys of any type.
 
 use super::{Command, CommandSpec, Scope, row};
 use crate::{

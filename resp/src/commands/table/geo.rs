@@ -1,4 +1,4 @@
-//! Places.
+//! The rows of the geospatial commands.
 
 use super::{Command, CommandSpec, Scope, row};
 use crate::commands::keyword::Keyword;

@@ -1,4 +1,4 @@
-//! Hashes.
+//! The rows of the hash commands.
 
 use super::{Command, CommandSpec, Scope, row};
 use crate::level::COLLECTIONS;

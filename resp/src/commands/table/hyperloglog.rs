@@ -1,4 +1,4 @@
-//! HyperLogLog.
+//! The rows of the HyperLogLog commands.
 
 use super::{Command, CommandSpec, Scope, row};
 use crate::level::SCRIPTS;

@@ -1,4 +1,4 @@
-//! Lists.
+//! The rows of the list commands that do not block.
 
 use super::{Command, CommandSpec, Scope, row};
 use crate::level::LISTS;

@@ -1,8 +1,8 @@
-//! The rows of the table, a file for each of Redis's groups of commands.
+//! The rows of the command table, with one file for each of Redis's command groups.
 //!
-//! Redis's own commands carry the values of Redis 7.0.15; a test compares each with a running server.
-//! `scripts/command-row` prints the row of a command as such a server describes it.
-//! What 7.0.15 lacks follows the documentation of the version that brought it.
+//! Redis's own commands have the values of Redis 7.0.15, and a test compares each row with a running server.
+//! `scripts/command-row` prints a command's row from such a server's description. Commands that 7.0.15 lacks follow the
+//! documentation of the version that introduced them.
 
 mod bitmap;
 mod blocking;
@@ -48,7 +48,8 @@ const GROUPS: &[&[CommandSpec]] = &[
     transactions::ROWS,
 ];
 
-/// What a partition executes for a command of the connection; no name leads here.
+/// Internal commands, which a partition executes on behalf of a session or its leader. `lookup` does not find them, so
+/// clients cannot call them.
 pub(super) static INTERNAL: [CommandSpec; 12] = [
     row(Command::PutBack, "lpush", -4, Scope::Slot).flags(&["write"]).level(SCRIPTS),
     row(Command::SlotCount, "cluster|countkeysinslot", 3, Scope::Slot).flags(&["stale"]),
@@ -83,7 +84,7 @@ pub(super) static SPECS: [CommandSpec; LEN] = {
     while group < GROUPS.len() {
         let mut i = 0;
         while i < GROUPS[group].len() {
-            // Insertion sort.
+            // Insertion sort, because the standard library's sorts cannot run at compile time.
             let (name, mut at) = (padded(GROUPS[group][i].name), len);
             while at > 0 && name < names[at - 1] {
                 (names[at], specs[at]) = (names[at - 1], specs[at - 1]);

@@ -1,4 +1,4 @@
-//! Channels.
+//! The rows of the pub/sub commands.
 
 use super::{Command, CommandSpec, Scope, row};
 use crate::level::SCRIPTS;

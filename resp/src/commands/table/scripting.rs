@@ -1,4 +1,4 @@
-//! Scripts and functions.
+//! The rows of the commands for scripts and functions.
 
 use super::{Command, CommandSpec, Scope, row};
 use crate::level::SCRIPTS;

@@ -1,4 +1,4 @@
-//! The server.
+//! The rows of the server management commands.
 
 use super::{Command, CommandSpec, Scope, row};
 use crate::level::TRANSACTIONS;

@@ -1,4 +1,4 @@
-//! Sets.
+//! The rows of the set commands.
 
 use super::{Command, CommandSpec, Scope, row};
 use crate::level::COLLECTIONS;

@@ -1,4 +1,4 @@
-//! Sorted sets.
+//! The rows of the sorted set commands that do not block.
 
 use super::{Command, CommandSpec, Scope, row};
 use crate::level::LISTS;

@@ -1,4 +1,4 @@
-//! Streams.
+//! The rows of the stream commands.
 
 use super::{Command, CommandSpec, Scope, row};
 use crate::commands::keyword::Keyword;

@@ -1,4 +1,4 @@
-//! Strings.
+//! The rows of the string commands.
 
 use super::{Command, CommandSpec, Scope, row};
 

@@ -1,4 +1,4 @@
-//! Transactions.
+//! The rows of the transaction commands.
 
 use super::{Command, CommandSpec, Scope, row};
 use crate::level::TRANSACTIONS;
