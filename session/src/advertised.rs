@@ -1,20 +1,22 @@
-//! What a proxy shows to cluster-aware clients: one node with all slots, itself. So they do not go around it.
+//! The address that a proxy advertises. To cluster-aware clients it appears as one node with all slots, so that they do
+//! not bypass it.
 
 use core::net::SocketAddr;
 
 /// How a proxy answers CLUSTER.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Advertised {
-    /// The `HOST:PORT` that it tells; `None`: the address to which the client came.
+    /// The `HOST:PORT` to advertise; `None` for the address that the client connected to.
     pub announce: Option<String>,
-    /// The same for TLS clients; `None`: the host of `announce`, with the port to which the client came.
+    /// The `HOST:PORT` to advertise to TLS clients; `None` for the host of `announce` with the port that the client
+    /// connected to.
     pub tls_announce: Option<String>,
-    /// Whether it refuses CLUSTER, as a Redis outside of a cluster does.
+    /// Whether the proxy refuses CLUSTER, as a standalone Redis does.
     pub refuses_cluster: bool,
 }
 
 impl Advertised {
-    /// The address that is told to a client which came to `local`.
+    /// Returns the address to advertise to a client that connected to `local`.
     pub fn address(&self, local: &str, is_tls: bool) -> String {
         if let Some(given) = if is_tls { &self.tls_announce } else { &self.announce } {
             return given.clone();

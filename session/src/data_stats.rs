@@ -4,25 +4,27 @@ use parking_lot::Mutex;
 use ringfort_wire::worker_stats::KeyEvents;
 use std::collections::BTreeMap;
 
-/// The figures of one port.
+/// The data stats of one port.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DataStats {
-    /// What happened to keys.
+    /// Counts of hits, misses, expirations and evictions.
     pub events: KeyEvents,
-    /// The partitions that the port serves: it has their share of `maxmemory`.
+    /// Number of partitions that the port serves, which determines its share of `maxmemory`.
     pub partitions: u64,
-    /// Their logical bytes.
+    /// Logical bytes of those partitions.
     pub used_bytes: u64,
-    /// The most that those have been.
+    /// The highest value of `used_bytes` so far.
     pub peak_bytes: u64,
-    /// Memory of the nodes behind the port.
+    /// Resident memory of the nodes behind the port, bytes.
     pub resident_bytes: u64,
-    /// Logical bytes of all their replicas.
+    /// Logical bytes of all replicas on the nodes behind the port.
     pub replica_bytes: u64,
 }
 
-/// The counts that each port of a process has shown. The workers of a proxy hear of the same events at different moments, and a
-/// monitor takes a count that falls for a restart.
+/// The highest counts that each port of a process has shown, which keeps them from decreasing.
+///
+/// A proxy's workers learn of the same events at different times, and monitoring tools take a falling counter for a
+/// restart.
 #[derive(Debug, Default)]
 pub(crate) struct Shown(Mutex<BTreeMap<u16, Baseline>>);
 
@@ -33,7 +35,7 @@ struct Baseline {
 }
 
 impl Shown {
-    /// What to show of these counts.
+    /// Returns the counts to show: the highest seen so far, less those at the last reset.
     pub(crate) fn since_reset(&self, port: u16, events: KeyEvents) -> KeyEvents {
         let mut ports = self.0.lock();
         let baseline = ports.entry(port).or_default();
@@ -41,7 +43,7 @@ impl Shown {
         baseline.highest.zip(baseline.at_reset, u64::saturating_sub)
     }
 
-    /// CONFIG RESETSTAT.
+    /// Restarts a port's counts from zero, for CONFIG RESETSTAT.
     pub(crate) fn reset(&self, port: u16, events: KeyEvents) {
         self.0.lock().insert(port, Baseline { highest: events, at_reset: events });
     }

@@ -1,15 +1,16 @@
-//! Finds out what new libraries of functions register. The process that holds the client does that, so the meta group runs no Lua.
+//! Finds out which functions a new library registers. The process that serves the client does this, so that the meta
+//! group runs no Lua.
 
 use ringfort_script::{Engine, Limits, Registered, library_name};
 use ringfort_wire::functions::{FUNCTIONS_MAX, Function, LIBRARIES_BYTES_MAX, Library, TOO_LARGE};
 
-/// Of the code that registers functions. The engine allows it far fewer units.
+/// Limits for a library's registration code. The engine itself allows it far fewer units.
 const LIMITS: Limits = Limits { units: 50_000_000, bytes: 256 << 20 };
 
-/// A library whose functions are not known yet.
+/// Creates a library from its code, with the name from its first line and no functions yet.
 ///
 /// # Errors
-/// Its first line is wrong: the client's error.
+/// The code is too large, or its first line is invalid. The text is the client's error reply.
 pub fn named(code: &[u8]) -> Result<Library, String> {
     if LIBRARIES_BYTES_MAX < code.len() {
         return Err(TOO_LARGE.to_owned());
@@ -22,10 +23,11 @@ pub fn named(code: &[u8]) -> Result<Library, String> {
     })
 }
 
-/// Runs the code of libraries and notes their functions. It does not pause, and may take milliseconds for each.
+/// Runs each library's code and records the functions that it registers. This does not yield, and may take milliseconds
+/// per library.
 ///
 /// # Errors
-/// The client's error.
+/// A library fails to compile or run, or the libraries exceed a limit. The text is the client's error reply.
 pub fn examine(libraries: &mut [Library]) -> Result<(), String> {
     let (mut engine, mut bytes, mut functions) = (Engine::default(), 0, 0);
     for library in libraries {

@@ -1,10 +1,11 @@
 //! What a Redis client talks to, on a proxy or on a node: its connection's state, and what connections share.
 //!
 //! The crate has no sockets and no runtime. The *host*, a worker of a proxy or of a node, pushes the client's bytes into a
-//! [`Session`], takes out the commands that need data, and gives their replies back in any order. The session answers all
+//! [`Session`], takes out the commands that need data, and passes their replies back in any order. The session answers
+//! all
 //! other commands itself, and writes the replies in request order.
 //!
-//! Three commands show the ways through it:
+//! Three commands illustrate the paths through it:
 //!
 //! - HSET has one key and needs nothing but its partition, so it takes the fast path (`fast_path.rs`). Everything else
 //!   takes the general path, [`Session::next`], where `dispatch.rs` chooses a handler.

@@ -1,6 +1,6 @@
 //! Metrics as text for Prometheus (exposition format 0.0.4): the writer, and what nodes and proxies have in common.
 //!
-//! Names begin with `ringfort_`, say their unit (`_seconds`, `_bytes`), and end with `_total` when they only grow.
+//! Names start with `ringfort_`, include their unit (`_seconds`, `_bytes`), and end with `_total` if they only grow.
 
 use crate::clients::{Clients, DisconnectReason};
 use crate::stats::{CommandSnapshot, Histogram, bucket_end_us};
@@ -9,15 +9,15 @@ use core::fmt::{Display, Write as _};
 /// The media type of the text.
 pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Shortest duration that a histogram tells apart, µs; each bucket is twice as long as the one before.
+/// Upper bound of a histogram's first bucket, µs. Each further bound is twice the previous one.
 const SHORTEST_US: u64 = 16;
 
-/// What a metric does.
+/// The Prometheus type of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// It only grows, from 0 at the start of the process.
+    /// A value that only grows, from 0 at the start of the process.
     Counter,
-    /// It goes up and down.
+    /// A value that goes up and down.
     Gauge,
     /// Durations by buckets.
     Histogram,
@@ -41,24 +41,25 @@ pub struct Exposition {
 }
 
 impl Exposition {
-    /// Begins a metric. `help` is one line.
+    /// Starts a metric family. `help` must be a single line.
     pub fn family(&mut self, name: &'static str, kind: Kind, help: &str) {
         self.name = name;
         self.push(format_args!("# HELP {name} {help}\n# TYPE {name} {}\n", kind.as_str()));
     }
 
-    /// A value of the metric begun last. Label values are names, without quotes, backslashes and line ends.
+    /// Writes a sample of the current family. Label values are not escaped, so they must not contain quotes,
+    /// backslashes or newlines.
     pub fn sample(&mut self, labels: &[(&str, &str)], value: impl Display) {
         self.line("", labels, value);
     }
 
-    /// A metric with one value.
+    /// Writes a family with a single unlabelled sample.
     pub fn single(&mut self, name: &'static str, kind: Kind, help: &str, value: impl Display) {
         self.family(name, kind, help);
         self.sample(&[], value);
     }
 
-    /// Durations of the metric begun last; `micros` is their sum.
+    /// Writes a histogram of the current family. `micros` is the sum of its durations.
     pub fn histogram(&mut self, labels: &[(&str, &str)], histogram: &Histogram, micros: u64) {
         let mut count = 0;
         let mut end_us = SHORTEST_US;
@@ -75,7 +76,7 @@ impl Exposition {
         self.line("_count", labels, count);
     }
 
-    /// The text.
+    /// Returns the finished text.
     pub fn finish(self) -> String {
         self.text
     }
@@ -99,7 +100,7 @@ fn seconds(us: u64) -> f64 {
     us as f64 / 1e6
 }
 
-/// What every process tells of itself.
+/// Writes the metrics that every process has: version, uptime, memory and map epoch.
 pub fn write_process(role: &str, uptime_s: u64, epoch: u64, out: &mut Exposition) {
     out.family("ringfort_build_info", Kind::Gauge, "Version and role of the process; always 1.");
     out.sample(&[("version", env!("CARGO_PKG_VERSION")), ("role", role)], 1);
@@ -118,14 +119,14 @@ pub fn write_process(role: &str, uptime_s: u64, epoch: u64, out: &mut Exposition
     );
 }
 
-/// Memory of this process that is in RAM, bytes; `None` where the system does not tell.
+/// Returns this process's resident memory in bytes; `None` if the system does not report it.
 fn resident_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     Some(kib.trim().trim_end_matches(" kB").parse::<u64>().ok()? * 1024)
 }
 
-/// What the ports for Redis clients tell; each with the name of its port.
+/// Writes the metrics of the Redis client ports. Each entry of `ports` has the port's name, which becomes a label.
 pub fn write_clients(ports: &[(&str, &Clients)], out: &mut Exposition) {
     use Kind::{Counter, Gauge};
     write_channels(ports, out);

@@ -1,4 +1,5 @@
-//! Whether other machines are served without a password: protected mode, and the warning where it is off.
+//! Protected mode, which refuses clients on other machines while there is no password, and the warning for when it is
+//! off.
 
 use ringfort_wire::ClusterMap;
 use ringfort_wire::settings::{PROTECTED_MODE, REQUIREPASS};
@@ -9,14 +10,14 @@ static DECLARED: OnceLock<Exposure> = OnceLock::new();
 /// What the config file says about clients on other machines.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Exposure {
-    /// The cluster's client addresses beyond loopback that ask for no certificate.
+    /// The cluster's non-loopback client addresses that require no client certificate.
     pub addresses: Vec<String>,
-    /// Whether protected mode is on, as long as CONFIG SET has not decided it.
+    /// Whether protected mode is on, unless CONFIG SET has overridden it.
     pub is_protected: bool,
 }
 
 impl Exposure {
-    /// Makes it hold for this process. Only the first call counts.
+    /// Installs this configuration for the whole process. Only the first call has an effect.
     pub fn declare(self) {
         DECLARED.get_or_init(|| self);
     }
@@ -49,7 +50,7 @@ pub(crate) fn is_protected(map: Option<&ClusterMap>) -> bool {
     declared().is_protected_under(map)
 }
 
-/// The addresses that serve anybody.
+/// Returns the addresses that serve any client without a password.
 pub(crate) fn open_addresses(map: &ClusterMap) -> &'static [String] {
     declared().open_under(map)
 }

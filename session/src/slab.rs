@@ -1,6 +1,7 @@
-//! Numbered places that are used again, each time under another key.
+//! A slab with generational keys: entries are reused, but a stale key does not find the new value.
 
-/// Values under keys that are never given out twice: the lower half of a key is a place, the upper half counts its uses.
+/// Stores values under generated keys. A key's lower 32 bits are the entry's index, and its upper bits count that
+/// entry's uses.
 #[derive(Debug)]
 pub struct Slab<T> {
     entries: Vec<(u32, Option<T>)>,
@@ -14,7 +15,7 @@ impl<T> Default for Slab<T> {
 }
 
 impl<T> Slab<T> {
-    /// How many values there are.
+    /// Returns the number of values.
     #[expect(clippy::len_without_is_empty, reason = "nobody asks")]
     pub fn len(&self) -> usize {
         self.entries.len() - self.free.len()
@@ -25,7 +26,7 @@ impl<T> Slab<T> {
         self.insert_counting(value, u32::MAX)
     }
 
-    /// Stores a value under a key below 2^48. Such a key comes again when its place has been used 65,535 more times.
+    /// Stores a value under a key below 2^48. The key recurs after its entry has been reused 65,535 times.
     #[inline]
     pub fn insert_short(&mut self, value: T) -> u64 {
         self.insert_counting(value, u16::MAX.into())
@@ -38,6 +39,7 @@ impl<T> Slab<T> {
             (self.entries.len() - 1) as u32
         });
         let (uses, held) = &mut self.entries[entry as usize];
+        // Skip 0 when the count wraps, so that no key is 0.
         *uses = (uses.wrapping_add(1) & uses_mask).max(1);
         *held = Some(value);
         u64::from(*uses) << 32 | u64::from(entry)
@@ -48,18 +50,18 @@ impl<T> Slab<T> {
         self.entries.get(entry).filter(|(u, held)| *u == uses && held.is_some()).map(|_| entry)
     }
 
-    /// The value of a key.
+    /// Returns the value of a key; `None` if it has been removed.
     pub fn get(&self, key: u64) -> Option<&T> {
         self.entries[self.entry(key)?].1.as_ref()
     }
 
-    /// The value of a key.
+    /// Returns the value of a key for modification; `None` if it has been removed.
     pub fn get_mut(&mut self, key: u64) -> Option<&mut T> {
         let entry = self.entry(key)?;
         self.entries[entry].1.as_mut()
     }
 
-    /// All keys, in the order of the places.
+    /// Returns all keys, in index order.
     pub fn keys(&self) -> Vec<u64> {
         let key = |(entry, (uses, held)): (usize, &(u32, Option<T>))| {
             held.is_some().then_some(u64::from(*uses) << 32 | entry as u64)
@@ -74,7 +76,7 @@ impl<T> Slab<T> {
         self.entries[entry].1.take()
     }
 
-    /// Removes every value that `is_gone` chooses, in the order of the places.
+    /// Removes every value for which `is_gone` is true, in index order.
     pub fn remove_if(&mut self, mut is_gone: impl FnMut(&T) -> bool) {
         for (entry, (_, held)) in self.entries.iter_mut().enumerate() {
             if held.as_ref().is_some_and(&mut is_gone) {
@@ -84,7 +86,7 @@ impl<T> Slab<T> {
         }
     }
 
-    /// The same, and returns them.
+    /// Removes and returns every value for which `is_taken` is true, in index order.
     pub fn take_if(&mut self, is_taken: impl Fn(&T) -> bool) -> Vec<T> {
         let mut taken = Vec::new();
         if self.len() == 0 {
@@ -99,12 +101,12 @@ impl<T> Slab<T> {
         taken
     }
 
-    /// All values in the order of their places.
+    /// Iterates mutably over all values, in index order.
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
         self.entries.iter_mut().filter_map(|(_, held)| held.as_mut())
     }
 
-    /// All values in the order of their places.
+    /// Iterates over all values, in index order.
     pub fn values(&self) -> impl Iterator<Item = &T> {
         self.entries.iter().filter_map(|(_, held)| held.as_ref())
     }

@@ -1,7 +1,7 @@
-//! What was asked of a process and how long it took: counts, and a latency histogram for each command.
+//! Command statistics of a process: counters, and a latency histogram for each command.
 //!
-//! Each worker has one [`Stats`], which only its own thread writes, without locks; any thread may read it, and
-//! [`Snapshot::add`] joins several. The counts never go back: who resets them subtracts what they were
+//! Each worker has one [`Stats`], which only its own thread writes, so the counters need no locks. Any thread may read
+//! it, and [`Snapshot::add`] sums several. Counters never decrease: a reset is a snapshot that is subtracted later
 //! ([`Snapshot::since`]).
 
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 const OCTAVES: usize = 24;
 /// Buckets of each power of two.
 const OCTAVE_BUCKETS: usize = 4;
-/// Buckets of a latency histogram: one below 1 µs, those of the powers of two, and one for all that is longer.
+/// Buckets of a latency histogram: one below 1 µs, four for each power of two, and one for everything longer.
 pub const BUCKETS: usize = 1 + OCTAVES * OCTAVE_BUCKETS + 1;
 
-/// Most different first words of errors that are counted.
+/// Most distinct error codes that are counted. The code is an error's first word.
 pub const ERRORS_MAX: usize = 128;
-/// Longest of them, bytes.
+/// Longest error code, bytes. A longer one is truncated.
 const ERROR_BYTES_MAX: usize = 64;
 
 /// The bucket of a duration.
@@ -31,7 +31,7 @@ fn bucket_of(us: u64) -> usize {
     (1 + octave * OCTAVE_BUCKETS + quarter).min(BUCKETS - 1)
 }
 
-/// The duration at which a bucket ends, which is the first one beyond it, µs; `None` for the last bucket, which has no end.
+/// Returns a bucket's exclusive upper bound, µs; `None` for the last bucket, which is unbounded.
 pub fn bucket_end_us(bucket: usize) -> Option<u64> {
     let Some(i) = bucket.checked_sub(1) else { return Some(1) };
     let (octave, quarter) = (i / OCTAVE_BUCKETS, i % OCTAVE_BUCKETS);
@@ -43,7 +43,8 @@ pub fn bucket_end_us(bucket: usize) -> Option<u64> {
 struct Count(AtomicU64);
 
 impl Count {
-    /// Not one atomic step, and so as cheap as a plain addition: there is only one writer.
+    /// Adds with a separate load and store, which is as cheap as a plain addition. That is correct because there is
+    /// only one writer.
     fn add(&self, n: u64) {
         self.0.store(self.0.load(Relaxed).wrapping_add(n), Relaxed);
     }
@@ -74,7 +75,7 @@ impl Default for CommandCounts {
     }
 }
 
-/// The counts of one worker. Only the worker's own thread may call what changes them.
+/// The counters of one worker. Only the worker's own thread may call the methods that change them.
 #[derive(Debug)]
 pub struct Stats {
     /// One for each command and subcommand.
@@ -99,7 +100,7 @@ impl Default for Stats {
 }
 
 impl Stats {
-    /// A command was answered `us` µs after it was decoded.
+    /// Counts a command that was answered `us` µs after it was decoded.
     #[inline(always)]
     pub fn answered(&self, spec: &CommandSpec, us: u64, is_error: bool) {
         let Some(counts) = self.commands.get(spec.row()) else { return };
@@ -111,15 +112,15 @@ impl Stats {
         }
     }
 
-    /// A command was refused before it was executed: a wrong number of arguments, no password, no map.
+    /// Counts a command that was refused before execution, for example for its arity or a missing password.
     pub fn rejected(&self, spec: &CommandSpec) {
         if let Some(counts) = self.commands.get(spec.row()) {
             counts.rejected.add(1);
         }
     }
 
-    /// An error was the answer; `text` is what follows the minus. Its first word is counted; of more than
-    /// [`ERRORS_MAX`] different ones the further ones are not.
+    /// Counts an error reply under its first word. `text` excludes the leading minus. Once [`ERRORS_MAX`] distinct
+    /// words are known, new ones are ignored.
     pub fn failed_with(&self, text: &[u8]) {
         let end = text.iter().position(|byte| byte.is_ascii_whitespace()).unwrap_or(text.len());
         let Ok(word) = core::str::from_utf8(&text[..end.min(ERROR_BYTES_MAX)]) else { return };
@@ -131,22 +132,22 @@ impl Stats {
         }
     }
 
-    /// A proxy asked this node for one command, or one part of a command.
+    /// Counts a command, or one part of a split command, that a proxy sent to this node.
     pub fn asked_by_proxy(&self) {
         self.proxy_requests.add(1);
     }
 
-    /// Commands answered, and asked for by proxies.
+    /// Returns the number of commands answered for clients or requested by proxies.
     pub(crate) fn executed(&self) -> u64 {
         self.commands.iter().map(|command| command.calls.get()).sum::<u64>() + self.proxy_requests.get()
     }
 
-    /// Bytes came from clients.
+    /// Counts bytes received from clients.
     pub fn received(&self, bytes: usize) {
         self.bytes_in.add(bytes as u64);
     }
 
-    /// Bytes went to clients.
+    /// Counts bytes sent to clients.
     pub fn sent(&self, bytes: usize) {
         self.bytes_out.add(bytes as u64);
     }
@@ -171,17 +172,18 @@ impl Histogram {
         self.record_many(us, 1);
     }
 
-    /// Counts so many durations of one length.
+    /// Counts `count` durations of `us` each.
     pub fn record_many(&mut self, us: u64, count: u64) {
         self.buckets[bucket_of(us)] += count;
     }
 
-    /// How many durations there are.
+    /// Returns the number of durations recorded.
     pub fn count(&self) -> u64 {
         self.buckets.iter().sum()
     }
 
-    /// The longest duration that the bucket of a percentile holds (`0.0 < percent <= 100.0`), µs; 0 without any.
+    /// Returns the longest duration in the bucket that holds this percentile (`0.0 < percent <= 100.0`), µs; 0 if the
+    /// histogram is empty.
     pub fn percentile_us(&self, percent: f64) -> u64 {
         let rank = (self.count() as f64 * percent / 100.0).ceil() as u64;
         let mut seen = 0;
@@ -198,15 +200,15 @@ impl Histogram {
 /// The counts of one command.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CommandSnapshot {
-    /// Times it was answered.
+    /// Number of calls that were answered.
     pub calls: u64,
     /// Sum of the times from decoding to answer, µs.
     pub micros: u64,
-    /// Times it was refused before it was executed.
+    /// Number of calls that were refused before execution.
     pub rejected: u64,
-    /// Times the answer was an error.
+    /// Number of calls that were answered with an error.
     pub failed: u64,
-    /// Times from decoding to answer.
+    /// Histogram of the times from decoding to reply.
     pub latency: Histogram,
 }
 
@@ -215,7 +217,7 @@ pub struct CommandSnapshot {
 pub struct Snapshot {
     /// One for each command and subcommand ([`commands::rows`]).
     pub commands: Vec<CommandSnapshot>,
-    /// Commands, and parts of commands, that proxies asked this node for; they are in no other count.
+    /// Commands, and parts of commands, that proxies sent to this node. No other counter includes them.
     pub proxy_requests: u64,
     /// Bytes that came from clients.
     pub bytes_in: u64,
@@ -250,7 +252,7 @@ impl Snapshot {
         }
     }
 
-    /// What was counted since `base`.
+    /// Subtracts an earlier snapshot, leaving what was counted since `base`.
     #[must_use]
     pub fn since(mut self, base: &Self) -> Self {
         for (now, base) in self.commands.iter_mut().zip(&base.commands) {
@@ -273,7 +275,7 @@ impl Snapshot {
         self
     }
 
-    /// Commands answered.
+    /// Returns the total number of commands answered.
     pub fn calls(&self) -> u64 {
         self.commands.iter().map(|command| command.calls).sum()
     }

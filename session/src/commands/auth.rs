@@ -1,8 +1,8 @@
-//! Passwords: who may do what before AUTH, AUTH itself, ACL.
+//! Authentication: AUTH, ACL, and which commands are allowed before AUTH.
 //!
-//! There is one user, `default`, with the password of the cluster's setting `requirepass`; without one, all may do
-//! everything. As in Redis, a connection stays authenticated when the password changes, unless an outdated map has
-//! admitted it (`clients/admissions.rs`).
+//! There is one user, `default`, whose password is the cluster setting `requirepass`. Without a password every client
+//! may do everything. As in Redis, a connection stays authenticated when the password changes, unless it was admitted
+//! by an outdated map (`clients/admissions.rs`).
 
 use crate::clients::Grant;
 use crate::connection::{Connection, Outcome};
@@ -23,13 +23,14 @@ pub(crate) const DENIED: &str = "DENIED Ringfort is running in protected mode an
     protected-mode no', or set protected_mode = false in the config file and restart.";
 
 impl Connection {
-    /// Whether the connection may execute a command now.
+    /// Checks whether the connection may execute this command now.
     ///
     /// # Errors
     /// The text of the error reply.
     pub(crate) fn admit(&mut self, spec: &CommandSpec, host: &dyn Host) -> Outcome {
         let Some(map) = host.map() else {
-            // Whether there is a password is not known yet; what tells of other clients, or touches them, must wait.
+            // It is not known yet whether there is a password, so refuse the commands that reveal or affect other
+            // clients.
             let is_about_others = match spec.command {
                 Command::Auth | Command::Monitor | Command::SlowLog => true,
                 Command::Client => matches!(spec.short_name(), "kill" | "list" | "pause"),
@@ -41,9 +42,12 @@ impl Connection {
             self.knows_password = true;
             return Ok(());
         }
+        // The map may be outdated, so do not admit anybody by its password.
         if self.clients.all().are_admissions_suspended() {
             return if concerns_only_itself(spec) { Ok(()) } else { Err(SUSPENDED.to_owned()) };
         }
+        // A connection that finds no password at its first check stays authenticated if one is set later. Any other is
+        // served only for as long as there is none.
         let is_first = !core::mem::replace(&mut self.knows_password, true);
         let grant = if is_first { Grant::Authenticated } else { Grant::WhileOpen };
         if map.setting(REQUIREPASS).is_empty() && self.grant(grant, map) || spec.flags.contains(&"no_auth") {
@@ -58,12 +62,12 @@ impl Connection {
         self.record.admission.is_authenticated()
     }
 
-    /// The map by which clients are admitted. `None`: there is none yet, or the process doubts it.
+    /// Returns the map by which clients are admitted; `None` if there is none yet or admissions are suspended.
     pub(crate) fn trusted_map<'a>(&self, host: &'a dyn Host) -> Option<&'a ClusterMap> {
         host.map().filter(|_| !self.clients.all().are_admissions_suspended())
     }
 
-    /// Whether protected mode keeps the client out. One that was served before stays, as in Redis.
+    /// Whether protected mode refuses this client. As in Redis, one that is already authenticated is unaffected.
     pub(crate) fn is_denied(&self, host: &dyn Host) -> bool {
         let is_closed = |map| is_protected(Some(map)) && map.setting(REQUIREPASS).is_empty();
         !self.is_authenticated()
@@ -77,7 +81,7 @@ impl Connection {
             && self.trusted_map(host).is_some_and(|map| !map.setting(REQUIREPASS).is_empty())
     }
 
-    /// AUTH, and the part of HELLO.
+    /// Checks the credentials of AUTH or of HELLO's AUTH option, and admits the connection.
     pub(crate) fn authenticate(&mut self, user: &[u8], password: &[u8], host: &dyn Host) -> Outcome {
         host.map().ok_or(NO_MAP)?;
         let map = self.trusted_map(host).ok_or(SUSPENDED)?;
@@ -104,11 +108,13 @@ impl Connection {
 }
 
 impl Session {
-    /// An outdated map has admitted this connection, and its next command gets NOAUTH. That does not stop what a client
-    /// receives without another command, so such a connection is closed, as Redis does when a user loses a channel.
+    /// Handles the revocation of a connection that an outdated map admitted.
+    ///
+    /// Its next command gets NOAUTH. That would not stop data that a client receives without sending a command, so such
+    /// a connection is closed, as Redis does when a user loses access to a channel.
     #[cold]
     pub(crate) fn handle_revocation(&mut self) {
-        // An awaited command may be a blocking pop or a subscription in the making. CONFIG SET is neither, and its client
+        // An awaited command may be a blocking pop or a pending subscription. CONFIG SET is neither, and its client
         // must learn the outcome.
         let is_config =
             |ticket| self.replies.asked(ticket).is_some_and(|asked| asked.spec.command == Command::Config);
@@ -138,14 +144,14 @@ fn concerns_only_itself(spec: &CommandSpec) -> bool {
     }
 }
 
-/// Compares in a time that depends on the lengths alone.
+/// Compares two passwords in a time that depends only on their lengths.
 fn is_same(required: &[u8], given: &[u8]) -> bool {
     let differences = required.iter().zip(given.iter().chain(core::iter::repeat(&0)));
     let differs = differences.fold(0, |differs, (a, b)| core::hint::black_box(differs | (a ^ b)));
     differs == 0 && required.len() == given.len()
 }
 
-/// ACL: who am I, and who is there. There is one user, and no way to make another.
+/// Executes ACL WHOAMI or ACL USERS. There is one user, and no way to create another.
 pub(crate) fn acl(spec: &CommandSpec, out: &mut ReplyWriter<'_>) {
     match spec.short_name() {
         "whoami" => out.bulk(b"default"),

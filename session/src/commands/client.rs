@@ -1,4 +1,4 @@
-//! CLIENT: what a connection says and asks about itself; about others: `client_list`.
+//! CLIENT subcommands that concern the connection itself. Those about other connections are in `client_list.rs`.
 
 use crate::Args;
 use crate::clients::{Clients, Unblock};
@@ -60,7 +60,7 @@ impl Connection {
         Ok(())
     }
 
-    /// `CLIENT REPLY ON | OFF | SKIP`: only ON has a reply itself.
+    /// `CLIENT REPLY ON | OFF | SKIP`. Only ON is itself answered.
     fn reply(&mut self, mode: &[u8], out: &mut ReplyWriter<'_>) -> Outcome {
         if mode.eq_ignore_ascii_case(b"on") {
             self.silence = Silence::No;

@@ -1,4 +1,4 @@
-//! CLIENT LIST, KILL and PAUSE: what concerns other connections of the process.
+//! CLIENT LIST, KILL and PAUSE, which concern the other connections of the process.
 
 use crate::Args;
 use crate::clients::{Kind, Record};
@@ -76,14 +76,14 @@ impl Connection {
     }
 }
 
-/// Which connections CLIENT KILL ends: those that fit all that is given.
+/// The filters of CLIENT KILL. A connection must match all that are given.
 #[derive(Debug)]
 struct KillFilter<'a> {
     id: Option<u64>,
     addr: Option<&'a [u8]>,
     laddr: Option<&'a [u8]>,
     kind: Option<Kind>,
-    /// Least age, s.
+    /// MAXAGE: only connections at least this many seconds old match.
     max_age_s: Option<u64>,
     skips_me: bool,
 }

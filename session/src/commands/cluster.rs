@@ -1,4 +1,4 @@
-//! CLUSTER: the map in the words of Redis Cluster. A node shows all nodes, a proxy only itself.
+//! CLUSTER: presents the cluster map in the terms of Redis Cluster. A node shows all nodes; a proxy shows only itself.
 
 mod announced;
 
@@ -14,7 +14,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use twox_hash::XxHash3_64;
 
-/// `proxy_address` is what this client is told if the host is a proxy.
+/// Executes a CLUSTER subcommand. `proxy_address` is the address to advertise if the host is a proxy.
 pub(crate) fn execute(
     spec: &'static CommandSpec,
     args: Args<'_>,
@@ -34,7 +34,7 @@ pub(crate) fn execute(
     };
     let view = &match host.my_node() {
         Some(_) => Announced::new(map, host, is_tls),
-        // Clients are to stay during an election, so only monitors hear of it.
+        // Clients should stay with the proxy during an election, so only CLUSTER INFO shows a missing leader.
         None => {
             Announced::of_proxy(map, proxy_address, is_tls, |p| name != "info" || host.leader_of(p).is_some())
         }
@@ -50,7 +50,7 @@ pub(crate) fn execute(
         "nodes" => text(out, &nodes(map, view, is_tls)),
         "links" => write_links(map, view, out),
         "replicas" | "slaves" => return write_replicas(map, args.get(2), view, is_tls, out),
-        // Nobody reports: the voters of each partition find out by themselves.
+        // There are no failure reports: each partition's voters detect failures themselves.
         "count-failure-reports" => node_by_id(view, args.get(2)).map(|_| out.integer(0))?,
         // "myid" and "myshardid": a shard has the id of the node that leads it.
         _ => {
@@ -63,7 +63,7 @@ pub(crate) fn execute(
     Ok(())
 }
 
-/// What a partition executes for COUNTKEYSINSLOT and GETKEYSINSLOT; `None` for every other command.
+/// Returns the command that a partition executes for COUNTKEYSINSLOT or GETKEYSINSLOT; `None` for any other command.
 pub(crate) fn slot_query(spec: &CommandSpec) -> Option<&'static CommandSpec> {
     match (spec.command, spec.name) {
         (Command::Cluster, "cluster|countkeysinslot") => Some(Command::SlotCount.spec()),
@@ -72,7 +72,7 @@ pub(crate) fn slot_query(spec: &CommandSpec) -> Option<&'static CommandSpec> {
     }
 }
 
-/// The slot that COUNTKEYSINSLOT or GETKEYSINSLOT asks of, or the text of the error reply.
+/// Parses the slot argument of COUNTKEYSINSLOT or GETKEYSINSLOT. The error is the text of the error reply.
 pub(crate) fn slot_of_query(query: &CommandSpec, args: Args<'_>) -> Result<Slot, String> {
     let number = |i| integer(args.get(i)).ok_or("ERR value is not an integer or out of range");
     let slot = number(2)?;
@@ -84,7 +84,7 @@ pub(crate) fn slot_of_query(query: &CommandSpec, args: Args<'_>) -> Result<Slot,
     slot.map(Slot).ok_or_else(|| error.to_owned())
 }
 
-/// The id of a node as Redis writes it: forty hexadecimal digits, always the same for the same name.
+/// Derives a Redis node id, forty hexadecimal digits, from a node's name.
 fn redis_id(node: &NodeId) -> String {
     let [a, b, c] = [0, 1, 2].map(|seed| XxHash3_64::oneshot_with_seed(seed, node.0.as_bytes()));
     format!("{a:016x}{b:016x}{:08x}", c >> 32)
@@ -112,6 +112,7 @@ pub fn map_json<'a>(map: &ClusterMap, leader_of: impl Fn(PartitionId) -> Option<
         leader: &group.leader,
     });
     let shown = Shown {
+        // Leave out the settings, which include the password.
         map: ClusterMap { settings: BTreeMap::new(), ..map.without_functions().without_access_changes() },
         placement: placement.collect(),
         leaders: map.partitions.iter().map(leader_of).collect(),
@@ -127,12 +128,14 @@ struct Range<'a> {
     replicas: Replicas<'a>,
 }
 
-/// A leader and its followers. Clients know only whole nodes as masters or replicas, and one that they see in both roles
-/// they take for a replica, never to send SCAN, KEYS or FLUSHALL to it: so a node that leads anything follows nobody here,
-/// and one that leads nothing follows the leader of its first partition.
+/// A leader and the followers that are shown with it.
+///
+/// Clients treat a whole node as either a master or a replica. One that appears in both roles is taken for a replica,
+/// and never gets SCAN, KEYS or FLUSHALL. So a node that leads any partition is never shown as a follower, and a node
+/// that leads none is shown under the leader of its first partition.
 #[derive(PartialEq, Eq)]
 struct Replicas<'a> {
-    /// The leader first; when nobody is known to lead, the node that is to.
+    /// The leader comes first. If no leader is known, the preferred leader takes its place.
     nodes: Vec<&'a MapNode>,
     has_leader: bool,
 }
@@ -153,10 +156,11 @@ fn ranges<'a>(map: &'a ClusterMap, view: &Announced<'_>) -> Vec<Range<'a>> {
     })
 }
 
-/// As [`ranges`], for a client that said READONLY: every replica of a partition follows its leader, whatever else it leads.
+/// Like [`ranges`], for a client that has sent READONLY: every replica of a partition is shown as a follower, even if
+/// its node leads others.
 ///
-/// Clients that say so before they ask take a node for what they see it as first. So one slot of each leader stands in front,
-/// without followers: else SCAN, KEYS or FLUSHALL would not reach all leaders.
+/// Such clients give a node the role in which they first see it. So the list starts with one slot of each leader,
+/// without followers; otherwise SCAN, KEYS and FLUSHALL would not reach all leaders.
 fn ranges_of_readers<'a>(map: &'a ClusterMap, view: &Announced<'_>) -> Vec<Range<'a>> {
     let mut ranges = joined(map, view, |partition, leader| {
         let group = map.groups.get(usize::from(partition.0));
@@ -181,7 +185,8 @@ fn leader_of<'a>(partition: PartitionId, map: &'a ClusterMap, view: &Announced<'
     map.node(view.leader_of(partition).unwrap_or(wanted))
 }
 
-/// All partitions in order, with the followers that a function names; neighbours that are alike are one range.
+/// Lists all partitions in order, each with the nodes that `followers` returns. Neighbours with the same nodes are
+/// merged into one range.
 fn joined<'a>(
     map: &'a ClusterMap,
     view: &Announced<'_>,
@@ -305,10 +310,10 @@ fn info(map: &ClusterMap, view: &Announced<'_>) -> String {
     text
 }
 
-/// Whom a node follows; `None` for a node that leads.
+/// Returns the master under which a node is shown; `None` if it is shown as a master.
 ///
-/// Clients look for `myself` among the nodes, and add up the keys of all masters. So on its own port a node whose workers are
-/// announced is a replica in the shard of the first one.
+/// Clients look for `myself` among the nodes, and add up the keys of all masters. So a node whose workers are announced
+/// separately appears, on its own port, as a replica in its first worker's shard.
 fn master_of<'a>(node: &MapNode, ranges: &[Range<'a>], view: &'a Announced<'_>) -> Option<&'a MapNode> {
     if view.whole == Some(node) {
         let worker = view.first_worker(node)?;
@@ -339,7 +344,7 @@ fn node_line(node: &MapNode, epoch: u64, ranges: &[Range<'_>], view: &Announced<
     line
 }
 
-/// One line a node.
+/// Builds the reply to CLUSTER NODES, with one line per node.
 fn nodes(map: &ClusterMap, view: &Announced<'_>, is_tls: bool) -> String {
     let ranges = ranges(map, view);
     map.nodes
@@ -349,7 +354,7 @@ fn nodes(map: &ClusterMap, view: &Announced<'_>, is_tls: bool) -> String {
         .collect()
 }
 
-/// The node of a forty-digit id.
+/// Finds the node with this Redis node id.
 fn node_by_id<'a>(view: &'a Announced<'_>, id: &[u8]) -> Result<&'a MapNode, String> {
     let found = view.map.nodes.iter().chain(view.whole).find(|node| redis_id(&node.id).as_bytes() == id);
     found.ok_or_else(|| format!("ERR Unknown node {}", String::from_utf8_lossy(id)))
@@ -376,7 +381,7 @@ fn write_replicas(
     Ok(())
 }
 
-/// CLUSTER LINKS: a connection to and one from every other node; a proxy has none of this kind.
+/// CLUSTER LINKS: reports one connection to and one from every other node. A proxy reports none.
 fn write_links(map: &ClusterMap, view: &Announced<'_>, out: &mut ReplyWriter<'_>) {
     let is_other = |node: &&MapNode| view.my_node().is_some_and(|me| *me != node.id);
     let others: Vec<_> = map.nodes.iter().filter(is_other).collect();

@@ -1,4 +1,4 @@
-//! COMMAND: what the table of commands tells clients.
+//! COMMAND: describes the command table to clients.
 
 use crate::Args;
 use crate::connection::Outcome;
@@ -65,7 +65,7 @@ fn list(args: Args<'_>, out: &mut ReplyWriter<'_>) -> Outcome {
     Ok(())
 }
 
-/// The keys of the command that stands behind `COMMAND GETKEYS` or `COMMAND GETKEYSANDFLAGS`.
+/// Executes `COMMAND GETKEYS` or `COMMAND GETKEYSANDFLAGS`, whose remaining arguments are the command to analyse.
 fn keys(args: Args<'_>, with_flags: bool, out: &mut ReplyWriter<'_>) -> Outcome {
     let argc = args.len() - 2;
     let container = commands::lookup(args.get(2));

@@ -12,7 +12,7 @@ use ringfort_wire::settings::{self, Setting};
 const NO_REWRITE: &str = "ERR CONFIG REWRITE is not needed: the cluster itself keeps what CONFIG SET changes, and the config file is \
                           not touched";
 
-/// Executes every subcommand but HELP, and SET when there is something to change ([`change`]).
+/// Executes a CONFIG subcommand other than HELP. A SET arrives here only if it changes nothing; see [`change`].
 pub(crate) fn execute(
     spec: &'static CommandSpec,
     args: Args<'_>,
@@ -49,7 +49,7 @@ fn get(args: Args<'_>, host: &dyn Host, out: &mut ReplyWriter<'_>) {
     }
 }
 
-/// What a CONFIG SET asks of the meta group; `None` for any other command, and when it changes nothing.
+/// Returns the meta request for a CONFIG SET; `None` for any other subcommand, or if nothing changes.
 ///
 /// # Errors
 /// The text of the error reply.
@@ -68,6 +68,7 @@ pub(crate) fn change(
     let map = host.map().ok_or(crate::session::NO_MAP)?;
     let ends_protection = pairs.contains_key(settings::PROTECTED_MODE) && is_protected(Some(map));
     let pairs = settings::of_level(pairs, map.feature_level)?;
+    // The feature level has no such setting. Replying OK would suggest that protected mode is now off.
     if ends_protection && !pairs.contains_key(settings::PROTECTED_MODE) {
         return Err(
             "ERR until `ringfort upgrade` has run, only the config file turns protected mode off".to_owned()

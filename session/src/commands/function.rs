@@ -1,4 +1,5 @@
-//! FUNCTION, and what the map says of an FCALL. Changes are errands; LIST and DUMP read this process's map.
+//! FUNCTION, and the lookup of FCALL's function. Libraries are stored in the cluster map, so changes are meta requests,
+//! while LIST and DUMP read this process's map.
 
 use super::script;
 use crate::connection::Outcome;
@@ -18,10 +19,10 @@ use ringfort_wire::functions::{
 
 const ENGINE: &[u8] = b"LUA";
 
-/// What a payload of the largest libraries has beside their code, at most.
+/// Most bytes of framing in a FUNCTION RESTORE payload, in addition to the libraries' code.
 const FRAMING_BYTES: usize = 16 * FUNCTIONS_MAX;
 
-/// Judges FCALL or FCALL_RO.
+/// Classifies FCALL or FCALL_RO.
 pub(crate) fn classify_call(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
     match host.map().and_then(|map| map.functions().find(args.get(1))) {
         None => Dispatch::Fails(spec, NOT_FOUND.to_owned()),
@@ -32,7 +33,7 @@ pub(crate) fn classify_call(spec: &'static CommandSpec, args: Args<'_>, host: &d
     }
 }
 
-/// Judges FUNCTION.
+/// Classifies a subcommand of FUNCTION.
 pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
     let wanted = match spec.short_name() {
         "help" | "list" | "dump" => return Dispatch::Connection(spec),
@@ -47,7 +48,7 @@ pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, h
     match wanted {
         Err(error) => Dispatch::Fails(spec, error),
         Ok((action, libraries)) => {
-            // Who carries the errand out completes it.
+            // `id` and `known_epoch` are filled in by the code that executes the meta request.
             let change = Change { id: 0, known_epoch: 0, may_repeat: mode == Mode::Node, action, libraries };
             Dispatch::MetaRequest(spec, MetaWrite::Functions(Box::new(change)))
         }
@@ -96,7 +97,7 @@ fn restore(args: Args<'_>) -> Wanted {
     Ok((action, codes.iter().map(|code| named(code)).collect::<Result<_, _>>()?))
 }
 
-/// Argument `at`, behind which there must be none.
+/// Returns the optional argument `at`, or an error if more arguments follow it.
 fn last_option(args: Args<'_>, at: usize) -> Result<Option<&[u8]>, String> {
     if at + 1 < args.len() {
         let name = args.get(1).escape_ascii();
@@ -171,12 +172,12 @@ fn write_function(function: &Function, out: &mut ReplyWriter<'_>) {
     flags.names().for_each(|name| out.simple(name));
 }
 
-/// The numbers of the libraries and of the functions.
+/// Returns the numbers of libraries and of functions.
 pub(crate) fn counts(host: &dyn Host) -> [usize; 2] {
     host.map().map_or([0; 2], |map| [map.functions().libraries.len(), map.functions().all().count()])
 }
 
-/// Writes the reply of FUNCTION STATS; `running` is that of a partition.
+/// Writes the reply to FUNCTION STATS. `running` is a partition's encoded description of its running function, if any.
 pub(crate) fn write_stats(running: Option<&[u8]>, counts: [usize; 2], out: &mut ReplyWriter<'_>) {
     out.map(2);
     out.bulk(b"running_script");
@@ -195,7 +196,7 @@ pub(crate) fn write_stats(running: Option<&[u8]>, counts: [usize; 2], out: &mut 
 }
 
 impl Session {
-    /// Keeps the name with which an errand is answered, if it is a FUNCTION LOAD.
+    /// If the meta request is a FUNCTION LOAD, keeps the library's name, which becomes the reply.
     pub(crate) fn record_load(&mut self, ticket: Ticket, spec: &CommandSpec, write: &MetaWrite) {
         if let ("load", MetaWrite::Functions(change)) = (spec.short_name(), write) {
             self.pending.extend(

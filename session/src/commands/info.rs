@@ -1,4 +1,4 @@
-//! INFO: what tools read of Redis's sections, as far as it exists here.
+//! INFO: the sections and fields of Redis that tools read, as far as they apply to Ringfort.
 
 use crate::Host;
 use crate::clients::WorkerClients;
@@ -13,7 +13,7 @@ use ringfort_wire::worker_stats::KeyEvents;
 
 /// The version of Redis whose behaviour clients may expect.
 pub(crate) fn redis_version(host: &dyn Host) -> &'static str {
-    // redis-py caches only from 7.4 on.
+    // redis-py enables client-side caching only for version 7.4 or later.
     if host.map().is_some_and(|map| map.feature_level < ringfort_wire::level::SCRIPTS) {
         "7.2.4"
     } else {
@@ -21,13 +21,13 @@ pub(crate) fn redis_version(host: &dyn Host) -> &'static str {
     }
 }
 
-/// Less data count as so much in `mem_fragmentation_ratio`: about what an empty Redis uses.
+/// Smallest data size used to compute `mem_fragmentation_ratio`: about what an empty Redis uses.
 const RATIO_BYTES_MIN: u64 = 1 << 20;
 
 /// What INFO shows of the process that holds a session.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ProcessInfo {
-    /// Forty hexadecimal digits, drawn at each start.
+    /// Forty hexadecimal digits, chosen at random at each start.
     pub run_id: String,
     /// Operating-system id of the process.
     pub process_id: u32,
@@ -37,29 +37,29 @@ pub struct ProcessInfo {
     pub uptime_s: u64,
     /// Most client connections, unless the cluster's settings name another number.
     pub clients_max: u64,
-    /// What the process uses of the machine.
+    /// The process's memory and CPU use.
     pub usage: Usage,
-    /// The keys here; `None` when that is not known.
+    /// The key counts of this process; `None` if they are not known.
     pub keyspace: Option<Keyspace>,
-    /// What was read from followers here; `None` of a proxy.
+    /// Statistics of the reads that this node served as a follower; `None` for a proxy.
     pub follower_reads: Option<FollowerReads>,
 }
 
 /// Reads that a node answered as a follower, since its start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct FollowerReads {
-    /// How many.
+    /// Number of such reads.
     pub count: u64,
-    /// Greatest age of an answer, ms.
+    /// Greatest staleness of a reply, ms.
     pub age_ms_max: u64,
 }
 
-/// What a process uses of the machine.
+/// A process's memory and CPU use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Usage {
-    /// Memory, bytes.
+    /// Resident memory, bytes.
     pub rss_bytes: u64,
-    /// The most memory so far, bytes.
+    /// Peak resident memory, bytes.
     pub rss_peak_bytes: u64,
     /// Time in the kernel, ms.
     pub cpu_system_ms: u64,
@@ -70,9 +70,9 @@ pub struct Usage {
 /// Counts of keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Keyspace {
-    /// Keys.
+    /// Number of keys.
     pub keys: u64,
-    /// Keys that expire.
+    /// Number of keys with an expiry time.
     pub expires: u64,
     /// Logical bytes of the keys, which `maxmemory` counts.
     pub bytes: u64,
@@ -80,7 +80,7 @@ pub struct Keyspace {
     pub evicted_keys: u64,
 }
 
-/// In Redis's order; the keyspace is the last.
+/// The sections in Redis's order. `keyspace` must be last, because [`write()`] appends to it.
 const SECTIONS: [&str; 13] = [
     "server",
     "clients",
@@ -97,10 +97,10 @@ const SECTIONS: [&str; 13] = [
     "keyspace",
 ];
 const KEYSPACE: usize = SECTIONS.len() - 1;
-/// Sections that INFO shows only when they, or all, are asked for.
+/// Sections that INFO shows only when they are named, or with `all` or `everything`.
 const NOT_DEFAULT: [&str; 2] = ["commandstats", "latencystats"];
 
-/// Which sections are asked for; unknown ones are nothing, as in Redis.
+/// Returns which sections INFO's arguments select. As in Redis, unknown names are ignored.
 fn wanted<'a>(asked: impl Iterator<Item = &'a [u8]>) -> [bool; SECTIONS.len()] {
     let default = SECTIONS.map(|section| !NOT_DEFAULT.contains(&section));
     let mut wanted = None;
@@ -115,12 +115,12 @@ fn wanted<'a>(asked: impl Iterator<Item = &'a [u8]>) -> [bool; SECTIONS.len()] {
     wanted.unwrap_or(default)
 }
 
-/// Whether the number of keys is asked for, which a proxy must ask the partitions for.
+/// Whether INFO's arguments select the keyspace section, for which a proxy must query the partitions.
 pub(crate) fn is_with_keyspace<'a>(asked: impl Iterator<Item = &'a [u8]>) -> bool {
     wanted(asked)[KEYSPACE]
 }
 
-/// The text of INFO with the sections asked for; without the keys when [`write()`] is to add their number.
+/// Builds INFO's text for the selected sections. A proxy's key counts are added later by [`write()`].
 pub(crate) fn text<'a>(
     asked: impl Iterator<Item = &'a [u8]>,
     host: &dyn Host,
@@ -141,7 +141,7 @@ pub(crate) fn text<'a>(
     out
 }
 
-/// What stands for the figures of a host that has none, such as a proxy of older nodes.
+/// Builds fallback data stats for a host that has none, such as a proxy in front of older nodes.
 fn own_data_stats(process_info: &ProcessInfo, host: &dyn Host) -> DataStats {
     let Keyspace { bytes, evicted_keys, .. } = process_info.keyspace.unwrap_or_default();
     DataStats {
@@ -152,8 +152,11 @@ fn own_data_stats(process_info: &ProcessInfo, host: &dyn Host) -> DataStats {
     }
 }
 
-/// Writes the reply. `counts`, for the last section: the partitions' answer to `Command::Keyspace` or to DBSIZE, if any.
+/// Appends the key counts to `text` and writes the reply. `counts` is the partitions' reply to `Command::Keyspace` or
+/// DBSIZE, or empty.
 pub(crate) fn write(mut text: String, counts: &[u8], out: &mut ReplyWriter<'_>) {
+    // DBSIZE answers one integer, which counts as the keys of database 0. `Keyspace` answers keys and expiring keys for
+    // each database, followed by each database's `subexpiry`.
     let counts = reply::array_elements(counts).unwrap_or_else(|| vec![counts]);
     let count = |i: usize| counts.get(i).and_then(|n| reply::integer(n)).map_or(0, i64::unsigned_abs);
     let databases = usize::from(DATABASES);
@@ -169,7 +172,7 @@ fn write_keyspace(database: usize, [keys, expires, hashes]: [u64; 3], out: &mut 
     out.line(&format!("db{database}"), &format_args!("keys={keys},expires={expires},avg_ttl=0{timed}"));
 }
 
-/// Text in lines `name:value`.
+/// Writes INFO's `name:value` lines.
 struct Lines<'a>(&'a mut String);
 
 impl Lines<'_> {
@@ -185,7 +188,7 @@ impl Lines<'_> {
         lines.iter().for_each(|(name, value)| self.line(name, *value));
     }
 
-    /// A number of bytes, and again with a unit.
+    /// Writes a size twice: in bytes, and as `name_human` with a unit.
     fn bytes(&mut self, name: &str, bytes: u64) {
         self.line(name, &bytes);
         self.line(&format!("{name}_human"), &human(bytes));
@@ -202,7 +205,7 @@ fn human(bytes: u64) -> String {
     format!("{:.2}{}", bytes as f64 / (1u64 << (10 * i)) as f64, units[i as usize])
 }
 
-/// All that the sections are made of.
+/// The sources from which INFO's sections are built.
 struct Info<'a> {
     host: &'a dyn Host,
     clients: &'a WorkerClients,
@@ -285,6 +288,7 @@ impl Info<'_> {
             self.data_stats;
         let map = self.host.map();
         let maxmemory = map.map_or(0, |map| map.setting_integer(settings::MAXMEMORY).unsigned_abs());
+        // Show only this port's share of the cluster-wide limit, to match `used_memory`.
         let share = u128::from(maxmemory) * u128::from(partitions)
             / map.map_or(1, |map| u128::from(map.partitions.get()));
         out.title("Memory");
@@ -416,7 +420,7 @@ impl Info<'_> {
     fn error_stats(&self, out: &mut Lines<'_>) {
         out.title("Errorstats");
         for (word, count) in self.counted.errors.iter().filter(|(_, count)| **count > 0) {
-            // Scripts choose their own words.
+            // Scripts choose their own error codes, which must not break INFO's format.
             let word = word.replace([':', '#'], "_");
             out.line(&format!("errorstat_{word}"), &format_args!("count={count}"));
         }

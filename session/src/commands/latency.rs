@@ -1,4 +1,4 @@
-//! LATENCY: how long commands took. Events are not watched here, so there are none.
+//! LATENCY: histograms of command latency. Ringfort records no latency events, so those subcommands report none.
 
 use crate::Args;
 use crate::clients::Clients;
@@ -40,7 +40,7 @@ pub(crate) fn execute(
     Ok(())
 }
 
-/// The calls up to each power of two of µs, as far as there are more than up to the one before.
+/// Writes the cumulative number of calls at each power of two of µs, omitting those at which it does not grow.
 fn write_histogram(command: &CommandSnapshot, out: &mut ReplyWriter<'_>) {
     let mut points: Vec<(u64, u64)> = Vec::new();
     let (mut seen, mut last) = (0, 0);

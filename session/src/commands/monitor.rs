@@ -1,16 +1,16 @@
-//! MONITOR: what its lines look like, and what nobody must see.
+//! MONITOR: the format of its lines, and the redaction of passwords.
 
 use crate::Args;
 use crate::replies::recent_args::REDACTED;
 use ringfort_resp::{Command, CommandSpec};
 
-/// Whether MONITOR shows a command: not what administrators do.
+/// Whether MONITOR shows a command. Administrative commands are hidden.
 pub(crate) fn shows(spec: &CommandSpec) -> bool {
     spec.command.is_script() || !spec.flags.contains(&"admin") && !spec.flags.contains(&"skip_monitor")
 }
 
-/// The first argument that nobody must see, and behind it how many of them are shown again: AUTH hides all, HELLO all
-/// behind its first word `auth`, CONFIG SET the value of `requirepass`.
+/// Returns the start and end index of a command's secret arguments: all of AUTH's, those after the word `auth` in
+/// HELLO, and the value of `requirepass` in CONFIG SET.
 pub(crate) fn first_secret(spec: &CommandSpec, args: Args<'_>) -> Option<(usize, usize)> {
     let behind = |word: &[u8]| args.iter().position(|arg| arg.eq_ignore_ascii_case(word)).map(|i| i + 1);
     match spec.command {
@@ -21,19 +21,19 @@ pub(crate) fn first_secret(spec: &CommandSpec, args: Args<'_>) -> Option<(usize,
     }
 }
 
-/// The arguments with what nobody must see replaced.
+/// Returns the arguments with the secret ones replaced by [`REDACTED`].
 pub(crate) fn redacted<'a>(spec: &CommandSpec, args: Args<'a>) -> Vec<&'a [u8]> {
     let secret = first_secret(spec, args).map_or(0..0, |(first, end)| first..end);
     args.iter().enumerate().map(|(i, arg)| if secret.contains(&i) { REDACTED } else { arg }).collect()
 }
 
-/// One line, as Redis writes it.
+/// Builds a line in Redis's format, from a timestamp and the result of [`shown`].
 pub(crate) fn line(unix_us: u64, shown: &[u8]) -> Vec<u8> {
     let (s, us) = (unix_us / 1_000_000, unix_us % 1_000_000);
     [format!("+{s}.{us:06} ").as_bytes(), shown].concat()
 }
 
-/// What stands behind the time.
+/// Formats the part of a line after the timestamp: the database, the client's address and the quoted arguments.
 pub(crate) fn shown(database: u8, addr: &str, args: &[&[u8]]) -> Vec<u8> {
     let mut out = format!("[{database} {addr}]").into_bytes();
     for arg in args {

@@ -1,4 +1,4 @@
-//! The commands of pub/sub: who may send them, and what they ask of the [hub](crate::hub).
+//! Checks the pub/sub commands, and turns them into operations for the [hub](crate::hub).
 
 use crate::connection::Connection;
 use crate::dispatch::{Dispatch, slots_of};
@@ -8,10 +8,10 @@ use crate::{Args, Host, Slots};
 use ringfort_resp::{Command, CommandSpec, Protocol};
 use ringfort_wire::hub::{LEVEL, NAME_BYTES_MAX, Topic};
 
-/// Memory that a message takes beside its bytes while it waits, about.
+/// Approximate memory overhead of a queued message, bytes.
 const MESSAGE_BYTES: usize = 128;
 
-/// What is to be published.
+/// A message to publish.
 #[derive(Debug)]
 pub(crate) struct Message {
     pub(crate) topic: Topic,
@@ -38,12 +38,12 @@ impl Message {
     }
 }
 
-/// What PUBSUB asks.
+/// A PUBSUB query.
 #[derive(Debug)]
 pub(crate) enum Query {
-    /// Those that match a pattern.
+    /// The active channels that match a pattern.
     Channels(Topic, Vec<u8>),
-    /// How many each of these channels has.
+    /// The number of subscribers of each of these channels.
     Subscribers(Topic, Vec<Vec<u8>>),
     Patterns,
 }
@@ -64,7 +64,7 @@ pub(crate) fn is_hub_op(spec: &CommandSpec) -> bool {
         || spec.command == Command::PubSub && spec.name != "pubsub|help"
 }
 
-/// Such a command, once it is judged.
+/// Builds the hub operation for a command that [`is_hub_op`] accepts and that has been classified.
 pub(crate) fn hub_op(spec: &CommandSpec, args: Args<'_>) -> HubOp {
     let names = |first| args.iter().skip(first).map(<[u8]>::to_vec).collect();
     let pattern = || args.iter().nth(2).unwrap_or(b"*").to_vec();
@@ -88,12 +88,14 @@ pub(crate) fn hub_op(spec: &CommandSpec, args: Args<'_>) -> HubOp {
 }
 
 impl Connection {
-    /// Whether it could not tell a reply from a message, so that it may send only a few commands.
+    /// Whether the client is a RESP2 subscriber. It could not tell a reply from a message, so it may send only a few
+    /// commands.
     pub(crate) fn is_in_subscriber_mode(&self) -> bool {
         self.is_subscriber && self.protocol() == Protocol::Resp2
     }
 
-    /// The verdict on a command of pub/sub, or on one that a subscriber must not send.
+    /// Classifies a pub/sub command, or refuses one that a subscriber may not send. Returns `None` for any other
+    /// command.
     pub(crate) fn classify_pubsub(
         &self,
         spec: &'static CommandSpec,
@@ -131,9 +133,10 @@ impl Connection {
                 format!("ERR unknown subcommand or wrong number of arguments for '{word}'. Try PUBSUB HELP.");
             return Some(Dispatch::Fails(spec, error));
         }
+        // On a node's port, shard channels are routed by slot like keys.
         match host.my_node().map(|me| (me, slots_of(spec, args))) {
             Some((_, Slots::Many)) => return refuse(crate::dispatch::CROSSSLOT),
-            // While no leader is known the hub waits for one.
+            // Redirect only to a known leader. While there is none, the hub waits for one.
             Some((me, Slots::One(slot))) if spec.command != Command::SUnsubscribe => {
                 let partition = map.partitions.of(slot);
                 let other = host.leader_of(partition).filter(|leader| *leader != me);

@@ -1,10 +1,10 @@
-//! TIME, LASTSAVE, LOLWUT, ROLE, WAIT, WAITAOF: what is asked of a server as a whole.
+//! TIME, LASTSAVE, LOLWUT, ROLE, WAIT and WAITAOF: commands about the server as a whole.
 
 use crate::connection::{Outcome, integer, text};
 use crate::{Args, Host};
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
 
-/// Executes one of them; `wall_us` is the time, µs since 1970.
+/// Executes one of this module's commands. `wall_us` is the current time, µs since 1970.
 pub(crate) fn execute(
     spec: &'static CommandSpec,
     args: Args<'_>,
@@ -18,7 +18,7 @@ pub(crate) fn execute(
             out.bulk((wall_us / 1_000_000).to_string().as_bytes());
             out.bulk((wall_us % 1_000_000).to_string().as_bytes());
         }
-        // Nothing that was answered waits to be saved.
+        // Every acknowledged write is already in the log, so the last save is now.
         Command::LastSave => out.integer((wall_us / 1_000_000).cast_signed()),
         Command::Role => {
             out.array(3);
@@ -37,12 +37,12 @@ pub(crate) fn execute(
     Ok(())
 }
 
-/// Followers that hold every write that was answered: a majority of a partition's replicas holds it, the leader among it.
+/// Returns how many followers are sure to hold each acknowledged write: a majority of the replicas, less the leader.
 fn followers(host: &dyn Host) -> i64 {
     host.map().map_or(0, |map| i64::from(map.replicas / 2))
 }
 
-/// What WAIT and WAITAOF say of the time after which they would give up.
+/// Validates the timeout argument of WAIT or WAITAOF.
 fn timeout(arg: &[u8]) -> Outcome {
     match integer(arg) {
         None => Err("ERR timeout is not an integer or out of range".to_owned()),
@@ -51,7 +51,8 @@ fn timeout(arg: &[u8]) -> Outcome {
     }
 }
 
-/// `WAITAOF numlocal numreplicas timeout`: the counts of disks that hold what was answered; none in `buffered`.
+/// `WAITAOF numlocal numreplicas timeout`: reports how many disks are sure to hold each acknowledged write. In
+/// `buffered` mode that is none.
 fn wait_aof(args: Args<'_>, host: &dyn Host, out: &mut ReplyWriter<'_>) -> Outcome {
     let local = integer(args.get(1)).filter(|n| (0..=1).contains(n));
     let local = local.ok_or("ERR value is out of range, must be between 0 and 1")?;

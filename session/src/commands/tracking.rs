@@ -10,21 +10,21 @@ use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{CommandSpec, ReplyWriter};
 use ringfort_wire::hub::{LEVEL, NAME_BYTES_MAX};
 
-/// Most prefixes of one client: each is compared with all others.
+/// Most prefixes of one client. The overlap check is quadratic in their number.
 const PREFIXES_MAX: usize = 1024;
 /// Most bytes of a prefix that an error shows.
 const SHOWN_BYTES: usize = 128;
 
 const SYNTAX: &str = "ERR syntax error";
 
-/// What CLIENT TRACKING ON asks for.
+/// The options of CLIENT TRACKING ON.
 #[derive(Debug, Default)]
 pub(crate) struct TrackingOptions {
     /// The CLIENT ID that gets the invalidations; 0: the client itself.
     pub(crate) redirect: u64,
     pub(crate) is_broadcast: bool,
     pub(crate) prefixes: Vec<Vec<u8>>,
-    /// Whether BCAST came without a prefix, and has the empty one for that.
+    /// Whether BCAST was given without a prefix. `prefixes` then holds the empty prefix.
     is_for_all_keys: bool,
     pub(crate) is_opt_in: bool,
     pub(crate) is_opt_out: bool,
@@ -37,7 +37,7 @@ pub(crate) fn is_start(spec: &CommandSpec, args: Args<'_>) -> bool {
 }
 
 impl TrackingOptions {
-    /// Checks them against each other and against those that are in force, in Redis's order.
+    /// Checks the options against each other and against the `old` ones in effect, in the same order as Redis.
     fn check(&self, old: Option<&Self>) -> Outcome {
         let switch = |what| {
             format!(
@@ -126,6 +126,7 @@ impl Session {
         let Connection { cache, record, .. } = &mut self.connection;
         record.set_tracking(Some(options.redirect), options.is_broadcast);
         let tracking = cache.tracking.get_or_insert_default();
+        // A repeated CLIENT TRACKING ON adds to the prefixes, and replaces the other options.
         options.prefixes.append(&mut tracking.options.prefixes);
         options.prefixes.sort_unstable();
         options.prefixes.dedup();
@@ -134,7 +135,7 @@ impl Session {
 }
 
 impl Connection {
-    /// Executes one of these subcommands, except TRACKING ON.
+    /// Executes CLIENT GETREDIR, TRACKINGINFO, CACHING or TRACKING OFF.
     pub(crate) fn client_tracking(
         &mut self,
         name: &str,
@@ -144,7 +145,7 @@ impl Connection {
         match name {
             "getredir" => out.integer(self.record.redirect()),
             "trackinginfo" => self.tracking_info(out),
-            // It has had its effect when it was decoded, also within MULTI.
+            // CLIENT CACHING took effect when it was decoded, even inside MULTI. Only the reply remains.
             "caching" => {
                 let tracking = self.cache.tracking.as_ref().ok_or(
                     "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode \

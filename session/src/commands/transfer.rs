@@ -1,11 +1,11 @@
-//! RINGFORT TRANSFER, DRAIN, UNDRAIN: which nodes are to lead. RINGFORT UPGRADE: at which level the cluster is.
+//! RINGFORT TRANSFER, DRAIN and UNDRAIN, which move leadership, and RINGFORT UPGRADE, which raises the feature level.
 
 use crate::session::NO_MAP;
 use crate::{Args, Host};
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, MetaWrite};
 
-/// The change that RINGFORT TRANSFER partition node asks for; the error is the text of the error reply.
+/// Parses `RINGFORT TRANSFER partition node` into a meta request. The error is the text of the error reply.
 pub(crate) fn change(args: Args<'_>, host: &dyn Host) -> Result<MetaWrite, String> {
     let map = host.map().ok_or(NO_MAP)?;
     let text = |i| String::from_utf8_lossy(args.get(i)).into_owned();
@@ -28,7 +28,7 @@ pub(crate) fn change(args: Args<'_>, host: &dyn Host) -> Result<MetaWrite, Strin
     Ok(MetaWrite::Lead(number, node))
 }
 
-/// The change that RINGFORT DRAIN node, or UNDRAIN, asks for; the error is the text of the error reply.
+/// Parses `RINGFORT DRAIN node` or `UNDRAIN node` into a meta request. The error is the text of the error reply.
 pub(crate) fn drain(args: Args<'_>, is_drained: bool, host: &dyn Host) -> Result<MetaWrite, String> {
     let map = host.map().ok_or(NO_MAP)?;
     let node = NodeId(String::from_utf8_lossy(args.get(2)).into_owned());
@@ -36,7 +36,7 @@ pub(crate) fn drain(args: Args<'_>, is_drained: bool, host: &dyn Host) -> Result
     Ok(MetaWrite::Drain(node, is_drained))
 }
 
-/// The change that RINGFORT UPGRADE level asks for; the error is the text of the error reply.
+/// Parses `RINGFORT UPGRADE level` into a meta request. The error is the text of the error reply.
 pub(crate) fn upgrade(args: Args<'_>, host: &dyn Host) -> Result<MetaWrite, String> {
     let map = host.map().ok_or(NO_MAP)?;
     let level = core::str::from_utf8(args.get(2)).ok().and_then(|text| text.parse().ok());

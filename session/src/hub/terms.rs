@@ -31,7 +31,8 @@ struct TermFeed {
     link: LinkId,
     /// Whether more events may arrive.
     is_open: bool,
-    /// Up to these serials it had the subscriptions from its start: those of its partition, and those of all.
+    /// The serials up to which the leader had the subscriptions from the start of its term: for its partition, and for
+    /// [`EVERYWHERE`].
     covers: (u64, u64),
     since_us: u64,
     /// Encoded events, buffered until the hub follows this term.

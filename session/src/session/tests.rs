@@ -19,7 +19,7 @@ use ringfort_ring::Slot;
 struct Fake {
     map: Option<ClusterMap>,
     me: Option<NodeId>,
-    /// Whether every partition is led by its first node; else nobody is known.
+    /// Whether each partition is led by its preferred leader. If not, no leader is known.
     has_leaders: bool,
 }
 
@@ -73,7 +73,8 @@ fn session(mode: Mode) -> Session {
     Session::new(mode, permit, &address(), clients.worker(0))
 }
 
-/// Feeds `input`; answers each ask with its arguments joined by blanks; returns the output and whether it is over.
+/// Feeds `input` in pieces, and answers each client command with its arguments joined by spaces. Returns the output and
+/// whether the session is over.
 fn talk(mode: Mode, host: &Fake, input: &[u8], piece: usize) -> (String, bool) {
     let mut session = session(mode);
     let mut output = Vec::new();
@@ -99,7 +100,7 @@ fn reply(host: &Fake, command: &str) -> String {
     talk(mode, host, format!("{command}\r\n").as_bytes(), usize::MAX).0
 }
 
-/// Has `count` commands answered with `reply`, one by one.
+/// Sends `count` commands and answers them with `reply`, one by one.
 fn see_replies(session: &mut Session, count: usize, reply: &[u8]) {
     session.push_input(&b"GET a\r\n".repeat(count));
     for _ in 0..count {
@@ -109,7 +110,7 @@ fn see_replies(session: &mut Session, count: usize, reply: &[u8]) {
     }
 }
 
-/// What one session holds when it wants a reply of so many bytes and reads nothing.
+/// Makes a session hold an unread reply of `bytes` bytes.
 fn hold(session: &mut Session, bytes: usize) {
     session.push_input(b"GET a\r\n");
     let ticket = session.next(&proxy()).unwrap().ticket;
@@ -154,7 +155,7 @@ impl Pair {
         [0, 1].iter().for_each(|worker| self.clients.worker(*worker).set_now(now_us));
     }
 
-    /// What a session answers to lines; commands for the host are answered by their names.
+    /// Sends lines to a session and returns its output. Commands for the host are answered with their names.
     fn say(&mut self, who: usize, lines: &str) -> String {
         self.sessions[who].push_input(format!("{lines}\r\n").as_bytes());
         self.go_on(who)

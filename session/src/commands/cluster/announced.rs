@@ -1,4 +1,4 @@
-//! The nodes that clients are told of: each worker with a port of its own is one.
+//! The nodes as they are announced to clients. A worker with its own port appears as a node of its own.
 
 use crate::Host;
 use ringfort_ring::{NodeId, PartitionId};
@@ -6,15 +6,15 @@ use ringfort_wire::ClusterMap;
 use ringfort_wire::map::MapNode;
 use std::borrow::Cow;
 
-/// The cluster as one client is to see it.
+/// The cluster as it is shown to one client.
 pub(super) struct Announced<'a> {
-    /// With workers in place of their nodes.
+    /// The cluster map, with each node that has worker ports replaced by its workers.
     pub(super) map: Cow<'a, ClusterMap>,
-    /// By partition.
+    /// The known leader of each partition.
     leaders: Vec<Option<NodeId>>,
-    /// Whose port the client came to.
+    /// The node or worker whose port the client connected to.
     me: Option<NodeId>,
-    /// That node, if its workers stand in its place in `map`.
+    /// The node that the client connected to, if `map` lists its workers instead of it.
     pub(super) whole: Option<&'a MapNode>,
 }
 
@@ -64,7 +64,8 @@ impl<'a> Announced<'a> {
         }
     }
 
-    /// One node at `address` that has all partitions. Proxies behind one address are the same node.
+    /// Builds a proxy's view: one node at `address` that has all partitions. Proxies behind the same address appear as
+    /// the same node.
     pub(super) fn of_proxy(
         real: &ClusterMap,
         address: String,
@@ -82,23 +83,23 @@ impl<'a> Announced<'a> {
         Self { map: Cow::Owned(map), leaders, me: Some(id), whole: None }
     }
 
-    /// As [`Host::leader_of`].
+    /// Like [`Host::leader_of`], but may return a worker's id.
     pub(super) fn leader_of(&self, partition: PartitionId) -> Option<&NodeId> {
         self.leaders.get(usize::from(partition.0))?.as_ref()
     }
 
-    /// As [`Host::my_node`].
+    /// Like [`Host::my_node`], but may return a worker's or a proxy's id.
     pub(super) fn my_node(&self) -> Option<&NodeId> {
         self.me.as_ref()
     }
 
-    /// The first worker of a node whose workers stand in its place.
+    /// Returns the first worker of a node that is announced as its workers.
     pub(super) fn first_worker(&self, node: &MapNode) -> Option<&MapNode> {
         self.map.node(&worker_id(&node.id, 0))
     }
 }
 
-/// No node's id has a slash.
+/// Builds a worker's id. It cannot collide with a node's id, which never contains a slash.
 fn worker_id(node: &NodeId, worker: u16) -> NodeId {
     NodeId(format!("{node}/{worker}"))
 }

@@ -23,7 +23,7 @@ impl Process {
         process
     }
 
-    /// CONFIG SET elsewhere, from its start to its reply.
+    /// Simulates a whole CONFIG SET on another process, from its start to its reply.
     fn set(&mut self, name: &str, value: &str) {
         self.set_with_skew(name, value, 0);
     }
@@ -55,7 +55,7 @@ impl Process {
         session
     }
 
-    /// The output so far. A command for a partition is answered `+executed`.
+    /// Sends a command and returns the output so far. A command for a partition is answered with `+executed`.
     fn call(&self, session: &mut Session, command: &str) -> String {
         session.push_input(format!("{command}\r\n").as_bytes());
         while let Some(ticket) = session.next(&self.host).map(|command| command.ticket) {

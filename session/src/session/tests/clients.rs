@@ -35,7 +35,7 @@ fn a_password_is_asked_for_before_all_but_a_few_commands() {
     ] {
         assert_eq!(pair.say(0, line), expected, "{line}");
     }
-    // Who was there before the password stays.
+    // A connection that predates the password stays authenticated.
     assert_eq!(pair.say(1, "PING"), "+PONG\r\n");
     assert!(pair.say(1, "HELLO 3").starts_with("%7\r\n"));
     assert_eq!(pair.say(1, "RESET\r\nPING"), format!("+RESET\r\n{NOAUTH}"));
@@ -151,7 +151,7 @@ fn a_pause_holds_commands_up_until_it_ends() {
     assert!(!pair.clients.worker(1).is_paused());
     pair.sessions[1].resume();
     assert_eq!(pair.go_on(1), "+set\r\n+get\r\n");
-    // By itself, and all commands.
+    // Without a mode the pause holds all commands, and it ends by itself.
     assert_eq!(pair.say(0, "CLIENT PAUSE 100\r\nPING"), "+OK\r\n");
     assert_eq!(pair.say(1, "PING"), "");
     assert_eq!(pair.clients.worker(1).pause_end_us(), Some(101_000));
@@ -214,7 +214,7 @@ fn a_monitor_sees_what_all_clients_ask() {
     assert_eq!(pair.say(0, "RESET"), "+RESET\r\n");
     pair.say(1, "PING");
     assert_eq!((pair.go_on(0), pair.clients.is_monitored()), (String::new(), false));
-    // One that does not take its lines is cut.
+    // A monitor that does not take its lines is disconnected.
     pair.say(0, "MONITOR");
     let long = format!("*2\r\n$4\r\nECHO\r\n$1048576\r\n{}", "x".repeat(1 << 20));
     (0..PUSHED_BYTES_MAX >> 20).for_each(|_| drop(pair.say(1, &long)));

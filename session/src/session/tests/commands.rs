@@ -169,7 +169,8 @@ fn cluster_shows_the_nodes_with_their_own_addresses() {
     );
 }
 
-/// (first slot, last slot, ports of the leader and its followers) of CLUSTER SLOTS on a connection that said READONLY.
+/// Returns the ranges of CLUSTER SLOTS after READONLY, as (first slot, last slot, ports of the leader and its
+/// followers).
 fn slots_of_reader(host: &Fake) -> Vec<(i64, i64, Vec<i64>)> {
     let (output, _) = talk(Mode::Node, host, b"READONLY\r\nCLUSTER SLOTS\r\n", 64);
     let slots = output.strip_prefix("+OK\r\n").unwrap().as_bytes();
@@ -258,7 +259,7 @@ fn a_node_that_leads_nothing_is_a_replica() {
         reply(&host, "CLUSTER MYID")[5..45].to_owned()
     };
     let (n1, n2) = (id("n1"), id("n2"));
-    // A node that leads is nobody's replica, as clients want it.
+    // A node that leads is never shown as a replica, because clients give each node one role.
     assert!(!reply(&node(), "CLUSTER SHARDS").contains("replica\r\n"));
     assert!(reply(&host, "CLUSTER SLOTS").starts_with("*1\r\n*5\r\n:0\r\n:16383\r\n*4\r\n"));
     assert_eq!(reply(&host, "CLUSTER SHARDS").matches("replica\r\n").count(), 2);
@@ -416,7 +417,7 @@ fn scans_and_slot_queries_go_to_the_slot() {
     assert_eq!(slots(&proxy(), &format!("SCAN {at}")), Some((Command::Scan, Slots::One(Slot(77)))));
     assert_eq!(slots(&proxy(), "SCAN -1"), Some((Command::Scan, Slots::One(Slot(16383)))));
     assert_eq!(slots(&proxy(), "CLUSTER COUNTKEYSINSLOT 9"), Some((Command::SlotCount, Slots::One(Slot(9)))));
-    // This fake knows no leader, so that the node is none.
+    // Another node leads slot 9, so this one reports it as empty.
     assert_eq!(reply(&node(), "CLUSTER COUNTKEYSINSLOT 9"), ":0\r\n");
     assert_eq!(reply(&node(), "CLUSTER GETKEYSINSLOT 9 1"), "*0\r\n");
 }

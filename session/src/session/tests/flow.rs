@@ -41,7 +41,7 @@ fn an_http_request_ends_the_connection_and_its_body_is_no_command() {
             "POST / HTTP/1.1\r\nHost: a\r\n\r\nFLUSHALL\r\n",
             "GET / HTTP/1.1\r\nhost: a\r\n\r\nFLUSHALL\r\n",
             "*1\r\n$4\r\nPost\r\nFLUSHALL\r\n",
-            // As in Redis, replies that have not left do not leave any more.
+            // As in Redis, replies that are still unsent are dropped.
             "PING\r\nPOST /\r\nFLUSHALL\r\n",
         ] {
             assert_eq!(talk(mode, &host, request.as_bytes(), usize::MAX), (String::new(), true), "{request}");
@@ -133,7 +133,7 @@ fn large_replies_shorten_the_pipeline_so_that_the_client_stays_connected() {
             session.sent(session.output().len());
         }
     }
-    // Small replies make it long again.
+    // After small replies the pipeline may be long again.
     see_replies(&mut session, 600, b"$-1\r\n");
     session.push_input(&b"GET a\r\n".repeat(PIPELINE_MAX));
     assert_eq!(core::iter::from_fn(|| session.next(&proxy()).map(|_| ())).count(), PIPELINE_MAX);
@@ -158,24 +158,25 @@ fn a_client_above_its_share_is_disconnected_when_all_hold_too_much() {
     let mut sessions: Vec<_> = (0..4)
         .map(|_| Session::new(Mode::Proxy, clients.accept(9).unwrap(), &address(), clients.worker(0)))
         .collect();
-    // A quarter is a share. One alone may hold more while the others hold less.
+    // Each client's share is a quarter. One may hold more while the others hold less.
     hold(&mut sessions[0], MAX / 2);
     hold(&mut sessions[1], MAX / 8);
     hold(&mut sessions[2], MAX / 4);
     assert_eq!(clients.held(), MAX * 7 / 8);
-    // Within its share a client is never cut; beyond it, the one that makes it too much is.
+    // A client within its share is never disconnected. One above it is, when it grows while the total is over the
+    // limit.
     hold(&mut sessions[3], MAX / 4);
     assert!(sessions.iter().all(|session| !session.is_over()));
     hold(&mut sessions[2], MAX / 64);
     assert!(sessions[2].is_over() && sessions[2].output().is_empty() && !sessions[2].wants_input());
     assert_eq!(clients.held(), MAX * 7 / 8);
-    // The same for a command that does not end.
+    // The input of an incomplete command counts too.
     sessions[1].push_input(b"*2\r\n$3\r\nGET\r\n$500000\r\n");
     sessions[1].push_input(&vec![b'k'; MAX / 16]);
     assert!(!sessions[1].is_over());
     sessions[1].push_input(&vec![b'k'; MAX / 8]);
     assert!(sessions[1].is_over());
-    // What is sent, or gone, is held no more.
+    // Sent output and dropped sessions no longer count.
     let sent = sessions[0].output().len();
     sessions[0].sent(sent);
     drop(sessions);
@@ -204,14 +205,14 @@ fn buffers_of_an_idle_session_are_freed() {
     run(&mut session, &burst);
     let kept = session.buffer_bytes();
     assert!(100_000 < kept, "{kept}: what is kept from one command to the next");
-    // Used since the last look: they stay.
+    // The buffers were used since the last check, so they are kept.
     assert!(!session.free_buffers());
     run(&mut session, b"PING\r\n");
     assert!(!session.free_buffers() && session.buffer_bytes() == kept);
     assert!(session.free_buffers() && session.buffer_bytes() == 0);
     assert!(!session.free_buffers(), "there is nothing more to give");
 
-    // What is not whole, not answered or not sent stays, however long the client is silent.
+    // Incomplete input, unanswered commands and unsent replies are kept, however long the client is idle.
     for bytes in [&b"*2\r\n$4\r\nECHO\r\n$"[..], b"1\r\nx\r\nGET k\r\n", b"PING\r\n"] {
         session.push_input(bytes);
         let ticket = session.next(&host).map(|command| command.ticket);

@@ -1,4 +1,4 @@
-//! Strangers, and clients that do not read.
+//! Limits for unauthenticated clients, and for clients that do not read their replies.
 
 use super::*;
 
@@ -12,7 +12,7 @@ fn with(settings: &[(&str, &str)]) -> Fake {
     host
 }
 
-/// Reads all output: its length and its last bytes.
+/// Reads all output, and returns its length and its last bytes.
 fn read_all(session: &mut Session) -> (usize, String) {
     let (mut total, mut end) = (0, String::new());
     while let output @ [_, ..] = session.output() {

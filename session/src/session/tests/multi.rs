@@ -8,7 +8,7 @@ fn newest() -> Fake {
     host
 }
 
-/// Sends commands that are parted by `;`, and answers the asks in turn. Returns those, and the output.
+/// Sends commands separated by `;`, and answers the host's commands in turn. Returns those commands and the output.
 fn run(commands: &str, answers: &[&str]) -> (Vec<String>, String) {
     let (host, mut session, mut asked) = (newest(), session(Mode::Proxy), Vec::new());
     session.set_pipeline_max(1);

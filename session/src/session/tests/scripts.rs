@@ -3,8 +3,8 @@ use super::*;
 const ABSENT: &str = "*6\r\n:1\r\n:0\r\n:0\r\n:0\r\n:0\r\n:0\r\n";
 const READ_ONLY: &str = "*6\r\n:1\r\n:1\r\n:1\r\n:1\r\n:0\r\n:1\r\n";
 
-/// Sends commands that are parted by `;`, with `#` for a SHA1. Each step names all that is asked then, and answers it. Returns
-/// the output.
+/// Sends commands separated by `;`, with `#` standing for a SHA1. Each step lists the commands that the host must get
+/// next, and their reply. Returns the output.
 #[track_caller]
 fn run(session: &mut Session, commands: &str, steps: &[(&str, &str)]) -> String {
     let host = proxy();
