@@ -1,9 +1,8 @@
 //! What a Redis client talks to, on a proxy or on a node: its connection's state, and what connections share.
 //!
-//! The crate has no sockets and no runtime. The *host*, a worker of a proxy or of a node, pushes the client's bytes into a
-//! [`Session`], takes out the commands that need data, and passes their replies back in any order. The session answers
-//! all
-//! other commands itself, and writes the replies in request order.
+//! The crate has no sockets and no runtime. The *host*, a worker of a proxy or of a node, pushes the client's bytes
+//! into a [`Session`], takes out the commands that need data, and passes their replies back in any order. The session
+//! answers all other commands itself, and writes the replies in request order.
 //!
 //! Three commands illustrate the paths through it:
 //!
