@@ -1,7 +1,7 @@
-//! GET and SET on a million keys in the 64 stores of a node and in one store, inserts that make tables grow; and what else a
-//! store does, on 100,000 keys.
+//! Benchmarks of the store: GET and SET on a million keys, in one store and in a node's 64; inserts that grow the
+//! tables; and other operations on 100,000 keys.
 //!
-//! Run with `cargo bench -p ringfort-store`. Keys have 16 bytes, values 32. Memory and longest times:
+//! Run with `cargo bench -p ringfort-store`. Keys have 16 bytes, values 32. For memory use and worst-case latency, see
 //! `examples/figures.rs`.
 
 mod node;
@@ -13,15 +13,15 @@ use ringfort_ring::SLOTS;
 use ringfort_store::{Evictor, MemoryLimit, Policy, Store};
 
 const KEYS: usize = 1_000_000;
-/// Keys of an insertion run.
+/// Number of keys inserted in one run.
 const INSERTS: usize = 100_000;
-/// Keys of the store on which the rest is measured.
+/// Number of keys for the remaining benchmarks.
 const FEW_KEYS: usize = 100_000;
-/// Bytes of a part of a snapshot.
+/// Size of one snapshot part, in bytes.
 const PART_BYTES: usize = 64 << 10;
-/// Commands that arrive together.
+/// Batch sizes: the numbers of commands that arrive together.
 const BATCHES: [usize; 3] = [1, 16, 64];
-/// Keys of one store, as a partition's share of a pipeline arrives.
+/// Returns `n` keys of a single store, like one partition's share of a pipeline.
 fn keys_of_one_store(node: &Node, n: usize, numbers: &mut Scattered) -> Vec<[u8; 16]> {
     let store = numbers.next() % node.stores.len();
     let keys = std::iter::repeat_with(|| key(numbers.next()));
@@ -32,7 +32,7 @@ fn set(node: &mut Node, key: &[u8]) {
     node.apply(Command::Set, &[key, &VALUE]);
 }
 
-/// Numbers below `KEYS` in an order that jumps about.
+/// Yields the numbers below `KEYS` in a scattered order.
 struct Scattered(usize);
 
 impl Scattered {
@@ -50,7 +50,7 @@ fn commands(c: &mut Criterion) {
     for stores in [1, 64] {
         let mut node = Node::new(stores);
         (0..KEYS).for_each(|i| set(&mut node, &key(i)));
-        // Only says which store a key is in, while the other one is in use.
+        // Used only to map keys to stores, while `node` is borrowed.
         let spread = Node::new(stores);
         let mut numbers = Scattered(0);
         let mut group = c.benchmark_group(format!("{stores} stores"));
@@ -98,7 +98,7 @@ fn commands(c: &mut Criterion) {
     }
 }
 
-/// A node of one store with [`FEW_KEYS`] keys.
+/// Creates a node with one store of [`FEW_KEYS`] keys.
 fn small_node() -> Node {
     let mut node = Node::new(1);
     (0..FEW_KEYS).for_each(|i| set(&mut node, &key(i)));

@@ -1,4 +1,4 @@
-//! What hashes, sets, lists, sorted sets and streams cost: memory, and the longest step of what is done with a whole large one.
+//! Measures the memory of each collection type, and the slowest slice of operations on a whole large collection.
 //!
 //! ```text
 //! cargo run --release -p ringfort-store --example collections -- hashes 1000000     so many small hashes of 5 fields
@@ -8,8 +8,8 @@
 //! cargo run --release -p ringfort-store --example collections -- stream 1000000     one stream of so many entries
 //! ```
 //!
-//! The second one is snapshotted, copied, deleted and expired in the slices that a node's worker takes, while members come and
-//! go. A slice's time is that for which its thread had a processor; no turn of a worker does more than one slice.
+//! The `set` run snapshots, copies, deletes and expires the set in the slices that a node's worker uses, while members
+//! are added and removed. Slices are timed by the thread's CPU time. A worker does at most one slice per turn.
 #![expect(clippy::print_stdout, reason = "the figures are this program's output")]
 #![expect(clippy::expect_used, reason = "a measurement that fails has no caller to tell")]
 
@@ -18,19 +18,19 @@ use ringfort_store::{ApplyContext, Store};
 use rustix::time::{ClockId, clock_gettime};
 
 const CONTEXT: ApplyContext = ApplyContext { log_time_ms: 1_700_000_000_000, seed: 1 };
-/// Bytes of a snapshot, and steps of freeing, that a worker takes in one go.
+/// The size of a worker's slice: snapshot bytes, and steps of freeing.
 const SLICE: (usize, usize) = (64 << 10, 8);
-/// Members that one command adds when the set is filled.
+/// Number of members that each command adds while the set is filled.
 const BATCH: usize = 1000;
 
-/// Bytes of memory that the process has.
+/// Returns the process's resident memory, in bytes.
 fn rss() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").expect("Linux has it");
     let pages = statm.split(' ').nth(1).expect("the second field is the resident set");
     pages.parse::<u64>().expect("it is a number") * 4096
 }
 
-/// Microseconds for which this thread had a processor.
+/// Returns this thread's CPU time, in microseconds.
 fn thread_us() -> f64 {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     time.tv_sec as f64 * 1e6 + time.tv_nsec as f64 / 1e3
@@ -58,7 +58,8 @@ fn hashes(count: usize) {
     println!("{count} hashes of 5 fields: {:.1} bytes each", (rss() - empty) as f64 / count as f64);
 }
 
-/// Does steps until one is the last; prints how many there were and the longest. Between two of them a member comes or goes.
+/// Calls `step` until it is done, adding or removing a member between calls. Prints the number of slices and the
+/// slowest.
 fn slices(store: &mut Store, what: &str, mut step: impl FnMut(&mut Store) -> bool) {
     let (mut count, mut sum, mut longest) = (0, 0.0, 0.0_f64);
     loop {
@@ -119,7 +120,8 @@ fn set(count: usize) {
     free(&mut store);
 }
 
-/// Repeats a command with what `words` makes of a number; prints what it takes on average.
+/// Runs a command `count` times, with the arguments that `words` builds from the iteration number. Prints the mean
+/// time.
 fn time(store: &mut Store, command: Command, count: usize, words: impl Fn(usize) -> Vec<String>) {
     let lines: Vec<Vec<String>> = (0..count).map(words).collect();
     let before = thread_us();
@@ -162,7 +164,7 @@ fn list(count: usize) {
     time(&mut store, Command::RPopLPush, few, |_| line("short short"));
 }
 
-/// A sorted set whose members have scattered scores with all their digits.
+/// Measures a sorted set whose members have scattered, full-precision scores.
 fn sorted_set(count: usize) {
     let line = |words: &str| words.split(' ').map(str::to_owned).collect::<Vec<_>>();
     let score = |n: usize| (n as f64 * 0.618_033_988_749_894_9).fract();
@@ -191,7 +193,7 @@ fn sorted_set(count: usize) {
     println!("after that: {:.1} bytes a member", (rss() - empty) as f64 / count as f64);
 }
 
-/// A stream whose entries have two fields, ten in a millisecond.
+/// Measures a stream with two fields per entry and ten entries per millisecond.
 fn stream(count: usize) {
     let line = |words: &str| words.split(' ').map(str::to_owned).collect::<Vec<_>>();
     let id = |n: usize| format!("{}-{}", CONTEXT.log_time_ms + n as u64 / 10, n % 10);

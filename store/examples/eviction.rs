@@ -1,8 +1,8 @@
-//! How many requests miss under eviction: the store beside exact LRU, Redis's sampled LRU and LFU, and S3-FIFO.
+//! Compares the store's miss ratio under eviction with exact LRU, Redis's sampled LRU and LFU, and S3-FIFO.
 //!
-//! `cargo run --release -p ringfort-store --example eviction -- [REQUESTS] [LOAD]`: each miss is followed by a write of the
-//! key (cache-aside); the first half of the requests warms up. Caches have room for 1, 10 and 25 % of the keys. Prints the
-//! misses of each in percent. Everything is drawn from fixed seeds: two runs print the same.
+//! Run `cargo run --release -p ringfort-store --example eviction -- [REQUESTS] [LOAD]`. Each miss is followed by a
+//! write of the key (cache-aside), and the first half of the requests is warm-up. The caches hold 1, 10 and 25 % of the
+//! keys. Misses are printed in percent. All seeds are fixed, so two runs print the same.
 #![expect(clippy::print_stdout, reason = "the figures are this program's output")]
 #![expect(clippy::expect_used, reason = "a measurement that fails has no caller to tell")]
 
@@ -12,13 +12,13 @@ use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::SLOTS;
 use ringfort_store::{ApplyContext, Evictor, MemoryLimit, Policy, Store};
 
-/// Keys that may be asked for again.
+/// Number of keys that can be requested repeatedly.
 const KEYS: usize = 100_000;
 /// Keys of 20 bytes and values of 273: cluster52 of Twitter's traces (Yang et al., OSDI 2020).
 const VALUE: [u8; 273] = [b'v'; 273];
 const KEY_LEN: usize = 20;
 const OVERHEAD: usize = 32;
-/// Requests of a simulated second.
+/// Requests per simulated second.
 const REQUESTS_PER_SECOND: u64 = 10_000;
 const START_MS: u64 = 1_700_000_000_000;
 
@@ -49,7 +49,7 @@ fn main() {
     }
 }
 
-/// Percent of the second half of the requests.
+/// Returns the miss ratio over the second half of the trace, in percent.
 fn misses(cache: &mut dyn Cache, trace: &[u32]) -> f64 {
     let (warm, counted) = trace.split_at(trace.len() / 2);
     warm.iter().for_each(|id| _ = cache.ask(*id));
@@ -61,28 +61,28 @@ const NAMES: [&str; 6] = ["lru", "redis-lru", "redis-lfu", "s3-fifo", "store-lru
 
 type Load = fn(usize) -> Vec<u32>;
 
-/// Requests for keys by number.
+/// The workloads. Each generates a trace of key numbers.
 const LOADS: [(&str, Load); 9] = [
     ("zipf-0.8", |n| zipf(n, 0.8, |rank, _| rank)),
     ("zipf-1.0", |n| zipf(n, 1.0, |rank, _| rank)),
     // As in clusters 52 and 18 of Twitter.
     ("zipf-1.21", |n| zipf(n, 1.2117, |rank, _| rank)),
     ("zipf-2.10", |n| zipf(n, 2.0994, |rank, _| rank)),
-    // What is popular changes: every 200 (20) requests all ranks go to the next key.
+    // Popularity drifts: every 200 requests (20 for `drift-fast`), each rank moves to the next key.
     ("drift", |n| zipf(n, 1.0, |rank, i| (rank + i / 200) % KEYS)),
     ("drift-fast", |n| zipf(n, 1.0, |rank, i| (rank + i / 20) % KEYS)),
-    // A third are keys that nobody asks for again.
+    // A third of the requests are for keys that are never requested again.
     ("once", |n| zipf(n, 0.9, |rank, i| if i % 3 == 0 { KEYS + i / 3 } else { rank })),
-    // In turn 50,000 requests by Zipf and 20,000 that go through old keys in order.
+    // Alternates 50,000 Zipf requests with 20,000 that scan old keys in order.
     ("scan", |n| {
         let old = |i| KEYS + i / 70_000 * 20_000 % KEYS + i % 70_000 - 50_000;
         zipf(n, 0.9, |rank, i| if i % 70_000 < 50_000 { rank } else { old(i) })
     }),
-    // One pass after the other over more keys than have room.
+    // Repeated passes over more keys than fit in the cache.
     ("loop", |n| zipf(n, 0.9, |rank, i| if i % 4 == 0 { rank } else { KEYS + i % 30_000 })),
 ];
 
-/// Ranks below [`KEYS`] by a Zipf distribution, made keys by `key` from the rank and the request's number.
+/// Draws `n` ranks below [`KEYS`] from a Zipf distribution. `key` maps a rank and the request's number to a key.
 fn zipf(n: usize, alpha: f64, key: impl Fn(usize, usize) -> usize) -> Vec<u32> {
     let mut total = 0.0;
     let sums: Vec<f64> = (1..=KEYS)
@@ -109,17 +109,17 @@ fn next(state: &mut u64) -> u64 {
 }
 
 trait Cache {
-    /// Asks for a key and writes it if it is not there; returns whether it was.
+    /// Requests a key, and inserts it on a miss. Returns `true` on a hit.
     fn ask(&mut self, id: u32) -> bool;
 }
 
-/// The key used longest ago goes.
+/// Exact LRU: evicts the least recently used key.
 struct Lru {
     room: usize,
     len: usize,
-    /// Number of the last use of each key that is there; 0: it is not.
+    /// Sequence number of each key's last access, or 0 if the key is not cached.
     used: Vec<u64>,
-    /// Uses; all but the last one of each key are void.
+    /// Accesses in order. Only the latest one of each key is valid.
     uses: VecDeque<(u32, u64)>,
     now: u64,
 }
@@ -148,13 +148,13 @@ impl Cache for Lru {
     }
 }
 
-/// Redis's approximations (evict.c): 5 samples for each victim, and a pool of 16.
+/// Redis's approximated LRU and LFU (evict.c): 5 samples per victim, and a pool of 16 candidates.
 struct Sampled {
     room: usize,
     is_lfu: bool,
     present: Vec<u32>,
     keys: Vec<SampledKey>,
-    /// The best candidate last.
+    /// The eviction candidates, best last.
     pool: Vec<(u64, u32)>,
     now: u64,
     random: u64,
@@ -162,7 +162,7 @@ struct Sampled {
 
 #[derive(Clone, Copy, Default)]
 struct SampledKey {
-    /// Place in `present`, from 1; 0: it is not there.
+    /// One-based index in `present`, or 0 if the key is not cached.
     place: u32,
     count: u64,
     used: u64,
@@ -174,7 +174,8 @@ impl Sampled {
         Self { room, is_lfu, present: Vec::new(), keys, pool: Vec::new(), now: 0, random: 7 }
     }
 
-    /// The higher, the sooner it goes. Counts fall by one for each minute without a use (lfu-decay-time 1).
+    /// Returns a key's eviction score; higher is evicted sooner. LFU counts drop by one per idle minute (lfu-decay-time
+    /// 1).
     fn score(&self, id: u32) -> u64 {
         let key = self.keys[id as usize];
         let idle = self.now - key.used;
@@ -233,13 +234,14 @@ impl Cache for Sampled {
     }
 }
 
-/// S3-FIFO (Yang et al., SOSP 2023): a tenth is for new keys, and as many are remembered as the rest has room for.
+/// S3-FIFO (Yang et al., SOSP 2023): a tenth of the capacity holds new keys, and the ghost queue is as long as the main
+/// queue.
 struct S3Fifo {
     room: usize,
     small: VecDeque<u32>,
     main: VecDeque<u32>,
     ghosts: VecDeque<u32>,
-    /// Uses, up to 3, of the keys that are there.
+    /// Access count of each key, capped at 3. `None` if the key is not cached.
     uses: Vec<Option<u8>>,
     is_ghost: Vec<bool>,
 }
@@ -297,7 +299,7 @@ impl Cache for S3Fifo {
     }
 }
 
-/// The store under a policy, fed as a leader feeds it.
+/// The store with an eviction policy, driven as a leader drives it.
 struct Stored {
     store: Store,
     evictor: Evictor,

@@ -1,13 +1,13 @@
-//! What the store costs: memory per key, processor time per command, the longest insert, memory after deletions.
+//! Measures the store's costs: memory per key, CPU time per command, the slowest insert, and memory after deletions.
 //!
-//! `cargo run --release -p ringfort-store --example figures -- KEYS STORES [ttl]`: so many keys of 16 bytes with values of
-//! 32, spread over so many stores as over the partitions of a node; `ttl`: each with an expiry. One process, one run:
-//! figures of two programs compare only when their runs alternate.
+//! `cargo run --release -p ringfort-store --example figures -- KEYS STORES [ttl]` spreads KEYS keys of 16 bytes, with
+//! values of 32, over STORES stores, like the partitions of a node. With `ttl`, each key has an expiry. One process
+//! makes one run, so compare two builds only by alternating their runs.
 //!
-//! The keys are inserted several times, into empty stores each time. An insert's time is on the wall, and as its thread has
-//! a processor: what is longer on the wall than that, somebody else did. What the machine below takes from the processor
-//! counts for the thread as well; it does not come at the same insert of all loads, so the least of an insert's times is
-//! the store's own (memory that the system gives for the first time included).
+//! The keys are loaded several times, into empty stores each time. Each insert is timed by the wall clock and by the
+//! thread's CPU time; any excess of wall time was caused by other processes. Time stolen by a hypervisor counts as CPU
+//! time too, but does not hit the same insert in every load. The minimum of an insert's times is therefore the store's
+//! own cost, including first-touch page faults.
 #![expect(clippy::print_stdout, reason = "the figures are this program's output")]
 #![expect(clippy::disallowed_methods, reason = "it measures time")]
 #![expect(clippy::expect_used, reason = "a measurement that fails has no caller to tell")]
@@ -22,7 +22,7 @@ use ringfort_resp::Command;
 use ringfort_store::Store;
 use rustix::time::{ClockId, clock_gettime};
 
-/// Commands that arrive together.
+/// Number of commands that arrive together.
 const BATCH: usize = 16;
 const LOADS: usize = 3;
 const HOUR_MS: usize = 3_600_000;
@@ -34,7 +34,7 @@ fn set(node: &mut Node, key: &[u8], expiry: Option<&str>) {
     }
 }
 
-/// Removes keys whose time has come, as a leader does every 100 ms.
+/// Removes expired keys, as a leader does every 100 ms.
 fn expire(node: &mut Node, now_ms: u64) {
     for store in &mut node.stores {
         for due in store.due(now_ms, 256) {
@@ -43,26 +43,26 @@ fn expire(node: &mut Node, now_ms: u64) {
     }
 }
 
-/// Bytes of memory that the process has.
+/// Returns the process's resident memory, in bytes.
 fn rss() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").expect("Linux has it");
     let pages = statm.split(' ').nth(1).expect("the second field is the resident set");
     pages.parse::<u64>().expect("it is a number") * 4096
 }
 
-/// Nanoseconds for which the process had a processor: what others do meanwhile does not count.
+/// Returns the process's CPU time in nanoseconds, which excludes time used by other processes.
 fn cpu_ns() -> u64 {
     let schedstat = std::fs::read_to_string("/proc/self/schedstat").expect("Linux has it");
     schedstat.split(' ').next().and_then(|ns| ns.parse().ok()).expect("the first field is a number")
 }
 
-/// Nanoseconds for which this thread had a processor.
+/// Returns this thread's CPU time, in nanoseconds.
 fn thread_ns() -> u64 {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     (time.tv_sec * 1_000_000_000 + time.tv_nsec).unsigned_abs()
 }
 
-/// Prints how the times of inserts are distributed.
+/// Prints the distribution of insert times.
 fn print_inserts(name: &str, times: &[u32]) {
     let longest = (0..times.len()).max_by_key(|i| times[*i]).unwrap_or(0);
     let mut times = times.to_vec();
@@ -89,9 +89,9 @@ fn main() {
     let keys: usize = keys.parse().expect("KEYS is a number");
     let stores = stores.parse().expect("STORES is a number");
     let mut node = Node::new(stores);
-    // Within the next hour.
+    // Expiries are scattered over the next hour.
     let expiry = |i: usize| (!rest.is_empty()).then(|| (scattered(i, HOUR_MS) + 1).to_string());
-    // Not zeroes, whose memory would only come with their first use.
+    // Fill with non-zero values: zeroed pages would be mapped only on first use, during the measurement.
     let [mut wall, mut cpu, mut least] = [vec![1_u32; keys], vec![1_u32; keys], vec![u32::MAX; keys]];
     let mut empty = 0;
     for _ in 0..LOADS {
@@ -151,7 +151,7 @@ fn main() {
     }
 }
 
-/// Times the reads of sixteen keys of one store at a time, as a partition's share of a pipeline arrives.
+/// Times reads in batches of sixteen keys of one store, like one partition's share of a pipeline.
 fn time_batches(node: &mut Node, keys: usize) {
     let mut of_store = vec![Vec::new(); node.stores.len()];
     for i in 0..keys.min(2_000_000) {

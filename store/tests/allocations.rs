@@ -1,4 +1,4 @@
-//! How often commands ask the allocator: never for what is there, rarely for what is new.
+//! Counts the allocations of commands: none for existing keys, and few for new ones.
 
 use allocation_counter::measure;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
@@ -13,7 +13,7 @@ struct Client {
 }
 
 impl Client {
-    /// A client of a store with some keys.
+    /// Creates a client whose store already has some keys.
     fn new(limit: MemoryLimit) -> Self {
         let mut store = Store::new(0, 16_383);
         store.set_limit(limit);
@@ -41,7 +41,7 @@ impl Client {
     }
 }
 
-/// 16 bytes; all have one of 64 hash tags, so that slots have hundreds of keys.
+/// Returns a 16-byte key. All keys share 64 hash tags, so that a slot has hundreds of keys.
 fn key(i: usize) -> [u8; 16] {
     let mut key = *b"{00}000000000000";
     let mut put = |at: usize, len: usize, mut rest: usize| {

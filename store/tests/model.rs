@@ -1,8 +1,8 @@
-//! Random operations against a model in a `BTreeMap`, with snapshots taken and restored in between.
+//! Checks random operations against a `BTreeMap` model, taking and restoring snapshots in between.
 //!
-//! Two stores get the same operations; only one of them takes snapshots. After every step both must hold what the model
-//! holds, have equal digests and satisfy their invariants, and the snapshot must restore to the state at its beginning.
-//! Every key that a step changes in the model must count as changed for WATCH.
+//! Two stores get the same operations, but only one takes snapshots. After every step both must match the model, have
+//! equal digests and satisfy their invariants. A snapshot must restore to the state at its start. Every key that a step
+//! changes in the model must count as changed for WATCH.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
@@ -16,7 +16,7 @@ const LAST: u16 = 4159;
 const KEYS_LEN: usize = 24;
 /// The last feature level without collections.
 const LEVEL: u16 = ringfort_resp::level::COLLECTIONS - 1;
-/// Databases that are used.
+/// Number of databases that the test uses.
 const DATABASES: u8 = 3;
 const START_MS: u64 = 1_700_000_000_000;
 
@@ -90,7 +90,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
 type Model = BTreeMap<Vec<u8>, (Vec<u8>, Option<u64>)>;
 type Models = [Model; DATABASES as usize];
 
-/// The snapshot under way: what it must restore to, and its bytes so far.
+/// A snapshot in progress: the state that it must restore to, and its bytes so far.
 struct Running {
     models: Models,
     level: u16,
@@ -270,7 +270,7 @@ impl World {
         self.check_marks(&before);
     }
 
-    /// That of the selected database.
+    /// Returns the model of the selected database.
     fn model(&mut self) -> &mut Model {
         &mut self.models[usize::from(self.database)]
     }
@@ -302,7 +302,7 @@ impl World {
         }
     }
 
-    /// The value of a key, and what to compare it with.
+    /// Returns a key's value in the model, and a comparison value that equals it only if `is_equal`.
     fn comparison(&mut self, key: &[u8], is_equal: bool) -> (Option<Vec<u8>>, Vec<u8>) {
         let old = self.model().get(key).map(|(value, _)| value.clone());
         let mut comparison = old.clone().unwrap_or_default();
@@ -377,7 +377,7 @@ impl World {
     }
 }
 
-/// Compares every key, by reads: value, time left, and that an expired one is named.
+/// Reads every key, and checks its value, its TTL, and that the read reports it if it has expired.
 fn check_content(store: &Store, models: &Models, now_ms: u64) {
     let mut len = 0;
     let ctx = ReadContext { now_ms, is_use: true, is_replica: false, steps: usize::MAX };
@@ -416,7 +416,7 @@ fn check_content(store: &Store, models: &Models, now_ms: u64) {
     assert_eq!(store.digest(), digests);
 }
 
-/// The integer whose one decimal form `text` is.
+/// Parses `text` only if it is the canonical decimal form of an integer.
 fn canonical_integer(text: &[u8]) -> Option<i64> {
     let n: i64 = std::str::from_utf8(text).ok()?.parse().ok()?;
     (n.to_string().as_bytes() == text).then_some(n)
@@ -438,7 +438,7 @@ proptest! {
         for op in &ops {
             world.step(op);
         }
-        // Whatever is under way is brought to its end.
+        // Finish any snapshot that is still in progress.
         while world.running.is_some() {
             world.step(&Op::SnapshotNext { bytes: 64 });
         }

@@ -1,4 +1,4 @@
-//! The stores of a node, as benches and `examples/figures.rs` measure them. Keys have 16 bytes, values 32.
+//! The stores of one node, for the benchmarks and `examples/figures.rs`. Keys have 16 bytes, values 32.
 
 use std::hint::black_box;
 
@@ -9,7 +9,7 @@ use ringfort_store::{ApplyContext, Name, PrefetchStage, Store};
 pub(crate) const VALUE: [u8; 32] = [b'v'; 32];
 pub(crate) const CONTEXT: ApplyContext = ApplyContext { log_time_ms: 1_700_000_000_000, seed: 0 };
 
-/// Stores that divide all slots evenly.
+/// A set of stores that divide the slots evenly.
 pub(crate) struct Node {
     pub(crate) stores: Vec<Store>,
     width: u16,
@@ -23,12 +23,12 @@ impl Node {
         Self { stores, width, reply: Vec::new() }
     }
 
-    /// The store of a key.
+    /// Returns the index of the store that owns a key.
     pub(crate) fn store_of(&self, key: &[u8]) -> usize {
         usize::from(slot_of(key).0 / self.width)
     }
 
-    /// Executes a write; its first argument is a key.
+    /// Executes a write whose first argument is its key.
     pub(crate) fn apply(&mut self, command: Command, args: &[&[u8]]) {
         let store = self.store_of(args[0]);
         self.reply.clear();
@@ -46,7 +46,7 @@ impl Node {
     }
 }
 
-/// Has the processor fetch what GETs of these keys of one store will look at.
+/// Prefetches the memory that GETs of these keys will read. All keys must belong to `store`.
 pub(crate) fn prefetch(store: &Store, keys: &[[u8; 16]]) {
     let locations = || keys.iter().filter_map(|key| store.key_location(Name::of_first(key)));
     for stage in PrefetchStage::ALL {
@@ -54,7 +54,7 @@ pub(crate) fn prefetch(store: &Store, keys: &[[u8; 16]]) {
     }
 }
 
-/// The key of a number.
+/// Returns the `n`-th key.
 pub(crate) fn key(n: usize) -> [u8; 16] {
     let mut key = *b"key:000000000000";
     let mut rest = n;
@@ -65,7 +65,7 @@ pub(crate) fn key(n: usize) -> [u8; 16] {
     key
 }
 
-/// The i-th number below `n` in an order that jumps about.
+/// Returns the `i`-th number of a scattered order of `0..n`.
 pub(crate) fn scattered(i: usize, n: usize) -> usize {
     (i.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 11) % n
 }

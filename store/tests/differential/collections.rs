@@ -1,20 +1,20 @@
-//! Random commands of hashes and sets, with questions before them that make their replies comparable.
+//! Generates random hash and set commands, with the extra queries that make their replies comparable.
 
 use super::{Generator, Words};
 
-/// Hashes of each tag, and as many sets and lists.
+/// Number of keys of each collection type, per tag.
 pub(super) const COLLECTIONS_LEN: u64 = 6;
-/// Fields and members that most commands name.
+/// Number of distinct fields or members that most commands use.
 const FEW: u64 = 30;
-/// All of them: more than any compact collection has.
+/// Total number of distinct fields or members: more than any compact collection holds.
 const MANY: u64 = 700;
-/// Longest text of a compact collection, bytes.
+/// Maximum length of an element in a compact collection, in bytes.
 const SHORT_MAX: usize = 64;
-/// More than any collection here has: everything comes with one call.
+/// A COUNT above the size of any collection here, so that one call returns everything.
 const SCAN_COUNT: &str = "100000";
 
 impl Generator {
-    /// The name of a hash, a set or a list, now and then of something else.
+    /// Returns the key of a collection of type `kind` or, occasionally, of another type.
     pub(super) fn collection(&mut self, kind: &str) -> Vec<u8> {
         let kind = match self.random(60) {
             0 => return self.key(),
@@ -25,7 +25,7 @@ impl Generator {
         format!("{}{kind}-key:{n}", self.tags[self.tag]).into_bytes()
     }
 
-    /// A field or a member: most of some that are met again and again, some at the edges of what is compact.
+    /// Returns a field or member: usually one that recurs, sometimes one at the limits of the compact encodings.
     pub(super) fn element(&mut self, below: u64) -> Vec<u8> {
         match self.random(60) {
             0 => self.number(),
@@ -36,10 +36,11 @@ impl Generator {
         }
     }
 
-    /// Different elements of one kind, so that a set can become an `intset` of its greatest length; now and then just any.
+    /// Returns distinct elements of one kind, so that a set can become an `intset` of maximum length. Occasionally
+    /// returns arbitrary ones.
     ///
-    /// Redis 7.2 goes by the number of arguments when it chooses an encoding, 7.0 by that of the elements: so none is there
-    /// twice where they are many.
+    /// Long lists have no duplicates, because Redis 7.2 chooses the encoding by the number of arguments, and 7.0 by the
+    /// number of elements.
     pub(super) fn elements(&mut self, many: &[u64]) -> Words {
         let (len, below) = match self.random(20) {
             0 => (self.one_of(many), MANY),
@@ -68,7 +69,7 @@ impl Generator {
         }
     }
 
-    /// How many random elements are asked for. A large negative number would have Redis reply for ever.
+    /// Returns a count of random elements. Avoids large negative numbers, for which Redis would reply endlessly.
     pub(super) fn count(&mut self) -> Vec<u8> {
         match self.random(12) {
             0 => self.one_of(&["x", "", "1.5", "-9223372036854775808", "9223372036854775808"]).into(),
@@ -92,7 +93,7 @@ impl Generator {
         self.spoil(words);
     }
 
-    /// The next command of a hash or a set, between those that make its reply comparable.
+    /// Returns the next hash or set command, surrounded by the commands that make its reply comparable.
     pub(super) fn collection_step(&mut self) -> Vec<Words> {
         if self.random(3) == 0 {
             return between_questions(self.sorted_set_command());
@@ -206,14 +207,14 @@ impl Generator {
             }
             _ => self.common_arguments(name, kind, key, &mut words),
         }
-        // A number that was meant as a value could ask for more random elements than there is time for.
+        // An extra argument would become the count, and could ask for more elements than there is time for.
         if words.len() != 2 || !matches!(name, "HRANDFIELD" | "SRANDMEMBER") {
             self.miscount(&mut words);
         }
         between_questions(words)
     }
 
-    /// The arguments of a command that is for keys of any type.
+    /// Appends the arguments of a command that accepts keys of any type.
     pub(super) fn common_arguments(&mut self, name: &str, kind: &str, key: Vec<u8>, words: &mut Words) {
         match name {
             "OBJECT" => words.extend([self.cased("ENCODING"), key]),
@@ -232,7 +233,7 @@ impl Generator {
     }
 }
 
-/// A command, and around it the questions whose answers [`Comparison`](super::Comparison) needs.
+/// Surrounds a command with the queries whose replies [`Comparison`](super::Comparison) needs.
 pub(super) fn between_questions(words: Words) -> Vec<Words> {
     let ask = |question: &str, key: &[u8]| {
         let at_end = if question.contains("KEY") { None } else { Some("KEY") };
@@ -250,11 +251,11 @@ pub(super) fn between_questions(words: Words) -> Vec<Words> {
         b"srandmember" | b"spop" => &["TYPE", "OBJECT ENCODING", "SMEMBERS"],
         _ => &[],
     };
-    // Both have lost as many members, but not the same ones.
+    // After SPOP both sides have the same size but different members, so compare the size and delete the key.
     let behind: &[&str] = if name == b"spop" { &["SCARD", "DEL"] } else { &[] };
     let key = if name == b"object" { words.get(2) } else { words.get(1) };
     let Some(key) = key.cloned() else { return vec![words] };
-    // Redis chooses the encoding of a difference by what was taken away as well. A union is built anew.
+    // Redis's encoding of a difference also depends on the removed members. A union with itself rebuilds the set.
     let anew = [b"SUNIONSTORE".to_vec(), key.clone(), key.clone()].to_vec();
     let behind =
         behind.iter().map(|question| ask(question, &key)).chain((name == b"sdiffstore").then_some(anew));

@@ -1,4 +1,4 @@
-//! When two replies count as equal.
+//! Decides when a reply of the store and a reply of Redis count as equal.
 
 use std::collections::BTreeSet;
 
@@ -6,15 +6,16 @@ use ringfort_resp::{Value, reply};
 
 use super::{Words, fields::IS_FIELDS_RUN, streams};
 
-/// Compares the replies of a connection, one after the other: some are judged by the one before.
+/// Compares the replies of one connection in order, because some are interpreted using the previous reply.
 #[derive(Debug, Default)]
 pub(crate) struct Comparison {
-    /// The last reply of Redis.
+    /// Redis's previous reply.
     before: Vec<u8>,
 }
 
 impl Comparison {
-    /// Replies are equal; the time left nearly so. Elements without an order are the same ones, random elements as many.
+    /// Whether two replies are equivalent. TTLs may differ by `slack_s`, unordered replies in their order, and random
+    /// replies in their choice of elements.
     pub(crate) fn is_equal(&mut self, words: &Words, ours: &[u8], theirs: &[u8], slack_s: i64) -> bool {
         let before = core::mem::replace(&mut self.before, theirs.to_vec());
         ours == theirs || is_explained(words, &before, ours, theirs, slack_s)
@@ -28,20 +29,20 @@ fn is_explained(words: &Words, before: &[u8], ours: &[u8], theirs: &[u8], slack_
         }
         b"httl" | b"hexpiretime" => are_times_near(ours, theirs, slack_s + 1),
         b"hpttl" | b"hpexpiretime" => are_times_near(ours, theirs, slack_s * 1000),
-        // Redis remembers that fields had an expiry, and orders them by it.
+        // Redis's encoding remembers that fields once had an expiry, and it orders them by expiry.
         b"object" if *IS_FIELDS_RUN => before == b"+hash\r\n" && theirs != b"$8\r\nlistpack\r\n",
         b"hgetall" if before == b"$10\r\nlistpackex\r\n" => sorted(ours, 2) == sorted(theirs, 2),
         b"hscan" if before == b"$10\r\nlistpackex\r\n" => is_same_scan(words, ours, theirs),
         b"object" => match before {
             // Redis has `listpack` for sets since 7.2.
             b"+set\r\n" => (ours, theirs) == (b"$8\r\nlistpack\r\n", b"$9\r\nhashtable\r\n"),
-            // It has `listpack` for lists since 7.2, and goes back to it when one node is left.
+            // Redis has `listpack` for lists since 7.2, and converts back to it when one node is left.
             b"+list\r\n" => (ours, theirs) == (b"$8\r\nlistpack\r\n", b"$9\r\nquicklist\r\n"),
-            // It remembers how a string came about.
+            // In Redis, a string's encoding depends on its history.
             b"+string\r\n" => ours[0] == b'$' && theirs[0] == b'$',
             _ => false,
         },
-        // Compact collections have the order of Redis.
+        // Compact collections have the same order as in Redis.
         b"hgetall" | b"hkeys" | b"hvals" | b"smembers" => {
             let width = if words[0].eq_ignore_ascii_case(b"hgetall") { 2 } else { 1 };
             before == b"$9\r\nhashtable\r\n" && sorted(ours, width) == sorted(theirs, width)
@@ -61,7 +62,7 @@ fn is_explained(words: &Words, before: &[u8], ours: &[u8], theirs: &[u8], slack_
             let [ours, theirs] = [ours, theirs].map(|reply| parsed(reply)?.as_bytes().map(content));
             ours.is_some() && ours == theirs
         }
-        // WITHSCORE came with 7.2.
+        // WITHSCORE was added in Redis 7.2.
         b"zrank" | b"zrevrank" if words.len() == 4 => true,
         [b'z', ..] | [b'b', b'z', ..] => are_equal_numbers(ours, theirs),
         [b'g', b'e', b'o', ..] => are_distances_near(ours, theirs),
@@ -72,7 +73,8 @@ fn is_explained(words: &Words, before: &[u8], ours: &[u8], theirs: &[u8], slack_
     }
 }
 
-/// Redis takes sines from the system's library, so the last of the four decimals of a distance may be rounded the other way.
+/// Whether distances differ only by the rounding of their fourth decimal, which depends on the system's sine function
+/// in Redis.
 fn are_distances_near(ours: &[u8], theirs: &[u8]) -> bool {
     let distance = |line: &str| {
         let (whole, decimals) = line.split_once('.').filter(|(_, decimals)| decimals.len() == 4)?;
@@ -83,7 +85,7 @@ fn are_distances_near(ours: &[u8], theirs: &[u8]) -> bool {
     ours.len() == theirs.len() && a.lines().zip(b.lines()).all(is_near)
 }
 
-/// Redis 7.0 writes scores with more digits than it takes to read them back, 7.2 does not.
+/// Whether two replies are equal as numbers. Redis 7.0 prints scores with more digits than needed; 7.2 does not.
 fn are_equal_numbers(ours: &[u8], theirs: &[u8]) -> bool {
     fn is_equal(a: &Value, b: &Value) -> bool {
         match (a, b) {
@@ -101,7 +103,7 @@ fn are_equal_numbers(ours: &[u8], theirs: &[u8]) -> bool {
     }
 }
 
-/// A text that says a number with a point or an exponent, in its shortest form; others as they are.
+/// Normalises a number with a point or an exponent to its shortest form. Returns other strings unchanged.
 fn number(text: &[u8]) -> Vec<u8> {
     let is_float = text.iter().any(|byte| matches!(byte, b'.' | b'e')) || text == b"-0" || 16 < text.len();
     let number =
@@ -113,12 +115,12 @@ fn are_numbers_near(words: &Words, ours: &[u8], theirs: &[u8], slack_s: i64) -> 
     let slack = match words[0].to_ascii_lowercase().as_slice() {
         b"ttl" | b"expiretime" => slack_s,
         b"pttl" | b"pexpiretime" => slack_s * 1000,
-        // Of another size, but there or not alike.
+        // Sizes may differ freely, but both sides must agree on whether the key exists.
         _ => i64::MAX,
     };
     match (reply::integer(ours), reply::integer(theirs)) {
         (Some(a), Some(b)) if 0 <= a && 0 <= b => (a - b).abs() <= slack,
-        // Redis adds half a second before it divides, beyond the end of the integers.
+        // Redis adds half a second before dividing, which overflows here.
         (Some(a), Some(b)) if a == i64::MAX / 1000 + 1 && b < -2 => {
             words[0].eq_ignore_ascii_case(b"expiretime")
         }
@@ -126,7 +128,7 @@ fn are_numbers_near(words: &Words, ours: &[u8], theirs: &[u8], slack_s: i64) -> 
     }
 }
 
-/// The same for the times of fields.
+/// Whether the per-field expiry times in two replies agree within `slack`.
 fn are_times_near(ours: &[u8], theirs: &[u8], slack: i64) -> bool {
     let times =
         |reply| reply::array_elements(reply)?.into_iter().map(reply::integer).collect::<Option<Vec<_>>>();
@@ -140,7 +142,7 @@ fn parsed(reply: &[u8]) -> Option<Value> {
     reply::parse(reply).ok()?.map(|(value, _)| value)
 }
 
-/// The entries of a reply in the order of their bytes; `width`: elements of an entry in an array. `None`: it is an error.
+/// Returns a reply's entries sorted bytewise, or `None` for an error. `width` is the number of array items per entry.
 fn sorted(reply: &[u8], width: usize) -> Option<Vec<String>> {
     let mut entries: Vec<String> = match parsed(reply)? {
         Value::Array(values) | Value::Set(values) => {
@@ -153,7 +155,7 @@ fn sorted(reply: &[u8], width: usize) -> Option<Vec<String>> {
     Some(entries)
 }
 
-/// Two scans of everything found the same; of others nothing can be said but that both are none that is refused.
+/// Whether two scan replies agree. Complete scans must have the same elements; partial ones need only both succeed.
 fn is_same_scan(words: &Words, ours: &[u8], theirs: &[u8]) -> bool {
     let (Some(Value::Array(ours)), Some(Value::Array(theirs))) = (parsed(ours), parsed(theirs)) else {
         return false;
@@ -172,7 +174,7 @@ fn is_same_scan(words: &Words, ours: &[u8], theirs: &[u8]) -> bool {
     !is_whole || words[2] != b"0" || all(&ours) == all(&theirs)
 }
 
-/// The texts in a reply.
+/// Returns the strings in a reply.
 fn texts(reply: &[u8]) -> Vec<Vec<u8>> {
     fn collect(value: &Value, texts: &mut Vec<Vec<u8>>) {
         match value {
@@ -190,12 +192,12 @@ fn texts(reply: &[u8]) -> Vec<Vec<u8>> {
     all
 }
 
-/// What a reply is, and how many elements it has.
+/// Returns a reply's type and its number of elements.
 fn shape(reply: &[u8]) -> (u8, usize) {
     (reply[0], texts(reply).len())
 }
 
-/// What a payload holds, in an order that does not depend on who wrote it.
+/// Returns the content of a DUMP payload, in an order that does not depend on which side wrote it.
 fn content(payload: &[u8]) -> BTreeSet<String> {
     use ringfort_rdb::Value;
     match ringfort_rdb::restore(payload, usize::MAX).expect("a payload") {

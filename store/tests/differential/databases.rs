@@ -1,9 +1,9 @@
-//! Commands that go from one database to another.
+//! Generates commands that involve more than one database.
 
 use super::{Generator, Words, fields::IS_FIELDS_RUN};
 
 impl Generator {
-    /// SELECT, MOVE, COPY to a database, or for somebody who is alone SWAPDB.
+    /// Returns SELECT, MOVE, COPY with DB or, if this is the only client, SWAPDB.
     pub(crate) fn database_command(&mut self) -> Words {
         let name = self.one_of(&["SELECT", "SWAPDB", "MOVE", "MOVE", "MOVE", "COPY", "COPY"]);
         let name = if name == "SWAPDB" && !self.is_alone { "MOVE" } else { name };
@@ -21,19 +21,19 @@ impl Generator {
                 }
             }
         }
-        // Redis 8 has other words for what is no database.
+        // Redis 8 has different error texts for an invalid database index.
         if !*IS_FIELDS_RUN {
             self.miscount(&mut words);
         }
         words
     }
 
-    /// One of a few databases, so that commands meet.
+    /// Returns one of a few databases, so that commands touch the same keys.
     pub(crate) fn database(&mut self) -> u8 {
         self.one_of(&[0, 0, 1, 15])
     }
 
-    /// The same, or now and then what may be none.
+    /// Returns a database argument, which is occasionally invalid.
     pub(crate) fn any_database(&mut self) -> Vec<u8> {
         match self.random(16) {
             0 if !*IS_FIELDS_RUN => self.number(),

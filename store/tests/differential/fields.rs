@@ -1,5 +1,7 @@
-//! Random commands on fields that expire. Redis 7.0 lacks them, and Redis 8 answers some others in its own way, so they have a run
-//! of their own: `ONLY=fields`, with the `redis-server` of Redis 8.8 in the path.
+//! Generates random commands on hash fields that expire.
+//!
+//! Redis 7.0 lacks these commands, and Redis 8 answers some others differently. They therefore have a separate run:
+//! `ONLY=fields`, with the `redis-server` of Redis 8.8 in the path.
 
 use std::sync::LazyLock;
 
@@ -20,7 +22,7 @@ const NAMES: [&str; 12] = [
     "hgetdel",
 ];
 
-/// The commands that come between them.
+/// Other commands that are mixed in with the field expiry commands.
 const OTHERS: [&str; 16] = [
     "hset",
     "hset",
@@ -40,7 +42,7 @@ const OTHERS: [&str; 16] = [
     "setnx",
 ];
 
-/// Whether this is that run.
+/// Whether this is the `ONLY=fields` run.
 pub(crate) static IS_FIELDS_RUN: LazyLock<bool> =
     LazyLock::new(|| std::env::var("ONLY").is_ok_and(|only| only == "fields"));
 
@@ -92,7 +94,7 @@ impl Generator {
         }
     }
 
-    /// The time that a command or an option takes, if any.
+    /// Returns a time argument for the command or option `word`, or `None` if it takes none.
     fn field_time(&mut self, word: &str) -> Option<Vec<u8>> {
         match word {
             "hexpire" | "EX" => Some(self.relative(1)),

@@ -1,10 +1,10 @@
-//! Random commands for a comparison with Redis, and what may differ between the replies.
+//! Generates random commands for a comparison with Redis, and defines how the replies may differ.
 //!
-//! The store alone, and a whole cluster, are compared by the same generator: a new command or option gets its row in
+//! The same generator tests the store alone and a whole cluster. Add each new command or option to
 //! [`Generator::command`].
 //!
-//! Two servers have different clocks, so no expiry lies near the present, two expiries never lie near each other, and the
-//! time left may differ by a little.
+//! Two servers have different clocks, so no expiry is close to the present or to another expiry, and TTLs may differ
+//! slightly.
 
 #[path = "collections.rs"]
 mod collections;
@@ -30,7 +30,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use collections::COLLECTIONS_LEN;
 pub(crate) use comparison::Comparison;
 
-/// Keys of each tag that are mostly strings.
+/// Number of keys per tag that mostly hold strings.
 const KEYS_LEN: u64 = 40;
 
 /// A command with its arguments.
@@ -39,20 +39,20 @@ pub(crate) type Words = Vec<Vec<u8>>;
 /// A seeded generator of commands (SplitMix64).
 pub(crate) struct Generator {
     state: u64,
-    /// Seconds since 1970 of about now.
+    /// The approximate current time, in Unix seconds.
     base_s: u64,
     made: u64,
-    /// Beginnings of the keys; all keys of a command have the same.
+    /// Key prefixes. All keys of one command share a prefix.
     tags: Vec<String>,
     tag: usize,
-    /// Whether commands that a proxy splits mix tags.
+    /// Whether commands that a proxy splits may mix keys of different tags.
     is_mixed: bool,
-    /// Whether nobody else's commands mingle with these, so that commands on all keys are made too.
+    /// Whether this is the only client, so that commands on the whole keyspace can be generated too.
     is_alone: bool,
 }
 
 impl Generator {
-    /// Commands of somebody who is alone, on keys without a tag.
+    /// Creates a generator for the only client, with untagged keys.
     pub(crate) fn alone(seed: u64) -> Self {
         let base_s = wall_clock_ms() / 1000;
         Self {
@@ -66,12 +66,12 @@ impl Generator {
         }
     }
 
-    /// Commands of one connection among several, on keys that begin with one of its tags.
+    /// Creates a generator for one connection among several. Each of its keys starts with one of `tags`.
     pub(crate) fn among_others(seed: u64, tags: Vec<String>) -> Self {
         Self { tags, is_mixed: true, is_alone: false, ..Self::alone(seed) }
     }
 
-    /// The beginnings of its keys.
+    /// Returns the prefixes of this generator's keys.
     pub(crate) fn tags(&self) -> &[String] {
         &self.tags
     }
@@ -100,7 +100,7 @@ impl Generator {
         format!("{}{kind}key:{n}", self.tags[self.tag]).into_bytes()
     }
 
-    /// A name or an option in random case.
+    /// Returns a command or option name in random letter case.
     pub(crate) fn cased(&mut self, name: &str) -> Vec<u8> {
         match self.random(3) {
             0 => name.to_ascii_lowercase().into_bytes(),
@@ -118,7 +118,7 @@ impl Generator {
         }
     }
 
-    /// Numbers, edges of numbers, and what only looks like numbers.
+    /// Returns an ordinary number, an edge case, or a string that only looks like a number.
     pub(crate) fn number(&mut self) -> Vec<u8> {
         const ODD: [&[u8]; 32] = [
             b"0",
@@ -161,13 +161,13 @@ impl Generator {
         }
     }
 
-    /// Seconds from now that no other expiry of the run comes near to.
+    /// Returns a TTL in seconds that is not close to any other expiry of the run.
     fn left_s(&mut self) -> u64 {
         self.made += 1;
         100_000 + 100 * (self.made * 7919 % 100_003)
     }
 
-    /// An amount for a relative expiry in units of 1/`per_s` seconds.
+    /// Returns a relative expiry, in units of 1/`per_s` seconds.
     fn relative(&mut self, per_s: u64) -> Vec<u8> {
         match self.random(10) {
             0 => self.far_number(),
@@ -177,7 +177,7 @@ impl Generator {
         }
     }
 
-    /// An absolute expiry in units of 1/`per_s` seconds.
+    /// Returns an absolute expiry, in units of 1/`per_s` seconds.
     fn absolute(&mut self, per_s: u64) -> Vec<u8> {
         match self.random(10) {
             0 => self.far_number(),
@@ -187,11 +187,11 @@ impl Generator {
         }
     }
 
-    /// A number that as an expiry is an error, negative, or millions of years away.
+    /// Returns a number that, as an expiry, is invalid, negative, or millions of years away.
     fn far_number(&mut self) -> Vec<u8> {
         loop {
             let number = self.number();
-            // Little positive ones would expire while the test runs.
+            // Small positive numbers would expire while the test runs.
             let little: Option<i64> = std::str::from_utf8(&number).ok().and_then(|text| text.parse().ok());
             if !little.is_some_and(|n| 0 < n && n < 9_000_000_000_000_000) {
                 return number;
@@ -268,7 +268,7 @@ impl Generator {
         self.spoil(words);
     }
 
-    /// A pattern of KEYS and SCAN that some keys match.
+    /// Returns a pattern for KEYS or SCAN that matches some keys.
     pub(crate) fn pattern(&mut self) -> Vec<u8> {
         const PARTS: [&str; 24] = [
             "*", "*", "*", "?", "??", "key:", "key:", "{", "}", "1", "2", "[0-9]", "[^1]", "[5-2]", "[k]",
@@ -283,7 +283,7 @@ impl Generator {
         }
     }
 
-    /// A place in a string, from the front or from the end, or far away.
+    /// Returns an index into a string: from the start, from the end, or far out of range.
     fn index(&mut self) -> Vec<u8> {
         match self.random(8) {
             0 => self.number(),
@@ -295,7 +295,8 @@ impl Generator {
         (0..self.random(len_max + 1)).map(|_| char::from(self.one_of(of))).collect()
     }
 
-    /// Decimal and hexadecimal numbers of every size, edges of the format, and what only looks like a number.
+    /// Returns a decimal or hexadecimal number of any size, an edge case of the format, or a string that only looks
+    /// like a number.
     pub(crate) fn float(&mut self) -> Vec<u8> {
         const ODD: [&str; 40] = [
             "inf",
@@ -359,12 +360,12 @@ impl Generator {
                 let exponent = self.random(60) as i64 - 30;
                 format!("{sign}{whole}.{rest}E{exponent:+}")
             }
-            // Near the powers of two, where the next number is twice as far on one side.
+            // Near a power of two, where the gap to the next number is twice as large on one side.
             5 => {
                 let power = 1_u128 << self.random(100);
                 format!("{sign}{}", power + u128::from(self.random(5)) - u128::from(self.random(2)))
             }
-            // Long enough that a rest decides, and longer than Redis reads.
+            // Long enough that trailing digits decide the rounding, and sometimes longer than Redis accepts.
             6 if self.random(10) == 0 => format!("{sign}{}.5", self.digits(5200, b"09")),
             6 | 7 => format!("{sign}{}.{}", self.digits(25, b"0123456789"), self.digits(25, b"0123456789")),
             8 => format!("{sign}{}.{}", self.random(10), self.digits(20, b"09")),
@@ -373,7 +374,7 @@ impl Generator {
         text.into_bytes()
     }
 
-    /// Now and then adds an argument that is wrong, or right but for a zero byte.
+    /// Occasionally appends an argument that is invalid, or valid except for a zero byte.
     fn spoil(&mut self, words: &mut Words) {
         if self.random(30) == 0 {
             let odd: [&[u8]; 9] = [
@@ -385,17 +386,17 @@ impl Generator {
                 b"\r\nbad\r\nly\r\n",
                 b"\xff\xfe",
                 b"EX\0",
-                // As an expiry it must not come while the test runs.
+                // If this is taken as an expiry, it must not pass while the test runs.
                 b"100000000",
             ];
             words.push(self.one_of(&odd).to_vec());
         }
     }
 
-    /// The next command, behind those that make its reply comparable.
+    /// Returns the next command, with the commands that make its reply comparable.
     pub(crate) fn step(&mut self) -> Vec<Words> {
         let mut all = self.step_of_any_type();
-        // Redis measures and counts expired keys until it meets them.
+        // Redis counts and measures expired keys until it accesses them, so access all keys first.
         let sees_expired =
             |words: &Words| matches!(&words[0].to_ascii_lowercase()[..], b"dbsize" | b"memory");
         if let Some(at) = all.iter().position(sees_expired) {
@@ -420,7 +421,7 @@ impl Generator {
         }
         let words = self.command();
         let before = match words[0].to_ascii_lowercase().as_slice() {
-            // Redis remembers how a value came about.
+            // In Redis, the encoding depends on the value's history.
             b"object" if 2 < words.len() => {
                 let key = words[2].clone();
                 Some(match self.random(10) {
@@ -433,7 +434,7 @@ impl Generator {
         before.into_iter().chain([words]).collect()
     }
 
-    /// Meets every key of a tag.
+    /// Returns a command that accesses every key of a tag, which removes the expired ones.
     pub(crate) fn touch(&self, tag: &str) -> Words {
         let collections =
             ["hash-", "set-", "list-", "zset-", "lex-", "stream-"].map(|kind| (kind, COLLECTIONS_LEN));
@@ -442,7 +443,7 @@ impl Generator {
         std::iter::once(b"EXISTS".to_vec()).chain(kinds.flat_map(of_kind)).collect()
     }
 
-    /// Keys for a command that a proxy splits.
+    /// Returns keys for a command that a proxy splits.
     fn keys(&mut self) -> Vec<Vec<u8>> {
         let len = 1 + self.random(4);
         let is_mixed = self.is_mixed && self.random(2) == 0;
@@ -614,7 +615,7 @@ impl Generator {
         words
     }
 
-    /// Now and then adds an argument, or leaves one out.
+    /// Occasionally adds or drops an argument.
     fn miscount(&mut self, words: &mut Words) {
         match self.random(100) {
             0 => words.push(self.value()),

@@ -1,12 +1,12 @@
-//! Random commands of lists.
+//! Generates random list commands.
 
 use super::{Generator, Words, collections::between_questions};
 
-/// Elements that most commands name: few, so that they are there again and again.
+/// Number of distinct elements that most commands use. Small, so that elements recur.
 const FEW: u64 = 12;
-/// Bytes of an element at which its form changes, here or in Redis.
+/// Element sizes, in bytes, at which the encoding changes here or in Redis.
 const EDGES: [usize; 10] = [0, 63, 64, 125, 126, 239, 240, 255, 256, 4000];
-/// About as many bytes as a list has when it becomes a `quicklist`, and half of them.
+/// The approximate size in bytes at which a list becomes a `quicklist`, and half of that.
 const LISTPACK: [usize; 2] = [8192, 4096];
 
 impl Generator {
@@ -20,7 +20,7 @@ impl Generator {
         }
     }
 
-    /// What is pushed: now and then as much as makes a list large, in one element or in many.
+    /// Returns elements to push. Sometimes they make a list large, as one long element or as many short ones.
     fn items(&mut self) -> Words {
         match self.random(25) {
             0 => vec![vec![b'x'; self.one_of(&LISTPACK) - 20 + self.random(40) as usize]],
@@ -34,7 +34,7 @@ impl Generator {
         }
     }
 
-    /// The number of an element, from the front or from the end, or far away.
+    /// Returns a list index: from the head, from the tail, or far out of range.
     fn place(&mut self) -> Vec<u8> {
         match self.random(20) {
             0 => self.number(),
@@ -43,7 +43,7 @@ impl Generator {
         }
     }
 
-    /// A number whose negation is one: 7.0 lacks the check that 7.2 has.
+    /// Returns a number other than `i64::MIN`, for which Redis 7.0 lacks the check that 7.2 has.
     fn long(&mut self) -> Vec<u8> {
         loop {
             let number = if self.random(10) == 0 { self.number() } else { self.place() };
@@ -58,7 +58,7 @@ impl Generator {
         self.cased(end)
     }
 
-    /// The next command of a list, behind what makes its reply comparable.
+    /// Returns the next list command, preceded by any commands that make its reply comparable.
     pub(super) fn list_step(&mut self) -> Vec<Words> {
         let name = self.one_of(&[
             "LPUSH",
@@ -116,7 +116,7 @@ impl Generator {
                 }
             }
             "LRANGE" => words.extend([key, self.place(), self.place()]),
-            // Else nothing would be left most of the time.
+            // Mostly trim only a little, or lists would be empty most of the time.
             "LTRIM" if self.random(3) != 0 => {
                 let stop = format!("-{}", 1 + self.random(5)).into_bytes();
                 words.extend([key, self.random(5).to_string().into_bytes(), stop]);

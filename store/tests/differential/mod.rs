@@ -1,17 +1,21 @@
-//! Random commands to a store and to a real `redis-server`: the replies must be equal byte for byte.
+//! Sends random commands to a store and to a real `redis-server`, and requires the replies to be equal byte for byte.
 //!
-//! `SEED=n cargo test -p ringfort-store --test store differential` replays one run; `COMMANDS=n` makes it longer. Without `redis-server` in the path the
-//! test passes with a note.
+//! `SEED=n cargo test -p ringfort-store --test store differential` replays one run, and `COMMANDS=n` makes it longer.
+//! Without `redis-server` in the path, the test passes with a note.
 //!
-//! The two have different clocks (the log time of a batch here, the moment of execution there), so no expiry lies near
-//! the present, two expiries never lie near each other, and the time left may differ by a second.
+//! The two sides have different clocks: the log time of a batch here, and the moment of execution in Redis. So no
+//! expiry is close to the present or to another expiry, and TTLs may differ by a second.
 //!
-//! Differences on purpose: OBJECT ENCODING and REFCOUNT are compared right after a SET, because Redis also remembers how
-//! a value came about; MEMORY USAGE has another size; EXPIRETIME of the last half second that a 64-bit integer can
-//! express overflows in Redis. OBJECT FREQ, IDLETIME and HELP, and what 7.0.15 lacks (IFEQ, DELIFEQ), are not sent.
-//! Of collections: 7.0.15 has no `listpack` for sets and lists, which are `hashtable` and `quicklist` there; a `hashtable` has no order that could be
-//! compared, nor has what SINTER, SUNION and SDIFF reply; random elements are compared by number, and by being elements.
-//! Scores have the digits of 7.2, and are compared as numbers.
+//! Deliberate differences:
+//! - OBJECT ENCODING and REFCOUNT are compared right after a SET, because in Redis they also depend on a value's
+//!   history.
+//! - MEMORY USAGE reports a different size.
+//! - EXPIRETIME overflows in Redis for the last half second that a 64-bit integer can express.
+//! - OBJECT FREQ, IDLETIME and HELP are not sent, nor are IFEQ and DELIFEQ, which Redis 7.0.15 lacks.
+//! - Redis 7.0.15 has no `listpack` for sets and lists, and reports `hashtable` and `quicklist` instead.
+//! - The order of a `hashtable`, and of the replies to SINTER, SUNION and SDIFF, is not compared.
+//! - Random elements are checked only for their number and for membership.
+//! - Scores are formatted as in Redis 7.2, and compared as numbers.
 
 #[expect(dead_code, reason = "the comparison of whole clusters uses the rest")]
 mod generator;
@@ -33,10 +37,11 @@ use ringfort_store::{ApplyContext, ReadContext, Store};
 const COMMANDS_LEN: usize = 50_000;
 const FLOATS_LEN: usize = 20_000;
 const BATCH_LEN: usize = 100;
-/// Commands that are remembered for a failure, and those on the same keys that it shows.
+/// Number of recent commands that are kept for a failure report.
 const HISTORY_LEN: usize = 4000;
+/// Number of earlier commands on the same keys that a failure report shows.
 const CONTEXT_LEN: usize = 8;
-/// How far the time left may differ, seconds.
+/// Tolerance for TTLs, in seconds.
 const TTL_SLACK_S: i64 = 1;
 
 /// A connection to a `redis-server`.
@@ -46,7 +51,7 @@ struct Reference {
 }
 
 impl Reference {
-    /// `None` when there is no `redis-server`.
+    /// Starts a server and connects to it. Returns `None` if `redis-server` is not installed.
     fn start(protocol: Protocol) -> Option<Self> {
         let server = Redis::start(&[])?;
         let stream = TcpStream::connect(server.address).expect("the server is ready");
@@ -96,15 +101,16 @@ impl Reference {
     }
 }
 
-/// The store behind the checks that a session makes: known name, arity.
+/// The store under test, with the checks of command name and arity that a session would make.
 struct Ours {
     store: Store,
-    /// Applies the same log in the shortest turns, and now and then comes from a snapshot, to be equal at any time.
+    /// A second store that applies the same log in the smallest slices, and is sometimes restored from a snapshot. It
+    /// must always equal `store`.
     replica: Store,
     now_ms: u64,
     protocol: Protocol,
     database: u8,
-    /// Operations so far.
+    /// Number of operations applied so far.
     applied: u64,
 }
 
@@ -123,7 +129,7 @@ impl Ours {
         self.replica.select(self.database);
     }
 
-    /// The reply to a command; reads go through `read`, and through `apply` when `is_applied`.
+    /// Executes a command and returns its reply. A read goes through `apply` if `is_applied`, otherwise through `read`.
     fn run(&mut self, words: &Words, is_applied: bool) -> Vec<u8> {
         let spec = ringfort_resp::commands::lookup(&words[0]).expect("a command of the table");
         let args: Vec<&[u8]> = words[1..].iter().map(|word| &word[..]).collect();
@@ -181,14 +187,14 @@ fn number<T: std::str::FromStr>(name: &str) -> Option<T> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// Commands that are sent together.
+/// Generates a batch of commands to send together.
 fn batch(generator: &mut Generator) -> Vec<Words> {
     let step =
         |_| if generator.random(25) == 0 { vec![generator.database_command()] } else { generator.step() };
     (0..BATCH_LEN).flat_map(step).collect()
 }
 
-/// Each side restores what the other one dumps of a key, and dumps the same of that copy as of its own key.
+/// Checks that each side restores the other's DUMP of a key, and that the copy then dumps like its own key.
 fn exchange(ours: &mut Ours, redis: &mut Reference, keys: &[Vec<u8>], round: usize) {
     const OPTIONS: [&str; 13] = [
         "0",
@@ -218,7 +224,7 @@ fn exchange(ours: &mut Ours, redis: &mut Reference, keys: &[Vec<u8>], round: usi
     let [Some(of_ours), Some(of_redis)] = dumped.each_ref().map(Value::as_bytes) else {
         return assert_eq!(dumped[0], dumped[1]);
     };
-    // Consumers are written as 7.2 does.
+    // We serialise consumers in the format of Redis 7.2.
     let is_too_new =
         *generator::streams::IS_BEFORE_7_2 && of_ours[0] == ringfort_rdb::write::stream::code(true);
     let of_ours = if is_too_new { of_redis } else { of_ours };
@@ -246,7 +252,7 @@ fn exchange(ours: &mut Ours, redis: &mut Reference, keys: &[Vec<u8>], round: usi
     both("DEL copy", [b""; 2]);
 }
 
-/// The last commands with a key or another word of the very last one.
+/// Formats the latest earlier commands that share a key with the last command, for a failure report.
 fn context(history: &[Words]) -> String {
     let [before @ .., last] = history else { return String::new() };
     let keys: Vec<_> = last.iter().filter(|word| word.windows(4).any(|part| part == b"key:")).collect();
@@ -315,7 +321,7 @@ fn floats_are_read_added_and_written_as_redis_does() {
     for batch in 0..FLOATS_LEN / BATCH_LEN {
         let mut commands = Vec::new();
         for _ in 0..BATCH_LEN {
-            // Sums are added to as well as what a client set.
+            // Add to earlier sums as well as to values that a client has set.
             if generator.random(2) == 0 {
                 commands.push(vec![b"SET".to_vec(), b"k".to_vec(), generator.float()]);
             }

@@ -1,4 +1,4 @@
-//! A `redis-server` to compare with.
+//! Runs a `redis-server` as the reference for comparisons.
 
 use std::{
     io::{BufRead as _, BufReader},
@@ -7,7 +7,7 @@ use std::{
     process::{Child, Command, Stdio},
 };
 
-/// A server of a test's own on a free port, in a folder of its own; ends with it.
+/// A `redis-server` for one test, on a free port and in its own directory. It is stopped on drop.
 pub(crate) struct Redis {
     process: Child,
     dir: PathBuf,
@@ -15,9 +15,9 @@ pub(crate) struct Redis {
 }
 
 impl Redis {
-    /// Starts a server with further arguments; `None` when there is no `redis-server`.
+    /// Starts a server with extra arguments. Returns `None` if `redis-server` is not installed.
     pub(crate) fn start(more: &[&str]) -> Option<Self> {
-        // The free port may be taken by somebody else before the server binds it.
+        // Retry, because another process may take the free port before the server binds it.
         (0..5)
             .find_map(|_| match Self::try_start(more) {
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -50,10 +50,11 @@ impl Redis {
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()?;
-        // The log ends when the server does, so this waits neither blindly nor for ever.
+        // Wait by reading the log. It ends if the server exits, so this needs no sleep and cannot hang on a dead
+        // server.
         let mut log = BufReader::new(process.stdout.take().expect("standard output is piped")).lines();
         let is_ready = log.by_ref().map_while(Result::ok).any(|line| line.contains("Ready to accept"));
-        // Nobody reads on, or a full pipe would stop the server.
+        // Keep draining the log, or a full pipe would block the server.
         std::thread::spawn(move || log.map_while(Result::ok).for_each(drop));
         let redis = Self { process, dir, address };
         if is_ready { Ok(redis) } else { Err(std::io::Error::other("the port is taken")) }

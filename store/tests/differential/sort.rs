@@ -1,12 +1,12 @@
-//! Random commands that take values of several types: SORT, DUMP, RESTORE.
+//! Generates random SORT, DUMP and RESTORE commands, which accept values of several types.
 
 use ringfort_rdb::{Dialect, Value, dump};
 
 use super::{Generator, Words};
 
 impl Generator {
-    /// A SORT, behind the commands that fill a key for it. No other command meets that key: Redis changes the encoding of a
-    /// sorted set that it sorts.
+    /// Returns a SORT, preceded by the commands that fill its key. No other command uses that key, because Redis
+    /// changes the encoding of a sorted set that it sorts.
     pub(super) fn sort_step(&mut self) -> Vec<Words> {
         let key = format!("{}sorted-key:0", self.tags[self.tag]);
         let line = |line: String| line.split(' ').map(Vec::from).collect::<Words>();
@@ -24,7 +24,8 @@ impl Generator {
         let mut words = vec![self.cased(name), key.clone().into()];
         let pattern =
             |of: &mut Self| format!("{{{key}}}{}", of.one_of(&["s*", "s*", "h*->f", "h*->", "h*", "s*->f"]));
-        // Redis 7.0 refuses to sort numbers while `errno` tells of an earlier one that was out of range, of any connection.
+        // Redis 7.0 refuses to sort numbers while `errno` still holds a range error from an earlier number, on any
+        // connection.
         let is_alpha = !self.is_alone || self.random(3) == 0;
         for _ in 0..self.random(4) {
             words.extend(match self.random(8) {
@@ -33,7 +34,7 @@ impl Generator {
                 2 => line(format!("LIMIT {} {}", self.random(9) as i64 - 2, self.random(9) as i64 - 2)),
                 3 => vec![self.cased("STORE"), target.clone()],
                 4 if add != "SADD" => line("BY nosort".into()),
-                // A cluster of Redis 7.0 takes no pattern. Elements whose texts are equal have no order.
+                // A Redis 7.0 cluster accepts no patterns. Elements with equal sort strings have no defined order.
                 5 if self.is_alone && !is_alpha => line(format!("BY {}", pattern(self))),
                 6 if self.is_alone => line(format!("GET {}", pattern(self))),
                 7 if self.is_alone => line(format!("GET {}", self.one_of(&["#", "constant"]))),
@@ -47,7 +48,7 @@ impl Generator {
             for set in [format!("SET {{{key}}}s{n}"), format!("HSET {{{key}}}h{n} f")] {
                 commands.push([line(set), vec![self.weight(12)]].concat());
             }
-            // Clears it.
+            // Parsing a valid score clears Redis's `errno`.
             commands.push(line("ZADD none XX 1.5 member".into()));
         }
         let stored = vec![b"LRANGE".into(), target, b"0".into(), b"-1".into()];
@@ -55,7 +56,7 @@ impl Generator {
         commands
     }
 
-    /// A RESTORE of a list, and a DUMP of any key.
+    /// Returns a RESTORE of a list, and a DUMP of any key.
     pub(super) fn dump_step(&mut self) -> Vec<Words> {
         let list = Value::List((0..self.random(9)).map(|_| self.element(9)).collect());
         let mut restore =
@@ -65,7 +66,7 @@ impl Generator {
         vec![restore, vec![self.cased("DUMP"), self.collection(kind)]]
     }
 
-    /// Mostly one of so many integers.
+    /// Returns a sort key: usually an integer in `0..below`, sometimes a fraction or an edge case.
     fn weight(&mut self, below: u64) -> Vec<u8> {
         match self.random(2 * below) {
             0 => self

@@ -1,15 +1,15 @@
-//! Random commands of sorted sets.
+//! Generates random sorted set commands.
 //!
-//! Those whose ranges are given by members get keys of their own, on which all scores are equal: of others Redis promises
-//! nothing.
+//! Lexicographic ranges get their own keys, in which all scores are equal. For other sets Redis leaves the result
+//! unspecified.
 
 use super::{Generator, Words, collections::COLLECTIONS_LEN};
 
-/// Members that most commands name.
+/// Number of distinct members that most commands use.
 const FEW: u64 = 30;
 
 impl Generator {
-    /// The name of a sorted set, now and then of something else.
+    /// Returns the key of a sorted set or, occasionally, of another type.
     fn sorted_set(&mut self, kind: &str) -> Vec<u8> {
         let kind = match self.random(60) {
             0 if kind == "zset" => self.one_of(&["hash", "set", "set"]),
@@ -19,7 +19,7 @@ impl Generator {
         format!("{}{kind}-key:{n}", self.tags[self.tag]).into_bytes()
     }
 
-    /// A score, most of them such that few digits say them.
+    /// Returns a score, usually one with few digits.
     fn score(&mut self) -> Vec<u8> {
         let eighths = self.random(160) as f64 / 8.0 - 10.0;
         match self.random(30) {
@@ -56,7 +56,7 @@ impl Generator {
         }
     }
 
-    /// `min max` of a range by scores, members or numbers; mostly so that there is something between them.
+    /// Returns `min max` of a range by score, member or rank. The range is usually not empty.
     fn range(&mut self, by: &str, is_reversed: bool) -> [Vec<u8>; 2] {
         let mut bounds = [0; 2].map(|_| match by {
             "BYSCORE" => self.score_bound(),
@@ -89,7 +89,8 @@ impl Generator {
         }
     }
 
-    /// Members and scores; many only without options, of which Redis 7.0 and 7.2 make different encodings then.
+    /// Appends scores and members. Many members get no options, because Redis 7.0 and 7.2 would then choose different
+    /// encodings.
     fn scored(&mut self, kind: &str, words: &mut Words) {
         let members = self.elements(&[127, 128, 129, 300]);
         if members.len() < 5 && kind == "zset" {
@@ -104,7 +105,7 @@ impl Generator {
         }
     }
 
-    /// `numkeys key [key ...]` of sorted sets and sets.
+    /// Appends `numkeys key [key ...]`, naming sorted sets and sets.
     fn several(&mut self, words: &mut Words) -> usize {
         let len = 1 + self.random(3) as usize;
         let announced = if self.random(25) == 0 { self.number() } else { len.to_string().into() };
@@ -116,7 +117,7 @@ impl Generator {
         len
     }
 
-    /// The next command of a sorted set.
+    /// Returns the next sorted set command.
     pub(super) fn sorted_set_command(&mut self) -> Words {
         const BY_MEMBER: [&str; 4] = ["ZRANGEBYLEX", "ZREVRANGEBYLEX", "ZLEXCOUNT", "ZREMRANGEBYLEX"];
         let name = self.one_of(&[
@@ -283,7 +284,7 @@ impl Generator {
             "RENAME" => words.extend([key, self.sorted_set(kind)]),
             _ => words.push(key),
         }
-        // As for other random elements.
+        // An extra argument would become the count, and could ask for more members than there is time for.
         if words.len() != 2 || name != "ZRANDMEMBER" {
             self.miscount(&mut words);
         }

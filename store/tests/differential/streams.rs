@@ -1,6 +1,6 @@
-//! Random commands of streams, and what may differ between their replies.
+//! Generates random stream commands, and defines how their replies may differ.
 //!
-//! IDs lie far in the future, so that `*` does not depend on a clock. Idle times that are asked for are 0, or weeks.
+//! IDs lie far in the future, so that `*` does not depend on a clock. Requested idle times are either 0 or weeks.
 
 use std::{process::Command, sync::LazyLock};
 
@@ -9,7 +9,7 @@ use ringfort_resp::Value;
 use super::{Generator, Words};
 
 const FUTURE_MS: u64 = 9_000_000_000_000;
-/// How far the times of the two sides may differ.
+/// Tolerance for times reported by the two sides.
 const SLACK_MS: u64 = 600_000;
 
 /// Whether the `redis-server` in the path is older than 7.2.
@@ -18,7 +18,8 @@ pub(crate) static IS_BEFORE_7_2: LazyLock<bool> = LazyLock::new(|| {
     version.is_ok_and(|version| String::from_utf8_lossy(&version.stdout).contains("v=7.0."))
 });
 
-/// Words in lower case are drawn by [`Generator::stream_words`]. What follows a `?` up to the next `?` or `!` may be left out.
+/// Command templates. [`Generator::stream_words`] fills in the lower-case words. The text from a `?` to the next `?` or
+/// `!` is optional.
 const LINES: &[&str] = &[
     "XADD key ? NOMKSTREAM ! new fields",
     "XADD key * fields",
@@ -57,7 +58,7 @@ const LINES: &[&str] = &[
     "XINFO CONSUMERS key group",
 ];
 
-/// Commands for keys of any type.
+/// Templates of commands that accept keys of any type.
 const COMMON_LINES: &[&str] = &[
     "TYPE key",
     "DUMP key",
@@ -96,7 +97,7 @@ const ODD_IDS: &[&str] = &[
     "9000000000000-18446744073709551615",
 ];
 
-/// What the commands of one step are about.
+/// The context that the commands of one step share.
 struct Scene {
     key: Vec<u8>,
     other: Vec<u8>,
@@ -105,7 +106,7 @@ struct Scene {
 }
 
 impl Generator {
-    /// Some commands on one stream.
+    /// Returns a few commands on one stream.
     pub(super) fn stream_step(&mut self) -> Vec<Words> {
         let (key, other, group) =
             (self.collection("stream"), self.collection("stream"), self.one_of(&["g", "g", "10"]));
@@ -119,11 +120,11 @@ impl Generator {
             if line.contains(" * ") {
                 all.push(self.stream_line("XADD key first a 1", &scene));
             }
-            // Before 7.2 the last ID can be set below a deleted one.
+            // Before 7.2, Redis allows setting the last ID below a deleted one.
             if *IS_BEFORE_7_2 && line.starts_with("XSETID") {
                 all.extend(["DEL key", "XADD key new fields"].map(|line| self.stream_line(line, &scene)));
             }
-            // Before 7.2 only a consumer that gets something is made.
+            // Before 7.2, Redis creates a consumer only if it receives an entry.
             if *IS_BEFORE_7_2 && (line.starts_with("XREADGROUP") || line.contains("CLAIM")) {
                 for key in ["key", "other"].into_iter().filter(|key| line.contains(key)) {
                     all.push(
@@ -138,10 +139,10 @@ impl Generator {
         all
     }
 
-    /// Now and then, what makes a stream anew.
+    /// Occasionally returns commands that recreate the stream or its group.
     fn stream_opening(&mut self) -> Vec<&'static str> {
         let (add, len, end) = match self.random(400) {
-            // Approximate trimming is the same where short entries were only appended.
+            // Approximate trimming matches Redis only for a stream of short entries that has only been appended to.
             0 => (
                 "XADD key * a 1",
                 230,
@@ -177,7 +178,7 @@ impl Generator {
             ("fields", 0..4) => return (0..2 + 2 * self.random(3)).map(|_| self.value()).collect(),
             ("fields", _) => return vec![b"a".into(), self.value(), b"12".into(), self.number()],
             ("count" | "len", 0..2) => return vec![self.number()],
-            // Redis allocates for so many in advance, and fails if its machine cannot.
+            // Redis preallocates for this count, and fails if the machine lacks the memory.
             ("few", 0..2) => return vec![self.number().into_iter().take(6).collect()],
             ("count" | "few", _) => self.random(6).to_string(),
             ("len", _) => self.random(below).to_string(),
@@ -200,11 +201,11 @@ impl Generator {
     }
 }
 
-/// Whether the replies to a command of streams are equal but for clocks, Redis's radix tree, and what 7.2 changed:
-/// it has active times, and counts entries read and lag rightly behind trimming.
+/// Whether the replies to a stream command are equal, ignoring clocks, Redis's radix tree and the changes of Redis 7.2.
+/// That version added active times, and corrected `entries-read` and `lag` after trimming.
 pub(super) fn is_equal(name: &[u8], ours: &Value, theirs: &Value) -> bool {
     match (name, ours, theirs) {
-        // When a millisecond's sequence numbers are used up, Redis may give the wrong reason.
+        // When a millisecond's sequence numbers are used up, Redis may report the wrong error.
         (b"xadd", Value::Error(ours), Value::Error(theirs)) => {
             ours.contains("equal or smaller") && theirs.contains("Elements are too large")
         }
@@ -217,7 +218,7 @@ pub(super) fn is_equal(name: &[u8], ours: &Value, theirs: &Value) -> bool {
     }
 }
 
-/// The same of the values of a field.
+/// Whether two values of the reply field `field` are equivalent, with the tolerances of [`is_equal`].
 fn are_alike(field: &[u8], ours: &Value, theirs: &Value) -> bool {
     if let [Some(a), Some(b)] = [ours, theirs].map(fields) {
         return core::mem::discriminant(ours) == core::mem::discriminant(theirs)
@@ -241,7 +242,7 @@ fn are_alike(field: &[u8], ours: &Value, theirs: &Value) -> bool {
     }
 }
 
-/// The fields of a stream, a group or a consumer.
+/// Returns the name-value pairs of a reply that describes a stream, a group or a consumer.
 fn fields(value: &Value) -> Option<Vec<(&[u8], &Value)>> {
     let pairs: Vec<_> = match value {
         Value::Map(pairs) => pairs.iter().map(|(name, value)| (name, value)).collect(),
@@ -260,7 +261,7 @@ fn fields(value: &Value) -> Option<Vec<(&[u8], &Value)>> {
     )
 }
 
-/// What a payload holds, without its times.
+/// Returns the content of a stream payload, without its times.
 pub(super) fn content(mut stream: ringfort_rdb::Stream) -> String {
     for group in &mut stream.groups {
         group.entries_read = group.entries_read.filter(|_| !*IS_BEFORE_7_2);

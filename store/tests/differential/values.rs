@@ -1,8 +1,8 @@
-//! Random commands of bitmaps, HyperLogLog and places, and pops that would block if they found nothing.
+//! Generates random bitmap, HyperLogLog and geo commands, and blocking pops that never have to block.
 
 use super::{Generator, Words};
 
-/// Around these places most others lie: plain ones, and those at the edges of the map.
+/// The centres around which most points lie: ordinary locations, and some at the edges of the map.
 const TOWNS: [(f64, f64); 6] =
     [(13.4, 52.5), (-58.4, -34.6), (0.0, 0.0), (179.99, 67.0), (-179.99, -81.0), (20.0, 84.9)];
 
@@ -20,13 +20,13 @@ impl Generator {
         }
     }
 
-    /// A key that no other family meets.
+    /// Returns a key that no other command family uses.
     fn own_key(&mut self, kind: &str) -> String {
         let n = self.random(3);
         format!("{}{kind}-key:{n}", self.tags[self.tag])
     }
 
-    /// Mostly `usual`.
+    /// Returns `usual`, or one of `odd` once in 40 calls.
     fn or_odd(&mut self, usual: impl ToString, odd: &[&str]) -> String {
         if self.random(40) == 0 { self.one_of(odd).into() } else { usual.to_string() }
     }
@@ -83,13 +83,13 @@ impl Generator {
             let mode = of.one_of(&["", "OVERFLOW wrap", "OVERFLOW SAT", "overflow FAIL"]);
             let mode = of.or_odd(mode, &["OVERFLOW never", "PUT"]);
             match of.random(if is_write { 3 } else { 30 }) {
-                // Further down Redis's own arithmetic overflows, and saturates at the wrong end.
+                // Below this bound Redis's own arithmetic overflows, and saturates at the wrong end.
                 0 => format!("{mode} SET {field} {}", number.max(i64::MIN / 2)),
                 1 => format!("{mode} INCRBY {field} {}", of.or_odd(number, &["x"])),
                 _ => format!("GET {field}"),
             }
         });
-        // Where every write fails, Redis does not tell WATCH that the value grew.
+        // If every write fails, Redis does not signal WATCH although the string grew. So add a write that succeeds.
         if fields.contains("FAIL") { format!("INCRBY u1 0 0 {fields}") } else { fields }
     }
 
@@ -104,7 +104,7 @@ impl Generator {
             1 => format!("DEL {key}; PFADD {key}; EXPIRE {key} {}", self.left_s()),
             2 | 3 => format!("PFMERGE {key} {}", self.up_to(3, |of| of.own_key("sketch"))),
             4 => format!("PFCOUNT {key} {other}"),
-            // Redis writes the count of a single key into its value.
+            // PFCOUNT of a single key makes Redis cache the count in the value, so count a copy.
             5 | 6 => format!("COPY {key} {copy}; PFCOUNT {copy}; DEL {copy}"),
             _ => {
                 let (most, below) =
@@ -116,7 +116,7 @@ impl Generator {
         format!("{lines}; GET {key}; TTL {key}").split(';').map(words).collect()
     }
 
-    /// The last key was just filled, or is of another type: nobody waits.
+    /// Returns a blocking pop whose last key was just filled or has another type, so that it never blocks.
     fn blocking_step(&mut self) -> Vec<Words> {
         let name = self.one_of(&[
             "BLPOP",
@@ -201,7 +201,7 @@ impl Generator {
         if !head.contains(&target) {
             return vec![words(&format!("{head} {options}"))];
         }
-        // The last digits of stored distances are those of the server's library.
+        // The last digits of a stored distance depend on the server's maths library.
         let scores = if head.contains("STOREDIST") { "" } else { "WITHSCORES" };
         let seconds = self.left_s();
         let lines = format!(
@@ -210,7 +210,7 @@ impl Generator {
         lines.split(';').map(words).collect()
     }
 
-    /// No two are the same: Redis has no order for equal distances.
+    /// Returns a point. No two are equal, because Redis defines no order for equal distances.
     fn geo_point(&mut self) -> String {
         let ((longitude, latitude), spread) = (self.one_of(&TOWNS), self.one_of(&[0.1, 3.0, 90.0]));
         let mut near = |degrees: f64, end: f64| {

@@ -1,4 +1,4 @@
-//! A key is watched over each random command: it counts as changed exactly when Redis gives up the transaction.
+//! Watches a key across each random command. The store must report a change exactly when Redis aborts the transaction.
 
 use std::collections::BTreeSet;
 
@@ -12,19 +12,20 @@ use super::{
 };
 
 const COMMANDS_LEN: u64 = 30_000;
-/// Writes that the generator does not make.
+/// Write commands that the generator does not produce.
 const NOT_SENT: [&str; 2] = ["delifeq", "restore"];
 
-/// Writes that WATCH does not see: they leave the entries of a stream as they are.
+/// Write commands that WATCH does not notice, because they leave a stream's entries unchanged.
 const NOT_SEEN: [&str; 5] = ["xack", "xautoclaim", "xclaim", "xreadgroup", "xsetid"];
 
-/// A command, and the key that is watched over it.
+/// A command, and the key that is watched while it runs.
 struct Case {
     words: Words,
     key: Vec<u8>,
     database: u8,
     has_changed: bool,
-    /// Whether it added to a sorted set that has another encoding now, which counts as a change (docs/transactions.md).
+    /// Whether the command added to a sorted set and changed its encoding, which counts as a change
+    /// (docs/transactions.md).
     is_converted: bool,
 }
 
@@ -75,7 +76,7 @@ fn watched_keys_change_when_they_do_in_redis() {
 }
 
 impl Case {
-    /// Commands that Redis gets for one.
+    /// Number of commands sent to Redis per case.
     const SENT: usize = 7;
 
     fn run(words: Words, generator: &mut Generator, ours: &mut Ours) -> Self {
@@ -98,7 +99,7 @@ impl Case {
         let select = |database: u8| vec!["SELECT".into(), database.to_string().into_bytes()];
         [
             select(self.database),
-            // Removes it if it is past its expiry.
+            // Removes the key if it has expired.
             vec!["EXISTS".into(), self.key.clone()],
             vec!["WATCH".into(), self.key.clone()],
             select(selected),

@@ -43,8 +43,7 @@ pub(crate) fn lmove(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut 
     store.touch(target_place, target, now_ms).map(Record::list).transpose()?;
     store.changes.cause = Cause::Event(to.pushed());
     if source == target {
-        // Pop and push in one edit, so that a list of one element is not deleted in between. The second change is
-        // charged here.
+        // A rotation is one edit with two changes, so charge the second change here.
         store.count_work(CHANGE);
         store.edit(source_place, source, |list: &mut ListMut| {
             from.pop(list, |_| {});
