@@ -16,17 +16,17 @@ use std::io;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// Time for a node to greet at each of its addresses, and then to answer.
+/// How long a node may take for the handshake at each of its addresses, and then to answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-/// Longest wait in all. Only lookups take so long; it lets two silent name servers pass, at 5 s each.
+/// Maximum total wait. Only name lookups take this long; it allows for two silent name servers, at 5 s each.
 const WAIT_MAX: Duration = Duration::from_secs(12);
 /// How long the other nodes are waited for once a majority has answered. A member may have stopped between committing a
 /// change and storing the map.
 const GRACE: Duration = Duration::from_millis(100);
-/// Nodes outside the meta group that are asked too, in case the group has moved or cannot be reached.
+/// Number of nodes outside the meta group that are asked too, in case the group has moved or cannot be reached.
 const OTHERS_MAX: usize = 3;
 
-/// What the other nodes know.
+/// The result of asking the other nodes for their maps.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Survey {
@@ -36,7 +36,7 @@ pub struct Survey {
     pub has_majority: bool,
 }
 
-/// Asks the nodes of the meta group, all at once, for a map that is newer than `known`. A node counts its own answer.
+/// Asks the nodes of the meta group concurrently for a map newer than `known`. A node counts itself as having answered.
 pub async fn survey(
     directory: &Directory,
     known: &ClusterMap,
@@ -58,6 +58,7 @@ pub async fn survey(
             running.push(Box::pin(async move { (ask(directory, &map, &node, hello, secret).await, node) }));
         }
         let has_majority = has_majority(&map, &answered);
+        // A newer map can take the majority away again, which cancels the grace period.
         grace_end = has_majority.then(|| grace_end.unwrap_or_else(|| Instant::now() + GRACE));
         match timeout_at(grace_end.unwrap_or(deadline), next_finished(&mut running)).await {
             Ok(Some((Ok(newer), node))) => {
@@ -84,7 +85,7 @@ fn has_majority(map: &ClusterMap, answered: &BTreeSet<NodeId>) -> bool {
     2 * members.iter().filter(|member| answered.contains(member)).count() > members.len()
 }
 
-/// The map of one node. `None`: it is not newer than `known`.
+/// Fetches one node's map. Returns `None` if it is not newer than `known`.
 async fn ask(
     directory: &Directory,
     known: &ClusterMap,
@@ -93,7 +94,7 @@ async fn ask(
     secret: Option<&PeerSecret>,
 ) -> io::Result<Option<ClusterMap>> {
     if let Some(member) = known.node(node) {
-        // Each node is asked once, so its lookup is waited for. If that fails, the directory may have another address.
+        // Each node is asked only once, so wait for its lookup. If that fails, the directory may have another address.
         let _ = resolver().resolve(&member.peer, WAIT_MAX).await;
     }
     let (mut stream, _) = directory.connect_within(ANSWER_TIMEOUT, known, node, hello, secret).await?;

@@ -12,24 +12,26 @@ use std::collections::BTreeMap;
 use std::io;
 use tokio::net::TcpStream;
 
-/// How long the noted address is tried alone. At an old address nothing may answer, not even with a refusal.
+/// How long the directory's address is tried alone before the map's is tried too. An outdated address may be silent
+/// instead of refusing, so the two cannot be tried one after the other.
 const HEAD_START: Duration = Duration::from_millis(100);
 
-/// A second peer address for each node: that of the config file, or the one that the node has told since.
+/// A second peer address for each node: the one in the config file, or one that the node has reported since.
 #[derive(Debug, Default)]
 pub struct Directory(Mutex<BTreeMap<NodeId, String>>);
 
 impl Directory {
-    /// Notes where a node may be, and starts to look that name up.
+    /// Records an address of a node, and starts resolving its name.
     pub fn add(&self, node: NodeId, address: String) {
         resolver().prefetch(&address);
         self.0.lock().insert(node, address);
     }
 
-    /// As [`peer::connect`], to a member: at its noted address or at that of the map, wherever it answers first.
+    /// Like [`peer::connect`], but connects to a member at the directory's address or the map's, whichever answers
+    /// first.
     ///
     /// # Errors
-    /// It answers at neither, or refuses the link.
+    /// The node answers at neither address, or refuses the link.
     pub async fn connect(
         &self,
         map: &ClusterMap,
@@ -40,7 +42,7 @@ impl Directory {
         self.connect_within(LOOKUP_WAIT_MAX, map, node, hello, secret).await
     }
 
-    /// Connects to a member at its noted address or at that of the map, with the timeouts of [`peer::connect_within`].
+    /// Like [`Self::connect`], with the timeouts of [`peer::connect_within`].
     ///
     /// # Errors
     /// The node answers at neither address, or refuses the link.
@@ -71,6 +73,7 @@ impl Directory {
         };
         match outcome {
             Ok(link) => Ok(link),
+            // If both fail, prefer a refusal, which says more than a dead address.
             Err(error) => other.await.map_err(|later| if peer::is_refusal(&error) { error } else { later }),
         }
     }

@@ -1,12 +1,13 @@
-//! Faults on purpose, for tests on real processes (`--faults`, RINGFORT FAULT): cut links, a full disk, a slow one.
+//! Fault injection for tests on real processes (`--faults`, RINGFORT FAULT): network partitions, a full disk and a slow
+//! disk.
 //!
-//! A *cut* is one direction: nothing that one node (or the proxies) sends arrives here any more, as if a cable were cut
-//! on the way in. The kernel drops the packets (a socket filter that accepts none), so all that TCP makes of it is real:
-//! connections stay, nothing is acknowledged, unacknowledged links time out, new ones do not come about, and what was not
-//! given up arrives late after the heal. The other direction is cut at the other process.
+//! A *cut* blocks one direction: nothing that a given node (or any proxy) sends reaches this process. A socket filter
+//! makes the kernel drop the packets, so TCP behaves as in a real outage. Connections stay open, nothing is
+//! acknowledged, links time out, new connections fail, and data that was not abandoned arrives late after the heal. To
+//! block the other direction, inject a cut in the other process.
 //!
-//! Each fault has an end, which a thread of its own keeps: a tester who dies leaves nothing broken. A process that was not
-//! started with `--faults` has none of this but one load of a pointer that is null.
+//! Every fault has an end time, enforced by a dedicated thread, so a test that dies leaves nothing broken. Without
+//! `--faults`, the only cost is one check of a static.
 
 use crate::system::now;
 use core::fmt::Write as _;
@@ -24,11 +25,11 @@ use std::time::Instant;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;
 
-/// Longest that one fault lasts.
+/// Maximum duration of one fault.
 pub const FAULT_MAX: Duration = Duration::from_secs(600);
-/// Under this name all proxies are cut off.
+/// The name that stands for all proxies in a cut.
 pub const PROXY: &str = "proxy";
-/// Remote ends of accepted links that are remembered; beyond it those that are gone are forgotten.
+/// Number of remembered remote addresses of accepted links at which the closed ones are forgotten.
 const GREETED_MAX: usize = 4096;
 
 const NOT_ENABLED: &str = "ERR faults are for tests and not enabled in this process: start it with --faults";
@@ -38,25 +39,26 @@ static FAULTS: OnceLock<Faults> = OnceLock::new();
 #[derive(Debug)]
 struct Faults {
     state: Mutex<State>,
-    /// The state has changed: there may be an earlier end.
+    /// Wakes the timer thread when the state changes, since a fault may now end earlier.
     wake: Condvar,
-    /// Tells links that are held up.
+    /// Wakes the accepted links that are waiting for a cut to end.
     changed: watch::Sender<()>,
     is_disk_full: AtomicBool,
     is_disk_slow: AtomicBool,
-    /// The disk may be quick again.
+    /// Wakes delayed syncs when the state changes.
     quick: Condvar,
 }
 
 #[derive(Debug)]
 struct State {
-    /// Who is at the other end, by its address: the nodes' peer ports, and who greeted.
+    /// Node names by peer address, from the config file.
     nodes: BTreeMap<SocketAddr, String>,
+    /// The names of the peers of accepted links, by remote address.
     greeted: BTreeMap<SocketAddr, String>,
-    /// Until when nothing of somebody arrives.
+    /// The end time of the cut from each name.
     cuts: BTreeMap<String, Instant>,
     disk_full: Option<Instant>,
-    /// How much longer a sync takes, and until when.
+    /// The extra time that a sync takes, and the end of that fault.
     disk_slow: Option<(Duration, Instant)>,
 }
 
@@ -81,10 +83,11 @@ impl State {
     }
 }
 
-/// Lets this process be told to misbehave; `nodes` are the peer ports of the cluster. Only the first call counts.
+/// Enables fault injection in this process. `nodes` are the cluster's peer addresses. Only the first call has an
+/// effect.
 ///
 /// # Errors
-/// The system has no thread to give.
+/// The timer thread cannot be started.
 pub fn enable(nodes: impl IntoIterator<Item = (String, SocketAddr)>) -> io::Result<()> {
     let nodes = nodes.into_iter().map(|(name, address)| (address, name)).collect();
     let state =
@@ -104,7 +107,7 @@ pub fn enable(nodes: impl IntoIterator<Item = (String, SocketAddr)>) -> io::Resu
     Ok(())
 }
 
-/// Ends each fault in time. Never returns.
+/// Ends each fault when its time is up. Never returns.
 fn keep_time() {
     let Some(faults) = FAULTS.get() else { return };
     let mut state = faults.state.lock();
@@ -117,12 +120,12 @@ fn keep_time() {
     }
 }
 
-/// Whether the disk is to count as full.
+/// Whether a full disk is being simulated.
 pub fn is_disk_full() -> bool {
     FAULTS.get().is_some_and(|faults| faults.is_disk_full.load(Ordering::Relaxed))
 }
 
-/// Called ahead of a sync: waits for as long as the disk is to be slower, or until it is quick again.
+/// Call before a sync. Blocks for the injected delay, or until that fault ends.
 pub fn hold_sync() {
     let Some(faults) = FAULTS.get().filter(|faults| faults.is_disk_slow.load(Ordering::Relaxed)) else {
         return;
@@ -136,7 +139,7 @@ pub fn hold_sync() {
     }
 }
 
-/// Connects; from a node that is cut off no answer comes.
+/// Opens a TCP connection. If the node is cut off, its answer is dropped and the attempt hangs.
 pub(crate) async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     let Some(faults) = FAULTS.get() else { return TcpStream::connect(address).await };
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
@@ -144,12 +147,13 @@ pub(crate) async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     let was_cut = is_cut(&faults.state.lock());
     cut(&socket, was_cut)?;
     let stream = socket.connect(address).await?;
-    // A change meanwhile has not found the socket.
+    // Check again: a change made while connecting has missed this socket, which had no peer address yet.
     cut(&stream, is_cut(&faults.state.lock()))?;
     Ok(stream)
 }
 
-/// A link was accepted from the node of this name, or from a proxy when it has none. Waits for as long as it is cut off.
+/// Registers a link accepted from the node `name`, or from a proxy if `name` is empty. Waits while that peer is cut
+/// off.
 pub async fn greeted(stream: &TcpStream, name: &str) {
     let (Some(faults), Ok(address)) = (FAULTS.get(), stream.peer_addr()) else { return };
     let name = if name.is_empty() { PROXY } else { name };
@@ -169,7 +173,7 @@ pub async fn greeted(stream: &TcpStream, name: &str) {
     }
     loop {
         let is_cut = faults.state.lock().is_cut(name);
-        // It fails only on a socket that is of no use any more.
+        // This fails only on a socket that is already broken.
         let _ = cut(stream, is_cut);
         if !is_cut || changes.changed().await.is_err() {
             return;
@@ -177,10 +181,10 @@ pub async fn greeted(stream: &TcpStream, name: &str) {
     }
 }
 
-/// RINGFORT FAULT: the state as JSON, or a change of it. The error is the text of the error reply.
+/// Executes RINGFORT FAULT, and returns the active faults as JSON.
 ///
 /// # Errors
-/// Faults are not enabled, or the arguments are none.
+/// The text of the error reply: faults are not enabled, or the arguments are invalid.
 pub fn command(args: &[&[u8]]) -> Result<String, String> {
     let faults = FAULTS.get().ok_or(NOT_ENABLED)?;
     let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
@@ -238,7 +242,7 @@ fn describe(state: &State) -> String {
 }
 
 impl Faults {
-    /// Makes a change and has it take effect on everything that is open.
+    /// Applies a change to the state, and to all open sockets.
     fn change(&self, state: &mut State, change: impl FnOnce(&mut State)) {
         change(state);
         self.is_disk_full.store(state.disk_full.is_some(), Ordering::Relaxed);
@@ -262,11 +266,11 @@ impl Faults {
     }
 }
 
-/// Cuts or heals every socket of this process whose other end has a name.
+/// Cuts or heals every socket of this process whose peer is known by name.
 fn cut_open_sockets(state: &State) -> io::Result<()> {
     each_socket(|socket, address| {
         if let Some(name) = state.name(address) {
-            // An end that is closed meanwhile needs no cut.
+            // A socket that has been closed meanwhile needs no cut.
             let _ = cut(socket, state.is_cut(name));
         }
     })
@@ -277,7 +281,7 @@ fn each_socket(mut act: impl FnMut(&OwnedFd, SocketAddr)) -> io::Result<()> {
     let me = pidfd_open(getpid(), PidfdFlags::empty())?;
     for entry in std::fs::read_dir("/proc/self/fd")? {
         let Some(number) = entry?.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
-        // It may be closed by now, or no socket.
+        // The descriptor may be closed by now, or may not be a socket.
         let Ok(file) = pidfd_getfd(&me, number, PidfdGetfdFlags::empty()) else { continue };
         let address = SockRef::from(&file).peer_addr().ok().and_then(|address| address.as_socket());
         if let Some(address) = address {
@@ -287,7 +291,7 @@ fn each_socket(mut act: impl FnMut(&OwnedFd, SocketAddr)) -> io::Result<()> {
     Ok(())
 }
 
-/// Has the kernel drop every packet that arrives at a socket, or no more.
+/// Attaches or removes a filter that makes the kernel drop every packet arriving at a socket.
 fn cut(socket: &impl AsFd, is_cut: bool) -> io::Result<()> {
     /// `BPF_RET | BPF_K` of 0 bytes.
     const NOTHING: SockFilter = SockFilter::new(0x06, 0, 0, 0);
@@ -296,7 +300,7 @@ fn cut(socket: &impl AsFd, is_cut: bool) -> io::Result<()> {
         return socket.attach_filter(&[NOTHING]);
     }
     match socket.detach_filter() {
-        // It had none.
+        // The socket had no filter.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,
     }

@@ -10,19 +10,19 @@ use tokio::task::JoinSet;
 
 /// Longest head of a request, bytes; a longer one is answered 431.
 const HEAD_BYTES_MAX: usize = 8 << 10;
-/// Most connections at a time; further ones wait in the listener's queue.
+/// Maximum number of concurrent connections. Further ones wait in the listener's backlog.
 const CONNECTIONS_MAX: usize = 32;
-/// Longest that one connection lives.
+/// Maximum lifetime of a connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Most bytes of a refused request that are read off, so that the answer is not lost to a reset.
+/// Maximum bytes of unread input that are drained before closing, so that a reset does not destroy the response.
 const DRAIN_BYTES_MAX: u64 = 64 << 10;
 /// Pause after a failed accept (no file descriptors left), so that it does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Response {
-    /// Such as 200.
+    /// The status code, such as 200.
     pub status: u16,
     /// The media type of the body.
     pub content_type: &'static str,
@@ -31,13 +31,13 @@ pub struct Response {
 }
 
 impl Response {
-    /// A line of text.
+    /// A response whose body is one line of text.
     fn text(status: u16, line: &str) -> Self {
         Self { status, content_type: "text/plain; charset=utf-8", body: format!("{line}\n") }
     }
 }
 
-/// Answers a path; `None`: there is nothing of that name.
+/// Returns the response for a path, or `None` for 404.
 pub type Handler = Arc<dyn Fn(&str) -> Option<Response> + Send + Sync>;
 
 /// Answers requests for as long as it is polled.
@@ -52,7 +52,7 @@ async fn serve_within(limit: Duration, listener: TcpListener, handler: Handler) 
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
                 Ok((stream, _)) => {
                     let handler = Arc::clone(&handler);
-                    // Who is too slow is cut.
+                    // The timeout keeps slow clients from occupying all the connections.
                     connections.spawn(tokio::time::timeout(limit, exchange(stream, handler)));
                 }
                 Err(error) => {
@@ -89,12 +89,12 @@ async fn exchange(mut stream: TcpStream, handler: Handler) -> io::Result<()> {
     Ok(())
 }
 
-/// Where the empty line after the head begins.
+/// The offset of the empty line that ends the request's head.
 fn end_of_head(bytes: &[u8]) -> Option<usize> {
     bytes.windows(4).position(|four| four == b"\r\n\r\n")
 }
 
-/// The answer, and whether it is sent without its body.
+/// Returns the response to a request, and whether to omit its body (HEAD).
 fn respond(head: &[u8], handler: &dyn Fn(&str) -> Option<Response>) -> (Response, bool) {
     let bad = || (Response::text(400, "this is not an HTTP/1.1 request"), false);
     let line = head.split(|byte| *byte == b'\r').next().unwrap_or_default();
@@ -138,7 +138,7 @@ fn encode(response: &Response, is_head: bool) -> Vec<u8> {
     bytes
 }
 
-/// The answer about health: 200 without a reason, else 503 with it, as JSON.
+/// The JSON response to a health check: 200 without a `reason`, and 503 with one.
 pub fn health(state: &str, reason: Option<&str>) -> Response {
     let status = if reason.is_some() { 503 } else { 200 };
     let body = match reason {

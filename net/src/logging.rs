@@ -1,7 +1,7 @@
-//! The log of the process: lines on stderr, text or JSON; what it shows can be changed while it runs (RINGFORT LOG).
+//! The process's log: text or JSON lines on stderr, with levels that can be changed at run time (RINGFORT LOG).
 //!
-//! *Levels* say what is shown: one of [`LEVELS`] for everything, and `MODULE=LEVEL` for a module and what is below it, joined
-//! by commas: `info,ringfort::shard=debug`. The longest module that fits counts.
+//! The *levels* are a comma-separated filter such as `info,ringfort::shard=debug`. One of [`LEVELS`] alone applies to
+//! everything, and `MODULE=LEVEL` to a module and its children. The longest matching module wins.
 //!
 //! A JSON line is one object with `timestamp`, `level`, `target` (the module), `message`, and the fields of the event.
 
@@ -13,7 +13,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
 
-/// What is shown when nobody says.
+/// The default levels.
 pub const LEVELS_DEFAULT: &str = "info";
 
 /// Longest text of levels, bytes.
@@ -42,7 +42,7 @@ impl Format {
         }
     }
 
-    /// Its name.
+    /// The format's name, as [`Format::parse`] accepts it.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Text => "text",
@@ -64,12 +64,12 @@ static LOG: OnceLock<Log> = OnceLock::new();
 /// Starts the log of this process. Only the first call counts.
 ///
 /// # Errors
-/// The levels are none; the sentence says what to write.
+/// `levels` is invalid. The message explains the syntax.
 pub fn start(format: Format, levels: &str) -> Result<(), String> {
     let (filter, handle) = reload::Layer::new(targets(levels)?);
     let is_coloured =
         std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-    // Its report of a failed write panics when stderr is gone, as it is for a child after `kill -9` of its parent.
+    // Turn off internal errors: reporting a failed write panics if stderr is gone, as after `kill -9` of the parent.
     let lines = fmt::layer().with_writer(std::io::stderr).with_ansi(is_coloured).log_internal_errors(false);
     let lines = match format {
         Format::Text => lines.boxed(),
@@ -89,7 +89,7 @@ pub fn format() -> Option<Format> {
     LOG.get().map(|log| log.format)
 }
 
-/// The levels now; `None` before the log is started.
+/// The current levels; `None` before the log is started.
 pub fn levels() -> Option<String> {
     LOG.get().map(|log| log.levels.lock().clone())
 }
@@ -97,7 +97,7 @@ pub fn levels() -> Option<String> {
 /// Changes the levels from the next line on.
 ///
 /// # Errors
-/// They are none, or this process has no log.
+/// `levels` is invalid, or the log has not been started.
 pub fn set_levels(levels: &str) -> Result<(), String> {
     let filter = targets(levels)?;
     let log = LOG.get().ok_or("this process has no log")?;
@@ -108,10 +108,10 @@ pub fn set_levels(levels: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks levels.
+/// Validates `levels` without applying them.
 ///
 /// # Errors
-/// What is wrong and what to write.
+/// `levels` is invalid. The message explains the syntax.
 pub fn check_levels(levels: &str) -> Result<(), String> {
     targets(levels).map(drop)
 }

@@ -1,4 +1,4 @@
-//! Changes of the cluster map: finding the meta group's leader and asking it.
+//! Finds the meta group's leader and sends it a change of the cluster map.
 
 use crate::directory::Directory;
 use crate::peer::{self, invalid};
@@ -12,13 +12,13 @@ use std::io;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 
-/// How long one node may take to greet before another is asked: a paused process still accepts connections.
+/// How long a handshake may take before another node is tried. A paused process still accepts connections.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long one node may take to answer, which includes a wait for disks. Asking again would restart the change.
+/// How long one node may take to answer, including its wait for disks. An earlier retry would only restart the change.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
-/// First pause after a failed attempt; it doubles up to the longest.
+/// Initial pause after a failed attempt. It doubles up to [`PAUSE_MAX`].
 const PAUSE: Duration = Duration::from_millis(10);
-/// Longest pause.
+/// Maximum pause between attempts.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 const UNREACHABLE: &str =
@@ -26,9 +26,9 @@ const UNREACHABLE: &str =
 const IN_DOUBT: &str = "ERR outcome unknown: the meta group did not confirm the change in time; it may or may not be made. \
                         Asking for the same again does no harm";
 
-/// Has the meta group's leader make a change, wherever it is, and returns a map that shows it.
+/// Sends a change to the meta group's leader, and returns a map that includes it.
 ///
-/// It is asked again for as long as `time` allows; a [`MetaWrite`] that is made twice is made once.
+/// Retries for up to `time`, which is safe because every [`MetaWrite`] is idempotent.
 ///
 /// # Errors
 /// The text of the error reply: the change was refused, or the leader did not confirm it in time.
@@ -42,10 +42,10 @@ pub async fn write(
     write_by(&Directory::default(), map, hello, secret, write, time).await
 }
 
-/// As [`write()`], also looking for the nodes where `directory` has them.
+/// Like [`write()`], but also tries the nodes' addresses in `directory`.
 ///
 /// # Errors
-/// As [`write()`].
+/// The text of the error reply: the change was refused, or the leader did not confirm it in time.
 pub async fn write_by(
     directory: &Directory,
     map: &ClusterMap,
@@ -69,14 +69,14 @@ struct Asker<'a> {
     map: &'a ClusterMap,
     hello: &'a Hello,
     secret: Option<&'a PeerSecret>,
-    /// The frame.
+    /// The encoded request frame.
     question: Vec<u8>,
-    /// Whether a question was sent whose answer did not say that nothing was done.
+    /// Whether any attempt so far may have applied the change.
     is_in_doubt: Cell<bool>,
 }
 
 impl Asker<'_> {
-    /// Asks the nodes of the meta group in turn, and at once the one that an answer names.
+    /// Tries the nodes of the meta group in turn, starting with the preferred leader, and follows redirects at once.
     async fn ask_all(&self) -> Result<ClusterMap, String> {
         let map = self.map;
         let mut nodes: VecDeque<&MapNode> =
@@ -92,7 +92,7 @@ impl Asker<'_> {
                 Ok(MetaAnswer::Done(map)) => {
                     return ClusterMap::from_json(&map).map_err(|error| format!("ERR {error}"));
                 }
-                // An earlier question may have done it all the same.
+                // An earlier attempt may have applied the change despite this refusal.
                 Ok(MetaAnswer::Refused(_)) if self.is_in_doubt.get() => return Err(IN_DOUBT.to_owned()),
                 Ok(MetaAnswer::Refused(error)) => return Err(error),
                 Ok(MetaAnswer::NotLeader(leader)) => {
@@ -100,7 +100,8 @@ impl Asker<'_> {
                     if let Some(place) = place {
                         nodes.swap(0, place);
                     }
-                    // Two nodes that name each other must not be asked without a pause.
+                    // Skip the pause only every other time, or two nodes that redirect to each other would cause a busy
+                    // loop.
                     was_named = place.is_some() && !was_named;
                     if was_named {
                         continue;
@@ -121,6 +122,7 @@ impl Asker<'_> {
             .directory
             .connect_within(GREETING_TIMEOUT, self.map, &node.id, self.hello, self.secret)
             .await?;
+        // Set this before sending: a timeout may cancel this future at any await below.
         let was_in_doubt = self.is_in_doubt.replace(true);
         stream.write_all(&self.question).await?;
         let mut body = Vec::new();
@@ -128,6 +130,7 @@ impl Asker<'_> {
             return Err(invalid("the node did not answer the change"));
         }
         let answer = MetaAnswer::decode(&body).map_err(invalid)?;
+        // This attempt certainly changed nothing, but an earlier one may have.
         if matches!(answer, MetaAnswer::NotLeader(_) | MetaAnswer::Refused(_)) {
             self.is_in_doubt.set(was_in_doubt);
         }

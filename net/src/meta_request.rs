@@ -1,4 +1,4 @@
-//! Carries out a change that a client asks of the meta group.
+//! Carries out a client's request to the meta group, such as CONFIG SET or FUNCTION LOAD.
 
 use crate::meta;
 use crate::system::random;
@@ -19,10 +19,11 @@ const FORGOTTEN: &str =
 /// `clients/admissions.rs`.
 const ACCESS_CHANGE_WAIT: Duration = Duration::from_millis(2 * CLOCK_SKEW_MAX_MS);
 
-/// A process changes the functions once at a time: that takes a thread, an engine's memory and megabytes of JSON.
+/// Allows one change of the functions at a time per process, because each needs a thread, a Lua engine and megabytes of
+/// JSON.
 static CHANGING_FUNCTIONS: Mutex<()> = Mutex::const_new(());
 
-/// Has a change made. `known` gives this process's map, and `take` gets the one that shows the outcome.
+/// Sends a change to the meta group. `known` returns this process's map, and `take` receives the map with the outcome.
 ///
 /// # Errors
 /// The text of the error reply.
@@ -53,7 +54,7 @@ pub async fn run(
     };
     let sets_access = matches!(&write, MetaWrite::Set(pairs) if ACCESS_SETTINGS.iter().any(|name| pairs.contains_key(*name)));
     let has_changed_access = sets_access && map.access_outdated_ms(known_epoch).is_some();
-    // Before an error too: who hears that a library exists can call it.
+    // Install the map even before an error: a client that is told that a library exists must be able to call it.
     take(map)?;
     if has_changed_access {
         tokio::time::sleep(ACCESS_CHANGE_WAIT).await;
@@ -61,6 +62,7 @@ pub async fn run(
     error.map_or(Ok(()), Err)
 }
 
+/// Gives a change its id, and examines its libraries on a separate thread so that the worker is not blocked.
 async fn prepare(change: &mut Change) -> Result<(), String> {
     change.id = random();
     let mut libraries = core::mem::take(&mut change.libraries);

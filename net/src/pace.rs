@@ -1,8 +1,8 @@
-//! How large replies leave a worker: one piece at a time, and within a share of its time while others are served.
+//! Paces large replies, so that they do not delay a worker's small ones.
 //!
-//! A client that asks for values of megabytes, and perhaps does not read them, is served when nobody else has to wait for
-//! it. Each shell has one [`BulkPace`] for each worker, asks it for a [`Pass`] before it writes a piece of such a reply, and
-//! tells it of the small replies that it writes.
+//! A large reply is written one piece at a time, and gets only a share of the worker's time while other clients are
+//! being served. Each worker has one [`BulkPace`]. The shell takes a [`Pass`] from it before writing a piece, and
+//! reports each small reply to it.
 //!
 //! ```text
 //!  |<------------- WINDOW ------------->|
@@ -10,7 +10,7 @@
 //!  |<--- BUDGET -->|
 //! ```
 //!
-//! Where only large replies are written there is no limit.
+//! There is no limit while only large replies are written.
 
 use core::cell::RefCell;
 use core::time::Duration;
@@ -21,18 +21,18 @@ use tokio::time::{Instant, sleep_until};
 
 pub use ringfort_session::BULK_BYTES;
 
-/// Time after which there is a new [`BUDGET`].
+/// The period after which the [`BUDGET`] is renewed.
 const WINDOW: Duration = Duration::from_millis(2);
-/// Time in each window for large replies, while there are small ones.
+/// The time per window that large replies may use while there are small ones.
 const BUDGET: Duration = Duration::from_micros(500);
 
-/// What large replies may take of a thread's time.
+/// The time that large replies have used in the current window.
 #[derive(Debug)]
 struct Share {
     window_end: Instant,
-    /// Time that they took in this window.
+    /// Time spent writing large replies in this window.
     used: Duration,
-    /// Whether anybody else was served in this window.
+    /// Whether a small reply was written in this window.
     has_others: bool,
 }
 
@@ -41,7 +41,7 @@ impl Share {
         Self { window_end: now + WINDOW, used: Duration::ZERO, has_others: false }
     }
 
-    /// When the next piece may be written, if not now.
+    /// The time at which the next piece may be written; `None` for now.
     fn wait(&self, now: Instant) -> Option<Instant> {
         let is_used_up = self.has_others && BUDGET <= self.used && now < self.window_end;
         is_used_up.then_some(self.window_end)
@@ -54,7 +54,7 @@ impl Share {
     }
 }
 
-/// Gives passes for pieces of large replies to the tasks of one thread, in the order in which they ask.
+/// Hands out passes to write a piece of a large reply, first come first served, to the tasks of one thread.
 #[derive(Debug)]
 pub struct BulkPace {
     queue: Arc<Semaphore>,
@@ -68,14 +68,14 @@ impl Default for BulkPace {
 }
 
 impl BulkPace {
-    /// A small reply is written.
+    /// Records that a small reply was written, which turns on the limit for this window.
     pub fn serves_others(&self) {
         self.share.borrow_mut().has_others = true;
     }
 
-    /// Waits for the turn of the caller. It writes a piece then, and drops the pass before it waits for anything.
+    /// Waits until the caller may write one piece. The caller must drop the pass before it awaits anything else.
     pub async fn pass(self: Rc<Self>) -> Pass {
-        // It is never closed.
+        // The semaphore is never closed, so this cannot fail.
         let permit = Arc::clone(&self.queue).acquire_owned().await.ok();
         let wait = self.share.borrow().wait(Instant::now());
         if let Some(until) = wait {
@@ -87,7 +87,7 @@ impl BulkPace {
     }
 }
 
-/// Allows one piece to be written; the time until it is dropped counts.
+/// Permission to write one piece. The time until it is dropped counts against the budget.
 #[derive(Debug)]
 pub struct Pass {
     pace: Rc<BulkPace>,
@@ -109,7 +109,7 @@ mod tests {
     const PIECE: Duration = Duration::from_micros(100);
     const PIECES: u32 = 1000;
 
-    /// How long a thread needs that does nothing else but wait when it must.
+    /// The time to write all pieces, for a thread that does nothing else and waits whenever the budget says so.
     fn time_to_write(are_others_served: bool) -> Duration {
         let begin = Instant::now();
         let (mut now, mut share) = (begin, Share::new(begin));

@@ -1,4 +1,4 @@
-//! Links to the peer port of a node: the handshake, and frames one at a time. Nodes use it too.
+//! Connections to a node's peer port, from proxies and other nodes: the handshake, and reading single frames.
 
 use crate::faults;
 use crate::{LOOKUP_WAIT_MAX, resolver};
@@ -12,18 +12,17 @@ use std::io;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// How long the other end of a link may be silent before the system asks whether it is there.
+/// How long a link may be silent before TCP keepalive probes start.
 pub const LINK_KEEPALIVE: Duration = Duration::from_secs(15);
-/// How long it waits for each answer, and how often it asks.
+/// The interval between keepalive probes.
 const LINK_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const LINK_KEEPALIVE_RETRIES: u32 = 3;
 
-/// Connects to a node's peer address, says hello, and proves to know the peer secret if there is one. It waits for half a
-/// minute or more; [`connect_within`] takes a timeout.
+/// Connects to a node's peer address and does the handshake, proving the peer secret if there is one. It may wait for
+/// half a minute or more; [`connect_within`] takes a timeout.
 ///
 /// # Errors
-/// Nobody answers; or the link is refused, by the node or because it does not prove the secret: [`is_refusal`] tells, and
-/// the error is a sentence that says what to do.
+/// The node does not answer, or either side refuses the link. For a [refusal](is_refusal), the message says what to do.
 pub async fn connect(
     address: &str,
     hello: Hello,
@@ -34,11 +33,11 @@ pub async fn connect(
 
 /// Connects to the first address of a node's name at which the handshake succeeds and `check` accepts the answer.
 ///
-/// Each address has `time` of its own. The first lookup of the name is waited for as long again; a slower lookup goes on in
-/// the background, and a later call finds its answer.
+/// Each address gets its own timeout of `time`, and so does the first lookup of the name. A slower lookup continues in
+/// the background, and a later call uses its result.
 ///
 /// # Errors
-/// The name has no known address, or no address works. A [refusal](is_refusal) goes before other errors.
+/// The name has no known address, or no address works. A [refusal](is_refusal) takes precedence over other errors.
 pub async fn connect_within(
     time: Duration,
     address: &str,
@@ -76,10 +75,10 @@ async fn handshake(
     }
 }
 
-/// Whether the other end of a link knows the feature level of the cluster.
+/// Checks that the other end of a link supports the cluster's feature level.
 ///
 /// # Errors
-/// It does not, and takes part no more: the link is refused.
+/// The node is too old to take part. The error counts as a refusal.
 pub fn expect_level(ack: &HelloAck, level: u16) -> io::Result<()> {
     if level <= ack.feature_level {
         return Ok(());
@@ -88,7 +87,7 @@ pub fn expect_level(ack: &HelloAck, level: u16) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
 }
 
-/// Whether the node that was meant has answered: its address may have gone to another one.
+/// Checks that the intended node has answered, since its address may have been given to another.
 ///
 /// # Errors
 /// Another node has answered.
@@ -100,11 +99,11 @@ pub fn expect_node(ack: &HelloAck, node: &NodeId) -> io::Result<()> {
     }
 }
 
-/// Sets what both ends of a link set: no delay, and questions of the system whether the other end is there while it is
-/// silent. Without them a node would hold the links of machines that lost their power for ever.
+/// Sets `TCP_NODELAY` and keepalive, as both ends of a link do. Without keepalive, a node would keep the links of
+/// machines that have lost power forever.
 ///
 /// # Errors
-/// The link is of no use any more.
+/// The socket is no longer usable.
 pub fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let keepalive = socket2::TcpKeepalive::new()
@@ -119,16 +118,17 @@ pub fn is_refusal(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::PermissionDenied
 }
 
-/// The node's side of [`connect`]: returns when the other side has proven what it must. Judge the hello, then let the
-/// responder accept the link, or refuse it.
+/// The node's side of [`connect`]. Returns the peer's hello once it is authenticated. The caller then checks it, and
+/// accepts or refuses the link.
 ///
 /// # Errors
-/// The link ends, or it is refused ([`is_refusal`]): the other side has been told why.
+/// The connection ended, or the link was [refused](is_refusal) and the peer has been sent the reason.
 pub async fn greet(stream: &mut TcpStream, responder: &mut Responder<'_>) -> io::Result<Hello> {
     let (mut body, mut out) = (Vec::new(), Vec::new());
     loop {
         let kind = read_short(stream, &mut body).await?;
         let outcome = responder.take(kind, &body, &mut out);
+        // Write before looking at the outcome: after an error, `out` holds the refusal.
         stream.write_all(&out).await?;
         out.clear();
         match outcome {
@@ -139,7 +139,7 @@ pub async fn greet(stream: &mut TcpStream, responder: &mut Responder<'_>) -> io:
     }
 }
 
-/// A number that nobody can foresee, for one handshake.
+/// An unpredictable nonce for one handshake.
 ///
 /// # Errors
 /// The system gives no random bytes.
@@ -149,15 +149,15 @@ pub fn nonce() -> io::Result<Nonce> {
     Ok(nonce)
 }
 
-/// Reads one frame: its body into `body`, which is cleared first.
+/// Reads one frame, replacing the contents of `body` with its body. Returns its kind.
 ///
 /// # Errors
-/// The stream ends, or what comes is no frame.
+/// The stream ends, or the frame is invalid.
 pub async fn read_frame(stream: &mut TcpStream, body: &mut Vec<u8>) -> io::Result<Kind> {
     read_frame_up_to(FRAME_BYTES_MAX, stream, body).await
 }
 
-/// Reads a frame of the handshake.
+/// Reads a handshake frame. Its size limit is small, because the peer is not authenticated yet.
 async fn read_short(stream: &mut TcpStream, body: &mut Vec<u8>) -> io::Result<Kind> {
     read_frame_up_to(HANDSHAKE_BYTES_MAX, stream, body).await
 }
@@ -171,7 +171,7 @@ async fn read_frame_up_to(max: usize, stream: &mut TcpStream, body: &mut Vec<u8>
     }
     let kind = Kind::from_u8(head[4]).ok_or_else(|| invalid(format!("frame of unknown kind {}", head[4])))?;
     body.clear();
-    // Memory follows what has come, not what was announced.
+    // Grow the buffer as bytes arrive, so that a false length cannot allocate memory.
     stream.take(len as u64 - 1).read_to_end(body).await?;
     if body.len() != len - 1 {
         return Err(invalid("the stream ends within a frame"));

@@ -1,18 +1,18 @@
-//! What this process uses of the machine, as Linux tells.
+//! This process's use of memory and CPU, as Linux reports it.
 
 use ringfort_session::Usage;
 
-/// Ticks of a second in `/proc/self/stat` (`USER_HZ`, 100 on every Linux).
+/// Milliseconds per tick in `/proc/self/stat` (`USER_HZ` is 100 on every Linux).
 const TICK_MS: u64 = 10;
 
-/// Reads it; what the system does not tell is 0.
+/// Reads the process's memory and CPU use. A value that the system does not report is 0.
 pub fn usage() -> Usage {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     parse(&read("/proc/self/status"), &read("/proc/self/stat"))
 }
 
-/// Memory that this process may use: the machine's, or less when its control group has a limit; `None`: the system does not
-/// tell.
+/// The bytes of memory that this process may use: the machine's total, or its cgroup's limit if that is lower. Returns
+/// `None` if the system does not report it.
 pub fn machine_memory() -> Option<u64> {
     let read = |path| std::fs::read_to_string(path).unwrap_or_default();
     memory(&read("/proc/meminfo"), &read("/sys/fs/cgroup/memory.max"))
@@ -29,7 +29,7 @@ fn parse(status: &str, stat: &str) -> Usage {
         let line = status.lines().find_map(|line| line.strip_prefix(name))?;
         line.split_ascii_whitespace().next()?.parse::<u64>().ok().map(|kib| kib << 10)
     };
-    // The second field, the name in brackets, may hold blanks.
+    // The second field, the name in parentheses, may contain spaces.
     let fields: Vec<&str> =
         stat.rsplit_once(')').map_or("", |(_, rest)| rest).split_ascii_whitespace().collect();
     let ticks = |field: usize| fields.get(field - 3).and_then(|ticks| ticks.parse::<u64>().ok());

@@ -1,8 +1,8 @@
 //! The sockets of one worker's clients, in a node and in a proxy.
 //!
-//! A turn begins with [`Sockets::receive`] and ends with [`Sockets::send`]. Both take many plain sockets in batches, with one
-//! system call for each batch. A client has a task only while something must be waited for: room in its socket, a pass for a
-//! large reply, or the end of its connection.
+//! A turn starts with [`Sockets::receive`] and ends with [`Sockets::send`]. Both handle the sockets without TLS in
+//! batches, with one system call per batch. A client has a task only while it must wait for something: room in its
+//! socket, a [pass](crate::pace::Pass) for a large reply, or the end of its connection.
 
 mod client;
 mod io;
@@ -20,80 +20,80 @@ use ringfort_uring::{Operation, SLOT_BYTES, SLOTS, Uring};
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// Most bytes that one turn reads of a client, so that a busy one leaves room for others.
+/// Maximum bytes read from one client per turn, so that a busy client cannot starve the others.
 const READ_BYTES: usize = SLOT_BYTES;
 const _: () = assert!(ClientStream::READ_BYTES_MIN <= READ_BYTES);
-/// Fewest sockets for which a batch is cheaper than a system call for each.
+/// Minimum number of sockets for which a batch is cheaper than one system call each.
 const BATCH_MIN: usize = 4;
-/// Most bytes that are copied into a batch for one client. Copying more costs what the batch saves.
+/// Maximum bytes copied into a batch for one client. Copying more would cost what the batch saves.
 const COPY_BYTES_MAX: usize = 16 << 10;
 
-/// A core, as its clients' sockets see it. Clients are keys of one [`ringfort_session::slab::Slab`].
+/// The interface of a worker's core to its clients' sockets. Clients are keys of one [`ringfort_session::slab::Slab`].
 pub trait Sessions: 'static {
-    /// The time, if the core wants to be told.
+    /// The time as the core wants it, or `()` if it needs none.
     type Now: Copy;
-    /// Most bytes that are written to one client before the others have their turn.
+    /// Maximum bytes written to one client before the others get their turn.
     const WRITE_BYTES: usize;
 
     /// Reads the clock.
     fn now() -> Self::Now;
-    /// Reads the clock after bytes were received: no command is judged by a time before it was sent.
+    /// Reads the clock after bytes were received, so that no command sees a time from before it was sent.
     fn received_at() -> Self::Now {
         Self::now()
     }
     /// Writes to a socket outside a batch.
     ///
     /// # Errors
-    /// Those of [`ClientStream::try_write`].
+    /// The write failed; see [`ClientStream::try_write`].
     fn write(stream: &ClientStream, bytes: &[u8]) -> std::io::Result<usize> {
         stream.try_write(bytes)
     }
     /// Whether the client should be read.
     fn wants_input(&mut self, client: u64) -> bool;
-    /// Takes bytes of the client.
+    /// Passes bytes received from the client to its session.
     fn data(&mut self, client: u64, bytes: &[u8], now: Self::Now);
-    /// The client sends nothing more. What it has asked for is still answered.
+    /// Handles the end of the client's input. The commands already received are still answered.
     fn end_input(&mut self, client: u64);
     /// The next bytes for the client.
     fn output(&mut self, client: u64) -> &[u8];
-    /// Whether its output is so large that it needs a pass.
+    /// Whether the client's output is a large reply, which needs a [pass](crate::pace::Pass).
     fn is_bulk(&mut self, client: u64) -> bool;
-    /// The first `count` bytes of its output have left.
+    /// Drops the first `count` bytes of the client's output, which have been sent.
     fn sent(&mut self, client: u64, count: usize, now: Self::Now);
-    /// Whether its connection is to be closed.
+    /// Whether the client's connection should be closed.
     fn is_over(&mut self, client: u64) -> bool;
-    /// Whether it is in a blocking command.
+    /// Whether the client is in a blocking command.
     fn is_waiting(&self, _client: u64) -> bool {
         false
     }
-    /// Its connection is closed.
+    /// Removes a client whose connection has been closed.
     fn close(&mut self, client: u64);
     /// Whether the core has something to do in a turn.
     fn has_work(&self) -> bool;
 }
 
-/// The sockets. Their methods are called on the worker's thread, while the core is not borrowed.
+/// The client sockets of one worker. Call its methods on the worker's thread, while the core is not borrowed.
 pub struct Sockets<S> {
     core: Rc<RefCell<S>>,
-    /// By the places of their keys.
+    /// The open clients, indexed by the slab index in their key.
     clients: RefCell<Vec<Option<Rc<Client>>>>,
     ready: Arc<ReadyClients>,
     pace: Rc<BulkPace>,
     scratch: RefCell<Scratch>,
 }
 
-/// What is used within one call, and kept for its memory.
+/// Temporary state of one call, kept to reuse its allocations.
 struct Scratch {
     uring: Option<Uring>,
     ready: Vec<u64>,
-    /// Clients by their slots, and how many bytes each may move.
+    /// The client in each slot of the batch, and the number of bytes to read or write at most.
     batch: Vec<(Rc<Client>, usize)>,
     /// For reads outside a batch.
     buffer: Box<[u8]>,
 }
 
 impl<S: Sessions> Sockets<S> {
-    /// Makes the sockets of the calling thread, which use [`Io::in_use`].
+    /// Creates an empty set of sockets for the calling thread, which uses [`Io::in_use`].
     pub fn new(core: Rc<RefCell<S>>, turns: Arc<Turns>, pace: Rc<BulkPace>) -> Rc<Self> {
         let buffer = vec![0; READ_BYTES].into_boxed_slice();
         let scratch =
@@ -108,12 +108,12 @@ impl<S: Sessions> Sockets<S> {
         clients[index(id)] = Some(Rc::new(Client::new(id, stream, self.ready.ready_waker(id))));
     }
 
-    /// How many connections are open. It looks at them all.
+    /// The number of open connections. Takes linear time.
     pub fn count(&self) -> usize {
         self.clients.borrow().iter().flatten().count()
     }
 
-    /// Throws away what clients send from now on. Each connection ends when it has the replies to all that was read.
+    /// Discards all further input. Each connection closes once the commands already read from it are answered.
     pub fn end_input(self: &Rc<Self>) {
         let core = &mut *self.core.borrow_mut();
         for client in self.clients.borrow().iter().flatten() {
@@ -122,7 +122,7 @@ impl<S: Sessions> Sockets<S> {
         }
     }
 
-    /// Reads from the clients that have input, once from each, into the core.
+    /// Reads once from each client that has input, and passes the bytes to the core.
     pub fn receive(self: &Rc<Self>) {
         let (core, scratch) = (&mut *self.core.borrow_mut(), &mut *self.scratch.borrow_mut());
         let mut ready = core::mem::take(&mut scratch.ready);
@@ -131,6 +131,7 @@ impl<S: Sessions> Sockets<S> {
             let is_batch = BATCH_MIN <= ids.len() && scratch.uring.is_some();
             for client in ids.iter().filter_map(|&id| self.get(id)) {
                 if !client.is_to_read(core) {
+                    // Backpressure: leave the input in the socket until the session wants more.
                     client.park();
                 } else if is_batch && !client.stream.is_tls() {
                     scratch.batch.push((client, READ_BYTES));
@@ -151,21 +152,24 @@ impl<S: Sessions> Sockets<S> {
         let now = S::received_at();
         for (slot, (client, room)) in scratch.batch.drain(..).enumerate() {
             let read = uring.outcome(slot);
+            // The read bypassed tokio, which would otherwise go on reporting the socket as readable.
             client.stream.record_read(&read, room);
             client.received(read.map(|count| &uring.slot(slot)[..count]), now, core, self);
         }
         scratch.settle(ran);
     }
 
-    /// Sends the output of the clients that a turn has touched, and follows what else has changed for them. The core may have
-    /// work afterwards.
+    /// Sends the output of the clients that a turn has touched, and resumes or closes them as necessary. The core may
+    /// have work afterwards.
     pub fn send(self: &Rc<Self>, touched: impl ExactSizeIterator<Item = u64>, now: S::Now) {
         let (core, scratch) = (&mut *self.core.borrow_mut(), &mut *self.scratch.borrow_mut());
         let is_batch = BATCH_MIN <= touched.len();
         for client in touched.filter_map(|id| self.get(id)) {
+            // A client may be listed twice. Copying its output again would send it twice.
             if client.is_in_batch.get() {
                 continue;
             }
+            // Large replies are not written here but by the client's task, at a limited pace.
             if client.is_open() && !core.is_bulk(client.id) {
                 if let Some(uring) = &mut scratch.uring
                     && is_batch
@@ -198,7 +202,7 @@ impl<S: Sessions> Sockets<S> {
         for (slot, (client, _)) in scratch.batch.drain(..).enumerate() {
             client.is_in_batch.set(false);
             match uring.outcome(slot) {
-                // What the core has done for others meanwhile may have cut this client off, and dropped its output.
+                // Work for other clients may meanwhile have disconnected this one and dropped its output.
                 Ok(count) if core.output(client.id).len() < count => {}
                 Ok(count) => core.sent(client.id, count, now),
                 Err(error) => client.failed(&error),
@@ -209,6 +213,7 @@ impl<S: Sessions> Sockets<S> {
     }
 
     fn get(&self, id: u64) -> Option<Rc<Client>> {
+        // The index may have been reused by a newer client, so compare the whole key.
         self.clients.borrow().get(index(id))?.as_ref().filter(|client| client.id == id).cloned()
     }
 
@@ -221,7 +226,7 @@ impl<S: Sessions> Sockets<S> {
 }
 
 impl Scratch {
-    /// Goes on without io_uring if the batch has failed.
+    /// Falls back to epoll if the batch has failed.
     fn settle(&mut self, ran: std::io::Result<()>) {
         if let Err(error) = ran {
             io::fall_back(&error);
@@ -230,7 +235,7 @@ impl Scratch {
     }
 }
 
-/// The lower half of a slab's key, which no two open clients share.
+/// The slab index in a client's key, which is unique among open clients.
 fn index(id: u64) -> usize {
     id as u32 as usize
 }

@@ -1,4 +1,4 @@
-//! A client's connection as the shells of proxy and node hold it: a TCP socket, plain or with TLS on it.
+//! A client's connection on a proxy or a node: a TCP socket, with or without TLS.
 
 use crate::tls::TlsSession;
 use core::cell::RefCell;
@@ -10,43 +10,43 @@ use std::os::fd::{AsFd, BorrowedFd};
 use tokio::io::{Interest, Ready};
 use tokio::net::TcpStream;
 
-/// How long a client may be silent before the system asks whether it still exists (Redis: `tcp-keepalive`).
+/// How long a client may be silent before TCP keepalive probes start (Redis: `tcp-keepalive`).
 const KEEPALIVE: Duration = Duration::from_secs(300);
-/// The same of a client that has used a blocking command. It gets as long again to answer.
+/// The keepalive time of a client that has used a blocking command. It then has as long again to answer the probes.
 const WAITER_KEEPALIVE: Duration = Duration::from_secs(30);
-/// How long a TLS connection that ends may take to send its last encrypted bytes.
+/// How long a closing TLS connection may take to send its last encrypted bytes.
 pub const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a client may take to close its side after the last reply.
 const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
-/// Most bytes that are thrown away with one read.
+/// Maximum bytes discarded per read while lingering.
 const DROP_BYTES: usize = 16 << 10;
 
-/// Lets 1024 connections wait to be accepted (Redis: `tcp-backlog`). With the usual 128, some clients of a pool that
-/// connects all at once wait a second for their next try.
+/// Raises a listener's backlog to 1024 (Redis: `tcp-backlog`). With the usual 128, some clients of a pool that connects
+/// all at once have to retry a second later.
 ///
 /// # Errors
-/// The socket is no listener.
+/// The socket is not a listener.
 pub fn widen_backlog(listener: &impl AsFd) -> io::Result<()> {
     socket2::SockRef::from(listener).listen(1024)
 }
 
-/// Whether an error of a socket that does not block says that it is of no use any more, and not only that nothing can be
-/// done now. Whoever takes the first for the second tries again for ever.
+/// Whether an error from a non-blocking socket means that it is broken, and not merely that it should be tried later.
+/// Treating a fatal error as temporary causes an endless loop.
 pub fn is_fatal(error: &io::Error) -> bool {
     !matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }
 
-/// Reads what is there now, as [`TcpStream::try_read`]. A read that leaves room in the buffer has emptied the socket: whoever
-/// waits for more is not told that there is some, only to ask in vain. (`AsyncRead` does the same, `try_read` does not.)
+/// Reads without blocking, like [`TcpStream::try_read`], but clears the socket's readiness after a read that does not
+/// fill the buffer. Such a read has emptied the socket, so this saves a futile system call. `AsyncRead` does the same.
 ///
 /// # Errors
-/// `WouldBlock`: nothing is there now. Others: see [`is_fatal`].
+/// `WouldBlock` if there is no data. For other errors, see [`is_fatal`].
 pub fn read_some(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
     let mut last = None;
     let result = stream.try_io(Interest::READABLE, || {
         let count = rustix::io::read(stream, &mut *buffer)?;
         if (1..buffer.len()).contains(&count) {
-            // What the runtime takes for "nothing is there" makes it wait for the system's next word.
+            // Returning `WouldBlock` makes tokio clear the readiness and wait for the next event.
             last = Some(count);
             return Err(io::ErrorKind::WouldBlock.into());
         }
@@ -63,7 +63,7 @@ pub struct ClientSocket {
 }
 
 impl ClientSocket {
-    /// A plain connection. The socket must be non-blocking.
+    /// Wraps a connection without TLS. The socket must be non-blocking.
     pub fn plain(tcp: std::net::TcpStream) -> Self {
         Self { tcp, tls: None }
     }
@@ -72,12 +72,13 @@ impl ClientSocket {
         Self { tcp, tls: Some(Box::new(tls)) }
     }
 
-    /// Whether it came by TLS.
+    /// Whether the connection uses TLS.
     pub fn is_tls(&self) -> bool {
         self.tls.is_some()
     }
 
-    /// Sends a last word and closes. The buffer of a new socket has room; a client that is gone needs no answer.
+    /// Sends `word` and closes the connection. Errors are ignored: a new socket has room, and a client that is gone
+    /// needs no answer.
     pub fn turn_away(self, word: &[u8]) {
         let mut tcp = &self.tcp;
         let _ = match self.tls {
@@ -93,8 +94,8 @@ impl AsFd for ClientSocket {
     }
 }
 
-/// A connection in the runtime of its worker. What it calls readable and writable counts for the client's own bytes, so a
-/// caller need not know whether there is TLS.
+/// A connection registered with its worker's runtime. Readiness refers to plaintext, so callers need not know whether
+/// it uses TLS.
 #[derive(Debug)]
 pub struct ClientStream {
     tcp: TcpStream,
@@ -105,11 +106,10 @@ impl ClientStream {
     /// Shortest buffer that [`ClientStream::try_read`] can use.
     pub const READ_BYTES_MIN: usize = 32 << 10;
 
-    /// Takes a connection into the runtime of the calling thread; the system asks from time to time whether a silent client
-    /// still exists.
+    /// Registers a connection with the calling thread's runtime, and turns on `TCP_NODELAY` and keepalive.
     ///
     /// # Errors
-    /// The system does not watch the socket, or the client is gone: drop it.
+    /// The socket cannot be registered, or the client is gone.
     pub fn new(socket: ClientSocket) -> io::Result<Self> {
         let tcp = TcpStream::from_std(socket.tcp)?;
         tcp.set_nodelay(true)?;
@@ -118,7 +118,7 @@ impl ClientStream {
         Ok(Self { tcp, tls: socket.tls.map(|tls| Box::new(RefCell::new(*tls))) })
     }
 
-    /// Has the system ask sooner: a waiter that has vanished without a word would take an element with it.
+    /// Shortens the keepalive time, because an element popped for a blocked client that has silently vanished is lost.
     #[cold]
     pub(crate) fn shorten_keepalive(&self) -> io::Result<()> {
         let keepalive = socket2::TcpKeepalive::new()
@@ -128,7 +128,7 @@ impl ClientStream {
         socket2::SockRef::from(&self.tcp).set_tcp_keepalive(&keepalive)
     }
 
-    /// Whether it came by TLS.
+    /// Whether the connection uses TLS.
     pub fn is_tls(&self) -> bool {
         self.tls.is_some()
     }
@@ -138,10 +138,10 @@ impl ClientStream {
         &self.tcp
     }
 
-    /// Reads what the client has sent; 0 is its end.
+    /// Reads what the client has sent. Returns 0 at the end of the stream.
     ///
     /// # Errors
-    /// `WouldBlock`: nothing is there now. Others: the connection is of no use any more.
+    /// `WouldBlock` if there is no data. Any other error means that the connection is broken.
     ///
     /// # Panics
     /// `buffer` is shorter than [`ClientStream::READ_BYTES_MIN`] and there is TLS.
@@ -151,14 +151,15 @@ impl ClientStream {
             Some(tls) => {
                 let tls = &mut *tls.borrow_mut();
                 let result = tls.read(buffer, |cipher| read_some(&self.tcp, cipher));
-                // Room for writing is often there: an answer of TLS itself, or its word on what was wrong.
+                // The read may have produced a TLS response or an alert. The socket usually has room for it now.
                 let _ = tls.flush(&mut Writer(&self.tcp));
                 result
             }
         }
     }
 
-    /// Tells the runtime of a read with `room` for so many bytes that went past it, before it runs again. See [`read_some`].
+    /// Updates tokio's readiness after a read of up to `room` bytes that bypassed it. Call this before the runtime
+    /// polls again; see [`read_some`].
     pub(crate) fn record_read(&self, read: &io::Result<usize>, room: usize) {
         let is_empty = match read {
             Ok(count) => (1..room).contains(count),
@@ -169,10 +170,10 @@ impl ClientStream {
         }
     }
 
-    /// Sends bytes to the client; returns how many were taken, at least one.
+    /// Sends bytes to the client. Returns the number accepted, which is at least one.
     ///
     /// # Errors
-    /// `WouldBlock`: there is no room now. Others: the connection is of no use any more.
+    /// `WouldBlock` if there is no room. Any other error means that the connection is broken.
     pub fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match &self.tls {
             None => self.tcp.try_write(bytes),
@@ -180,16 +181,17 @@ impl ClientStream {
         }
     }
 
-    /// Whether bytes that [`ClientStream::try_write`] took, or that TLS itself has to say, are not with the system yet.
-    /// [`ClientStream::ready`] and [`ClientStream::poll_flush`] send them on.
+    /// Whether TLS holds encrypted bytes that the socket has not accepted yet. [`ClientStream::ready`] and
+    /// [`ClientStream::poll_flush`] send them.
     pub fn has_unsent(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.borrow().wants_write())
     }
 
-    /// Waits until the connection can be read or written, as wanted; for ever when neither is and nothing is unsent.
+    /// Waits until the connection is readable or writable, as requested. With neither requested and nothing unsent,
+    /// waits forever.
     ///
     /// # Errors
-    /// The connection is of no use any more.
+    /// The connection is broken.
     pub async fn ready(&self, read: bool, write: bool) -> io::Result<Ready> {
         if read && self.has_plain() {
             return Ok(Ready::READABLE);
@@ -209,7 +211,7 @@ impl ClientStream {
         Ok(ready)
     }
 
-    /// As [`ClientStream::try_read`]; when nothing is there now, the task is woken when there is.
+    /// Like [`ClientStream::try_read`], but registers the task to be woken if there is no data.
     pub fn poll_read(&self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         for _ in 0..2 {
             match self.try_read(buffer) {
@@ -219,7 +221,7 @@ impl ClientStream {
                 result => return Poll::Ready(result),
             }
         }
-        // Much came that says nothing: others first.
+        // Data keeps arriving without yielding plaintext, so let other tasks run first.
         cx.waker().wake_by_ref();
         Poll::Pending
     }
@@ -229,7 +231,7 @@ impl ClientStream {
         self.has_plain() || self.tcp.poll_read_ready(cx).is_ready()
     }
 
-    /// Sends what is unsent; when there is no room for all of it, the task is woken when there is.
+    /// Sends the unsent TLS bytes, and registers the task to be woken if the socket is full.
     pub fn poll_flush(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.has_unsent() {
             ready!(self.poll_write(cx, &[]))?;
@@ -237,7 +239,7 @@ impl ClientStream {
         Poll::Ready(Ok(()))
     }
 
-    /// As [`ClientStream::try_write`]; when there is no room now, the task is woken when there is.
+    /// Like [`ClientStream::try_write`], but registers the task to be woken if there is no room.
     pub fn poll_write(&self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         loop {
             match self.try_write(bytes) {
@@ -249,7 +251,7 @@ impl ClientStream {
         }
     }
 
-    /// Sends what is unsent, for [`FINISH_TIMEOUT`] at most, and tells a TLS client that this is the end.
+    /// For a TLS connection, sends the unsent bytes for up to [`FINISH_TIMEOUT`], and then `close_notify`.
     pub async fn finish(&self) {
         let Some(tls) = &self.tls else { return };
         let flush = async { while self.has_unsent() && self.ready(false, true).await.is_ok() {} };
@@ -258,28 +260,28 @@ impl ClientStream {
         tls.borrow_mut().end(&mut Writer(&self.tcp));
     }
 
-    /// Tells the client that nothing more comes, and waits for it to close its side, for half a second at most; what it still
-    /// sends is thrown away. A socket that is closed with something unread takes the replies on their way with it.
+    /// Shuts down the write side and waits up to half a second for the client to close, discarding its input. Closing a
+    /// socket with unread input would reset the connection and destroy the replies in transit.
     pub async fn linger(&self) {
         if socket2::SockRef::from(&self.tcp).shutdown(Shutdown::Write).is_err() {
             return;
         }
         let is_closed = async {
             while self.tcp.readable().await.is_ok() {
-                // Made when there is something to read: most clients are at rest.
+                // Allocate only when there is input, since most clients are idle.
                 match read_some(&self.tcp, &mut vec![0; DROP_BYTES]) {
                     Ok(0) => return,
                     Err(error) if is_fatal(&error) => return,
-                    // One that sends as fast as it is read would hold up the others, and the clock.
+                    // Yield, or a client that sends as fast as we read would starve other tasks and the timeout.
                     _ => tokio::task::yield_now().await,
                 }
             }
         };
-        // A client that is at rest does not look; it has got everything by now.
+        // An idle client does not notice the shutdown, but it has received everything by the timeout.
         let _ = tokio::time::timeout(LINGER_TIMEOUT, is_closed).await;
     }
 
-    /// Whether bytes of the client may be here that the socket does not show.
+    /// Whether TLS may hold input that the socket does not report.
     fn has_plain(&self) -> bool {
         self.tls.as_ref().is_some_and(|tls| tls.borrow().has_plain())
     }

@@ -11,7 +11,7 @@ pub fn now() -> Instant {
     Instant::now()
 }
 
-/// µs since 1970; 0 when the clock is before that.
+/// The wall-clock time in µs since 1970; 0 if the clock is before that.
 #[expect(clippy::disallowed_methods, reason = "shells read the time of day here")]
 #[inline]
 pub fn wall_us() -> u64 {

@@ -4,8 +4,8 @@
 //!  files --load, reload--> Tls --current--> serve: accepts, shakes hands --ClientSocket--> a worker
 //! ```
 //!
-//! Handshakes run on a thread of their own, so that their arithmetic holds no worker up; a worker gets a connection that is
-//! ready for its first command. Below that the cores know nothing of TLS.
+//! Handshakes run on their own thread, so that their cryptography does not delay a worker. A worker gets a connection
+//! that is ready for its first command, and the cores never see encrypted bytes.
 
 mod accept;
 mod files;

@@ -1,5 +1,5 @@
-//! The loop of a worker's thread, in a node and in a proxy: ask the system what is ready, run the tasks that this wakes, then
-//! run one turn if anybody has asked for it.
+//! The event loop of a worker thread, in a node and in a proxy: poll the sockets, run the tasks that became ready, then
+//! run one turn if one was requested.
 
 use core::future::poll_fn;
 use core::pin::Pin;
@@ -12,12 +12,12 @@ use tokio::runtime::Runtime;
 use tokio::task::LocalSet;
 use tokio::task::coop::unconstrained;
 
-/// A turn is asked for.
+/// Flag: a turn has been requested.
 const ASKED: u8 = 1;
-/// The thread will look at [`ASKED`] before it sleeps. Waking it would cost a system call for nothing.
+/// Flag: the thread will check [`ASKED`] before it sleeps, so waking it would waste a system call.
 const AWAKE: u8 = 2;
 
-/// Where any thread asks a worker for a turn.
+/// Lets any thread request a turn from a worker.
 #[derive(Debug, Default)]
 pub struct Turns {
     state: AtomicU8,
@@ -25,7 +25,7 @@ pub struct Turns {
 }
 
 impl Turns {
-    /// Has a turn begin after this call. One turn serves all who have asked before it.
+    /// Requests a turn that starts after this call. One turn serves all earlier requests.
     pub fn request(&self) {
         if self.state.fetch_or(ASKED, AcqRel) == 0
             && let Some(runtime) = self.runtime.get()
@@ -34,8 +34,9 @@ impl Turns {
         }
     }
 
-    /// Runs `tasks`, a first turn and those that are asked for, until one is ready; no task runs after that. A turn may spawn
-    /// local tasks, and its context's waker asks for another turn. To be called once.
+    /// Runs `tasks`, a first turn and every requested turn, until `turn` returns `Ready`. No task runs after that.
+    ///
+    /// A turn may spawn local tasks, and the waker of its context requests another turn. Call this only once.
     pub fn run<T>(
         self: &Arc<Self>,
         runtime: &Runtime,
@@ -44,12 +45,14 @@ impl Turns {
     ) -> T {
         let waker = Waker::from(Arc::clone(self));
         self.request();
-        // A turn bounds its own work. Out of budget, the runtime would not keep the wakers that the turn leaves with it.
+        // A turn limits its own work, so tokio's cooperative budget is turned off. Once that ran out, the runtime would
+        // not keep the wakers that the turn registers.
         runtime.block_on(unconstrained(poll_fn(|cx| {
             self.runtime.get_or_init(|| cx.waker().clone());
             self.state.fetch_or(AWAKE, AcqRel);
-            // Ready only says that there is no task just now.
+            // `Ready` only means that there is no task at the moment.
             let _ = Pin::new(&mut tasks).poll(cx);
+            // Clear both flags before the turn, so that a request made during it wakes the thread again.
             if self.state.swap(0, AcqRel) & ASKED == 0 {
                 return Poll::Pending;
             }

@@ -9,26 +9,29 @@ use std::os::fd::{AsFd as _, BorrowedFd};
 use std::rc::Rc;
 use tokio::sync::Notify;
 
+/// The I/O state of one client connection.
+///
 /// # Invariants
-/// - An open client is in the queue of ready ones, or its socket has its bell, or it is parked.
+/// - An open client is in the ready queue, or its `ready_waker` is registered with its socket, or it is parked.
 /// - Between turns, a client has a task if it has output or is to be closed.
 pub(super) struct Client {
     pub(super) id: u64,
     pub(super) stream: ClientStream,
-    /// Whether its output is copied and not sent yet. It must not be copied twice.
+    /// Whether the output is copied into a batch that has not been sent yet. It must not be copied twice.
     pub(super) is_in_batch: Cell<bool>,
-    /// Puts it into the queue of ready clients.
+    /// Adds this client to the ready queue.
     ready_waker: Waker,
-    /// Whether its socket is not watched until the core wants input again.
+    /// Whether the socket is ignored until the core wants input again.
     is_parked: Cell<bool>,
-    /// Whether the socket has failed or is being closed: turns leave it alone.
+    /// Whether the socket has failed or is being closed. Turns then skip it.
     is_ending: Cell<bool>,
-    /// Whether what it still sends is thrown away. A client that writes all before it reads must get to its reading.
+    /// Whether input is read and discarded. Otherwise a client that writes everything before it reads would block
+    /// forever.
     drops_input: Cell<bool>,
     has_task: Cell<bool>,
-    /// Whether it has ever been in a blocking command.
+    /// Whether the client has ever been in a blocking command, and so has the shorter keepalive.
     has_waited: Cell<bool>,
-    /// Has the task look again at what it waits for.
+    /// Wakes the client's task to check its state again.
     changed: Notify,
 }
 
@@ -46,7 +49,7 @@ impl Client {
             has_waited: Cell::new(false),
             changed: Notify::new(),
         };
-        // TLS may have bytes left of its handshake, in both directions, that the socket does not show.
+        // TLS may hold bytes left over from the handshake, in both directions, which the socket does not report.
         if client.stream.is_tls() {
             client.ready_waker.wake_by_ref()
         } else {
@@ -76,7 +79,7 @@ impl Client {
         core.end_input(self.id);
     }
 
-    /// Has the bell ring when there is input, which may be now.
+    /// Queues the client as soon as its socket has input, which may be at once.
     fn wake_on_input(&self) {
         if self.stream.poll_readable(&mut Context::from_waker(&self.ready_waker)) {
             self.ready_waker.wake_by_ref();
@@ -89,7 +92,7 @@ impl Client {
         }
     }
 
-    /// Takes the outcome of a read.
+    /// Handles the result of a read.
     pub(super) fn received<S: Sessions>(
         self: &Rc<Self>,
         read: io::Result<&[u8]>,
@@ -99,6 +102,7 @@ impl Client {
     ) {
         match read {
             Ok([]) => {
+                // End of input. Stop reading, or the socket would report its end in every turn.
                 self.drops_input.set(false);
                 core.end_input(self.id);
                 self.park();
@@ -109,17 +113,17 @@ impl Client {
             Err(error) => self.failed(&error),
         }
         if !self.is_open() && core.is_waiting(self.id) {
-            // The task closes it only after this turn, which must not give it an element.
+            // The task closes the client only after this turn, which must not pop an element for it.
             core.end_input(self.id);
         }
         self.wake_on_input();
-        // The core knows of neither, so the turn may not touch this client.
+        // The core knows nothing of socket errors or unsent TLS bytes, so the turn may not touch this client.
         if !self.is_open() || self.stream.has_unsent() {
             self.settle(core, sockets);
         }
     }
 
-    /// Writes what the socket takes of one piece of the output. Returns whether it took anything.
+    /// Writes up to `S::WRITE_BYTES` of the output without blocking. Returns whether anything was written.
     pub(super) fn write<S: Sessions>(&self, core: &mut S, now: S::Now) -> bool {
         let mut budget = S::WRITE_BYTES;
         while budget > 0
@@ -165,7 +169,7 @@ impl Client {
         !self.is_open() || core.is_over(self.id)
     }
 
-    /// The task: sends what the turn has left, and closes the connection if it is over.
+    /// The client's task: sends the output that the turn could not, and closes the connection once it is over.
     async fn serve<S: Sessions>(self: Rc<Self>, sockets: Rc<Sockets<S>>) {
         while !self.is_over(&mut *sockets.core.borrow_mut()) {
             if !self.has_output(&mut *sockets.core.borrow_mut()) {
@@ -177,18 +181,19 @@ impl Client {
                 () = self.changed.notified() => continue,
             }
             self.write_piece(&sockets).await;
-            // Whoever has come meanwhile is served first.
+            // Yield after each piece, so that clients that became ready meanwhile are served first.
             tokio::task::yield_now().await;
         }
         self.is_ending.set(true);
         self.stream.finish().await;
+        // Closing with unread input would reset the connection, and could destroy replies in transit.
         if self.drops_input.get() {
             self.stream.linger().await;
         }
         sockets.close(self.id);
     }
 
-    /// Writes between turns; a large reply waits for its pass first.
+    /// Writes one piece of output between turns. A large reply waits for a pass first.
     async fn write_piece<S: Sessions>(&self, sockets: &Sockets<S>) {
         let is_bulk = sockets.core.borrow_mut().is_bulk(self.id);
         let _pass = if is_bulk { Some(Rc::clone(&sockets.pace).pass().await) } else { None };

@@ -10,15 +10,15 @@ static IS_EPOLL: AtomicBool = AtomicBool::new(false);
 /// How clients' sockets are read and written.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Io {
-    /// Many with one system call, if the system allows it.
+    /// In batches with io_uring, if the system allows it.
     #[default]
     Uring,
-    /// Each with a system call of its own.
+    /// With one system call per socket.
     Epoll,
 }
 
 impl Io {
-    /// The word of the config file.
+    /// The name used in the config file.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Uring => "io_uring",
@@ -26,12 +26,12 @@ impl Io {
         }
     }
 
-    /// Chooses it for all workers that this process starts from now on.
+    /// Selects this mode for all workers that the process starts from now on.
     pub fn choose(self) {
         IS_EPOLL.store(self == Self::Epoll, Relaxed);
     }
 
-    /// What was chosen, or epoll once the system has refused io_uring to a worker.
+    /// The selected mode, or epoll once the system has refused io_uring to a worker.
     pub fn in_use() -> Self {
         if IS_EPOLL.load(Relaxed) { Self::Epoll } else { Self::Uring }
     }
@@ -54,7 +54,7 @@ pub(super) fn open() -> Option<Uring> {
     }
 }
 
-/// Notes that the system refuses io_uring. That is usual in containers, so it is no warning.
+/// Records that the system refuses io_uring. That is common in containers, so it is not logged as a warning.
 pub(super) fn fall_back(error: &std::io::Error) {
     if !IS_EPOLL.swap(true, Relaxed) {
         tracing::info!(%error, "serving clients with epoll: the system does not allow io_uring");

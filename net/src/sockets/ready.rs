@@ -1,4 +1,4 @@
-//! Which clients have input: the runtime wakes no task for it, but puts them into a queue for the turn.
+//! Tracks which clients have input. Instead of waking a task per client, the runtime queues them for the next turn.
 
 use crate::turns::Turns;
 use core::task::Waker;
@@ -7,11 +7,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::Wake;
 
-/// Most clients that are read before one turn, so that turns stay short however many are busy.
+/// Maximum number of clients read per turn, so that turns stay short however many clients are busy.
 const TURN_CLIENTS_MAX: usize = 128;
 
-/// Clients in the order in which they became readable. A socket wakes once and is watched again only when it was read, so their
-/// number bounds the queue.
+/// The readable clients, in the order in which they became readable. A socket wakes only once until it has been read,
+/// so the number of clients bounds the queue.
 #[derive(Debug)]
 pub(super) struct ReadyClients {
     queue: Mutex<VecDeque<u64>>,
@@ -33,7 +33,7 @@ impl ReadyClients {
         Waker::from(Arc::new(ReadyWaker { client, ready: Arc::clone(self) }))
     }
 
-    /// Moves the clients of one turn to `clients`.
+    /// Moves the clients to read in this turn to `clients`, and requests another turn if any remain.
     pub(super) fn take(&self, clients: &mut Vec<u64>) {
         let mut queue = self.queue.lock();
         let count = queue.len().min(TURN_CLIENTS_MAX);
@@ -48,6 +48,7 @@ impl Wake for ReadyWaker {
     fn wake(self: Arc<Self>) {
         let mut queue = self.ready.queue.lock();
         queue.push_back(self.client);
+        // If the queue was not empty, a turn has already been requested.
         if queue.len() == 1 {
             self.ready.turns.request();
         }

@@ -1,4 +1,4 @@
-//! The TLS port: accepts, shakes hands, hands the connections on.
+//! The TLS port: accepts connections, does their handshakes, and passes them on.
 
 use super::{Tls, TlsSession};
 use crate::stream::ClientSocket;
@@ -16,23 +16,24 @@ use tokio::time::{Instant, timeout};
 
 /// How long a handshake may take.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Most handshakes under way on one port; one more ends the oldest, so that clients who stall hold nobody up.
+/// Maximum number of concurrent handshakes on one port. One more aborts the oldest, so that stalled clients block
+/// nobody.
 pub const HANDSHAKES_MAX: usize = 1024;
 
-/// Most handshakes on one port while the process is short of files.
+/// Maximum number of concurrent handshakes on one port while the process is short of file descriptors.
 const HANDSHAKES_RESERVED_MAX: usize = 8;
 /// Pause after a failed accept (no file descriptors left), so that it does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Least time between two log lines about clients whose handshake failed.
+/// Minimum time between two log lines about failed handshakes.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes of a handshake read at a time.
 const READ_BYTES: usize = 4 << 10;
-/// First byte of a handshake.
+/// The first byte of a TLS handshake record.
 const HANDSHAKE_RECORD: u8 = 0x16;
-/// What a client without TLS is told, in its own words.
+/// The error for a client that does not speak TLS, sent as unencrypted RESP.
 const PLAIN_REFUSAL: &[u8] = b"-ERR this port speaks TLS: connect with TLS, or use the plain port\r\n";
 
-/// Serves a TLS port: `admit` gets each connection whose handshake is done, with the client's address. Never ends.
+/// Serves a TLS port, calling `admit` with each connection and its client's address after the handshake. Never returns.
 pub async fn serve(
     listener: &TcpListener,
     tls: &Tls,
@@ -56,7 +57,7 @@ pub async fn serve(
                     let handshake = bounded_handshake(stream, tls.current(), address);
                     running.push_back((handshakes.spawn(handshake), address));
                     if is_short {
-                        // An ended handshake closes its socket when its task runs.
+                        // An aborted handshake frees its file descriptor only when its task is polled.
                         tokio::task::yield_now().await;
                     }
                 }
@@ -68,13 +69,13 @@ pub async fn serve(
             Some(done) = handshakes.join_next() => match done {
                 Ok((Ok(socket), address)) => admit(socket, address),
                 Ok((Err(failure), address)) => log.record(&failure, address),
-                Err(_) => {} // ended for a newer one
+                Err(_) => {} // aborted to make room for a newer one
             },
         }
     }
 }
 
-/// Why there is no connection.
+/// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error("it does not speak TLS, which this port is for: let it connect with TLS, or to the plain port")]
@@ -117,14 +118,14 @@ async fn shake_hands(stream: TcpStream, config: Arc<ServerConfig>) -> Result<Cli
         }
         is_first = false;
         let outcome = session.handshake(&buffer[..count]);
-        // On failure, this tells the client why.
+        // Send before returning an error, so that the client gets the TLS alert.
         send(&mut session, &stream).await?;
         outcome.map_err(Failure::Tls)?;
     }
     Ok(ClientSocket::encrypted(stream.into_std()?, session))
 }
 
-/// Sends all that the session has to say.
+/// Sends all the TLS records that the session has pending.
 async fn send(session: &mut TlsSession, stream: &TcpStream) -> io::Result<()> {
     loop {
         session.flush(&mut crate::stream::Writer(stream))?;
@@ -135,7 +136,7 @@ async fn send(session: &mut TlsSession, stream: &TcpStream) -> io::Result<()> {
     }
 }
 
-/// Tells of failed handshakes, not more than one line in [`LOG_INTERVAL`].
+/// Logs failed handshakes, at most one line per [`LOG_INTERVAL`].
 #[derive(Debug, Default)]
 struct FailureLog {
     last: Option<Instant>,

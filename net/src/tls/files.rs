@@ -1,4 +1,4 @@
-//! The certificate, its key and the clients' authority: files that are checked, used, and read anew when they change.
+//! Loads and checks the certificate, its key and the clients' CA, and reloads them when the files change.
 
 use super::pem;
 use core::convert::Infallible;
@@ -16,34 +16,34 @@ use std::time::Duration;
 
 /// Largest file of certificates or keys that is read, bytes.
 pub const PEM_BYTES_MAX: u64 = 1 << 20;
-/// How often the files are looked at; they are read anew when they have changed and then stayed as they are for so long.
+/// How often the files are checked. They are reloaded once they have changed and then stayed the same for one interval.
 pub const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A certificate that ends within this time is warned of.
+/// A warning is logged for a certificate that expires within this time.
 const ENDING: Duration = Duration::from_secs(14 * DAY_S);
 const DAY_S: u64 = 86_400;
 
 /// Whether clients must show a certificate that the authority signed (Redis: `tls-auth-clients`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AuthClients {
-    /// They are not asked.
+    /// Clients are not asked for a certificate.
     No,
-    /// They may; a wrong one is refused.
+    /// A certificate is optional, but an invalid one is refused.
     Optional,
-    /// They must.
+    /// A valid certificate is required.
     Yes,
 }
 
-/// Which files, and how they are used.
+/// The paths of the TLS files, and the policy for client certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
     /// PEM: the server's certificate, then those that lead to its authority.
     pub cert: PathBuf,
     /// PEM: the certificate's key, not encrypted.
     pub key: PathBuf,
-    /// PEM: the authorities of clients' certificates; must be there unless clients are not asked.
+    /// PEM: the authorities that sign clients' certificates. Required unless `auth_clients` is `No`.
     pub ca: Option<PathBuf>,
-    /// Whether clients are asked.
+    /// Whether clients must present a certificate.
     pub auth_clients: AuthClients,
 }
 
@@ -62,30 +62,31 @@ pub enum TlsFile {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}: {what}", path.display())]
 pub struct TlsError {
-    /// Which one it is.
+    /// Which of the files is at fault.
     pub file: TlsFile,
-    /// Where it is.
+    /// The file's path.
     pub path: PathBuf,
     /// What is wrong, and what to do.
     pub what: String,
 }
 
-/// The certificate in use. New connections get the newest that was right.
+/// The TLS configuration in use. New connections get the newest one that was valid.
 #[derive(Debug)]
 pub struct Tls {
     files: TlsFiles,
-    /// The files as they were when `current` was read.
+    /// The files' stamps at the first load.
     loaded: Stamps,
     current: RwLock<Arc<ServerConfig>>,
 }
 
 impl Tls {
-    /// Reads and checks the files. A certificate that has expired, or soon will, is only warned of: a restart must not fail
-    /// for it.
+    /// Reads and checks the files. A certificate that has expired, or soon will, only causes a warning, because it must
+    /// not make a restart fail.
     ///
     /// # Errors
     /// The first file that is wrong.
     pub fn load(files: TlsFiles) -> Result<Self, TlsError> {
+        // Take the stamps first, so that a change during the read is noticed later.
         let loaded = files.stamps();
         let config = files.read()?;
         Ok(Self { files, loaded, current: RwLock::new(Arc::new(config)) })
@@ -105,8 +106,8 @@ impl Tls {
         Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Reads the files anew at SIGHUP and when they have changed. When one of them is wrong, what was in use stays in use.
-    /// Never ends.
+    /// Reloads the files on SIGHUP and when they change. If one is invalid, the previous configuration stays. Never
+    /// returns.
     pub async fn reload_on_change(&self) -> Infallible {
         use tokio::signal::unix::{SignalKind, signal};
         let mut hang_up = signal(SignalKind::hangup())
@@ -120,7 +121,7 @@ impl Tls {
                 () = asked(hang_up.as_mut()) => true,
             };
             let now = self.files.stamps();
-            // Half of a pair, or of a file, is not read: it will change once more.
+            // Wait until the files stop changing, so as not to load a half-written file or a mismatched pair.
             let is_settled = now == seen;
             seen = now;
             if is_asked || (is_settled && now != loaded) {
@@ -150,7 +151,7 @@ async fn asked(hang_up: Option<&mut tokio::signal::unix::Signal>) {
     }
 }
 
-/// What tells that a file has changed: ns since 1970, bytes, inode; `None`: it is not there.
+/// For each file, what shows that it has changed: mtime in s and ns, size and inode. `None` for a missing file.
 type Stamps = [Option<(i64, i64, u64, u64)>; 3];
 
 impl TlsFiles {
@@ -257,7 +258,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
         .map_err(|error| pem::explain(&error))
 }
 
-/// Warns of a certificate that is not valid now, or soon will not be.
+/// Logs a warning if a certificate is not valid now, or expires soon.
 fn warn_of_end(path: &Path, cert: &CertificateDer<'_>) -> Result<(), String> {
     let cert = webpki::EndEntityCert::try_from(cert)
         .map_err(|error| format!("holds a damaged certificate: {error}"))?;
@@ -283,14 +284,14 @@ fn warn_of_end(path: &Path, cert: &CertificateDer<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// When a certificate that is not valid begins or ends, s since 1970.
+/// The start or end of the validity of a certificate that is not valid, in seconds since 1970.
 enum Invalid {
     From(u64),
     Until(u64),
 }
 
 fn end_of(cert: &webpki::EndEntityCert<'_>, time: UnixTime) -> Option<Invalid> {
-    // Nobody is trusted here, so this always fails; the certificate's own time is what it looks at first.
+    // With no trust anchors this always fails, but it checks the certificate's validity period first.
     let usage = webpki::KeyUsage::server_auth();
     match cert.verify_for_usage(webpki::ALL_VERIFICATION_ALGS, &[], &[], time, usage, None, None) {
         Err(webpki::Error::CertExpired { not_after, .. }) => Some(Invalid::Until(not_after.as_secs())),

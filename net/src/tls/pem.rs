@@ -1,4 +1,4 @@
-//! PEM files as editors and environment variables leave them.
+//! Repairs or explains the damage that editors and environment variables do to PEM files.
 
 use rustls::pki_types::pem::Error;
 
@@ -15,7 +15,7 @@ pub(super) fn tidy(bytes: &[u8]) -> Result<Vec<u8>, String> {
     Ok((lines.join("\n") + "\n").into_bytes())
 }
 
-/// Says what is wrong. The library's own text lists the bytes of a whole line.
+/// Describes a PEM error. The library's own message would list the bytes of a whole line.
 pub(super) fn explain(error: &Error) -> String {
     let why = match error {
         Error::MissingSectionEnd { .. } => "an END line is missing",

@@ -1,16 +1,17 @@
-//! TLS on one connection: bytes of the socket on one side, bytes of the client on the other. It knows no socket.
+//! Encrypts and decrypts the bytes of one connection. The caller provides the socket.
 
 use rustls::{ServerConfig, ServerConnection};
 use std::io::{self, Read as _, Write};
 use std::sync::Arc;
 
-/// Most encrypted bytes of a connection that wait for its socket; at the limit the client's replies stay in its session.
+/// Maximum encrypted bytes waiting for a connection's socket. At the limit, further replies stay in the client's
+/// session.
 pub const UNSENT_BYTES_MAX: usize = 256 << 10;
 
-/// Reads of the socket in a row that may give nothing for the client's session; then other connections have their turn.
+/// Maximum number of consecutive socket reads that yield no plaintext before other connections get their turn.
 const READS_MAX: usize = 4;
 
-/// Room in front of what is read: more than one record of TLS.
+/// Space left at the front of the read buffer, which is more than one TLS record.
 const RECORD_ROOM: usize = 20 << 10;
 
 /// The server's side of one TLS connection.
@@ -19,8 +20,8 @@ pub(crate) struct TlsSession {
     connection: ServerConnection,
     /// Whether nothing was read since the handshake, whose last packet may have brought the client's first bytes.
     is_fresh: bool,
-    /// Whether the client has said that it sends no more. Its farewell may have come with its last bytes, so that the socket
-    /// shows nothing of it.
+    /// Whether the client has sent `close_notify`. It may have arrived with the last data, so the socket will not
+    /// signal it.
     is_ended: bool,
 }
 
@@ -35,12 +36,12 @@ impl TlsSession {
         self.connection.is_handshaking()
     }
 
-    /// Takes bytes of the handshake.
+    /// Processes received bytes of the handshake.
     pub(super) fn handshake(&mut self, mut bytes: &[u8]) -> Result<(), rustls::Error> {
         while !bytes.is_empty() {
             match self.connection.read_tls(&mut bytes) {
                 Ok(1..) => self.is_ended |= self.connection.process_new_packets()?.peer_has_closed(),
-                // Nothing more is taken after the client's farewell, nor beyond the library's own bound.
+                // rustls accepts nothing after `close_notify`, or beyond its own buffer limit.
                 Ok(0) | Err(_) => {
                     return Err(rustls::Error::General(
                         "the TLS record is too large, or the connection is closing".to_owned(),
@@ -51,11 +52,12 @@ impl TlsSession {
         Ok(())
     }
 
-    /// Reads bytes of the client, with `read` for those of the socket; 0 is the end. `WouldBlock` does not always mean that
-    /// the socket has no more.
+    /// Reads plaintext into `buffer`, using `read` to read from the socket. Returns 0 at the end of the stream.
+    /// `WouldBlock` does not always mean that the socket is empty.
     ///
-    /// What `read` gives goes to the back of `buffer`, and what it says to the front: that is never longer than the records
-    /// it came in, the start of the first of which, at most [`RECORD_ROOM`], was there before.
+    /// Decryption is in place: ciphertext is read in after the first [`RECORD_ROOM`] bytes, and plaintext is written
+    /// from the front. It cannot overtake the ciphertext, because it is never longer than its records, of which at most
+    /// `RECORD_ROOM` bytes arrived in earlier reads.
     pub(crate) fn read(
         &mut self,
         buffer: &mut [u8],
@@ -85,7 +87,7 @@ impl TlsSession {
         while start < end {
             let taken = self.connection.read_tls(&mut &buffer[start..end])?;
             if taken == 0 {
-                break; // the client has said that this is its end
+                break; // the client has sent `close_notify`
             }
             start += taken;
             let state = self
@@ -100,7 +102,8 @@ impl TlsSession {
         Ok(plain)
     }
 
-    /// Encrypts bytes and sends them to `socket` as far as it has room; returns how many were taken, at least one.
+    /// Encrypts bytes and sends as much as `socket` accepts. Returns the number of bytes consumed, or `WouldBlock` for
+    /// none.
     pub(crate) fn write(&mut self, bytes: &[u8], socket: &mut impl Write) -> io::Result<usize> {
         let mut taken = 0;
         self.flush(socket)?;
@@ -114,7 +117,7 @@ impl TlsSession {
         Ok(taken)
     }
 
-    /// Sends what is encrypted, as far as the socket has room.
+    /// Sends as much of the pending ciphertext as the socket accepts.
     pub(crate) fn flush(&mut self, socket: &mut impl Write) -> io::Result<()> {
         while self.wants_write() {
             match self.connection.write_tls(socket) {
@@ -127,7 +130,7 @@ impl TlsSession {
         Ok(())
     }
 
-    /// Says farewell, if there is room.
+    /// Sends `close_notify`, if the socket has room.
     pub(crate) fn end(&mut self, socket: &mut impl Write) {
         self.connection.send_close_notify();
         let _ = self.flush(socket);
@@ -138,7 +141,7 @@ impl TlsSession {
         self.connection.wants_write()
     }
 
-    /// Whether [`TlsSession::read`] may give something although the socket has nothing: bytes of the client, or its end.
+    /// Whether [`TlsSession::read`] may return data or the end of the stream even though the socket is not readable.
     pub(crate) fn has_plain(&self) -> bool {
         self.is_fresh || self.is_ended
     }
