@@ -1,6 +1,7 @@
 //! Tries every address of a name, in the manner of Happy Eyeballs (RFC 8305, section 5).
 //!
-//! Unlike there, an attempt includes the caller's handshake: an address may accept connections and be the wrong server.
+//! Unlike in the RFC, an attempt includes the caller's handshake, because an address may accept connections and still
+//! be the wrong server.
 
 use crate::Resolver;
 use core::future::poll_fn;
@@ -17,11 +18,12 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
 impl Resolver {
     /// Calls `attempt` with the addresses of `HOST:PORT` until one succeeds.
     ///
-    /// The first lookup of the name is waited for up to `lookup_wait`. After that each attempt has `attempt_time` of its own.
+    /// Waits up to `lookup_wait` for the first lookup of the name. Each attempt then has its own timeout of
+    /// `attempt_time`.
     ///
     /// # Errors
-    /// The lookup's error, or that of an attempt if all fail. `PermissionDenied` goes before other kinds, because a server
-    /// that refuses the caller says more than a dead address.
+    /// The lookup's error, or an attempt's if all fail. `PermissionDenied` takes precedence, because a server that
+    /// refuses the caller says more than a dead address.
     pub async fn connect<T, F: Future<Output = io::Result<T>>>(
         &self,
         address: &str,
@@ -33,6 +35,7 @@ impl Resolver {
         let mut running = Vec::new();
         let mut failure = io::Error::from(io::ErrorKind::AddrNotAvailable);
         loop {
+            // Each failure or elapsed delay starts one more attempt. The earlier ones keep running.
             if let Some(next) = untried.next() {
                 let attempt = timeout(attempt_time, attempt(next));
                 running.push(Box::pin(async move { Ok((next, attempt.await??)) }));

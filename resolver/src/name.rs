@@ -12,7 +12,7 @@ pub const SLOW_LOOKUP: Duration = Duration::from_secs(1);
 const REFRESH_AGE: Duration = Duration::from_millis(250);
 /// How long after its start a refresh is waited for, so that a working name server yields the current address.
 const REFRESH_WAIT: Duration = Duration::from_millis(50);
-/// Most addresses that are kept of one name.
+/// Maximum number of addresses kept per name.
 const ADDRESSES_MAX: usize = 64;
 
 /// How a lookup went.
@@ -23,7 +23,7 @@ pub(crate) enum Outcome {
     Failed(String),
 }
 
-/// One host name.
+/// The cached addresses and the lookup state of one host name.
 #[derive(Debug, Default)]
 pub(crate) struct Name {
     /// The last good answer, with the address that worked last in front. Empty until a lookup succeeds.
@@ -48,7 +48,7 @@ impl Name {
         is_due
     }
 
-    /// Takes the result of the pending lookup. A failure keeps the last good answer.
+    /// Records the result of the pending lookup. A failure keeps the last good answer.
     pub(crate) fn finish(&mut self, result: io::Result<Vec<SocketAddr>>, now: Instant) {
         let took = self.pending_since.take().map_or(Duration::ZERO, |since| now - since);
         let outcome = match result {
@@ -83,7 +83,8 @@ impl Name {
         self.last.is_some()
     }
 
-    /// Until when a caller with this deadline waits for the pending lookup. `None`: it takes the [answer](Self::answer) now.
+    /// How long a caller with this deadline should wait for the pending lookup. `None` means that it should use the
+    /// [answer](Self::answer) now.
     pub(crate) fn wait_until(&self, deadline: Instant, now: Instant) -> Option<Instant> {
         let since = self.pending_since?;
         let until = deadline.min(since + if self.has_result() { REFRESH_WAIT } else { LOOKUP_WAIT_MAX });

@@ -1,8 +1,8 @@
 //! Looks host names up in the background, and keeps the answers.
 //!
-//! The operating system's lookup blocks for five seconds per silent name server and cannot be cancelled. So it runs on a
-//! detached thread, which neither a worker nor the end of the process waits for. Its result is kept although the caller
-//! may have given up, so the caller's next attempt finds it.
+//! The operating system's lookup blocks for five seconds per silent name server and cannot be cancelled. It therefore
+//! runs on a detached thread, which delays neither a worker nor the exit of the process. The result is kept even if the
+//! caller has given up, so that its next attempt finds it.
 //!
 //! # Invariants
 //! - A name has at most one lookup in flight, and the process at most [`THREADS_MAX`].
@@ -20,9 +20,10 @@ use tokio::sync::Notify;
 
 /// How long a caller that cannot retry waits for the first lookup of a name. Three silent name servers take glibc 30 s.
 pub const LOOKUP_WAIT_MAX: Duration = Duration::from_secs(35);
-/// Most lookups that run at once. Further ones are queued.
+/// Maximum number of concurrent lookups. Further ones are queued.
 const THREADS_MAX: usize = 16;
-/// Most names that are kept; the least recently used one makes room. A cluster has 256 nodes with three names each at most.
+/// Maximum number of cached names; the least recently used one is evicted. A cluster has at most 256 nodes with three
+/// names each.
 const NAMES_MAX: usize = 1024;
 /// A name that was not used for this long is not reported any more, because nothing refreshes it.
 const REPORT_AGE_MAX: Duration = Duration::from_secs(30);
@@ -36,9 +37,9 @@ pub struct Resolver(Arc<Shared>);
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LookupProblem {
-    /// The name.
+    /// The host name.
     pub host: String,
-    /// A sentence that contains the name.
+    /// A description of the problem, which includes the host name.
     pub text: String,
 }
 
@@ -89,8 +90,8 @@ impl Resolver {
         }
     }
 
-    /// The socket addresses of `HOST:PORT`, never none. Waits up to `wait` for the first lookup of a name, and afterwards
-    /// returns the last good answer if a refresh is slow or fails.
+    /// Resolves `HOST:PORT` to at least one socket address. Waits up to `wait` for the first lookup of a name. After
+    /// that, it returns the last good answer if a refresh is slow or fails.
     ///
     /// # Errors
     /// `InvalidInput`: the address is malformed. `TimedOut`: the first lookup is still running. Otherwise every lookup so
@@ -167,7 +168,7 @@ impl Resolver {
         if name.has_result() {
             state.queue.push_back(host.to_owned());
         } else {
-            // Callers wait for a first lookup, so it passes the refreshes.
+            // Callers are waiting for a first lookup, so it goes ahead of the refreshes.
             state.queue.push_front(host.to_owned());
         }
         if state.threads < THREADS_MAX {
