@@ -10,7 +10,7 @@ use super::{Group, Origin};
 use ringfort_resp::Command;
 
 impl Group {
-    /// Says whether the links have room for more large replies. If not, applying stops in front of the next write that may
+    /// Sets whether the links have room for more large replies. If not, applying pauses before the next write that may
     /// return data, and a write that has started gets no further slice.
     #[inline]
     pub(crate) fn admit_large_replies(&mut self, is_admitted: bool) {

@@ -1,15 +1,15 @@
 //! How a leader deletes expired keys and fields: faster than any writer creates them, and before memory runs out.
 //!
-//! Deletions go in front of the next entry, one batch in flight at a time. The leader searches for a small batch every 100 ms, and
-//! before each entry if the quota is near. When a search leaves expired keys, expiry is *behind*: full batches then follow one
-//! another as fast as the worker allows, until a search finds the rest.
+//! Deletions go at the front of the next entry, with one batch in flight at a time. The leader searches for a small
+//! batch every 100 ms, and before each entry if the quota is near. When a search leaves expired keys over, expiry is
+//! *behind*: full batches then follow each other as fast as the worker allows, until a search finds all that remain.
 //!
 //! Queued writes wait in two cases:
 //!
-//! - **Debt.** While expiry is behind, each key or field that gains an expiry must be paid for with two deletions. Writes wait
-//!   while more than a batch is owed. So the expired keys become fewer under any load.
-//! - **Quota.** Writes that may pass the quota wait while expired keys may remain. Only then does the leader evict for them, or let
-//!   them meet `OOM`.
+//! - **Debt.** While expiry is behind, each key or field that gains an expiry must be paid for with two deletions.
+//!   Writes wait while more than a batch is owed, so the backlog shrinks under any load.
+//! - **Quota.** Writes that may exceed the quota wait while expired keys may remain. Only afterwards does the leader
+//!   evict for them, or let them fail with `OOM`.
 //!
 //! Both waits end, because the deletions never wait for the writes, and a partition without writes runs out of expired keys.
 //! None of this is replicated state: a new leader starts with no debt.
@@ -31,8 +31,8 @@ const DELETIONS_PER_EXPIRY: usize = 2;
 /// Time for which a search that found all expired keys is trusted while its batch is in flight. Without this grace, a full
 /// partition whose keys expire all the time could have only one entry in flight.
 const SEARCH_VALID_MS: u64 = TICK_MS;
-/// Writes in flight count as alive while they add at most one part in so many of the quota. Ordinary entries of a partition that
-/// evicts stay below that, so they do not wait for each other.
+/// Writes in flight are assumed unexpired while they add at most the quota divided by this. Ordinary entries of an
+/// evicting partition stay below that, so they do not wait for each other.
 const UNSEEN_PARTS_PER_QUOTA: u64 = 4;
 /// The scripts of an entry are expected to add half the quota, but no more than this: freeing it takes about a second.
 const SCRIPT_GROWTH_BYTES_MAX: u64 = 32 << 20;
@@ -40,7 +40,7 @@ const SCRIPT_GROWTH_BYTES_MAX: u64 = 32 << 20;
 /// What a leader remembers about expiry during its term.
 #[derive(Debug, Default)]
 pub(super) struct Expiry {
-    /// Size of the batch that the next entry may have; 0 if no search was asked for.
+    /// Size of the batch that the next entry may have; 0 if no search is requested.
     allowed: usize,
     /// Log index of the last batch.
     batch_index: u64,

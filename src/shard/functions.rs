@@ -1,4 +1,5 @@
-//! How libraries come from the map into a partition: its leader logs them in front of the first FCALL that needs a newer version.
+//! Copies function libraries from the cluster map into a partition. The leader logs them ahead of the first FCALL that
+//! needs a newer version.
 
 use super::machine::parse;
 use super::machine::script::libraries::encode_after;
@@ -9,8 +10,8 @@ use ringfort_wire::functions::Functions;
 use ringfort_wire::request::{CommandBody, Status};
 use ringfort_wire::transaction::Commands;
 
-/// Bytes of libraries that a worker may still log before its next tick. All its partitions may need megabytes in one turn, and
-/// heartbeats would wait for that.
+/// Bytes of libraries that a worker may still log before its next tick. Without this limit, all its partitions could
+/// log megabytes in one turn and delay heartbeats.
 #[derive(Debug)]
 pub(crate) struct Allowance(pub(crate) usize);
 
@@ -27,7 +28,7 @@ pub(crate) fn may_call(command: &[u8]) -> bool {
     command.first_chunk().is_some_and(|number| callers.contains(&u16::from_le_bytes(*number)))
 }
 
-/// The version that an encoded command needs; `None`: it calls no function.
+/// The library version that an encoded command needs; `None` if it calls no function.
 fn needed_version(command: &[u8]) -> Option<u64> {
     let of_call = |call| {
         let (.., args) = parse(call).filter(|(_, command, _)| command.is_function_call())?;
@@ -42,10 +43,11 @@ fn needed_version(command: &[u8]) -> Option<u64> {
 }
 
 impl Group {
-    /// Sees to it that a command finds the functions which its sender knows. Returns whether they are among the queued writes.
+    /// Makes sure that the partition will have the library version that `command` needs. Returns `true` if the update
+    /// is queued or in flight, and `false` if none is needed.
     ///
     /// # Errors
-    /// The command's answer: it cannot be executed here now.
+    /// The command cannot be executed here now. The error is its reply.
     pub(crate) fn provide_functions(
         &mut self,
         command: &[u8],
@@ -65,6 +67,7 @@ impl Group {
         if needed <= proposed && !self.is_batch_done(batch) {
             return Ok(true);
         }
+        // The sender must retry if this node's map is older than its own, or there is no room to log the libraries now.
         if functions.version < needed || allowance.0 == 0 || self.limits.queue_bytes < self.queue_bytes {
             return Err(Status::Busy);
         }

@@ -1,4 +1,4 @@
-//! What those who [watch](ringfort_wire::hub) a leader need of its group.
+//! What a leader needs from its group in order to serve [hubs](ringfort_wire::hub).
 
 use super::{Group, Machine, Origin};
 use crate::clock::Now;
@@ -6,16 +6,17 @@ use ringfort_store::{Change, Store};
 use ringfort_wire::leads::LeaderTerm;
 
 impl Group {
-    /// Its office, from the election on.
+    /// The incarnation and term in which this replica leads; `None` if it does not.
     pub(crate) fn leader_term(&self) -> Option<LeaderTerm> {
         self.raft.is_leader().then(|| LeaderTerm { incarnation: self.incarnation, term: self.raft.term() })
     }
 
-    /// The last term before this leader's that has an entry in its log. Whoever has served has one. Where the log does not
-    /// tell any more, it is the highest that it can be.
+    /// The latest earlier term that has an entry in this leader's log. Every leader that served clients left one. If
+    /// the log no longer shows it, returns the highest possible value.
     pub(crate) fn previous_term(&self) -> u64 {
         let term = self.raft.term();
         let earlier = |index| self.raft.term_at(index).filter(|at| *at < term);
+        // Terms never decrease along the log, so search for the last entry of an earlier term by bisection.
         let (mut low, mut high) = (self.raft.mark_index(), self.raft.last_index());
         while low < high {
             let middle = high - (high - low) / 2;
@@ -24,37 +25,39 @@ impl Group {
         earlier(low).filter(|at| *at != 0).unwrap_or_else(|| term.saturating_sub(1))
     }
 
-    /// A leader's keys and their time, once it has applied what its predecessors left, and no entry in part.
+    /// The store and the partition's time (ms), if this replica leads, has applied all earlier leaders' entries, and
+    /// has no entry partly applied.
     pub(crate) fn settled_store(&self, now: Now) -> Option<(&Store, u64)> {
         let Machine::Partition(machine) = &self.machine else { return None };
         (self.raft.is_leader() && self.raft.is_own_term_applied() && !self.is_busy())
             .then(|| (machine.store(), self.floor.time_ms(machine.log_time_ms(), now)))
     }
 
-    /// Uses the lease as a read does, and returns the least number of a ReadIndex round that is not issued yet.
+    /// Marks the lease as used, as a read does. Returns the lowest number that a future ReadIndex round can have.
     pub(crate) fn await_round(&mut self) -> u64 {
         self.reads.is_used = true;
         self.reads.last_round + 1
     }
 
-    /// The last round that shows this replica to have led. Under the lease, any that was awaited before `now`.
+    /// The last round that proves this replica's leadership. Under the lease it is `u64::MAX`, which covers every round
+    /// awaited before `now`.
     pub(crate) fn proven_round(&self, now: Now) -> u64 {
         if self.covers_reads(now) { u64::MAX } else { self.reads.confirmed.0 }
     }
 
-    /// Says which classes of changes its store is to keep.
+    /// Sets which classes of changes the store records.
     pub(crate) fn record_changes(&mut self, classes: u16) {
         if let Machine::Partition(machine) = &mut self.machine {
             machine.record_changes(classes);
         }
     }
 
-    /// The last entry of which anything is applied.
+    /// Index of the last entry that is at least partly applied.
     pub(crate) fn started_index(&self) -> u64 {
         self.raft.applied_index() + u64::from(self.is_busy())
     }
 
-    /// Who has asked for the operations of the entries that this leader may apply next, by their indexes.
+    /// Index and origins of each of this leader's entries that is committed but not yet applied.
     pub(crate) fn committed_origins(&self) -> impl Iterator<Item = (u64, &[Origin])> {
         let own = self
             .inflight

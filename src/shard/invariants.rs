@@ -1,10 +1,11 @@
-//! The laws that replicas keep, as functions: each takes what was seen and says whether, and how, its law is broken.
+//! The invariants of replicas, as functions. Each takes observations, and reports whether and how its invariant is
+//! violated.
 //!
-//! They are pure and know nothing of a run. The simulator (`tests/sim/invariants.rs`) calls them after every step on the
-//! replicas of the production code and remembers what they need; some are debug assertions of a [`Group`] as well. Every
-//! law has a test that breaks it.
+//! They are pure and stateless. The simulator (`tests/sim/invariants.rs`) calls them on production replicas after every
+//! step, and keeps the history that they need. Some are also debug assertions in [`Group`]. Each has a test that
+//! violates it.
 //!
-//! | law | source |
+//! | invariant | source |
 //! | --- | --- |
 //! | [`election_safety`], [`leader_append_only`], [`log_matching`], [`leader_completeness`], [`state_machine_safety`], [`equal_states`] | Raft (Ongaro and Ousterhout 2014), figure 3 |
 //! | [`ordered_indices`], [`growing_state`], [`one_vote`] | Raft, figure 2 |
@@ -29,35 +30,35 @@ use crate::log::{LogEntry, Recovered};
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeMap;
 
-/// A law that is broken.
+/// A violated invariant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{law}: {what}")]
 pub struct Violation {
-    /// Its name and source.
+    /// The invariant's name and source.
     pub law: &'static str,
-    /// What was seen.
+    /// What was observed.
     pub what: String,
 }
 
-/// What a law returns.
+/// The result of checking an invariant.
 pub type CheckResult = Result<(), Violation>;
 
 fn require(law: &'static str, holds: bool, what: impl FnOnce() -> String) -> CheckResult {
     if holds { Ok(()) } else { Err(Violation { law, what: what() }) }
 }
 
-/// What the laws look at of one replica at one moment.
+/// The observable state of one replica at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct View {
     /// The group.
     pub group: GroupId,
-    /// Its incarnation.
+    /// The group's incarnation.
     pub incarnation: u32,
     /// The replica.
     pub replica: u64,
     /// Current term.
     pub term: u64,
-    /// Whom it voted for in this term; 0 = nobody.
+    /// The replica that it voted for in this term; 0 if none.
     pub vote: u64,
     /// Whether it leads.
     pub is_leader: bool,
@@ -71,14 +72,14 @@ pub struct View {
     pub log_time_ms: u64,
     /// Feature level of the state, and the newest that the process knows.
     pub levels: (u16, u16),
-    /// Whether the entry behind `applied` is applied in part.
+    /// Whether the entry after `applied` is partly applied.
     pub is_busy: bool,
     /// Index of the snapshot that is being written.
     pub snapshot: Option<u64>,
 }
 
 impl View {
-    /// What is to be seen of `group`.
+    /// The current view of `group`.
     pub fn of(group: &Group) -> Self {
         let raft = group.raft();
         Self {
@@ -105,16 +106,16 @@ impl View {
 /// `applied <= commit <= last`.
 ///
 /// # Errors
-/// They are not.
+/// The indexes are out of order.
 pub fn ordered_indices(v: &View) -> CheckResult {
     let holds = v.applied <= v.commit && v.commit <= v.last;
     require("applied <= commit <= last (Raft figure 2)", holds, || format!("{v:?}"))
 }
 
-/// In one life of a replica its term, commit index, applied index and incarnation only grow.
+/// While a replica runs, its term, commit index, applied index and incarnation never decrease.
 ///
 /// # Errors
-/// One went back.
+/// One of them decreased.
 pub fn growing_state(before: &View, now: &View) -> CheckResult {
     let holds = before.term <= now.term
         && before.commit <= now.commit
@@ -137,7 +138,7 @@ pub fn one_vote(before: &View, now: &View) -> CheckResult {
 /// The log time of a replica never goes back.
 ///
 /// # Errors
-/// It did.
+/// Log time decreased.
 pub fn growing_log_time(before: &View, now: &View) -> CheckResult {
     let holds = before.log_time_ms <= now.log_time_ms;
     require("log time never goes back", holds, || format!("{before:?} -> {now:?}"))
@@ -156,10 +157,11 @@ pub fn known_level(before: &View, now: &View) -> CheckResult {
     )
 }
 
-/// An entry that takes several turns is committed, counts as applied only when it is whole, and no snapshot begins in its middle.
+/// An entry that takes several turns is committed, counts as applied only when complete, and no snapshot starts partway
+/// through it.
 ///
 /// # Errors
-/// A part of an entry was taken for a state.
+/// A partly applied entry was treated as a complete state.
 pub fn whole_entries(before: &View, now: &View) -> CheckResult {
     let is_same_entry = before.is_busy && before.applied == now.applied;
     let has_begun = now.snapshot.is_some() && now.snapshot != before.snapshot;
@@ -170,7 +172,7 @@ pub fn whole_entries(before: &View, now: &View) -> CheckResult {
 /// A replica does not lead while it replays its log.
 ///
 /// # Errors
-/// It does.
+/// The replica leads during its replay.
 pub fn replay_before_leading(v: &View, is_replaying: bool) -> CheckResult {
     require("a replica leads only after its replay", !(is_replaying && v.is_leader), || format!("{v:?}"))
 }
@@ -178,23 +180,25 @@ pub fn replay_before_leading(v: &View, is_replaying: bool) -> CheckResult {
 /// A partition that has been without writes for a while holds no key or field that is past its expiry at the log time.
 ///
 /// # Errors
-/// It holds `expired` of them.
+/// The partition still holds `expired` such keys or fields.
 pub fn expired_keys_removed(v: &View, expired: usize) -> CheckResult {
     require("expired keys are removed", expired == 0, || format!("{expired} in {v:?}"))
 }
 
-/// All or nothing: two counters that only transactions increment, each of them both, are equal inside every EXEC.
+/// Transactions are atomic: two counters that are only ever incremented together in a transaction are equal inside
+/// every EXEC.
 ///
 /// # Errors
-/// They differ.
+/// The counters differ.
 pub fn whole_transactions(one: u64, other: u64) -> CheckResult {
     require("a transaction is executed whole or not at all", one == other, || format!("{one} beside {other}"))
 }
 
-/// A script that was loaded, or evaluated in the same partition, is never answered NOSCRIPT; one just was.
+/// A script that was loaded, or evaluated in the same partition, is never answered NOSCRIPT. Call this on a NOSCRIPT
+/// reply.
 ///
 /// # Errors
-/// It had been acknowledged.
+/// The script had been acknowledged.
 pub fn kept_scripts(was_acknowledged: bool) -> CheckResult {
     require("a script lasts like data", !was_acknowledged, || "NOSCRIPT".to_owned())
 }
@@ -210,15 +214,15 @@ pub fn current_functions(is_current: bool) -> CheckResult {
 /// An EXEC that succeeds finds in the watched keys what was read there after WATCH.
 ///
 /// # Errors
-/// It found something else.
+/// The EXEC found other values.
 pub fn unchanged_watch(read: &[u64], found: &[u64]) -> CheckResult {
     require("no EXEC succeeds over a changed key", read == found, || format!("{read:?} -> {found:?}"))
 }
 
-/// At most one replica leads a group in each term; `first` is the one that was seen first to lead in `v`'s term.
+/// At most one replica leads a group in each term. `first` is the first replica that was seen to lead in `v`'s term.
 ///
 /// # Errors
-/// There are two.
+/// The term has two leaders.
 pub fn election_safety(v: &View, first: u64) -> CheckResult {
     let holds = !v.is_leader || v.replica == first;
     require("Election Safety (Raft figure 3)", holds, || {
@@ -226,8 +230,10 @@ pub fn election_safety(v: &View, first: u64) -> CheckResult {
     })
 }
 
-/// A leader only appends to its log. `before_term`: the term of the entry that was the last one before; `now_term`: the
-/// term at that place now (by Log Matching it speaks for all before it), `None` when it is behind the log's mark.
+/// A leader only appends to its log.
+///
+/// `before_term` is the term of the earlier view's last entry, and `now_term` the term at that index now, or `None` if
+/// it was compacted. By Log Matching, that one entry vouches for all earlier ones.
 ///
 /// # Errors
 /// It replaced or removed an entry.
@@ -239,11 +245,11 @@ pub fn leader_append_only(before: &View, before_term: u64, now: &View, now_term:
     })
 }
 
-/// Two logs that hold an entry of one index and term hold the same one, and the same before it. Each side: the entry, and
-/// the term of the one before it when that is in the log.
+/// If two logs have an entry with the same index and term, it is the same entry and has the same predecessor. Each
+/// argument is an entry and, if it is in the log, the previous entry's term.
 ///
 /// # Errors
-/// They differ.
+/// The entries or their predecessors differ.
 pub fn log_matching(a: (&LogEntry, Option<u64>), b: (&LogEntry, Option<u64>)) -> CheckResult {
     let is_same_position = a.0.index == b.0.index && a.0.term == b.0.term;
     let is_same_before = a.1.is_none() || b.1.is_none() || a.1 == b.1;
@@ -265,11 +271,11 @@ pub struct Committed {
     pub known_in: u64,
 }
 
-/// An entry that was committed in a term is in the log of every leader of a later term: `own_term` at its index, `None`
-/// when the index is behind the log's mark or past its end (then `v.last` tells).
+/// A committed entry is in the log of every leader of a later term. `own_term` is the term at that index in `v`'s log,
+/// or `None` if the index is compacted or past the end, which `v.last` distinguishes.
 ///
 /// # Errors
-/// It is not.
+/// The leader lacks the entry.
 pub fn leader_completeness(v: &View, committed: &Committed, own_term: Option<u64>) -> CheckResult {
     let must_hold = v.is_leader && committed.known_in < v.term;
     let holds = committed.index <= v.last && own_term.is_none_or(|term| term == committed.term);
@@ -278,10 +284,10 @@ pub fn leader_completeness(v: &View, committed: &Committed, own_term: Option<u64
     })
 }
 
-/// No two replicas commit different entries at one index, in whatever life.
+/// No two replicas commit different entries at one index, even across restarts.
 ///
 /// # Errors
-/// They do.
+/// Two different entries were committed at one index.
 pub fn state_machine_safety(theirs: &Committed, mine: &Committed) -> CheckResult {
     let holds = theirs.index != mine.index || (theirs.term, theirs.hash) == (mine.term, mine.hash);
     require("State Machine Safety (Raft figure 3)", holds, || format!("{theirs:?} and {mine:?}"))
@@ -290,15 +296,17 @@ pub fn state_machine_safety(theirs: &Committed, mine: &Committed) -> CheckResult
 /// Replicas that applied the same entries are in the same state: equal digests at index `applied`.
 ///
 /// # Errors
-/// They differ.
+/// The digests differ.
 pub fn equal_states(applied: u64, theirs: u64, mine: u64) -> CheckResult {
     require("State Machine Safety (Raft figure 3), equal states", theirs == mine, || {
         format!("digests {theirs:016x} and {mine:016x} at entry {applied}")
     })
 }
 
-/// While a replica covers reads by its lease, nobody else does, and nobody else has committed anything in a later term.
-/// `is_other_covering`, `has_other_committed`: of the other one, now; the latter in its own present term, as leader.
+/// While one replica holds a lease, no other replica does, and none has committed anything in a later term.
+///
+/// `is_other_covering` says whether `other` holds a lease now, and `has_other_committed` whether it has committed an
+/// entry as leader of its current term.
 ///
 /// # Errors
 /// A read under the lease may be stale.
@@ -315,7 +323,7 @@ pub fn exclusive_lease(
     })
 }
 
-/// What a message promises of its sender's disk.
+/// What a message promises about its sender's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Promise {
     /// The sender will never act in an earlier term.
@@ -328,8 +336,8 @@ pub struct Promise {
     pub index_term: Option<u64>,
 }
 
-/// A vote and an acknowledgement leave only when what they promise is on disk. `disk`: what a restart would find if the
-/// worst that the durability mode counts on happened now.
+/// A vote or acknowledgement is sent only when what it promises is on disk. `disk` is what a restart would find after
+/// the worst failure that the durability mode tolerates.
 ///
 /// # Errors
 /// A crash would break the promise.
@@ -348,7 +356,7 @@ pub fn kept_promise(promise: &Promise, disk: &Recovered) -> CheckResult {
     })
 }
 
-/// Term of an entry as recovered, unless it is before the mark.
+/// Term of a recovered entry; `None` if it is before the snapshot point.
 fn term_in(disk: &Recovered, index: u64) -> Option<u64> {
     if index == disk.mark.index {
         return Some(disk.mark.term);
@@ -357,8 +365,8 @@ fn term_in(disk: &Recovered, index: u64) -> Option<u64> {
     run.filter(|_| disk.mark.index < index).map(|(_, term)| *term)
 }
 
-/// What a leader commits is held by a majority of the voters, in a joint configuration by one of the old and one of the
-/// new: `held` says of each replica the last entry that it acknowledged (the leader: that is on its disk).
+/// A committed entry is held by a majority of the voters; in a joint configuration, of both the old and the new ones.
+/// `held` gives the last index that each replica acknowledged, or for the leader, has on disk.
 ///
 /// # Errors
 /// There is no such majority.
@@ -373,10 +381,11 @@ pub fn commit_quorum(members: &Membership, held: &BTreeMap<u64, u64>, commit: u6
     })
 }
 
-/// One change of the members at a time, the voters only jointly, from no older map than the last change's.
+/// Membership changes happen one at a time, alter voters only by joint consensus, and never come from an older map than
+/// the last change did.
 ///
 /// # Errors
-/// The change is none that a group may make after `before`.
+/// The change is not allowed after `before`.
 pub fn legal_change(before: &Membership, change: &Change, epoch: u64) -> CheckResult {
     let fits = match change {
         Change::AddLearner(id) => !before.is_joint() && !before.contains(*id),
@@ -396,17 +405,18 @@ pub fn legal_change(before: &Membership, change: &Change, epoch: u64) -> CheckRe
     })
 }
 
-/// One write of one session has one reply, on every replica and for ever: hashes of what was stored or told.
+/// A write of a session has exactly one reply, on every replica and forever. `first` and `now` are hashes of replies
+/// that were stored or sent.
 ///
 /// # Errors
-/// There are two.
+/// The replies differ.
 pub fn stable_reply(session: u64, seq: u64, first: u64, now: u64) -> CheckResult {
     require("a write has one reply (RIFL §3)", first == now, || {
         format!("write {seq} of session {session} was answered in two ways: {first:016x} and {now:016x}")
     })
 }
 
-/// The last executed number of a session only grows, on one replica.
+/// On one replica, a session's last executed sequence number never decreases.
 ///
 /// # Errors
 /// It went back: writes would be executed again.
@@ -428,8 +438,8 @@ pub fn bounded_replies(sessions: &[SessionBytes]) -> CheckResult {
     require("kept replies are bounded in bytes", holds, || format!("{sessions:?}"))
 }
 
-/// The map of a later epoch follows from that of an earlier one: nothing that only grows goes back, what never changes
-/// does not. Two maps of one epoch are the same.
+/// A later map is consistent with an earlier one: counters never decrease, and fixed properties never change. Two maps
+/// of one epoch are identical.
 ///
 /// # Errors
 /// They contradict each other.
@@ -449,10 +459,10 @@ pub fn growing_map(before: &ClusterMap, now: &ClusterMap) -> CheckResult {
     })
 }
 
-/// A replica id is given once: none stands for two replicas, and one that is not in use any more never comes back.
+/// A replica id is assigned once: it never names two replicas, and never returns after it was retired.
 ///
 /// # Errors
-/// One was given twice.
+/// An id was assigned twice.
 pub fn minted_once(before: &ClusterMap, now: &ClusterMap) -> CheckResult {
     let seats = |map: &ClusterMap| -> Vec<(u64, GroupId, String)> {
         let of = |(id, group): (GroupId, &ringfort_wire::map::MapGroup)| {
@@ -495,7 +505,7 @@ mod tests {
         snapshot: None,
     };
 
-    /// Each law: it holds for what is right, and its name is told for what is not.
+    /// Asserts that an invariant holds for `right`, and is violated in each case of `wrong`.
     fn refuses(right: CheckResult, wrong: &[CheckResult]) {
         assert_eq!(right, Ok(()));
         for (n, result) in wrong.iter().enumerate() {

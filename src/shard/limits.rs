@@ -1,7 +1,8 @@
-//! Bounds of what a replica has under way. Replicas need not agree on them: none reaches replicated state.
+//! Limits on a replica's queues and work in flight. Replicas need not agree on them, since none affects replicated
+//! state.
 //!
-//! A process runs with the defaults; the simulator draws others from its seed, so that what is rare at these sizes (a full
-//! queue, a log that memory no longer holds, a snapshot of many pieces) happens all the time.
+//! A real process uses the defaults. The simulator derives smaller ones from its seed, so that rare cases (a full
+//! queue, entries that are no longer cached, a snapshot in many pieces) happen all the time.
 
 use super::raft;
 
@@ -12,41 +13,41 @@ pub struct Limits {
     pub feature_level: u16,
     /// Most entries that a leader has proposed and not yet seen committed.
     pub inflight_entries: usize,
-    /// Size at which a queue of writes is cut into entries; one write alone may be larger.
+    /// Size at which queued writes are split into several entries. A single write may be larger.
     pub entry_bytes: usize,
-    /// Most bytes of writes that wait to be proposed; beyond, a write is answered `Busy`.
+    /// Most bytes of writes that may wait to be proposed. Further writes are answered `Busy`.
     pub queue_bytes: usize,
-    /// Most entries that a follower may lack to be given the leadership.
+    /// Most entries by which a transferee may lag.
     pub behind: u64,
-    /// Ticks for which a replica leads before it gives leadership back to the preferred one.
+    /// Ticks that a replica leads before it returns leadership to the preferred replica.
     pub return_ticks: u64,
-    /// Most append messages on their way to one follower.
+    /// Most append messages in flight to one follower.
     pub inflight_messages: usize,
     /// Most bytes of entries in one append message; one entry alone may be larger.
     pub message_bytes: u64,
     /// Most bytes of committed entries that one round applies.
     pub committed_bytes: u64,
-    /// One slice of a long command: as much work as to walk over so many elements.
+    /// Steps in one slice of a long command. A step is about the work of visiting one element.
     pub turn_steps: usize,
     /// Bytes of recent entries that are kept in memory.
     pub cache_bytes: usize,
-    /// Bytes of a log up to which a replica that has nothing is fed from it; from a larger one it gets a snapshot.
+    /// Log size up to which an empty replica is sent the log instead of a snapshot.
     pub seed_log_bytes: u64,
     /// Bytes of a snapshot that are read in one turn.
     pub snapshot_step_bytes: usize,
-    /// Most received snapshots of a worker that are read into a state as they come; others wait in their files until they are
-    /// whole, and are read one after the other.
+    /// Most incoming snapshots that a worker restores while it receives them. Others wait in their files until they are
+    /// complete, and are then restored one at a time.
     pub restores_at_once: usize,
-    /// Unsent small replies of a proxy's link at which its further reads wait, and it is not read.
+    /// Bytes of unsent small replies on a proxy's link at which its reads wait and its socket is no longer read.
     pub reply_room_bytes: usize,
-    /// Size from which on a reply is large: of those to reads one at a time is on its way on a link.
+    /// Size from which a reply counts as large. A link carries one large read reply at a time.
     pub large_reply_bytes: usize,
-    /// Most parts of large replies on a link that the proxy has not said to have taken: what a small reply finds before it.
+    /// Most unacknowledged parts of large replies on a link. This bounds what a small reply must queue behind.
     pub parts_ahead: usize,
 }
 
 impl Limits {
-    /// Those of a process.
+    /// The limits of a real process.
     pub const USUAL: Self = Self {
         feature_level: ringfort_wire::FEATURE_LEVEL,
         inflight_entries: super::INFLIGHT_MAX,

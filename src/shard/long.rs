@@ -1,9 +1,12 @@
-//! What takes a group several turns ([`Task`]), while its heartbeats and all other groups go on.
+//! Commands that take several turns ([`Task`]). They run in slices, so that heartbeats and other groups are not held
+//! up.
 //!
-//! - A long **write** stops in the middle of its entry. Until that entry is whole the group is [busy](Group::is_busy): it applies
-//!   nothing else, executes no read and begins no snapshot. It still appends, votes and commits.
-//! - A long **read** has taken its roots when it was executed, and writes go on beside it. One that looks for keys as it goes
-//!   (KEYS, SORT_RO with patterns) has them wait. A group has one at a time, a worker [`LONG_READS_MAX`].
+//! - A long **write** pauses in the middle of its entry. Until the entry is complete the group is
+//!   [busy](Group::is_busy): it applies nothing else, executes no read and starts no snapshot. It still appends,
+//!   votes and commits.
+//! - A long **read** captures the values that it needs when it starts, so writes continue alongside it. A read that
+//!   looks keys up as it goes (KEYS, SORT_RO with patterns) blocks them instead. A group runs one long read at a
+//!   time, and a worker at most [`LONG_READS_MAX`].
 //!
 //! Entries that are committed meanwhile wait in the *backlog*.
 
@@ -14,27 +17,27 @@ use ringfort_wire::request::Status;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-/// Most long reads that the groups of one worker have under way: each may make a reply of 48 MiB.
+/// Most long reads in progress on one worker. Each may build a reply of 48 MiB.
 pub const LONG_READS_MAX: usize = 4;
 
-/// Ticks after which a long read is given up, so that others get its place.
+/// Ticks after which a long read is aborted, to free its permit for others.
 const READ_TICKS_MAX: u64 = 60_000 / TICK_MS;
 const READ_TOO_LONG: &[u8] =
     b"-ERR the read took more than a minute; ask for fewer keys or elements at once\r\n";
 
-/// Steps of long work that weigh as much as a byte of the log does towards the next snapshot: 64 MiB are some ten seconds.
+/// Steps of long work that count as one log byte towards the next snapshot. 64 MiB then correspond to tens of seconds.
 const STEPS_PER_LOG_BYTE: u64 = 4;
 
-/// What a group has under way.
+/// A group's long-running work.
 #[derive(Debug)]
 pub(super) struct Long {
     pub(super) turns: Turns,
-    /// Committed entries, each with the value of `ticks` at which it came; the first may be applied in part.
+    /// Committed entries that wait, each with the value of `ticks` at its arrival. The first may be partly applied.
     backlog: VecDeque<(LogEntry, u64)>,
     backlog_bytes: usize,
     /// Counts the replica's ticks.
     ticks: u64,
-    /// Steps of the slices since a snapshot began: a start would do them again.
+    /// Steps spent on slices since the last snapshot started. A restart would have to repeat them.
     pub(super) logged_steps: u64,
     pub(super) read: Option<LongRead>,
 }
@@ -44,11 +47,11 @@ pub(super) struct Long {
 pub(super) struct LongRead {
     pub(super) origin: Origin,
     pub(super) task: Task,
-    /// Whether [`Group::finish_read`] has found that the state which it sees may be shown.
+    /// Whether [`Group::finish_read`] has validated the state that the read sees.
     pub(super) is_allowed: bool,
-    /// Since it began.
+    /// Ticks since the read started.
     pub(super) ticks: u64,
-    /// Counts it among those of its worker.
+    /// Counts this read towards its worker's limit until it is dropped.
     pub(super) _permit: Rc<()>,
 }
 
@@ -83,19 +86,19 @@ impl Long {
         self.backlog.front().map_or(0, |(_, since)| (self.ticks - since) * TICK_MS)
     }
 
-    /// What the long work in the log weighs, bytes.
+    /// The long work in the log, converted to log bytes.
     pub(super) fn log_weight(&self) -> u64 {
         self.logged_steps / STEPS_PER_LOG_BYTE
     }
 
-    /// The last entry that waits; 0: none does.
+    /// Index of the last entry in the backlog; 0 if it is empty.
     pub(super) fn last_held(&self) -> u64 {
         self.backlog.back().map_or(0, |(entry, _)| entry.index)
     }
 }
 
 impl Group {
-    /// Whether an entry is applied in part. Until it is whole, the state is nobody's to see.
+    /// Whether an entry is partly applied. The state must not be observed until it is complete.
     pub fn is_busy(&self) -> bool {
         self.long.turns.is_stopped()
     }
@@ -105,13 +108,14 @@ impl Group {
         !self.long.backlog.is_empty() || self.long.read.is_some()
     }
 
-    /// Whether it could not serve as a leader now, though its log is whole: it is at work that others may have behind them.
+    /// Whether this replica has the log to lead but could not serve yet, because it is still applying what others may
+    /// have finished.
     pub(super) fn is_lagging(&self) -> bool {
         let is_serving = || self.raft.is_leader() && self.raft.is_own_term_applied();
         self.is_replaying() || !self.long.backlog.is_empty() && !is_serving()
     }
 
-    /// Time passes for the backlog and the long read.
+    /// Advances the tick counts of the backlog and the long read, and aborts a read that has run too long.
     pub(super) fn age_long_read(&mut self, ticks: u64, ports: &mut impl Ports) {
         self.long.ticks += ticks;
         let is_late = |read: &mut LongRead| {
@@ -123,20 +127,20 @@ impl Group {
         }
     }
 
-    /// Whether so much waits to be applied that no more is to be appended. Raft sends it again.
+    /// Whether the backlog is so large that appends are dropped. The leader resends them.
     pub(super) fn is_backlog_full(&self) -> bool {
         self.limits.queue_bytes < self.long.backlog_bytes
     }
 
-    /// Does one slice of the long read and one of the backlog. Returns whether something was finished, which others may have
-    /// waited for.
+    /// Runs one slice of the long read and one of the backlog. Returns whether anything finished, which may unblock
+    /// other work.
     ///
     /// # Errors
-    /// As of [`Group::apply_taken`].
+    /// An entry cannot be applied, and the replica must stop.
     pub fn resume(&mut self, ports: &mut impl Ports) -> Result<bool, String> {
         let applied = self.raft.applied_index();
         let is_read = self.resume_reading(ports);
-        // A snapshot that Raft has accepted takes the place of all that waits, changes of the members too.
+        // An accepted snapshot supersedes the whole backlog, including its membership changes.
         if !self.long.is_keyspace_read() && !self.raft.has_accepted_snapshot() {
             self.resume_applying(ports)?;
         }
@@ -157,7 +161,7 @@ impl Group {
 
     fn resume_applying(&mut self, ports: &mut impl Ports) -> Result<(), String> {
         self.long.turns.begin();
-        // The turn ends with a long entry: else a row of them would let no read and no snapshot in.
+        // End the turn after a long entry, or a series of them would starve reads and snapshots.
         let mut bytes_left = if self.is_busy() { 1 } else { self.limits.committed_bytes.max(1) };
         while bytes_left != 0
             && let Some((entry, since)) = self.long.backlog.pop_front()
@@ -174,10 +178,12 @@ impl Group {
         Ok(())
     }
 
-    /// Gives all of it up, and tells those who wait: the state is about to be replaced, or the replica ends.
+    /// Abandons all long work and answers its clients, because the state is about to be replaced or the replica is
+    /// being dropped.
     pub fn give_up_long_work(&mut self, ports: &mut impl Ports) {
         let long = std::mem::replace(&mut self.long, Long::new(self.limits.turn_steps));
         self.lose_inflight(long.last_held() + 1, ports);
+        // A read that is not validated yet is answered by `finish_read` instead.
         if let Some(read) = long.read.filter(|read| read.is_allowed) {
             ports.reply(read.origin, Status::NotLeader(self.leader_hint()));
         }

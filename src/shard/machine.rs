@@ -1,9 +1,9 @@
-//! The replicated state of one partition: its keys and its sessions.
+//! The replicated state machine of one partition: its keys, sessions and scripts.
 //!
 //! # Invariants
 //! - `apply` is a function of (state, index, entry) alone: no clock, no randomness, no memory pressure.
 //! - Log time never goes back, whatever an entry says.
-//! - A session's command is executed at most once, and in the order of its seq (RIFL, Lee et al. 2015).
+//! - A session's commands run at most once each, in sequence-number order (RIFL, Lee et al. 2015).
 
 mod prefetch;
 mod put_back;
@@ -33,17 +33,18 @@ use script::{Invocation, Scripts};
 use sessions::{KeptReply, OK, Purpose, Seq, Sessions};
 use std::cell::RefCell;
 
-/// Sessions that have been silent for so long are forgotten; far beyond any proxy's deadline.
+/// Idle time after which a session is dropped. Far longer than any proxy's deadline.
 const SESSION_IDLE_MS: u64 = 10 * 60 * 1000;
 
-/// What an entry adds to a silence at most, from [`level::QUIET_LEAPS`] on: a clock that leaps ahead by hours would end every
-/// session else, and each write that waits for its answer would have an unknown outcome.
+/// Most that one entry adds to the idle time of sessions, from [`level::QUIET_LEAPS`] on. Otherwise a clock that jumps
+/// ahead by hours would end every session, and leave the outcome of every pending write unknown.
 const SILENCE_STEP_MS: u64 = 60 * 1000;
 
-/// Capacity of the buffer of replies that is kept from entry to entry.
+/// Capacity of the reply buffer that is retained between entries.
 const REPLY_KEPT_BYTES: usize = 1 << 10;
 
-/// Commands that are not long may take as much together as so many slices of one that is; the rest of their entry waits then.
+/// Work budget of ordinary commands per turn, in slices of a long command. The rest of the entry waits for the next
+/// turn.
 const SLICES_PER_TURN: usize = 64;
 
 /// The state machine of a shard group.
@@ -52,55 +53,55 @@ pub struct PartitionMachine {
     store: Store,
     sessions: Sessions,
     log_time_ms: u64,
-    /// The highest [feature level](level) of the entries that were applied.
+    /// The highest [feature level](level) of any applied entry.
     level: u16,
-    /// What of the log time is no silence of sessions.
+    /// The part of log time that is due to clock jumps, and does not count as idle time of sessions.
     leapt_ms: u64,
-    /// Of the last entry that had a level; a snapshot keeps it from [`level::TRANSACTIONS`] on.
+    /// Index of the last non-empty entry. Stored in snapshots from [`level::TRANSACTIONS`] on.
     index: u64,
-    /// Log time after which the store's marks go; 0: it has none.
+    /// Log time after which the store's watch versions are dropped; 0 if it has none.
     tracked_until_ms: u64,
     scripts: Scripts,
     slots: (u16, u16),
     snapshot_head: Option<Vec<u8>>,
-    /// Keys evicted since the start; of this replica alone.
+    /// Keys evicted since this replica started. Not replicated.
     evicted_keys: u64,
-    /// The buffer of replies; empty between two entries.
+    /// Reusable reply buffer. Empty between entries.
     reply: Vec<u8>,
 }
 
-/// How entries are applied in turns. It is no part of the state.
+/// Progress and budget of applying entries across turns. Not part of the replicated state.
 #[derive(Debug)]
 pub struct Turns {
-    /// Of a slice.
+    /// Steps per slice.
     steps: usize,
-    /// Steps of this turn so far.
+    /// Steps spent in this turn so far.
     spent: usize,
     stopped: Option<Stopped>,
     prefetched: RefCell<PrefetchedKeys>,
     /// Whether the worker has memory for another run of a script.
     pub(super) may_start_script: bool,
-    /// Whether the last stop was for lack of that memory.
+    /// Whether applying last paused because there was no memory for a script.
     pub(super) waits_to_start_script: bool,
     /// Whether the links that wait for this replica's replies have room for a large one.
     pub(super) may_return_data: bool,
-    /// Whether the last stop was for lack of that room.
+    /// Whether applying last paused because a link had no room for a reply.
     pub(super) waits_for_link: bool,
 }
 
-/// Where an entry goes on that is not whole yet.
+/// The point at which a partly applied entry resumes.
 #[derive(Debug)]
 struct Stopped {
-    /// The first operation that is not begun.
+    /// Position of the first operation that has not started.
     position: usize,
-    /// What its random number comes from.
+    /// The seed from which that operation's seed is derived.
     seed: u64,
-    /// The one before it, if that is not done: its task, session and seq.
+    /// Task, session and sequence number of the previous operation, if it is unfinished.
     running: Option<(Task, u64, u64)>,
 }
 
 impl Turns {
-    /// For slices of so many steps ([`Store::apply_begin`]).
+    /// Creates the state for slices of `steps` steps; see [`Store::apply_begin`].
     pub fn new(steps: usize) -> Self {
         Self {
             steps,
@@ -114,13 +115,13 @@ impl Turns {
         }
     }
 
-    /// Another turn begins.
+    /// Starts a new turn with a fresh budget.
     pub fn begin(&mut self) {
         self.spent = 0;
     }
 
-    /// As [`PartitionMachine::upcoming_locations`], for about `max` operations of the committed entries that are applied next, each with
-    /// its index. The spots are kept for that.
+    /// Like [`PartitionMachine::upcoming_locations`], for roughly `max` operations of the next committed `entries`,
+    /// each given with its index. The key locations are kept for when those entries are applied.
     pub fn look_ahead<'a, 'e>(
         &self,
         store: &'a Store,
@@ -139,13 +140,13 @@ impl Turns {
         }
     }
 
-    /// Whether an entry is applied in part.
+    /// Whether an entry is partly applied.
     pub fn is_stopped(&self) -> bool {
         self.stopped.is_some()
     }
 }
 
-/// How an operation is executed: its random number, the steps of a slice, and where its first key stands.
+/// The inputs of one operation: its random seed, the steps per slice, and the location of its first key.
 #[derive(Clone, Copy)]
 struct OpContext {
     seed: u64,
@@ -153,17 +154,17 @@ struct OpContext {
     location: Option<KeyLocation>,
 }
 
-/// What became of an operation of a session.
+/// The result of executing a client's operation.
 enum Outcome {
     /// The reply was appended.
     Replied,
-    /// It is refused.
+    /// The operation was not executed, for this reason.
     Refused(Status<'static>),
-    /// It needs more turns.
+    /// The operation needs more turns.
     Pending(Task),
 }
 
-/// The answer to a seq that was given up or whose reply was acknowledged or dropped.
+/// The reply to a write that was skipped, or to a repeated one whose reply was acknowledged or dropped.
 const REPLY_GONE: &str = "ERR outcome unknown: the reply of this write is no longer kept";
 
 /// The answer to a command that may need memory when there is none left; the text is Redis's.
@@ -172,10 +173,10 @@ const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemo
 const MALFORMED: &str = "ERR malformed command";
 const LEVEL_TOO_LOW: &str = "ERR this command is not supported by the feature level of the cluster";
 
-/// Commands that store megabytes for a few bytes of the log, so that one entry could add more than any eviction frees.
+/// Commands that can store megabytes for a few bytes of log, so that one entry could add more than eviction frees.
 const PADDING: [Command; 3] = [Command::SetRange, Command::SetBit, Command::BitField];
 
-/// Commands whose arguments do not tell how much they store ([`Store::is_overfull`]).
+/// Commands whose arguments do not reveal how much they store; see [`Store::is_overfull`].
 const COPYING_COMMANDS: [Command; 14] = [
     Command::Copy,
     Command::SUnionStore,
@@ -193,24 +194,25 @@ const COPYING_COMMANDS: [Command; 14] = [
     Command::GeoRadiusByMember,
 ];
 
-/// What became of a read.
+/// The result of executing a read.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ReadOutcome {
     /// The reply was appended.
     Done,
-    /// The head of the reply was appended; the value and a line end follow.
+    /// The head of the reply was appended. This value and CRLF must follow.
     Large(LargeValue),
-    /// Nothing was appended: these keys are past their expiry and must be deleted by the log first.
+    /// Nothing was appended: these keys have expired, and must first be deleted through the log.
     Expired(Vec<ExpiredKey>),
-    /// Nothing was appended: a write of the same connection, sent before it, is not applied yet.
+    /// Nothing was appended: an earlier write of the same connection is not applied yet.
     AwaitsWrite,
-    /// Nothing was appended: it is a WATCH, for which the log must have a `Track` first.
+    /// Nothing was appended: the read is a WATCH, which needs a `Track` operation in the log first.
     Untracked,
-    /// The command is not one that this version can read; an error was appended.
+    /// The command is malformed or not a read that this version knows. An error was appended.
     Refused,
 }
 
-/// Where the record of a command's first argument stands, if that is a key of this store.
+/// The location in `store` of a command's first argument. `None` for EXEC and scripts, or if the argument is no key of
+/// this store.
 pub fn locate_key(store: &Store, command: &[u8]) -> Option<KeyLocation> {
     let body = CommandBody::decode(command).ok()?;
     let key = body
@@ -219,7 +221,7 @@ pub fn locate_key(store: &Store, command: &[u8]) -> Option<KeyLocation> {
     store.key_location(Name { key, database: body.database() })
 }
 
-/// Takes an encoded command apart; `None`: it is malformed, or unknown to this version.
+/// Parses an encoded command. `None` if it is malformed or unknown to this version.
 #[inline]
 pub(crate) fn parse(command: &[u8]) -> Option<(CommandBody<'_>, Command, Args<'_>)> {
     let body = CommandBody::decode(command).ok()?;
@@ -240,7 +242,7 @@ fn may_need_memory(command: Command, body: &CommandBody<'_>) -> bool {
         || command == Command::XGroup && subcommand().is_some_and(|spec| spec.may_need_memory())
 }
 
-/// Applies a command if it is a SET without options; its reply is then OK.
+/// Applies the command if it is a SET without options. Returns whether it did, in which case the reply is OK.
 #[inline(always)]
 fn apply_fast_set(
     store: &mut Store,
@@ -253,7 +255,7 @@ fn apply_fast_set(
         && body.two_args().is_some_and(|args| store.set_at(location, context, args))
 }
 
-/// Each operation draws from its own seed, derived from the one before it.
+/// Derives an operation's random seed from that of the previous operation.
 fn next_seed(seed: u64) -> u64 {
     seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407)
 }
@@ -277,7 +279,7 @@ impl PartitionMachine {
         }
     }
 
-    /// The keys.
+    /// The keyspace.
     pub fn store(&self) -> &Store {
         &self.store
     }
@@ -300,17 +302,17 @@ impl PartitionMachine {
         self.log_time_ms
     }
 
-    /// The feature level of the state: its snapshot has the form of that level.
+    /// The feature level of the state, which also determines its snapshot format.
     pub fn level(&self) -> u16 {
         self.level
     }
 
-    /// The time by which silence is measured: the log time without the leaps of a clock.
+    /// The clock that measures how long sessions are idle: log time without its jumps.
     fn quiet_ms(&self) -> u64 {
         self.log_time_ms - self.leapt_ms
     }
 
-    /// Follows the time and the level of an entry; neither goes back.
+    /// Advances index, feature level and log time to those of an entry. Level and time never go back.
     fn follow(&mut self, index: u64, entry: &Entry<'_>) {
         (self.index, self.level) = (index, self.level.max(entry.feature_level));
         self.store.set_index(index);
@@ -323,11 +325,11 @@ impl PartitionMachine {
         }
     }
 
-    /// Applies one entry; `answer` gets the outcome of each operation with its position in the entry.
+    /// Applies one entry. `answer` receives each operation's position in the entry and its outcome.
     ///
     /// # Errors
-    /// The entry is malformed. All replicas hold the same bytes, so all of them stop: nothing is executed in part,
-    /// because an entry is checked whole before its first operation.
+    /// The entry is malformed. All replicas hold the same bytes, so all of them stop. Nothing is executed, because the
+    /// whole entry is checked before its first operation.
     pub fn apply(
         &mut self,
         index: u64,
@@ -337,10 +339,10 @@ impl PartitionMachine {
         self.apply_in_turns(&mut Turns::new(usize::MAX), index, entry, answer)
     }
 
-    /// [`PartitionMachine::apply`] as version 0.1 offers it.
+    /// [`PartitionMachine::apply`] with the signature of version 0.1.
     ///
     /// # Errors
-    /// As there.
+    /// The entry is malformed.
     pub fn apply_fetched(
         &mut self,
         index: u64,
@@ -351,11 +353,13 @@ impl PartitionMachine {
         self.apply(index, entry, answer)
     }
 
-    /// The same, but it stops when the work of a turn is done. As long as `turns` [is stopped](Turns::is_stopped) the same entry
-    /// is to be given again, and the state is neither to be read nor to begin a snapshot.
+    /// Like [`PartitionMachine::apply`], but pauses when the turn's budget is spent.
+    ///
+    /// While `turns` [is stopped](Turns::is_stopped), the caller must pass the same entry again, and must neither read
+    /// the state nor start a snapshot.
     ///
     /// # Errors
-    /// As there.
+    /// The entry is malformed.
     pub fn apply_in_turns(
         &mut self,
         turns: &mut Turns,
@@ -364,8 +368,9 @@ impl PartitionMachine {
         mut answer: impl FnMut(usize, Status<'_>),
     ) -> Result<(), WireError> {
         if entry.is_empty() {
-            return Ok(()); // a new leader's first entry
+            return Ok(()); // a no-op, such as a new leader's first entry
         }
+        // First finish the long command at which the entry paused, if there is one.
         if let Some(Stopped { position, running: Some((task, session, seq)), .. }) = &mut turns.stopped {
             // Any slice may be the last one and produce the reply, so a started write waits for the link too.
             turns.waits_for_link = !turns.may_return_data;
@@ -379,6 +384,7 @@ impl PartitionMachine {
                 self.sessions.keep(*session, *seq, KeptReply::of(&reply), self.level);
             }
         }
+        // Validate the whole entry up front, so that a malformed one is never half applied.
         let entry = Entry::decode(entry)?;
         for op in entry.ops() {
             let op = op?;
@@ -387,6 +393,7 @@ impl PartitionMachine {
             }
         }
         (turns.waits_to_start_script, turns.waits_for_link) = (false, false);
+        // Resume where the entry paused, or else start it by advancing the log time.
         let Stopped { position: first, mut seed, .. } = turns.stopped.take().unwrap_or_else(|| {
             self.follow(index, &entry);
             Stopped { position: 0, seed: entry.seed, running: None }
@@ -397,6 +404,8 @@ impl PartitionMachine {
         for position in first.. {
             let from_here = ops.clone();
             let Some(op) = ops.next() else { break };
+            // Pause between operations if resources or the budget have run out. This affects only when the rest is
+            // applied, not its result, so replicas may pause at different places.
             let lacks_memory = !turns.may_start_script && may_run_script(op.body);
             let lacks_room = !turns.may_return_data && op.kind == OpKind::Command && may_return_data(op.body);
             if lacks_memory || lacks_room || steps < turns.spent / SLICES_PER_TURN {
@@ -404,14 +413,16 @@ impl PartitionMachine {
                 turns.stopped = Some(Stopped { position, seed, running: None });
                 return Ok(());
             }
+            // Record the position, so that a panic can be attributed to this operation.
             super::skip::reach(position);
             let location = turns.prefetched.get_mut().take(&self.store, (index, position), from_here);
             seed = next_seed(seed);
             self.store.set_position(position);
             match op.kind {
                 OpKind::OpenSession => {
+                    // The position in the log is unique, and the same on every replica.
                     let id = index << 16 | position as u64;
-                    // Older levels have no place for a session's bound in their snapshots.
+                    // Snapshots of older levels cannot store a session's bound.
                     let bound = if level::BOUNDS <= self.level { op.body } else { &[] };
                     self.sessions.open(id, bound, self.quiet_ms());
                     answer(position, Status::Opened(id));
@@ -429,6 +440,7 @@ impl PartitionMachine {
                     }
                 }
                 OpKind::Evict => {
+                    // The key survives if a write has changed it since the leader chose it.
                     if let Some((version, key)) = op.body.split_first_chunk::<8>() {
                         let name = Name { key, database: op.database };
                         let is_evicted = self.store.evict(name, u64::from_le_bytes(*version));
@@ -456,21 +468,21 @@ impl PartitionMachine {
         }
         reply.shrink_to(REPLY_KEPT_BYTES);
         self.reply = reply;
-        // One session an entry, so that no entry pays for many.
+        // Drop at most one idle session per entry, to keep the cost of an entry bounded.
         self.sessions.forget_if_idle(self.quiet_ms().saturating_sub(SESSION_IDLE_MS));
         self.forget_idle_watch_versions();
         Ok(())
     }
 
-    /// Does a slice of a task that this state has begun; its reply, when that was the last one.
+    /// Runs one slice of a task that was started on this state. Returns the reply once the task is complete.
     pub fn resume(&mut self, task: &mut Task) -> Option<Vec<u8>> {
         let reply = task.resume(&mut self.store);
         self.store.take_spent();
         reply
     }
 
-    /// Tells where the first operations of an entry (at most 16) have their keys, and has the processor fetch the first thing on
-    /// the way to each. Returns how many there are.
+    /// Visits the key locations of an entry's first operations (at most 16), and prefetches the first step of each
+    /// lookup. Returns how many it visited.
     pub fn upcoming_locations<'a>(
         &'a self,
         entry: &[u8],
@@ -484,12 +496,13 @@ impl PartitionMachine {
         told
     }
 
-    /// Executes the operation if its seq is the session's next.
+    /// Executes the operation if it is the next in its session. A duplicate gets the kept reply instead.
     fn apply_in_session(&mut self, op: &Op<'_>, op_context: OpContext, reply: &mut Vec<u8>) -> Outcome {
         match self.sessions.check(op.session, op.seq, op.acked, self.quiet_ms()) {
             None => return Outcome::Refused(Status::NoSession),
             Some(Seq::Gap { last }) => return Outcome::Refused(Status::Gap(last)),
-            // The proxy tells this from a real gap by the seq, which is `last + 1`. A skip adds no bytes, so it always passes.
+            // The proxy distinguishes this from a real gap by its seq being `last + 1`. A skip adds no bytes, so it
+            // always passes.
             Some(Seq::Full { last }) if level::BOUNDS <= self.level && op.kind != OpKind::Skip => {
                 return Outcome::Refused(Status::Gap(last));
             }
@@ -505,6 +518,7 @@ impl PartitionMachine {
             Some(Seq::Next | Seq::Full { .. }) => {}
         }
         let kept = if op.kind == OpKind::Skip {
+            // The proxy gave this write up. Consume its seq, so that a late copy cannot execute.
             ReplyWriter::new(reply, Protocol::Resp2).error(REPLY_GONE);
             KeptReply::Skipped
         } else {
@@ -517,7 +531,7 @@ impl PartitionMachine {
         Outcome::Replied
     }
 
-    /// Executes a command, or begins to.
+    /// Executes a command, or starts it if it is long.
     #[inline(always)]
     fn execute(&mut self, op: &Op<'_>, op_context: OpContext, reply: &mut Vec<u8>) -> Outcome {
         let context = ApplyContext { log_time_ms: self.log_time_ms, seed: op_context.seed };
@@ -545,6 +559,7 @@ impl PartitionMachine {
                 self.store.select(body.database());
                 let mut writer = ReplyWriter::new(reply, body.protocol);
                 let known = Command::from_u16(body.command);
+                // Go by the log's feature level, not this binary's, so that old and new replicas give the same reply.
                 match known.filter(|command| command.spec().feature_level <= self.level) {
                     Some(command) if self.is_out_of_memory(command, &body) => {
                         writer.error(OUT_OF_MEMORY);
@@ -570,7 +585,8 @@ impl PartitionMachine {
                         let Some(mut task) = task else {
                             return Outcome::Replied;
                         };
-                        // What might take long often does not: LREM finds its element near the end of a long list.
+                        // Run the first slice at once, since a potentially long command is often short: LREM may find
+                        // its element early.
                         let Some(whole) = task.resume(&mut self.store) else { return Outcome::Pending(task) };
                         writer.raw(&whole);
                     }
@@ -582,7 +598,7 @@ impl PartitionMachine {
         Outcome::Replied
     }
 
-    /// Whether a command is refused since it may need memory.
+    /// Whether a command must be refused with `OOM`.
     fn is_out_of_memory(&self, command: Command, body: &CommandBody<'_>) -> bool {
         let stores_copy = || level::COLLECTIONS <= self.level && COPYING_COMMANDS.contains(&command);
         let pads = || level::SCRIPTS <= self.level && PADDING.contains(&command) && self.is_overdrawn();
@@ -616,12 +632,13 @@ impl PartitionMachine {
         self.sessions.drop_replies(0, 0, self.level);
     }
 
-    /// Whether the write `seq` of `session` is applied; a session that is gone waits for nothing.
+    /// Whether write `seq` of `session` is applied. Also `true` for an unknown session, since that write will never
+    /// come.
     pub fn is_applied(&self, session: u64, seq: u64) -> bool {
         seq == 0 || self.sessions.last(session).is_none_or(|last| seq <= last)
     }
 
-    /// Executes a read of a leader at `now_ms`; `out` receives the reply.
+    /// Executes a read on the leader at `now_ms`, and appends the reply to `out`.
     pub fn read(
         &self,
         now_ms: u64,
@@ -636,14 +653,14 @@ impl PartitionMachine {
         self.read_begin(now_ms, false, usize::MAX, command, out).0
     }
 
-    /// Executes a read of a follower at `now_ms`; `out` receives the reply. It deletes nothing, so keys past their expiry are
-    /// absent.
+    /// Executes a read on a follower at `now_ms`, and appends the reply to `out`. A follower cannot delete expired
+    /// keys, so it treats them as absent.
     pub fn read_as_replica(&self, now_ms: u64, command: &[u8], out: &mut Vec<u8>) -> ReadOutcome {
         self.read_begin(now_ms, true, usize::MAX, command, out).0
     }
 
-    /// Executes a read that waits for no write. One that takes long appends nothing, and returns a task with slices of so many
-    /// steps.
+    /// Executes a read without checking for earlier writes. A long read appends nothing, and returns a task that runs
+    /// in slices of `steps` steps.
     pub fn read_begin(
         &self,
         now_ms: u64,
@@ -690,7 +707,7 @@ impl PartitionMachine {
         (outcome, task)
     }
 
-    /// Bytes of the values that a read returns; 0 for commands that return none as they are.
+    /// Total size of the stored values that a read returns verbatim; 0 for other commands.
     pub fn value_bytes(&self, command: &[u8]) -> usize {
         parse(command)
             .map_or(0, |(body, command, args)| self.store.value_bytes_in(body.database(), command, &args))
@@ -703,7 +720,7 @@ impl PartitionMachine {
         self.store.digest() ^ twox_hash::XxHash3_64::oneshot(&head)
     }
 
-    /// Does so many steps to give memory back; changes nothing that can be observed.
+    /// Spends up to `steps` steps on freeing memory. Has no observable effect on the state.
     pub fn reclaim(&mut self, steps: usize) {
         self.store.reclaim(steps);
     }

@@ -1,13 +1,16 @@
-//! `maxmemory` of one group: what the leader proposes so that the partition stays within its quota.
+//! Enforces `maxmemory` in one group: what the leader proposes to keep the partition within its quota.
 //!
-//! Every replica refuses alike what does not fit ([`PartitionMachine::apply`](super::machine::PartitionMachine::apply)
-//! looks at the limit that the log has set); only the leader chooses victims, by marks of use that it alone has.
+//! Every replica refuses the same writes, because [`PartitionMachine::apply`](super::machine::PartitionMachine::apply)
+//! checks a limit that was set through the log. Only the leader chooses victims, using access statistics that it alone
+//! has.
 //!
-//! Under a policy that evicts, an entry begins with the deletions that make room for its own writes: bytes that are applied
-//! and the growth of all entries under way, less what these delete, stay within the quota. Growth is an upper bound
-//! ([`Store::growth_max`](ringfort_store::Store::growth_max)); a victim that a write under way changed stays. When that has
-//! left the partition above its quota, or nothing more may go, the entries under way are awaited before the next one.
-//! Expired keys are deleted before any other key is evicted: see `expiry.rs`.
+//! Under an evicting policy, an entry starts with the evictions that make room for its own writes. The applied bytes,
+//! plus the growth of all entries in flight, minus what those delete, must fit the quota. Growth is an upper bound
+//! ([`Store::growth_max`](ringfort_store::Store::growth_max)).
+//!
+//! A victim survives if a write in flight changes it. If that leaves the partition over its quota, or nothing more can
+//! be evicted, the leader waits for the entries in flight before it proposes another. Expired keys are deleted before
+//! any other key is evicted; see `expiry.rs`.
 
 use super::machine::{PartitionMachine, parse};
 use super::{Batch, ENTRY_BYTES, Group, Machine, OPS_MAX, Origin};
@@ -23,39 +26,40 @@ use ringfort_wire::transaction::Commands;
 use ringfort_wire::{ClusterMap, level};
 use std::collections::BTreeMap;
 
-/// Most keys that one entry evicts, beside as many again for each of its writes.
+/// Base number of keys that one entry may evict. Its writes raise the limit.
 const VICTIMS_MAX: usize = 256;
-/// Most victims for each write of an entry.
+/// Additional victims allowed per write in the entry.
 const VICTIMS_PER_WRITE: usize = 2;
-/// Or one for so many of its bytes, the least that a key of MSET takes: one write, EXEC too, may add thousands of keys.
+/// Alternatively, one additional victim per this many bytes, the minimum for a key of MSET. A single write or EXEC may
+/// add thousands of keys.
 const WRITTEN_BYTES_PER_VICTIM: usize = 8;
-/// Most writes of one entry under a policy that evicts, so that their victims have room beside them.
+/// Most writes per entry under an evicting policy, which leaves room in the entry for their victims.
 const WRITES_MAX: usize = (OPS_MAX - VICTIMS_MAX) / (VICTIMS_PER_WRITE + 1);
-/// An entry's writes are at most one part in so many of the quota.
+/// Under an evicting policy, an entry's writes are limited to the quota divided by this.
 const ENTRIES_PER_QUOTA: u64 = 16;
-/// But at least so many bytes.
+/// Lower bound of that per-entry limit, for tiny quotas.
 const ENTRY_BYTES_MIN: u64 = 256;
 
-/// What a leader remembers of its evictions.
+/// A leader's eviction state.
 #[derive(Debug)]
 pub(super) struct Memory {
     evictor: Evictor,
-    /// Nothing is proposed before this index is applied: what it wrote may go, and nothing else may.
+    /// Nothing is proposed until this index is applied, because only then can the keys that it writes be evicted.
     pub(super) await_index: u64,
-    /// The limit is not proposed again before this index is applied.
+    /// The limit is not proposed again until this batch is applied.
     limit_after_batch: u64,
     /// Keys that this node evicted as a leader.
     pub(super) evicted_keys: u64,
 }
 
-/// What an entry under way changes in memory.
+/// The effect of an entry in flight on memory use.
 #[derive(Debug, Default)]
 pub(super) struct Change {
-    /// Logical bytes by which its writes grow at most; `None`: nobody counted, it was proposed before the policy evicted.
+    /// Upper bound on the logical bytes that its writes add. `None` if it was proposed while the policy did not evict.
     growth: Option<u64>,
     /// Encoded size of its writes.
     pub(super) written_bytes: u64,
-    /// Logical bytes that [`super::expiry`] expects its writes to add, scripts included; 0 where it did not count.
+    /// Logical bytes that [`super::expiry`] expects its writes to add, scripts included; 0 if not computed.
     pub(super) expected_growth: u64,
     /// Logical bytes that its victims and its expired keys free.
     pub(super) freed: u64,
@@ -80,18 +84,18 @@ impl Change {
 pub(super) struct Growth {
     /// Logical bytes: an upper bound, except for scripts.
     pub(super) bytes: u64,
-    /// Whether a script is among the writes. Its arguments do not tell how much it stores.
+    /// Whether the writes include a script, whose arguments do not reveal how much it stores.
     pub(super) has_scripts: bool,
 }
 
 /// The limit of each partition: an equal share of the cluster's `maxmemory`.
 ///
-/// While a new one is on its way some partitions have the old share and some the new: the sum is never above the larger
-/// `maxmemory` of the two.
+/// While a new limit propagates, some partitions have the old share and some the new. The sum never exceeds the larger
+/// of the two `maxmemory` values.
 pub fn share(map: &ClusterMap) -> MemoryLimit {
     let number = |name: &str| map.setting_integer(name).cast_unsigned();
     let word = |name: &str| number(name).min(u32::MAX.into()) as u32;
-    // A replica of an earlier level cannot read a limit that has other thresholds than the usual ones.
+    // A replica at an earlier level cannot decode a limit with non-default thresholds.
     let since =
         |level: u16, name: &str, usual: u32| if map.feature_level < level { usual } else { word(name) };
     let usual = Thresholds::default();
@@ -126,7 +130,7 @@ impl Memory {
         Self { evictor: Evictor::new(seed), await_index: 0, limit_after_batch: 0, evicted_keys: 0 }
     }
 
-    /// Forgets what belongs to an office that is over.
+    /// Resets the state of a leader term that has ended. `changes` are those of its lost entries.
     pub(super) fn reset_for_new_term(&mut self, changes: impl Iterator<Item = Change>) {
         (self.await_index, self.limit_after_batch) = (0, 0);
         changes.for_each(|change| self.forget(&change));
@@ -137,14 +141,14 @@ impl Memory {
         change.victims.extend(keys.iter().map(|key| self.evictor.exclude(key.name())));
     }
 
-    /// An entry is applied, or never will be.
+    /// Releases the victims of an entry that was applied or lost.
     pub(super) fn forget(&mut self, change: &Change) {
         change.victims.iter().for_each(|hash| self.evictor.forget(*hash));
     }
 }
 
 impl Group {
-    /// Proposes the memory limit if it is not the one that holds. Level-triggered: call it again and again.
+    /// Proposes `limit` if it differs from the one in force. Level-triggered: call it periodically.
     pub fn follow_limit(&mut self, limit: &MemoryLimit) {
         let Machine::Partition(machine) = &self.machine else { return };
         let is_same = machine.store().limit() == limit;
@@ -160,7 +164,7 @@ impl Group {
         self.memory.limit_after_batch = self.last_batch;
     }
 
-    /// Has an entry proposed that only evicts, if the limit was lowered and no write comes.
+    /// Queues an entry that only evicts, if the limit was lowered and there are no writes to carry the evictions.
     pub fn evict_excess(&mut self) {
         let Machine::Partition(machine) = &self.machine else { return };
         let store = machine.store();
@@ -176,7 +180,7 @@ impl Group {
         self.memory.evicted_keys
     }
 
-    /// The bounds of an entry that is being filled: bytes, operations.
+    /// The most bytes and operations that a new entry may have.
     pub(super) fn entry_bounds(&self) -> (usize, usize) {
         match &self.machine {
             Machine::Partition(machine) if let Some(quota) = evicting(machine) => {
@@ -187,11 +191,11 @@ impl Group {
         }
     }
 
-    /// Puts the evictions that make room for a batch in front of it, and adds both to `change`. The entry also has so many
-    /// `deletions` of expired keys, which `change` already counts.
+    /// Prepends the evictions that make room for `batch`, and records both in `change`. The entry also holds
+    /// `deletions` deletions of expired keys, which `change` already counts.
     ///
     /// # Errors
-    /// It is given back: it must wait until what is in the log is applied.
+    /// Returns the batch unchanged if it must wait until the log is applied.
     pub(super) fn make_room(
         &mut self,
         batch: Batch,
@@ -201,14 +205,16 @@ impl Group {
         let Machine::Partition(machine) = &self.machine else { return Ok(batch) };
         let Some(quota) = evicting(machine) else { return Ok(batch) };
         let store = machine.store();
-        // Not everything under way is counted: what a predecessor wrote last, or what was proposed before the limit came; or a
-        // victim stayed because a write under way changed it, and would again: without any under way it goes.
+        // Wait for the log to be applied if the estimate is unreliable. The growth of a previous leader's entries, or
+        // of entries proposed before the limit, is unknown. And a victim may have survived because a write in flight
+        // changed it, which can recur until none is in flight.
         let is_over = quota < store.logical_bytes() && !self.inflight.is_empty();
         let grown: Option<u64> = self.inflight.iter().map(|i| i.change.growth).sum();
         let Some(grown) = grown.filter(|_| !is_over && self.raft.is_own_term_applied()) else {
             self.memory.await_index = self.raft.last_index();
             return Err(batch);
         };
+        // Estimate the size after all entries in flight and this batch.
         let growth = growth_max(store, batch.builder.ops().flatten()).bytes;
         change.growth = Some(growth);
         let freed = change.freed + self.inflight.iter().map(|i| i.change.freed).sum::<u64>();
@@ -216,6 +222,7 @@ impl Group {
         let Some(excess) = expected.checked_sub(quota).filter(|excess| *excess > 0) else {
             return Ok(batch);
         };
+        // Choose victims for the excess, up to a count that bounds the entry's work.
         let writes = batch.origins.len();
         let earned = (VICTIMS_PER_WRITE * writes).max(batch.builder.bytes_len() / WRITTEN_BYTES_PER_VICTIM);
         let most = (VICTIMS_MAX + earned).min(OPS_MAX - writes - deletions);
@@ -227,6 +234,7 @@ impl Group {
                 break;
             }
             body.clear();
+            // The digest makes the eviction conditional on the key being unchanged.
             body.extend_from_slice(&victim.digest.to_le_bytes());
             body.extend_from_slice(&victim.key);
             builder.push(&Op {
@@ -240,8 +248,10 @@ impl Group {
             evicted.freed += victim.bytes;
             evicted.victims.push(victim.hash);
         }
-        // Victims for which the entry has no room may be chosen again.
+        // Victims that did not fit into the entry may be chosen again.
         victims[builder.len()..].iter().for_each(|victim| self.memory.evictor.forget(victim.hash));
+        // Too few keys can be evicted now. Those written by the entries in flight become candidates once they are
+        // applied.
         if evicted.freed < excess && builder.len() < most && !self.inflight.is_empty() {
             self.memory.forget(&evicted);
             self.memory.await_index = self.raft.last_index();
@@ -256,7 +266,7 @@ impl Group {
     }
 }
 
-/// The quota of a partition whose policy evicts.
+/// The partition's quota in bytes, if it has one and its policy evicts.
 pub(super) fn evicting(machine: &PartitionMachine) -> Option<u64> {
     let limit = machine.store().limit();
     (limit.quota_bytes != 0 && limit.policy.evicts()).then_some(limit.quota_bytes)
@@ -274,7 +284,8 @@ pub(super) fn growth_max<'a>(store: &Store, ops: impl Iterator<Item = Op<'a>>) -
         has_scripts |= command.is_script();
         let growth = store.growth_max_in(database, command, args);
         if let (Command::SetBit | Command::BitField, [key, ..]) = (command, args) {
-            // Each would pay for the same megabytes of zeroes before its bit.
+            // Count a bitmap's growth once per key, or each command would be charged for the same megabytes of zero
+            // padding.
             let most = bitmaps.entry((database, *key)).or_insert(0);
             sum += growth.saturating_sub(*most);
             *most = growth.max(*most);

@@ -1,7 +1,7 @@
 //! After a restart, a replica applies its log as [long work](super::long), a batch at a time, while its worker serves other groups.
 //!
-//! Entries that are committed meanwhile belong to the replay too, so they wait on disk and not in memory. Until it has caught up the
-//! replica votes and appends, but it does not lead, answers no read, and tells its leader that it lags.
+//! Entries that are committed meanwhile join the replay, so they wait on disk and not in memory. Until it has caught
+//! up, the replica votes and appends, but does not lead or answer reads, and reports to its leader that it lags.
 
 use super::Group;
 

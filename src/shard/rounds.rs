@@ -12,9 +12,9 @@ const KEPT_LEN: usize = 8;
 /// What the worker must persist for one round of a group.
 #[derive(Debug, Default)]
 pub struct Work {
-    /// To be appended to the log.
+    /// Entries to append to the log.
     pub entries: Vec<LogEntry>,
-    /// To be appended after them.
+    /// Hard state to append after the entries.
     pub hard_state: Option<HardState>,
     /// A snapshot (index, term) to be installed: the log is emptied and starts after it.
     pub install: Option<(u64, u64)>,

@@ -1,5 +1,5 @@
-//! What a replica does about scripts beside running them: it brings their budget into the log, answers BUSY while one takes too
-//! long, and kills one that only reads.
+//! A replica's supervision of scripts: it replicates their budget through the log, answers BUSY while one runs too
+//! long, and kills read-only ones on request.
 
 use super::machine::parse;
 use super::machine::script::{Budget, Running};
@@ -28,32 +28,32 @@ impl ScriptSettings {
     }
 }
 
-/// What a replica tells of its scripts.
+/// The status of a replica's scripts.
 #[derive(Debug, Clone, Default)]
 pub struct ScriptStatus {
-    /// The number of those that it keeps, and their bytes.
+    /// The number of stored scripts, and their size in bytes.
     pub kept: [u64; 2],
-    /// The one that is suspended.
+    /// The suspended script, if any.
     pub running: Option<LongScript>,
 }
 
-/// A script that takes long, as `RINGFORT NODE` shows it.
+/// A long-running script, as `RINGFORT NODE` shows it.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 pub struct LongScript {
-    /// Its hash, or a function's name.
+    /// The script's SHA1, or the function's name.
     pub name: String,
-    /// How long it has run.
+    /// How long it has run, in milliseconds.
     pub ms: u64,
     /// Whether SCRIPT KILL or FUNCTION KILL ends it.
     pub is_killable: bool,
 }
 
-/// A replica's own state; none of it is replicated.
+/// A replica's local state for supervising scripts. None of it is replicated.
 #[derive(Debug, Default)]
 pub(super) struct ScriptMonitor {
     /// `busy-reply-threshold`.
     busy_ms: u64,
-    /// Whether a script had passed that at the last tick.
+    /// Whether a script had exceeded `busy_ms` at the last tick.
     pub(super) is_overdue: bool,
     /// The budget is not proposed again before this batch is applied.
     budget_after_batch: u64,
@@ -62,7 +62,8 @@ pub(super) struct ScriptMonitor {
 }
 
 impl Group {
-    /// Takes the settings, and proposes the budget if it is not the one that holds. Level-triggered: call it again and again.
+    /// Adopts the settings, and proposes the budget if it differs from the one in force. Level-triggered: call it
+    /// periodically.
     pub(crate) fn follow_script_settings(&mut self, settings: ScriptSettings) {
         let ScriptSettings { budget, busy_ms } = settings;
         self.scripts.busy_ms = busy_ms;
@@ -101,18 +102,18 @@ impl Group {
         }
     }
 
-    /// Says whether the worker has memory for another run. If not, applying stops in front of the next script or EXEC.
+    /// Sets whether the worker has memory for another run. If not, applying pauses before the next script or EXEC.
     #[inline]
     pub(crate) fn admit_scripts(&mut self, is_admitted: bool) {
         self.long.turns.may_start_script = is_admitted;
     }
 
-    /// Whether applying has stopped for that reason.
+    /// Whether applying is paused because there is no memory for another script.
     pub(crate) fn waits_to_start_script(&self) -> bool {
         self.is_busy() && self.long.turns.waits_to_start_script
     }
 
-    /// The script that is suspended.
+    /// The suspended script, if any.
     pub(crate) fn running_script(&self) -> Option<Arc<Running>> {
         match &self.machine {
             Machine::Partition(machine) if self.has_long_work() => machine.running_script(),
@@ -120,7 +121,7 @@ impl Group {
         }
     }
 
-    /// Time passes for the script that is suspended.
+    /// Advances the age of the suspended script, and checks it against `busy-reply-threshold`.
     pub(super) fn age_script(&mut self, ticks: u64) {
         let was_overdue = std::mem::take(&mut self.scripts.is_overdue);
         let Some(running) = self.running_script() else { return };
@@ -132,7 +133,8 @@ impl Group {
     }
 
     fn is_overdue(&self, running: &Running) -> bool {
-        // The wait of the oldest entry counts too, so that a row of scripts reaches the threshold although none of them does.
+        // The wait of the oldest entry counts too, so that a series of scripts can reach the threshold even if no
+        // single one does.
         let waited_ms = running.age_ms.load(Relaxed).max(self.long.waited_ms());
         (1..=waited_ms).contains(&self.scripts.busy_ms) && !running.is_killed.load(Relaxed)
     }
@@ -147,13 +149,14 @@ impl Group {
         Some(if running.is_function { Overdue::Function } else { Overdue::Script })
     }
 
-    /// The error for a command that would have to wait for a script which takes too long.
+    /// The BUSY error for commands, if a script has run for too long.
     #[inline]
     pub(super) fn busy_error(&self) -> Option<&'static [u8]> {
         self.overdue_script().map(Overdue::error)
     }
 
-    /// Answers a read if it is `ScriptKill` or `FunctionStats`, which wait for nothing.
+    /// Answers `ScriptKill` and `FunctionStats` at once, without waiting behind the script. Returns whether the read
+    /// was one of them.
     #[inline]
     pub(super) fn oversees_script(&self, read: &Submission<'_>, ports: &mut impl Ports) -> bool {
         let is = |command: Command| read.body.starts_with(&(command as u16).to_le_bytes());

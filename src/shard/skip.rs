@@ -1,8 +1,8 @@
-//! Getting past an operation of the log that stops every replica.
+//! Recovery from a logged operation that crashes every replica.
 //!
-//! No running replica ever skips anything, since another one may have executed it. A replica for which an operator has noted a
-//! [`Skip`] stands aside at its start. If that leaves no majority the group [starts anew](crate::meta::recover): one replica
-//! applies its log without the operation, and the others copy the result.
+//! A running replica never skips anything, since another replica may have executed it. A replica for which an operator
+//! has recorded a [`Skip`] is quarantined when it starts. If that leaves no majority, the group [is
+//! recovered](crate::meta::recover): one replica applies its log without the operation, and the others copy the result.
 
 use core::cell::Cell;
 use core::fmt;
@@ -19,7 +19,8 @@ pub(crate) struct LogPosition {
     pub(crate) position: Option<usize>,
 }
 
-/// What a replica is to leave out. Its id is never used again, so this ends with it.
+/// An entry or operation that one replica must skip. Replica ids are never reused, so the record lapses with the
+/// replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Skip {
     pub(crate) replica: u64,
@@ -27,12 +28,13 @@ pub(crate) struct Skip {
 }
 
 thread_local! {
-    /// For a node's last words: what this thread applies. The meta group stands for nothing, [`OPS_MAX`] for no operation.
+    /// The entry and operation that this thread is applying, for the crash message. The meta group means no entry, and
+    /// [`OPS_MAX`] no operation.
     static ENTRY: Cell<(GroupId, u64)> = const { Cell::new((GroupId::META, 0)) };
     static POSITION: Cell<usize> = const { Cell::new(OPS_MAX) };
 }
 
-/// Applies an entry so that an error, or [`advice`] during a panic, says how it is skipped.
+/// Runs `apply` with the entry recorded, so that an error, or [`advice`] during a panic, can explain how to skip it.
 #[inline]
 pub(crate) fn applying<E: fmt::Display>(
     group: GroupId,
@@ -47,13 +49,14 @@ pub(crate) fn applying<E: fmt::Display>(
     applied
 }
 
-/// The entry has come to this operation.
+/// Records the position of the operation that is about to be applied.
 #[inline]
 pub(super) fn reach(position: usize) {
     POSITION.set(position);
 }
 
-/// What to do about the entry that this thread applies, if any; `flags` name the node's files.
+/// Instructions for skipping the entry that this thread is applying, if any. `flags` are the options that locate the
+/// node's files.
 #[cold]
 pub(crate) fn advice(flags: &str) -> Option<String> {
     let (group, index) = ENTRY.get();
@@ -67,13 +70,14 @@ pub(crate) fn advice(flags: &str) -> Option<String> {
     ))
 }
 
-/// An entry without what a replica is to skip. The other operations keep their positions and seeds, and a session goes on
-/// behind a skipped write, which is not executed when it is sent again.
+/// Returns the entry with the replica's skipped operations replaced by `Skip`. The other operations keep their
+/// positions and seeds. A session continues after a skipped write, and a resent copy of that write is not executed.
 pub(crate) fn without<'a>(skips: &[Skip], replica: u64, index: u64, bytes: &'a [u8]) -> Cow<'a, [u8]> {
     let is_skipped = |position| skips.contains(&Skip { replica, place: LogPosition { index, position } });
     if !skips.iter().any(|skip| (skip.replica, skip.place.index) == (replica, index)) {
         return bytes.into();
     }
+    // An entry that cannot be decoded can only be skipped as a whole.
     let entry = Entry::decode(bytes).ok().filter(|entry| entry.ops().all(|op| op.is_ok()));
     let Some(entry) = entry.filter(|entry| (1..=OPS_MAX).contains(&entry.ops().count())) else {
         return Cow::Borrowed(if is_skipped(None) { &[] } else { bytes });
@@ -125,7 +129,7 @@ mod tests {
         [Skip { replica: 7, place: place.parse().unwrap() }]
     }
 
-    /// A session appends a, b, c, and b as a retry; then d comes without one.
+    /// The key's value after a session appends a, b, c and a retry of b, and a client without a session appends d.
     fn value_after(place: &str, replica: u64) -> String {
         let mut builder = EntryBuilder::default();
         let op = Op { kind: OpKind::OpenSession, database: 0, session: 0, seq: 0, acked: 0, body: &[] };

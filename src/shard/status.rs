@@ -1,4 +1,4 @@
-//! What a replica tells people and tools of itself and its group.
+//! A replica's status and counters, for operators and tools.
 
 use super::Group;
 use super::membership::Membership;
@@ -8,7 +8,7 @@ use ringfort_store::{Lookups, MemoryLimit, Store};
 use ringfort_wire::GroupId;
 use ringfort_wire::worker_stats::KeyEvents;
 
-/// Facts about a group for people and tools.
+/// The status of a group, as one replica sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupStatus {
     /// The group.
@@ -17,7 +17,7 @@ pub struct GroupStatus {
     pub replica: u64,
     /// Whether this replica leads.
     pub is_leader: bool,
-    /// The leader it knows.
+    /// The leader's node, if known.
     pub leader: Option<NodeId>,
     /// Current term.
     pub term: u64,
@@ -29,28 +29,28 @@ pub struct GroupStatus {
     pub last: u64,
     /// Keys held.
     pub keys: u64,
-    /// Keys held that expire.
+    /// Number of keys with an expiry.
     pub expires: u64,
     /// Logical bytes held.
     pub bytes: u64,
-    /// How much it may hold, and what happens beyond.
+    /// The partition's memory quota and eviction policy.
     pub limit: MemoryLimit,
     /// Keys that this replica evicted while it led.
     pub evicted_keys: u64,
-    /// What a leader knows of its followers; empty elsewhere.
+    /// The leader's view of its followers; empty on other replicas.
     pub followers: Vec<FollowerStatus>,
-    /// What it did since its start, and what waits in it.
+    /// Counters since the replica started, and current queue lengths.
     pub activity: Activity,
-    /// Who takes part, as far as this replica has applied it.
+    /// The membership at the applied index.
     pub membership: Membership,
 }
 
-/// Counts of a group since its start, and what waits in it now.
+/// A replica's counters since it started, and its current queue lengths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Activity {
     /// Times that this replica became the leader.
     pub elections_won: u64,
-    /// Times that the leader it knows changed to another one.
+    /// Times that this replica saw the leader change.
     pub leader_changes: u64,
     /// Reads answered under the lease.
     pub lease_reads: u64,
@@ -60,7 +60,7 @@ pub struct Activity {
     pub read_rounds: u64,
     /// Reads that this replica answered as a follower.
     pub follower_reads: u64,
-    /// Greatest age at which it answered one at once, µs.
+    /// Greatest age (staleness) at which this replica answered a follower read without waiting, µs.
     pub follower_age_us_max: u64,
     /// Bytes of writes that wait to be proposed.
     pub queued_bytes: u64,
@@ -73,16 +73,16 @@ pub struct Activity {
 /// A follower as its leader sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FollowerStatus {
-    /// Its node.
+    /// The follower's node.
     pub node: NodeId,
-    /// Entries that it is not known to hold.
+    /// Number of entries that the follower is not known to hold.
     pub behind: u64,
-    /// Whether it could take the leadership: see [`Group::transfer`].
+    /// Whether the follower is eligible as a transferee; see [`Group::transfer`].
     pub in_sync: bool,
 }
 
 impl Group {
-    /// Facts for people and tools.
+    /// The group's current status.
     pub fn status(&self) -> GroupStatus {
         let store = self.store();
         GroupStatus {
@@ -130,7 +130,7 @@ impl Group {
         self.store().map(Store::lookups).unwrap_or_default()
     }
 
-    /// Takes back the hits and misses since `before`: no client gets those replies from here.
+    /// Resets the hit and miss counters to `before`, for lookups whose replies no client receives from this replica.
     #[inline]
     pub(super) fn take_back_lookups(&self, before: Lookups) {
         if let Some(store) = self.store() {

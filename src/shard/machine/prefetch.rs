@@ -1,17 +1,18 @@
-//! Where the operations that are applied next have their keys. That is reckoned once, for the prefetch, and kept for the apply.
+//! Prefetches the keys of upcoming operations, so that their cache misses overlap. Each key's location is computed
+//! once, and reused when the operation is applied.
 
 use super::locate_key;
 use ringfort_store::{KeyLocation, PrefetchStage, Store};
 use ringfort_wire::entry::{Op, OpKind};
 
-/// Operations whose records the processor fetches at once.
+/// Number of operations whose records are prefetched together.
 const PREFETCH_OPS: usize = 16;
 
-/// Spots in the order of the log, each with the index of its committed entry and its position there.
+/// Key locations in log order, each with its entry's index and its position in that entry.
 #[derive(Debug, Default)]
 pub(super) struct PrefetchedKeys {
     locations: Vec<(u64, usize, Option<KeyLocation>)>,
-    /// How many of them are taken.
+    /// Number of `locations` already consumed.
     taken: usize,
 }
 
@@ -21,7 +22,8 @@ impl PrefetchedKeys {
         self.taken = 0;
     }
 
-    /// Adds some of the operations of an entry from `position` on, and has the processor fetch the first thing on the way to each.
+    /// Adds up to [`PREFETCH_OPS`] operations of an entry from `position` on, and prefetches the first step of each
+    /// lookup.
     #[inline]
     pub(super) fn add<'a>(
         &mut self,
@@ -40,7 +42,8 @@ impl PrefetchedKeys {
         }
     }
 
-    /// The spot of the first of `ops`, which stands `at` that index and position. If it is not known, the next ones are fetched.
+    /// The key location of the first of `ops`, whose index and position are `at`. On a miss, prefetches the next group
+    /// of operations.
     #[inline]
     pub(super) fn take<'a>(
         &mut self,
@@ -59,14 +62,15 @@ impl PrefetchedKeys {
     fn refill<'a>(&mut self, store: &Store, at: (u64, usize), ops: impl Iterator<Item = Op<'a>>) {
         self.clear();
         self.add(store, at, ops, |_| ());
-        // One that is alone would only wait for itself.
+        // A single lookup has nothing to overlap with.
         if self.locations.len() > 1 {
             fetch_records(self.locations.iter().filter_map(|&(.., location)| Some((store, location?))));
         }
     }
 }
 
-/// Has the processor fetch the records of spots whose slots it was asked for. All of them wait for memory together.
+/// Prefetches the records at `locations`, whose slots must already have been prefetched. It goes stage by stage, so
+/// that the cache misses of all keys overlap.
 #[inline]
 pub fn fetch_records<'a>(locations: impl Iterator<Item = (&'a Store, KeyLocation)> + Clone) {
     locations.clone().for_each(|(store, location)| store.prefetch(location, PrefetchStage::Segment));

@@ -1,5 +1,5 @@
-//! `PutBack`: returns elements that were popped for a client that is gone. Unlike the push that it names, it is not refused
-//! when memory is full.
+//! `PutBack` restores elements that were popped for a client that has since gone. Unlike the push that it wraps, it is
+//! not refused when memory is full.
 
 use super::{MALFORMED, PartitionMachine};
 use ringfort_resp::{Command, ReplyWriter};

@@ -1,9 +1,10 @@
-//! Scripts in a partition; [`ringfort_wire::script`] has the forms of their commands.
+//! Runs Lua scripts in a partition. [`ringfort_wire::script`] defines the encoding of their commands.
 //!
-//! A script that may write is one command of the log, and every replica runs it. One that takes long goes on as a [`Task`].
+//! A script that may write is a single command in the log, and every replica runs it. A long script continues as a
+//! [`Task`].
 //!
 //! # Invariants
-//! - Where a run pauses changes neither its reply nor its units, so replicas need not agree on that.
+//! - Where a run pauses affects neither its reply nor its charged units, so replicas may pause at different points.
 //! - A read changes nothing that is replicated.
 
 mod bodies;
@@ -31,18 +32,18 @@ use ringfort_wire::transaction::Commands;
 use run::Run;
 use std::sync::{Arc, Weak};
 
-/// The slot of a transaction without keys: no key has it.
+/// Stands for the slot of a transaction without keys. It is outside the range of real slots.
 const NO_SLOT: u16 = u16::MAX;
 
-/// From [`level::BOUNDS`] on, a unit of the setting `script-units` is so many steps of the store or units of the engine. Both take
-/// up to about 30 ns, so the default budget ends a loop within 5 s. A turn of a loop remains a whole unit, because it pays for
-/// the arithmetic in it.
+/// From [`level::BOUNDS`] on, one unit of the `script-units` setting buys this many store steps or engine units. Each
+/// takes up to about 30 ns, so the default budget ends a loop within 5 s. A loop iteration still costs a whole unit,
+/// because it pays for the arithmetic in it.
 const STEPS_PER_UNIT: u64 = 3;
 
 const OUTDATED: &str = "TRYAGAIN The functions have just changed; the command was not executed";
 const NOT_READ_ONLY: &str = "ERR Can not execute a script with write flag using *_ro command.";
 
-/// What one run may take.
+/// The work and memory that one run may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Budget {
     pub(crate) units: u64,
@@ -50,7 +51,7 @@ pub(crate) struct Budget {
 }
 
 impl Default for Budget {
-    /// That of a partition whose log has set none.
+    /// The budget of a partition whose log has not set one.
     fn default() -> Self {
         Self { units: 50_000_000, bytes: 256 << 20 }
     }
@@ -66,7 +67,7 @@ impl Budget {
     }
 }
 
-/// What a partition keeps for scripts. Its tasks share it, since they cannot borrow it; nobody ever waits for the lock.
+/// A partition's script state. It is shared with its tasks, which cannot borrow it. The lock is never contended.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Scripts(Arc<Mutex<State>>);
 
@@ -75,7 +76,8 @@ struct State {
     bodies: Bodies,
     libraries: Libraries,
     budget: Budget,
-    /// A hash of the units and bytes of all logged runs: replicas that took different ways differ here even if their keys agree.
+    /// Running hash of the units and bytes of all logged runs. It exposes replicas that executed differently even if
+    /// their keys agree.
     trace: u64,
     /// Logged scripts that have a reduced budget; empty below [`level::BOUNDS`].
     exhausted: Exhausted,
@@ -83,34 +85,36 @@ struct State {
     exhausted_reads: Exhausted,
     /// Not replicated: see [`PartitionMachine::script_work`].
     work: u64,
-    /// Not replicated: the seed of the last read, and the run that is suspended.
+    /// Not replicated: the seed of the last read-only run.
     read_seed: u64,
+    /// Not replicated: the run that is suspended, if any.
     running: Weak<Running>,
 }
 
-/// What holds for a script from its start to its end.
+/// The environment of one script run.
 #[derive(Debug, Clone, Copy)]
 struct ScriptContext {
     now_ms: u64,
     seed: u64,
-    /// Of a slice.
+    /// Steps per slice.
     steps: usize,
     level: u16,
-    /// That of its transaction.
+    /// The slot to which the script is confined, at first that of its transaction. `None` while it is not known.
     slot: Option<u16>,
-    /// Whether memory was full when it, or its transaction, began; and the logical bytes beyond which it adds nothing.
+    /// Whether memory was full when the script, or its transaction, started.
     is_full: bool,
+    /// Logical size of the partition above which the script may add nothing.
     bytes_max: u64,
 }
 
-/// Which script a run executes, and whether it has only a part of the budget.
+/// Identifies the script of a run, and whether its budget is reduced.
 #[derive(Debug, Clone, Copy)]
 struct Grant {
     script: ScriptId,
     is_reduced: bool,
 }
 
-/// An engine that stands at the start of a script.
+/// An engine that is ready to run a script.
 struct Started {
     engine: Box<Engine>,
     /// The flags that the script declares.
@@ -126,7 +130,7 @@ pub(super) struct Invocation<'a> {
     pub(super) args: &'a [&'a [u8]],
 }
 
-/// What the scripts of one EXEC need.
+/// The state shared by the scripts of one EXEC.
 #[derive(Debug)]
 pub(super) struct InTransaction {
     scripts: Scripts,
@@ -134,7 +138,7 @@ pub(super) struct InTransaction {
 }
 
 impl PartitionMachine {
-    /// Applies a script, or begins to.
+    /// Applies a logged script. Returns a task if it needs more turns.
     #[inline(never)]
     pub(super) fn apply_script(
         &mut self,
@@ -147,7 +151,7 @@ impl PartitionMachine {
         self.scripts.begin(Keyspace::Logged(&mut self.store), script_context, invocation, reply)
     }
 
-    /// Executes a script that only reads, or begins to. Its task has the partition's writes wait.
+    /// Executes a read-only script. If it needs more turns, its task blocks the partition's writes.
     #[inline(never)]
     pub(super) fn read_script(
         &self,
@@ -163,7 +167,7 @@ impl PartitionMachine {
             invocation,
             reply,
         );
-        // A task cannot wait for deletions.
+        // A task cannot wait for expired keys to be deleted, so check the declared keys now.
         if task.is_some()
             && !context.is_replica
             && let Ok((_, keys, _)) = invocation.split()
@@ -173,13 +177,14 @@ impl PartitionMachine {
         if expired.is_empty() {
             return (ReadOutcome::Done, task);
         }
+        // Discard the result. The script runs again once the log has deleted these keys.
         reply.truncate(start);
         expired.sort_unstable();
         expired.dedup();
         (ReadOutcome::Expired(expired), None)
     }
 
-    /// Prepares for the scripts among the commands of an EXEC, if there are any.
+    /// Prepares the context for the scripts among an EXEC's commands; `None` if there are none.
     pub(super) fn scripts_among(&self, commands: &[u8], now_ms: u64, steps: usize) -> Option<InTransaction> {
         Commands(commands)
             .find(|command| command.first_chunk().is_some_and(|n| is_script(u16::from_le_bytes(*n))))?;
@@ -193,7 +198,7 @@ impl PartitionMachine {
     }
 
     fn script_context(&self, now_ms: u64, steps: usize) -> ScriptContext {
-        // A read may come before the first entry of the cluster's level.
+        // A read may arrive before the partition has applied an entry of the cluster's level.
         let level = self.level.max(level::SCRIPTS);
         ScriptContext {
             now_ms,
@@ -206,7 +211,8 @@ impl PartitionMachine {
         }
     }
 
-    /// Executes a command [about scripts](Command::is_about_scripts). Those that write come from the log alone.
+    /// Executes a command [about scripts](Command::is_about_scripts). The ones that write are only ever applied from
+    /// the log.
     #[cold]
     pub(super) fn execute_script_admin(&self, command: Command, args: &[&[u8]], reply: &mut ReplyWriter<'_>) {
         let state = &mut *self.scripts.0.lock();
@@ -253,41 +259,42 @@ impl PartitionMachine {
         }
     }
 
-    /// What one run may take.
+    /// The work and memory that one run may use.
     pub(crate) fn script_budget(&self) -> Budget {
         self.scripts.0.lock().budget
     }
 
-    /// What the logged scripts have been charged since this replica started or was restored: in steps, of which three make a unit
+    /// Total charge of all logged scripts since this replica started or was restored. It is in steps, three to a unit
     /// of `script-units`, or in units below feature level 7.
     pub fn script_work(&self) -> u64 {
         self.scripts.0.lock().work
     }
 
-    /// That of the libraries which it keeps.
+    /// Version of the partition's function libraries.
     pub(crate) fn functions_version(&self) -> u64 {
         self.scripts.0.lock().libraries.version
     }
 
-    /// The number of the scripts that are kept, and their bytes.
+    /// The number of stored scripts, and their size in bytes.
     pub(crate) fn scripts_kept(&self) -> [u64; 2] {
         self.scripts.0.lock().bodies.size()
     }
 
-    /// The script that is suspended.
+    /// The suspended script, if any.
     pub(crate) fn running_script(&self) -> Option<Arc<Running>> {
         self.scripts.0.lock().running.upgrade()
     }
 }
 
-/// [`Command::is_script`] of a command's number.
+/// [`Command::is_script`] for a command number.
 #[inline]
 pub(super) fn is_script(command: u16) -> bool {
     (Command::Eval as u16..=Command::FCallRo as u16).contains(&command)
 }
 
 impl InTransaction {
-    /// Applies a command if it is a script, and returns what is left of it.
+    /// Applies `command` if it is a script, and otherwise returns `None`. The inner value is the script's task, if it
+    /// needs more turns.
     pub(super) fn apply(
         &self,
         store: &mut Store,
@@ -298,7 +305,7 @@ impl InTransaction {
         self.begin(Keyspace::Logged(store), seed, command, reply)
     }
 
-    /// The same for a read. Expired keys were looked for before the first command.
+    /// Like [`Self::apply`], for a read-only transaction. Expired keys were checked before its first command.
     pub(super) fn read(
         &self,
         store: &Store,
@@ -322,7 +329,7 @@ impl InTransaction {
     }
 }
 
-/// The keys for a read that cannot wait for deletions; `none` stays empty.
+/// A keyspace that treats expired keys as absent, for a read that cannot wait for their deletion. `none` stays empty.
 fn hiding_expired<'a>(store: &'a Store, context: ReadContext, none: &'a mut Vec<ExpiredKey>) -> Keyspace<'a> {
     Keyspace::Read(store, ReadContext { is_replica: true, ..context }, none)
 }
@@ -330,12 +337,12 @@ fn hiding_expired<'a>(store: &'a Store, context: ReadContext, none: &'a mut Vec<
 type Words<'a> = &'a [&'a [u8]];
 
 impl<'a> Invocation<'a> {
-    /// The client's arguments: behind those of an FCALL stands a version.
+    /// The arguments as the client sent them, without the library version that is appended to an FCALL.
     fn as_sent(self) -> Words<'a> {
         &self.args[..self.args.len().saturating_sub(self.command.is_function_call().into())]
     }
 
-    /// The body or name of the script, KEYS and ARGV.
+    /// Splits the arguments into the script's body or name, KEYS and ARGV.
     fn split(self) -> Result<(&'a [u8], Words<'a>, Words<'a>), &'static str> {
         let [script, numkeys, rest @ ..] = self.as_sent() else { return Err(MALFORMED) };
         let (keys, arguments) = rest.split_at(count_keys(numkeys, rest.len())?);
@@ -344,7 +351,7 @@ impl<'a> Invocation<'a> {
 }
 
 impl Scripts {
-    /// Runs a script for as long as a command may take at once, and returns what is left of it.
+    /// Runs the first slices of a script. Returns a task for the rest if it has not finished.
     fn begin(
         &self,
         mut keyspace: Keyspace<'_>,
@@ -373,11 +380,12 @@ impl Scripts {
     ) -> Result<Run, Vec<u8>> {
         let (script, keys, arguments) = invocation.split()?;
         let (state, is_logged) = (&mut *self.0.lock(), keyspace.read_context().is_none());
+        // A read has no log entry to supply a seed, so it uses a local sequence.
         if !is_logged {
             state.read_seed = next_seed(state.read_seed ^ script_context.now_ms);
             script_context.seed = state.read_seed;
         }
-        // The seeds that follow the given one are those of the next operations.
+        // Scramble the seed, or the script would draw the same sequence as the entry's next operations.
         script_context.seed = script_context.seed.rotate_left(29);
         let input =
             Input { keys, arguments, seed: script_context.seed, is_resp3: protocol == Protocol::Resp3 };
@@ -389,6 +397,7 @@ impl Scripts {
         let has = |flag| flags.is_some_and(|flags| flags.has(flag));
         let is_ro = matches!(invocation.command, Command::EvalRo | Command::EvalShaRo | Command::FCallRo);
         script_context.is_full &= !has(Flags::ALLOW_OOM);
+        // A script whose declared flags allow writes is refused up front, before it has any effect.
         if flags.is_some() && !has(Flags::NO_WRITES) && (is_ro || script_context.is_full) {
             Pool::local(|pool| pool.give_back(engine));
             return Err(if is_ro { NOT_READ_ONLY } else { OUT_OF_MEMORY }.into());
@@ -432,7 +441,7 @@ impl Scripts {
 
 impl State {
     fn set_budget(&mut self, budget: Budget) {
-        // An operator who raises the budget for a script expects its next call to get all of it.
+        // An operator who raises the budget expects a penalised script to get all of it on its next call.
         if std::mem::replace(&mut self.budget, budget) != budget {
             (self.exhausted, self.exhausted_reads) = Default::default();
         }
@@ -452,7 +461,7 @@ impl State {
         (Grant { script, is_reduced }, self.budget.limits(script_context.level, is_reduced))
     }
 
-    /// Finds what a command runs, and starts it.
+    /// Looks up or compiles the script that a command names, and sets up an engine for it.
     #[inline]
     fn start(
         &mut self,
@@ -471,6 +480,7 @@ impl State {
             Command::Eval | Command::EvalRo => {
                 let (body, script) = compile(script, keyspace.store())?;
                 let hash = body.hash;
+                // The stored scripts are replicated state, so only a logged EVAL may add to them.
                 if keyspace.read_context().is_none() {
                     self.bodies.record_evaluated(body);
                 }
@@ -494,14 +504,14 @@ impl State {
         script_context: &ScriptContext,
     ) -> Result<Started, Vec<u8>> {
         let known = invocation.args.last().and_then(|version| version.first_chunk()).ok_or(MALFORMED)?;
-        // What its leader had queued for it was lost with the office.
+        // The update of the libraries that was queued ahead of this call was lost in a leader change.
         if self.libraries.version < u64::from_le_bytes(*known) {
             return Err(OUTDATED.into());
         }
         let function = self.libraries.find(name)?;
         let (grant, limits) = self.grant(function.id(), keyspace, script_context);
         let (engine, flags) = function.start(name, input, limits, keyspace.store())?;
-        // It was sent as a read for a flag that it has no more.
+        // The call was routed as a read, but the function has since lost its `no-writes` flag.
         if invocation.command == Command::FCall
             && keyspace.read_context().is_some()
             && !flags.has(Flags::NO_WRITES)
@@ -512,7 +522,7 @@ impl State {
     }
 }
 
-/// Compiles a text unless this thread has it. A new one takes about a step for each byte.
+/// Compiles a script unless this thread has it cached. Compiling is charged one step per byte.
 fn compile(text: &[u8], store: &Store) -> Result<(Arc<Body>, Script), Vec<u8>> {
     let body = Body::of(text)?;
     if Arc::strong_count(&body) == 1 {

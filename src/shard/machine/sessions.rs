@@ -1,7 +1,8 @@
 //! The sessions of a partition, and the replies that it keeps for them (RIFL, Lee et al. 2015).
 //!
-//! A reply is kept until its proxy acknowledges it, so that a write which is sent again is answered and not repeated. Every
-//! replica keeps these replies, and one may have 48 MiB. From [`level::BOUNDS`] on they are bounded in bytes:
+//! A reply is kept until its proxy acknowledges it, so that a resent write is answered without being executed again.
+//! Every replica keeps these replies, and a single one may be 48 MiB. From [`level::BOUNDS`] on they are bounded in
+//! bytes:
 //!
 //! - A session whose unacknowledged replies reach its bound is *full*. Its next write is not executed until the proxy
 //!   acknowledges some. This rule is part of `apply`, and loses nothing.
@@ -14,7 +15,7 @@ use ringfort_wire::level;
 use ringfort_wire::request::{SESSION_WINDOW, SESSIONS_MAX};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The bound of a session whose `OpenSession` names none.
+/// Bound in bytes for a session whose `OpenSession` gives none.
 const SESSION_BYTES: u32 = 2 << 20;
 
 /// Most bytes of replies that a replica holds for one partition, beyond those of the session that it has just answered.
@@ -34,13 +35,13 @@ pub(super) struct Sessions {
 struct Session {
     /// Last executed seq.
     last: u64,
-    /// Quiet time of the partition at the session's last operation.
+    /// Time of the session's last operation, in log time without clock jumps.
     used_ms: u64,
-    /// Replies of the seqs up to `last`, newest last; those which the proxy has acknowledged are gone.
+    /// Unacknowledged replies of the seqs up to `last`, newest last.
     replies: VecDeque<KeptReply>,
-    /// Sum of their lengths, dropped ones included.
+    /// Total length of `replies`, including dropped ones.
     bytes: usize,
-    /// The sum at which the session is full.
+    /// The value of `bytes` at which the session is full.
     bytes_max: u32,
 }
 
@@ -58,7 +59,7 @@ pub(super) enum KeptReply {
     },
 }
 
-/// What a session says of an operation's seq.
+/// How an operation's sequence number relates to its session.
 pub(super) enum Seq<'a> {
     /// The seq is the next one.
     Next,
@@ -66,15 +67,15 @@ pub(super) enum Seq<'a> {
     Full { last: u64 },
     /// Earlier seqs are missing.
     Gap { last: u64 },
-    /// The seq was executed or given up before. `None`: its reply is not kept.
+    /// The seq was already executed or skipped. Holds its reply, or `None` if that is not kept.
     Repeated(Option<&'a [u8]>),
 }
 
-/// What sessions are encoded for.
+/// Why the sessions are being encoded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Snapshot,
-    /// Replicas that have dropped different replies must still agree.
+    /// Replies are encoded as hashes, so that replicas which dropped different ones still agree.
     Digest,
 }
 
@@ -84,7 +85,7 @@ impl KeptReply {
         if reply == OK { Self::Ok } else { Self::Bytes(reply.into()) }
     }
 
-    /// What the reply counts towards the bound of its session, and what it holds of this replica's memory.
+    /// The bytes that the reply counts towards its session's bound, and the bytes that it occupies on this replica.
     #[inline]
     fn sizes(&self) -> (usize, usize) {
         match self {
@@ -109,7 +110,8 @@ impl KeptReply {
         }
     }
 
-    /// A tag: 0 OK; 1 skipped; 2 a length (4) and the bytes; from [`level::BOUNDS`] on 3 a length (4) and a hash (8).
+    /// Encodes a tag and its payload: 0 is OK; 1 is skipped; 2 has a length (4) and the bytes; 3, from
+    /// [`level::BOUNDS`] on, has a length (4) and a hash (8).
     fn encode(&self, is_hashed: bool, out: &mut Vec<u8>) {
         match self {
             Self::Ok => out.push(0),
@@ -144,8 +146,9 @@ impl Session {
 }
 
 impl Sessions {
-    /// Opens a session. `body` is that of its operation: empty, or the session's bound (4).
+    /// Opens a session. `body` is the operation's body: empty, or the session's bound (4 bytes).
     pub(super) fn open(&mut self, id: u64, body: &[u8], now_ms: u64) {
+        // At the limit, evict the least recently used session. The id breaks ties deterministically.
         if self.by_id.len() >= SESSIONS_MAX {
             let oldest = self.by_id.iter().min_by_key(|(id, s)| (s.used_ms, **id)).map(|(&id, _)| id);
             oldest.into_iter().for_each(|oldest| self.remove(oldest));
@@ -171,12 +174,12 @@ impl Sessions {
         }
     }
 
-    /// Takes the acknowledgement that an operation carries, and classifies its seq. `None`: there is no such session.
+    /// Processes an operation's acknowledgement and classifies its seq. `None` if the session does not exist.
     #[inline]
     pub(super) fn check(&mut self, id: u64, seq: u64, acked: u64, now_ms: u64) -> Option<Seq<'_>> {
         let session = self.by_id.get_mut(&id)?;
         session.used_ms = now_ms;
-        // The replies kept are those of (last - len, last]; drop what the proxy has seen, and what passes the window.
+        // The kept replies are those of (last - len, last]. Drop those that are acknowledged or outside the window.
         let keep = session.last.saturating_sub(acked).min(SESSION_WINDOW) as usize;
         while session.replies.len() > keep {
             let (bytes, held_bytes) = session.replies.pop_front().map_or((0, 0), |reply| reply.sizes());
@@ -199,7 +202,7 @@ impl Sessions {
         })
     }
 
-    /// Keeps the reply of a session's next seq. An id that names no session, such as 0, keeps nothing.
+    /// Records `seq` as executed and keeps its reply. Does nothing for an unknown session id, such as 0.
     #[inline]
     pub(super) fn keep(&mut self, id: u64, seq: u64, reply: KeptReply, level: u16) {
         let Some(session) = self.by_id.get_mut(&id) else { return };
@@ -209,7 +212,7 @@ impl Sessions {
         session.bytes += bytes;
         self.held_bytes += bytes;
         if self.held_bytes > PARTITION_REPLY_BYTES_MAX {
-            // Going well below the bound spares the next replies another search through all sessions.
+            // Drop well below the bound, so that the next replies do not trigger another scan of all sessions.
             self.drop_replies(PARTITION_REPLY_BYTES_MAX / 4 * 3, id, level);
         }
     }
@@ -217,7 +220,7 @@ impl Sessions {
     /// Drops the replies of the least recently used sessions, except session `spared`, until at most `bytes_max` are held.
     #[cold]
     pub(super) fn drop_replies(&mut self, bytes_max: usize, spared: u64, level: u16) {
-        // The snapshots and digests of older levels have no form for a dropped reply.
+        // Snapshots and digests of older levels cannot represent a dropped reply.
         if level < level::BOUNDS {
             return;
         }
@@ -266,7 +269,7 @@ impl Sessions {
         })
     }
 
-    /// The sizes of every session's replies, counted afresh.
+    /// The sizes of every session's replies, recomputed from scratch.
     pub(super) fn sizes(&self) -> impl Iterator<Item = SessionBytes> {
         self.by_id.iter().map(|(&session, state)| {
             let sizes = state.replies.iter().map(|reply| reply.sizes().0);
@@ -312,17 +315,17 @@ impl Sessions {
     }
 }
 
-/// What the [law of bounded replies](crate::shard::invariants::bounded_replies) looks at of one session.
+/// One session's reply sizes, as checked by [`bounded_replies`](crate::shard::invariants::bounded_replies).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SessionBytes {
     /// The session's id.
     pub session: u64,
-    /// Bytes of its unacknowledged replies, without the newest one.
+    /// Bytes of the session's unacknowledged replies, excluding the newest.
     pub before_newest: usize,
-    /// Bytes of its replies in this replica's memory.
+    /// Bytes of the session's replies in this replica's memory.
     pub held: usize,
-    /// The bytes at which it is full.
+    /// The number of bytes at which the session is full.
     pub bound: usize,
 }
 

@@ -1,4 +1,4 @@
-//! A partition's snapshot: a head with what the machine keeps itself, then the store's keys.
+//! A partition's snapshot format: a head with the machine's own state, followed by the store's keys.
 
 use super::{PartitionMachine, Purpose, Scripts, Sessions};
 use core::ops::Range;
@@ -7,9 +7,10 @@ use ringfort_wire::frame::{Reader, WireError, put_bytes};
 use ringfort_wire::level;
 
 impl PartitionMachine {
-    /// Begins a snapshot of the present state; writes may go on meanwhile.
+    /// Starts a snapshot of the current state. Writes may continue while it is being produced.
     ///
-    /// Its bytes: length of the head (4, never 0), the head, the keys. Above the first level a 0 (4) and the level (2) come first.
+    /// Layout: length of the head (4 bytes, never 0), the head, the keys. Above the first feature level, a 0 (4) and
+    /// the level (2) come first.
     pub fn snapshot_begin(&mut self) {
         let mut head = Vec::new();
         self.encode_head(Purpose::Snapshot, &mut head);
@@ -23,7 +24,7 @@ impl PartitionMachine {
         self.store.snapshot_begin_at(self.level);
     }
 
-    /// Appends about `bytes` more bytes of the snapshot; true at its end.
+    /// Appends roughly `bytes` bytes of the snapshot to `out`. Returns `true` when it is complete.
     pub fn snapshot_next(&mut self, bytes: usize, out: &mut Vec<u8>) -> bool {
         if let Some(head) = self.snapshot_head.take() {
             out.extend_from_slice(&head);
@@ -31,17 +32,21 @@ impl PartitionMachine {
         self.store.snapshot_next(bytes, out)
     }
 
-    /// Gives the snapshot up.
+    /// Aborts the snapshot.
     pub fn snapshot_abort(&mut self) {
         self.snapshot_head = None;
         self.store.snapshot_abort();
     }
 
-    /// Log time and sessions: time (8); from [`level::QUIET_LEAPS`] on what of it is no silence (8); what
-    /// [`Sessions::encode`] writes.
-    /// From [`level::TRANSACTIONS`] on: the last index (8), until when there are marks (8), their length (4) and the marks.
-    /// From [`level::SCRIPTS`] on: what [`Scripts::encode`] writes.
-    /// Then, if one was ever set, the memory limit.
+    /// Encodes the head, in this order:
+    ///
+    /// - log time (8 bytes);
+    /// - from [`level::QUIET_LEAPS`] on, the part of it that is due to clock jumps (8);
+    /// - the sessions ([`Sessions::encode`]);
+    /// - from [`level::TRANSACTIONS`] on, the last index (8), the time until which watch versions are kept (8),
+    ///   their length (4) and the watch versions;
+    /// - from [`level::SCRIPTS`] on, the scripts ([`Scripts::encode`]);
+    /// - the memory limit, unless it is the default.
     pub(super) fn encode_head(&self, purpose: Purpose, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.log_time_ms.to_le_bytes());
         if level::QUIET_LEAPS <= self.level {
@@ -63,7 +68,7 @@ impl PartitionMachine {
         }
     }
 
-    /// Returns the marks, which are for a store that is not there yet.
+    /// Decodes the head. Returns the encoded watch versions, which must wait until the store is restored.
     fn decode_head<'a>(&mut self, head: &'a [u8]) -> Result<&'a [u8], WireError> {
         let mut r = Reader::new(head, "snapshot head");
         self.log_time_ms = r.u64()?;
@@ -88,32 +93,33 @@ impl PartitionMachine {
         Ok(watch_versions)
     }
 
-    /// Starts to read a snapshot into a fresh state.
+    /// Creates a restorer that reads a snapshot into a new state for the same slots.
     pub fn restorer(&self) -> MachineRestorer {
         MachineRestorer { slots: self.slots, head: Vec::new(), watch_versions: Vec::new(), body: None }
     }
 }
 
-/// Reads a snapshot, in any pieces.
+/// Restores a snapshot from chunks of any size.
 #[derive(Debug)]
 pub struct MachineRestorer {
     slots: (u16, u16),
-    /// What has come of the head; empty once that is read.
+    /// The bytes of the head received so far. Empty once the head is decoded.
     head: Vec<u8>,
     watch_versions: Vec<u8>,
-    /// The state without its keys, and these, which come into a store of their own.
+    /// The machine without its keys, and the restorer that builds its store. `None` until the head is decoded.
     body: Option<(PartitionMachine, Restorer)>,
 }
 
 impl MachineRestorer {
-    /// Takes the next bytes.
+    /// Consumes the next chunk.
     ///
     /// # Errors
-    /// The snapshot is malformed, or of a later version; the sentence says how.
+    /// The snapshot is malformed or from a later version; the message says which.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), String> {
         if let Some((_, store)) = &mut self.body {
             return store.push(bytes).map_err(|e| e.to_string());
         }
+        // Buffer until the head is complete. Whatever follows it in the chunk belongs to the store.
         self.head.extend_from_slice(bytes);
         let Some((level, head)) = split_head(&self.head) else { return Ok(()) };
         if level::NEWEST < level {
@@ -130,10 +136,10 @@ impl MachineRestorer {
         Ok(())
     }
 
-    /// Ends the snapshot.
+    /// Returns the restored state.
     ///
     /// # Errors
-    /// It is incomplete or malformed.
+    /// The snapshot is incomplete or malformed.
     pub fn finish(self) -> Result<PartitionMachine, String> {
         let (mut machine, store) = self.body.ok_or("the snapshot ends before its sessions do")?;
         machine.store = store.finish().map_err(|e| e.to_string())?;
@@ -145,7 +151,7 @@ impl MachineRestorer {
     }
 }
 
-/// The level of a snapshot and where its head stands; `None` while not all of that has come.
+/// The feature level of a snapshot and the byte range of its head; `None` until the whole head has arrived.
 fn split_head(bytes: &[u8]) -> Option<(u16, Range<usize>)> {
     let number = |at: usize| Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?) as usize);
     let (level, at) = match number(0)? {

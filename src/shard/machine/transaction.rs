@@ -1,8 +1,9 @@
-//! WATCH and EXEC in a partition; [`ringfort_wire::transaction`] has their forms.
+//! WATCH and EXEC in a partition. [`ringfort_wire::transaction`] defines their encoding.
 //!
-//! A partition remembers no watcher. WATCH answers the index of the last entry, and EXEC asks the store's marks whether the key
-//! has changed since. Marks are replicated state, so a failover between the two changes nothing. They cost each write something,
-//! so they are kept only for a while after a `Track` operation, which the leader logs when a WATCH needs one.
+//! A partition does not track watching clients. WATCH returns the index of the last entry, and EXEC asks the store's
+//! watch versions whether the key has changed since. These are replicated, so a failover in between is harmless. They
+//! add a cost to every write, so they are kept only for a while after a `Track` operation, which the leader logs when a
+//! WATCH needs one.
 
 use super::{
     LEVEL_TOO_LOW, MALFORMED, OUT_OF_MEMORY, PartitionMachine, ReadOutcome, SLICES_PER_TURN, apply_fast_set,
@@ -19,18 +20,20 @@ use ringfort_wire::level;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::{Commands, WatchedKey, WatchedVersion};
 
-/// Log time for which a WATCH holds at least. A `Track` keeps the marks twice as long, so that few are needed.
+/// Minimum log time for which a WATCH stays valid. A `Track` keeps the watch versions twice as long, so that few are
+/// needed.
 const WATCH_MS: u64 = 300_000;
 
-/// Logical bytes by which a transaction that has begun may pass its partition's quota, or its size if that is above.
+/// Logical bytes by which a running transaction may exceed the partition's quota, or its starting size if that is
+/// larger.
 const OVERDRAFT_BYTES: u64 = 256 << 20;
 
-/// What each command weighs towards the end of a turn, beside the steps that it counts itself, and how many bytes of its reply
-/// weigh one more.
+/// Steps charged to the turn for each command, in addition to those that the command counts itself.
 const COMMAND_STEPS: usize = 16;
+/// Reply bytes that are charged as one more step.
 const REPLY_BYTES_PER_STEP: usize = 64;
 
-/// Commands of a transaction whose records are fetched together.
+/// Number of a transaction's first commands whose records are prefetched.
 const FETCHED_COMMANDS: usize = 8;
 
 const NO_USAGE: &str =
@@ -47,7 +50,7 @@ impl PartitionMachine {
         }
     }
 
-    /// Drops the marks when no WATCH has asked for them for long.
+    /// Drops the watch versions once no WATCH has needed them for a while.
     pub(super) fn forget_idle_watch_versions(&mut self) {
         if (1..self.log_time_ms).contains(&self.tracked_until_ms) {
             self.tracked_until_ms = 0;
@@ -63,10 +66,11 @@ impl PartitionMachine {
         keys: &[&[u8]],
         reply: &mut ReplyWriter<'_>,
     ) -> ReadOutcome {
+        // The watch versions must outlive this WATCH; otherwise the log needs a new `Track` first.
         if self.tracked_until_ms < now_ms.saturating_add(WATCH_MS) {
             return ReadOutcome::Untracked;
         }
-        // Else the deletion of a key that had expired before would count as a change.
+        // Delete expired keys first, or their later deletion would count as a change.
         let mut expired = Vec::new();
         self.find_expired(now_ms, database, keys, &mut expired);
         if !expired.is_empty() {
@@ -80,7 +84,7 @@ impl PartitionMachine {
         ReadOutcome::Done
     }
 
-    /// Applies EXEC, or begins to.
+    /// Applies EXEC. Returns a task if it needs more turns.
     pub(super) fn exec(
         &mut self,
         mut context: ApplyContext,
@@ -89,7 +93,7 @@ impl PartitionMachine {
         reply: &mut ReplyWriter<'_>,
     ) -> Option<Task> {
         let mut run = self.begin_exec(args, context.log_time_ms, true, steps, reply)?;
-        // The seeds that follow this one are those of the next operations.
+        // Scramble the seed, or these commands would draw the same sequence as the entry's next operations.
         context.seed = context.seed.swap_bytes();
         let bytes_max = self.overdrawn_bytes();
         let scripts = self.scripts_among(args[1], context.log_time_ms, steps);
@@ -109,7 +113,7 @@ impl PartitionMachine {
         (!is_done).then(|| run.into_task(args[1], reply, apply))
     }
 
-    /// Logical bytes beyond which a transaction or script that begins now adds nothing.
+    /// Logical size of the partition above which a transaction or script that starts now may add nothing.
     pub(super) fn overdrawn_bytes(&self) -> u64 {
         match self.store.limit().quota_bytes {
             0 => u64::MAX,
@@ -123,7 +127,7 @@ impl PartitionMachine {
             && OVERDRAFT_BYTES < self.store.logical_bytes() - self.store.limit().quota_bytes
     }
 
-    /// Executes an EXEC that only reads, or begins to. Its task has the partition's writes wait.
+    /// Executes a read-only EXEC. If it needs more turns, its task blocks the partition's writes.
     pub(super) fn exec_reads(
         &self,
         context: ReadContext,
@@ -133,6 +137,7 @@ impl PartitionMachine {
         let Some(mut run) = self.begin_exec(args, context.now_ms, false, context.steps, reply) else {
             return (ReadOutcome::Done, None);
         };
+        // On a leader, find all expired keys up front: the transaction cannot wait for deletions halfway through.
         let mut expired = Vec::new();
         for (body, command, args) in Commands(args[1]).filter(|_| !context.is_replica).filter_map(parse) {
             let subcommand = args.first().and_then(|name| command.spec().subcommand(name));
@@ -161,7 +166,8 @@ impl PartitionMachine {
         (ReadOutcome::Done, task)
     }
 
-    /// Writes the head of EXEC's reply; `None`: it is not executed, and all of the reply is written.
+    /// Validates an EXEC and writes the array header of its reply. Returns `None`, with the complete reply written, if
+    /// it is refused or a watched key has changed.
     fn begin_exec(
         &self,
         args: &[&[u8]],
@@ -188,7 +194,7 @@ impl PartitionMachine {
         None
     }
 
-    /// The number of the commands, or why one of them may not be executed.
+    /// The number of commands, or the reason why one of them may not be executed.
     fn count_allowed(&self, commands: &[u8], is_logged: bool) -> Result<usize, &'static str> {
         let (mut commands, mut count) = (Commands(commands), 0);
         for bytes in &mut commands {
@@ -208,7 +214,7 @@ impl PartitionMachine {
         let mut looks = Reader::new(looks, "watched keys");
         while !looks.is_empty() {
             let WatchedKey { seen, database, key } = WatchedKey::decode(&mut looks).map_err(|_| MALFORMED)?;
-            // A group that has started anew may lack what the watcher has read.
+            // A group that restarted with a new incarnation may have lost the state that the client read.
             let is_of_this_log = seen.index <= self.index
                 && seen.index >> INCARNATION_SHIFT == self.index >> INCARNATION_SHIFT;
             if !is_of_this_log
@@ -220,7 +226,8 @@ impl PartitionMachine {
         Ok(true)
     }
 
-    /// Adds those of `keys` that the log must delete before a leader may say that they are gone.
+    /// Appends to `expired` those `keys` that must be deleted through the log before a leader may report them as
+    /// absent.
     pub(super) fn find_expired(
         &self,
         now_ms: u64,
@@ -239,7 +246,7 @@ impl PartitionMachine {
     }
 }
 
-/// Has the processor fetch the records of the first commands, and returns their spots.
+/// Prefetches the records of a transaction's first commands, and returns their key locations.
 fn fetch(store: &Store, commands: &[u8]) -> [Option<KeyLocation>; FETCHED_COMMANDS] {
     let mut locations = [None; FETCHED_COMMANDS];
     locations
@@ -282,7 +289,8 @@ fn apply_one(
     None
 }
 
-/// Whether OBJECT asks for what each replica knows differently. The replies of a logged command are replicated state.
+/// Whether an OBJECT subcommand returns access statistics. These differ between replicas, so they may not appear in a
+/// logged command's reply, which is replicated state.
 pub(super) fn is_usage(what: &[u8]) -> bool {
     what.eq_ignore_ascii_case(b"freq") || what.eq_ignore_ascii_case(b"idletime")
 }
@@ -308,26 +316,27 @@ fn read_one(
     task
 }
 
-/// How far the commands of a transaction are.
+/// The progress of a transaction through its commands.
 #[derive(Default)]
 struct Run {
-    /// Where its reply begins.
+    /// Offset of the transaction's reply in the output buffer.
     start: usize,
-    /// Bytes of the commands that are begun.
+    /// Encoded size of the commands that have been started.
     start_bytes: usize,
-    /// The last of them, if it is not done.
+    /// The task of the last started command, if it is unfinished.
     running: Option<Task>,
-    /// Steps of a slice, and those of the present one so far.
+    /// Steps per slice.
     steps: usize,
+    /// Steps spent in the current slice.
     spent: usize,
     is_too_large: bool,
-    /// What its scripts have published.
+    /// Messages published by the transaction's scripts.
     published: Vec<u8>,
 }
 
 impl Run {
-    /// Executes commands until one takes long or `steps` are spent; returns whether all are done. `execute` tells what is left
-    /// of one, and its steps.
+    /// Executes commands until one needs more turns or `steps` are spent. Returns whether all are done. `execute`
+    /// returns a command's task, if it is unfinished, and the steps that it spent.
     fn resume(
         &mut self,
         commands: &[u8],
@@ -338,6 +347,7 @@ impl Run {
         let mut left = Commands(&commands[self.start_bytes..]);
         self.spent = 0;
         while self.running.is_none() {
+            // Once the reply is too large, keep executing but discard the output: a transaction must not stop halfway.
             self.is_too_large |= REPLY_BYTES_MAX < reply.len() - self.start + self.published.len();
             if self.is_too_large {
                 reply.truncate(self.start);
@@ -361,7 +371,8 @@ impl Run {
         false
     }
 
-    /// Takes what the reply at `start` [carries](carried) out of it: that goes in front of the whole.
+    /// Moves the messages that the reply at `start` [carries](carried) to `published`. They go in front of the
+    /// transaction's whole reply.
     #[inline]
     fn take_published(&mut self, out: &mut Vec<u8>, start: usize) {
         if let Some((list, reply)) = carried::split(&out[start..]) {
@@ -375,7 +386,7 @@ impl Run {
         }
     }
 
-    /// Leaves the rest to later turns, and takes back what is written of the reply.
+    /// Turns the rest of the transaction into a task, which takes over the reply written so far.
     #[cold]
     fn into_task(
         mut self,

@@ -1,4 +1,4 @@
-//! Between the crate's types and ours.
+//! Conversions between the `raft` crate's types and ours.
 
 use super::{Change, Membership};
 use crate::log::LogEntry;
@@ -27,8 +27,8 @@ pub(super) fn membership_of(conf: &eraftpb::ConfState, epoch: u64) -> Membership
     }
 }
 
-/// A joint configuration is left by an entry of its own, which its leader proposes, whoever that is then. `None`: the crate
-/// need not know.
+/// Converts a change for the crate; `None` for a fence, which the crate need not see. A joint configuration is left
+/// explicitly, by an entry from whichever replica leads then.
 pub(super) fn conf_change(change: &Change) -> Option<eraftpb::ConfChangeV2> {
     use eraftpb::{ConfChangeTransition, ConfChangeType};
     let single = |id: u64, kind: ConfChangeType| {
@@ -56,7 +56,7 @@ pub(super) fn from_raft(mut entry: eraftpb::Entry) -> LogEntry {
     take_from_raft(&mut entry)
 }
 
-/// Leaves the entry without its data.
+/// Converts an entry by moving its data out.
 pub(super) fn take_from_raft(entry: &mut eraftpb::Entry) -> LogEntry {
     let kind = entry_kind(entry.entry_type);
     LogEntry { index: entry.index, term: entry.term, kind, data: std::mem::take(&mut entry.data) }

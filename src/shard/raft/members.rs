@@ -1,4 +1,4 @@
-//! Changes of who takes part: proposed, applied, known for good.
+//! Proposing and applying membership changes, and finding out when one is final.
 
 use super::convert::{conf_change, membership_of};
 use super::{Change, Membership, ProposeError, Raft};
@@ -6,17 +6,18 @@ use crate::shard::invariants;
 use raft::eraftpb;
 
 impl Raft {
-    /// Who takes part, at the applied index.
+    /// The membership at the applied index.
     pub fn membership(&self) -> &Membership {
         &self.membership
     }
 
     /// Appends a change of the membership, made from the map at `epoch`, to the leader's log and returns its index.
     ///
-    /// The checks are the crate's and ours.
+    /// This performs the checks of the crate's own proposal path, and also rejects a stale epoch.
     ///
     /// # Errors
-    /// Another change may be under way, this leader has not applied an entry of its own term, or see [`ProposeError`].
+    /// Another change may be in progress, this leader has not applied an entry of its own term, or see
+    /// [`ProposeError`].
     pub fn change(&mut self, change: &Change, epoch: u64) -> Result<u64, ProposeError> {
         if !self.is_leader() {
             return Err(ProposeError::NotLeader);
@@ -24,6 +25,7 @@ impl Raft {
         if self.is_transferring() {
             return Err(ProposeError::Transferring);
         }
+        // A joint configuration can only be left, and only a joint configuration can be left.
         let is_leave = *change == Change::Leave;
         if self.is_changing() || is_leave != self.membership.is_joint() || epoch < self.membership.epoch {
             return Err(ProposeError::Changing);
@@ -33,11 +35,12 @@ impl Raft {
         entry.set_entry_type(eraftpb::EntryType::EntryConfChangeV2);
         entry.data = change.encode(epoch).into();
         let index = self.append(entry).ok_or(ProposeError::Changing)?;
+        // Block further changes until this one is applied.
         self.engine.pending_conf_index = index;
         Ok(index)
     }
 
-    /// Whether a change of the membership may be under way: until the leader has applied its log up to one, or up to an
+    /// Whether a membership change may be in progress: the last one is unapplied, or this leader has not yet applied an
     /// entry of its own term.
     pub fn is_changing(&self) -> bool {
         self.engine.has_pending_conf() || !self.is_own_term_applied()
@@ -46,7 +49,7 @@ impl Raft {
     /// Applies a committed change of the membership.
     ///
     /// # Errors
-    /// It is malformed, or does not fit to the membership: every replica judges alike.
+    /// The change is malformed, or does not fit the membership. Every replica reaches the same result.
     pub fn apply_change(&mut self, data: &[u8]) -> Result<(), String> {
         let (change, epoch) = Change::decode(data).map_err(|e| e.to_string())?;
         let Some(change) = conf_change(&change) else {
@@ -56,8 +59,8 @@ impl Raft {
         let conf = self.engine.apply_conf_change(&change).map_err(|e| e.to_string())?;
         self.membership = membership_of(&conf, epoch);
         self.changed_at = self.last_index();
-        // A leader hands over before it leaves; but one whose predecessor had proposed that already may learn of it only when
-        // it leads. The crate keeps it in office, and cannot count an entry of a leader who is no member.
+        // A leader normally transfers before it is removed, but it may inherit its removal from the previous leader.
+        // Step down then: the crate would keep it leading, and cannot commit the entries of a non-member.
         if self.is_leader() && !self.membership.contains(self.engine.id) {
             let term = self.engine.term;
             self.engine.become_follower(term, raft::INVALID_ID);
@@ -66,9 +69,10 @@ impl Raft {
         Ok(())
     }
 
-    /// Whether the last change of the members is known for good to so many that it outlives this leader: an entry is
-    /// applied that was sent after the change, and its receivers keep what it said of the commit index. If none is on its
-    /// way yet, appends an empty one.
+    /// Whether a majority durably knows that the last membership change is committed, so that it outlives this leader.
+    ///
+    /// That holds once an entry sent after the change is applied, because its receivers stored the commit index with
+    /// it. If there is no such entry yet, this appends an empty one.
     pub fn settle(&mut self) -> bool {
         if self.is_leader() && !self.is_changing() && self.applied_index() > self.changed_at {
             return true;

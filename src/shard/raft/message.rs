@@ -12,7 +12,7 @@ use ringfort_wire::frame::{Reader, WireError, put_bytes};
 #[derive(Debug, Clone, PartialEq)]
 pub struct Message(pub(super) eraftpb::Message);
 
-/// Bytes of a message that follow its fixed part, and the fixed part:
+/// The encoding of a message, a fixed part followed by variable ones:
 ///
 /// | offset | size | field |
 /// | --- | --- | --- |
@@ -24,7 +24,7 @@ pub struct Message(pub(super) eraftpb::Message);
 /// | .. | 4 | count of entries |
 /// | .. | 1 + 8 + 8 + 4 + n each | entry: kind, index, term, data |
 impl Message {
-    /// The replica that it is for.
+    /// The recipient's replica id.
     pub fn to(&self) -> u64 {
         self.0.to
     }
@@ -34,13 +34,13 @@ impl Message {
         self.0.from
     }
 
-    /// Index of the snapshot that goes with it; `None` for every other message.
+    /// Index of the accompanying snapshot; `None` for every other message.
     pub fn snapshot_index(&self) -> Option<u64> {
         (self.0.get_msg_type() == MessageType::MsgSnapshot)
             .then(|| self.0.get_snapshot().get_metadata().index)
     }
 
-    /// One that announces a snapshot at `index`, with three members, to a replica.
+    /// Builds a message that announces a snapshot at `index`, with three members.
     #[cfg(test)]
     pub(crate) fn of_snapshot(to: u64, index: u64) -> Self {
         let mut message = eraftpb::Message { to, term: 1, ..Default::default() };
@@ -50,22 +50,22 @@ impl Message {
         Self(message)
     }
 
-    /// The members at the snapshot that goes with it, encoded; empty for every other message.
+    /// The encoded membership of the accompanying snapshot; empty for every other message.
     pub fn snapshot_members(&self) -> &[u8] {
         &self.0.get_snapshot().data
     }
 
-    /// Whether it makes its receiver write to the log.
+    /// Whether the message makes its receiver write to the log.
     pub fn is_append(&self) -> bool {
         matches!(self.0.get_msg_type(), MessageType::MsgAppend | MessageType::MsgSnapshot)
     }
 
-    /// Of a follower's question how far it must apply: who asks, its round.
+    /// The sender and round number, if this is a follower's ReadIndex request.
     pub fn as_read_index_request(&self) -> Option<(u64, u64)> {
         Some((self.0.from, self.round_of(MessageType::MsgReadIndex)?))
     }
 
-    /// Of the answer to it: the round, the index.
+    /// The round number and index, if this is the response to a ReadIndex request.
     pub fn as_read_index_response(&self) -> Option<(u64, u64)> {
         Some((self.round_of(MessageType::MsgReadIndexResp)?, self.0.index))
     }
@@ -75,27 +75,29 @@ impl Message {
         (self.0.get_msg_type() == kind).then(round).flatten()
     }
 
-    /// Whether it is a heartbeat, or answers one.
+    /// Whether this is a heartbeat or a heartbeat response.
     pub fn is_heartbeat(&self) -> bool {
         is_heartbeat(&self.0)
     }
 
-    /// Whether it answers a heartbeat, and so promises nothing that must be on disk first.
+    /// Whether this is a heartbeat response, which promises nothing but its term.
     pub fn is_heartbeat_response(&self) -> bool {
         self.0.get_msg_type() == MessageType::MsgHeartbeatResponse
     }
 
-    /// Whether it answers a heartbeat that asked nothing: the leader counts on it within its election timeout.
+    /// Whether this responds to a heartbeat without a ReadIndex round. The leader only needs it within its election
+    /// timeout.
     pub fn is_idle_answer(&self) -> bool {
         self.is_heartbeat_response() && self.0.context.is_empty()
     }
 
-    /// What it says of that; `None`: nothing.
+    /// Takes the sender's disk health out of a heartbeat response; `None` for other messages.
     pub(super) fn take_disk_healthy(&mut self) -> Option<bool> {
         self.is_heartbeat_response().then(|| !std::mem::take(&mut self.0.reject))
     }
 
-    /// What it promises of its sender's disk; `None`: nothing. (A leader's own messages rest on the votes that it got.)
+    /// What the message promises about its sender's disk, if anything. A leader's own messages rely on the votes that
+    /// it received.
     pub fn promise(&self) -> Option<Promise> {
         let m = &self.0;
         let vote = match m.get_msg_type() {
@@ -115,7 +117,7 @@ impl Message {
         })
     }
 
-    /// Appends the message.
+    /// Appends the encoded message to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let m = &self.0;
         let numbers = [
@@ -160,7 +162,7 @@ impl Message {
     /// Reads a message.
     ///
     /// # Errors
-    /// It is malformed, or of a type that never travels.
+    /// The bytes are malformed, or the message type is never sent between replicas.
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(bytes, "Raft message");
         let mut m = eraftpb::Message::default();
@@ -192,7 +194,7 @@ impl Message {
             meta.set_conf_state(conf_state(&members));
             m.mut_snapshot().data = Bytes::copy_from_slice(bytes);
         }
-        // A message of term 0 passes for a local one, and entries with a gap break the log: neither is a peer's.
+        // No peer sends these: term 0 would pass for a local message, and a gap in the entries would corrupt the log.
         if m.term == 0 {
             return Err(r.malformed());
         }
@@ -214,15 +216,15 @@ pub(super) fn is_heartbeat(message: &eraftpb::Message) -> bool {
     matches!(message.get_msg_type(), MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse)
 }
 
-/// Says whether its sender's disk has room and is quick, if a message answers a heartbeat: in the field that such an answer does not use.
+/// Stores the sender's disk health in a heartbeat response, in a field that is otherwise unused there.
 pub(super) fn set_disk_healthy(message: &mut eraftpb::Message, is_fit: bool) {
     if message.get_msg_type() == MessageType::MsgHeartbeatResponse {
         message.reject = !is_fit;
     }
 }
 
-/// The message types that one replica may send to another here. Proposals are never forwarded; questions about reads are
-/// [`Group`](super::Group)'s, the crate never sees them.
+/// The message types that replicas may send each other. Proposals are never forwarded, and ReadIndex messages go to the
+/// [`Group`](super::Group), not to the crate.
 fn peer_message_type(n: u8) -> Option<MessageType> {
     [
         MessageType::MsgAppend,

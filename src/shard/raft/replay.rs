@@ -1,8 +1,8 @@
 //! The engine while its replica replays the log after a restart.
 //!
-//! Rounds hand out no committed entries then: the worker asks for them, a batch at a time. The replica votes and appends, but it does
-//! not campaign. It could not serve as a leader, and the crate would read the whole rest of the log at each attempt, to look for
-//! membership changes.
+//! During a replay, rounds return no committed entries: the worker fetches them a batch at a time. The replica votes
+//! and appends, but does not campaign. It could not serve as leader, and at each attempt the crate would scan the rest
+//! of the log for membership changes.
 
 use super::Raft;
 use crate::log::LogEntry;
@@ -36,7 +36,8 @@ impl Raft {
         self.is_replaying &= self.applied_index() < self.applicable_index();
     }
 
-    /// Counts ticks without ever campaigning. The count still matters, because a voter refuses votes while it hears its leader.
+    /// Counts ticks without ever campaigning. The count still matters, because a voter refuses votes while its leader
+    /// is recent.
     pub(super) fn tick_while_replaying(&mut self, ticks: u64) {
         let engine = &mut self.engine;
         engine.election_elapsed += ticks as usize;

@@ -1,18 +1,19 @@
-//! Takes from the engine what is to be persisted, sent and applied, and tells it when that is done.
+//! Takes from the engine what must be persisted, sent and applied, and reports back when that is done.
 //!
-//! The crate's `RawNode` does the same with a copy of every entry and new lists in every round.
+//! This replaces the crate's `RawNode`, which copies every entry and allocates new vectors in every round.
 //!
 //! # Invariants
-//! They are those of the crate's `raw_node.rs`.
-//! 1. A message is handed out with the round that takes all entries and the hard state that it may rest on. Only a leader's
-//!    may leave before that round is durable. ([`Raft::take_heartbeats`] takes those that rest on nothing new.)
-//! 2. A new term or vote is handed out to be written in the first round after it.
-//! 3. What the engine takes for stable can be read from its storage: first the snapshot, then the entries behind it.
-//! 4. The engine hears of what is durable in the order of the rounds, with the term of the last entry, so that it can tell
-//!    one that was replaced meanwhile. A snapshot voids the entries of the rounds before it.
-//! 5. Entries are handed out to be applied once, in order, and only when they are committed **and** durable here. So none
-//!    is behind a snapshot that is not durable.
-//! 6. Who comes to lead has no entry or snapshot on the way to its disk: it asked for votes behind them.
+//! These are the invariants of the crate's `raw_node.rs`.
+//! 1. A message is returned with the round that takes all entries and hard state that it may depend on. Only a
+//!    leader's may be sent before that round is durable. ([`Raft::take_heartbeats`] takes those that depend on
+//!    nothing new.)
+//! 2. A new term or vote is returned for writing in the next round.
+//! 3. Whatever the engine considers stable can be read from its storage: the snapshot, then the entries after it.
+//! 4. Durability is reported to the engine in round order, with the term of the last entry, so that it can detect
+//!    an entry that was replaced meanwhile. A snapshot voids the entries of earlier rounds.
+//! 5. Entries are returned for applying once, in order, and only when they are committed **and** durable here. So
+//!    none follows a snapshot that is not durable.
+//! 6. A new leader has no entry or snapshot waiting for the disk, because its vote requests waited for them.
 
 use super::convert::{from_raft, membership_of, take_from_raft};
 use super::{GroupStorage, Membership, Message, Raft, message};
@@ -23,19 +24,20 @@ use std::collections::VecDeque;
 /// What one round asks of the caller, in the order of the fields.
 #[derive(Debug, Default)]
 pub struct Ready {
-    /// To be given to [`Raft::persisted`] once entries and hard state are as durable as the mode asks.
+    /// The round's number. Pass it to [`Raft::persisted`] once entries and hard state are as durable as the mode
+    /// requires.
     pub number: u64,
-    /// Messages that may leave at once (a leader's: Ongaro's thesis, 10.2.1).
+    /// Messages that may be sent at once: those of a leader (Ongaro's thesis, 10.2.1).
     pub messages: Vec<Message>,
     /// A snapshot that was accepted (index, term): its state must be installed before anything else is applied.
     pub snapshot: Option<(u64, u64)>,
-    /// To be appended to the log.
+    /// Entries to append to the log.
     pub entries: Vec<LogEntry>,
-    /// To be appended after them.
+    /// Hard state to append after the entries.
     pub hard_state: Option<HardState>,
-    /// Messages that may leave only when the above is durable (votes, acknowledgements).
+    /// Votes, acknowledgements and other messages that may be sent only once this round is durable.
     pub persisted_messages: Vec<Message>,
-    /// To be applied.
+    /// Committed entries to apply.
     pub committed: Vec<LogEntry>,
     /// Confirmed read rounds: context, index.
     pub reads: Vec<(u64, u64)>,
@@ -46,20 +48,20 @@ pub struct Ready {
 pub(crate) struct Round {
     pub(crate) number: u64,
     pub(crate) snapshot: Option<(u64, u64)>,
-    /// So many entries are to be appended; [`Raft::entries_of`] lends them.
+    /// Number of entries to append. [`Raft::entries_of`] lends them.
     entries_len: usize,
     pub(crate) hard_state: Option<HardState>,
-    /// Whether its messages may leave only when it is durable.
+    /// Whether the round's messages must wait until it is durable.
     pub(crate) holds_messages: bool,
 }
 
-/// What was handed out so far.
+/// What earlier rounds have returned to the caller.
 pub(super) struct Rounds {
-    /// Of the last round.
+    /// Number of the last round.
     number: u64,
     role_state: RoleState,
     commit_index: u64,
-    /// The last entry that was handed out to be applied, or that a snapshot stands for.
+    /// Index of the last entry that was returned for applying, or is covered by a snapshot.
     handed_index: u64,
     /// The rounds with entries or a snapshot that are not durable yet.
     unpersisted: VecDeque<Unpersisted>,
@@ -77,7 +79,7 @@ struct RoleState {
 struct Unpersisted {
     number: u64,
     snapshot_index: Option<u64>,
-    /// Index and term.
+    /// Index and term of the round's last entry.
     last_entry: Option<(u64, u64)>,
 }
 
@@ -108,16 +110,16 @@ impl RoleState {
 }
 
 impl Raft {
-    /// Whether [`Raft::take_ready`] has something.
+    /// Whether [`Raft::take_ready`] would return a round.
     #[inline]
     pub fn has_ready(&self) -> bool {
         let has_any =
             self.commit_index() != self.rounds.commit_index || self.needs_round() || self.has_committed();
-        // What cannot be read stays to be applied.
+        // Unreadable entries stay unapplied, so they must not count as work again and again.
         has_any && !(self.is_stuck() && self.is_waiting)
     }
 
-    /// Whether there is more to do than to apply.
+    /// Whether there is work other than applying entries.
     #[inline]
     fn needs_round(&self) -> bool {
         !self.engine.raft_log.unstable_entries().is_empty()
@@ -140,12 +142,12 @@ impl Raft {
         self.commit_index().min(self.engine.raft_log.persisted)
     }
 
-    /// Whether a snapshot was accepted that [`Raft::take_ready`] has not handed out yet.
+    /// Whether a snapshot was accepted that [`Raft::take_ready`] has not returned yet.
     pub fn has_accepted_snapshot(&self) -> bool {
         self.engine.snap().is_some()
     }
 
-    /// Takes what is to be done, if anything. Its entries are readable from then on; see [`Raft::persisted`].
+    /// Takes the next round, if there is one. Its entries are readable from then on; see [`Raft::persisted`].
     pub fn take_ready(&mut self) -> Option<Ready> {
         let mut ready = Ready::default();
         let round = self.take_round(&mut ready.committed, &mut ready.reads)?;
@@ -157,8 +159,8 @@ impl Raft {
         Some(Ready { number, snapshot, hard_state, entries: self.entries_of(&round).concat(), ..ready })
     }
 
-    /// [`Raft::take_ready`] into the caller's lists. [`Raft::take_messages`] and [`Raft::entries_of`] must follow before
-    /// anything else is done with this replica.
+    /// Like [`Raft::take_ready`], but fills the caller's vectors. [`Raft::take_messages`] and [`Raft::entries_of`] must
+    /// follow before any other call on this replica.
     pub(crate) fn take_round(
         &mut self,
         committed: &mut Vec<LogEntry>,
@@ -177,6 +179,7 @@ impl Raft {
         }
         self.rounds.number += 1;
         let number = self.rounds.number;
+        // Take the snapshot first: it resets the log that the new entries extend.
         let snapshot = self.take_snapshot();
         self.take_applicable(committed);
         let entries_len = self.engine.raft_log.unstable_entries().len();
@@ -186,9 +189,9 @@ impl Raft {
             let snapshot_index = snapshot.map(|(index, _)| index);
             self.rounds.unpersisted.push_back(Unpersisted { number, snapshot_index, last_entry });
         }
-        // A commit index alone is not worth a write. But with entries it is written even if a round before has seen it:
-        // who holds the end of a joint configuration must know for ever that its beginning is committed, or it might
-        // campaign with voters that are two changes old.
+        // A new commit index alone is not worth a write. But it is always written with entries, even if an earlier
+        // round saw it: a replica that holds the end of a joint configuration must durably know that its start is
+        // committed, or it might campaign with voters that are two changes old.
         let must_write = has_grown || (role_state.term, role_state.vote) != (before.term, before.vote);
         let state = HardState { term: role_state.term, vote: role_state.vote, commit: self.commit_index() };
         let hard_state = (must_write && state != self.hard_state).then_some(state);
@@ -199,17 +202,20 @@ impl Raft {
                 states.filter_map(|s| Some((u64::from_le_bytes(s.request_ctx.try_into().ok()?), s.index))),
             );
         }
+        // A leader may replicate while it writes. Any other replica's messages promise what is on its disk.
         let holds_messages = !self.is_leader();
         self.is_waiting = !self.is_leader();
         if self.is_stuck() && self.is_leader() {
-            // It has not applied an entry of its own term, so it has answered nobody; another one can.
+            // Step down so that another replica can lead. This one has applied no entry of its term, so it has answered
+            // nobody.
             self.engine.become_follower(role_state.term, raft::INVALID_ID);
         }
         self.set_timeout();
         Some(Round { number, snapshot, entries_len, hard_state, holds_messages })
     }
 
-    /// Takes what is to be applied without a round, if it is in memory and nothing else is to be done. Returns whether so.
+    /// Takes the committed entries without a full round, if they are cached and there is no other work. Returns whether
+    /// it did.
     pub(crate) fn take_committed(&mut self, committed: &mut Vec<LogEntry>) -> bool {
         let is_all = self.rounds.handed_index < self.applicable_index()
             && self.engine.store().is_cached(self.rounds.handed_index + 1)
@@ -222,7 +228,7 @@ impl Raft {
         is_all
     }
 
-    /// Whether [`Raft::take_messages`] has something.
+    /// Whether [`Raft::take_messages`] would return any message.
     pub(crate) fn has_messages(&self) -> bool {
         !self.engine.msgs.is_empty()
     }
@@ -235,7 +241,7 @@ impl Raft {
         self.engine.msgs.drain(..).map(Message)
     }
 
-    /// Lends the entries of the round that was just taken, in two pieces.
+    /// Lends the entries of the round that was just taken, as the two slices of a ring buffer.
     pub(crate) fn entries_of(&self, round: &Round) -> [&[LogEntry]; 2] {
         self.engine.store().newest(round.entries_len)
     }
@@ -248,7 +254,7 @@ impl Raft {
         assert!(self.rounds.handed_index <= index, "a snapshot is older than what was applied");
         self.rounds.handed_index = index;
         assert!(!self.has_committed(), "entries are to be applied behind a snapshot that is not durable");
-        // Whoever decoded the message has checked it.
+        // The membership was validated when the message was decoded.
         let epoch = Membership::decode(&snapshot.data).ok().flatten().map_or(0, |m| m.epoch);
         self.membership = membership_of(metadata.get_conf_state(), epoch);
         self.engine.mut_store().install(index, term, self.membership.clone());
@@ -297,12 +303,12 @@ impl Raft {
         }
     }
 
-    /// All readies up to `number` are as durable as the mode asks.
+    /// Reports that all rounds up to `number` are as durable as the mode requires.
     pub fn persisted(&mut self, number: u64) {
         let (mut snapshot_index, mut last_entry) = (None, None);
         while let Some(round) = self.rounds.unpersisted.front().filter(|round| round.number <= number) {
             snapshot_index = round.snapshot_index.or(snapshot_index);
-            // It has none only if it has a snapshot.
+            // A round without entries has a snapshot, which voids the entries of earlier rounds.
             last_entry = round.last_entry;
             self.rounds.unpersisted.pop_front();
         }
@@ -312,7 +318,8 @@ impl Raft {
         if let Some((index, term)) = last_entry {
             self.engine.on_persist_entries(index, term);
             if self.is_replaying {
-                // The replay reads them back when it gets there. In memory they would add up for as long as it takes.
+                // Drop them from the cache, where they would pile up during the replay. It reads them back when it gets
+                // there.
                 let persisted = self.engine.raft_log.persisted;
                 self.engine.mut_store().uncache(persisted, 0);
             }
@@ -320,13 +327,14 @@ impl Raft {
         self.set_timeout();
     }
 
-    /// Everything up to `index` is applied.
+    /// Reports that all entries up to `index` are applied.
     pub fn applied(&mut self, index: u64) {
         if self.installing.is_some_and(|i| i <= index) {
             self.installing = None;
         }
         self.engine.commit_apply(index);
-        // Followers are sent them; whoever has none reads them no more, or once, from disk, when it comes to lead.
+        // Only a leader with followers caches applied entries. Any other replica reads them from disk if it becomes
+        // leader.
         let has_followers = self.is_leader() && !self.is_singleton();
         let store = self.engine.mut_store();
         store.applied(index, if has_followers { store.cache_bytes_max } else { 0 });

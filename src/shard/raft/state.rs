@@ -1,4 +1,4 @@
-//! What a replica tells of its role, its log and its followers.
+//! Accessors for a replica's role, log and followers.
 
 use super::convert::from_raft;
 use super::{ELECTION_TICKS_MAX, Raft};
@@ -9,22 +9,22 @@ use std::collections::BTreeMap;
 /// Progress of one follower as its leader sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Follower {
-    /// Its replica id.
+    /// The follower's replica id.
     pub replica: u64,
-    /// The last entry that it is known to hold.
+    /// Index of the last entry that the follower is known to hold.
     pub match_index: u64,
     /// Whether it answered within the last one or two election timeouts, and its link has not broken since.
     pub is_active: bool,
     /// Whether entries flow to it (it needs no snapshot and is not being probed).
     pub is_replicating: bool,
-    /// Whether it votes, and goes on to when a joint configuration ends.
+    /// Whether it is a voter. In a joint configuration, only the new voters count.
     pub is_voter: bool,
-    /// Whether its last answer to a heartbeat of this term said that its disk has room and is quick.
+    /// Whether its last heartbeat response in this term reported a healthy disk.
     pub is_fit: bool,
 }
 
 impl Raft {
-    /// Whether committed entries cannot be read back from the log to be applied: it goes on with a snapshot of the leader.
+    /// Whether committed entries cannot be read from the log. The replica then needs a snapshot from the leader.
     pub fn is_stuck(&self) -> bool {
         self.engine.store().stuck.get() != 0
     }
@@ -34,7 +34,7 @@ impl Raft {
         self.engine.prs().is_singleton()
     }
 
-    /// Whether a hand-over is under way.
+    /// Whether a leadership transfer is in progress.
     pub fn is_transferring(&self) -> bool {
         self.engine.lead_transferee.is_some()
     }
@@ -49,9 +49,9 @@ impl Raft {
         Some(self.engine.leader_id).filter(|&id| id != raft::INVALID_ID)
     }
 
-    /// Whether nobody leads that this replica has heard of lately.
+    /// Whether this replica knows of no recently active leader.
     pub fn is_leaderless(&self) -> bool {
-        // One that does not vote never campaigns, and would believe in its last leader for ever.
+        // A learner never campaigns, so it would otherwise believe in its last leader forever.
         let is_silent = self.engine.election_elapsed >= 2 * ELECTION_TICKS_MAX;
         !self.is_leader() && (self.leader().is_none() || is_silent)
     }
@@ -66,12 +66,12 @@ impl Raft {
         self.engine.term
     }
 
-    /// Whom this replica voted for in its term; 0 = nobody.
+    /// The replica that this one voted for in the current term; 0 if none.
     pub fn vote(&self) -> u64 {
         self.engine.vote
     }
 
-    /// The last entry that each replica, this one included, is known to have on disk; for a leader.
+    /// On a leader, the last index that each replica, itself included, is known to have on disk.
     pub fn held(&self) -> BTreeMap<u64, u64> {
         self.engine.prs().iter().map(|(&replica, p)| (replica, p.matched)).collect()
     }
@@ -125,7 +125,7 @@ impl Raft {
                 replica,
                 match_index: p.matched,
                 is_active: p.recent_active || self.recently_active.contains(&replica),
-                // One that has everything stays in `Probe` until there is a next entry.
+                // A follower that is fully caught up stays in `Probe` until the next entry.
                 is_replicating: match p.state {
                     raft::ProgressState::Replicate => true,
                     raft::ProgressState::Probe => p.matched >= last,

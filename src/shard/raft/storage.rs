@@ -1,4 +1,4 @@
-//! A group's log as the crate reads it.
+//! The `raft` crate's `Storage` trait, implemented over a group's log.
 
 use super::convert::{conf_state, to_raft};
 use super::{EntryReader, Membership};
@@ -26,26 +26,27 @@ pub(super) struct GroupStorage {
     /// Index, term and members of the snapshot on disk.
     pub(super) snapshot: Option<(u64, u64, Membership)>,
     pub(super) snapshot_wanted: Cell<bool>,
-    /// The first of the entries that could not be read back from disk when a follower needed them last; 0 = none. The
-    /// follower gets a snapshot that has it.
+    /// First index of the last range that a follower needed and that could not be read from disk; 0 if none. The
+    /// follower gets a snapshot that covers it.
     pub(super) unreadable: Cell<u64>,
-    /// The first of the committed entries that this replica must apply and cannot read back; 0 = none. It applies nothing more
-    /// until it can, or has a snapshot.
+    /// First committed index that this replica must apply and cannot read from disk; 0 if none. It applies nothing more
+    /// until the read succeeds or a snapshot arrives.
     pub(super) stuck: Cell<u64>,
     /// The last entry that is applied.
     pub(super) applied: u64,
-    /// Bytes of a log up to which a replica that has nothing is fed from it.
+    /// Log size up to which an empty replica is sent the log instead of a snapshot.
     pub(super) seed_log_bytes: u64,
 }
 
 impl GroupStorage {
-    /// Appends an entry, in place of those from its index on.
+    /// Appends an entry, replacing any entries from its index on.
     pub(super) fn append(&mut self, entry: LogEntry) {
         assert!(entry.index > self.mark_index, "an entry before the log's start was appended");
         assert!(entry.index <= self.last_index + 1, "a gap in the log was appended");
         if entry.index <= self.unreadable.get() {
             self.unreadable.set(0);
         }
+        // Truncate the conflicting suffix (Raft §5.3), in the cache and in the runs of terms.
         while self.cache.back().is_some_and(|e| e.index >= entry.index) {
             let dropped = self.cache.pop_back().expect("the loop saw an entry");
             self.cache_bytes -= dropped.data.len();
@@ -61,7 +62,7 @@ impl GroupStorage {
         self.cache.push_back(entry);
     }
 
-    /// The first of the entries in memory; they reach to the end of the log.
+    /// Index of the first cached entry. The cache always extends to the end of the log.
     fn cache_first(&self) -> u64 {
         self.last_index + 1 - self.cache.len() as u64
     }
@@ -71,14 +72,15 @@ impl GroupStorage {
         self.cache_first() <= index
     }
 
-    /// The last `len` entries, which are in memory, in two pieces.
+    /// The last `len` entries, which must be cached, as the two slices of the ring buffer.
     pub(super) fn newest(&self, len: usize) -> [&[LogEntry]; 2] {
         let (front, back) = self.cache.as_slices();
         let of_back = len.min(back.len());
         [&front[front.len() - (len - of_back)..], &back[back.len() - of_back..]]
     }
 
-    /// Puts entries that are in memory into `out`: at least one, and no more than `bytes_max`. Their data is not copied.
+    /// Appends cached entries to `out` without copying their data: at least one, and otherwise at most `bytes_max`
+    /// bytes.
     pub(super) fn share(&self, indexes: Range<u64>, bytes_max: u64, out: &mut Vec<LogEntry>) {
         let mut bytes = 0;
         for index in indexes {
@@ -92,7 +94,7 @@ impl GroupStorage {
         }
     }
 
-    /// Everything up to `applied` is. Drops the oldest applied entries from memory while it holds more than `bytes_max`.
+    /// Records the applied index, and drops the oldest applied entries while the cache exceeds `bytes_max`.
     pub(super) fn applied(&mut self, applied: u64, bytes_max: usize) {
         self.applied = applied;
         self.uncache(applied, bytes_max);
@@ -107,8 +109,10 @@ impl GroupStorage {
         }
     }
 
-    /// Everything up to `index` is in a snapshot. Returns what is in memory of that: many entries, to be freed elsewhere.
+    /// Moves the start of the log past `index`, which a snapshot covers. Returns the cached entries up to there, to be
+    /// freed on another thread.
     pub(super) fn compact(&mut self, index: u64, term: u64, membership: Membership) -> VecDeque<LogEntry> {
+        // A newer snapshot was installed while this one was being written.
         if index < self.mark_index {
             return VecDeque::new();
         }
@@ -126,7 +130,7 @@ impl GroupStorage {
         }
         (self.mark_index, self.mark_term) = (index, term);
         self.snapshot = Some((index, term, membership));
-        // Whom this one does not serve asks again.
+        // A follower for which this snapshot is not enough will ask again.
         self.snapshot_wanted.set(false);
         dropped
     }
@@ -141,19 +145,23 @@ impl GroupStorage {
         self.snapshot = Some((index, term, membership));
     }
 
-    /// Whether a follower that lacks the entries from `low` on is better off with a snapshot: it has nothing, and the log is
-    /// not tiny. How much it gets is then known beforehand, and sent at the rate of moves, while a log may hold much more than
-    /// the state, and leaves as fast as the link takes it. Not before something is applied: a snapshot would have nothing, and
-    /// the follower may be needed to commit.
+    /// Whether a follower that needs the entries from `low` on should get a snapshot instead: it is empty, and the log
+    /// is not tiny.
+    ///
+    /// A snapshot has a known size and is sent at the rate limit for moves. A log may be much larger than the state,
+    /// and is sent as fast as the link allows. Before anything is applied the log is always used: a snapshot would be
+    /// empty, and the follower may be needed to commit.
     fn seeds_by_snapshot(&self, low: u64) -> bool {
         low == 1 && self.applied > 0 && self.reader.bytes(self.group) > self.seed_log_bytes
     }
 }
 
 impl GroupStorage {
-    /// Entries from `low` on that are this replica's own business cannot be read. An error would make the crate panic: what it
-    /// wants to have applied are none for now. Where it gives no bound it looks for changes of the members before it
-    /// campaigns: one that it cannot see may be there.
+    /// Handles a failed read of entries that this replica itself needs, from `low` on. Returning an error would make
+    /// the crate panic.
+    ///
+    /// With a `bytes_max`, the crate wants entries to apply, and gets none for now. Without one, it is scanning for
+    /// membership changes before a campaign. It gets a placeholder change, since the unreadable entries may hold one.
     fn stop_applying(&self, low: u64, error: &str, bytes_max: Option<u64>) -> Vec<eraftpb::Entry> {
         if self.applied < low && self.stuck.replace(low) == 0 {
             let group = ringfort_wire::GroupId(self.group);
@@ -188,7 +196,7 @@ impl Storage for GroupStorage {
         if high > self.last_index + 1 {
             return Err(StorageError::Unavailable.into());
         }
-        // Asked for a follower: the crate turns to the snapshot.
+        // `can_async` means that the entries are for a follower. `Compacted` makes the crate send a snapshot instead.
         if context.can_async() && self.seeds_by_snapshot(low) {
             return Err(StorageError::Compacted.into());
         }
@@ -196,11 +204,12 @@ impl Storage for GroupStorage {
         let cache_first = self.cache_first();
         let mut out = Vec::new();
         let mut bytes = 0u64;
+        // Read the part before the cache from disk.
         if low < cache_first {
             let budget = bytes_max.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX);
             let read = match self.reader.read(self.group, low, high.min(cache_first), budget) {
                 Ok(read) => read,
-                // The crate turns to the snapshot for the follower whose entries these are.
+                // The entries are for a follower, so fall back to a snapshot.
                 Err(error) if context.can_async() => {
                     if self.unreadable.replace(low) != low {
                         tracing::error!(
@@ -218,6 +227,7 @@ impl Storage for GroupStorage {
             bytes = read.iter().map(|e| e.data.len() as u64).sum();
             out.extend(read.into_iter().map(to_raft));
         }
+        // Continue from the cache, unless the disk read stopped short of it.
         let next = low + out.len() as u64;
         if next >= cache_first {
             for entry in self.cache.iter().skip((next - cache_first) as usize).take((high - next) as usize) {
@@ -260,8 +270,8 @@ impl Storage for GroupStorage {
         Ok(self.last_index)
     }
 
-    /// Only a snapshot that knows its receiver serves: one from before it came would be refused. And it must have the
-    /// entries that could not be read: one that the receiver is beyond would not help it.
+    /// Returns the snapshot on disk if it suits replica `to`, and otherwise requests a new one. It must list `to` as a
+    /// member, or it would be refused, and must cover any unreadable entries, or it would not help.
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<eraftpb::Snapshot> {
         let index_min = request_index.max(self.unreadable.get()).max(1);
         let serves =

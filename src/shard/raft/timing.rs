@@ -3,11 +3,12 @@
 use super::{ELECTION_TICKS_MAX, ELECTION_TICKS_MIN, HEARTBEAT_TICKS, Raft};
 use raft::StateRole;
 
-/// Ticks without a word of the leader after which a follower is not calm any more.
+/// Ticks without a message from the leader after which a follower no longer counts as quiescent.
 const QUIESCENT_TICKS_MAX: usize = 5 * HEARTBEAT_TICKS;
 
 impl Raft {
-    /// Overrides the crate's random timeout; to be called after whatever may have drawn a new one.
+    /// Overrides the crate's random election timeout. Call it after anything that may have made the crate draw a new
+    /// one.
     pub(super) fn set_timeout(&mut self) {
         let (timeout, term) = self.timeout;
         if term == self.engine.term {
@@ -17,11 +18,11 @@ impl Raft {
         }
     }
 
-    /// Draws the timeout anew.
+    /// Draws the election timeout for the current term.
     ///
-    /// The time is drawn from (seed, replica, term) within the window of the replica's rank: windows do not overlap, so
-    /// that the first campaigner usually is the only one. One that cannot win holds nobody up: a pre-vote that is
-    /// asked for does not move the others' clocks.
+    /// It is derived from seed, replica and term, within the window of the replica's rank. The windows do not overlap,
+    /// so the first candidate is usually the only one. A candidate that cannot win delays nobody, because a pre-vote
+    /// request does not reset the others' timers.
     pub(super) fn draw_timeout(&mut self) {
         let mut key = [0u8; 24];
         key[..8].copy_from_slice(&self.seed.to_le_bytes());
@@ -38,15 +39,16 @@ impl Raft {
         self.engine.set_randomized_election_timeout(timeout);
     }
 
-    /// Takes another place in the order in which the voters campaign.
+    /// Sets this replica's position in the order in which voters campaign.
     pub fn set_rank(&mut self, rank: usize) {
         self.rank = rank;
         self.draw_timeout();
     }
 
-    /// Advances the clock by `ticks`. `is_beat`: a leader sends its heartbeats.
+    /// Advances the clock by `ticks`. A leader sends heartbeats if `is_beat` is set.
     pub fn tick(&mut self, ticks: u64, is_beat: bool) {
-        // Every campaign window starts after the silence, so that voters which restart together can elect at once.
+        // Every election timeout is longer than the silent period, so voters that restart together can elect a leader
+        // at once.
         self.silent_ticks = self.silent_ticks.saturating_sub(ticks as usize);
         self.is_waiting = false;
         if self.is_replaying {
@@ -57,10 +59,11 @@ impl Raft {
         }
         for _ in self.pass_quietly(ticks)..ticks {
             self.remember_active();
+            // A tick could start a campaign, which must not happen until the snapshot is durable.
             if self.installing.is_some() {
                 continue;
             }
-            // The crate's own heartbeats would come at other times.
+            // Discard the crate's own heartbeats: the worker decides when they are sent.
             let said = self.engine.msgs.len();
             self.engine.tick();
             if self.is_leader() {
@@ -71,13 +74,13 @@ impl Raft {
             self.engine.ping();
         }
         if self.is_stuck() {
-            // Refused while there is no leader, and until an entry of its term is here: asked again.
+            // The crate refuses this until there is a leader and an entry of its term is here, so ask on every tick.
             let _ = self.engine.request_snapshot();
         }
         self.set_timeout();
     }
 
-    /// Counts those of the next ticks at once in which only the crate's clock goes on; returns how many.
+    /// Skips, in one step, the next ticks in which only the crate's timer would advance. Returns how many it skipped.
     fn pass_quietly(&mut self, ticks: u64) -> u64 {
         let raft = &mut self.engine;
         if self.installing.is_some() {
@@ -87,14 +90,14 @@ impl Raft {
             StateRole::Leader => raft.election_timeout(),
             _ => raft.randomized_election_timeout(),
         };
-        // In the tick that reaches the timeout something happens.
+        // The tick that reaches the timeout has effects, so it cannot be skipped.
         let quiet = timeout.saturating_sub(raft.election_elapsed + 1).min(ticks as usize);
         raft.election_elapsed += quiet;
         quiet as u64
     }
 
-    /// Keeps who was heard of before the crate's check of the quorum forgets it. Without this every follower would look
-    /// dead from each check to the next heartbeat.
+    /// Saves which followers are active before the crate's quorum check resets that. Otherwise every follower would
+    /// look dead from each check until the next heartbeat.
     fn remember_active(&mut self) {
         let raft = &self.engine;
         if self.is_leader() && raft.election_elapsed + 1 >= raft.election_timeout() {
@@ -103,7 +106,7 @@ impl Raft {
         }
     }
 
-    /// Whether nothing is under way that the next ticks could matter for.
+    /// Whether the replica is idle, so that the next ticks do not matter.
     pub fn is_quiescent(&self) -> bool {
         let raft = &self.engine;
         let log = &raft.raft_log;

@@ -1,17 +1,17 @@
-//! A group's part in a [read of many partitions](ringfort_wire::many): under the lease and at once, or not at all.
+//! A group's part of a [bundle](ringfort_wire::many). The part is read at once under the lease, or not at all.
 
 use crate::clock::Now;
 use crate::shard::machine::ReadOutcome;
 use crate::shard::{Group, Machine};
 
-/// What became of a part.
+/// The result of trying to read one part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PartRead {
-    /// Its reply may leave if [`Group::finish_part`] agrees.
+    /// The reply may be sent if [`Group::finish_part`] agrees.
     Executed { term: u64, applied_index: u64 },
-    /// No read is executed now. That may change when the turn has applied what is committed.
+    /// The lease does not allow a read now. That may change once the turn has applied the committed entries.
     Uncovered,
-    /// It must be asked alone.
+    /// The part must be sent as a request of its own.
     Declined,
 }
 
@@ -26,14 +26,14 @@ impl Group {
             return PartRead::Uncovered;
         }
         let Machine::Partition(machine) = &self.machine else { return PartRead::Declined };
-        // Values of megabytes are not copied only to be thrown away.
+        // Check the size first, to avoid copying megabytes that would be thrown away.
         if room <= machine.value_bytes(body) {
             return PartRead::Declined;
         }
         let (start, lookups) = (out.len(), self.lookups());
         let now_ms = self.floor.time_ms(machine.log_time_ms(), now);
         let begun = machine.read_begin(now_ms, false, self.limits.turn_steps, body, out);
-        // The size of a bundle bounds its work. Left in the store, the steps would end the turn of the next write.
+        // Discard the step count, or it would be charged to the next write. A bundle's size already bounds its work.
         machine.store().take_spent();
         match begun {
             (ReadOutcome::Done, None) if out.len() - start <= room => {
@@ -47,7 +47,8 @@ impl Group {
         }
     }
 
-    /// Whether a part that was executed in `term` may be answered. `after` is taken after it was executed.
+    /// Whether a part that was executed in `term` may be answered. `after` must be read from the clock after the
+    /// execution.
     pub(crate) fn finish_part(&mut self, term: u64, after: Now) -> bool {
         let is_leader_in_term = self.raft.is_leader() && self.raft.term() == term;
         let is_covered = is_leader_in_term && self.lease.covers(term, after.boot_us);

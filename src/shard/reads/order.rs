@@ -4,8 +4,8 @@
 //! the same connection were executed meanwhile, the client could see a new value and then an old one. So the later read waits
 //! too. Other connections are not held up.
 //!
-//! On a proxy's link the later read also waits until the earlier reply has left. A small reply would pass a large one, and if
-//! the link broke then, the proxy would ask for the large one again and get a newer value.
+//! On a proxy's link, the later read also waits until the earlier reply has been sent. Otherwise a small reply could
+//! overtake a large one, and if the link then broke, the proxy would repeat the large read and get a newer value.
 
 use super::WaitingRead;
 use crate::shard::{Group, Machine, Origin, Ports};
@@ -13,7 +13,7 @@ use ringfort_session::hub::HUB_CLIENT;
 use ringfort_wire::request::connection_of;
 use std::collections::BTreeMap;
 
-/// A client's connection, as far as a replica can tell them apart.
+/// Identifies a client connection, as far as a replica can distinguish them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Connection {
     Proxy { link: u64, number: u16 },
@@ -21,7 +21,7 @@ pub(super) enum Connection {
 }
 
 impl Connection {
-    /// `None`: the reads of this origin have no order to keep.
+    /// The connection of `origin`; `None` if its reads need no ordering.
     pub(super) fn of(origin: Origin) -> Option<Self> {
         match origin {
             Origin::Link { link, id } => {
@@ -37,7 +37,7 @@ impl Connection {
 
 /// The connections that have waiting reads in one group, and whether those hold up later ones.
 ///
-/// It may name connections whose reads are gone. That only makes a read wait for the end of the turn.
+/// It may still list connections whose reads are gone, which only delays a read until the end of the turn.
 #[derive(Debug, Default)]
 pub(super) struct WaitingConnections(BTreeMap<Connection, bool>);
 
@@ -58,22 +58,23 @@ impl WaitingConnections {
 }
 
 impl Group {
-    /// Whether a read that has just come must wait for an earlier one of its connection.
+    /// Whether a newly arrived read must wait for an earlier one of its connection.
     #[inline]
     pub(crate) fn follows_earlier_read(&self, origin: Origin, ports: &impl Ports) -> bool {
         self.reads.is_waiting() && self.reads.connections.get(origin).is_some()
             || ports.has_delayed_read(self.id, origin)
     }
 
-    /// Whether a waiting read must stay behind an earlier one. The reads before it have been added to the connections.
+    /// Whether a waiting read must stay behind an earlier one. The reads ahead of it must already be registered in
+    /// `connections`.
     pub(super) fn is_held_by_earlier_read(&self, origin: Origin, ports: &impl Ports) -> bool {
         self.reads.connections.get(origin) == Some(true) || ports.has_delayed_read(self.id, origin)
     }
 
-    /// Whether a read that goes on waiting holds up the later ones of its connection.
+    /// Whether a read that keeps waiting holds up the later ones of its connection.
     ///
-    /// One that waits for a write of its session does not. Later reads wait for that write themselves, unless the proxy has
-    /// given it up; then the write may never come, and the proxy has sent this read again.
+    /// A read that waits for a write of its session does not. Later reads wait for that write themselves, unless the
+    /// proxy has given it up. In that case the write may never arrive, and the proxy has resent this read.
     pub(super) fn holds_later_reads(&self, read: &WaitingRead) -> bool {
         match &self.machine {
             Machine::Partition(machine) => machine.is_applied(read.session, read.seq),

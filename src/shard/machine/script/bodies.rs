@@ -1,4 +1,4 @@
-//! The scripts that a partition keeps. They are replicated state, so the bounds here change only with a feature level.
+//! The scripts that a partition stores. They are replicated state, so the limits here change only with a feature level.
 
 use ringfort_resp::ReplyWriter;
 use ringfort_script::{Pool, Script, Sha};
@@ -13,17 +13,17 @@ use std::sync::{Arc, Weak};
 const LOADED_BYTES_MAX: usize = 8 << 20;
 const COST_BYTES: usize = 256;
 
-/// Most scripts of EVAL, as in Valkey, and their bytes.
+/// Most scripts kept from EVAL, as in Valkey. The next constant limits their bytes.
 const EVALUATED_MAX: usize = 500;
 const EVALUATED_BYTES_MAX: usize = 2 << 20;
 
-/// Bytes of a text that weigh a step at each start, so that a turn compiles little more than 2 MiB.
+/// Bytes of script text charged as one step at each start, so that a turn compiles little more than 2 MiB.
 const BYTES_PER_STEP: usize = 16;
 
 const TOO_MANY: &str =
     "ERR the loaded scripts have reached 8 MiB; run SCRIPT FLUSH, and pass values as arguments";
 
-/// The digits of a SHA1, in lower case.
+/// The hex digits of a SHA1, in lower case.
 type Name = [u8; 40];
 
 /// A script's text. The partitions of a thread share it.
@@ -37,11 +37,11 @@ pub(super) struct Body {
     traits: Traits,
 }
 
-/// The bodies that a thread has made, by a fast hash of their text: an EVAL that was seen before needs no SHA1.
+/// A thread's script bodies, keyed by a fast hash of their text, so that a repeated EVAL needs no SHA1.
 #[derive(Default)]
 struct BodyCache {
     bodies: BTreeMap<u64, Weak<Body>>,
-    /// Their number at which those that are gone are removed.
+    /// Size of `bodies` at which dead entries are next removed.
     sweep_at: usize,
 }
 
@@ -73,7 +73,7 @@ impl Body {
         })
     }
 
-    /// What a start weighs towards the end of a turn: it copies the constants, and may have to compile the text again.
+    /// Steps charged to the turn for a start, which copies the constants and may have to recompile the text.
     pub(super) fn start_steps(&self) -> usize {
         self.text.len() / BYTES_PER_STEP
     }
@@ -92,18 +92,18 @@ impl Body {
     }
 }
 
-/// No body is both loaded and evaluated.
+/// A partition's scripts: those from SCRIPT LOAD, and a bounded cache of those from EVAL. None is in both.
 #[derive(Debug, Default)]
 pub(super) struct Bodies {
     loaded: BTreeMap<Name, Arc<Body>>,
     loaded_bytes: usize,
-    /// The one that was evaluated last comes first.
+    /// Scripts from EVAL, most recently used first.
     evaluated: VecDeque<Arc<Body>>,
     evaluated_bytes: usize,
 }
 
 impl Bodies {
-    /// The body of a name in either case, and whether it is loaded.
+    /// Finds a script by its SHA1, ignoring case. Also returns whether it came from SCRIPT LOAD.
     #[inline]
     pub(super) fn find(&self, name: &[u8]) -> Option<(&Body, bool)> {
         let mut name = Name::try_from(name).ok()?;
@@ -114,10 +114,10 @@ impl Bodies {
         }
     }
 
-    /// Keeps a body until it is flushed.
+    /// Stores a script until the next SCRIPT FLUSH.
     ///
     /// # Errors
-    /// There is no room; it is kept as one of EVAL.
+    /// There is no room. The script is then cached as if it came from EVAL.
     pub(super) fn load(&mut self, body: Arc<Body>) -> Result<(), &'static str> {
         if self.loaded.contains_key(&body.name) {
             return Ok(());
@@ -132,7 +132,7 @@ impl Bodies {
         Ok(())
     }
 
-    /// Keeps a body until others have pushed it out.
+    /// Caches a script from EVAL, evicting the least recently used ones if necessary.
     pub(super) fn record_evaluated(&mut self, body: Arc<Body>) {
         if self.loaded.contains_key(&body.name) {
             return;
@@ -154,7 +154,7 @@ impl Bodies {
         }
     }
 
-    /// Steps of work for a [search](Bodies::find) that fails: it passes all evaluated bodies.
+    /// Steps of work for a failed [search](Bodies::find), which scans all scripts from EVAL.
     pub(super) fn search_steps(&self) -> usize {
         4 + self.evaluated.len() / 8
     }
@@ -169,12 +169,13 @@ impl Bodies {
         }
     }
 
-    /// Their number and bytes.
+    /// The number of stored scripts, and their size in bytes.
     pub(super) fn size(&self) -> [u64; 2] {
         [self.loaded.len() + self.evaluated.len(), self.loaded_bytes + self.evaluated_bytes].map(|n| n as u64)
     }
 
-    /// Appends the loaded ones, then the evaluated ones from the oldest on: their count (4), and of each its length (4) and text.
+    /// Appends the loaded scripts, then those from EVAL, oldest first. Each list is a count (4 bytes), then each
+    /// script's length (4) and text.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&(self.loaded.len() as u32).to_le_bytes());
         self.loaded.values().for_each(|body| put_bytes(out, &body.text));

@@ -1,4 +1,4 @@
-//! `redis.call`: which commands a script may send, and their way to the store.
+//! `redis.call`: checks the commands that a script issues, and executes them on the store.
 
 use super::super::transaction::is_usage;
 use super::super::{COPYING_COMMANDS, OUT_OF_MEMORY, next_seed};
@@ -15,13 +15,14 @@ use ringfort_wire::{carried, level};
 /// collection is next to no work, but every snapshot has to write the copy.
 const GROWN_BYTES_PER_UNIT: u64 = 64;
 
-/// Bytes of a key whose slot is computed in a step.
+/// Key bytes charged as one step for computing the key's slot.
 const KEY_BYTES_PER_STEP: usize = 16;
 
-/// Most that one command is charged for its work, and for growth, so that the sum fits what the engine takes. It is a minute.
+/// Cap on one command's charge for work, and on its charge for growth, so that their sum fits a `u32`. About a minute
+/// of work.
 const CHARGE_MAX: u64 = u32::MAX as u64 / 2;
 
-/// Bytes of a reply that are copied in a step.
+/// Reply bytes charged as one step for copying.
 const REPLY_BYTES_PER_STEP: usize = 64;
 
 /// Most bytes that one run publishes; each message counts [`MESSAGE_BYTES`] more than its channel and payload.
@@ -41,10 +42,10 @@ const NO_PARTITION: &str = "CROSSSLOT A script sees only the partition of its ke
 const TOO_MANY_MESSAGES: &str = "ERR a script publishes at most 8 MiB; split it into several";
 const NO_USAGE: &str = "ERR OBJECT FREQ and IDLETIME are not known in a script that may write; use EVAL_RO";
 
-/// The keys, as a script may use them.
+/// A script's access to the store: mutable for a logged script, shared for a read.
 pub(super) enum Keyspace<'a> {
     Logged(&'a mut Store),
-    /// With the keys that were found past their expiry.
+    /// A read, with a list that collects the expired keys that it finds.
     Read(&'a Store, ReadContext, &'a mut Vec<ExpiredKey>),
 }
 
@@ -64,47 +65,49 @@ impl Keyspace<'_> {
     }
 }
 
-/// Why a command was not answered at once.
+/// Why a script's command was not answered at once.
 pub(super) enum Wait {
-    /// It takes long.
+    /// The command needs more turns.
     Task(Task),
-    /// It has used the slice up; this is its reply.
+    /// The command used up the slice. Holds its reply until the next one.
     Turn(Vec<u8>),
-    /// It has the script's first key, whose slot is of another partition. The run ends, whatever `pcall` it stands in.
+    /// The script's first key is in this slot, which belongs to another partition. The run ends, even inside `pcall`.
     Elsewhere(u16),
 }
 
-/// What the commands of one run have left behind.
+/// The state that a run's commands accumulate.
 pub(super) struct Calls {
-    /// Its seed is that of the last command, and its slot that of the first key.
+    /// Updated as the run proceeds: `seed` is that of the last command, and `slot` that of the first key.
     script_context: ScriptContext,
     database: u8,
     may_write: bool,
-    /// From then on full memory refuses nothing, so that no script stops half way.
+    /// Once set, full memory no longer refuses commands, so that the script does not stop halfway.
     has_written: bool,
     /// Logical bytes of the partition before the last command.
     bytes: u64,
     /// The work that the last command has done and is not charged for yet.
     work: usize,
     logged_lines: u8,
-    /// What travels in front of the reply, and what it counts as.
+    /// Published messages, encoded to travel in front of the reply.
     pub(super) published: Vec<u8>,
+    /// What those messages count towards [`PUBLISHED_BYTES_MAX`].
     published_bytes: usize,
     pub(super) wait: Option<Wait>,
 }
 
-/// The host of a run for one slice.
+/// The engine's [`Host`] for one slice of a run.
 pub(super) struct Slice<'a, 'k> {
     calls: &'a mut Calls,
     keyspace: &'a mut Keyspace<'k>,
-    /// Steps that commands may count, and have counted.
+    /// Steps that commands may spend in this slice.
     steps: usize,
+    /// Steps that commands have spent in this slice.
     pub(super) spent: usize,
-    /// Of the last command.
+    /// Units to charge for the last command.
     units: u64,
 }
 
-/// What is left of a command, or the error that refuses it.
+/// What a started command waits for, if anything, or the error that refuses it.
 type CallStart = Result<Option<Wait>, &'static str>;
 
 impl Calls {
@@ -123,7 +126,7 @@ impl Calls {
         }
     }
 
-    /// Of a slice.
+    /// Steps per slice.
     pub(super) fn steps(&self) -> usize {
         self.script_context.steps
     }
@@ -132,7 +135,7 @@ impl Calls {
         &self.script_context
     }
 
-    /// Does a slice of the command that the script waits for. Returns its reply and its charge when it has finished.
+    /// Runs one slice of the command that the script waits for. Returns its reply and its charge when it has finished.
     pub(super) fn resume_task(&mut self, store: &mut Store) -> Option<(Vec<u8>, u32)> {
         let Some(Wait::Task(task)) = &mut self.wait else { return None };
         // Other reads use the store between the slices of a read-only script, so each slice is measured by itself.
@@ -147,8 +150,8 @@ impl Calls {
         if let Some(Wait::Turn(reply)) = &self.wait { reply.len() } else { 0 }
     }
 
-    /// The charge for the work of a command that has finished. It is made in one piece, so that the budget is judged at the same
-    /// point on every replica, wherever the command has paused.
+    /// Takes the charge for a finished command's work. It is charged in one piece, so that every replica checks the
+    /// budget at the same point, wherever the command paused.
     #[inline]
     fn take_charge(&mut self) -> u64 {
         let work = std::mem::take(&mut self.work) as u64;
@@ -159,7 +162,7 @@ impl Calls {
         Slice { calls: self, keyspace, steps, spent: 0, units: 0 }
     }
 
-    /// The row of a command. One of a later level is unknown, as it is to a replica of an earlier version.
+    /// Looks up a command's spec. A command of a later feature level is unknown, as it would be to an older replica.
     #[inline]
     fn look_up(&self, words: &[&[u8]]) -> Option<&'static CommandSpec> {
         let spec = match *words.first()? {
@@ -173,7 +176,7 @@ impl Calls {
         (spec.feature_level <= self.script_context.level).then_some(spec)
     }
 
-    /// Checks a write.
+    /// Checks whether the script may execute a write command now.
     fn admit(&self, spec: &CommandSpec, store: &Store) -> Result<(), &'static str> {
         let was_full =
             || self.script_context.is_full || store.is_overfull() && COPYING_COMMANDS.contains(&spec.command);
@@ -186,7 +189,7 @@ impl Calls {
         }
     }
 
-    /// Executes a command of a connection. Only those are allowed whose reply is the same on every replica.
+    /// Executes a connection-level command. Only commands whose reply is the same on every replica are allowed.
     fn execute_connection_command(
         &mut self,
         command: Command,
@@ -248,6 +251,7 @@ impl Host for Slice<'_, '_> {
         if self.spent <= self.steps {
             return Answered::Now;
         }
+        // The slice is used up. Hold the reply back, which suspends the script until the next turn.
         self.calls.wait = Some(Wait::Turn(writer.split_off(start)));
         Answered::Later
     }
@@ -307,6 +311,7 @@ impl Slice<'_, '_> {
             }
             _ => return Err(NOT_ALLOWED),
         }
+        // All keys must share one slot. A script that was given no keys adopts the slot of its first one.
         for key in spec.keys_among(words.len(), |i| words[i]) {
             let slot = slot_of(words[key]).0;
             calls.work += words[key].len() / KEY_BYTES_PER_STEP;
@@ -319,7 +324,7 @@ impl Slice<'_, '_> {
                 None => return Ok(Some(Wait::Elsewhere(slot))),
             }
         }
-        // Growth is charged with the next command, since a long one has not ended when it returns.
+        // Charge the previous command's growth now, since a long command is unfinished when it returns.
         let grown =
             store.logical_bytes().saturating_sub(std::mem::replace(&mut calls.bytes, store.logical_bytes()));
         self.units = match grown / GROWN_BYTES_PER_UNIT {
@@ -358,7 +363,8 @@ impl Slice<'_, '_> {
             Keyspace::Read(store, context, expired) => {
                 let known = expired.len();
                 let mut begun = store.read_begin_in(database, context, command, args, reply, expired);
-                // The script goes on without them, to find the others too.
+                // Repeat the command with the expired keys hidden, so that the script continues and finds any others
+                // too.
                 if known < expired.len() {
                     let hiding = ReadContext { is_replica: true, ..*context };
                     begun = store.read_begin_in(database, &hiding, command, args, reply, expired);
@@ -373,7 +379,7 @@ impl Slice<'_, '_> {
         }
     }
 
-    /// SCAN, with cursor 0 at both ends of the partition.
+    /// SCAN within the partition: cursor 0 stands for both its start and its end.
     #[cold]
     fn scan(&mut self, args: &[&[u8]], reply: &mut ReplyWriter<'_>) {
         let store = self.keyspace.store();

@@ -15,7 +15,7 @@ const REMEMBERED_MS: u64 = 60_000;
 /// Most scripts that are remembered; one more replaces the oldest.
 const REMEMBERED_MAX: usize = 16;
 
-/// What identifies a script or function: a hash of its code, and of a function's name. Corrected code starts afresh.
+/// Identifies a script or function by a hash of its code, and of a function's name. Corrected code gets a new id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ScriptId(pub(super) u64);
 
@@ -58,7 +58,7 @@ impl Exhausted {
         self.0.push_back(Exhaustion { script, at_ms: now_ms });
     }
 
-    /// Appends their count (1), and of each script its id (8) and the time of its run (8).
+    /// Appends the count (1 byte), then each script's id (8) and the time of its run (8).
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.push(self.0.len() as u8);
         for Exhaustion { script, at_ms } in &self.0 {

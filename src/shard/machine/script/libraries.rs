@@ -1,7 +1,9 @@
-//! A partition's copy of one version of the cluster's libraries. Replicas have different maps, so only this copy is run.
+//! A partition's copy of one version of the cluster's function libraries. Only this copy is run, because replicas may
+//! have different maps.
 //!
-//! In a snapshot and in `FunctionKeep`: version (8), count (4), and of each library its name, its code, the count of its functions
-//! (4), and of each of those its name and flags (1). Texts follow their length (4). An empty code stands for the one that is kept.
+//! The encoding, in snapshots and in `FunctionKeep`, is the version (8 bytes) and a count of libraries (4). Each
+//! library has its name, its code and a count of functions (4), and each function its name and flags (1). Strings are
+//! prefixed with their length (4). Empty code means that the library's code is unchanged.
 
 use super::bodies::Body;
 use super::exhausted::ScriptId;
@@ -55,7 +57,7 @@ impl Libraries {
         );
     }
 
-    /// Reads the version that follows this one.
+    /// Decodes a later version, taking unchanged code from `self`.
     pub(super) fn decode_next(&self, r: &mut Reader<'_>) -> Result<Self, WireError> {
         let mut next = Self { version: r.u64()?, ..Self::default() };
         for _ in 0..r.u32()? {
@@ -73,7 +75,8 @@ impl Libraries {
         Ok(next)
     }
 
-    /// Applies `FunctionKeep`. The version never goes back: a new leader may have an older map than the last one had.
+    /// Applies `FunctionKeep`. An older version is ignored, since a new leader may have an older map than its
+    /// predecessor.
     pub(super) fn keep(&mut self, bytes: &[u8]) {
         if let Ok(next) = self.decode_next(&mut Reader::new(bytes, "libraries"))
             && self.version < next.version
@@ -82,7 +85,7 @@ impl Libraries {
         }
     }
 
-    /// Finds a function by its name, in either case.
+    /// Finds a function by name, ignoring case.
     pub(super) fn find(&self, name: &[u8]) -> Result<FoundFunction<'_>, &'static str> {
         let found = self.by_name.values().find_map(|(body, functions)| {
             let function = functions.iter().find(|function| function.name.eq_ignore_ascii_case(name))?;
@@ -103,7 +106,8 @@ impl FoundFunction<'_> {
         ScriptId(twox_hash::XxHash3_64::oneshot_with_seed(self.body.hash, &self.function.name))
     }
 
-    /// Returns an engine that stands at the start of the function, and its flags. `name` is spelled as the client sent it.
+    /// Returns an engine that is ready to run the function, and the function's flags. `name` is spelled as the client
+    /// sent it.
     pub(super) fn start(
         self,
         name: &[u8],
@@ -114,7 +118,7 @@ impl FoundFunction<'_> {
         let Self { body, function } = self;
         let (library, mut engine) = (body.compiled_library()?, Pool::local(Pool::take));
         let started = engine.start_function(&library, name, input, limits);
-        // The library's own code has run, without a pause.
+        // Charge for the library's top-level code, which has just run without pausing.
         store.count_spent(body.start_steps() + engine.units_used() as usize);
         match started {
             Ok(()) => Ok((engine, Flags::from_bits(function.flags))),

@@ -11,35 +11,36 @@ use ringfort_wire::{carried, level};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
-/// Work of up to so many slices is done at once.
+/// Number of slices that a script runs before it is first suspended.
 const SLICES_AT_ONCE: usize = 16;
 
 /// A run that holds more bytes is suspended after its present slice. The worker can bound only the memory of suspended runs, and
 /// the first slices of a script in each of its partitions would otherwise add up to hundreds of megabytes.
 const BYTES_AT_ONCE: usize = 512 << 10;
 
-/// What a run weighs towards the end of a turn beside its units, each of which is about a step.
+/// Steps charged to the turn for each run, in addition to its units, which count as one step each.
 const RUN_STEPS: usize = 16;
 
-/// Follows the error of a script that has exhausted a reduced budget.
+/// Appended to the error of a script that has exhausted a reduced budget.
 const REDUCED: &str = " It has 1/64 of script-units for a minute after it has used them all; a change of the setting ends that.";
 
-/// Most words of a command that FUNCTION STATS shows, and bytes of each: as in the slow log.
+/// Most words of a command that FUNCTION STATS shows, and most bytes per word. The same limits as in the slow log.
 const SHOWN_WORDS: usize = 32;
 const SHOWN_BYTES: usize = 128;
 
-/// A script that needs more turns, as its replica sees it.
+/// The status of a suspended script.
 #[derive(Debug)]
 pub(crate) struct Running {
-    /// Its SHA1, or the function's name.
+    /// The script's SHA1, or the function's name.
     pub(crate) name: String,
     pub(crate) is_function: bool,
-    /// The beginning of its command.
+    /// The first words of the command, truncated.
     pub(crate) command: Vec<Vec<u8>>,
-    /// Whether other replicas run it too. They stand at other instructions, so it cannot be killed.
+    /// Whether other replicas run the script too. If so it cannot be killed, since each would stop at a different
+    /// instruction.
     pub(crate) is_logged: bool,
     pub(crate) is_killed: AtomicBool,
-    /// Counted by the replica's ticks.
+    /// How long the script has run, counted in the replica's ticks.
     pub(crate) age_ms: AtomicU64,
     /// Memory that the run held at the end of its last slice.
     pub(crate) bytes: AtomicUsize,
@@ -56,7 +57,7 @@ impl Run {
         Self { engine, grant, calls }
     }
 
-    /// Does the first slices; returns whether the reply is written.
+    /// Runs the first slices. Returns whether the script has finished and written its reply.
     #[inline]
     pub(super) fn run_first_slices(&mut self, keyspace: &mut Keyspace<'_>, out: &mut Vec<u8>) -> bool {
         self.resume(keyspace, self.calls.steps().saturating_mul(SLICES_AT_ONCE), out)
@@ -78,12 +79,13 @@ impl Run {
         let spent =
             spent_before + slice.spent + self.engine.units_used().saturating_sub(units_before) as usize;
         keyspace.store().count_spent(RUN_STEPS + spent);
+        // The script's first key belongs to another partition. Nothing is written yet, so it can run again there.
         if let Some(Wait::Elsewhere(slot)) = self.calls.wait {
             ReplyWriter::new(out, Protocol::Resp2).error(&format!("{ELSEWHERE}{slot}"));
             return true;
         }
         if step == Step::Done {
-            // The script's own error must not pass for that one: it would run again.
+            // Alter a script's own error if it looks like that redirection, or the script would be run again.
             if elsewhere(&out[start..]).is_some() {
                 out.insert(out.len() - "\r\n".len(), b'.');
             }
@@ -96,7 +98,7 @@ impl Run {
         step == Step::Done
     }
 
-    /// Follows the reply.
+    /// Accounts for a finished run, and returns its engine to the pool.
     #[inline]
     pub(super) fn end(self, scripts: &Scripts, is_logged: bool) {
         let (state, script_context) = (&mut *scripts.0.lock(), self.calls.script_context());
@@ -112,7 +114,7 @@ impl Run {
         Pool::local(|pool| pool.give_back(self.engine));
     }
 
-    /// Leaves the rest to later turns. `read`: it is no command of the log.
+    /// Turns the rest of the run into a task. `read` is `None` for a logged script.
     #[cold]
     pub(super) fn into_task(
         self,
@@ -124,7 +126,8 @@ impl Run {
         running.bytes.store(self.bytes(), Relaxed);
         let (steps, mut run) = (self.calls.steps(), Some(self));
         Task::from_slices(steps, move |store| {
-            // Not before: a read that finds no place is dropped, while another one runs.
+            // Register only once the task runs: a read that gets no permit is dropped, and must not displace the
+            // running script.
             scripts.0.lock().running = Arc::downgrade(&running);
             let suspended = run.as_mut()?;
             let reply = suspended.resume_task(store, read, &running);
@@ -151,6 +154,7 @@ impl Run {
             self.engine.kill("ERR Script killed by user with SCRIPT KILL...", &mut out);
             return Some(out);
         }
+        // Give the script the reply to the command on which it was suspended.
         match &self.calls.wait {
             Some(Wait::Task(_)) => {
                 let (reply, charge) = self.calls.resume_task(store)?;
