@@ -1,4 +1,4 @@
-//! The proxy's shell over real sockets, in front of a node that is a few threads of the test.
+//! Tests the proxy's shell over real sockets, against a fake node that runs on threads of the test.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 /// How long anything may take before the test fails.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// How long a node takes to change the map: longer than it may take to greet.
+/// How long the fake node takes to change the map. This is longer than the timeout of a handshake.
 const SLOW_CHANGE: Duration = Duration::from_millis(1200);
 const NODE_WORKERS: u16 = 2;
 
@@ -40,13 +40,13 @@ struct Data {
     next_session: u64,
 }
 
-/// A node whose only replica of everything it is; requests arrive in frames on loopback.
+/// A fake node on loopback that holds the only replica of every partition.
 struct Node {
     id: &'static str,
-    /// Of its map.
+    /// The epoch of its map.
     epoch: u64,
     addr: SocketAddr,
-    /// Connections end after so many requests each; 0 = never.
+    /// Each connection is closed after this many requests; 0 = never.
     requests_per_connection: AtomicU64,
     /// Requests are read but not answered.
     is_silent: AtomicBool,
@@ -54,7 +54,7 @@ struct Node {
     moved: OnceLock<Moved>,
 }
 
-/// All partitions have left a node, which turns requests away faster than it answers with the new map.
+/// The state of a node that has lost all its partitions, and rejects requests faster than it serves the new map.
 struct Moved {
     map: ClusterMap,
     refusals: Mutex<u64>,
@@ -68,7 +68,7 @@ impl Moved {
         Status::NotHere(self.map.epoch)
     }
 
-    /// A second refusal shows that the proxy has read the first.
+    /// Returns the new map after two more refusals. The second shows that the proxy has read the first.
     fn late_map(&self) -> ClusterMap {
         let refusals = self.refusals.lock().unwrap();
         let enough = *refusals + 2;
@@ -187,7 +187,7 @@ impl Node {
                         if self.is_silent.load(Ordering::Relaxed) {
                             continue;
                         }
-                        // The last request before the cut is executed, its reply lost.
+                        // The last request before the disconnect is executed, but its reply is lost.
                         let status = match self.moved.get() {
                             Some(moved) => Err(moved.refuse()),
                             None => data.serve(&request),
@@ -305,7 +305,7 @@ fn proxy(node: &Node) -> Running {
     running
 }
 
-/// Both workers have a map: two connections in turn ask for a key until they get one.
+/// Waits until both workers have a map. Connections go to the workers round-robin, so two cover both.
 fn wait_until_ready(running: &Running) {
     for _ in 0..2 {
         let mut client = Client::connect(running);
@@ -437,7 +437,7 @@ fn one_connection_too_many_is_told_so() {
     assert_eq!(second.receive_all(), "-ERR max number of clients reached\r\n");
     assert_eq!(first.ask("QUIT\r\n"), "+OK\r\n");
     assert_eq!(first.receive_all(), "");
-    // The place is free again as soon as the worker noticed.
+    // The connection permit is free again as soon as the worker has noticed the close.
     while !Client::connect(&running).ask("PING\r\n").starts_with("+PONG") {}
     running.stop();
 }
@@ -506,7 +506,7 @@ fn a_stop_answers_all_that_was_read_and_executes_nothing_else() {
     let listen = running.addr();
     let stopping = std::thread::spawn(move || running.stop());
     assert_eq!(idle.receive_all(), "");
-    // Another proxy takes the port while this one still has somebody to answer.
+    // Another proxy can take the port while this one is still answering a client.
     let next = loop {
         match start(ProxyOptions { listen, ..options(node.addr) }) {
             Ok(next) => break next,
@@ -520,7 +520,7 @@ fn a_stop_answers_all_that_was_read_and_executes_nothing_else() {
     for n in 1..=node.number("n") {
         expected += &format!(":{n}\r\n${}\r\n{value}\r\n", value.len());
     }
-    // Between the two commands of a pair input may end.
+    // The input may have ended between the two commands of a pair.
     let is_answered = replies == expected
         || Some(replies.as_str()) == expected.strip_suffix(&format!("${}\r\n{value}\r\n", value.len()));
     assert!(is_answered, "{} bytes of replies, {} were expected", replies.len(), expected.len());
@@ -548,11 +548,11 @@ fn a_new_map_arrives_while_requests_keep_calling_for_it() {
     assert_eq!((old.number("a"), new.number("a")), (0, 1));
 }
 
-/// As a node that is cut off from the others: it answers, and has nothing newer.
+/// A node that is isolated from the others still answers, but never has a newer map.
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the deadline of a test with real threads")]
 fn a_node_without_news_is_not_the_only_one_asked_for_maps() {
-    // Each of the proxy's two workers sends it on by one node at its start.
+    // At startup, each of the proxy's two workers makes the map fetcher skip one node.
     let nodes = [Node::start(), Node::start(), Node::start(), Node::start_as("n2", 4)];
     let seeds = nodes.iter().map(|node| node.addr.to_string()).collect();
     let running = start(ProxyOptions { seeds, workers: 2, ..options(nodes[0].addr) }).unwrap();

@@ -1,4 +1,5 @@
-//! Random clients of a core that sends back what it gets. No timer asks for turns, so a lost wake ends at the deadline.
+//! Tests the sockets with random clients of an echo core. No timer requests turns, so a lost wakeup makes the test time
+//! out.
 
 use super::*;
 use crate::stream::ClientSocket;
@@ -10,12 +11,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinSet, LocalSet, yield_now};
 
-/// Output from which on a client is not read.
+/// The size of pending output at which a client is no longer read.
 const PAUSE_BYTES: usize = 20_000;
 
 #[derive(Default)]
 struct Echo {
-    /// Output, and whether the input has ended.
+    /// Each client's output, and whether its input has ended.
     clients: Slab<(Vec<u8>, bool)>,
     touched: Vec<u64>,
 }
@@ -71,7 +72,8 @@ impl Sessions for Echo {
     }
 }
 
-/// Writes in random pieces and closes its side. It begins to read late; one in four goes away then.
+/// A client that writes in random pieces and shuts down its side. It starts reading late, and one in four disconnects
+/// instead.
 async fn talk(mut stream: TcpStream, mut random: Random) {
     let mut below = |end: u64| (random.next() % end) as usize;
     let (piece, pieces) = [(50, 60), (15_000, 40), (200_000, 3)][below(3)];
@@ -102,7 +104,7 @@ async fn talk(mut stream: TcpStream, mut random: Random) {
     }
 }
 
-/// Two waves, so that places are used again.
+/// Runs two waves of clients, so that slab indices are reused.
 async fn crowd(sockets: Rc<Sockets<Echo>>, mut random: Random) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     for count in [150, 20] {

@@ -113,7 +113,7 @@ fn echo_server(tls: Arc<Tls>) -> SocketAddr {
     address
 }
 
-/// As a shell serves a client, with at most 1 MiB kept.
+/// Echoes a client's bytes the way a shell serves it, buffering at most 1 MiB.
 async fn echo(socket: ClientSocket) -> std::io::Result<()> {
     assert!(socket.is_tls());
     let stream = ClientStream::new(socket)?;
@@ -163,7 +163,7 @@ fn every_byte_passes_in_order_in_both_versions() {
         let mut random = Random::new(seed);
         for size in [1, 2, 100, 16_384, 16_385, 65_536, 300_000, 5_000_000] {
             let sent: Vec<u8> = (0..size).map(|_| random.next() as u8).collect();
-            // Pieces of a record, so that reads end within records.
+            // Send chunks of random size, so that reads end in the middle of records.
             let mut received = Vec::new();
             for chunk in sent.chunks(1 + (random.next() % 400_000) as usize) {
                 client.write_all(chunk).unwrap();
@@ -173,7 +173,7 @@ fn every_byte_passes_in_order_in_both_versions() {
             }
             assert!(sent == received, "{version:?}: {size} bytes came back changed");
         }
-        // Its farewell is answered by one.
+        // The server answers `close_notify` with its own.
         client.conn.send_close_notify();
         client.flush().unwrap();
         assert_eq!(client.read(&mut [0; 1]).unwrap(), 0);
@@ -186,7 +186,7 @@ fn a_client_that_does_not_read_gets_everything_later() {
     let address = echo_server(load(&authority, AuthClients::No));
     let mut client = connect(address, authority.client(&[&version::TLS13], false), "localhost");
     ping(&mut client).unwrap();
-    // More than the system's buffers hold, and less than with the server's own: it does not have to be read to be taken.
+    // More than the socket buffers hold, but within the server's own buffer, so the write finishes without reading.
     let sent: Vec<u8> = (0..900_000_u32).map(|i| (i / 4) as u8).collect();
     client.write_all(&sent).unwrap();
     let mut received = vec![0; sent.len()];
@@ -218,7 +218,7 @@ fn the_end_does_not_wait_for_a_client_that_does_not_read() {
         };
         let stream = ClientStream::new(socket).unwrap();
         let piece = vec![0; 64 << 10];
-        // The system makes more room for a while.
+        // Keep writing until the kernel stops making room.
         let writable = || tokio::time::timeout(Duration::from_millis(200), stream.ready(false, true));
         while writable().await.is_ok() {
             while stream.try_write(&piece).is_ok() {}
@@ -245,7 +245,7 @@ fn clients_are_asked_for_certificates_as_told() {
             assert_eq!(outcome(authority.client(&[version], true)), with_right, "{auth:?} {version:?}");
             let mut wrong = other_authority.client(&[version], true);
             let own = authority.client(&[version], false);
-            // It trusts the server, and shows a certificate of its own authority.
+            // This client trusts the server, but presents a certificate from another authority.
             wrong.dangerous().set_certificate_verifier(verifier_of(&own, &authority));
             assert_eq!(outcome(wrong), with_wrong, "{auth:?} {version:?}");
         }
@@ -279,7 +279,7 @@ fn stalled_and_broken_handshakes_hold_nobody_up() {
     let address = echo_server(load(&authority, AuthClients::No));
     let mut stalled: Vec<TcpStream> = (0..HANDSHAKES_MAX + 20).map(|_| tcp(address)).collect();
     for (i, tcp) in stalled.iter_mut().enumerate() {
-        // Half of a first record from some, nothing from others. The oldest may be cut already.
+        // Some send part of a first record, others nothing. The oldest may be disconnected already.
         let _ = if i % 2 == 0 { tcp.write_all(&[0x16, 3, 1, 2]) } else { Ok(()) };
     }
     let mut broken = tcp(address);
@@ -289,7 +289,7 @@ fn stalled_and_broken_handshakes_hold_nobody_up() {
     assert_eq!(alert.first(), Some(&0x15), "an alert says what was wrong: {alert:?}");
     ping(&mut connect(address, authority.client(&[&version::TLS13], false), "localhost")).unwrap();
     let mut oldest = Vec::new();
-    // Bytes that were not read turn the end into a reset.
+    // If the server had unread bytes, the close arrives as a reset.
     let end = stalled[0].read_to_end(&mut oldest);
     assert!(end.is_ok() || end.is_err_and(|e| e.kind() == std::io::ErrorKind::ConnectionReset));
     assert_eq!(oldest, b"");
@@ -316,7 +316,7 @@ fn a_changed_certificate_is_used_and_a_broken_one_is_not() {
     eventually(|| {
         let serves = |name| ping(&mut connect(address, config(), name)).is_ok();
         let is_again = serves("again");
-        // Until the next right pair is read, the one before serves. It may be read between two looks.
+        // The previous pair serves until the new one is loaded, which may happen between two checks.
         assert!(is_again || serves("renewed") || serves("again"));
         is_again
     });

@@ -1,8 +1,8 @@
-//! A proxy worker against a model of the nodes, under a virtual clock and a seeded scheduler.
+//! Tests a proxy worker against a model of the nodes, with a virtual clock and a seeded scheduler.
 //!
-//! The model of a partition is what consensus promises: one state, a leader that may change or be absent, sessions that
-//! execute `seq = last + 1` only. Links are FIFO while they last. Every APPEND writes a token of its own, so that the model
-//! sees what was executed how often; GET shows all tokens.
+//! A partition is modelled by what consensus guarantees: a single state, a leader that may change or be absent, and
+//! sessions that execute only `seq = last + 1`. Links are FIFO until they break. Every APPEND writes a unique token, so
+//! the model can count how often it was executed, and GET shows all tokens.
 
 mod changes;
 mod chaos;
@@ -26,31 +26,31 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 const DEADLINE_US: u64 = 5_000_000;
 const PARTITIONS: u16 = 16;
-/// A key of the partition that the tests of single paths look at.
+/// A key in the partition that the single-scenario tests use.
 const KEY: &str = "k1";
 
-/// How often things go wrong: once in so many times, 0 = never.
+/// The rates of faults. Each field is n for a chance of one in n, or 0 for never.
 #[derive(Debug, Clone, Copy, Default)]
 struct Chaos {
     /// Per step: a leader changes.
     leader: u64,
-    /// Per step: a link is cut.
+    /// Per step: a link breaks.
     link: u64,
-    /// Per write: the leader says Busy.
+    /// Per write: the leader replies `Busy`.
     busy: u64,
-    /// Per write: it says Retry, having executed it or not.
+    /// Per write: the leader executes it, but replies `Retry`.
     retry: u64,
     /// Per write: all sessions of the partition are forgotten.
     forget: u64,
-    /// Per write: it is refused for good.
+    /// Per write: the leader replies `Refused`.
     refuse: u64,
-    /// Per reply: it comes twice.
+    /// Per reply: the reply is duplicated.
     twice: u64,
     /// Per step: a partition's disk is full for up to 1 s.
     full: u64,
-    /// Per message: it takes up to 200 ms, and what is behind it too.
+    /// Per message: it is delayed by up to 200 ms, along with the messages behind it.
     slow: u64,
-    /// Per step: a node pauses for up to 3 s, its links open.
+    /// Per step: a node pauses for up to 3 s, and its links stay open.
     pause: u64,
 }
 
@@ -63,13 +63,13 @@ struct Session {
 #[derive(Default)]
 struct Group {
     leader: Option<usize>,
-    /// Until then its leader takes no writes.
+    /// The leader refuses writes until this time.
     full_until_us: u64,
-    /// Whether its leader answers nothing.
+    /// Whether the leader never answers.
     is_stuck: bool,
-    /// Whether those who do not lead never know who does.
+    /// Whether followers never know who the leader is.
     is_hidden: bool,
-    /// When the newest write is committed: in order.
+    /// The commit time of the newest write, which keeps commits in order.
     commit_us: u64,
     sessions: BTreeMap<u64, Session>,
     next_session: u64,
@@ -78,10 +78,10 @@ struct Group {
 
 #[derive(Default)]
 struct LinkModel {
-    /// Grows with each connection; what belongs to an older one never arrives.
+    /// Incremented when the link breaks. Messages of an older connection never arrive.
     connection: u64,
     is_up: bool,
-    /// Arrival time of the newest message, each way: FIFO.
+    /// The arrival time of the newest message in each direction, which keeps the link FIFO.
     to_node_us: u64,
     to_proxy_us: u64,
     unanswered: usize,
@@ -93,7 +93,7 @@ enum Event {
         connection: u64,
         body: Vec<u8>,
     },
-    /// The write is in the log of a quorum, if the leader is still the one that took it.
+    /// A write is committed. If its leader has been deposed meanwhile, it may be lost instead.
     Commit {
         link: LinkId,
         connection: u64,
@@ -123,7 +123,7 @@ enum Asked {
 struct ClientModel {
     id: ClientId,
     asked: VecDeque<(Asked, u64)>,
-    /// Everything asked, with its reply.
+    /// Every answered command, with its reply.
     history: Vec<(Asked, Vec<u8>)>,
     received: Vec<u8>,
 }
@@ -197,7 +197,7 @@ impl Sim {
         self.events.insert((time_us, self.next_event), event);
     }
 
-    /// Connects the links that the proxy wants and that are not there.
+    /// Starts connecting the links that the proxy wants and that do not exist yet.
     fn connect(&mut self) {
         for wanted in self.proxy.wanted_links() {
             if let Entry::Vacant(permit) = self.links.entry(wanted.link) {
@@ -239,7 +239,7 @@ impl Sim {
         if self.happens(self.chaos.pause) {
             let node = self.random.below(3) as usize;
             self.paused_until_us[node] = self.now_us + self.random.below(3_000_000);
-            // The others elect new leaders meanwhile.
+            // The other nodes elect new leaders during the pause.
             for p in 0..PARTITIONS {
                 if self.groups[usize::from(p)].leader == Some(node) {
                     self.groups[usize::from(p)].leader = None;
@@ -281,7 +281,7 @@ impl Sim {
                 if self.links[&link].connection == connection {
                     let paused_until_us = self.paused_until_us[link.node];
                     if self.now_us < paused_until_us {
-                        // FIFO: what comes later was put behind it by its arrival time, so move them all alike.
+                        // Later requests are postponed to the same time in their order of arrival, so FIFO holds.
                         self.at(paused_until_us, Event::Request { link, connection, body });
                     } else {
                         self.serve(link, connection, body);
@@ -294,7 +294,7 @@ impl Sim {
                 let is_leader = self.groups[p].leader == Some(link.node);
                 let is_deposed = !is_leader && self.random.one_in(2);
                 let is_retry = !is_leader || self.happens(self.chaos.retry);
-                // Lost with the leader's office, or executed: who asked for it does not know.
+                // After a change of leader the write is either lost or executed, and the proxy cannot tell which.
                 let answer = if is_deposed { Err(Status::Retry) } else { self.execute(p, &request) };
                 if self.links[&link].connection == connection {
                     let status = match &answer {
@@ -337,7 +337,7 @@ impl Sim {
         }
     }
 
-    /// What a node does with a request.
+    /// Handles a request as a node would.
     fn serve(&mut self, link: LinkId, connection: u64, body: Vec<u8>) {
         let request = Request::decode(&body).unwrap();
         let p = usize::from(request.partition.0);
@@ -378,7 +378,7 @@ impl Sim {
         }
         let applied = self.groups[p].sessions.get(&request.session).map(|session| session.last);
         if applied.is_some_and(|last| last < request.seq) {
-            // It waits for its write.
+            // The read waits until the write that it must see is applied.
             return self.at(self.now_us + 100, Event::Request { link, connection, body });
         }
         let reply = self.run(p, request.command);
@@ -401,8 +401,8 @@ impl Sim {
         if request.seq <= session.last {
             return match session.replies.get(&request.seq) {
                 Some(reply) => Ok(reply.clone()),
-                // A copy from an earlier round that was long under way: its reply is known and forgotten. Whatever the
-                // node says to it must do no harm.
+                // A delayed copy from an earlier round, whose reply is already acknowledged and dropped. No answer to
+                // it may do harm.
                 None if request.seq.is_multiple_of(2) => Err(Status::NoSession),
                 None => Err(Status::Refused(b"-ERR an old copy\r\n")),
             };
@@ -474,7 +474,7 @@ impl Sim {
         out
     }
 
-    /// Lets a client ask for something.
+    /// Sends a random command from a client.
     fn ask(&mut self, client: usize) {
         let key = |random: &mut Random| format!("k{}", random.below(12));
         let asked = match self.random.below(10) {
@@ -503,7 +503,7 @@ impl Sim {
         self.proxy.client_data(model.id, format!("{}\r\n", words.join(" ")).as_bytes());
     }
 
-    /// Runs the proxy's turn and moves what it gives out.
+    /// Runs a turn of the proxy, and delivers its output to the modelled nodes and clients.
     fn turn(&mut self) {
         self.proxy.turn(self.now_us);
         self.proxy.check_invariants();
@@ -541,14 +541,14 @@ impl Sim {
         }
     }
 
-    /// Handles events up to a time.
+    /// Handles all events up to `end_us`.
     fn run_until(&mut self, end_us: u64) {
         loop {
             self.turn();
             match self.events.first_key_value() {
                 Some(((at, _), _)) if *at <= end_us => {
                     self.now_us = self.now_us.max(*at);
-                    // What is due together comes together, as a shell reads all ready sockets before a turn.
+                    // Deliver all due events before the next turn, as the shell reads all ready sockets first.
                     while let Some(entry) = self.events.first_entry()
                         && entry.key().0 <= self.now_us
                     {
@@ -566,7 +566,7 @@ impl Sim {
         self.clients.iter().all(|client| client.asked.is_empty())
     }
 
-    /// Checks every promise against the model.
+    /// Checks the clients' histories: each write ran at most once and as its reply says, and reads kept their order.
     fn check(&self) {
         let mut acknowledged = BTreeSet::new();
         for client in &self.clients {
@@ -635,7 +635,7 @@ fn check_value(key: &str, text: &str, own: Option<&Vec<&str>>, later: &BTreeSet<
     assert!(text == "$-1\r\n" || text.contains(&format!("{key}=")), "{text} is not the value of {key}");
 }
 
-/// One client and no chaos: tests of single paths.
+/// A simulation without random faults, for tests of single scenarios.
 struct Quiet(Sim);
 
 impl Quiet {
@@ -651,7 +651,7 @@ impl Quiet {
         &mut self.0.groups[usize::from(p.0)]
     }
 
-    /// A client says something and gets no reply yet.
+    /// Passes a client's commands to the proxy, without running a turn.
     fn say(&mut self, client: usize, command: &str) {
         let model = &mut self.0.clients[client];
         for _ in 0..command.matches("\r\n").count() {
@@ -660,7 +660,7 @@ impl Quiet {
         self.0.proxy.client_data(model.id, command.as_bytes());
     }
 
-    /// Waits so long; the replies that came to a client meanwhile.
+    /// Runs the simulation for `wait_us`, and returns the replies that the client has received.
     fn replies(&mut self, client: usize, wait_us: u64) -> Vec<String> {
         self.0.run_until(self.0.now_us + wait_us);
         let replies = self.0.clients[client].history.drain(..);

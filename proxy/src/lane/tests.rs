@@ -10,7 +10,7 @@ fn after(after: WriteNumber) -> ReadOrder {
     ReadOrder { after, connection: 1 }
 }
 
-/// Sends all that may be sent; the seqs of writes and skips, and for each what is acknowledged.
+/// Sends all that may be sent, and returns each request's kind, seq and acked seq.
 fn send(lane: &mut Lane<u64>) -> Vec<(RequestKind, u64, u64)> {
     let mut sent = Vec::new();
     while let Some(request) = lane.next_request(0, |_| true) {
@@ -47,7 +47,7 @@ fn a_session_that_was_idle_for_long_is_replaced_before_it_is_used() {
 fn window_bounds_what_is_unanswered() {
     let mut lane = open_lane(SESSION_WINDOW + 10);
     assert_eq!(send(&mut lane).len() as u64, SESSION_WINDOW);
-    // The first is missing: nothing may be forgotten, nothing more be sent.
+    // Seq 1 is still unanswered, so the window does not advance.
     assert_eq!(lane.settle(SESSION, 2).map(|call| call.origin), Some(2));
     assert_eq!(send(&mut lane), []);
     assert_eq!(lane.settle(SESSION, 1).map(|call| call.origin), Some(1));
@@ -75,7 +75,7 @@ fn late_replies_of_a_lost_session_answer_nothing() {
     let mut lane = open_lane(2);
     send(&mut lane);
     lane.disown(SESSION, 2);
-    // The second was not executed for sure, so that it may go into the next session.
+    // The second write was certainly not executed, so it moves to the next session.
     assert_eq!(lane.lose_session().iter().map(|call| call.origin).collect::<Vec<_>>(), [1]);
     lane.go_back(true);
     assert_eq!(send(&mut lane), [(RequestKind::OpenSession, 0, 0)]);
@@ -93,12 +93,12 @@ fn writes_that_never_end_leave_reads_their_turn() {
     for origin in 20..25 {
         lane.push_read(call(origin), after(0));
     }
-    // Credit for one request at a time.
+    // Take ten requests one by one. Reads and writes alternate.
     let kinds: Vec<_> = (0..10).filter_map(|_| lane.next_request(0, |_| true).map(|r| r.kind)).collect();
     assert_eq!(kinds.iter().filter(|kind| **kind == RequestKind::Read).count(), 5, "{kinds:?}");
 }
 
-/// Sends all that may be sent; the origins of the reads.
+/// Sends all that may be sent, and returns the origins of the reads.
 fn send_reads(lane: &mut Lane<u64>) -> Vec<u64> {
     let mut origins = Vec::new();
     while let Some(what) = lane.next_request(0, |_| true).map(|request| request.what) {

@@ -34,7 +34,7 @@ fn frames(bytes: &[u8]) -> Vec<(Kind, Vec<u8>)> {
     frames
 }
 
-/// Both sides to their ends, each frame through `change` (its number, its body).
+/// Runs both sides of a handshake to the end. `change` may modify each frame, given its number and its body.
 fn shake(
     secrets: [Option<&PeerSecret>; 2],
     mut change: impl FnMut(usize, &mut Vec<u8>),
@@ -124,7 +124,7 @@ fn a_node_that_does_not_prove_the_secret_is_refused() {
     assert_eq!(initiator.take(*kind, body, &mut out), Err(UNPROVEN.to_owned()), "without a challenge");
     initiator.take(Kind::Challenge, &NONCE_B, &mut out).unwrap();
     assert_eq!(initiator.take(*kind, body, &mut out), Err(UNPROVEN.to_owned()), "without a proof");
-    // Its own proof sent back is none of the node's.
+    // The initiator's own proof, reflected back, does not count as the node's.
     let own = frames(&out).pop().unwrap().1;
     assert_eq!(initiator.take(*kind, &[&body[..], &own].concat(), &mut out), Err(UNPROVEN.to_owned()));
 }

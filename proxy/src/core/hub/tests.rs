@@ -1,4 +1,4 @@
-//! A proxy's hub before three nodes whose notes the tests write.
+//! Tests a proxy's hub against three fake nodes, whose hub events the tests supply.
 
 mod caches;
 mod waits;
@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 /// The partition of the channel and the key `c`.
 const P: u16 = 7;
-/// The id of a hub's first subject.
+/// The id of a hub's first subscription.
 const FIRST: &[[u8; 8]] = &[(1u64 << 32).to_le_bytes()];
 const SECOND_US: u64 = 1_000_000;
 
@@ -22,9 +22,9 @@ struct Bench {
     proxy: Proxy,
     clients: Arc<Clients>,
     now_us: u64,
-    /// What each node has not read.
+    /// For each node, the frames that it has not read yet.
     unread: [Vec<(Kind, Vec<u8>)>; 3],
-    /// Subscribed to `c`, which node 0 leads in term 1.
+    /// A client subscribed to `c`, whose partition node 0 leads in term 1.
     subscriber: ClientId,
 }
 
@@ -95,7 +95,7 @@ impl Bench {
         self.unread[node].extract_if(.., |(of, _)| *of == kind).map(|(_, body)| body).collect()
     }
 
-    /// A node reads its watches and answers each `Sync`. Returns the publications and receipts among them.
+    /// Reads a node's hub requests and answers each `Sync`. Returns the publications and receipts among them.
     fn serve(&mut self, node: usize) -> Vec<String> {
         let mut seen = Vec::new();
         for body in self.take(node, Kind::Watch) {
@@ -124,7 +124,7 @@ impl Bench {
         }
     }
 
-    /// Lets time pass in which these nodes live.
+    /// Advances time, with heartbeats from the nodes in `alive`.
     fn wait(&mut self, us: u64, alive: &[usize]) {
         for _ in 0..us / 100_000 {
             self.now_us += 100_000;
@@ -132,7 +132,7 @@ impl Bench {
         }
     }
 
-    /// A client's output without the lengths; `cut` when it is over.
+    /// Takes a client's output, without RESP's length lines. Appends `cut` if the client is disconnected.
     fn read(&mut self, client: ClientId) -> String {
         let text = String::from_utf8(self.proxy.client_output(client).to_vec()).unwrap();
         self.proxy.client_sent(client, text.len());
@@ -170,7 +170,7 @@ fn what_a_leader_has_counted_follows_the_confirmation_unless_there_is_a_gap() {
         bench.serve(0);
         bench.send_events(0, &[message(5, 2, b"b"), between, message(5, 4, b"d")]);
         assert_eq!(bench.read(client), "");
-        // That of the channel `a`.
+        // Announce a leader for the partition of the channel `a`.
         let (partition, office) = (15, LeaderTerm { incarnation: 1, term: 1 });
         bench.send_events(0, &[HubEvent::Office { partition, office, previous_term: 0, has_told: false }]);
         bench.serve(0);
@@ -195,7 +195,7 @@ fn a_new_leader_neither_overtakes_nor_repeats() {
     bench.send_events(1, &[new_term(3, 1, false), due, message(5, 2, b"b"), message(6, 1, b"c")]);
     bench.send_events(0, &[message(5, 1, b"a"), message(5, 2, b"b"), HubEvent::Farewell { partition: P }]);
     assert_eq!(bench.received(), "message c a message c b message c c");
-    // One that stands still says no farewell, and is not listened to when it wakes.
+    // A paused leader sends no `Farewell`, and its events are ignored once it resumes.
     bench.send_events(2, &[new_term(4, 3, false), message(5, 3, b"d")]);
     bench.wait(600_000, &[2]);
     bench.send_events(1, &[message(7, 1, b"late")]);

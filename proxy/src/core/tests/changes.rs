@@ -35,7 +35,7 @@ fn node_that_returns_with_other_workers_is_found() {
     }
 }
 
-/// A replica that was lost and came back as a new one, and both leave: seen by the simulator.
+/// Found by the simulator: a node has a lost replica and its replacement, and both are leaving.
 #[test]
 fn a_node_that_several_replicas_leave_is_not_all_that_is_asked() {
     let mut quiet = Quiet::new(1);
@@ -53,7 +53,7 @@ fn a_node_that_several_replicas_leave_is_not_all_that_is_asked() {
     assert!(quiet.0.proxy.update_map(map));
     (quiet.group().leader, quiet.group().is_hidden) = (None, true);
     quiet.say(0, "GET k1\r\n");
-    // Whoever it asks last before there is a leader again.
+    // The leader must be found whichever node the proxy asked last.
     for leader in [1, 0, 2, 1, 2, 0] {
         quiet.group().leader = None;
         assert_eq!(quiet.replies(0, 330_000), [""; 0]);
@@ -101,7 +101,7 @@ fn a_meta_request_is_answered_when_it_completes() {
     assert_eq!(meta_requests.len(), 1);
     assert!(proxy.take_meta_requests().is_empty() && proxy.client_output(first).is_empty());
 
-    // The others up to the bound wait, the next is told.
+    // Requests up to the limit wait, and the next one gets an error.
     let others: Vec<ClientId> =
         (0..META_REQUESTS_MAX).map(|_| proxy.client_open(permit(), &Address::default())).collect();
     others.iter().for_each(|id| ask(&mut proxy, *id));
@@ -110,7 +110,7 @@ fn a_meta_request_is_answered_when_it_completes() {
     let refused = String::from_utf8_lossy(proxy.client_output(others[META_REQUESTS_MAX - 1])).into_owned();
     assert!(refused.starts_with("-TRYAGAIN ") && refused.ends_with("$1\r\n0\r\n"), "{refused}");
 
-    // The one whose change is made sees it; one that is gone is no matter.
+    // The client whose change is made sees it. A disconnected client and a second outcome do no harm.
     let mut map = testing::map(3, PARTITIONS);
     map.epoch += 1;
     map.settings.insert("timeout".to_owned(), "7".to_owned());

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// A run with trouble for some seconds, then one without, which must succeed.
+/// Runs a workload with faults for a few seconds, then one without faults in which every command must succeed.
 fn run(seed: u64, chaos: Chaos) -> Sim {
     let clients = 1 + (seed % 5) as usize;
     let mut sim = Sim::new(seed, chaos, clients);
@@ -21,7 +21,7 @@ fn run(seed: u64, chaos: Chaos) -> Sim {
     sim.chaos = Chaos { twice: sim.chaos.twice, ..Chaos::default() };
     sim.run_until(sim.now_us + 2 * DEADLINE_US);
     assert!(sim.is_quiet(), "commands were left without an answer");
-    // A write that waits for a read of its own client has a deadline of its own then.
+    // Allow two deadlines: a write held behind its client's read starts its own only afterwards.
     assert!(sim.slowest_us <= 2 * (DEADLINE_US + 2 * SWEEP_US), "a command took {} us", sim.slowest_us);
     let healed = sim.clients.iter().map(|client| client.history.len()).collect::<Vec<_>>();
     for client in 0..clients {

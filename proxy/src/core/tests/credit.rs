@@ -15,7 +15,7 @@ fn a_lane_without_a_leader_holds_up_only_its_own_clients() {
     let held_up = (0..crowd).filter(|c| !quiet.0.proxy.client_wants_input(quiet.0.clients[*c].id)).count();
     assert_eq!(held_up, crowd);
     assert!(quiet.0.proxy.unanswered() <= LANE_REQUESTS_MAX + crowd, "{}", quiet.0.proxy.unanswered());
-    // Another partition, another client: no delay.
+    // A client of another partition is not delayed.
     quiet.say(crowd, "APPEND k2 <y>\r\n");
     assert_eq!(quiet.replies(crowd, 5_000), [":6\r\n"]);
     quiet.group().leader = leader;
@@ -30,7 +30,7 @@ fn a_lane_without_a_leader_holds_up_only_its_own_clients() {
 #[test]
 fn a_stuck_partition_leaves_the_credit_of_its_link_to_others() {
     use ringfort_session::PIPELINE_MAX;
-    // Reads, of which a lane has as many under way as it may; and writes with as many bytes.
+    // First exhaust the credit for requests with reads, then the credit for bytes with large writes.
     let long = "x".repeat(60_000);
     for (command, count) in [
         ("GET k1\r\n".to_owned(), PIPELINE_MAX),
@@ -38,7 +38,7 @@ fn a_stuck_partition_leaves_the_credit_of_its_link_to_others() {
     ] {
         let crowd = CREDIT_REQUESTS / PIPELINE_MAX + 1;
         let mut quiet = Quiet::new(crowd + 1);
-        // Another partition that the same worker of the same node leads.
+        // Find another partition on the same link.
         let partitions = quiet.0.proxy.map().unwrap().partitions;
         let stuck = usize::from(partitions.of(slot_of(KEY.as_bytes())).0);
         let leader = quiet.group().leader.unwrap();
@@ -50,7 +50,7 @@ fn a_stuck_partition_leaves_the_credit_of_its_link_to_others() {
         let get = format!("GET {}\r\n", other.unwrap());
         quiet.say(crowd, &get);
         assert_eq!(quiet.replies(crowd, 100_000), ["$-1\r\n"]);
-        // Their sessions learn that replies are short, and ask for many at a time.
+        // Warm up the sessions: once they have seen short replies, they submit many commands at a time.
         for client in 0..crowd {
             quiet.say(client, &"APPEND k1 a\r\n".repeat(PIPELINE_MAX));
             assert_eq!(quiet.replies(client, 1_000_000).len(), PIPELINE_MAX);
@@ -66,7 +66,7 @@ fn a_stuck_partition_leaves_the_credit_of_its_link_to_others() {
         }
         let held = quiet.0.proxy.unanswered();
         assert!(held <= LANE_REQUESTS_MAX + CREDIT_REQUESTS, "{held}");
-        // Whoever asks it is told so.
+        // Every command for the stuck partition gets an error in the end.
         for client in 0..crowd {
             let replies = quiet.replies(client, if client == 0 { 12 * DEADLINE_US } else { 0 });
             assert_eq!(replies.len(), count);
@@ -91,7 +91,7 @@ fn narrow(clients: usize) -> Quiet {
         credit_requests: 1,
         credit_bytes: 1,
     });
-    // Limits are for the map that comes next.
+    // The lanes adopt new limits only with the next map.
     let map = sim.proxy.map().unwrap().clone();
     assert!(sim.proxy.update_map(ClusterMap { epoch: map.epoch + 1, ..map }));
     (0..clients).for_each(|_| sim.add_client());

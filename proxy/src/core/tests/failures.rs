@@ -1,4 +1,4 @@
-//! What a client is told when its partition has no leader or cannot write.
+//! The errors that a client gets when its partition has no leader or cannot write.
 
 use super::*;
 
@@ -15,7 +15,7 @@ fn writes_without_a_leader_are_not_executed_and_say_so() {
         replies.len() == 2 && replies.iter().all(|reply| reply.starts_with("-CLUSTERDOWN ")),
         "{replies:?}"
     );
-    // The session goes on with a skip, and the write is not executed late.
+    // The session continues with a skip, and the failed write is not executed late.
     quiet.group().leader = leader;
     quiet.say(0, "APPEND k1 <c>\r\nGET k1\r\n");
     assert_eq!(quiet.replies(0, 300_000), [":9\r\n", "$9\r\nk1=<a><c>\r\n"]);

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn reads_behind_a_large_reply_wait_for_it_and_are_not_asked_again() {
-    // Pieces of somebody's reply come all the while.
+    // Parts of another client's reply keep arriving on the link.
     assert_sent_once_while_progress_is_reported("GET k1\r\n", |sim, link| {
         sim.proxy.link_received(link, sim.now_us)
     });
@@ -42,7 +42,7 @@ fn a_client_waits_as_long_as_its_leader_works_and_others_get_busy() {
     quiet.say(1, "APPEND k1 <c>\r\n");
     work_for(&mut quiet, 200_000, &[1]);
     assert!(quiet.replies(1, 0)[0].starts_with("-BUSY Redis is busy running a script"));
-    // A leader that reports nothing more is given up one deadline later.
+    // Once the leader stops reporting, the write times out one deadline later.
     assert!(quiet.replies(0, DEADLINE_US + 100_000)[0].starts_with("-ERR outcome unknown"));
 }
 
@@ -82,7 +82,7 @@ fn assert_sent_once_while_progress_is_reported(command: &str, sign: impl Fn(&mut
         quiet.0.run_until(quiet.0.now_us + 100_000);
         assert_eq!(sent(&quiet), 1);
     }
-    // Without them it is asked anew.
+    // Without signs of progress, the request is resent.
     quiet.0.run_until(quiet.0.now_us + 1_500_000);
     assert!(1 < sent(&quiet));
 }

@@ -1,4 +1,5 @@
-//! A proxy with one link, on which the test answers. The keys `b`, `c` and `a` are of three partitions, in that order.
+//! Tests bundles on a proxy with one link, whose replies the test supplies. The keys `b`, `c` and `a` are in three
+//! different partitions, in ascending order.
 
 use super::*;
 use crate::limits::Limits;
@@ -16,7 +17,7 @@ struct Rig {
     proxy: Proxy,
     client: ClientId,
     now_us: u64,
-    /// Of all requests so far.
+    /// The ids of all requests so far.
     ids: Vec<u64>,
 }
 
@@ -40,7 +41,7 @@ impl Rig {
         Self { proxy, client, now_us: 0, ids: Vec::new() }
     }
 
-    /// The requests of a turn in which the client sends this; a bundle stands in brackets.
+    /// Runs a turn in which the client sends `input`, and returns the requests. A bundle is shown in brackets.
     fn turn(&mut self, input: &str) -> Vec<String> {
         self.proxy.client_data(self.client, input.as_bytes());
         self.proxy.turn(self.now_us);
@@ -68,7 +69,7 @@ impl Rig {
         self.proxy.link_reply(LINK, &Reply { id: self.ids[request], status }, self.now_us);
     }
 
-    /// An empty reply declines its part.
+    /// Answers a bundle. An empty reply declines its part.
     fn answer(&mut self, request: usize, replies: &[&str]) {
         let mut bytes = Vec::new();
         for reply in replies.iter().map(|reply| reply.as_bytes()) {

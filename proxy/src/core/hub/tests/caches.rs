@@ -3,7 +3,7 @@
 use super::*;
 use ringfort_wire::hub::key_hash;
 
-/// The id of a hub's second subject.
+/// The id of a hub's second subscription.
 const SECOND: &[[u8; 8]] = &[(1u64 << 32 | 1).to_le_bytes()];
 
 fn changed() -> HubEvent<'static> {
@@ -15,7 +15,8 @@ fn event(index: u64, number: u64, payload: &[u8]) -> HubEvent<'_> {
 }
 
 impl Bench {
-    /// Node 1 leads everything in term 2, and a client has sent these lines and read their replies.
+    /// Sets up node 1 as the leader of all partitions in term 2, and a client that has sent `lines` and read the
+    /// replies.
     fn with(lines: &str) -> (Self, ClientId) {
         let mut bench = Self::new();
         bench.send_events(0, &[HubEvent::Farewell { partition: P }]);
@@ -36,7 +37,7 @@ impl Bench {
         self.read(client)
     }
 
-    /// Lets time pass in which node 1 answers the probes, as if each had been under way for `late_us`.
+    /// Advances time while node 1 answers the probes, as if each had been in flight for `late_us`.
     fn vouch(&mut self, us: u64, late_us: u64) {
         for _ in 0..us / 100_000 {
             self.wait(100_000, &[0, 1, 2]);

@@ -1,10 +1,10 @@
-//! Waiters for the key `c`.
+//! Clients blocked on the key `c`.
 
 use super::*;
 use ringfort_resp::Command;
 use ringfort_wire::request::CommandBody;
 
-/// The first place of a hub's first waiter.
+/// The id of the first wait entry of a hub's first blocked client.
 const PLACE: u64 = 1 << 16;
 const OFFER: HubEvent<'static> = HubEvent::Offer { partition: P, id: PLACE };
 const POPPED: &[u8] = b"*2\r\n$1\r\nc\r\n$1\r\nx\r\n";
@@ -22,7 +22,7 @@ impl Bench {
         (bench, client)
     }
 
-    /// What a node was told of places.
+    /// Takes the requests about wait entries that a node has received.
     fn entries(&mut self, node: usize) -> Vec<String> {
         let word = |body: &Vec<u8>| match HubRequest::decode(body).unwrap() {
             HubRequest::Enter { waited_us, after, .. } => {
