@@ -93,8 +93,8 @@ messages! {
     /// A message from a hub to a worker. One that names a leader term (`office`) is dropped unless the worker leads in
     /// that term.
     HubRequest in Watch {
-        /// Starts afresh with no subscriptions, and ends this hub's attachments with a lower serial on any link.
-        /// `is_foreign` marks the hub of another node, whose clients get no events about keys here.
+        /// Starts with no subscriptions, wait entries or tracked keys, and ends this hub's attachments with a lower
+        /// serial on any link. `is_foreign` marks the hub of another node, whose clients get no events about keys here.
         1 Attach { hub: u64, serial: u64, is_foreign: bool }
         /// Requests [`HubEvent::Synced`]. The first `Sync` completes the attachment.
         2 Sync { serial: u64 }
@@ -139,7 +139,7 @@ messages! {
         /// All requests before this [`HubRequest::Sync`] have taken effect.
         1 Synced { serial: u64 }
         /// The worker leads the partition in this term, and no leader between `previous_term` and this one has served.
-        /// `has_told` means that this leader had already served before the hub attached.
+        /// `has_told` means that something was already published in this term, which the hub may have missed.
         2 Office { partition: u16, office: LeaderTerm, previous_term: u64, has_told: bool }
         /// The last event of a leader term.
         3 Farewell { partition: u16 }
