@@ -62,7 +62,7 @@ pub(super) struct Deletions {
 }
 
 impl Group {
-    /// Proposes expired keys, if any, as part of the next entry.
+    /// Requests a small batch of deletions in the next entry, if any key may have expired.
     pub fn expire(&mut self, now: Now) {
         self.follow_time(now);
         if self.raft.is_leader() && self.expired_time_ms(now).is_some() {
@@ -98,8 +98,8 @@ impl Group {
         self.expiry.allowed != 0 && self.can_search()
     }
 
-    /// Decides which deletions the next entry begins with, adds them to `change`, and decides whether the oldest queued writes may
-    /// follow them. `None`: nothing has expired.
+    /// Chooses the deletions that start the next entry, records them in `change`, and decides whether the oldest queued
+    /// writes may follow them. Returns `None` if nothing has expired.
     #[inline]
     pub(super) fn prepare_expiry(&mut self, now: Now, change: &mut Change) -> Option<Deletions> {
         let Some(now_ms) = self.expired_time_ms(now) else {
@@ -112,8 +112,8 @@ impl Group {
         Some(Deletions { builder, holds_writes })
     }
 
-    /// Whether `writes` may pass the quota together with large writes in flight. They must then wait until those are applied:
-    /// their keys may have expired already, and no search can find them yet.
+    /// Whether `writes`, together with large writes in flight, may exceed the quota. They must then wait until those
+    /// are applied, whose keys may already have expired but cannot be found by a search yet.
     #[inline]
     pub(super) fn awaits_large_writes(&self, writes: &Batch) -> bool {
         let Some(store) = self.store().filter(|_| !self.inflight.is_empty()) else { return false };
@@ -131,7 +131,8 @@ impl Group {
         machine.store().may_have_expired(now_ms).then_some(now_ms)
     }
 
-    /// A search would find the keys of a batch in flight again, and must not judge an entry that is applied in part.
+    /// Whether a search is possible now. It would find the keys of a batch in flight again, and must not see a partly
+    /// applied entry.
     fn can_search(&self) -> bool {
         self.expiry.batch_index <= self.raft.applied_index() && !self.is_busy()
     }
@@ -160,9 +161,10 @@ impl Group {
         builder
     }
 
-    /// Size of the batch that the oldest queued writes bring along when the quota is near; else 0.
+    /// Size of the deletion batch that accompanies the oldest queued writes when the quota is near; otherwise 0.
     fn batch_len_for_writes(&self) -> usize {
-        // Writes that wait for a backlog have had their batch. Otherwise they would get around the worker's limit on full batches.
+        // Writes that wait behind a backlog have already had their batch. Another would bypass the worker's limit on
+        // full batches.
         let writes = self.queue.front().filter(|_| !self.has_writes_behind_expiry());
         writes.filter(|writes| self.is_quota_near(writes)).map_or(0, |writes| {
             (self.small_batch_len() + DELETIONS_PER_EXPIRY * writes.origins.len()).min(self.full_batch_len())
@@ -188,21 +190,23 @@ impl Group {
         self.bytes_after_inflight(store) + change.expected_growth > quota.saturating_add(change.freed)
     }
 
-    /// A quick guess whether `writes` may pass the quota, which errs towards yes.
+    /// A cheap estimate of whether `writes` may exceed the quota. It errs towards `true`.
     fn is_quota_near(&self, writes: &Batch) -> bool {
         let Machine::Partition(machine) = &self.machine else { return false };
         let (store, quota) = (machine.store(), machine.store().limit().quota_bytes);
         let growth = rough_growth(writes.builder.bytes_len() as u64) + script_growth(quota);
-        // Eviction makes room for all that a command can add, and a short COPY can add any amount.
+        // Under eviction the answer is always yes: it makes room for all that a command can add, and a short COPY can
+        // add any amount.
         evicting(machine).is_some() || quota != 0 && self.bytes_after_inflight(store) + growth > quota
     }
 
-    /// The logical bytes once the writes in flight are applied, without what those entries delete.
+    /// The logical bytes once the writes in flight are applied, ignoring what those entries delete.
     fn bytes_after_inflight(&self, store: &Store) -> u64 {
         store.logical_bytes() + self.inflight.iter().map(|entry| entry.change.estimated_growth()).sum::<u64>()
     }
 
-    /// The size follows the slices of long commands, so that the simulator's small limits make expiry fall behind too.
+    /// Size of a full batch. It scales with the slices of long commands, so that the simulator's small limits make
+    /// expiry fall behind too.
     fn full_batch_len(&self) -> usize {
         self.limits.turn_steps.saturating_mul(2).clamp(2, FULL_BATCH_MAX)
     }
@@ -221,7 +225,7 @@ pub(super) fn push_expire(builder: &mut EntryBuilder, key: &ExpiredKey) {
     });
 }
 
-/// Deletions that writes have earned, less those that were made. Only the difference between two readings has a meaning.
+/// Deletions owed for new expiries, minus deletions made. Only the difference between two readings is meaningful.
 fn balance(store: &Store) -> i64 {
     let deleted = store.expired_keys() + store.expired_fields();
     (DELETIONS_PER_EXPIRY as u64 * store.expiries_added()).cast_signed() - deleted.cast_signed()

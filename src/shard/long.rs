@@ -25,7 +25,7 @@ const READ_TICKS_MAX: u64 = 60_000 / TICK_MS;
 const READ_TOO_LONG: &[u8] =
     b"-ERR the read took more than a minute; ask for fewer keys or elements at once\r\n";
 
-/// Steps of long work that count as one log byte towards the next snapshot. 64 MiB then correspond to tens of seconds.
+/// Steps of long work that count as one log byte towards the next snapshot. 64 MiB then correspond to about 10 s.
 const STEPS_PER_LOG_BYTE: u64 = 4;
 
 /// A group's long-running work.

@@ -35,7 +35,7 @@ pub const READS_MAX: usize = 16384;
 pub const READS_BYTES_MAX: usize = 16 << 20;
 /// Bytes of executed reads at which further reads wait for the next turn.
 const EXECUTED_BYTES_MAX: usize = 16 << 20;
-/// Steps of work on collections at which further reads wait for the next turn: tens of milliseconds.
+/// Steps of work on collections at which further reads wait for the next turn: about 10 ms.
 const EXECUTED_STEPS_MAX: usize = 1 << 19;
 /// Reply bytes that count as one step, for replies that are not buffered in [`ExecutedReads`].
 pub(super) const BYTES_PER_STEP: usize = EXECUTED_BYTES_MAX / EXECUTED_STEPS_MAX;

@@ -1,5 +1,5 @@
-//! Three replicas of one group, and more that come later, joined by a perfect network and an instant disk; time stands still
-//! unless a test moves it.
+//! Test harness: a group of three replicas, to which more can be added, with a perfect network and an instant disk.
+//! Time advances only when a test moves it.
 
 mod eviction;
 mod expiry;
@@ -28,7 +28,7 @@ use ringfort_wire::request::CommandBody;
 struct Captured {
     messages: Vec<(u64, Message)>,
     replies: Vec<(Origin, String)>,
-    /// For the reply to a read.
+    /// Bytes available for the reply to a read.
     room: usize,
     keeps_parked: bool,
     parked: Vec<(Origin, usize)>,
@@ -85,13 +85,13 @@ struct Trio {
     ages: Vec<u64>,
     ticks: usize,
     now: Now,
-    /// Replicas that hear and say nothing.
+    /// Replicas that are disconnected: they neither send nor receive.
     cut: Vec<u64>,
-    /// Replicas without room for entries, as after a write that found their disk full.
+    /// Replicas that cannot append entries, as if their disk were full.
     full: Vec<u64>,
     /// Whether queued writes stay in their queues.
     holds_writes: bool,
-    /// Whether what replica 1 writes to its disk stays on the way there, and the numbers of that work.
+    /// Whether replica 1's log writes stay pending. Their round numbers collect in `unpersisted`.
     has_slow_disk: bool,
     unpersisted: Vec<u64>,
 }
@@ -119,7 +119,7 @@ impl Trio {
         trio
     }
 
-    /// Replica 3 needs entries that the leader's log has no more, and the leader has no snapshot.
+    /// A group in which replica 3 needs entries that the leader has compacted, and the leader has no snapshot.
     fn with_one_that_needs_a_snapshot() -> Self {
         let mut trio = Self::new();
         trio.cut = vec![3];
@@ -201,7 +201,7 @@ impl Trio {
         }
     }
 
-    /// As [`Self::tick`], and leaders give leadership to the preferred replica.
+    /// Like [`Self::tick`], but leaders also return leadership to the preferred replica.
     fn preferring(&mut self, ticks: u64) {
         for _ in 0..ticks {
             self.tick(1);
@@ -237,7 +237,7 @@ impl Trio {
         self.groups[replica - 1].serve_reads(self.now, ports, executed);
     }
 
-    /// Whether a read was executed that is not answered.
+    /// Whether a read was executed and is not yet answered.
     fn has_executed(&self, replica: usize) -> bool {
         !self.executed[replica - 1].is_empty()
     }
@@ -249,7 +249,7 @@ impl Trio {
             .drain(|_, read, bytes| ages.extend(group.finish_read(read, bytes, now, ports)));
     }
 
-    /// A read of a READONLY client.
+    /// Submits a read from a READONLY client.
     fn read_as_replica(&mut self, replica: usize, id: u64, key: &[u8]) {
         let body = body(Command::Get, &[key]);
         let read = Submission { is_after_queued: false, ..Self::submission(id, &body) };
@@ -257,7 +257,7 @@ impl Trio {
         self.groups[replica - 1].read_as_replica(read, self.now, ports, executed);
     }
 
-    /// Every follower answers at once at ages below this.
+    /// Sets the age below which every follower answers reads at once.
     fn set_read_age_max(&mut self, ms: u64) {
         self.groups.iter_mut().for_each(|group| group.set_read_age_max(ms * 1000));
     }
@@ -303,7 +303,7 @@ fn body(command: Command, args: &[&[u8]]) -> Vec<u8> {
     out
 }
 
-/// Has replica 1 propose a memory limit of 10,000 bytes.
+/// A group in which replica 1 has proposed a memory limit of 10,000 bytes.
 fn limited(policy: Policy) -> Trio {
     let mut trio = Trio::new();
     let limit = MemoryLimit { quota_bytes: 10_000, policy, ..MemoryLimit::default() };

@@ -122,7 +122,7 @@ impl Group {
         self.inflight.front().map(|i| i.batch).or(queued).is_none_or(|oldest| batch < oldest)
     }
 
-    /// Queues deletions of expired keys. Each takes effect only if its key is still expired when it is applied.
+    /// Queues deletions of expired keys. Each is conditional, so that a write which changes the expiry first wins.
     pub(super) fn queue_deletions(&mut self, due: Vec<ExpiredKey>) {
         for key in &due {
             self.push_with(Origin::None, size_of::<u64>() + key.key.len(), |builder| {

@@ -1,11 +1,11 @@
-//! A partition without a group, for tests of what runs in slices.
+//! Helpers for testing sliced execution on a partition without a group.
 
 use super::{PartitionMachine, Turns};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::request::Status;
 
 impl PartitionMachine {
-    /// Applies an entry of one operation in slices of so many steps. Returns its reply, and how often it has stopped.
+    /// Applies an entry of one operation in slices of `steps` steps. Returns its reply, and how often it paused.
     pub(super) fn apply_whole(
         &mut self,
         index: u64,
@@ -32,7 +32,7 @@ impl PartitionMachine {
         }
     }
 
-    /// Becomes what its snapshot holds, which must have the same digest.
+    /// Replaces the state with one restored from its own snapshot, and asserts that the digest is unchanged.
     pub(super) fn pass_through_snapshot(&mut self) {
         let (mut bytes, mut restorer, digest) = (Vec::new(), self.restorer(), self.digest());
         self.snapshot_begin();

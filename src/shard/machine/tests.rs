@@ -61,7 +61,7 @@ fn a_gap_executes_nothing() {
 fn a_session_continues_after_acknowledged_writes_are_lost() {
     let mut machine = with_session();
     apply(&mut machine, 2, &incr(65536, 1, 0));
-    // 2 to 7 were acknowledged by a history that is lost.
+    // Writes 2 to 7 were acknowledged in a part of the log that has been lost.
     let next = apply(&mut machine, 3, &incr(65536, 8, 7));
     assert!(next.starts_with("Done"), "{next}");
     assert_eq!(apply(&mut machine, 4, &incr(65536, 8, 7)), next, "answered, not repeated");
@@ -102,7 +102,7 @@ fn snapshot_carries_sessions() {
     assert_eq!(apply(&mut restored, 3, &incr(65536, 1, 0)), first);
 }
 
-/// Opens a session at `level` and has a clock leap ahead by an hour; whether the session is there after it.
+/// Opens a session at `level`, then advances the clock by an hour at once. Returns whether the session survives.
 fn survives_a_leap(level: u16, is_restored: bool) -> bool {
     const HOUR_MS: u64 = 3_600_000;
     let open = Op { kind: OpKind::OpenSession, database: 0, session: 0, seq: 0, acked: 0, body: b"" };

@@ -112,7 +112,7 @@ impl GroupStorage {
     /// Moves the start of the log past `index`, which a snapshot covers. Returns the cached entries up to there, to be
     /// freed on another thread.
     pub(super) fn compact(&mut self, index: u64, term: u64, membership: Membership) -> VecDeque<LogEntry> {
-        // A newer snapshot was installed while this one was being written.
+        // The log already starts at a newer snapshot.
         if index < self.mark_index {
             return VecDeque::new();
         }

@@ -1,7 +1,7 @@
 use super::convert::to_raft;
 use super::*;
 
-/// A log that holds nothing: every entry must still be in memory.
+/// A log with nothing on disk, so every entry must still be cached.
 pub(in crate::shard) struct NoDisk;
 
 impl EntryReader for NoDisk {
@@ -253,7 +253,7 @@ fn a_leader_that_learns_that_it_has_left_is_none_any_more() {
             raft.persisted(ready.number);
         }
     };
-    // The entry with which it leaves comes from a leader that is gone before anybody knows that it is committed.
+    // The entry that removes this replica comes from a leader that fails before anyone knows that it is committed.
     let mut append = message(MessageType::MsgAppend, 2, 3, 9);
     let leave = Change::Leave.encode(5);
     let entry = LogEntry { index: 10, term: 3, kind: ENTRY_CHANGE, data: leave.clone().into() };
@@ -339,7 +339,7 @@ fn a_replica_that_cannot_read_what_it_must_apply_leads_nothing_and_asks_for_a_sn
     assert_eq!(asked, [10]);
 }
 
-/// It can be elected: what it holds is not known to be committed.
+/// The replica can still be elected, because its entries are not known to be committed.
 #[test]
 fn a_leader_that_cannot_read_what_it_must_apply_is_none_any_more() {
     let hard_state = HardState { term: 3, vote: 0, commit: 0 };
@@ -392,7 +392,7 @@ fn messages_round_trip_and_proposals_do_not_travel() {
     assert!(Message::decode(&out).is_err());
 }
 
-/// A log of so many bytes, whose entries are all still in memory.
+/// A log that reports this size in bytes, and whose entries are all cached.
 struct OfBytes(u64);
 
 impl EntryReader for OfBytes {
@@ -405,8 +405,8 @@ impl EntryReader for OfBytes {
     }
 }
 
-/// What the leader sends to replica 3, which has nothing, when replica 2 has the first `acked` of the 3 entries; and whether it
-/// wants a snapshot for it.
+/// The messages that the leader sends to the empty replica 3 when replica 2 has the first `acked` of 3 entries, and
+/// whether the leader requests a snapshot.
 fn sent_to_an_empty_replica(log_bytes: u64, acked: u64, has_snapshot: bool) -> (Vec<MessageType>, bool) {
     let mut raft = Raft::new(start(1, &[1, 2, 3]), Rc::new(OfBytes(log_bytes))).unwrap();
     let respond = |raft: &mut Raft, kind: MessageType, from: u64, index: u64, reject: bool| {
@@ -445,6 +445,6 @@ fn a_replica_that_has_nothing_gets_a_snapshot_unless_the_log_is_tiny_or_nothing_
     assert_eq!(sent_to_an_empty_replica(tiny, 2, false), (vec![MessageType::MsgAppend], false));
     assert_eq!(sent_to_an_empty_replica(large, 2, false), (vec![], true));
     assert_eq!(sent_to_an_empty_replica(large, 2, true), (vec![MessageType::MsgSnapshot], false));
-    // Its acknowledgement may be what is lacking for the first entry to be committed.
+    // The empty replica's acknowledgement may be needed to commit the first entry.
     assert_eq!(sent_to_an_empty_replica(large, 0, false), (vec![MessageType::MsgAppend], false));
 }

@@ -7,7 +7,7 @@ fn a_leader_makes_room_before_it_writes() {
     let mut trio = limited(Policy::AllKeysLru);
     trio.write(1, 1, &[b"hot", b"v"], Command::Set);
     for i in 0..2_000_u64 {
-        // Several entries under way at once, and several writes in each.
+        // Keep several entries in flight, each with several writes.
         for j in 0..3 {
             trio.write(1, 2, &[format!("{i}-{j}").as_bytes(), &[b'v'; 60]], Command::Set);
             let now = trio.now;
@@ -85,7 +85,7 @@ fn writes_that_were_queued_before_the_limit_count_as_well() {
             trio.groups[0].follow_limit(&limit);
         }
         trio.groups[0].queue_batch();
-        // The last one is larger than the limit.
+        // The last batch alone is larger than the limit.
         for j in 0..if i == batches - 1 { 90 } else { 10 } {
             trio.write(1, 1, &[format!("{i}-{j}").as_bytes(), &[b'v'; 200]], Command::Set);
         }

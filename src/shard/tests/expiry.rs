@@ -1,4 +1,4 @@
-//! Deletion of expired keys beside fast writers, and near the quota.
+//! Deletion of expired keys under fast writers, and near the quota.
 
 use super::*;
 

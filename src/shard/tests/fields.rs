@@ -1,4 +1,4 @@
-//! Fields of hashes that expire.
+//! Expiry of hash fields.
 
 use super::*;
 
@@ -29,7 +29,7 @@ impl Trio {
 fn a_field_that_was_seen_expired_is_gone_for_a_leader_with_a_slower_clock() {
     let mut trio = Trio::with_expiring_fields();
     let slow_ms = trio.now.wall_ms;
-    // More than go with one deletion.
+    // Let more fields expire than one deletion covers.
     trio.tick(9);
     trio.count_fields(1);
     trio.settle();

@@ -72,7 +72,7 @@ fn a_followers_read_whose_age_ends_before_the_check_waits_for_a_round() {
     trio.read_as_replica(2, 2, b"k");
     assert!(trio.has_executed(2));
     trio.write(1, 3, &[b"k", b"v"], Command::Set);
-    // The follower's process is stopped between the execution and the check; the others go on.
+    // The follower is suspended between executing the read and checking its age, while the others continue.
     trio.now.boot_us += 600_000;
     trio.finish_reads(2);
     assert!(trio.answers(2).is_empty());
@@ -92,7 +92,7 @@ fn a_leader_that_may_be_none_answers_no_follower() {
     let is_answer = |(_, m): &(u64, Message)| m.as_read_index_response().is_some();
     assert!(trio.ports[0].messages.iter().any(is_answer), "its lease covers the question");
     trio.settle();
-    // It was stopped for so long that another may lead, and hears nobody.
+    // The leader is suspended for so long that another may lead, and receives nothing.
     trio.now.boot_us += 30_000_000;
     trio.groups[0].step(ask, &mut trio.ports[0]);
     for _ in 0..20 {

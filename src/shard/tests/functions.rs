@@ -1,4 +1,4 @@
-//! Libraries on their way from a leader's map into all replicas.
+//! Replication of function libraries from a leader's map to all replicas.
 
 use super::*;
 use crate::meta::form::tests::sample_map;
@@ -7,7 +7,7 @@ use crate::shard::functions::Allowance;
 use crate::shard::machine::script::libraries::encode_after;
 use ringfort_wire::functions::{Action, Functions};
 
-/// Two versions: `a` is replaced, and `b` stays.
+/// A group and two versions of the libraries. The second replaces `a` and keeps `b`.
 fn start() -> (Trio, [Functions; 2]) {
     let (mut trio, mut map) = (Trio::new(), sample_map());
     trio.groups.iter_mut().for_each(|group| group.seats.level = ringfort_wire::FEATURE_LEVEL);
@@ -18,7 +18,8 @@ fn start() -> (Trio, [Functions; 2]) {
     (trio, versions)
 }
 
-/// Calls a function for one who knows `known`, at a leader that has `own`. Returns the bytes of libraries that this queues.
+/// Calls a function for a sender that knows version `known`, on a leader whose map has `own`. Returns the bytes of
+/// libraries that this queues.
 fn call(trio: &mut Trio, id: u64, name: &[u8], known: &Functions, own: &Functions) -> Option<usize> {
     let (args, mut allowance) = ([name, b"0", &known.version.to_le_bytes()], Allowance::default());
     trio.groups[0].provide_functions(&body(Command::FCall, &args), own, &mut allowance).ok()?;

@@ -67,7 +67,7 @@ fn leadership_stays_where_it_is_while_nobody_has_room() {
     let term = trio.groups[0].raft().term();
     trio.preferring(2 * RETURN_TICKS);
     assert!(trio.groups[0].raft().is_leader() && trio.groups[0].raft().term() == term);
-    // One that has room, but is not heard or lacks too much, does not get it either.
+    // Nor does leadership go to a replica that has disk space but is unreachable or lags too far.
     trio.cut.push(3);
     trio.groups[2].set_disk_degraded(false);
     trio.preferring(2 * RETURN_TICKS);

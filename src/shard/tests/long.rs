@@ -1,8 +1,8 @@
-//! Commands that take several turns. Nobody calls [`Group::resume`] unless a test does.
+//! Commands that take several turns. [`Group::resume`] runs only when a test calls it.
 
 use super::*;
 
-/// Members of the set `s`: so many that whatever looks at all of them takes long.
+/// Size of the set `s`, large enough that any command which visits all members is long.
 const LEN: usize = 40_000;
 
 impl Trio {
@@ -32,7 +32,7 @@ impl Trio {
         self.groups[0].read(Self::submission(id, &body), self.now, &mut self.ports[0], &mut self.executed[0]);
     }
 
-    /// Three writes of one entry, which stops in the second.
+    /// Starts an entry of three writes, which pauses in the second.
     fn begin_long_entry(&mut self) {
         self.write(1, 1, &[b"n"], Command::Incr);
         self.write(1, 2, &[b"t", b"s"], Command::SUnionStore);

@@ -1,4 +1,4 @@
-//! Changes of the members, and the snapshots that new or lagging replicas need.
+//! Membership changes, and the snapshots that new or lagging replicas need.
 
 use super::*;
 
@@ -64,7 +64,7 @@ fn a_silent_learner_changes_nothing_for_the_others() {
 fn a_new_leader_continues_a_change_that_its_predecessor_started() {
     let mut trio = Trio::new();
     trio.reseat();
-    // Stopped after each number of ticks: with a learner, in the joint configuration, after it.
+    // Interrupt the change after each number of ticks: with a learner, in the joint configuration, and after it.
     for ticks in 1..12 {
         let mut trio = Trio::new();
         trio.reseat();

@@ -22,7 +22,7 @@ fn a_read_without_room_for_its_reply_is_parked_and_answered_when_it_is_asked_aga
     trio.read(1, 2, b"k");
     trio.ports[0].room = 11;
     trio.read(1, 3, b"k");
-    // Found by the length of the value alone.
+    // Here the value's length alone shows that the reply does not fit.
     trio.ports[0].room = 4;
     trio.read(1, 4, b"k");
     trio.settle();
@@ -33,7 +33,7 @@ fn a_read_without_room_for_its_reply_is_parked_and_answered_when_it_is_asked_aga
     trio.read(1, 2, b"k");
     trio.settle();
     assert_eq!(trio.answers(2), ["$5\r\nvalue"]);
-    // What the port does not keep waits in the group.
+    // A read that the worker declines to park waits in the group.
     trio.ports[0].room = 4;
     trio.ports[0].keeps_parked = false;
     trio.read(1, 5, b"k");
@@ -51,7 +51,7 @@ fn a_read_executed_under_a_lease_that_ends_before_the_check_is_asked_of_a_quorum
     trio.settle();
     trio.read(1, 2, b"k");
     assert!(trio.has_executed(1), "the lease of the write's round covers it");
-    // The process is stopped between the execution and the check.
+    // The process is suspended between executing the read and checking the lease.
     trio.now.boot_us += 1_000_000;
     trio.finish_reads(1);
     assert!(trio.answers(2).is_empty(), "the lease was over when the answer would have left");
@@ -66,7 +66,7 @@ fn reads_are_served_by_rounds_after_a_transfer_has_voided_the_lease() {
     assert!(trio.groups[0].transfer(None), "a follower can be asked");
     trio.settle();
     trio.cut.clear();
-    trio.tick(50); // the transfer is given up; same leader, same term, no lease
+    trio.tick(50); // the transfer times out: same leader, same term, no lease
     assert!(trio.groups[0].raft().is_leader());
     trio.read(1, 1, b"k");
     trio.tick(2);
@@ -86,7 +86,7 @@ fn a_read_on_a_leader_that_steps_down_before_the_check_is_answered() {
     alone.settle();
     alone.read(1, 2, b"k");
     assert!(alone.has_executed(1));
-    // Without an answer for an election timeout a leader gives its office up, in the same turn as the read.
+    // After an election timeout without responses the leader steps down, in the same turn as the read.
     for _ in 0..2 * ELECTION_TICKS_MAX {
         alone.groups[0].tick(1, false, &mut alone.ports[0]);
     }
@@ -116,7 +116,7 @@ fn a_read_waits_for_its_clients_write_wherever_the_log_puts_it() {
     let mut trio = Trio::new();
     trio.write(1, 1, &[b"k", b"v"], Command::Set);
     trio.read(1, 2, b"k");
-    // The members change before the write is proposed: the change takes the place in the log that was next.
+    // A membership change is proposed before the write, and takes the log index that the write would have had.
     trio.groups[0].raft.change(&Change::AddLearner(4), 2).unwrap();
     trio.holds_writes = true;
     trio.tick(5);
@@ -137,7 +137,7 @@ fn reads_that_wait_share_one_round() {
     trio.settle();
     assert!((1..=1000).all(|id| trio.answers(id) == ["$-1"]));
     assert_eq!(trio.rounds(1) - before, 1);
-    // The round is a lease for what comes next.
+    // The confirmed round also grants a lease for later reads.
     (1001..=2000).for_each(|id| trio.read(1, id, b"k"));
     trio.settle();
     assert!((1001..=2000).all(|id| trio.answers(id) == ["$-1"]));

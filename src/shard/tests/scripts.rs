@@ -1,4 +1,4 @@
-//! Scripts that take long. Nobody calls [`Group::resume`] unless a test does.
+//! Long-running scripts. [`Group::resume`] runs only when a test calls it.
 
 use super::*;
 use crate::shard::machine::script::Budget;

@@ -42,7 +42,7 @@ fn a_follower_answers_no_heartbeat_before_its_term_is_persisted() {
     trio.tick(ELECTION_TICKS_MAX);
     trio.cut.clear();
     assert!(trio.groups[1].raft().is_leader());
-    // Replica 1 hears of the new term, and its disk is slow.
+    // Replica 1 learns of the new term while its disk is slow.
     let beat = |trio: &mut Trio| {
         trio.groups[1].tick(1, true, &mut trio.ports[1]);
         for (to, message) in std::mem::take(&mut trio.ports[1].messages) {
@@ -121,7 +121,7 @@ fn an_entry_has_the_level_of_the_cluster_and_one_that_is_not_known_stops_a_repli
     trio.write(1, 1, &[b"k", b"v"], Command::Set);
     trio.tick(2 * HEARTBEAT_TICKS);
     assert_eq!(levels(&trio), [1, 1, 1], "whatever this version knows");
-    // Only the leader has heard that the level rose.
+    // Only the leader knows that the level was raised.
     trio.groups[0].set_seats(Seats { level: 2, ..seats(2, &[1, 2, 3]) });
     trio.write(1, 2, &[b"k", b"v"], Command::Set);
     trio.tick(2 * HEARTBEAT_TICKS);

@@ -10,7 +10,7 @@ use ringfort_wire::request::CommandBody;
 use ringfort_wire::script::elsewhere;
 use ringfort_wire::transaction::put_command;
 
-/// The partition of `{k}` and `c`, but not of `a`. It works in slices of so many steps.
+/// A partition that owns `{k}` and `c`, but not `a`, and runs with a given slice size.
 struct Partition {
     machine: PartitionMachine,
     index: u64,
@@ -78,7 +78,7 @@ impl Partition {
         }
     }
 
-    /// Evaluates each line `script -> reply`; of an error its start is given.
+    /// Checks each line of the form `script -> reply`. For an error, the line gives only its prefix.
     #[track_caller]
     fn check(&mut self, lines: &str) {
         for (script, expected) in lines.lines().map(|line| line.trim().split_once(" -> ").unwrap()) {

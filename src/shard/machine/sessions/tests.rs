@@ -21,7 +21,7 @@ impl Queue {
         queue
     }
 
-    /// The status, and of a reply only its last letter or its error.
+    /// Applies an operation and returns its status. A reply is reduced to its last letter, or its error.
     fn apply(&mut self, op: &Op<'_>) -> String {
         let (mut builder, mut answer) = (EntryBuilder::default(), String::new());
         builder.push(op);

@@ -6,7 +6,7 @@ use ringfort_wire::transaction::put_command;
 
 const NIL: &str = "*-1\r\n";
 
-/// A partition that works in slices of so many steps.
+/// A partition that runs with a given slice size.
 struct Partition {
     machine: PartitionMachine,
     index: u64,

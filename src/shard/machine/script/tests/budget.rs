@@ -1,17 +1,17 @@
-//! What scripts are charged, and the reduced budget of one that has exhausted its own.
+//! What scripts are charged, and the reduced budget after a script has exhausted its full one.
 
 use super::*;
 
 const EXCEEDED: &str = "-ERR script exceeded its budget";
 
-/// Counts to its argument.
+/// A script that counts up to its argument.
 const COUNT: &str = "for i = 1, ARGV[1] + 0 do end return 1";
 
 fn count(script: &str, turns: u64) -> Vec<u8> {
     command(Command::Eval, &[script, "1", "k", &turns.to_string()])
 }
 
-/// A partition whose budget allows some 6,400 turns of a loop, or 100 when it is reduced.
+/// A partition whose budget allows about 6,400 loop iterations, or 100 when it is reduced.
 fn partition() -> Partition {
     let mut partition = Partition::new(2048);
     partition.write(&budget(6400, 1 << 20));

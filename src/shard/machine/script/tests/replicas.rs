@@ -3,7 +3,7 @@
 use super::*;
 use ringfort_session::random::Random;
 
-/// Each adds to the table `r`, or fails; `N` is a number.
+/// Lua statements that each append to the table `r`, or fail. `N` is replaced by a number.
 const STATEMENTS: &[&str] = &[
     "for i = 1, N do redis.call('sadd', '{k}s', 'm' .. math.random(400)) end",
     "r[#r + 1] = redis.call('spop', '{k}s', 3)",
@@ -52,7 +52,7 @@ fn draw_log(seed: u64) -> Vec<Vec<u8>> {
     log
 }
 
-/// The reply and the digest after each entry. `between` is called before each.
+/// Applies `log`, and returns the reply and the digest after each entry. `between` is called before each entry.
 fn apply(log: &[Vec<u8>], steps: usize, between: impl Fn(&mut Partition, usize)) -> Vec<(String, u64)> {
     let mut partition = Partition::new(steps);
     let apply = |(n, body): (usize, &Vec<u8>)| {
