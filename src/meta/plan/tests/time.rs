@@ -19,8 +19,9 @@ struct Transfer {
     seat: MapSeat,
     from: NodeId,
     begins_ms: u64,
-    /// Bytes still to be sent and, below, still to be received.
+    /// Bytes that have not been sent yet.
     unsent: u64,
+    /// Bytes that have not been received yet.
     missing: u64,
     votes_ms: Option<u64>,
 }
