@@ -1,4 +1,4 @@
-//! Simulated clients: they speak RESP, keep some operations under way, and note what came of each.
+//! Simulated clients and their workload. They speak RESP, keep several operations in flight, and record each outcome.
 
 use crate::check::sequence::Token;
 use crate::history::{
@@ -11,7 +11,7 @@ use ringfort_loadgen::linear::Op;
 use ringfort_resp::reply::{self, Value};
 use std::collections::{BTreeMap, VecDeque};
 
-/// An operation under way.
+/// An operation in flight.
 #[derive(Debug, Clone)]
 pub(crate) struct Pending {
     pub(crate) ask: Request,
@@ -31,30 +31,30 @@ pub(crate) enum Via {
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) via: Via,
-    /// Its connection to a proxy, while that lives.
+    /// The client's connection to its proxy, while that is open.
     pub(crate) id: Option<ringfort_proxy::ClientId>,
-    /// Under way, oldest first: replies come in this order.
+    /// Operations in flight, oldest first. Replies arrive in this order.
     pub(crate) pending: VecDeque<Pending>,
-    /// Received bytes that are no whole reply yet.
+    /// Received bytes that do not form a complete reply yet.
     pub(crate) input: Vec<u8>,
     /// The replies so far to the oldest operation, which may have several commands.
     pub(crate) replies: Vec<Value>,
     pub(crate) transactions: TransactionState,
-    /// Whether it says READONLY, and reads only.
+    /// Whether the client sends READONLY and only reads.
     pub(crate) is_readonly: bool,
-    /// Its connections to the nodes, as indices of the network's.
+    /// The client's connection to each node, as indexes into the world's connections.
     pub(crate) conns: Vec<usize>,
-    /// The one that `pending` is on.
+    /// The node to which the pending operation was sent.
     pub(crate) node: usize,
-    /// The node to ask for each partition.
+    /// The presumed leader of each partition.
     pub(crate) guess: Vec<usize>,
-    /// Names the connection in tokens of lists; changes with each.
+    /// Identifies the current connection in list tokens. It changes on every reconnect.
     pub(crate) connection: u32,
-    /// Tokens sent on it.
+    /// Number of tokens sent on the current connection.
     pub(crate) tokens: u32,
-    /// The last token sent on it to each list.
+    /// The last token sent to each list on the current connection.
     pub(crate) last_tokens: BTreeMap<Key, Token>,
-    /// Numbers of commands, to know whether one has timed out.
+    /// Raised by each request and reply, so that a timeout event can tell whether it is stale.
     pub(crate) asked: u64,
 }
 
@@ -78,7 +78,7 @@ impl Client {
         }
     }
 
-    /// The next reply in the input.
+    /// Takes the next complete reply from the input.
     pub(crate) fn next_reply(&mut self) -> Result<Option<Value>, String> {
         match reply::parse(&self.input) {
             Ok(Some((value, used))) => {
@@ -91,7 +91,7 @@ impl Client {
     }
 }
 
-/// What numbers a workload has used.
+/// Generates the clients' operations, and tracks the values and keys already used.
 #[derive(Debug, Default)]
 pub(crate) struct Workload {
     values: u64,
@@ -101,38 +101,38 @@ pub(crate) struct Workload {
     is_mixed: bool,
     /// Whether a third of the operations go to hashes and sets.
     has_collections: bool,
-    /// Whether sets stay small, since a partition's share of the memory is.
+    /// Whether sets must stay small, because partitions have little memory.
     is_small: bool,
-    /// The values drawn last for mixed keys: what a compare-and-set expects.
+    /// The last value drawn for each mixed key, which a compare-and-set uses as its expected value.
     hints: [u64; MIXED as usize],
 }
 
-/// Sets of [`Key::Churn`].
+/// Number of sets among the [`Key::Churn`] keys.
 const CHURNS: u64 = 3;
-/// Behind them, a sorted set and a list that are made of them.
+/// A sorted set and a list that are built from the churn sets.
 const BOARD: Key = Key::Churn(CHURNS);
 const QUEUE: Key = Key::Churn(CHURNS + 1);
-/// And two streams, each with the ID that XADD asks for. Those of the second one can be guessed.
+/// Two streams, each with the ID argument for XADD. The second one's IDs are predictable.
 const STREAMS: [(Key, &str); 2] = [(Key::Churn(CHURNS + 2), "*"), (Key::Churn(CHURNS + 3), "1-*")];
-/// A bitmap, a HyperLogLog and a set of places.
+/// A bitmap, a HyperLogLog and a geo set.
 const BITS: Key = Key::Churn(CHURNS + 4);
 const VISITORS: Key = Key::Churn(CHURNS + 5);
 const PLACES: Key = Key::Churn(CHURNS + 6);
-/// Members that may be in them, and in small ones.
+/// Number of distinct members of the churn sets, without and with a memory limit.
 const MEMBERS: u64 = 60;
 const SMALL_MEMBERS: u64 = 10;
 
-/// Values of mixed keys are so far apart that a few INCRs of one never give another.
+/// Distance between values of mixed keys, so that a few INCRs never turn one into another.
 const MIXED_STEP: u64 = 1_000;
 
 impl Workload {
-    /// The workload of a seed. Some have mixed keys; none of the listed regressions.
+    /// Creates a seed's workload. Two seeds in five have mixed keys.
     pub(crate) fn of(seed: u64) -> Self {
         let (is_mixed, has_collections) = (matches!(seed % 5, 0 | 2), has_collections(seed));
         Self { is_mixed, has_collections, is_small: has_memory_limit(seed), ..Self::default() }
     }
 
-    /// What is asked in the end of hashes.
+    /// Returns the hash fields to read at the end of a run.
     pub(crate) fn fields(&self) -> impl Iterator<Item = Key> + use<> {
         let (fields, tallies) = if self.has_collections { (FIELDS, FIELD_COUNTERS) } else { (0, 0) };
         (0..fields).map(Key::Field).chain((0..tallies).map(Key::FieldCounter))
@@ -154,7 +154,7 @@ impl Workload {
         churn_line(head, key, &tail)
     }
 
-    /// Fields that expire, and the values that are kept in strings and scores.
+    /// Draws a command on expiring fields, or on a type built on strings or scores: bitmap, HyperLogLog or geo set.
     fn draw_derived(&mut self, rng: &mut Rng) -> Request {
         let n = rng.below(10_000);
         match rng.below(12) {
@@ -176,7 +176,7 @@ impl Workload {
         }
         let churn = |rng: &mut Rng| Key::Churn(rng.below(CHURNS));
         let key = churn(rng);
-        // Some are integers, some long: sets of all forms.
+        // Mix integers and long strings, to get sets in every encoding.
         let is_small = self.is_small;
         let member = |rng: &mut Rng| {
             let n = rng.below(if is_small { SMALL_MEMBERS } else { MEMBERS });
@@ -209,12 +209,12 @@ impl Workload {
             117..121 => {
                 Request::Churn("SORT_RO", QUEUE, vec![text("ALPHA"), text("LIMIT"), text("0"), text("3")])
             }
-            // The keys of this pattern are not there; it has writes wait while it looks for them.
+            // No key matches this pattern, but writes must wait while the command looks them up.
             _ => Request::Churn("SORT_RO", key, vec![text("BY"), Word::Pattern(key)]),
         }
     }
 
-    /// The keys that take every command, if any.
+    /// Returns the mixed keys, if the workload has any.
     pub(crate) fn mixed_keys(&self) -> impl Iterator<Item = Key> + use<> {
         (0..if self.is_mixed { MIXED } else { 0 }).map(Key::Mixed)
     }
@@ -223,7 +223,7 @@ impl Workload {
         let n = rng.below(MIXED);
         let hint = self.hints[n as usize];
         let text = |value: u64| value.to_string().into_bytes();
-        // Mostly what the key may hold now, or after a few INCRs.
+        // Mostly expect a value that the key may hold now, or after a few INCRs.
         let expected = text(if rng.one_in(8) { MIXED_STEP } else { hint + rng.below(3) });
         let mut value = || {
             self.values += 1;
@@ -240,7 +240,7 @@ impl Workload {
             68..74 => Op::Del,
             74..80 => Op::DelIfEq(expected),
             80..95 => Op::Incr,
-            // A digit keeps a number a number, a letter ends that.
+            // Appending a digit keeps the value a number, and appending a letter does not.
             95..98 => Op::Append(text(rng.below(10))),
             _ => Op::Append(b"x".to_vec()),
         };
@@ -252,7 +252,7 @@ impl Workload {
         self.values
     }
 
-    /// The next operation of a client, where memory is short: half of them write a new key.
+    /// Draws a client's next operation under a memory limit. Half of them write a new key.
     pub(crate) fn draw_large(&mut self, rng: &mut Rng, client: &mut Client) -> Request {
         if rng.one_in(2) || client.is_readonly {
             return self.draw(rng, client);
@@ -261,7 +261,7 @@ impl Workload {
         Request::SetExpiring(Key::Ephemeral(self.ephemerals), rng.range(1_000, 60_000))
     }
 
-    /// The next operation of a client.
+    /// Draws a client's next operation.
     pub(crate) fn draw(&mut self, rng: &mut Rng, client: &mut Client) -> Request {
         if self.is_mixed && !client.is_readonly && rng.one_in(4) {
             return self.draw_mixed(rng);
@@ -298,7 +298,7 @@ impl Workload {
                 Request::SetExpiring(Key::Ephemeral(self.ephemerals), rng.range(1, 3_000))
             }
             83..90 => {
-                // One of the last few.
+                // Read one of the most recent expiring keys.
                 let n = self.ephemerals.saturating_sub(rng.below(4)).max(1);
                 Request::Get(Key::Ephemeral(n))
             }
@@ -316,7 +316,7 @@ impl Workload {
         }
     }
 
-    /// A value that nobody has written.
+    /// Returns a value that has never been written.
     pub(crate) fn fresh(&mut self) -> u64 {
         self.value()
     }
@@ -326,12 +326,12 @@ fn churn_line(head: &'static str, key: Key, tail: &str) -> Request {
     Request::Churn(head, key, tail.split(' ').map(|word| Word::Text(word.to_owned())).collect())
 }
 
-/// Whether a seed has hashes and sets: two in seven, none of the listed regressions.
+/// Whether a seed uses hashes, sets and other collections. Two in seven do.
 pub(crate) fn has_collections(seed: u64) -> bool {
     matches!(seed % 7, 0 | 5)
 }
 
-/// The commands of an operation in RESP.
+/// Encodes an operation's commands in RESP.
 pub(crate) fn encode(ask: &Request, is_hot: bool) -> Vec<u8> {
     let mut out = Vec::new();
     for args in ask.commands(is_hot) {
@@ -343,7 +343,7 @@ pub(crate) fn encode(ask: &Request, is_hot: bool) -> Vec<u8> {
     out
 }
 
-/// What a reply says.
+/// Maps a reply to an outcome. Fails on an error that no client should ever get.
 pub(crate) fn classify_reply(reply: &Value) -> Result<Outcome, String> {
     if let Some(error) = reply.as_error() {
         let is_failed = ["CLUSTERDOWN", "MOVED", "TRYAGAIN", "LOADING", "MISCONF", "OOM", "EXECABORT"]
@@ -354,7 +354,8 @@ pub(crate) fn classify_reply(reply: &Value) -> Result<Outcome, String> {
             () if ["NOGROUP", "BUSYGROUP", "ERR The XGROUP"].iter().any(|e| error.starts_with(e)) => {
                 Ok(Outcome::Failed)
             }
-            // The proxy asks for no reply that it has had, and its session executes in order, without a gap.
+            // This must never happen: a proxy does not resend a write whose reply it has, and its session executes in
+            // order without gaps.
             () if error.contains("no longer kept") => Err(format!(
                 "exactly once (design 6): a write's reply was forgotten before its client had it: {error:?}"
             )),
@@ -374,7 +375,7 @@ pub(crate) fn classify_reply(reply: &Value) -> Result<Outcome, String> {
     }))
 }
 
-/// The node that a redirection names.
+/// Returns the index of the node that a MOVED error points to.
 pub(crate) fn moved_to(error: &str) -> Option<usize> {
     let port: usize = error.strip_prefix("MOVED ")?.rsplit(':').next()?.parse().ok()?;
     port.checked_sub(7001)

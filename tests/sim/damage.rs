@@ -1,16 +1,18 @@
-//! Damage to what was durable: a bit that decays, a write that reached a wrong place, one that never reached the disk
-//! although the disk said so. Only such that a start can prove: the last write of a log may as well be torn.
+//! Corrupts durable data: a flipped bit, a misdirected write, or a write that the disk acknowledged and lost.
+//!
+//! It injects only damage that a restart can prove. Damage to a log's last write would look like an ordinary torn
+//! write.
 
 use crate::rng::Rng;
 use ringfort::log::{Disk, DiskFile, LastStop, MemDisk};
 
-/// Bytes before the first write of a segment, and of the header of a write: see the tables in `src/log/mod.rs`.
+/// Sizes of a segment's header and of a write's header; see the tables in `src/log/mod.rs`.
 const SEGMENT_HEADER_BYTES: usize = 48;
 const WRITE_HEADER_BYTES: usize = 32;
-/// The unit in which a write goes astray.
+/// The unit in which a disk loses a write.
 const SECTOR_BYTES: usize = 512;
 
-/// A write of a log.
+/// The location and header fields of one write in a log segment.
 #[derive(Debug, Clone)]
 struct Write {
     file: String,
@@ -37,7 +39,7 @@ fn number(bytes: &[u8], at: usize) -> Option<u64> {
     bytes.get(at..at + 8)?.try_into().ok().map(u64::from_le_bytes)
 }
 
-/// The writes of all segments up to the first that is torn, in order.
+/// Lists the writes of all segments in order, up to the first torn one.
 fn writes(disk: &MemDisk) -> Vec<Write> {
     let mut out = Vec::new();
     let names = disk.list().unwrap_or_default();
@@ -60,7 +62,8 @@ fn writes(disk: &MemDisk) -> Vec<Write> {
     out
 }
 
-/// Damages one record of a worker's disk that a start must miss; says what was done. `groups` run on this disk.
+/// Damages a record on a worker's disk so that a restart must notice, and describes the damage. `groups` are the groups
+/// on this disk.
 pub(crate) fn damage(disk: &MemDisk, last_stop: LastStop, groups: &[u16], rng: &mut Rng) -> Option<String> {
     if rng.one_in(4)
         && let Some(done) = damage_snapshot(disk, groups, rng)
@@ -68,7 +71,7 @@ pub(crate) fn damage(disk: &MemDisk, last_stop: LastStop, groups: &[u16], rng: &
         return Some(done);
     }
     let writes = writes(disk);
-    // A later write proves that those up to here were durable.
+    // A later write proves that the writes up to this number were durable.
     let proven = match last_stop {
         LastStop::Machine => writes.last()?.synced,
         LastStop::Process => writes.last()?.number.checked_sub(1)?,
@@ -77,7 +80,7 @@ pub(crate) fn damage(disk: &MemDisk, last_stop: LastStop, groups: &[u16], rng: &
     if durable.is_empty() {
         return None;
     }
-    // Near the end as often as anywhere.
+    // Half of the time, pick one of the last few writes.
     let near = if rng.one_in(2) { durable.len() } else { durable.len().min(4) };
     let victim = durable[durable.len() - 1 - rng.index(near)];
     let bytes = read(disk, &victim.file)?;
@@ -89,7 +92,7 @@ pub(crate) fn damage(disk: &MemDisk, last_stop: LastStop, groups: &[u16], rng: &
             Some(format!("a bit of {place} has decayed (byte {at})"))
         }
         1 => {
-            // The disk said that it was written; the place holds what was there before: nothing.
+            // A lost write: the disk acknowledged it, but the sector still holds zeros.
             let end = victim.end.min(victim.start + SECTOR_BYTES);
             let old = &bytes[victim.start..end];
             overwrite(disk, &victim.file, victim.start, old, &vec![0; old.len()]);

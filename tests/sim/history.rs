@@ -1,4 +1,4 @@
-//! What the clients did and saw, by key; and the workload's keys.
+//! The workload's keys and requests, and the history of what clients did and saw, by key.
 
 use crate::check::ephemeral::Ephemeral;
 use crate::check::register::Register;
@@ -17,25 +17,25 @@ pub(crate) const LISTS: u64 = 3;
 pub(crate) const MIXED: u64 = 3;
 pub(crate) const FIELDS: u64 = 5;
 pub(crate) const FIELD_COUNTERS: u64 = 3;
-/// Hashes that hold the fields and tallies.
+/// Number of hashes that hold the field registers and field counters.
 const HASHES: u64 = 2;
 
-/// One key.
+/// A key of the workload. Its kind determines the commands that it gets and how its history is checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
     Register(u64),
     Counter(u64),
     List(u64),
     Ephemeral(u64),
-    /// Takes every command on strings.
+    /// A key that gets a mix of all string commands.
     Mixed(u64),
     /// A register that is a field of a hash.
     Field(u64),
     /// A counter that is a field of a hash.
     FieldCounter(u64),
-    /// A field that is written once and expires, among those registers and counters.
+    /// A hash field that is written once and expires. It shares its hash with the field registers and counters.
     EphemeralField(u64),
-    /// A collection whose members come and go by chance. What is in it is for the replicas to agree on.
+    /// A collection whose members change at random. Its history is not checked, only that the replicas agree.
     Churn(u64),
     /// The keys of transactions.
     Pair(Pair),
@@ -44,7 +44,7 @@ pub(crate) enum Key {
 }
 
 impl Key {
-    /// Its name; in a hot workload all keys but the probes are in one partition.
+    /// Returns the key's name. In a hot workload, all keys but the probes share a partition.
     pub(crate) fn name(self, is_hot: bool) -> String {
         let hot = if is_hot { "{hot}" } else { "" };
         match self {
@@ -63,7 +63,7 @@ impl Key {
         }
     }
 
-    /// Its field, if it is one.
+    /// Returns the field's name, if this is a field of a hash.
     fn field(self) -> Option<String> {
         match self {
             Self::Field(n) => Some(format!("field:{n}")),
@@ -74,11 +74,11 @@ impl Key {
     }
 }
 
-/// What a client asks.
+/// An operation that a client sends.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Request {
     Get(Key),
-    /// Reads a list; the connection sent this token to it last.
+    /// Reads a list. The token is the last one that this connection appended to it.
     GetOwn(Key, Option<Token>),
     Set(Key, u64),
     SetExpiring(Key, u64),
@@ -88,9 +88,9 @@ pub(crate) enum Request {
     MSet(Vec<(Key, u64)>),
     /// Any command on a mixed key.
     Mixed(Key, Op),
-    /// Any command on collections, the first of which is this one: what stands before the key and what follows it.
+    /// Any command on collections: the words before the first key, that key, and the remaining arguments.
     Churn(&'static str, Key, Vec<Word>),
-    /// A transaction, or what comes before one.
+    /// A transaction, or a step that prepares one.
     Pair(Pair, Step),
 }
 
@@ -98,23 +98,23 @@ pub(crate) enum Request {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Word {
     Key(Key),
-    /// For the keys whose names begin with this one's.
+    /// A pattern for the keys whose names start with this key's name.
     Pattern(Key),
     Text(String),
 }
 
 impl Request {
-    /// How the trace shows it.
+    /// Formats the request for the trace.
     pub(crate) fn text(&self) -> String {
         self.commands(false).iter().map(|args| args.join(" ")).collect::<Vec<_>>().join("; ")
     }
 
-    /// How many replies it gets.
+    /// Number of replies that the request gets.
     pub(crate) fn replies_len(&self) -> usize {
         if matches!(self, Self::Pair(..)) { self.commands(false).len() } else { 1 }
     }
 
-    /// The arguments of each of its commands.
+    /// Returns the arguments of each of the request's commands.
     pub(crate) fn commands(&self, is_hot: bool) -> Vec<Vec<String>> {
         let mut args = Vec::new();
         match self {
@@ -172,7 +172,7 @@ impl Request {
         vec![args]
     }
 
-    /// Its key, or its first one.
+    /// Returns the request's first key.
     pub(crate) fn key(&self) -> Key {
         match self {
             Self::Get(k)
@@ -189,7 +189,7 @@ impl Request {
         }
     }
 
-    /// Whether a part of it may be executed though it failed as a whole.
+    /// Whether a part of the request may have been executed even though it failed.
     pub(crate) fn is_split(&self) -> bool {
         matches!(self, Self::MSet(_))
     }
@@ -214,14 +214,14 @@ fn parse_tokens(bytes: &[u8]) -> Result<Vec<Token>, String> {
         .collect()
 }
 
-/// A reply that says done.
+/// The reply to an operation that was executed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Answer {
     Ok,
     Integer(i64),
     /// A value, or none; several for MGET.
     Values(Vec<Option<Vec<u8>>>),
-    /// An INCR of what is no number: nothing was done.
+    /// INCR of a value that is not a number. Nothing changed.
     NotInteger,
 }
 
@@ -229,13 +229,13 @@ pub(crate) enum Answer {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Done(Answer),
-    /// It was surely not executed.
+    /// The operation certainly was not executed.
     Failed,
-    /// Nobody knows.
+    /// The operation may or may not have been executed.
     Unknown,
 }
 
-/// All histories.
+/// The histories of all keys.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     registers: BTreeMap<Key, Register>,
@@ -249,7 +249,7 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// Takes an operation that has ended.
+    /// Records an operation that has ended. Fails if the reply does not fit the request.
     pub(crate) fn record(
         &mut self,
         ask: &Request,
@@ -367,7 +367,7 @@ impl History {
         Ok(())
     }
 
-    /// Checks every key. Returns of how many nothing can be said: too many operations were under way at once.
+    /// Checks every key's history. Returns the number of keys left undecided, because too many operations overlapped.
     pub(crate) fn check(&self) -> Result<u64, String> {
         let registers = self.registers.iter().map(|(k, h)| (k, h.check()));
         let counters = self.counters.iter().map(|(k, h)| (k, h.check()));

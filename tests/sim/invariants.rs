@@ -1,6 +1,7 @@
-//! The laws of [`ringfort::shard::invariants`], looked at in a running world: this file remembers what they compare.
+//! Checks the invariants of [`ringfort::shard::invariants`] during a run, and keeps the earlier state that they compare
+//! against.
 //!
-//! [`Invariants::check`] runs after every turn on the replicas of the worker that had it.
+//! [`Invariants::check`] runs after every turn, on the replicas of the worker that took it.
 
 use crate::options::Options;
 use crate::rng::Rng;
@@ -16,87 +17,89 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use twox_hash::XxHash3_64;
 
-/// Digests and sessions are compared at every so manieth index: they cost more than all the other checks.
+/// Digests and sessions are compared only at multiples of this index, because they cost more than all other checks.
 const DIGEST_EVERY: u64 = 16;
 
-/// Every so manieth batch of messages that promise something is held against the disk: each look reads a whole log.
+/// One batch of Raft messages in this many is checked against the disk, because each check reads a whole log.
 const PROMISE_EVERY: u64 = 128;
 
 /// Most logical bytes by which one command of the workload grows a partition: a set of ten members that becomes large.
 const COMMAND_BYTES_MAX: u64 = 32 + 9 + 8 + 128 + 10 * 9;
 
-/// Logical bytes of a replica that has a memory limit, and how many it may have.
+/// Returns a replica's logical bytes and the most that it may hold, or `None` if it has no memory limit.
 fn memory(group: &Group, options: &Options) -> Option<(u64, u64)> {
     let (quota, policy) = options.memory?;
     let Machine::Partition(machine) = group.machine() else { return None };
     let store = machine.store();
-    // An entry's growth, and what was judged and then changed, stay for one entry more.
+    // Allow for one entry's growth, and for eviction candidates that changed after they were chosen. Both last one more
+    // entry.
     let slack = COMMAND_BYTES_MAX + if policy.evicts() { quota } else { 0 };
     (store.limit().quota_bytes != 0).then(|| (store.logical_bytes(), quota + slack))
 }
 
-/// What was seen of a replica.
+/// A replica's state at its last check.
 #[derive(Debug)]
 struct Seen {
     view: View,
-    /// Term of its last entry.
+    /// Term of the replica's last log entry.
     last_term: u64,
-    /// Committed entries up to here were compared.
+    /// Index up to which the replica's committed entries have been compared.
     compared: u64,
     members: Membership,
     sessions: BTreeMap<u64, u64>,
 }
 
-/// What is known of one group.
+/// What has been observed of one incarnation of a group.
 #[derive(Debug, Default)]
 struct Known {
-    /// Who led in each term.
+    /// The leader's replica id, by term.
     leaders: BTreeMap<u64, u64>,
     committed: BTreeMap<u64, Committed>,
     digests: BTreeMap<u64, u64>,
     /// Hash of the reply of each (session, seq), as stored.
     replies: BTreeMap<(u64, u64), u64>,
-    /// From this index on every entry was proposed by who knew the memory limit.
+    /// Index from which every entry was proposed by a leader that knew the memory limit.
     counted_from: Option<u64>,
-    /// The index after it at which a replica was first seen within the limit.
+    /// First index from `counted_from` on at which a replica was within the limit.
     within_from: Option<u64>,
-    /// By node.
+    /// Each replica's state at its last check, by node.
     replicas: Vec<Option<Seen>>,
 }
 
-/// All that the checks remember.
+/// The history that the invariant checks compare against.
 #[derive(Debug, Default)]
 pub(crate) struct Invariants {
-    /// By group and incarnation: a group that started anew may have lost what was committed.
+    /// Keyed by group and incarnation, because a restarted group may have lost committed entries.
     groups: BTreeMap<(GroupId, u32), Known>,
-    /// What each replica looked like when it was checked last, by node and group: at most looks nothing has changed.
+    /// Each replica's view at its last check, by node and group. It lets most checks return early.
     checked: Vec<Vec<Option<View>>>,
     /// The newest map.
     map: Option<Arc<ClusterMap>>,
-    /// By node: its map and the newest one when they were compared last.
+    /// For each node, its map and the newest map at their last comparison.
     compared: Vec<Option<[Arc<ClusterMap>; 2]>>,
-    /// Requests of proxies that are not answered: (connection, its life, id) to (group, session, seq).
+    /// Unanswered writes of proxies: (connection, life, request id) to (group, session, seq).
     asked: BTreeMap<(usize, u64, u64), (GroupId, u64, u64)>,
-    /// Hash of the reply of each (group, session, seq), as told.
+    /// Hash of the reply to each (group, session, seq), as a proxy received it.
     told: BTreeMap<(GroupId, u64, u64), u64>,
-    /// Batches of messages that promised something.
+    /// Number of outgoing batches of Raft messages so far.
     promising: u64,
     /// Elections seen.
     pub(crate) elections: u64,
-    /// Changes of memberships seen committed.
+    /// Number of committed Raft configuration changes.
     pub(crate) member_steps: u64,
     /// Times that a replica's term or role changed in the middle of an entry.
     pub(crate) busy_changes: u64,
     /// Times that a replica appended entries while it replayed its log.
     pub(crate) replay_appends: u64,
-    /// Exchanges of replicas seen turned round.
+    /// Number of replica exchanges that were redirected midway.
     pub(crate) turned: u64,
-    /// Nodes seen judged down.
+    /// Number of times that a node was declared down.
     pub(crate) downs: u64,
 }
 
 impl Invariants {
-    /// A node's process ended. Even its term may go back, if nobody was told of it before it was on disk.
+    /// Forgets a node's replicas when its process ends. Even a term may go back, if it was neither on disk nor sent to
+    /// anyone.
     pub(crate) fn forget(&mut self, node: usize) {
         for known in self.groups.values_mut() {
             *at(&mut known.replicas, node) = None;
@@ -104,7 +107,7 @@ impl Invariants {
         at(&mut self.checked, node).clear();
     }
 
-    /// Checks one replica; an error names the law that is broken. Returns whether it has done anything since the last look.
+    /// Checks one replica, and returns whether it changed since the last check. An error names the broken invariant.
     pub(crate) fn check(&mut self, node: usize, group: &Group) -> Result<bool, String> {
         let now = View::of(group);
         let checked = at(at(&mut self.checked, node), usize::from(now.group.0));
@@ -113,7 +116,7 @@ impl Invariants {
         }
         *checked = Some(now);
         let known = self.groups.entry((now.group, now.incarnation)).or_default();
-        // Another replica of the same group may have taken the place of one that left.
+        // A new replica of the same group may have replaced the one seen before.
         let seen = at(&mut known.replicas, node).take().filter(|seen| seen.view.replica == now.replica);
         let told = |law: Result<(), laws::Violation>| law.map_err(|v| format!("n{}: {v}", node + 1));
         told(laws::ordered_indices(&now))?;
@@ -132,7 +135,8 @@ impl Invariants {
                 let there = raft.term_at(before.last).filter(|_| raft.mark_index() < before.last);
                 told(laws::leader_append_only(before, *last_term, &now, there))?;
             }
-            // A leader that goes on decides on what it has just committed; a change of the members takes a turn.
+            // Check the quorum only if the leader itself advanced the commit index, and the configuration did not
+            // change in this turn.
             let decided = before.is_leader && before.term == now.term && before.commit < now.commit;
             if now.is_leader && decided && members == raft.membership() {
                 told(laws::commit_quorum(members, &raft.held(), now.commit))?;
@@ -143,7 +147,8 @@ impl Invariants {
             self.elections += 1;
             let first = *known.leaders.entry(now.term).or_insert(now.replica);
             told(laws::election_safety(&now, first))?;
-            // What is committed in an earlier term must be there; the last such entry speaks for those before it.
+            // A new leader must hold every entry committed in earlier terms. By Log Matching, checking the last one is
+            // enough.
             let earlier = known.committed.values().rev().find(|entry| entry.known_in < now.term);
             if let Some(entry) = earlier {
                 let own = raft.term_at(entry.index).filter(|_| raft.mark_index() < entry.index);
@@ -176,7 +181,8 @@ impl Invariants {
         Ok(true)
     }
 
-    /// A committed entry never changes, on any replica, in any life. Returns whether it changes the membership.
+    /// Checks that a committed entry is the same on every replica and after every restart. Returns whether it is a
+    /// configuration change.
     fn check_committed(node: usize, group: &Group, known: &mut Known, index: u64) -> Result<bool, String> {
         let (id, raft) = (group.id(), group.raft());
         let Some(entry) = raft.entry(index) else {
@@ -196,7 +202,7 @@ impl Invariants {
         Ok(entry.kind == ENTRY_CHANGE)
     }
 
-    /// Equal state at equal index; replies that do not change.
+    /// Checks that replicas have equal state at equal indexes, and that stored replies never change.
     fn check_state(node: usize, group: &Group, known: &mut Known, seen: &mut Seen) -> Result<(), String> {
         if group.is_busy() {
             return Ok(());
@@ -224,7 +230,7 @@ impl Invariants {
         Ok(())
     }
 
-    /// Whether a replica of a partition that is at rest has removed its expired keys.
+    /// Checks that an idle replica of a partition has removed its expired keys.
     pub(crate) fn check_expired(group: &Group) -> laws::CheckResult {
         let view = View::of(group);
         laws::expired_keys_removed(
@@ -233,7 +239,7 @@ impl Invariants {
         )
     }
 
-    /// Equal state at equal index, now.
+    /// Compares a replica's state with the others' right now, whatever its applied index.
     pub(crate) fn check_digest(&mut self, node: usize, group: &Group) -> Result<(), String> {
         let known = self.groups.entry((group.id(), group.incarnation())).or_default();
         let Some(mut seen) = at(&mut known.replicas, node).take() else { return Ok(()) };
@@ -242,7 +248,8 @@ impl Invariants {
         result
     }
 
-    /// Two replicas of one group, and whether each covers reads by its lease at this instant.
+    /// Checks that two replicas' leases are exclusive. Each is paired with whether its lease covers reads at this
+    /// instant.
     pub(crate) fn check_leases(a: (&Group, bool), b: (&Group, bool)) -> Result<(), String> {
         for ((holder, covers), (other, other_covers)) in [(a, b), (b, a)] {
             if covers {
@@ -254,7 +261,7 @@ impl Invariants {
         Ok(())
     }
 
-    /// A node knows this map now. Returns the groups that are others in it than in any map before.
+    /// Checks a node's map against the newest one seen. If it is newer, returns the groups that changed.
     pub(crate) fn check_map(&mut self, node: usize, map: &Arc<ClusterMap>) -> Result<Vec<GroupId>, String> {
         let newest = self.map.get_or_insert_with(|| Arc::clone(map));
         let compared = at(&mut self.compared, node);
@@ -282,7 +289,8 @@ impl Invariants {
         Ok(news)
     }
 
-    /// Raft messages leave a worker: what they promise must be on its disk. `term_of` knows the terms of its entries.
+    /// Checks that the votes and acknowledgements in outgoing Raft messages are on the worker's disk. `term_of` looks
+    /// up an entry's term.
     pub(crate) fn check_promises<'a>(
         &mut self,
         batches: impl Iterator<Item = &'a [u8]>,
@@ -320,7 +328,7 @@ impl Invariants {
         Ok(())
     }
 
-    /// A node takes requests of a proxy.
+    /// Records the writes that a node receives from a proxy.
     pub(crate) fn record_requests(&mut self, conn: usize, life: u64, mut bytes: &[u8]) {
         while let Ok(Some(f)) = frame::next(bytes) {
             bytes = &bytes[f.consumed..];
@@ -334,11 +342,12 @@ impl Invariants {
         }
     }
 
-    /// A proxy takes a reply: one write has one reply, however often it was sent, and whoever answers.
+    /// Checks a reply to a proxy. A write always gets the same reply, however often it is sent and whichever replica
+    /// answers.
     pub(crate) fn check_reply(&mut self, conn: usize, life: u64, reply: &Reply<'_>) -> Result<(), String> {
         let Some((group, session, seq)) = self.asked.remove(&(conn, life, reply.id)) else { return Ok(()) };
         let Status::Done(bytes) = reply.status else { return Ok(()) };
-        // An answer that is not kept any more is none.
+        // A reply that is no longer stored cannot be compared.
         if session == 0 || bytes.starts_with(b"-ERR outcome unknown") {
             return Ok(());
         }
@@ -347,8 +356,8 @@ impl Invariants {
         laws::stable_reply(session, seq, first, hash).map_err(|v| format!("{v} in {group}"))
     }
 
-    /// A partition is above its quota by one command at most, or by what was judged and then changed; and by what was proposed
-    /// before the limit was applied, until that is gone.
+    /// Checks that a partition exceeds its quota by no more than the slack in [`memory`]. Entries proposed before the
+    /// limit was applied are exempt, until the partition has first been within it.
     pub(crate) fn check_memory(
         &mut self,
         node: usize,
@@ -358,7 +367,7 @@ impl Invariants {
         let Some((bytes, bytes_max)) = memory(group, options) else { return Ok(()) };
         let view = View::of(group);
         let known = self.groups.entry((view.group, view.incarnation)).or_default();
-        // A leader and its successor may have proposed as many entries that nobody counted.
+        // A leader and its successor may each have this many entries in flight that ignored the limit.
         let uncounted = 2 * options.limits.inflight_entries as u64;
         let counted_from = *known.counted_from.get_or_insert(view.applied + uncounted);
         if bytes <= bytes_max {
@@ -371,15 +380,15 @@ impl Invariants {
         Ok(())
     }
 
-    /// Whether a partition is within its quota, as it must be at rest if any key may go.
+    /// Whether a partition is within its quota, as an idle one must be if its policy may evict any key.
     pub(crate) fn is_within_memory(group: &Group, options: &Options) -> bool {
         let Some((quota, policy)) = options.memory else { return true };
         let Machine::Partition(machine) = group.machine() else { return true };
         !policy.evicts() || policy.is_volatile() || machine.store().logical_bytes() <= quota
     }
 
-    /// Log Matching (Raft figure 3) of two replicas at a random index: the same index and term mean the same entry, and
-    /// the same term before it.
+    /// Checks Log Matching (Raft, figure 3) for two replicas at a random index: equal index and term imply the same
+    /// entry, and the same term before it.
     pub(crate) fn check_log_matching(a: &Group, b: &Group, rng: &mut Rng) -> Result<(), String> {
         let (ra, rb) = (a.raft(), b.raft());
         let first = ra.mark_index().max(rb.mark_index()) + 1;
@@ -387,16 +396,16 @@ impl Invariants {
         if last < first {
             return Ok(());
         }
-        // Near the end, where they may differ.
+        // Pick an index near the end, where logs are most likely to differ.
         let index = last - rng.below((last - first + 1).min(64));
-        // A snapshot that was accepted and waits for its turn has put the old log out of reach.
+        // An accepted snapshot that is not installed yet makes the old log unreadable.
         let (Some(ea), Some(eb)) = (ra.entry(index), rb.entry(index)) else { return Ok(()) };
         let before = |raft: &ringfort::shard::raft::Raft| raft.term_at(index - 1).filter(|_| first < index);
         laws::log_matching((&ea, before(ra)), (&eb, before(rb))).map_err(|v| format!("{v} in {}", a.id()))
     }
 }
 
-/// The place of a number in a list that grows to it.
+/// Returns the element at `number`, growing the list with defaults if necessary.
 fn at<T: Default>(list: &mut Vec<T>, number: usize) -> &mut T {
     if list.len() <= number {
         list.resize_with(number + 1, T::default);
@@ -404,8 +413,8 @@ fn at<T: Default>(list: &mut Vec<T>, number: usize) -> &mut T {
     &mut list[number]
 }
 
-/// What a start would find after the worst that the durability mode counts on: of the machine's crash, that nothing is left
-/// that was not synced; of the process's, that everything is that was written.
+/// Returns what a restart would recover in the worst case that the durability mode allows: only synced data if
+/// `needs_sync`, otherwise everything written.
 fn recover(disk: &MemDisk, needs_sync: bool) -> Result<BTreeMap<u16, Recovered>, String> {
     let (image, last_stop) =
         if needs_sync { (disk.synced(), LastStop::Machine) } else { (disk.written(), LastStop::Process) };

@@ -1,20 +1,19 @@
 //! The deterministic simulator: whole clusters on one thread, under a virtual clock and a seeded scheduler.
 //!
-//! The workers, shard groups, logs and proxies are the production code; network, disks, clocks and clients are simulated
-//! and go wrong as the seed says. Run it with
+//! Workers, shard groups, logs and proxies are the production code. The network, disks, clocks and clients are
+//! simulated, and the seed decides how they fail. Run it with
 //!
 //! ```text
-//! cargo test -p ringfort --test sim                                     SEEDS=n runs more or fewer, FIRST=n elsewhere
-//! SEED=n cargo test -p ringfort --test sim -- --nocapture replay        one seed, with what happened (LINES=n, the last)
+//! cargo test -p ringfort --test sim                                SEEDS=n sets how many seeds, FIRST=n the first
+//! SEED=n cargo test -p ringfort --test sim -- --nocapture replay   one seed with its trace (LINES=n: the last n)
 //! ```
 //!
-//! Each seed draws its cluster, its clients, its faults and its limits ([`options`]). In *safety mode* everything is healed
-//! at the end; in *liveness mode* (test `liveness`) a majority is, the rest stays broken for good, and every client must be
-//! served all the same. What the network may do is what TCP may ([`net`]).
+//! Each seed determines the cluster, clients, faults and limits ([`options`]). In *safety mode*, all faults are healed
+//! at the end. In *liveness mode* (the test `liveness`), only a majority is healed, and every client must still be
+//! served. The network misbehaves only in ways that TCP allows ([`net`]).
 //!
-//! What is checked: the safety properties of Raft, by name ([`invariants`]); that the clients' histories are explained by
-//! one order of the operations ([`check`]); that replicas are equal; and that everything serves again soon after the last
-//! fault.
+//! A run checks Raft's safety properties ([`invariants`]), that the clients' histories are linearizable ([`check`]),
+//! that replicas are equal, and that the cluster serves again soon after the last fault.
 #![expect(clippy::unwrap_used, clippy::print_stdout, clippy::print_stderr, reason = "a test")]
 
 mod check;
@@ -37,48 +36,49 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use world::{Report, World};
 
-/// Seeds that are run when SEEDS does not say otherwise.
+/// Default number of seeds for the test `seeds`. The variable SEEDS overrides this and the other counts.
 const SEEDS: u64 = 90;
-/// Runs with lost data folders beyond those among [`SEEDS`], when SEEDS and FIRST do not say otherwise.
+/// Default number of extra seeds with lost data folders, beyond those among [`SEEDS`].
 const LOST_FOLDERS_SEEDS: u64 = 16;
 const LOST_FOLDERS_FIRST: u64 = SEEDS.div_ceil(4);
-/// Seeds with little memory that are run when SEEDS does not say otherwise.
+/// Default number of seeds with a memory limit.
 const MEMORY_SEEDS_LEN: u64 = 24;
-/// Seeds with machine crashes in `buffered` that are run when SEEDS does not say otherwise.
+/// Default number of seeds with machine crashes in `buffered` mode.
 const CRASH_SEEDS_LEN: u64 = 24;
-/// Seeds of the liveness mode that are run when SEEDS does not say otherwise.
+/// Default number of seeds in liveness mode.
 const LIVENESS_SEEDS_LEN: u64 = 30;
-/// Seeds with changes of the members that are run when SEEDS does not say otherwise.
+/// Default number of seeds with membership changes.
 const MOVING_SEEDS_LEN: u64 = 24;
-/// The first of them: in these nodes are judged down, which takes a silence of 10 s.
+/// The first default seed with membership changes. The range includes runs in which a node is silent for 10 s and is
+/// declared down.
 const MOVING_FIRST: u64 = 24;
-/// Seeds with two versions that are run when SEEDS does not say otherwise.
+/// Default number of seeds that mix two versions.
 const UPGRADE_SEEDS_LEN: u64 = 30;
-/// Seeds with every queue at capacity 1 that are run when SEEDS does not say otherwise.
+/// Default number of seeds with every queue at capacity 1.
 const CAPACITY_SEEDS_LEN: u64 = 12;
-/// The same in the liveness mode.
+/// Default number of seeds with membership changes in liveness mode.
 const MOVING_LIVENESS_SEEDS_LEN: u64 = 16;
-/// Lines of the trace that are printed when LINES does not say otherwise.
+/// Default number of trace lines to print for a failure. The variable LINES overrides it.
 const LINES: u64 = 200;
 
-/// Seeds that bring a bug out: when it was listed, each failed with the line of production code beside it taken back.
+/// Seeds that once exposed a bug. When it was listed, each failed if the production code named beside it was reverted.
 const REGRESSIONS: &[u64] = &[
-    1,                           // a lease ends (`Lease::covers`)
+    1,                           // a lease expires (`Lease::covers`)
     3,                           // a transfer ends the lease of its term (`Lease::void`)
-    4,  // a leader reads what followers have shown before it applied it itself (`Group::is_covered`)
-    6,  // a snapshot brings its log time with it (`PartitionMachine::decode_head`)
-    10, // a snapshot that did not arrive is sent again (`Raft::report_snapshot`)
-    38, // a damaged record is noticed (`log::record::decode`)
-    options::CRASH_SEEDS, // replicas that may have lost writes stand aside (`WorkerCore::suspect`)
-    options::CRASH_SEEDS + 12, // a replica whose log is gone stands aside at a start (`WorkerCore::start_seated`)
-    options::LIVENESS_SEEDS + 4, // a preferred leader is not asked all the time (`Group::transfer_to_preferred`)
+    4,                    // a leader's reads include what followers have already served (`Group::is_covered`)
+    6,                    // a snapshot carries its log time (`PartitionMachine::decode_head`)
+    10,                   // a snapshot that did not arrive is sent again (`Raft::report_snapshot`)
+    38,                   // a damaged record is noticed (`log::record::decode`)
+    options::CRASH_SEEDS, // replicas that may have lost writes are quarantined (`WorkerCore::mark_suspect`)
+    options::CRASH_SEEDS + 12, // a replica whose log is missing is quarantined at startup (`WorkerCore::start_seated`)
+    options::LIVENESS_SEEDS + 4, // transfers to the preferred leader back off (`Group::transfer_to_preferred`)
 ];
 
 fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is no number")))
 }
 
-/// Runs one seed; the trace's lines come with it.
+/// Runs one seed, and returns its result and its trace. The trace is empty unless `is_traced`.
 fn run(seed: u64, is_traced: bool) -> (Result<Report, String>, Vec<String>) {
     let mut world = World::new(Options::of(seed), is_traced);
     let result = catch_unwind(AssertUnwindSafe(|| world.run())).unwrap_or_else(|panic| {
@@ -162,7 +162,7 @@ fn seeds() {
     }
 }
 
-/// Only these seeds lose data folders: see [`Options::of`].
+/// Runs only seeds that lose data folders; see [`Options::of`].
 #[test]
 fn lost_folders() {
     let first = variable("FIRST").unwrap_or(LOST_FOLDERS_FIRST);
@@ -171,7 +171,7 @@ fn lost_folders() {
     assert!(report.wipes > 0, "no data folder was lost");
 }
 
-/// Only these seeds have blocking commands; see `world/queues.rs`.
+/// Runs only seeds with blocking commands; see `world/queues.rs`.
 #[test]
 fn queues() {
     let (which, every) = world::QUEUE_SEEDS;
@@ -181,7 +181,7 @@ fn queues() {
     assert!(report.jobs > 0, "no waiter got anything");
 }
 
-/// Only these seeds have client-side caches and keyspace events; see `world/caches.rs`.
+/// Runs only seeds with client-side caches and keyspace events; see `world/caches.rs`.
 #[test]
 fn caches() {
     let (which, every) = world::CACHE_SEEDS;
@@ -191,7 +191,7 @@ fn caches() {
     assert!(report.cache_hits > 0 && report.key_events > 0, "nothing was cached, or no event heard");
 }
 
-/// Only these seeds have publishers and subscribers; see `world/channels.rs`.
+/// Runs only seeds with publishers and subscribers; see `world/channels.rs`.
 #[test]
 fn channels() {
     let (which, every) = world::CHANNEL_SEEDS;
@@ -201,7 +201,8 @@ fn channels() {
     assert!(report.messages > 0, "no subscriber heard anything");
 }
 
-/// Little memory: replicas stay equal and within their quota, whatever goes; under `noeviction` nothing is lost.
+/// Under a memory limit, replicas stay equal and within their quota whatever is evicted. Under `noeviction`, nothing is
+/// lost.
 #[test]
 fn memory_limits() {
     let first = options::MEMORY_SEEDS + variable("FIRST").unwrap_or(0);
@@ -209,8 +210,8 @@ fn memory_limits() {
     run_all(&seeds);
 }
 
-/// In `buffered` a machine that crashes forgets what it had not synced; its replicas are suspect and are replaced, and
-/// nothing acknowledged is lost.
+/// In `buffered` mode, a crashed machine loses what it had not synced. Its replicas are suspect and are replaced, and
+/// no acknowledged write is lost.
 #[test]
 fn machine_crashes() {
     let first = options::CRASH_SEEDS + variable("FIRST").unwrap_or(0);
@@ -227,7 +228,7 @@ fn liveness() {
     run_all(&seeds);
 }
 
-/// Nodes come and go, and nobody notices.
+/// Nodes join and leave without clients noticing.
 #[test]
 fn moving() {
     let first = options::MOVING_SEEDS + variable("FIRST").unwrap_or(MOVING_FIRST);
@@ -239,7 +240,7 @@ fn moving() {
     }
 }
 
-/// Nodes come and go, a majority is healed in the middle of it, and the rest stays broken.
+/// Nodes join and leave, and in the middle of that only a majority is healed.
 #[test]
 fn moving_liveness() {
     let first = options::MOVING_LIVENESS_SEEDS + variable("FIRST").unwrap_or(0);
@@ -248,7 +249,7 @@ fn moving_liveness() {
     assert!(report.changes > 0, "nobody came or went");
 }
 
-/// Every queue of every process at capacity 1: all goes on, one thing after the other, and no two links wait for each other.
+/// With every queue at capacity 1, the cluster still makes progress: no two links deadlock.
 #[test]
 fn every_queue_at_capacity_one() {
     let first = options::CAPACITY_SEEDS + variable("FIRST").unwrap_or(0);
@@ -256,7 +257,7 @@ fn every_queue_at_capacity_one() {
     run_all(&seeds);
 }
 
-/// Processes of two versions are mixed, and the feature level rises under way.
+/// Processes of two versions are mixed, and the feature level rises during the run.
 #[test]
 fn upgrades() {
     let first = options::UPGRADE_SEEDS + variable("FIRST").unwrap_or(0);
@@ -265,7 +266,7 @@ fn upgrades() {
     assert!(report.installs > 0 && report.raises > 0, "no version took the place of another");
 }
 
-/// Nothing else goes wrong, and a script runs to its budget for longer than any election timeout.
+/// Without any faults, a script runs until its budget is used up, which takes longer than any election timeout.
 #[test]
 fn an_endless_script_causes_no_election() {
     use options::SECOND;
@@ -320,7 +321,7 @@ fn replay() {
     }
 }
 
-/// The whole text of a run: its options, each event, and how it ended.
+/// Returns the full text of a run: its options, every event, and the result.
 fn text(seed: u64) -> String {
     let (result, lines) = run(seed, true);
     format!("{}\n{}\n{result:?}\n", Options::of(seed), lines.join("\n"))
@@ -332,13 +333,13 @@ fn the_same_seed_gives_the_same_trace() {
         let (first, second) = (text(seed), text(seed));
         assert!(first.lines().count() > 10_000, "SEED={seed}: this is no trace");
         assert_same(seed, &first, &second);
-        // What is not traced goes the same way.
+        // Tracing must not change the run.
         let untraced = format!("{:?}", run(seed, false).0);
         assert_eq!(first.lines().last(), Some(&*untraced), "SEED={seed}");
     }
 }
 
-/// Addresses, hashers and threads differ from process to process: none of them may reach a run.
+/// Memory addresses, hash seeds and threads differ between processes, and must not influence a run.
 #[test]
 fn another_process_gives_the_same_trace() {
     for seed in [3, 6] {
@@ -364,7 +365,7 @@ fn assert_same(seed: u64, first: &str, second: &str) {
     assert!(first == second, "SEED={seed}: one trace is longer");
 }
 
-/// What [`another_process_gives_the_same_trace`] starts.
+/// The child process of [`another_process_gives_the_same_trace`].
 #[test]
 fn trace() {
     if let Some(seed) = variable("TRACE") {

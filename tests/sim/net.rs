@@ -1,24 +1,26 @@
-//! The network: connections as TCP gives them. Each direction is a FIFO; a connection that breaks loses what is on its
-//! way, and its two ends notice at different times. Between connections nothing is ordered: what a broken one left behind
-//! may be read beside its successor, so that requests and Raft messages come late, out of order, and once more when they
-//! were sent again (`world/network.rs`). Within a connection TCP neither loses, repeats nor re-orders, and nor does this.
+//! The model of the network: connections that behave like TCP.
+//!
+//! Each direction is a FIFO that never loses, repeats or reorders. A connection that breaks loses what is in flight,
+//! and its two ends notice at different times. Separate connections are not ordered: leftover bytes of a broken one may
+//! be read alongside its successor. So requests and Raft messages can arrive late, out of order, or twice if they were
+//! resent (`world/network.rs`).
 
 use std::collections::VecDeque;
 
-/// A host: the nodes, then the proxies, then the direct clients.
+/// Index of a host. Nodes come first, then proxies, then direct clients.
 pub(crate) type Host = usize;
 
 /// What a connection is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Use {
-    /// Raft messages between two nodes: all of their workers.
+    /// Raft messages between two nodes, for all their workers.
     Peers,
     /// Requests of a proxy (end `a`) to a worker of a node (end `b`).
     Requests {
         /// The node's worker.
         worker: u16,
     },
-    /// The hub of a worker of a node (end `a`) at a worker of any node (end `b`).
+    /// A link from the hub of a node's worker (end `a`) to a worker of any node (end `b`).
     Hub { hub: u16, worker: u16 },
     /// A client (end `a`) at the client port of a node (end `b`).
     Client {
@@ -27,12 +29,12 @@ pub(crate) enum Use {
     },
 }
 
-/// Bytes on their way.
+/// Bytes in flight.
 #[derive(Debug)]
 pub(crate) struct Packet {
-    /// When they arrive, unless the way is blocked then.
+    /// Arrival time, unless the direction is blocked then.
     pub(crate) at: u64,
-    /// The worker that they are for.
+    /// The destination worker.
     pub(crate) worker: u16,
     pub(crate) bytes: Vec<u8>,
 }
@@ -41,25 +43,25 @@ pub(crate) struct Packet {
 #[derive(Debug, Default)]
 pub(crate) struct Stream {
     pub(crate) packets: VecDeque<Packet>,
-    /// Whether an event will look at `packets`.
+    /// Whether a delivery event is scheduled for `packets`.
     pub(crate) is_scheduled: bool,
 }
 
-/// One connection, again and again.
+/// A connection between two hosts. The same value is reused each time they reconnect.
 #[derive(Debug)]
 pub(crate) struct Conn {
     pub(crate) ends: [Host; 2],
     pub(crate) what: Use,
     pub(crate) is_up: bool,
-    /// Which end believes that it is up.
+    /// For each end, whether it believes that the connection is up.
     pub(crate) knows: [bool; 2],
-    /// Counts its lives.
+    /// Raised whenever the connection opens or breaks, so that stale events are ignored.
     pub(crate) life: u64,
     /// `streams[e]` goes to end `e`.
     pub(crate) streams: [Stream; 2],
-    /// Number that the node gave it (requests and clients).
+    /// The id that the node's worker gave this link or client.
     pub(crate) number: u64,
-    /// Of a hub: its worker, and what that calls the link.
+    /// For a hub link: the hub's worker, and the id that it gave the link.
     pub(crate) hub_link: Option<(u16, ringfort_session::link::LinkId)>,
 }
 

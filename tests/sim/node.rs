@@ -1,4 +1,4 @@
-//! A simulated node: the production worker cores, a disk in memory, and clocks that are wrong.
+//! A simulated node: the production worker cores, with in-memory disks and inaccurate clocks.
 
 use crate::options::Options;
 use ringfort::clock::{Clock, Now};
@@ -12,15 +12,15 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// The wall clock's zero: some day in 2023.
+/// Wall-clock time at the start of a run: a day in 2023.
 const WALL_MS: u64 = 1_700_000_000_000;
 
 /// The clocks of one machine.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Clocks {
-    /// How much faster than virtual time it runs, parts per million.
+    /// How much faster than virtual time the clock runs, in parts per million.
     rate_ppm: i64,
-    /// Virtual time since which it runs at this rate, and its time then.
+    /// The virtual time at which the current rate took effect, and the clock's reading then.
     since: (u64, u64),
     /// Error of the wall clock.
     pub(crate) wall_error_ms: i64,
@@ -41,13 +41,13 @@ impl Clocks {
         }
     }
 
-    /// Runs at another speed from now on; its time does not jump.
+    /// Changes the clock's rate from virtual time `at` on, without making it jump.
     pub(crate) fn set_rate(&mut self, at: u64, rate_ppm: i64) {
         self.since = (at, self.now(at).boot_us);
         self.rate_ppm = rate_ppm;
     }
 
-    /// The machine boots.
+    /// Resets the boot clock to zero, as a reboot does.
     fn boot(&mut self, at: u64) {
         self.since = (at, 0);
     }
@@ -59,7 +59,8 @@ impl Clocks {
     }
 }
 
-/// The clock of one turn: it stands still until its second reading, which is after a stall.
+/// The clock of one turn. It stands still, except that it jumps by `stall_us` before its second reading to simulate a
+/// stall.
 #[derive(Debug)]
 pub(crate) struct TurnClock {
     pub(crate) clocks: Clocks,
@@ -80,9 +81,9 @@ impl Clock for TurnClock {
 /// How a process ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Death {
-    /// What it wrote is there.
+    /// Only the process dies, so everything that it wrote survives.
     Kill,
-    /// The machine went with it.
+    /// The machine crashes, so unsynced writes may be lost.
     Crash,
 }
 
@@ -90,14 +91,14 @@ pub(crate) enum Death {
 pub(crate) struct Worker {
     pub(crate) disk: MemDisk,
     pub(crate) core: Option<WorkerCore<MemDisk>>,
-    /// Work of the log thread, oldest first.
+    /// Jobs queued for the log thread, oldest first.
     pub(crate) jobs: VecDeque<Job<MemDisk>>,
     pub(crate) is_job_running: bool,
     pub(crate) done: Option<JobDone<MemDisk>>,
     pub(crate) has_turn: bool,
     pub(crate) has_flush: bool,
     pub(crate) mail: VecDeque<WorkerMessage>,
-    /// Received snapshots (group, index) that are not durable yet, and the numbers of their transfers.
+    /// Transfer numbers of received snapshots that are not durable yet, by group and index.
     pub(crate) received: BTreeMap<(u16, u64), u64>,
 }
 
@@ -106,28 +107,28 @@ pub(crate) struct Node {
     pub(crate) id: NodeId,
     pub(crate) clocks: Clocks,
     pub(crate) workers: Vec<Worker>,
-    /// Counts its processes; events of an earlier one are void.
+    /// Raised whenever the process ends, so that events for an earlier process are ignored.
     pub(crate) life: u64,
     pub(crate) is_up: bool,
     pub(crate) has_lived: bool,
     pub(crate) last_stop: LastStop,
-    /// It does nothing before.
+    /// The process is paused until this virtual time.
     pub(crate) paused_until: u64,
-    /// It never starts again.
+    /// Whether the node never starts again.
     pub(crate) is_gone: bool,
-    /// It does not start before the cluster has forgotten it.
+    /// Whether the node stays down until the cluster has removed it.
     pub(crate) has_vanished: bool,
-    /// Until then its disk is slow.
+    /// The disk is slow until this virtual time.
     pub(crate) slow_until: u64,
-    /// An injected failure of its disk will end the process in this way.
+    /// How the process will die when an injected disk failure takes effect, if one is pending.
     pub(crate) doom: Option<Death>,
-    /// Whether its disk is limited.
+    /// Whether the disk's capacity is currently limited.
     pub(crate) is_full: bool,
-    /// Of its data folder.
+    /// Id of the node's data folder.
     pub(crate) store_id: u128,
-    /// The newest feature level that its version knows.
+    /// The highest feature level that the node's version supports.
     pub(crate) level: u16,
-    /// The map in its data folder.
+    /// The map stored in the node's data folder.
     pub(crate) kept: Option<ClusterMap>,
 }
 
@@ -164,7 +165,7 @@ impl Node {
         }
     }
 
-    /// Starts its process.
+    /// Starts the node's process.
     pub(crate) fn start(&mut self, options: &Options, map: &ClusterMap, seed: u64) -> anyhow::Result<()> {
         let shared = Arc::new(Shared::new(
             self.id.clone(),
@@ -176,7 +177,7 @@ impl Node {
         ));
         shared.set_map(map);
         shared.set_kept(map.epoch);
-        // As a node judges: without a sync before every acknowledgement the last ones may be missing.
+        // As on a real node: without fsync, a machine crash may have lost acknowledged entries.
         let is_suspect = !map.fsync && self.has_lived && self.last_stop == LastStop::Machine;
         for (number, worker) in self.workers.iter_mut().enumerate() {
             let start = WorkerOptions {
@@ -203,12 +204,12 @@ impl Node {
         Ok(())
     }
 
-    /// The newest map that its process knows.
+    /// Returns the newest map that the running process knows.
     pub(crate) fn map(&self) -> Option<Arc<ClusterMap>> {
         self.workers[0].core.as_ref()?.shared().map()
     }
 
-    /// Another data folder, an empty one, takes the place of what the process has left.
+    /// Replaces the node's data folder with an empty one.
     pub(crate) fn wipe(&mut self) {
         self.store_id += 100;
         self.kept = None;
@@ -219,7 +220,7 @@ impl Node {
         }
     }
 
-    /// Ends its process.
+    /// Ends the node's process.
     pub(crate) fn stop(&mut self, death: Death, at: u64, seed: u64) {
         self.life += 1;
         self.is_up = false;
@@ -246,5 +247,5 @@ impl Node {
     }
 }
 
-/// Free disk below which a simulated node refuses writes.
+/// Free disk space below which a simulated node refuses writes.
 const DISK_FREE_MIN: u64 = 64 << 10;

@@ -1,4 +1,4 @@
-//! What a run is like: everything is drawn from its seed.
+//! The parameters of a run, all derived from its seed.
 
 use crate::rng::Rng;
 use ringfort::shard::limits::Limits;
@@ -9,51 +9,51 @@ use ringfort_wire::{FEATURE_LEVEL, level};
 
 /// One second of virtual time.
 pub(crate) const SECOND: u64 = 1_000_000;
-/// Partitions: the fewest that the product allows.
+/// Number of partitions: the fewest that the product allows.
 pub(crate) const PARTITIONS: u16 = 16;
 
-/// Seeds from here on run with little memory; the others with as much as they want.
+/// First seed of the range that runs with a memory limit. Other seeds have none.
 pub(crate) const MEMORY_SEEDS: u64 = 1 << 32;
-/// Seeds from here on run `buffered` with machines that crash, one at a time.
+/// First seed of the range in `buffered` mode with machine crashes, one at a time.
 pub(crate) const CRASH_SEEDS: u64 = 1 << 33;
-/// Seeds from here on are those of the liveness mode.
+/// First seed of the range in liveness mode.
 pub(crate) const LIVENESS_SEEDS: u64 = 3 << 32;
-/// Seeds from here on change the members again and again.
+/// First seed of the range with repeated membership changes.
 pub(crate) const MOVING_SEEDS: u64 = 1 << 34;
-/// Seeds from here on do that in the liveness mode.
+/// First seed of the range with membership changes in liveness mode.
 pub(crate) const MOVING_LIVENESS_SEEDS: u64 = 9 << 31;
-/// Seeds from here on run with every queue at capacity 1, every second one in the liveness mode.
+/// First seed of the range with every queue at capacity 1. Every second one runs in liveness mode.
 pub(crate) const CAPACITY_SEEDS: u64 = 5 << 32;
-/// Seeds from here on mix two versions.
+/// First seed of the range that mixes two versions.
 pub(crate) const UPGRADE_SEEDS: u64 = 11 << 31;
 
-/// Whether the processes of this seed have little memory.
+/// Whether this seed runs with a memory limit.
 pub(crate) fn has_memory_limit(seed: u64) -> bool {
     (MEMORY_SEEDS..CRASH_SEEDS).contains(&seed)
 }
 
-/// Hosts of nodes when members change; some of them are members.
+/// Number of nodes in runs with membership changes. Only some are members at any time.
 const MOVING_NODES: usize = 5;
-/// Fewest ticks between two attempts to give leadership back where the preferred leader stays broken; each may hold writes up
-/// for an election timeout.
+/// Minimum ticks between two attempts to return leadership to a preferred leader that stays broken. Each attempt may
+/// stall writes for an election timeout.
 const RETURN_TICKS_MIN: u64 = 3 * ELECTION_TICKS_MAX as u64;
 
-/// Most by which a clock's speed is off, parts per million: (1 + x) / (1 - x) stays below 1.1, which leases assume.
+/// Maximum clock drift x, in parts per million. It keeps (1 + x) / (1 - x) below 1.1, as leases assume.
 pub(crate) const DRIFT_PPM_MAX: u64 = 47_000;
 
-/// How often each fault is drawn relative to the others; 0 = never.
+/// The relative weight with which each fault is drawn. 0 means never.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FaultMix {
     /// A host, or one direction between two hosts, is cut off for a while.
     pub(crate) partition: u64,
     /// Connections break.
     pub(crate) cut: u64,
-    /// A process stops for a while and goes on.
+    /// A process is paused for a while, then resumes.
     pub(crate) pause: u64,
     /// A process dies; nothing written is lost.
     pub(crate) kill: u64,
-    /// A machine dies, now and then all of them at once; what was not synced is lost or torn. With `buffered` one at a
-    /// time, and none while replicas that it made suspect are being replaced.
+    /// A machine crashes, or sometimes all at once, and unsynced writes are lost or torn. In `buffered` mode only one
+    /// crashes at a time, and none while suspect replicas are being replaced.
     pub(crate) crash: u64,
     /// A disk is full for a while.
     pub(crate) full: u64,
@@ -63,29 +63,29 @@ pub(crate) struct FaultMix {
     pub(crate) jump: u64,
     /// A proxy dies; a new one takes its place.
     pub(crate) proxy: u64,
-    /// A node is stopped as planned; now and then the others cannot tell it of their new leaders.
+    /// A node makes a planned stop. Sometimes the others cannot reach it to announce the new leaders.
     pub(crate) leave: u64,
-    /// Two nodes cannot reach each other, and the third one, which both can, restarts again and again.
+    /// Two nodes cannot reach each other, while a third, which both can reach, restarts repeatedly.
     pub(crate) bridge: u64,
-    /// A node loses its data folder and comes back with an empty one; not while an earlier loss is being made good.
+    /// A node loses its data folder and returns with an empty one. Skipped while an earlier loss is being repaired.
     pub(crate) wipe: u64,
-    /// A process stops for many seconds and goes on.
+    /// A process is paused for many seconds, then resumes.
     pub(crate) sleep: u64,
-    /// A disk is slow for a while: long syncs, and writes that hold a worker up.
+    /// A disk is slow for a while: syncs take long, and writes stall the worker.
     pub(crate) slow: u64,
-    /// A machine's clocks run at another speed from here on.
+    /// A machine's clocks change their rate.
     pub(crate) drift: u64,
-    /// A process dies, and its disk has a record damaged, or written at a wrong place, in what was durable: it must refuse
-    /// to start, and comes back with an empty folder; not while an earlier loss is being made good.
+    /// A process dies, and a durable record on its disk is corrupted or misplaced. The node must refuse to start, and
+    /// returns with an empty folder. Skipped while an earlier loss is being repaired.
     pub(crate) damage: u64,
-    /// A node restarts within milliseconds and hears a rival of its leader first, the leader not.
+    /// A node restarts within milliseconds, and is then reached by a rival candidate but not by its leader.
     pub(crate) betray: u64,
-    /// A node is gone for good with its data folder, a receiver of replicas if there is one, until the cluster has forgotten
-    /// it; not while an earlier loss is being made good.
+    /// A node disappears with its data folder until the cluster has removed it. Nodes that are receiving replicas are
+    /// preferred. Skipped while an earlier loss is being repaired.
     pub(crate) vanish: u64,
 }
 
-/// What each weight of a [`FaultMix`] stands for.
+/// A kind of fault. See the field of the same name in [`FaultMix`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
     Partition,
@@ -144,11 +144,11 @@ impl FaultMix {
 pub(crate) struct Options {
     pub(crate) seed: u64,
     pub(crate) nodes: usize,
-    /// The first of them are members when the cluster forms.
+    /// Number of nodes that are members when the cluster forms.
     pub(crate) members: usize,
-    /// Longest time between two changes of the members, µs; 0: there are none.
+    /// Longest time between two membership changes, or 0 if there are none.
     pub(crate) change_us: u64,
-    /// Time after which a silent node counts as down, s; `None`: the default, longer than any run.
+    /// Time after which a silent node counts as down. `None` means the default, which is longer than any run.
     pub(crate) down_after_s: Option<u32>,
     pub(crate) replicas: u16,
     pub(crate) workers: u16,
@@ -156,58 +156,58 @@ pub(crate) struct Options {
     pub(crate) proxies: usize,
     pub(crate) proxy_clients: usize,
     pub(crate) direct_clients: usize,
-    /// How many of those say READONLY, and read only.
+    /// Number of direct clients that send READONLY and only read.
     pub(crate) replica_clients: usize,
-    /// The setting `replica-max-staleness-ms`; `None` = its default.
+    /// The setting `replica-max-staleness-ms`, or `None` for its default.
     pub(crate) read_age_ms: Option<u64>,
     /// Whether all keys are in one partition.
     pub(crate) is_hot: bool,
-    /// Most unanswered operations of a proxy's client.
+    /// Maximum number of operations that a proxy's client has in flight.
     pub(crate) depth: usize,
     /// Mean pause of a client between two operations, µs.
     pub(crate) think_us: u64,
     /// Deadline of the proxies, µs.
     pub(crate) deadline_us: u64,
-    /// Latency of the network, µs: least and most.
+    /// Minimum and maximum network latency, µs.
     pub(crate) latency_us: (u64, u64),
     /// Longest sync, µs.
     pub(crate) sync_us: u64,
-    /// Virtual time with faults, µs.
+    /// Virtual time during which faults are injected, µs.
     pub(crate) faults_us: u64,
     /// Mean time between two faults, µs.
     pub(crate) fault_every_us: u64,
     /// Longest fault, µs.
     pub(crate) fault_us: u64,
     pub(crate) mix: FaultMix,
-    /// Whether all clients fall silent now and then, so that nodes come to rest: how often, and for how long, µs.
+    /// Period and length of the lulls in which all clients are silent, so that workers go idle. `None` means no lulls.
     pub(crate) lulls_us: Option<(u64, u64)>,
-    /// One turn in so many is interrupted by a stall between its work and its replies; 0 = none.
+    /// One turn in this many stalls between its work and its replies. 0 means none.
     pub(crate) stall_one_in: u64,
     /// Largest error of the wall clocks, ms.
     pub(crate) skew_ms: u64,
-    /// How far the speed of each machine's clock may be off, parts per million: two of them differ by less than 10 %.
+    /// Maximum drift of each machine's clock, in parts per million. Any two differ by less than 10 %.
     pub(crate) drift_ppm: u64,
-    /// One broken connection in so many leaves bytes behind that are read beside its successor; 0 = none.
+    /// One broken connection in this many leaves bytes that are read alongside its successor. 0 means none.
     pub(crate) late_one_in: u64,
-    /// Longest time until an end notices that its connection broke, and until it connects again, µs.
+    /// Longest time until an end notices a broken connection, and again until it reconnects, µs.
     pub(crate) reconnect_us: u64,
     /// Size of a partition's log at which it is compacted.
     pub(crate) compact_bytes: u64,
     pub(crate) segment_bytes: u64,
-    /// What is small that is large in a product: see [`Options::shrink`].
+    /// The nodes' limits, some of them far below production values; see [`Options::shrink`].
     pub(crate) limits: Limits,
-    /// The same of a proxy.
+    /// The proxies' limits, some of them far below production values.
     pub(crate) proxy_limits: ProxyLimits,
-    /// Whether a majority is healed at the end and the rest stays broken, instead of everything being healed.
+    /// Whether only a majority of the nodes is healed at the end, and the rest stays broken.
     pub(crate) is_liveness: bool,
-    /// Whether the cluster forms with a released version, and goes to the newest under way.
+    /// Whether the cluster forms with a released version, and is upgraded to the newest during the run.
     pub(crate) is_upgrading: bool,
-    /// Logical bytes of each partition, and what gives way beyond.
+    /// Each partition's quota in logical bytes and the eviction policy, or `None` for no limit.
     pub(crate) memory: Option<(u64, Policy)>,
 }
 
 impl Options {
-    /// The options that belong to `seed`.
+    /// Derives the options from `seed`.
     pub(crate) fn of(seed: u64) -> Self {
         let mut options = Self::draw(seed);
         if (CAPACITY_SEEDS..UPGRADE_SEEDS).contains(&seed) {
@@ -218,12 +218,12 @@ impl Options {
 
     fn draw(seed: u64) -> Self {
         let mut rng = Rng::new(seed ^ 0x006f_7074_696f_6e73);
-        // What came later draws from a sequence of its own.
+        // Separate generators let options be added without changing what existing seeds draw.
         let mut extra = Rng::new(seed ^ 0x006d_6f72_6500_0000);
         let mut lulls = Rng::new(seed ^ 0x006c_756c_6c73_0000);
         let crashes = (CRASH_SEEDS..LIVENESS_SEEDS).contains(&seed);
         let fsync = rng.one_in(2) && !crashes;
-        // Each kind is absent from half of the runs, so that it cannot hide what another one brings out.
+        // Each kind of fault is absent from half the runs, so that it cannot mask a bug that another exposes.
         let mut weight = |most: u64| if rng.one_in(2) { 0 } else { rng.range(1, most) };
         let mut mix = FaultMix {
             partition: weight(8),
@@ -264,7 +264,7 @@ impl Options {
         if crashes {
             mix.crash = 8;
         }
-        // Not drawn, so that a test can choose them.
+        // Derived from the seed's remainder instead of drawn, so that a test can select these seeds.
         if seed % 4 == 2 && replicas == 3 && !crashes {
             mix.wipe = 1 + seed / 4 % 4;
             mix.damage = damage;
@@ -292,7 +292,8 @@ impl Options {
         Self {
             seed,
             limits: Limits {
-                // A preferred leader that stays broken is asked for ever: most of the time must be left to writes.
+                // Transfers to a broken preferred leader are retried forever, and must leave most of the time for
+                // writes.
                 return_ticks: shrunk.return_ticks.max(if is_liveness { RETURN_TICKS_MIN } else { 0 }),
                 seed_log_bytes: if seeding.one_in(3) {
                     shrunk.seed_log_bytes
@@ -342,10 +343,11 @@ impl Options {
         }
     }
 
-    /// Bounds of a process, each of them tiny in one run of three, so that what is rare happens all the time.
+    /// Draws a node's limits. Each is tiny in one run of three, so that rare code paths run all the time.
     fn shrink(rng: &mut Rng, later: &mut Rng) -> Limits {
         let usual = Limits::default();
-        // Large enough for some writes: one at a time, each after a pause, a full pipeline would take longer than the heal.
+        // Keep room for several writes. One at a time, each after a pause, a full pipeline would outlast the deadline
+        // after healing.
         let queue_bytes = if rng.one_in(3) { rng.range(500, 4_000) as usize } else { usual.queue_bytes };
         let mut tiny = |most: u64, usual: u64| if rng.one_in(3) { rng.spread(1, most) } else { usual };
         let mut tiny_later =
@@ -366,16 +368,16 @@ impl Options {
             snapshot_step_bytes: tiny(100, usual.snapshot_step_bytes as u64) as usize,
             reply_room_bytes,
             large_reply_bytes,
-            // A list in parts of a few bytes: each round of question and answer must bring some of it.
+            // When a list is sent in parts of a few bytes, each round trip must still make progress.
             parts_ahead: usual.parts_ahead + 512 / large_reply_bytes,
             seed_log_bytes: usual.seed_log_bytes,
-            // Without a draw, which would change what older seeds do.
+            // Derived instead of drawn, because another draw would change what existing seeds do.
             turn_steps: if large_reply_bytes.is_multiple_of(2) { 1 } else { 8 },
             restores_at_once: if large_reply_bytes.is_multiple_of(3) { 0 } else { usual.restores_at_once },
         }
     }
 
-    /// The same for a proxy, but for its window.
+    /// Draws a proxy's limits, except for the write window. Each is tiny in one run of three.
     fn shrink_proxy(rng: &mut Rng) -> ProxyLimits {
         let usual = ProxyLimits::default();
         let mut tiny = |most: u64, usual: u64| if rng.one_in(3) { rng.spread(1, most) } else { usual };
@@ -389,7 +391,7 @@ impl Options {
         }
     }
 
-    /// Every queue of a process holds one thing: a deadlock of links would show.
+    /// Sets every queue's capacity to 1, which would expose a deadlock between links.
     fn set_capacities_to_one(&mut self) {
         self.limits = Limits {
             inflight_entries: 1,
@@ -415,12 +417,12 @@ impl Options {
             credit_requests: 1,
             credit_bytes: 1,
         };
-        // All that is asked of a partition goes one after the other.
+        // A partition now handles requests one at a time, so lighten the load.
         self.think_us = 200_000;
         self.is_hot = false;
     }
 
-    /// Time until clients may speak, µs.
+    /// Time until the current lull ends, or 0 outside a lull.
     pub(crate) fn lull_left_us(&self, now: u64) -> u64 {
         let (every, length) = self.lulls_us.unwrap_or((1, 0));
         length.saturating_sub(now % every)
@@ -431,13 +433,14 @@ impl Options {
         self.memory.is_some_and(|(_, policy)| policy.evicts())
     }
 
-    /// How much older than it was asked for the answer to a READONLY client may be, µs of true time: the follower's clock may
-    /// be slow.
+    /// Maximum staleness of a reply to a READONLY client, in µs of virtual time. It allows for a slow clock on the
+    /// follower.
     pub(crate) fn read_age_us(&self) -> u64 {
         self.read_age_ms.unwrap_or(1_000) * 1_000 * 1_000_000 / (1_000_000 - DRIFT_PPM_MAX)
     }
 
-    /// Whether nodes ask each other for newer maps: those without a replica of the meta group learn them in no other way.
+    /// Whether nodes poll each other for newer maps. Nodes without a replica of the meta group have no other way to get
+    /// them.
     pub(crate) fn follows_map(&self) -> bool {
         self.mix.loses_folders()
             || self.changes_members()
@@ -450,13 +453,13 @@ impl Options {
     pub(crate) fn first_level(&self) -> u16 {
         match self.is_upgrading {
             false => FEATURE_LEVEL,
-            // Not drawn, and by a period of its own: the workloads are chosen by other remainders of the seed.
+            // Derived with its own modulus, because other remainders of the seed select the workloads.
             true if self.seed % 5 < 3 => level::SCRIPTS,
             true => level::FIRST,
         }
     }
 
-    /// Whether nodes come and go.
+    /// Whether nodes join and leave during the run.
     pub(crate) fn changes_members(&self) -> bool {
         self.change_us > 0
     }
@@ -487,7 +490,7 @@ impl Options {
 }
 
 impl std::fmt::Display for Options {
-    /// One block that a reader can take in.
+    /// Formats the options as a readable block for the head of a trace.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let ms = |us: u64| us as f64 / 1e3;
         let durability = if self.fsync { "fsync" } else { "buffered" };

@@ -1,4 +1,4 @@
-//! The one source of randomness of a run.
+//! The only source of randomness in a run.
 
 /// SplitMix64 (Steele et al. 2014).
 #[derive(Debug, Clone)]
@@ -26,17 +26,17 @@ impl Rng {
         self.below(len as u64) as usize
     }
 
-    /// A number of `low..=high`.
+    /// A number in `low..=high`.
     pub(crate) fn range(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high - low + 1)
     }
 
-    /// A number of `-most..=most`.
+    /// A number in `-most..=most`.
     pub(crate) fn signed(&mut self, most: u64) -> i64 {
         self.below(2 * most + 1) as i64 - most as i64
     }
 
-    /// A number of `low..=high`, each order of magnitude about equally likely.
+    /// A number in `low..=high`, with each order of magnitude about equally likely.
     pub(crate) fn spread(&mut self, low: u64, high: u64) -> u64 {
         let mut top = high.max(low + 1);
         while top / 4 > low && self.one_in(2) {
@@ -45,7 +45,7 @@ impl Rng {
         self.range(low, top)
     }
 
-    /// True once in `n` times; never for 0.
+    /// True with probability 1 in `n`, and never if `n` is 0.
     pub(crate) fn one_in(&mut self, n: u64) -> bool {
         n > 0 && self.below(n) == 0
     }

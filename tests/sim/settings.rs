@@ -1,23 +1,23 @@
-//! Settings that are asked of the meta group while things go wrong, and what must be left of them.
+//! A workload that changes cluster settings during faults, and checks that the changes are atomic and ordered.
 
 use ringfort_wire::{ClusterMap, MetaAnswer, MetaWrite};
 
 /// Longest time between two changes, µs.
 pub(crate) const EVERY_US: u64 = 300_000;
 
-/// Whether a seed changes settings: one in four, none of the listed regressions.
+/// Whether a seed changes settings. One in four does.
 pub(crate) fn is_in(seed: u64) -> bool {
     seed % 4 == 2
 }
 
-/// One change: both settings to its number.
+/// One requested change. It sets two settings to the change's number.
 #[derive(Debug, Clone, Copy)]
 struct Asked {
     at: u64,
     acknowledged_at: Option<u64>,
 }
 
-/// The changes of a run; their numbers count from 1.
+/// The changes of a run, numbered from 1.
 #[derive(Debug, Default)]
 pub(crate) struct Settings {
     asked: Vec<Asked>,
@@ -25,7 +25,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// The next change and its number.
+    /// Records a new change, and returns its number and its encoded write.
     pub(crate) fn ask(&mut self, now: u64) -> (u64, Vec<u8>) {
         self.asked.push(Asked { at: now, acknowledged_at: None });
         let number = self.asked.len();
@@ -33,18 +33,18 @@ impl Settings {
         (number as u64, MetaWrite::Set(pairs.into()).to_json())
     }
 
-    /// From here on a change must be made.
+    /// Records the end of the faults. A change requested from now on must succeed.
     pub(crate) fn heal(&mut self, now: u64) {
         self.healed_at = Some(now);
     }
 
-    /// Whether a change was made that was asked after the last fault.
+    /// Whether a change requested after the last fault has been acknowledged.
     pub(crate) fn is_alive(&self) -> bool {
         let healed_at = self.healed_at.unwrap_or(u64::MAX);
         self.asked.iter().any(|a| healed_at <= a.at && a.acknowledged_at.is_some())
     }
 
-    /// An answer: `Done` must bring a map that shows this change or a later one in its place.
+    /// Checks the answer to a change. `Done` must carry a map that shows this change or a later one.
     pub(crate) fn answer(&mut self, now: u64, number: u64, answer: &MetaAnswer) -> Result<(), String> {
         let MetaAnswer::Done(map) = answer else { return Ok(()) };
         let map = ClusterMap::from_json(map)?;
@@ -52,7 +52,7 @@ impl Settings {
         self.check(&map).map_err(|error| format!("the answer to change {number}: {error}"))
     }
 
-    /// No map may show a change that an acknowledged later one has replaced, nor half a change.
+    /// Checks that the map shows neither half a change nor one that a later acknowledged change has replaced.
     pub(crate) fn check(&self, map: &ClusterMap) -> Result<(), String> {
         let (value, other) = (map.setting_integer("timeout"), map.setting_integer("slowlog-max-len"));
         let number = usize::try_from(value).unwrap_or(usize::MAX);

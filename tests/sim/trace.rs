@@ -1,8 +1,8 @@
-//! What happened, in order: always as a hash, as text when somebody wants to read it.
+//! Records a run's events in order: always as a hash, and as text on request.
 
 use twox_hash::XxHash3_64;
 
-/// Lines that are kept.
+/// Maximum number of lines to keep.
 const LINES_MAX: usize = 4_000_000;
 
 /// The record of a run.
@@ -10,7 +10,7 @@ const LINES_MAX: usize = 4_000_000;
 pub(crate) struct Trace {
     hash: u64,
     events: u64,
-    /// `None`: nobody reads it.
+    /// The text of the trace, or `None` if only the hash is wanted.
     pub(crate) lines: Option<Vec<String>>,
 }
 
@@ -19,7 +19,7 @@ impl Trace {
         Self { lines: is_read.then(Vec::new), ..Self::default() }
     }
 
-    /// Takes part in the hash.
+    /// Mixes an event into the hash.
     pub(crate) fn record(&mut self, now: u64, kind: u64, a: u64, b: u64) {
         let mut h = self.hash;
         for word in [now, kind, a, b] {
@@ -33,7 +33,7 @@ impl Trace {
         self.record(now, kind, a, XxHash3_64::oneshot(bytes));
     }
 
-    /// A line, built only if somebody reads it.
+    /// Adds a line of text. `text` is called only if the text is being kept.
     pub(crate) fn line(&mut self, now: u64, text: impl FnOnce() -> String) {
         if let Some(lines) = &mut self.lines
             && lines.len() < LINES_MAX

@@ -1,7 +1,8 @@
-//! Transactions of the clients: what they send, and what the replies must say.
+//! The clients' transactions: the commands that they send, and the checks of the replies.
 //!
-//! A *pair* is three keys of one slot: two counters that every writing transaction increments, and a note that plain SETs
-//! overwrite. Its names are the same in every database. The counters' history is judged as that of one counter.
+//! A *pair* is three keys in one slot: two counters that every writing transaction increments, and a note that plain
+//! SETs overwrite. The names are the same in every database. The two counters' history is checked as that of a single
+//! counter.
 
 use crate::client::classify_reply;
 use crate::history::{Answer, Key, Outcome, Request};
@@ -10,12 +11,12 @@ use crate::rng::Rng;
 use ringfort::shard::invariants as laws;
 use ringfort_resp::reply::Value;
 
-/// Pairs of each database.
+/// Number of pairs in each database.
 const PAIRS: u64 = 2;
 /// Databases that the clients of proxies use.
 const DATABASES: [u8; 2] = [0, 9];
 
-/// Whether a seed has transactions: three in eleven, none of the listed regressions.
+/// Whether a seed has transactions. Three in eleven do.
 pub(crate) fn is_in(seed: u64) -> bool {
     matches!(seed % 11, 0 | 2 | 7)
 }
@@ -26,7 +27,7 @@ pub(crate) struct Pair {
     database: u8,
 }
 
-/// Commands on a pair that are sent at once.
+/// A batch of commands on a pair, sent together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Step {
     /// SET of the note to a value that it never had.
@@ -41,14 +42,14 @@ pub(crate) enum Step {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Watch {
     Never,
-    /// By a [`Step::Watch`] before: faults have time to come between.
+    /// By an earlier [`Step::Watch`], so that faults can occur in between.
     Earlier,
     /// In the same packet.
     Now,
 }
 
 impl Pair {
-    /// Those that a client can reach: a node's own port has database 0 only.
+    /// Returns the pairs that a client can reach. A node's own port has only database 0.
     pub(crate) fn all(is_proxy: bool) -> Vec<Self> {
         let databases = DATABASES.into_iter().filter(|&database| is_proxy || database == 0);
         databases.flat_map(|database| (0..PAIRS).map(move |number| Self { number, database })).collect()
@@ -93,7 +94,7 @@ impl Step {
     }
 }
 
-/// What a connection remembers of its transactions.
+/// A connection's transaction state.
 #[derive(Debug, Default)]
 pub(crate) struct TransactionState {
     /// The pair of the [`Step::Watch`] that was sent and has no EXEC yet.
@@ -105,11 +106,11 @@ pub(crate) struct TransactionState {
 }
 
 impl TransactionState {
-    /// The next step. `fresh` is a value that nobody has written.
+    /// Draws the next step. `fresh` is a value that has never been written.
     pub(crate) fn draw(&mut self, rng: &mut Rng, is_proxy: bool, fresh: u64) -> Request {
         let (pairs, watched) = (Pair::all(is_proxy), self.watching.take());
         let pair = watched.unwrap_or_else(|| pairs[rng.index(pairs.len())]);
-        // Before its feature level SELECT is refused, and the commands behind it are executed in database 0.
+        // Below its feature level, SELECT is refused and the following commands run in database 0.
         let may_write = pair.database == 0 || self.has_selected;
         let is_write = may_write && !rng.one_in(3);
         if watched.is_some() {
@@ -117,7 +118,7 @@ impl TransactionState {
         }
         let step = match rng.below(6) {
             0 if may_write => Step::Note(fresh),
-            // A client of the nodes sends each step on whichever connection.
+            // Only through a proxy: a direct client may send each step on a different connection.
             1 | 2 if is_proxy => Step::Watch,
             3 => Step::Exec { is_write, watch: Watch::Now },
             _ => Step::Exec { is_write, watch: Watch::Never },
@@ -126,7 +127,8 @@ impl TransactionState {
         Request::Pair(pair, step)
     }
 
-    /// What the replies to a step say; of an EXEC, the counters' value. Where keys are evicted, the two may differ.
+    /// Checks the replies to a step and returns its outcome, which for EXEC is the counters' value. The two counters
+    /// may differ only if keys are evicted.
     pub(crate) fn classify_reply(
         &mut self,
         pair: Pair,
@@ -165,7 +167,7 @@ impl TransactionState {
     }
 }
 
-/// The numbers in replies to GET or INCR.
+/// Parses the replies to GET or INCR as numbers. Nil counts as 0.
 fn numbers<const N: usize>(replies: &[Value]) -> Option<[u64; N]> {
     let number = |reply: &Value| match reply {
         Value::Null => Some(0),

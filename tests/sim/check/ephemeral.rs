@@ -1,18 +1,19 @@
-//! Keys that are written once, with an expiry: once somebody saw one gone, nobody sees it again, whatever the clocks say.
+//! Checks keys that are written once with an expiry. Once a client has seen one gone, it must never reappear, however
+//! wrong the clocks are.
 
 use super::Span;
 
-/// What happened to one such key.
+/// The history of one expiring key.
 #[derive(Debug, Default)]
 pub(crate) struct Ephemeral {
-    /// When it was written; `None` when that is not sure.
+    /// When the key was written, or `None` if the write's outcome is unknown.
     pub(crate) write: Option<Span>,
-    /// Whether it was there, when.
+    /// For each read, whether it found the key, and when.
     pub(crate) reads: Vec<(bool, Span)>,
 }
 
 impl Ephemeral {
-    /// A sentence when the key reappeared.
+    /// Fails if the key reappeared after it was seen gone.
     pub(crate) fn check(&self) -> Result<(), String> {
         let Some(write) = self.write else { return Ok(()) };
         let gone = self.reads.iter().filter(|(there, span)| !there && write.precedes(*span));

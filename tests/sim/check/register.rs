@@ -7,12 +7,12 @@
 use super::{NEVER, Span};
 use std::collections::BTreeMap;
 
-/// What happened to one register; it begins without a value.
+/// The history of one register, which starts without a value.
 #[derive(Debug, Default)]
 pub(crate) struct Register {
-    /// Written value, when. A write that was surely not executed is not in it.
+    /// Each write's value and time. Writes that certainly were not executed are left out.
     pub(crate) writes: Vec<(u64, Span)>,
-    /// Value seen, when.
+    /// Each read's result and time.
     pub(crate) reads: Vec<(Option<u64>, Span)>,
 }
 
@@ -25,7 +25,7 @@ struct Cluster {
 }
 
 impl Register {
-    /// Whether one order explains all; else a sentence that says what does not fit.
+    /// Checks that the history is linearizable. The error describes a violation.
     pub(crate) fn check(&self) -> Result<(), String> {
         let mut clusters: BTreeMap<Option<u64>, Cluster> = BTreeMap::new();
         let initial = Span { invoke: 0, ret: 0 };

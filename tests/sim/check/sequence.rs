@@ -1,25 +1,25 @@
-//! Things that only grow: counters (INCR) and lists (APPEND of unique tokens). An addition's result is its place, so the
-//! order of everything that was seen is given; it must agree with real time.
+//! Checks values that only grow: counters (INCR) and lists (APPEND of unique tokens). An addition returns its position,
+//! which fixes the order of all observed operations. That order must agree with real time.
 
 use super::{NEVER, Span};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What happened to a thing that begins empty and grows by one with each addition.
+/// The history of a value that starts empty and grows by one with each addition.
 #[derive(Debug, Default)]
 pub(crate) struct Sequence {
-    /// Size after the addition, when.
+    /// Each addition's resulting size and time.
     pub(crate) additions: Vec<(u64, Span)>,
-    /// Invocations of additions whose result nobody knows.
+    /// Invocation times of additions whose outcome is unknown.
     pub(crate) unknown: Vec<u64>,
-    /// Size seen, when.
+    /// Each read's observed size and time.
     pub(crate) reads: Vec<(u64, Span)>,
 }
 
 impl Sequence {
-    /// Whether one order explains all; else a sentence that says what does not fit.
+    /// Checks that the history is linearizable. The error describes a violation.
     ///
-    /// Exact: places are given, so two operations are ordered by them or are reads of the same size; and additions of
-    /// unknown result fill the places that nobody claims, earliest first, which is best.
+    /// The check is exact. Two operations are either ordered by their positions or are reads of the same size.
+    /// Additions with an unknown outcome fill the unclaimed positions earliest first, which is optimal.
     pub(crate) fn check(&self) -> Result<(), String> {
         let mut places = BTreeMap::new();
         for &(place, span) in &self.additions {
@@ -33,7 +33,7 @@ impl Sequence {
         let mut unknown = self.unknown.clone();
         unknown.sort_unstable();
         let mut unknown = unknown.into_iter();
-        // An addition that nobody acknowledged is needed for each place that nobody claims.
+        // Each unclaimed position must be explained by an unacknowledged addition.
         for place in 1..=top {
             if let std::collections::btree_map::Entry::Vacant(vacant) = places.entry(place) {
                 let Some(invoke) = unknown.next() else {
@@ -44,7 +44,7 @@ impl Sequence {
                 vacant.insert(Span { invoke, ret: NEVER });
             }
         }
-        // Key: an addition to size n is 2n, a read of size n is 2n + 1.
+        // Sort key: 2n for the addition to size n, and 2n + 1 for a read of size n.
         let mut all: Vec<(u64, Span)> = places.into_iter().map(|(n, span)| (2 * n, span)).collect();
         all.extend(self.reads.iter().map(|&(n, span)| (2 * n + 1, span)));
         all.sort_by_key(|&(key, _)| key);
@@ -74,23 +74,23 @@ fn name(key: u64) -> String {
     }
 }
 
-/// One token of a list: the connection that appended it, its number there.
+/// One element of a list: the connection that appended it, and its sequence number on that connection.
 pub(crate) type Token = (u32, u32);
 
-/// What happened to a list.
+/// The history of one list.
 #[derive(Debug, Default)]
 pub(crate) struct List {
-    /// Token, size after it if that was told, when.
+    /// Each append's token, its resulting size if it was acknowledged, and its time.
     pub(crate) appends: Vec<(Token, Option<u64>, Span)>,
-    /// Tokens seen, when.
+    /// Each read's tokens and time.
     pub(crate) reads: Vec<(Vec<Token>, Span)>,
-    /// Of reads: the token that its connection had sent last before it, and the tokens seen.
+    /// For reads after an own append: the connection's last token, and the number of tokens that the read saw.
     pub(crate) own: Vec<(Token, usize)>,
 }
 
 impl List {
-    /// Whether every acknowledged token is there once and in its place, tokens of one connection are in their order, all
-    /// reads are prefixes of the longest one, and one order explains all.
+    /// Checks that every acknowledged token appears once at its reported position, that each connection's tokens are in
+    /// order, that all reads are prefixes of the longest, and that the history is linearizable.
     pub(crate) fn check(&self) -> Result<(), String> {
         let empty = Vec::new();
         let longest = self.reads.iter().map(|r| &r.0).max_by_key(|r| r.len()).unwrap_or(&empty);
@@ -129,7 +129,7 @@ impl List {
                 (None, None) => sequence.unknown.push(span.invoke),
             }
         }
-        // A read sees what its own connection wrote before it, answered or not (design 3).
+        // A read must see its own connection's earlier write, even if that was not yet answered when the read was sent.
         let acknowledged: BTreeSet<Token> =
             self.appends.iter().filter(|a| a.1.is_some()).map(|a| a.0).collect();
         for (token, seen) in self.own.iter().filter(|(token, _)| acknowledged.contains(token)) {

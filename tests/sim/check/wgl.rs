@@ -1,13 +1,13 @@
-//! The search over all orders (Wing and Gong 1993), with memory of what was tried (Lowe 2017): the reference for the
-//! checkers, exponential, for small histories.
+//! A search over all orders (Wing and Gong 1993) with memoisation (Lowe 2017). It is exponential, and serves as the
+//! reference for the checkers on small histories.
 
 use super::register::Register;
 use super::sequence::Sequence;
 use super::{NEVER, Span};
 use std::collections::BTreeSet;
 
-/// Whether some order of the operations is legal: `step(state, operation)` gives the next state, `None` if it cannot be
-/// the next. Operations that never return may be left out.
+/// Whether some order of the operations is legal. `step(state, operation)` returns the next state, or `None` if the
+/// operation cannot come next. Operations that never return may be left out.
 fn search<S: Clone + Ord>(spans: &[Span], initial: S, step: &dyn Fn(&S, usize) -> Option<S>) -> bool {
     let needed: u32 = (0..spans.len()).filter(|&i| spans[i].ret != NEVER).map(|i| 1 << i).sum();
     let mut seen = BTreeSet::new();
@@ -42,7 +42,7 @@ pub(crate) fn is_register_linearizable(register: &Register) -> bool {
     })
 }
 
-/// As [`Sequence::check`] for a counter: additions know their result or nothing.
+/// The reference for [`Sequence::check`], by exhaustive search.
 pub(crate) fn is_counter_linearizable(counter: &Sequence) -> bool {
     let ops: Vec<(Option<u64>, bool, Span)> = counter
         .additions

@@ -1,8 +1,8 @@
-//! The laws of client-side caches and keyspace events, through proxies and nodes' ports and under all faults.
+//! Checks client-side caches and keyspace events under all faults, through proxies and nodes' ports.
 //!
 //! - No client keeps a value for more than a second after a later write was acknowledged.
-//! - No subscriber hears twice that a key was set, or that it has expired or was evicted.
-//! - One that stays connected to a proxy skips none of these.
+//! - No subscriber is notified twice that a key was set, or that it expired or was evicted.
+//! - A subscriber that stays connected to a proxy misses none of these events.
 
 use super::local_clients::LocalClient;
 use super::{Event, World};
@@ -10,19 +10,19 @@ use crate::options::{SECOND, UPGRADE_SEEDS};
 use ringfort_resp::reply::Value;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Seeds with caches and events are this one of each so many.
+/// Remainder and modulus of the seeds that run this workload.
 pub(crate) const CACHE_SEEDS: (u64, u64) = (11, 13);
 pub(super) const LETTERS: &str = "$xeE";
 const ROLES: [Role; 10] = {
     use Role::{Listener, Reader, Writer};
     [Writer, Writer, Writer, Reader, Reader, Reader, Reader, Listener, Listener, Listener]
 };
-/// Keys that are cached; hash tags of those that expire.
+/// Number of cached keys, and of hash tags for expiring keys.
 const KEYS: usize = 12;
 const TAGS: usize = 4;
-/// Most unanswered commands of a connection.
+/// Maximum number of unanswered commands per connection.
 const DEPTH: usize = 6;
-/// Time that a process which stood still gets for its first turn.
+/// Time that a process gets to catch up after a pause, before its clients' caches are checked.
 const WAKING_US: u64 = 50_000;
 
 pub(super) fn is_in(seed: u64) -> bool {
@@ -36,17 +36,17 @@ enum Role {
     Listener,
 }
 
-/// What a reply answers.
+/// The command that a pending reply belongs to.
 #[derive(Debug)]
 enum Asked {
     /// HELLO, CLIENT TRACKING or a subscription.
     Greeting,
-    /// MULTI, and what is queued.
+    /// MULTI or a queued command, whose reply is ignored.
     Nothing,
     Values(Vec<usize>),
-    /// A key, and the number of its write, which is the value.
+    /// A SET of a cached key: the key, and the write's number, which is also the value.
     Write(usize, usize),
-    /// The SET of a key that expires, and whether it exists still.
+    /// The SET of an expiring key. `Exists` later checks whether that key is still there.
     Birth(usize),
     Exists(usize),
 }
@@ -55,18 +55,18 @@ enum Asked {
 struct Write {
     sent_us: u64,
     acknowledged_us: Option<u64>,
-    /// Of a key that expires: when it was seen to be gone.
+    /// For an expiring key, when it was seen to be gone.
     gone_us: Option<u64>,
 }
 
 struct CachingClient {
     local: LocalClient,
     unanswered: VecDeque<Asked>,
-    /// By key, a time before which its value was written.
+    /// For each cached key, a time by which the cached value had been written.
     cache: BTreeMap<usize, u64>,
-    /// Keys that expire, with whether it has heard of their end or of their start.
+    /// The events received: an expiring key's number, and whether the event was its removal and not its SET.
     received: BTreeSet<(usize, bool)>,
-    /// The first of them that was set after its greeting.
+    /// Number of the first expiring key that was set after this client subscribed.
     first: usize,
 }
 
@@ -126,7 +126,7 @@ impl CachingClient {
 }
 
 impl World {
-    /// Everybody reads, and some send a command.
+    /// Lets every client read its input, and some send a command.
     pub(super) fn use_caches(&mut self) -> Result<(), String> {
         let after = self.rng.spread(2_000, 60_000);
         self.after(after, Event::Caches);
@@ -197,7 +197,7 @@ impl World {
         Ok(Some(visitor))
     }
 
-    /// Until when the worker of a guest stands still, or did.
+    /// Returns the end of the last pause of the process that a local client is connected to.
     fn still_until(&self, local: LocalClient) -> u64 {
         match local {
             LocalClient::Proxy { proxy, .. } => self.proxies[proxy].paused_until,

@@ -1,9 +1,9 @@
-//! The laws of channels, through proxies and nodes' ports and under all faults, lost machines too.
+//! Checks pub/sub under all faults, including lost machines, through proxies and nodes' ports.
 //!
-//! - A subscriber gets the numbers of one publisher and channel in rising order, so none twice.
-//! - It skips none that was published after its confirmation and is acknowledged.
-//! - What was acknowledged before another message of the channel was published comes first.
-//! - After the last fault every subscriber hears again.
+//! - A subscriber receives one publisher's messages on a channel in order, and none twice.
+//! - It misses no acknowledged message that was published after its subscription was confirmed.
+//! - A message that was acknowledged before another was published on the same channel arrives first.
+//! - After the last fault, every subscriber receives messages again.
 
 use super::local_clients::LocalClient;
 use super::{Event, World};
@@ -11,15 +11,15 @@ use crate::options::SECOND;
 use ringfort_resp::reply::Value;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Seeds with channels are this one of each so many.
+/// Remainder and modulus of the seeds that run this workload.
 pub(crate) const CHANNEL_SEEDS: (u64, u64) = (5, 13);
 const PUBLISHERS: usize = 3;
 const SUBSCRIBERS: usize = 6;
-/// The last one is a shard channel.
+/// Number of channels. The last one is a shard channel.
 const CHANNELS: usize = 4;
-/// Most unanswered publications of a connection.
+/// Maximum number of unanswered publications per connection.
 const DEPTH: usize = 8;
-/// Time after the heal within which everybody must have heard something.
+/// Time after healing within which every subscriber must receive a message.
 const RECEIVED_US: u64 = 20 * SECOND;
 
 pub(super) fn is_in(seed: u64) -> bool {
@@ -28,7 +28,7 @@ pub(super) fn is_in(seed: u64) -> bool {
 
 struct Publication {
     channel: usize,
-    /// The last one before it of its connection and channel.
+    /// The previous publication on the same connection and channel.
     previous: Option<usize>,
     sent_us: u64,
     acknowledged_us: Option<u64>,
@@ -43,17 +43,17 @@ struct Publisher {
 
 struct Subscriber {
     local: LocalClient,
-    /// The first number that was published after its confirmation.
+    /// Number of the first message published after the subscription was confirmed.
     first: Option<usize>,
-    /// The numbers that it has got or skipped.
+    /// Messages already received or skipped, each with the error text to use if it arrives later.
     passed: BTreeMap<usize, &'static str>,
-    /// By channel, when the newest message that it has got was sent.
+    /// For each channel, the send time of the newest message received.
     newest_us: [u64; CHANNELS],
 }
 
 #[derive(Default)]
 pub(super) struct Channels {
-    /// By their numbers, which are their payloads.
+    /// All publications, indexed by their number, which is also the payload.
     publications: Vec<Publication>,
     publishers: [Option<Publisher>; PUBLISHERS],
     subscribers: [Option<Subscriber>; SUBSCRIBERS],
@@ -96,7 +96,7 @@ impl Subscriber {
 }
 
 impl World {
-    /// Everybody reads, and one publisher publishes.
+    /// Lets every subscriber read its input, and one publisher publish.
     pub(super) fn use_channels(&mut self) -> Result<(), String> {
         let after = self.rng.spread(200, 100_000);
         self.after(after, Event::Channels);
@@ -131,7 +131,7 @@ impl World {
         if self.is_local_client_paused(local) {
             return Ok(Some(subscriber));
         }
-        // Half of them come and go.
+        // Half of the subscribers disconnect and reconnect at random.
         let mut goes = s.is_multiple_of(2) && self.rng.one_in(30);
         while let Some(push) = self.local_clients.read(local)? {
             let words = push.elements().unwrap_or_default().iter().filter_map(Value::as_bytes);
@@ -146,7 +146,7 @@ impl World {
                     self.channels.received_us[s] = self.now;
                     self.report.messages += 1;
                 }
-                // An error, or the end of a shard channel.
+                // An error, or a forced unsubscribe from a shard channel.
                 _ => goes = true,
             }
         }
@@ -192,7 +192,8 @@ impl World {
         Ok(Some(publisher))
     }
 
-    /// Whether every subscriber has heard something since the heal; an error when it is too late for that.
+    /// Whether every subscriber has received a message since the faults were healed. Fails once the deadline has
+    /// passed.
     pub(super) fn are_channels_alive(&self) -> Result<bool, String> {
         let deaf = self.channels.received_us.iter().position(|us| *us < self.healed_at + SECOND);
         match deaf.filter(|_| is_in(self.options.seed)) {

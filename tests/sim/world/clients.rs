@@ -1,4 +1,4 @@
-//! The clients: what they ask, and what becomes of it.
+//! Drives the main workload's clients: sends their operations, and records the outcomes.
 
 use super::{Event, World};
 use crate::client::{Pending, Via, classify_reply, encode, moved_to};
@@ -9,11 +9,11 @@ use ringfort_resp::reply::Value;
 use ringfort_ring::slot_of;
 use ringfort_session::clients::{Address, Clients};
 
-/// A direct client gives an operation up after this time.
+/// Time after which a direct client abandons an operation.
 const CLIENT_TIMEOUT_US: u64 = 2 * SECOND;
 
 impl World {
-    /// A client asks its next operation, if it may have one more under way.
+    /// Sends a client's next operation, unless it has too many in flight, and schedules the one after.
     pub(super) fn ask(&mut self, client: usize) -> Result<(), String> {
         let is_last_phase = self.is_healed;
         if is_last_phase && !self.probes.contains_key(&client) {
@@ -25,7 +25,7 @@ impl World {
             self.after(lull_us + late, Event::Request { client });
             return Ok(());
         }
-        // The nodes' own clients have one operation under way, so they ask more often.
+        // Direct clients have only one operation in flight, so they send more often.
         let mean = match self.clients[client].via {
             Via::Proxy(_) => self.options.think_us,
             Via::Nodes => self.options.think_us / 3,
@@ -65,8 +65,8 @@ impl World {
                 let partition =
                     self.map.partitions.of(slot_of(ask.key().name(self.options.is_hot).as_bytes()));
                 let c = &mut self.clients[client];
-                // Now and then it asks whoever it likes: a leader that does not know of the next one must notice by itself.
-                // One that says READONLY asks anybody: most are followers.
+                // Sometimes pick a random node, to test that a deposed leader notices by itself. A READONLY client
+                // always does, and so mostly reaches followers.
                 let is_settled = is_last_phase && self.options.is_liveness;
                 let is_curious = !is_settled && (self.rng.one_in(5) || c.is_readonly);
                 let any = self.rng.index(self.nodes.len());
@@ -74,14 +74,14 @@ impl World {
                 let conn = c.conns[node];
                 c.node = node;
                 if !self.conns[conn].knows[0] {
-                    // No connection: perhaps another node leads.
+                    // There is no connection, so guess another leader.
                     let guess = self.rng.index(self.nodes.len());
                     self.clients[client].guess[usize::from(partition.0)] = guess;
                     return Ok(());
                 }
                 c.asked += 1;
                 let (host, asked) = (self.conns[conn].ends[0], c.asked);
-                // In the last phase it writes as well, and its connections remember.
+                // Connections remember READONLY, so leave it out in the last phase, when this client also writes.
                 let says_readonly = self.clients[client].is_readonly && !is_last_phase;
                 let readonly: &[u8] = if says_readonly { b"READONLY\r\n" } else { b"" };
                 self.send(conn, host, 0, [readonly, &bytes].concat());
@@ -114,13 +114,13 @@ impl World {
         true
     }
 
-    /// Takes the replies in a client's input.
+    /// Processes the complete replies in a client's input.
     pub(super) fn take_replies(&mut self, client: usize) -> Result<(), String> {
         while let Some(reply) = self.clients[client].next_reply()? {
             let is_read =
                 matches!(self.clients[client].pending.front(), Some(Pending { ask: Request::Get(_), .. }));
             if self.clients[client].is_readonly && is_read && matches!(reply, Value::Simple(_)) {
-                continue; // to READONLY, in front of the read
+                continue; // the reply to the READONLY that precedes the read
             }
             let c = &mut self.clients[client];
             c.replies.push(reply);
@@ -150,7 +150,7 @@ impl World {
                     self.clients[client].guess[usize::from(partition.0)] = guess.unwrap_or(other);
                 }
             }
-            // What a follower may answer is what a leader might have a while ago.
+            // A follower's reply may be stale, so move the invocation back by the staleness bound.
             let age = if self.clients[client].is_readonly { self.options.read_age_us() } else { 0 };
             self.record(&ask, &outcome, invoke.saturating_sub(age))?;
             let is_full = error.is_some_and(|error| error.starts_with("OOM "));
@@ -186,7 +186,7 @@ impl World {
         Ok(outcome)
     }
 
-    /// A client's connection is gone: nobody knows what became of what it had asked.
+    /// Resets a client whose connection is gone, and records its pending operations as unknown.
     pub(super) fn give_up(&mut self, client: usize) -> Result<(), String> {
         let c = &mut self.clients[client];
         let pending = std::mem::take(&mut c.pending);
@@ -204,10 +204,10 @@ impl World {
         Ok(())
     }
 
-    /// Notes what became of an operation.
+    /// Records an operation's outcome.
     pub(super) fn record(&mut self, ask: &Request, outcome: &Outcome, invoke: u64) -> Result<(), String> {
         if self.options.evicts() {
-            // Any key may be gone at any time: there is no history to be explained, but everything must be answered.
+            // Any key may be evicted at any time, so the history cannot be checked. Only count the outcomes.
             match outcome {
                 Outcome::Done(_) => self.history.done += 1,
                 Outcome::Failed => self.history.failed += 1,
@@ -223,7 +223,7 @@ impl World {
             if self.is_healed && self.probes.contains_key(&client) {
                 self.line(|| format!("client {client} waits too long"));
             }
-            // Perhaps another node answers.
+            // Try other nodes for the partitions that were sent to this one.
             let node = self.clients[client].node;
             for p in 0..self.clients[client].guess.len() {
                 if self.clients[client].guess[p] == node {

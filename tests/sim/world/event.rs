@@ -1,4 +1,4 @@
-//! What happens at some time.
+//! The events of the simulation.
 
 use crate::net::Host;
 
@@ -47,11 +47,11 @@ pub(super) enum Event {
         end: usize,
         life: u64,
     },
-    /// The next bytes that a broken connection left behind reach their end.
+    /// The next leftover bytes of a broken connection arrive.
     Late {
         number: u64,
     },
-    /// What was held up while a host was paused happens.
+    /// A host's pause ends, and its held-back events are released.
     Resume {
         host: Host,
     },
@@ -70,11 +70,11 @@ pub(super) enum Event {
         proxy: usize,
         life: u64,
     },
-    /// A client asks something.
+    /// A client sends its next operation.
     Request {
         client: usize,
     },
-    /// A client looks whether an operation takes too long.
+    /// A client checks whether its operation has timed out.
     Timeout {
         client: usize,
         asked: u64,
@@ -85,13 +85,13 @@ pub(super) enum Event {
     Caches,
     /// Publishers and subscribers take a step.
     Channels,
-    /// An operator asks for other members.
+    /// An operator requests a membership change.
     Change,
-    /// Those who push jobs and wait for them take a step.
+    /// The producer and the consumers of blocking queues take a step.
     Queues,
     /// Proxies ask for a newer map.
     ProxyMaps,
-    /// An operator installs another version somewhere.
+    /// An operator installs another version on some host.
     Upgrade,
     Fault,
     Block {
@@ -116,11 +116,11 @@ pub(super) enum Event {
     Room {
         node: usize,
     },
-    /// A node asks another one for a newer map, and keeps what it has.
+    /// A node stores its map, and asks another node for a newer one.
     FollowMap {
         node: usize,
     },
-    /// A node that never gets well restarts once more.
+    /// A permanently flapping node is killed once more.
     Flap {
         node: usize,
     },

@@ -1,4 +1,4 @@
-//! What goes wrong, and when.
+//! Draws faults and injects them.
 
 use super::{Event, World};
 use crate::damage;
@@ -61,7 +61,7 @@ impl World {
                 self.nodes[node].clocks.wall_error_ms = error;
             }
             Fault::Drift => {
-                // Not within a stall, whose end was read from the clock already.
+                // Not during a stall, because the clock has already been read for its end.
                 if self.nodes[node].paused_until <= self.now {
                     let rate_ppm = self.rng.signed(self.options.drift_ppm);
                     self.line(|| format!("n{}: the clocks run {rate_ppm} ppm too fast", node + 1));
@@ -107,7 +107,7 @@ impl World {
             ways.iter().map(|&(a, b)| self.host_name(a) + " -> " + &self.host_name(b)).collect();
         self.line(|| format!("blocked for {length} us, broken {is_broken}: {}", names.join(", ")));
         for (from, to) in ways {
-            // From which end it is seen does not matter when only one way is blocked.
+            // For a one-way block, either direction will do.
             let (from, to) = if is_one_way && is_broken { (to, from) } else { (from, to) };
             self.blocked[from][to] += 1;
             self.after(length, Event::Unblock { from, to });
@@ -133,7 +133,7 @@ impl World {
         }
     }
 
-    /// Ends one process, or now and then all; at once, or in the middle of some write.
+    /// Ends one node's process, or sometimes all. A single one dies either at once or in the middle of a disk write.
     pub(super) fn end_some(&mut self, node: usize, death: Death) {
         if self.rng.one_in(6) {
             for node in 0..self.nodes.len() {
@@ -160,7 +160,8 @@ impl World {
         self.after(2 * SECOND, Event::Die { node, life, is_crash: death == Death::Crash });
     }
 
-    /// A machine dies, when all replicas are trusted: what was acknowledged is on the others.
+    /// Crashes one machine in `buffered` mode, but only if all replicas are healthy, so that the others hold every
+    /// acknowledged write.
     fn crash_one(&mut self, node: usize) {
         if self.is_whole() && self.nodes.iter().all(|n| n.is_up && !n.is_full) {
             self.report.suspects += 1;
@@ -185,7 +186,8 @@ impl World {
         }
     }
 
-    /// Both ends want the votes of the node in the middle, which forgets with each restart whom it follows.
+    /// Cuts two nodes off from each other, so that both need the vote of `middle`. It restarts repeatedly, and each
+    /// time forgets which leader it follows.
     pub(super) fn bridge(&mut self, middle: usize, length: u64) {
         let (a, b) = ((middle + 1) % self.nodes.len(), (middle + 2) % self.nodes.len());
         self.line(|| format!("n{} is a bridge for {length} us", middle + 1));
@@ -200,12 +202,13 @@ impl World {
         }
     }
 
-    /// A planned stop: leaderships go first, then the process.
+    /// Makes a planned stop: the node transfers its leaderships, then its process ends.
     pub(super) fn leave(&mut self, node: usize, length: u64) {
         if !self.nodes[node].is_up {
             return;
         }
-        // It asks a follower to campaign, and never hears that it did: only a lease that has ended keeps its reads right.
+        // The node asks a follower to campaign, and never learns that it did. Its reads stay correct only if the
+        // transfer ends its lease.
         if self.rng.one_in(2) {
             let after = self.rng.spread(100, 20_000);
             for from in (0..self.nodes.len()).filter(|&from| from != node) {
@@ -224,8 +227,8 @@ impl World {
         self.after(SECOND, Event::Die { node, life, is_crash: false });
     }
 
-    /// A node's leader and a rival of it cannot reach each other; the node restarts within milliseconds, and only the rival
-    /// reaches it then: it must not vote while the leader may still rely on what it said before.
+    /// Cuts a node's presumed leader off from a rival, then restarts the node so that only the rival reaches it. The
+    /// node must not vote while the leader's lease may still rely on its earlier acknowledgement.
     fn betray(&mut self, node: usize) {
         let len = self.nodes.len();
         let a = (node + 1 + self.rng.index(len - 1)) % len;
@@ -250,14 +253,14 @@ impl World {
         }
     }
 
-    /// A process dies and leaves a log or a snapshot damaged where it was durable. It must refuse to start, and is then
-    /// rebuilt: it comes back with an empty folder. As with [`World::wipe`], never more than one folder is lost at a time.
+    /// Kills a node and damages a durable part of its log or a snapshot. The node must refuse to start, and then
+    /// returns with an empty folder. As with [`World::wipe`], at most one folder is lost at a time.
     fn damage(&mut self, node: usize) -> Result<(), String> {
         if !self.can_lose_folder(node) || self.nodes[node].is_full || !self.nodes[node].is_up {
             return Ok(());
         }
         let Some(map) = self.nodes[node].kept.clone() else { return Ok(()) };
-        // Those that its start will know as well: the map that it has kept may be half a second old.
+        // Consider only groups that the restart will load: the stored map may be half a second old.
         let id = &self.nodes[node].id;
         let is_seated =
             |group: &GroupId| map.group(*group).is_some_and(|group| group.replica_on(id).is_some());
@@ -271,7 +274,7 @@ impl World {
         let is_doomed = self.nodes[node].doom.is_some();
         self.die(node, if is_crash { Death::Crash } else { Death::Kill });
         if is_doomed {
-            return Ok(()); // what it left is uncertain enough
+            return Ok(()); // a pending disk fault makes it unclear what is durable
         }
         let worker = self.rng.index(groups.len());
         let last_stop = self.nodes[node].last_stop;
@@ -291,7 +294,7 @@ impl World {
         self.line(|| format!("n{} refuses to start: {error:#}", node + 1));
         self.report.damages += 1;
         self.nodes[node].stop(Death::Kill, self.now, 0);
-        // That it may be lost was judged while the node's own map counted as well.
+        // Do not check `can_lose_folder` again. It was checked above, while this node's own map still counted.
         self.lose_folder(node);
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! The end of a run: everything is healed, and must then be served, equal and whole.
+//! The end of a run: all faults are healed, and the cluster must then serve every request, replace lost replicas and
+//! converge.
 
 use super::liveness::PROGRESS_US;
 use super::{Event, World};
@@ -16,20 +17,20 @@ use std::cmp::Reverse;
 
 /// After the last fault everything must serve again within this time.
 const HEAL_US: u64 = 10 * SECOND;
-/// Time that replicas are then given to become equal.
+/// Time that replicas get to converge once all requests are answered.
 const SETTLE_US: u64 = 3 * SECOND;
-/// Looks at the replicas, 100 ms apart, after which they must be equal: the slowest options bring a replica one entry for each
-/// round trip and sync, and a node that gave a replica up may hear of it late.
+/// Number of checks, 100 ms apart, within which replicas must converge. With the slowest options a replica gains one
+/// entry per round trip and sync, and a node may learn late that its replica was removed.
 const CHECKS_MAX: u32 = 100;
-/// After the heal every lost replica must be replaced within this time.
+/// Time after healing within which every lost replica must be replaced.
 const REPLACE_US: u64 = 30 * SECOND;
-/// A change of the members that is under way then may take as much longer.
+/// Extra time for a membership change that is still in progress.
 const MOVE_US: u64 = 90 * SECOND;
-/// Requests that a client must be served at the end.
+/// Number of basic requests that a client must get answered at the end.
 pub(super) const PROBES_LEN: usize = (REGISTERS + COUNTERS + LISTS) as usize + PARTITIONS as usize;
 
 impl World {
-    /// No more faults: from here on everything must come back.
+    /// Ends all faults, and starts the final phase in which the cluster must recover.
     pub(super) fn heal(&mut self) -> Result<(), String> {
         self.line(|| "healed".to_owned());
         self.is_healed = true;
@@ -49,7 +50,7 @@ impl World {
         for from in 0..self.blocked.len() {
             for to in 0..self.blocked.len() {
                 if self.is_blocked(from, to) {
-                    // The events that would open it later find it open.
+                    // The pending `Unblock` events are dropped below.
                     let extra = self.blocked[from][to];
                     for _ in 0..extra {
                         self.unblock(from, to);
@@ -70,7 +71,7 @@ impl World {
             self.require((0..self.clients.len()).collect());
             self.after(PROGRESS_US, Event::FinalCheck);
         } else {
-            // Each way in must serve every partition; then somebody reads everything.
+            // Each proxy and one direct client must read every key and write to every partition.
             let proxies = 0..self.options.proxies;
             self.require(proxies.chain([self.clients.len() - 1]).collect());
             self.after(HEAL_US, Event::FinalCheck);
@@ -80,7 +81,7 @@ impl World {
         Ok(())
     }
 
-    /// Each of these clients must be served with every key and by every partition.
+    /// Queues the probes for these clients: a read of every key, and a write to every partition.
     pub(super) fn require(&mut self, clients: Vec<usize>) {
         for client in clients {
             let mut probes: Vec<Request> = Vec::new();
@@ -90,7 +91,7 @@ impl World {
             probes.extend(self.workload.fields().map(Request::Get));
             probes.extend(self.workload.mixed_keys().map(|key| Request::Mixed(key, Op::Get)));
             if transaction::is_in(self.options.seed) {
-                // Nobody writes them any more, so WATCH must let an EXEC pass.
+                // Nothing writes these keys any more, so a watched EXEC must succeed.
                 let read = Step::Exec { is_write: false, watch: Watch::Now };
                 let pairs = Pair::all(self.clients[client].via != Via::Nodes);
                 probes.extend(pairs.into_iter().map(|pair| Request::Pair(pair, read)));
@@ -133,7 +134,7 @@ impl World {
             ));
         }
         if !self.is_settling {
-            // The last thing ended without an answer: its connection broke.
+            // The last operation ended without a reply, because its connection broke.
             self.settle_if_done();
             return Ok(());
         }
@@ -154,7 +155,7 @@ impl World {
             self.after(100_000, Event::FinalCheck);
             return Ok(());
         }
-        // All replicas of a group that stand at one index are equal, and none is far behind.
+        // All replicas of a group must reach the same index, with equal state.
         for g in 0..=PARTITIONS {
             let mut tops = Vec::new();
             let (mut is_within, mut expired) = (true, Ok(()));
@@ -171,7 +172,7 @@ impl World {
             let seats = self.newest_map().group(GroupId(g)).map_or(0, |group| group.seats.len());
             if tops.iter().min() != tops.iter().max() || tops.len() != seats || !is_within || expired.is_err()
             {
-                // An expired or evicted key may be on its way out just now.
+                // An expiry or eviction may be in flight, so check again before failing.
                 self.checks += 1;
                 if self.checks < CHECKS_MAX {
                     self.after(100_000, Event::FinalCheck);

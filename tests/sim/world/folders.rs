@@ -1,4 +1,4 @@
-//! What a node has beside its logs: the map that it follows, and how an empty folder is taken in; settings.
+//! Simulates a node's control plane: following the map, losing a data folder and rejoining, and changing settings.
 
 use super::{Event, World};
 use crate::node::{Death, Node};
@@ -7,13 +7,13 @@ use crate::settings;
 use ringfort_wire::{ClusterMap, MetaWrite};
 use std::collections::BTreeSet;
 
-/// Longest wait between two questions of a node for a newer map.
+/// Longest time between two of a node's requests for a newer map.
 pub(super) const MAP_EVERY_US: u64 = SECOND;
-/// Wait between two attempts of a node with an empty folder to be taken in.
+/// Time between two attempts of an empty node to rejoin.
 pub(super) const REJOIN_US: u64 = 200_000;
 
 impl World {
-    /// Whether two nodes' processes can ask each other something now.
+    /// Whether two nodes can exchange messages now: neither is paused, and neither direction is blocked.
     pub(super) fn are_in_touch(&self, a: usize, b: usize) -> bool {
         let is_well = |n: usize| self.nodes[n].paused_until <= self.now;
         is_well(a) && is_well(b) && !self.is_blocked(a, b) && !self.is_blocked(b, a)
@@ -37,7 +37,7 @@ impl World {
             self.request_rejoin(node, 0, &others);
         }
         if self.options.changes_members() {
-            // As a process does with every tick: a worker without a running group must see the map, too.
+            // A real process does this on every tick. A worker without running groups must see the map too.
             for worker in 0..self.nodes[node].workers.len() {
                 self.want_turn(node, worker);
             }
@@ -55,7 +55,7 @@ impl World {
         }
     }
 
-    /// A node without a map asks to be taken in, again and again, until a map names its folder.
+    /// Makes one attempt to rejoin for a node without a map. It is retried until a map lists the node's folder.
     pub(super) fn rejoin(&mut self, node: usize) {
         let others = self.others_in_touch(node);
         let maps = others.iter().filter_map(|&n| self.nodes[n].map());
@@ -116,8 +116,8 @@ impl World {
             && self.nodes.iter().all(|n| is_named(n) && !waits(n))
     }
 
-    /// Whether the data folder of a node may go and nothing acknowledged with it: nothing else is lost, and every group that it
-    /// takes part in has two others, whatever its log says of a change that is under way.
+    /// Whether a node's data folder can be lost without losing acknowledged writes. No other folder may be lost, and
+    /// each group must keep two other voters, however far its configuration change has got.
     pub(super) fn can_lose_folder(&self, node: usize) -> bool {
         if !self.options.changes_members() {
             return self.is_whole();
@@ -136,7 +136,7 @@ impl World {
             })
     }
 
-    /// A node loses its data folder, when nothing else is lost already.
+    /// Kills a node and wipes its data folder, if the cluster can afford that now.
     pub(super) fn wipe(&mut self, node: usize) {
         if !self.can_lose_folder(node) || self.nodes[node].is_full {
             return;
@@ -147,7 +147,7 @@ impl World {
         self.lose_folder(node);
     }
 
-    /// A node that does not run loses its data folder.
+    /// Wipes the data folder of a node that is not running.
     pub(super) fn lose_folder(&mut self, node: usize) {
         self.line(|| format!("n{} has lost its data folder", node + 1));
         self.report.wipes += 1;
@@ -155,7 +155,8 @@ impl World {
         self.nodes[node].wipe();
     }
 
-    /// Asks one node for a change, after the last fault every one; only the leader of the meta group makes it.
+    /// Sends a change of the settings to one node, or to all after the last fault. Only the meta group's leader accepts
+    /// it.
     pub(super) fn change_settings(&mut self) {
         if self.settings.is_alive() {
             return;

@@ -1,5 +1,6 @@
-//! A library that is replaced again and again. Its functions pass a command on, as the scripts do, and fail if their code is older
-//! than what the caller's proxy had. Each change is sent to the meta group several times.
+//! A workload that repeatedly replaces a function library. Like the scripts, its functions forward a command. They fail
+//! if their code is older than the edition that the caller's proxy knew. Each change is sent to the meta group several
+//! times.
 
 use super::{World, scripts};
 use crate::client::Via;
@@ -10,15 +11,15 @@ use ringfort_session::functions::{examine, named};
 use ringfort_wire::functions::{Action, Change};
 use ringfort_wire::{ClusterMap, MetaAnswer, MetaWrite};
 
-/// The number of these changes at a node.
+/// The request number of all library changes, which identifies their answers.
 pub(super) const FUNCTIONS: u64 = 1 << 42;
 
-/// The error of code that is too old.
+/// The error that a function returns if its code is too old.
 pub(super) const OUTDATED: &str = "OUTDATED code";
 
 #[derive(Debug, Default)]
 pub(crate) struct Functions {
-    /// Those that are acknowledged. The next one has this id and edition.
+    /// Number of acknowledged changes. It is also the id and edition of the next one.
     pub(crate) changes: u64,
     /// For each change, the epoch of a map from before it.
     known_epochs: Vec<u64>,
@@ -26,7 +27,8 @@ pub(crate) struct Functions {
 }
 
 impl World {
-    /// Only members of the meta group follow the map in every run.
+    /// Whether this run uses functions. All nodes must be in the meta group, because only its members follow the map in
+    /// every run.
     pub(crate) fn has_functions(&self) -> bool {
         scripts::is_in(self.options.seed)
             && self.options.seed % 13 == 7
@@ -35,7 +37,7 @@ impl World {
             && self.map.meta.seats.len() == self.nodes.len()
     }
 
-    /// Now and then the FCALL for an operation.
+    /// Sometimes returns an FCALL that performs the operation.
     pub(super) fn through_function(&mut self, client: usize, ask: &Request) -> Option<Vec<String>> {
         let (true, Via::Proxy(proxy)) = (self.has_functions(), self.clients[client].via) else { return None };
         if self.rng.one_in(5) {
@@ -77,7 +79,8 @@ impl World {
         }
     }
 
-    /// As after an errand, one proxy has the map before most nodes have.
+    /// Checks the answer to a library change, and gives its map to one proxy. As after a real meta request, that proxy
+    /// is then ahead of most nodes.
     pub(super) fn library_changed(&mut self, answer: &MetaAnswer) -> Result<(), String> {
         let MetaAnswer::Done(json) = answer else { return Ok(()) };
         let map = ClusterMap::from_json(json)?;

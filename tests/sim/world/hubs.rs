@@ -1,10 +1,10 @@
-//! The links between the hub of a node's worker and the workers of all nodes. Each exists once it is wanted.
+//! Simulates the links from a node worker's hub to the workers of all nodes. Each is created on demand.
 
 use super::World;
 use crate::net::Use;
 
 impl World {
-    /// Opens the links that a worker wants, and sends what it has for them.
+    /// Opens the links that a worker's hub needs, and sends its output.
     pub(super) fn flush_hub(&mut self, node: usize, worker: usize) {
         let Some(core) = &mut self.nodes[node].workers[worker].core else { return };
         let (wanted, output, hub) = (core.wanted_hub_links(), core.take_hub_output(), worker as u16);
@@ -30,7 +30,7 @@ impl World {
         self.want_turn(from, hub.into());
     }
 
-    /// The hub's end reads bytes, or else the end of the connection.
+    /// Passes received bytes to the hub, or reports that the link closed if `bytes` is `None`.
     pub(super) fn deliver_to_hub(&mut self, conn: usize, bytes: Option<&[u8]>) -> Result<(), String> {
         let (node, Some((hub, link))) = (self.conns[conn].ends[0], self.conns[conn].hub_link) else {
             return Ok(());

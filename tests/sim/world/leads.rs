@@ -1,5 +1,5 @@
-//! The law of leaders: a node or proxy that has been in touch with a partition's latest leader for a second names it, whatever
-//! else is broken, and whatever was lost or came late before.
+//! Checks leader discovery. A node or proxy that has been connected to a partition's latest leader for a second must
+//! know that it leads, whatever else is broken and whatever was lost or delayed before.
 
 use super::World;
 use crate::net::{Host, Use};
@@ -12,20 +12,21 @@ use ringfort_wire::leads::{LEVEL, LeaderTerm};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Time between two looks at who knows what.
+/// Time between two checks of which leaders the hosts know.
 const CHECK_US: u64 = 50_000;
 
 #[derive(Default)]
 pub(super) struct Knowledge {
-    /// The latest office of each partition, and its node.
+    /// Each partition's latest leader term, and the node that leads in it.
     latest: BTreeMap<PartitionId, (LeaderTerm, usize)>,
-    /// Since when a host could know of an office, by one life of its connection, and does not.
+    /// Since when a host has been unaware of a leader term, despite being connected. The key includes the connection's
+    /// life.
     wrong_since: BTreeMap<(Host, PartitionId, LeaderTerm, u64), u64>,
     checks_at: u64,
 }
 
 impl World {
-    /// After a turn of this worker.
+    /// Records the leaders on a worker after its turn, and periodically checks that all hosts know them.
     pub(super) fn check_leads(&mut self, node: usize, worker: usize) -> Result<(), String> {
         let groups = self.nodes[node].workers[worker].core.iter().flat_map(|core| core.groups());
         for group in groups.filter(|group| group.raft().is_leader()) {
@@ -57,7 +58,7 @@ impl World {
         Ok(())
     }
 
-    /// The life of the connection by which `host` should know the leader, if it does not.
+    /// If `host` does not know the leader although it should, returns the life of the connection between them.
     fn is_wrong_by(&self, host: Host, partition: PartitionId, leader: usize) -> Option<u64> {
         let (group, node) = (GroupId::of(partition), &self.nodes[leader]);
         let worker = worker_of(group, self.options.workers);

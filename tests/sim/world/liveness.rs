@@ -1,4 +1,5 @@
-//! Liveness mode: a majority is healed, the rest stays broken for good, and every client must be served, soon and on and on.
+//! Liveness mode: only a majority of the nodes is healed, and every client must still be served promptly and
+//! continuously.
 
 use super::final_checks::PROBES_LEN;
 use super::{Event, World};
@@ -10,11 +11,11 @@ use ringfort_ring::NodeId;
 use ringfort_wire::GroupId;
 use ringfort_wire::map::MapSeat;
 
-/// Within this time after the heal, and after each round, every client must have been served once.
+/// Time after healing, and after each round, within which every client must get one request answered.
 pub(super) const PROGRESS_US: u64 = 10 * SECOND;
-/// Within this time every client must have been served with every key and by every partition.
+/// Time within which every client must finish a round: read every key and write to every partition.
 const ROUND_US: u64 = 30 * SECOND;
-/// So many times, while the rest goes on to be broken.
+/// Number of rounds that must complete while the other nodes stay broken.
 const ROUNDS: u32 = 2;
 
 /// How a node outside the healed majority is broken for good.
@@ -22,17 +23,17 @@ const ROUNDS: u32 = 2;
 enum PermanentFault {
     Stopped,
     Paused,
-    /// Nobody reaches it, nor it anybody.
+    /// No packets reach the node or leave it.
     Isolated,
-    /// What it sends arrives, but it hears nothing.
+    /// The node can send but not receive.
     Deaf,
-    /// It hears, but nothing that it sends arrives.
+    /// The node can receive but not send.
     Mute,
-    /// It and one node of the majority cannot reach each other, all others can.
+    /// The node and one node of the majority cannot reach each other. All other paths work.
     Estranged,
     SlowDisk,
     FullDisk,
-    /// It dies again and again.
+    /// The node is killed and restarted repeatedly.
     Flapping,
 }
 
@@ -49,7 +50,7 @@ const PERMANENT_FAULTS: [PermanentFault; 9] = [
 ];
 
 impl World {
-    /// Whether every group keeps a majority without these nodes, whatever its log says of a change that is under way.
+    /// Whether every group keeps a majority without these nodes, however far its configuration change has got.
     fn can_spare(&self, nodes: &[usize]) -> bool {
         let map = self.newest_map();
         let is_spared = |id: &NodeId| nodes.iter().any(|&n| self.nodes[n].id == *id);
@@ -57,7 +58,7 @@ impl World {
             |(_, group)| {
                 let proven = group.seats.iter().filter(|seat| !group.is_unproven(seat.replica));
                 let before: Vec<&MapSeat> = proven.chain(&group.leaving).collect();
-                // One that stands aside votes no more.
+                // A quarantined replica no longer votes.
                 let is_quarantined = |seat: &MapSeat| group.asides.iter().any(|a| a.replica == seat.replica);
                 let is_left = |seat: &&&MapSeat| {
                     !is_spared(&seat.node) && !group.lost.contains(&seat.replica) && !is_quarantined(seat)
@@ -73,8 +74,8 @@ impl World {
         }) && map.all_groups().all(|(id, _)| self.keeps_voters(id, &is_spared))
     }
 
-    /// Whether the members that a group has now, by the replica that has applied most, keep a majority without some nodes. The
-    /// map does not tell whether one that is leaving ever came to vote.
+    /// Whether a group's actual voters, as known to its most advanced replica, keep a majority without the spared
+    /// nodes. The map does not show whether a leaving replica ever became a voter.
     pub(super) fn keeps_voters(&self, id: GroupId, is_spared: &impl Fn(&NodeId) -> bool) -> bool {
         let replicas: Vec<(&NodeId, &Group)> = self
             .nodes
@@ -94,7 +95,7 @@ impl World {
         })
     }
 
-    /// A node that the others can do without; `None`: the change of the members that is under way allows for none.
+    /// Picks a node that the cluster can do without, or `None` if the membership change in progress needs them all.
     fn spare(&mut self) -> Option<usize> {
         let map = self.newest_map();
         let is_lost =
@@ -105,11 +106,11 @@ impl World {
         all.into_iter().filter(|&n| lost.is_none_or(|lost| lost == n)).find(|&n| self.can_spare(&[n]))
     }
 
-    /// Everything was healed just now; breaks the nodes outside a majority, in some way, for good.
+    /// Permanently breaks a minority of the nodes. Called right after all faults were healed.
     pub(super) fn break_rest(&mut self) {
         let first = match self.last_wiped {
             _ if self.options.changes_members() => self.spare(),
-            // Its replicas are being replaced: no group can spare another one.
+            // This node's replicas are still being replaced, so no group can spare any other node.
             Some(node) if !self.is_whole() => Some(node),
             _ => Some(self.rng.index(self.nodes.len())),
         };
@@ -169,7 +170,7 @@ impl World {
             }
             PermanentFault::Flapping => self.after(0, Event::Flap { node }),
         }
-        // Its connections stay, or have to come up again.
+        // Half of the time, also break the node's connections.
         if self.rng.one_in(2) {
             for conn in 0..self.conns.len() {
                 if self.conns[conn].ends.contains(&node) {

@@ -1,4 +1,5 @@
-//! Clients that wait or are pushed to. They sit beside their proxy or node, so what they miss is the cluster's fault.
+//! Connections for clients that block or receive pushes. They bypass the simulated network, so anything that they miss
+//! is the cluster's fault.
 
 use super::World;
 use ringfort_proxy::ClientId;
@@ -6,24 +7,24 @@ use ringfort_resp::reply::{Value, parse};
 use ringfort_session::clients::{Address, Clients};
 use std::collections::BTreeMap;
 
-/// A connection, to one life of a process.
+/// A connection to one process of a proxy or node. It does not survive a restart.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum LocalClient {
     Proxy { proxy: usize, life: u64, id: ClientId },
     Node { node: usize, worker: usize, life: u64, id: u64 },
 }
 
-/// What each has been sent, and has not read.
+/// The unread input of each local client.
 #[derive(Default)]
 pub(super) struct LocalClients(BTreeMap<LocalClient, Vec<u8>>);
 
 impl LocalClients {
-    /// Takes the output for a client, if it is a guest.
+    /// Appends server output to a client's input, if it is a local client.
     pub(super) fn take(&mut self, local: LocalClient, bytes: &[u8]) {
         self.0.entry(local).and_modify(|input| input.extend_from_slice(bytes));
     }
 
-    /// Its next reply or push.
+    /// Takes a client's next reply or push.
     pub(super) fn read(&mut self, local: LocalClient) -> Result<Option<Value>, String> {
         let Some(input) = self.0.get_mut(&local) else { return Ok(None) };
         let parsed = parse(input).map_err(|error| format!("{local:?} was sent no RESP: {error}"))?;
@@ -35,7 +36,7 @@ impl LocalClients {
 }
 
 impl World {
-    /// Connects to any proxy or node; `None`: that one does not run now.
+    /// Connects to a random proxy or node. Returns `None` if the chosen one is down or paused.
     pub(super) fn open_local_client(&mut self) -> Option<LocalClient> {
         let local = if self.rng.one_in(3) {
             let (node, worker) =
@@ -54,7 +55,7 @@ impl World {
         Some(local)
     }
 
-    /// Whether its process stands still: nothing is to be done with it meanwhile.
+    /// Whether the client's server is paused. The client must not be used meanwhile.
     pub(super) fn is_local_client_paused(&self, local: LocalClient) -> bool {
         match local {
             LocalClient::Proxy { proxy, .. } => self.now < self.proxies[proxy].paused_until,
@@ -62,7 +63,7 @@ impl World {
         }
     }
 
-    /// Whether its process is gone, or has cut it.
+    /// Whether the client's server has died or has disconnected it.
     pub(super) fn is_local_client_closed(&mut self, local: LocalClient) -> bool {
         match local {
             LocalClient::Proxy { proxy, life, id } => {
@@ -88,7 +89,7 @@ impl World {
         self.act_as(local, None);
     }
 
-    /// Sends bytes, or else closes.
+    /// Sends bytes from a local client, or closes its connection if `bytes` is `None`.
     fn act_as(&mut self, local: LocalClient, bytes: Option<&[u8]>) {
         match local {
             LocalClient::Proxy { proxy, life, id } if self.proxies[proxy].life == life => {

@@ -1,4 +1,4 @@
-//! Nodes that come and go: an operator who changes his mind all the time.
+//! Simulates an operator who keeps adding and removing nodes, and aborting those changes.
 
 use super::folders::REJOIN_US;
 use super::report::Role;
@@ -11,14 +11,14 @@ use ringfort::meta::replace::can_lose;
 use ringfort_ring::{NodeId, NodeSpec, Placement, Seats, place};
 use ringfort_wire::{Apply, ClusterMap, GroupId, Member, MetaWrite};
 
-/// Numbers of changes of the members, as those of settings count from 1.
+/// Base of the request numbers of membership changes. It separates them from changes of settings, which count from 1.
 pub(super) const CHANGES: u64 = 1 << 40;
-/// A cluster has at least so many members: with fewer it would not have three replicas.
+/// Minimum number of members, so that a partition can have three replicas.
 const MEMBERS_MIN: usize = 3;
 
 impl World {
-    /// Asks some node for other members, or to give up the change that is under way. After the last fault only while the
-    /// cluster waits for what does not come back.
+    /// Sends a random membership change or an abort to some node. After the last fault, it does so only while the
+    /// cluster is waiting for a node that will not return.
     pub(super) fn change_members(&mut self) {
         let most = if self.is_healed { SECOND } else { self.options.change_us };
         let after = 1 + self.rng.below(most);
@@ -42,8 +42,8 @@ impl World {
         self.want_flush(node, 0);
     }
 
-    /// Whether the cluster counts on a node that is gone for good, or is not to lose a data folder that is lost: an operator
-    /// must tell it to do without.
+    /// Whether an operator must remove a member: one that has vanished, or one whose lost data folder the cluster
+    /// refuses to replace.
     fn is_any_awaited(&self, map: &ClusterMap) -> bool {
         let is_refused =
             |n: &Node, store_id: u128| ![0, n.store_id].contains(&store_id) && !can_lose(map, &n.id);
@@ -55,9 +55,9 @@ impl World {
     }
 
     fn other_members(&mut self, map: &ClusterMap) -> Option<Apply> {
-        // An operator knows who is gone for good, sooner or later.
+        // The operator eventually learns which nodes have vanished.
         let knows = self.is_healed || self.rng.one_in(2);
-        // One that left comes back with another folder only: the id of a node is not given again while it runs.
+        // A node that has left may return only with a new folder, because an id is not reused while its node runs.
         let may_join =
             |n: &Node| !(knows && n.has_vanished) && (map.node(&n.id).is_some() || n.kept.is_none());
         let mut numbers: Vec<usize> = (0..self.nodes.len()).filter(|&n| may_join(&self.nodes[n])).collect();
@@ -105,7 +105,7 @@ impl World {
         })
     }
 
-    /// A node is gone for good, with its folder; most often one that is to receive replicas just now.
+    /// Makes a node vanish with its folder, preferably one that is receiving replicas.
     pub(super) fn vanish(&mut self, node: usize) {
         let map = self.newest_map();
         let receives = |n: &usize| {
@@ -132,7 +132,7 @@ impl World {
         }
     }
 
-    /// Whether a node that was to start is gone for good. When the cluster has forgotten it, another one may have its name.
+    /// Whether a vanished node must stay down. Once the cluster has removed it, a new node may use its name.
     pub(super) fn stays_away(&mut self, node: usize) -> bool {
         if self.nodes[node].has_vanished && self.newest_map().node(&self.nodes[node].id).is_some() {
             self.after(REJOIN_US, Event::Start { node });
@@ -142,7 +142,7 @@ impl World {
         false
     }
 
-    /// Counts a fault that falls on a host while replicas move, for each part that it has in that.
+    /// Counts a fault that hits a host during a membership change, once for each role that the host has in it.
     pub(super) fn count_victim(&mut self, fault: Fault, host: Host) {
         if !self.options.changes_members() || self.is_healed {
             return;
@@ -178,7 +178,7 @@ impl World {
         }
     }
 
-    /// The cluster has forgotten a node: its process ends, and an empty one takes its place, which may be taken in again.
+    /// Replaces a node that the cluster has removed with an empty one, which may be added again.
     pub(super) fn leave_for_good(&mut self, node: usize) {
         self.line(|| format!("n{} has left the cluster", node + 1));
         self.report.left += 1;

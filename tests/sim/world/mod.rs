@@ -1,4 +1,4 @@
-//! The simulated world: everything happens on one thread, in the order of a queue of events, which is drawn from the seed.
+//! The simulated world: a queue of timed events, drawn from the seed and handled in order on one thread.
 
 mod caches;
 mod channels;
@@ -52,7 +52,7 @@ use snapshots::Transfer;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-/// No run needs so many events.
+/// A run with more events than this is assumed to be in an endless loop.
 const EVENTS_MAX: u64 = 4_000_000;
 
 pub(crate) struct World {
@@ -67,9 +67,9 @@ pub(crate) struct World {
     conns: Vec<Conn>,
     /// `blocked[from][to]`: how many faults block that direction.
     blocked: Vec<Vec<u32>>,
-    /// What happens to each host when it is no longer paused.
+    /// Events held back for each host until its pause ends.
     frozen: Vec<Vec<Event>>,
-    /// What broken connections left behind.
+    /// Leftover bytes of broken connections that are still to be delivered.
     late: BTreeMap<u64, Late>,
     next_late: u64,
     clients: Vec<Client>,
@@ -91,14 +91,14 @@ pub(crate) struct World {
     turns: u64,
     is_healed: bool,
     healed_at: u64,
-    /// What must still be answered after the heal: one list for each of the last clients.
+    /// Requests that must still be answered after the faults are healed, by client.
     probes: BTreeMap<usize, Vec<Request>>,
     is_settling: bool,
     /// Rounds of probes that were answered in the liveness mode.
     rounds: u32,
     /// The node that lost its folder last.
     last_wiped: Option<usize>,
-    /// How often the replicas were seen unequal at the end.
+    /// Number of final checks that found the replicas not yet converged.
     checks: u32,
     report: Report,
     pub(crate) trace: Trace,
@@ -121,7 +121,7 @@ impl World {
             map.settings.insert(NOTIFY_KEYSPACE_EVENTS.to_owned(), caches::LETTERS.to_owned());
         }
         if has_collections(options.seed) {
-            // Compact ones become large soon.
+            // Lower the thresholds, so that collections soon leave their compact encodings.
             let small = [
                 HASH_MAX_LISTPACK_ENTRIES,
                 SET_MAX_LISTPACK_ENTRIES,
@@ -216,7 +216,7 @@ impl World {
         for c in 0..self.options.proxy_clients {
             self.clients.push(Client::new(Via::Proxy(c % self.options.proxies)));
         }
-        // The last one only works after the heal.
+        // The extra, last client is used only after the faults are healed.
         for d in 0..=self.options.direct_clients {
             let mut client = Client::new(Via::Nodes);
             client.is_readonly = d < self.options.replica_clients;
@@ -273,7 +273,7 @@ impl World {
         self.trace.line(self.now, text);
     }
 
-    /// Runs to the end; an error says which law was broken.
+    /// Runs the simulation to its end. An error names the broken invariant.
     pub(crate) fn run(&mut self) -> Result<Report, String> {
         while let Some(Reverse((at, _, event))) = self.queue.pop() {
             assert!(self.now <= at, "virtual time went back");
@@ -315,7 +315,7 @@ impl World {
         Ok(self.report.clone())
     }
 
-    /// How a host is called in the trace.
+    /// Returns a host's name for the trace.
     fn host_name(&self, host: Host) -> String {
         let proxy = host.checked_sub(self.nodes.len());
         match proxy.map(|p| (p, p.checked_sub(self.options.proxies))) {
@@ -325,7 +325,7 @@ impl World {
         }
     }
 
-    /// The host that an event concerns; `None`: all, or one that is not there any more.
+    /// Returns the host that an event concerns, or `None` if it is global or its subject no longer exists.
     fn host_of(&self, event: Event) -> Option<Host> {
         match event {
             Event::Tick { node, .. }
@@ -366,7 +366,7 @@ impl World {
         }
     }
 
-    /// One line for each event: whose it is, and what.
+    /// Adds a line with the event and its host to the trace.
     fn trace_event(&mut self, event: Event) {
         if self.trace.lines.is_none() {
             return;
@@ -375,9 +375,9 @@ impl World {
         self.line(|| format!("{host:<8} . {event:?}"));
     }
 
-    /// The host whose process an event belongs to, and until when it is paused.
+    /// If an event must wait for a paused host, returns that host and the end of its pause.
     fn paused(&self, event: Event) -> Option<(Host, u64)> {
-        // These happen to a host whether its process runs or not.
+        // These events come from outside the process, so a pause does not delay them.
         let is_done_to_it = matches!(
             event,
             Event::Restart { .. }
@@ -395,7 +395,7 @@ impl World {
         Some((host, self.paused_until(host))).filter(|&(_, until)| self.now < until)
     }
 
-    /// What was held up while a host was paused happens now, unless it is paused still.
+    /// Releases the events held back during a host's pause, unless the pause was extended.
     fn resume(&mut self, host: Host) {
         let until = self.paused_until(host);
         if self.now < until {

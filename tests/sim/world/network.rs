@@ -1,4 +1,4 @@
-//! The network: packets, connections that break and come back, directions that are blocked.
+//! Simulates the network: delivers packets, breaks and reopens connections, and blocks directions.
 
 use super::{Event, World};
 use crate::net::{Conn, Host, Packet, Use};
@@ -13,18 +13,19 @@ use std::collections::VecDeque;
 /// Longest time until bytes of a broken connection are read, µs.
 const LATE_US: u64 = 2 * SECOND;
 
-/// Bytes of a broken connection that had reached the machine of their end, whose process reads them some time later,
-/// beside the connection that has taken its place meanwhile. So TCP may deliver out of order, and twice what is sent
-/// again; within one connection it never does.
+/// Bytes of a broken connection that had already reached the receiving machine.
+///
+/// The process reads them later, alongside the connection that has replaced the broken one. This is how TCP can deliver
+/// out of order, and deliver resent data twice, which it never does within one connection.
 pub(super) struct Late {
     conn: usize,
     end: usize,
-    /// The process that reads them, and which of its lives.
+    /// The receiving host. `to_life` identifies its process.
     pub(super) to: Host,
     to_life: u64,
-    /// The number under which the node knows the old connection.
+    /// The id by which the node knows the old connection.
     number: u64,
-    /// When the last of them is read.
+    /// Time by which the last packet is read.
     until: u64,
     packets: VecDeque<Packet>,
 }
@@ -59,10 +60,10 @@ impl World {
         self.send_to(conn, usize::from(self.conns[conn].ends[0] == from), worker, bytes);
     }
 
-    /// For connections that may have both ends on one host.
+    /// Sends bytes to a given end. Unlike `send`, it works for connections with both ends on one host.
     pub(super) fn send_to(&mut self, conn: usize, end: usize, worker: u16, bytes: Vec<u8>) {
         self.trace.record_bytes(self.now, 7, conn as u64 * 2 + end as u64, &bytes);
-        // An end that does not know yet that the connection broke writes into the void.
+        // The sender may not have noticed yet that the connection broke. Its bytes are lost.
         if !self.conns[conn].is_up {
             return;
         }
@@ -82,7 +83,7 @@ impl World {
         let from = self.conns[conn].ends[1 - end];
         self.conns[conn].streams[end].is_scheduled = false;
         if self.is_blocked(from, to) {
-            return Ok(()); // unblocking looks again
+            return Ok(()); // `unblock` schedules the delivery again
         }
         if self.cut_outgrown(conn) {
             return Ok(());
@@ -104,7 +105,7 @@ impl World {
         Ok(())
     }
 
-    /// An end of a connection, which its node knows by `number`, reads bytes.
+    /// Passes a packet to one end of a connection. `number` is the id by which the node knows the connection.
     fn take_packet(
         &mut self,
         conn: usize,
@@ -132,7 +133,7 @@ impl World {
                 let now = state.clocks.now(self.now);
                 let worker = usize::from(worker);
                 let Some(core) = &mut state.workers[worker].core else { return Ok(()) };
-                // Of those left behind nobody hears, and another process may use their ids again.
+                // Skip late requests: their replies reach nobody, and another process may reuse their ids.
                 if !is_late {
                     self.invariants.record_requests(conn, self.conns[conn].life, &packet.bytes);
                 }
@@ -154,7 +155,7 @@ impl World {
                             self.line(|| format!("proxy {proxy} <- n{}: {} {text:.80}", node + 1, reply.id));
                         }
                         self.invariants.check_reply(conn, self.conns[conn].life, &reply)?;
-                        // No reply in RESP begins as these answers do.
+                        // A RESP reply never starts like the answers to a bundle, so this counts only bundles.
                         if let Status::Done(bytes) = reply.status {
                             for answer in ringfort_wire::many::answers(bytes) {
                                 self.report.parts_answered += u64::from(answer.is_some());
@@ -207,7 +208,7 @@ impl World {
         Ok(())
     }
 
-    /// A connection breaks: what is on its way is lost, the ends notice later.
+    /// Breaks a connection. Bytes in flight are lost or arrive late, and the ends notice after a delay.
     pub(super) fn break_conn(&mut self, conn: usize) {
         if !self.conns[conn].is_up {
             return;
@@ -231,7 +232,7 @@ impl World {
         }
     }
 
-    /// What is on its way to nodes on a connection that breaks is read later, beside the next connection.
+    /// Saves a breaking connection's packets to nodes, to be read later alongside the next connection.
     fn leave_behind(&mut self, conn: usize) {
         for end in 0..2 {
             let c = &mut self.conns[conn];
@@ -245,7 +246,7 @@ impl World {
             let to_life = self.nodes[to].life;
             let packets = std::mem::take(&mut c.streams[end].packets);
             if what != Use::Peers {
-                // The node reads on, and learns of the end when it has read everything; the other end need not wait.
+                // The node sees the close only after reading everything, but the other end may reconnect before that.
                 c.knows[end] = false;
             }
             let until = self.now + self.rng.spread(100, LATE_US);
@@ -260,7 +261,7 @@ impl World {
         }
     }
 
-    /// The next bytes that a broken connection left behind are read; behind the last ones is its end.
+    /// Delivers the next leftover packet of a broken connection, or the close once there are none left.
     pub(super) fn deliver_late(&mut self, number: u64) -> Result<(), String> {
         let Some(late) = self.late.get_mut(&number) else { return Ok(()) };
         let (conn, end, to, old) = (late.conn, late.end, late.to, late.number);
@@ -277,13 +278,13 @@ impl World {
         self.trace.record(self.now, 13, conn as u64, end as u64);
         self.line(|| format!("n{} reads {} late bytes of connection {conn}", to + 1, packet.bytes.len()));
         self.take_packet(conn, end, old, packet, true)?;
-        // Their process reads on without a rest once it has begun.
+        // Spread the remaining packets over the time that is left.
         let after = 1 + self.rng.below(1 + 2 * until.saturating_sub(self.now) / (left + 1));
         self.after(after, Event::Late { number });
         Ok(())
     }
 
-    /// A node learns that a connection of a proxy or a client, which it knows by `number`, is gone.
+    /// Notifies a node that the link or client connection with id `number` has closed.
     fn close(&mut self, conn: usize, node: usize, number: u64) {
         match self.conns[conn].what {
             Use::Peers => {}
@@ -338,14 +339,14 @@ impl World {
         Ok(())
     }
 
-    /// The process at one end is gone, so that nobody there will notice that the connection is, too.
+    /// Marks one end as closed because its process has died, and so will never notice the break itself.
     pub(super) fn forget_end(&mut self, conn: usize, end: usize) {
         if std::mem::replace(&mut self.conns[conn].knows[end], false) {
             self.plan_connect(conn);
         }
     }
 
-    /// Connects again once both ends know that the connection is gone: whoever notices last calls this.
+    /// Schedules a reconnect if both ends know that the connection is gone.
     pub(super) fn plan_connect(&mut self, conn: usize) {
         if self.conns[conn].knows == [false; 2] {
             let life = self.conns[conn].life;

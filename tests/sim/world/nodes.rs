@@ -1,4 +1,4 @@
-//! The nodes: processes that start, take turns and end.
+//! Drives the nodes' processes: starts, ticks, turns, output, background jobs and deaths.
 
 use super::local_clients::LocalClient;
 use super::{Event, World, members, upgrades};
@@ -12,9 +12,9 @@ use ringfort::worker::JobDone;
 use ringfort_wire::{FEATURE_LEVEL, GroupId, MetaAnswer};
 use std::cell::Cell;
 
-/// What a process says that must not execute an entry.
+/// Part of the error with which a process stops at an entry of a feature level that it does not support.
 const TOO_OLD: &str = "knows feature levels up to";
-/// Turns between two looks at Log Matching.
+/// Number of turns between two checks of Log Matching.
 const MATCHING_EVERY: u64 = 64;
 
 impl World {
@@ -58,7 +58,7 @@ impl World {
         Ok(())
     }
 
-    /// The process ends; everybody who was connected to it notices in time.
+    /// Ends a node's process, breaks its connections, and schedules its restart.
     pub(super) fn die(&mut self, node: usize, death: Death) {
         let seed = self.rng.next();
         self.line(|| format!("n{} dies: {death:?}", node + 1));
@@ -86,7 +86,7 @@ impl World {
         self.after(after, Event::Start { node });
     }
 
-    /// A process dies and is back at once, and so are its connections.
+    /// Kills a node's process and restarts it immediately.
     pub(super) fn restart(&mut self, node: usize) -> Result<(), String> {
         if self.is_healed || !self.nodes[node].is_up {
             return Ok(());
@@ -95,7 +95,7 @@ impl World {
         self.start(node)
     }
 
-    /// A core said that it cannot go on.
+    /// Handles a fatal error of a core. The run fails unless an injected disk fault or an old version explains it.
     pub(super) fn end_process(&mut self, node: usize, error: &anyhow::Error) -> Result<(), String> {
         let doom = self.nodes[node].doom;
         match doom {
@@ -145,7 +145,8 @@ impl World {
         if !has_ticked {
             return Ok(());
         }
-        // As the real shell: a turn also sees what came without a message, such as another worker's map.
+        // Like the real shell, run a turn on every tick. It picks up changes that come without a message, such as
+        // another worker's map.
         self.want_turn(node, worker);
         self.want_flush(node, worker);
         Ok(())
@@ -213,7 +214,7 @@ impl World {
         Ok(())
     }
 
-    /// No other replica of the group may answer reads by its lease while this one does, or commits.
+    /// Checks that while this replica's lease covers reads, no other replica holds a lease or commits in a later term.
     fn check_leases(&self, node: usize, group: &Group) -> Result<(), String> {
         if !group.raft().is_leader() {
             return Ok(());
@@ -231,7 +232,7 @@ impl World {
         Ok(())
     }
 
-    /// Sends what a worker has to send.
+    /// Takes a worker's output and routes it: Raft messages, replies, jobs, snapshots and messages to other workers.
     pub(super) fn flush(&mut self, node: usize, worker: usize) -> Result<(), String> {
         let state = &mut self.nodes[node];
         let (now, life) = (state.clocks.now(self.now), state.life);
@@ -357,7 +358,7 @@ impl World {
         self.after(after, Event::JobRun { node, worker, life });
     }
 
-    /// The log thread does its next job; the worker hears of it later.
+    /// Runs the log thread's next job. The worker receives the result in a later event.
     pub(super) fn run_job(&mut self, node: usize, worker: usize) {
         let w = &mut self.nodes[node].workers[worker];
         let Some(job) = w.jobs.pop_front() else { return };

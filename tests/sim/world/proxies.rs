@@ -1,4 +1,4 @@
-//! The proxies: processes that take turns and are replaced.
+//! Drives the proxies' processes: their turns, their maps, and their replacement.
 
 use super::folders::MAP_EVERY_US;
 use super::local_clients::LocalClient;
@@ -17,15 +17,15 @@ const PROXY_TURN_US: u64 = 20_000;
 /// A proxy's process.
 pub(super) struct ProxyHost {
     pub(super) core: Proxy,
-    /// The newest feature level that its version knows.
+    /// The highest feature level that the proxy's version supports.
     pub(super) level: u16,
     pub(super) life: u64,
     pub(super) paused_until: u64,
-    /// Its next turn; an earlier wish replaces a later one.
+    /// Time of the proxy's next turn. An earlier request replaces a later one.
     pub(super) next_turn: u64,
-    /// Its connection with each worker of each node.
+    /// The proxy's connection to each node and worker.
     pub(super) conns: BTreeMap<(usize, u16), usize>,
-    /// The nodes as its core numbers them: in the order in which maps named them.
+    /// The world's index of each node, in the core's order, which is that of first appearance in a map.
     pub(super) known: Vec<usize>,
 }
 
@@ -36,14 +36,14 @@ impl World {
         proxy
     }
 
-    /// A new process learns the map; its clients connect.
+    /// Gives a newly started proxy its first map.
     pub(super) fn prepare_proxy(&mut self, p: usize) {
         self.proxies[p].known.clear();
         let map = if self.options.changes_members() { self.newest_map() } else { self.map.clone() };
         self.update_proxy(p, map);
     }
 
-    /// A proxy takes a map. Nodes that it names for the first time are connected anew, now that their links are known.
+    /// Gives a proxy a map. Connections to nodes that are new to it are reopened, now that its core has links for them.
     pub(super) fn update_proxy(&mut self, p: usize, map: ClusterMap) {
         let named: Vec<usize> = map.nodes.iter().map(|node| self.node_number(&node.id.0)).collect();
         if !self.proxies[p].core.update_map(map) {
@@ -55,7 +55,7 @@ impl World {
             }
             let link = LinkId { node: self.proxies[p].known.len(), worker: 0 };
             self.proxies[p].known.push(node);
-            // With this it knows the node's workers; the links themselves come up one by one.
+            // This teaches the core the node's number of workers. The real links come up one by one.
             self.proxies[p].core.link_up(link, self.options.workers, self.now);
             self.proxies[p].core.link_down(link, self.now);
             let conns: Vec<usize> =
@@ -67,7 +67,7 @@ impl World {
         self.want_proxy_turn(p, 50);
     }
 
-    /// The link of a proxy's core to a worker of a node; `None`: its map does not name the node.
+    /// Returns a proxy core's link to a node's worker, or `None` if none of its maps has listed the node.
     pub(super) fn link_of(&self, proxy: usize, node: usize, worker: u16) -> Option<LinkId> {
         let node = self.proxies[proxy].known.iter().position(|&known| known == node)?;
         Some(LinkId { node, worker })
@@ -103,7 +103,7 @@ impl World {
         let now = self.now;
         let p = &mut self.proxies[proxy];
         if now < p.next_turn {
-            return Ok(()); // replaced by an earlier one, which was
+            return Ok(()); // a stale event, superseded by an earlier turn
         }
         p.next_turn = u64::MAX;
         p.core.turn(now);
@@ -128,7 +128,8 @@ impl World {
             if let Some(client) = client {
                 self.clients[client].input.extend_from_slice(&bytes);
                 self.take_replies(client)?;
-                // It was silent for longer than the setting `timeout` allows: a proxy that stood still sees no difference.
+                // The client was idle for longer than the setting `timeout`. To a proxy that was paused, any client can
+                // look idle.
                 if self.proxies[proxy].core.client_is_over(id) {
                     self.proxies[proxy].core.client_close(id);
                     self.give_up(client)?;
@@ -142,7 +143,7 @@ impl World {
         Ok(())
     }
 
-    /// A proxy's process dies and a new one starts; its clients connect again.
+    /// Replaces a proxy's process with a new one. Its clients reconnect.
     pub(super) fn replace_proxy(&mut self, p: usize) -> Result<(), String> {
         let seed = self.rng.next();
         self.line(|| format!("proxy {p} is replaced"));

@@ -1,34 +1,36 @@
-//! The laws of blocking commands, through proxies and nodes' ports: lists that are popped, one that is moved, and a group.
+//! Checks blocking commands through proxies and nodes' ports: BLPOP on three lists, BLMOVE on one, and XREADGROUP on a
+//! stream.
 //!
 //! - No job is delivered twice, or from another queue.
-//! - An acknowledged job is delivered, but for one for each unknown outcome and each claim of a process that died.
-//!   Hanging up loses none.
-//! - Where nothing is put back, a job does not come after one that was pushed later.
-//! - No nil comes before its time.
-//! - After the last fault, those who wait without a timeout empty every queue. When they have gone, so have the lines.
+//! - Every acknowledged job is delivered, except one per unknown outcome and per pop in flight in a process that died.
+//!   A client that disconnects loses none.
+//! - In queues where jobs are never put back, no job is delivered after one that was pushed later.
+//! - No command returns nil before its timeout.
+//! - After the last fault, consumers without a timeout drain every queue. Once they disconnect, no wait queue remains.
 
 use super::local_clients::LocalClient;
 use super::{Event, World};
 use crate::options::{SECOND, has_memory_limit};
 use ringfort_resp::reply::Value;
 
-/// Seeds with queues are this one of each so many.
+/// Remainder and modulus of the seeds that run this workload.
 pub(crate) const QUEUE_SEEDS: (u64, u64) = (8, 13);
 const QUEUES: usize = 5;
 const MOVED: usize = 3;
 const STREAM: usize = 4;
-/// The queue of each worker that never gives up; 0 stands for all lists that are popped.
+/// The queue of each consumer that waits without a timeout. 0 stands for all the BLPOP lists.
 const STEADY: [usize; 5] = [0, MOVED, MOVED, STREAM, STREAM];
-/// The others pop with timeouts, hang up, and stop at the heal.
+/// Number of consumers. Those beyond `STEADY` pop with timeouts, disconnect at random, and stop when the faults are
+/// healed.
 const WORKERS: usize = STEADY.len() + 3;
-/// Time after the heal within which all must be done.
+/// Time after healing within which all queues must be drained.
 const DONE_US: u64 = 30 * SECOND;
 
 pub(super) fn is_in(seed: u64) -> bool {
     seed % (1 << 31) % QUEUE_SEEDS.1 == QUEUE_SEEDS.0 && !has_memory_limit(seed)
 }
 
-/// Queues that are waited for together count their losses together.
+/// Returns a queue's family. Queues that are waited on together share one count of excused losses.
 fn family(queue: usize) -> usize {
     if queue < MOVED { 0 } else { queue }
 }
@@ -49,25 +51,25 @@ struct Call {
 
 #[derive(Default)]
 pub(super) struct Queues {
-    /// By their numbers; one is pushed at a time.
+    /// All jobs, indexed by their number. Only one push is in flight at a time.
     jobs: Vec<Job>,
     pusher: Option<LocalClient>,
     has_group: bool,
     calls: [Option<Call>; WORKERS],
-    /// By family, how many jobs may be lost.
+    /// For each family, the number of jobs that may legitimately be lost.
     excused: [usize; QUEUES],
-    /// Whether a job was delivered that was pushed after the heal.
+    /// For each queue, whether a job pushed after healing has been delivered.
     is_drained: [bool; QUEUES],
     is_done: bool,
 }
 
 impl Queues {
-    /// A process has died with so many commands under way, and pops among them.
+    /// Excuses the jobs that a dead process may have popped. It had `commands` commands in flight.
     pub(super) fn lose_claims(&mut self, commands: usize) {
         self.excused[0] += commands.max(WORKERS);
     }
 
-    /// The jobs of a family that lacks more than are excused.
+    /// Returns the missing jobs of the first family that has lost more than is excused.
     fn lost(&self) -> Option<Vec<usize>> {
         (0..QUEUES).find_map(|of| {
             let is_missing =
@@ -78,7 +80,7 @@ impl Queues {
     }
 }
 
-/// The last word of a reply.
+/// Parses the job number, which is the last string in a reply.
 fn number_in(reply: &Value) -> Option<usize> {
     match reply.elements() {
         Some(elements) => number_in(elements.last()?),
@@ -87,7 +89,7 @@ fn number_in(reply: &Value) -> Option<usize> {
 }
 
 impl World {
-    /// Everybody who has an answer asks again.
+    /// Lets each consumer handle its reply and block again, then pushes a job.
     pub(super) fn use_queues(&mut self) -> Result<(), String> {
         let after = self.rng.spread(200, 100_000);
         self.after(after, Event::Queues);
@@ -148,7 +150,7 @@ impl World {
             Some(&STREAM) => format!("XREADGROUP GROUP g w{w} COUNT 1 BLOCK 0 STREAMS q{STREAM} >"),
             Some(_) => "BLPOP q0 q1 q2 0".to_owned(),
             None => {
-                // On a node's port they need one slot.
+                // On a node's port, all keys of a command must be in one slot.
                 let most = if matches!(local, LocalClient::Node { .. }) { 1 } else { 4 };
                 let keys: Vec<_> =
                     (0..=self.rng.index(most)).map(|_| format!("q{}", self.rng.index(MOVED))).collect();
@@ -165,7 +167,7 @@ impl World {
         if let Some(reply) = &reply {
             self.line(|| format!("{local:?} <- {reply:?}"));
         }
-        // A node may die within a turn, between a reply and its sending.
+        // A node may die within a turn, after producing a reply but before sending it.
         let may_lose_one = of != 0 || matches!(local, LocalClient::Node { .. });
         match &reply {
             None if self.is_local_client_closed(local) => {
@@ -176,7 +178,8 @@ impl World {
             Some(Value::Error(error)) => {
                 self.queues.excused[of] += usize::from(error.contains("outcome unknown"))
             }
-            // The heal ends a stall early, after the clock has shown its end.
+            // Healing cuts a stall short after the node's clock has already jumped to its end, so this nil may be
+            // early.
             Some(Value::Null) if call.timeout_us != 0 && self.is_healed && call.sent_us <= self.healed_at => {
             }
             // A node's clock may be fast.
@@ -214,7 +217,7 @@ impl World {
         Ok(())
     }
 
-    /// Whether all jobs are delivered and all lines gone; an error when it is too late for that.
+    /// Whether all jobs are delivered and no client is blocked any more. Fails once the deadline has passed.
     pub(super) fn are_queues_done(&self) -> Result<bool, String> {
         let mut cores =
             self.nodes.iter().flat_map(|node| &node.workers).filter_map(|worker| worker.core.as_ref());

@@ -1,24 +1,24 @@
-//! What a run did, in numbers.
+//! Counters of what happened in a run.
 
 use crate::options::{Fault, SECOND};
 use std::collections::BTreeMap;
 
-/// What part a host has in a move of replicas.
+/// A host's role in a replica move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Role {
-    /// It leads a group whose members change.
+    /// The host leads a group whose configuration is changing.
     Leader,
-    /// It leads the meta group.
+    /// The host leads the meta group.
     MetaLeader,
-    /// It receives a replica.
+    /// The host is receiving a replica.
     Joining,
-    /// It gives one up.
+    /// The host is giving up a replica.
     Leaving,
     Proxy,
     Other,
 }
 
-/// What a run did.
+/// Counters of one run, or their sums over several runs.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Report {
     pub(crate) hash: u64,
@@ -27,69 +27,69 @@ pub(crate) struct Report {
     pub(crate) done: u64,
     pub(crate) failed: u64,
     pub(crate) unknown: u64,
-    /// Transactions that were committed without WATCH, with it, and answered nil.
+    /// Transactions that committed without WATCH. The next two count those that committed with it, and that it aborted.
     pub(crate) commits: u64,
     pub(crate) watched_commits: u64,
     pub(crate) conflicts: u64,
     pub(crate) elections: u64,
-    /// Faults drawn, by kind; some find nothing that they could break just then.
+    /// Faults drawn, by kind. Some have no effect, because there is nothing to break at that moment.
     pub(crate) faults: BTreeMap<Fault, u64>,
     pub(crate) snapshots: u64,
     pub(crate) restarts: u64,
     pub(crate) wipes: u64,
-    /// Changes of the members that were accepted.
+    /// Membership changes that the meta group accepted.
     pub(crate) changes: u64,
-    /// Changes of memberships that groups committed: every single step of a replica's coming and going.
+    /// Raft configuration changes that groups committed: every step of adding or removing a replica.
     pub(crate) member_steps: u64,
     /// Times that a replica's term or role changed in the middle of an entry.
     pub(crate) busy_changes: u64,
     /// Times that a replica appended entries while it replayed its log.
     pub(crate) replay_appends: u64,
-    /// Exchanges of replicas that were turned round.
+    /// Replica exchanges that were redirected midway.
     pub(crate) turned: u64,
-    /// Nodes that were judged down.
+    /// Nodes that were declared down.
     pub(crate) downs: u64,
-    /// Nodes that were gone for good.
+    /// Nodes that disappeared permanently.
     pub(crate) vanished: u64,
-    /// Faults that fell on a host while a change of the members was under way, by its part in that.
+    /// Faults that hit a host during a membership change, by the host's role in it.
     pub(crate) victims: BTreeMap<(Fault, Role), u64>,
-    /// Processes that another version took the place of.
+    /// Processes that were replaced by another version.
     pub(crate) installs: u64,
-    /// Answers that the newest feature level is reached.
+    /// Successful requests to raise the feature level to the newest.
     pub(crate) raises: u64,
     /// Nodes that left the cluster.
     pub(crate) left: u64,
     /// Machines that crashed in `buffered`.
     pub(crate) suspects: u64,
-    /// Damaged logs or snapshots that a start has refused.
+    /// Damaged logs or snapshots with which a node refused to start.
     pub(crate) damages: u64,
     /// Packets that were read after their connection had broken.
     pub(crate) late: u64,
-    /// Keys evicted by the last processes.
+    /// Keys evicted by the processes still running at the end.
     pub(crate) evicted: u64,
-    /// Writes refused for want of memory.
+    /// Writes refused with OOM.
     pub(crate) refused: u64,
-    /// Reads that followers answered, of the last processes.
+    /// Follower reads answered by the processes still running at the end.
     pub(crate) follower_reads: u64,
-    /// Parts of reads of many partitions that were answered, and declined.
+    /// Parts of bundles that were answered. The next field counts those that were declined.
     pub(crate) parts_answered: u64,
     pub(crate) parts_declined: u64,
-    /// Times that a worker lay down to rest for more than one tick.
+    /// Times that a worker went idle for more than one tick.
     pub(crate) rests: u64,
-    /// Jobs that blocking commands got.
+    /// Jobs delivered to blocking commands.
     pub(crate) jobs: u64,
-    /// Reads that a client's cache answered, and keyspace events that were heard.
+    /// Reads answered from a client's cache. The next field counts keyspace events received.
     pub(crate) cache_hits: u64,
     pub(crate) key_events: u64,
-    /// Messages that subscribers got, and subscribers that lost their connections.
+    /// Messages that subscribers received. The next field counts subscribers that were disconnected.
     pub(crate) messages: u64,
     pub(crate) subscribers_cut: u64,
-    /// Keys whose history was too hard to judge.
+    /// Keys whose history was too complex to check.
     pub(crate) undecided: u64,
 }
 
 impl Report {
-    /// The sums that `scripts/sim` adds up, by name.
+    /// Returns the counters that `scripts/sim` adds up, by name.
     pub(crate) fn sums(&self) -> Vec<(String, u64)> {
         let counts = [
             ("events", self.events),
@@ -138,7 +138,7 @@ impl Report {
         counts.chain(faults).chain(victims).collect()
     }
 
-    /// Adds another run.
+    /// Adds another run's counters to these.
     pub(crate) fn add(&mut self, other: &Self) {
         self.events += other.events;
         self.virtual_us += other.virtual_us;

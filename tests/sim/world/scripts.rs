@@ -1,5 +1,5 @@
-//! Scripts of the clients. Some operations are sent through a script that passes its command on, so their histories are judged as
-//! all others. Its text changes every few seconds, so that bodies are loaded and fetched under faults.
+//! Sends some client operations through a script that forwards the command, so their histories are checked like all
+//! others. The script's text changes every few seconds, so that bodies are loaded and fetched under faults.
 
 use super::World;
 use crate::client::{Via, classify_reply};
@@ -13,38 +13,39 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The setting `script-units`.
 pub(crate) const UNITS: u64 = 120_000;
 
-/// Time for which one text is used.
+/// Time for which one version of the script's text is used.
 const TEXT_US: u64 = 4 * SECOND;
 
-/// Whether a seed has scripts: two in thirteen, none of the listed regressions.
+/// Whether a seed uses scripts. Two in thirteen do, except under a memory limit.
 pub(crate) fn is_in(seed: u64) -> bool {
     matches!(seed % 13, 7 | 9) && !has_memory_limit(seed)
 }
 
 #[derive(Debug, Clone, Copy)]
 enum Sent {
-    /// When it succeeds, this text is kept for this key, or for all.
+    /// On success, this version of the text is cached for the key's partition, or for all partitions if `None`.
     Keeps(u64, Option<Key>),
-    /// By its name; whether it was kept for its key by then.
+    /// An EVALSHA, with whether the script was known to be cached for its key.
     Named(bool),
-    /// After so many elections.
+    /// An endless script, with the number of elections before it was sent.
     Endless(u64),
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Scripts {
-    /// By client and time.
+    /// Scripts in flight, by client and send time.
     sent: BTreeMap<(usize, u64), Sent>,
     kept: BTreeSet<(u64, Option<Key>)>,
     /// EVALSHAs that succeeded.
     pub(crate) named_runs: u64,
-    /// When a client is to send an endless script; then how long that took, and the elections meanwhile.
+    /// When a client should send an endless script. `endless` then records how long it ran, and the elections
+    /// meanwhile.
     pub(crate) endless_at: Option<u64>,
     pub(crate) endless: Option<(u64, u64)>,
 }
 
 impl World {
-    /// What a client sends for an operation: these bytes, or now and then a script.
+    /// Returns the request and the bytes to send for an operation: unchanged, or sometimes wrapped in a script.
     pub(super) fn through_script(
         &mut self,
         client: usize,
@@ -85,7 +86,7 @@ impl World {
             (unjudged("SCRIPT"), vec!["SCRIPT".into(), "LOAD".into(), body], Some(Sent::Keeps(text, None)))
         } else {
             let (words, sent) = self.wrap(&ask, text, body, is_proxy);
-            // A follower's scripts may be as stale as its keys.
+            // A follower's script cache may be as stale as its keys.
             (
                 ask,
                 words,
@@ -122,7 +123,8 @@ impl World {
         ([words, command].concat(), sent)
     }
 
-    /// What the reply to a script says; `None`: the same as that of its command.
+    /// Checks the reply to a script and returns its outcome, or `None` if it should be classified like the wrapped
+    /// command's.
     pub(super) fn classify_script_reply(
         &mut self,
         client: usize,

@@ -1,4 +1,4 @@
-//! Snapshots on their way between nodes.
+//! Simulates snapshot transfers between nodes.
 
 use super::{Event, World};
 use ringfort::log::MemDisk;
@@ -6,7 +6,7 @@ use ringfort::shard::raft::Message;
 use ringfort::worker::SnapshotSend;
 use ringfort_wire::GroupId;
 
-/// A snapshot on its way.
+/// A snapshot in flight.
 pub(super) struct Transfer {
     pub(super) from: usize,
     from_worker: usize,
@@ -79,7 +79,7 @@ impl World {
             let group = t.group;
             match received {
                 Ok(Some(id)) => {
-                    // The leader hears of it when it is durable.
+                    // The leader is notified only once the snapshot is durable.
                     self.nodes[node].workers[worker].received.insert(id, number);
                     is_taken = true;
                 }
@@ -101,7 +101,7 @@ impl World {
         Ok(())
     }
 
-    /// The receiver of a snapshot tells the sender what became of it; that may be lost.
+    /// Schedules the receiver's report to the sender. A success may be lost, and then looks like a failure.
     pub(super) fn answer_snapshot(&mut self, number: u64, is_durable: bool) {
         let after = self.latency();
         let is_delivered = is_durable && (self.is_healed || !self.rng.one_in(10));

@@ -1,8 +1,8 @@
-//! Processes of two versions in one cluster: they are replaced one by one, some go back to the older one, and somebody asks
-//! for the newer feature level all the time.
+//! Simulates a rolling upgrade. Processes are replaced one by one, some are rolled back, and an operator keeps
+//! requesting the newer feature level.
 //!
-//! An older version is the production code that knows fewer levels: it refuses a map, an entry and a link that it does not
-//! know. What versions before this one did is for processes to show (`scripts/upgrade`).
+//! The older version is the current code, limited to a lower feature level: it refuses maps, entries and links above
+//! that. The real older releases are tested by `scripts/upgrade`.
 
 use super::{Event, World};
 use crate::net::Host;
@@ -10,13 +10,13 @@ use crate::node::Death;
 use crate::options::SECOND;
 use ringfort_wire::{FEATURE_LEVEL, MetaWrite};
 
-/// Numbers of requests for a level, as those of settings count from 1.
+/// The request number of feature level raises. It separates them from changes of settings, which count from 1.
 pub(super) const LEVELS: u64 = 1 << 41;
 /// Longest time between two steps of the upgrade, µs.
 const EVERY_US: u64 = 3 * SECOND;
 
 impl World {
-    /// The newest level that the process of a host knows. Clients know none, and need none.
+    /// Returns the highest feature level that a host's process supports. Clients have no limit.
     fn known_level(&self, host: Host) -> u16 {
         match host.checked_sub(self.nodes.len()) {
             None => self.nodes[host].level,
@@ -24,7 +24,7 @@ impl World {
         }
     }
 
-    /// Whether one end of a connection does not let the other one take part.
+    /// Whether one end of a connection rejects the other because its version is too old.
     pub(super) fn is_outgrown(&self, conn: usize) -> bool {
         let [a, b] = self.conns[conn].ends;
         let refuses = |node: Host, other: Host| {
@@ -34,12 +34,12 @@ impl World {
         refuses(a, b) || refuses(b, a)
     }
 
-    /// Nodes and proxies are replaced by another version, and a node is asked for the newest level.
+    /// Takes one step of the upgrade: installs another version on a host, or requests the newest feature level.
     pub(super) fn upgrade(&mut self) -> Result<(), String> {
         let is_done = self.newest_map().feature_level == FEATURE_LEVEL;
         let hosts = self.nodes.len() + self.proxies.len();
         if self.is_healed {
-            // The operator installs the new version wherever the old one is left.
+            // The operator installs the new version wherever the old one remains.
             let Some(old) = (0..hosts).find(|&host| self.known_level(host) < FEATURE_LEVEL) else {
                 if !is_done {
                     self.ask_for_level();
@@ -63,7 +63,7 @@ impl World {
         self.install(host, version)
     }
 
-    /// A process refused the map, or an entry, that it has: the operator reads which version it needs.
+    /// Upgrades a node that refused its map or a log entry, as an operator would after reading the error.
     pub(super) fn handle_refusal(&mut self, node: usize) {
         self.nodes[node].level = FEATURE_LEVEL;
         self.line(|| format!("n{} refuses what it does not know, and gets the newest version", node + 1));
@@ -93,7 +93,7 @@ impl World {
         }
     }
 
-    /// Breaks a connection of which one end does not let the other one take part any more; whether it did.
+    /// Breaks a connection if one end has become too old for the other. Returns whether it did.
     pub(super) fn cut_outgrown(&mut self, conn: usize) -> bool {
         let is_outgrown = self.is_outgrown(conn);
         if is_outgrown {
