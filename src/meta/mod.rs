@@ -4,8 +4,7 @@
 //! Its log holds two kinds of operations, both as JSON:
 //!
 //! - A [`Change`] replaces the whole map by compare-and-set. It names the epoch that it is based on and is refused at
-//!   any
-//!   other, so two operators, or a leader and its successor, never overwrite each other.
+//!   any other, so two operators, or a leader and its successor, never overwrite each other.
 //! - A [`MetaWrite`] edits whichever map is current when it is applied. It is idempotent, so it can be resent safely.
 
 pub(crate) mod addresses;
