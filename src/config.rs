@@ -24,10 +24,10 @@ pub use read::KEYS;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use ringfort_proxy::logging::{Format, LEVELS_DEFAULT};
+use ringfort_net::logging::{Format, LEVELS_DEFAULT};
+use ringfort_net::sockets::Io;
+use ringfort_net::tls::AuthClients;
 use ringfort_proxy::server::Front;
-use ringfort_proxy::server::sockets::Io;
-use ringfort_proxy::tls::AuthClients;
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount};
 use ringfort_store::Policy;
 use ringfort_wire::map::Moving;
@@ -153,7 +153,7 @@ pub struct ProxyConfig {
 /// The `[log]` section.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogConfig {
-    /// The log levels; see [`ringfort_proxy::logging`].
+    /// The log levels; see [`ringfort_net::logging`].
     pub level: String,
     /// The format of log lines.
     pub format: Format,

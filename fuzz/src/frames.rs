@@ -12,12 +12,12 @@ use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_wire::entry::{Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::frame::{self, FRAME_BYTES_MAX, Kind, Reader, WireError};
 use ringfort_wire::hello::{Channel, Hello, HelloAck, Initiator, ProbeAck, Responder};
+use ringfort_wire::hub::{HubEvent, HubRequest};
 use ringfort_wire::leads::Leads;
 use ringfort_wire::many::{self, ReadMany};
 use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
 use ringfort_wire::request::{CommandBody, Reply, Request, Status};
-use ringfort_wire::tally::Tally;
-use ringfort_wire::watch::{Note, Watch};
+use ringfort_wire::worker_stats::WorkerStats;
 use ringfort_wire::{ClusterMap, MetaAnswer, MetaWrite, PeerSecret, carried, settings};
 use std::sync::OnceLock;
 
@@ -87,7 +87,7 @@ pub fn body(kind: u8, bytes: &[u8]) {
         }
         16 => read_many(bytes),
         17 => round_trip(bytes, Leads::decode, |leads, out| leads.encode(out)),
-        18 => round_trip(bytes, Tally::decode, |tally, out| tally.encode(out)),
+        18 => round_trip(bytes, WorkerStats::decode, |stats, out| stats.encode(out)),
         10 => {
             round_trip(bytes, Request::decode, |request, out| request.encode(out));
             if let Ok(request) = Request::decode(bytes) {
@@ -115,8 +115,8 @@ pub fn body(kind: u8, bytes: &[u8]) {
             }
         }
         23 => round_trip(bytes, MetaAnswer::decode, |answer, out| answer.encode(out)),
-        24 => round_trip(bytes, Watch::decode, |watch, out| watch.encode(out)),
-        25 => round_trip(bytes, Note::decode, |note, out| note.encode(out)),
+        24 => round_trip(bytes, HubRequest::decode, |request, out| request.encode(out)),
+        25 => round_trip(bytes, HubEvent::decode, |event, out| event.encode(out)),
         30 => {
             let mut r = Reader::new(bytes, "Raft frame");
             if r.u16().and_then(|_| r.u32()).is_ok() {

@@ -7,8 +7,8 @@
 
 use bytes::Bytes;
 use ringfort::log::{
-    Disk, DiskFile, HardState, Identity, LastStop, Log, LogEntry, LogError, LogOptions, Mark, MemDisk,
-    Recovered, RewriteJob,
+    Disk, DiskFile, HardState, Identity, LastStop, Log, LogEntry, LogError, LogOptions, MemDisk, Recovered,
+    RewriteJob, SnapshotPoint,
 };
 
 use super::input::Input;
@@ -211,7 +211,7 @@ fn crashed(input: &mut Input<'_>) {
             ),
             6 | 7 => {
                 let index = last.saturating_sub(u64::from(input.u8() % 4));
-                let mark = Mark { index, term: 1, conf: Bytes::copy_from_slice(input.bytes()) };
+                let mark = SnapshotPoint { index, term: 1, conf: Bytes::copy_from_slice(input.bytes()) };
                 log.stage_mark(group, &mark, step.is_multiple_of(2))
             }
             8 => log.stage_remove_group(group),

@@ -12,7 +12,7 @@ use ringfort_resp::{Command, Keys, Protocol};
 use ringfort_store::{Evictor, MemoryLimit, Policy};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::transaction::{Look, Seen, put_command};
+use ringfort_wire::transaction::{WatchedKey, WatchedVersion, put_command};
 use ringfort_wire::{FEATURE_LEVEL, level};
 use std::sync::OnceLock;
 
@@ -209,8 +209,8 @@ fn exec(input: &mut Input<'_>) -> Vec<u8> {
     const DATABASES: [u8; 4] = [0, 1, 2, 15];
     let (mut looks, mut commands, mut body) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..input.u8() % 4 {
-        let seen = Seen::from_number(input.number());
-        Look { seen, database: input.one_of(&DATABASES), key: key(input.u8()) }.encode(&mut looks);
+        let seen = WatchedVersion::from_number(input.number());
+        WatchedKey { seen, database: input.one_of(&DATABASES), key: key(input.u8()) }.encode(&mut looks);
     }
     for _ in 0..input.u8() % 8 {
         let (database, mut command) = (input.one_of(&DATABASES), command(input));

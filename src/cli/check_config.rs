@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use ringfort_proxy::exposure;
+use ringfort_session::protected_mode;
 
 use crate::config::{Config, ConfigError, LogConfig, Place};
 
@@ -33,7 +33,8 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         config.load_peer_secret()?;
     }
     out(&format!("{}: ok: {}", args.file.display(), summary(&config)));
-    let open = exposure::warning(&config.exposure().addresses).filter(|_| !config.cluster.protected_mode);
+    let open =
+        protected_mode::warning(&config.exposure().addresses).filter(|_| !config.cluster.protected_mode);
     let warnings = [("protected_mode", open), ("maxmemory", config.maxmemory_warning())];
     let placed = warnings.into_iter().filter_map(|(key, text)| Some((Place::Cluster(key), text?)));
     for line in ConfigError::at(&args.file, placed).lines() {

@@ -1,7 +1,7 @@
 //! `ringfort log-level` shows or changes the log levels of running processes.
 
 use anyhow::Context as _;
-use ringfort_proxy::logging::check_levels;
+use ringfort_net::logging::check_levels;
 
 use super::client::AccessDenied;
 use super::find::{Target, connect, in_parallel, resolve};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_proxy::server::meta;
+use ringfort_net::meta;
 use ringfort_wire::hello::{Channel, Hello};
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, MetaWrite, PeerSecret};
 

@@ -31,7 +31,7 @@ use std::process::ExitCode;
 
 use clap::builder::styling::{AnsiColor, Styles};
 use clap::{Parser, Subcommand};
-use ringfort_proxy::logging::{self, Format};
+use ringfort_net::logging::{self, Format};
 
 /// The config file that is used without `--config`.
 const DEFAULT_CONFIG: &str = "configs/local.toml";

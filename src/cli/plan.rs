@@ -13,7 +13,7 @@ use super::output::{ColorChoice, Style, out, width};
 use super::process::pause;
 use super::status::{self, NodeState, Status, fetch_status_of};
 use crate::config::{Config, ConfigError};
-use crate::meta::plan::{Facts, GroupFacts, NodeFacts, Plan, Refusal, Wanted, plan};
+use crate::meta::plan::{ObservedCluster, ObservedGroup, ObservedNode, Plan, Refusal, Wanted, plan};
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 
@@ -179,23 +179,23 @@ fn with_status(json: serde_json::Value) -> anyhow::Result<(ClusterMap, Status)> 
 }
 
 /// Converts the status into the planner's input.
-fn facts(status: &Status) -> Facts {
-    let partition = |partition: &status::PartitionStatus| GroupFacts {
+fn facts(status: &Status) -> ObservedCluster {
+    let partition = |partition: &status::PartitionStatus| ObservedGroup {
         leader: partition.leader.clone(),
         live: partition.replicas.iter().filter(|id| !partition.lagging.contains(id)).cloned().collect(),
         keys: partition.keys,
         bytes: partition.bytes,
     };
-    let node = |node: &status::NodeStatus| -> (NodeId, NodeFacts) {
+    let node = |node: &status::NodeStatus| -> (NodeId, ObservedNode) {
         let is_up = node.state != NodeState::Down;
-        (node.id.clone(), NodeFacts { is_up, workers: node.workers, memory_bytes: node.memory_bytes })
+        (node.id.clone(), ObservedNode { is_up, workers: node.workers, memory_bytes: node.memory_bytes })
     };
-    Facts {
+    ObservedCluster {
         partitions: status.partitions.iter().map(partition).collect(),
-        meta: GroupFacts {
+        meta: ObservedGroup {
             leader: status.meta_leader.clone(),
             live: status.meta_live.iter().cloned().collect(),
-            ..GroupFacts::default()
+            ..ObservedGroup::default()
         },
         nodes: status.nodes.iter().map(node).collect(),
     }

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use ringfort_net::faults;
+use ringfort_net::logging::{self, Format};
 use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
-use ringfort_proxy::logging::{self, Format};
-use ringfort_proxy::server::{faults, open_files};
+use ringfort_session::open_files;
 use rustix::process::{Resource, Rlimit, Signal, getpid, getrlimit, kill_process, setrlimit};
 
 use crate::config::{Config, LogConfig};

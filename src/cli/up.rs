@@ -26,7 +26,7 @@ use anyhow::Context as _;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
-use ringfort_proxy::logging::{self, Format};
+use ringfort_net::logging::{self, Format};
 
 use crate::config::Config;
 

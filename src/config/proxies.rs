@@ -1,8 +1,8 @@
 //! The addresses on which a config's proxies listen, and those that they advertise to cluster-aware clients.
 
 use super::{Config, NodeConfig, ProxyConfig};
-use ringfort_proxy::face::Face;
 use ringfort_proxy::server::Front;
+use ringfort_session::advertised::Advertised;
 use std::net::SocketAddr;
 
 impl ProxyConfig {
@@ -16,7 +16,7 @@ impl ProxyConfig {
     /// Returns the proxy's [`Front`]. It advertises the host names that it listens on, unless the file sets `announce`.
     pub(crate) fn named_front(&self) -> Front {
         let mut front = self.front.clone();
-        let Face { announce, tls_announce, .. } = &mut front.face;
+        let Advertised { announce, tls_announce, .. } = &mut front.face;
         if announce.is_none() {
             *announce = self.hosts.named("listen", self.listen);
             *tls_announce = tls_announce.take().or_else(|| self.hosts.named("tls_listen", self.tls_listen?));
@@ -28,7 +28,7 @@ impl ProxyConfig {
 impl Config {
     /// Returns the [`Front`] of a node's built-in proxy.
     pub(crate) fn front_within(&self, node: &NodeConfig) -> Front {
-        let face = Face {
+        let face = Advertised {
             announce: node.proxy.and_then(|at| node.hosts.named("proxy", at)),
             tls_announce: node.tls_proxy.and_then(|at| node.hosts.named("tls_proxy", at)),
             refuses_cluster: self.proxy.as_ref().is_some_and(|proxy| proxy.front.face.refuses_cluster),

@@ -3,12 +3,12 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use ringfort_proxy::face::Face;
-use ringfort_proxy::logging::{Format, LEVELS_DEFAULT, check_levels};
+use ringfort_net::logging::{Format, LEVELS_DEFAULT, check_levels};
+use ringfort_net::sockets::Io;
+use ringfort_net::tls::AuthClients;
 use ringfort_proxy::server::Front;
-use ringfort_proxy::server::sockets::Io;
-use ringfort_proxy::tls::AuthClients;
 use ringfort_ring::{NodeId, PartitionCount};
+use ringfort_session::advertised::Advertised;
 use ringfort_store::Policy;
 use ringfort_wire::map::Moving;
 use toml::Spanned;
@@ -248,7 +248,7 @@ impl Reader<'_> {
                 self.record_address(key, PROXY, None, &hosts, Some(At { line, value }));
             }
         }
-        front.face = Face {
+        front.face = Advertised {
             announce: announce?.value,
             tls_announce: tls_announce?.value,
             refuses_cluster: !cluster?.value,

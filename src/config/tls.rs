@@ -1,7 +1,7 @@
 //! Loads the certificate and key files named in `[tls]`.
 
 use super::{Config, ConfigError, FileKey, TlsConfig};
-use ringfort_proxy::tls::{Tls, TlsFile, TlsFiles};
+use ringfort_net::tls::{Tls, TlsFile, TlsFiles};
 use std::path::{Path, PathBuf};
 
 impl TlsConfig {

@@ -1,8 +1,8 @@
 //! Warnings about settings that are valid but rarely intended.
 
 use super::Config;
-use ringfort_proxy::exposure::Exposure;
-use ringfort_proxy::tls::AuthClients;
+use ringfort_net::tls::AuthClients;
+use ringfort_session::protected_mode::Exposure;
 
 /// A `maxmemory` below this size probably lacks its unit. Redis warns at the same size.
 const MAXMEMORY_LIKELY_MIN: u64 = 1 << 20;

@@ -2,8 +2,8 @@
 //! the user's file, whatever that file contains by then.
 
 use super::{ClusterConfig, Config, FileKey, Hosts, LogConfig, NodeConfig, ProxyConfig, TlsConfig};
-use ringfort_proxy::server::sockets::Io;
-use ringfort_proxy::tls::AuthClients;
+use ringfort_net::sockets::Io;
+use ringfort_net::tls::AuthClients;
 use ringfort_wire::map::Moving;
 use std::fmt::Write as _;
 use std::net::SocketAddr;

@@ -7,7 +7,7 @@ use super::names;
 use crate::failpoint::{note, note_sync, note_write};
 use crate::files::{self, PathContext as _};
 use crossbeam::channel::{self, Sender};
-use ringfort_proxy::server::faults;
+use ringfort_net::faults;
 use rustix::fs::FallocateFlags;
 use std::fmt;
 use std::fs;

@@ -587,7 +587,6 @@ impl Simulation {
                 self.durable = self.durable.max(through);
             }
         }
-        assert!(self.log.synced() <= self.durable.max(self.log.synced()));
         self.durable = self.durable.max(self.log.synced());
     }
 

@@ -3,8 +3,8 @@
 use crate::targets::frames;
 use bytes::Bytes;
 use ringfort::log::{
-    Disk, DiskFile, HardState, Identity, Log, LogEntry, LogOptions, Mark, MemDisk, SnapshotFiles,
-    SnapshotHeader,
+    Disk, DiskFile, HardState, Identity, Log, LogEntry, LogOptions, MemDisk, SnapshotFiles, SnapshotHeader,
+    SnapshotPoint,
 };
 use ringfort::meta::{Change as MapChange, MetaMachine};
 use ringfort::shard::machine::PartitionMachine;
@@ -14,11 +14,11 @@ use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::frame::{self, Kind, put_bytes};
 use ringfort_wire::hello::ProbeAck;
-use ringfort_wire::leads::Office;
+use ringfort_wire::hub::{HubEvent, HubRequest, Topic};
+use ringfort_wire::leads::LeaderTerm;
 use ringfort_wire::many::{self, Answered, ReadMany};
 use ringfort_wire::request::{CommandBody, Reply, Request, RequestKind, Status};
-use ringfort_wire::transaction::{Look, Seen, put_command};
-use ringfort_wire::watch::{Note, Topic, Watch};
+use ringfort_wire::transaction::{WatchedKey, WatchedVersion, put_command};
 use ringfort_wire::{MetaAnswer, MetaWrite, carried};
 
 /// The name and bytes of each seed of a target, sorted by name.
@@ -107,8 +107,9 @@ fn log() -> Vec<(&'static str, Vec<u8>)> {
         log.write().unwrap();
         log.sync_job().unwrap().run().unwrap();
     }
-    log.stage_mark(1, &Mark { index: 2, term: 0, conf: Bytes::from_static(b"members") }, true).unwrap();
-    log.stage_mark(2, &Mark { index: 7, term: 1, conf: Bytes::new() }, false).unwrap();
+    log.stage_mark(1, &SnapshotPoint { index: 2, term: 0, conf: Bytes::from_static(b"members") }, true)
+        .unwrap();
+    log.stage_mark(2, &SnapshotPoint { index: 7, term: 1, conf: Bytes::new() }, false).unwrap();
     log.stage_remove_group(3).unwrap();
     log.write().unwrap();
     let mut files = vec![0, 0];
@@ -210,7 +211,7 @@ fn transactions() -> Vec<u8> {
 fn exec_entry() -> Vec<u8> {
     let (mut looks, mut commands, mut exec) = (Vec::new(), Vec::new(), Vec::new());
     let key = crate::targets::machine::key(0);
-    Look { seen: Seen { index: 1, exists: false }, database: 0, key }.encode(&mut looks);
+    WatchedKey { seen: WatchedVersion { index: 1, exists: false }, database: 0, key }.encode(&mut looks);
     for command in [Command::Set, Command::Move] {
         put_command(&mut commands, |out| {
             CommandBody::encode(out, command as u16, Protocol::Resp2, [key, b"7"].iter())
@@ -420,15 +421,15 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
 }
 
 fn watches() -> Vec<u8> {
-    let (partition, office, topic) = (3, Office { incarnation: 1, term: 2 }, Topic::Channel);
+    let (partition, office, topic) = (3, LeaderTerm { incarnation: 1, term: 2 }, Topic::Channel);
     let (ids, channel, payload) = (&[[1; 8], [2; 8]], b"news", b"hello");
     let (mut out, mut list, mut reply) = (vec![0, 6], Vec::new(), b":0\r\n".to_vec());
-    Watch::Subscribe { id: 1, topic, subscribers: 2, name: channel }.encode(&mut out);
-    Watch::Resume { partition, office, receipts: ids }.encode(&mut out);
-    Watch::Publish { partition, office, number: 4, topic, channel, payload }.encode(&mut out);
-    Note::Office { partition, office, previous_term: 1, has_told: true }.encode(&mut out);
-    Note::Message { partition, publisher: 5, number: 4, ids, channel, payload }.encode(&mut out);
-    Note::Published { partition, number: 4, subscribers: 2, hubs: ids }.encode(&mut out);
+    HubRequest::Subscribe { id: 1, topic, subscribers: 2, name: channel }.encode(&mut out);
+    HubRequest::Resume { partition, office, receipts: ids }.encode(&mut out);
+    HubRequest::Publish { partition, office, number: 4, topic, channel, payload }.encode(&mut out);
+    HubEvent::Office { partition, office, previous_term: 1, has_told: true }.encode(&mut out);
+    HubEvent::Message { partition, publisher: 5, number: 4, ids, channel, payload }.encode(&mut out);
+    HubEvent::Published { partition, number: 4, subscribers: 2, hubs: ids }.encode(&mut out);
     carried::put(&mut list, false, channel, payload);
     carried::wrap(&list, &mut reply, 0);
     Reply { id: 9, status: Status::Done(&reply) }.encode(&mut out);

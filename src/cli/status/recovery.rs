@@ -140,7 +140,7 @@ mod tests {
     use super::*;
     use crate::meta::form::tests::sample_map;
     use crate::meta::recover::{aside, asides};
-    use ringfort_wire::Aside;
+    use ringfort_wire::QuarantineReport;
 
     #[test]
     fn partitions_in_the_same_state_share_one_sentence() {
@@ -148,7 +148,7 @@ mod tests {
         let quarantine = |map: &mut ringfort_wire::ClusterMap, partition: u16, node: &str, is_suspect| {
             let group = &map.groups[usize::from(partition)];
             let replica = group.replica_on(&NodeId(node.into())).unwrap();
-            let report = Aside {
+            let report = QuarantineReport {
                 group: partition + 1,
                 incarnation: group.incarnation,
                 aside: aside(replica, is_suspect, (1, if node == "n2" { 9 } else { 8 })),

@@ -77,7 +77,7 @@ pub(super) fn render(status: &Status, style: Style, width: usize) -> String {
         lines.push(style.paint(Paint::Bold, "upgrade"));
         lines.push(format!("  {}", cut(&sentence, width.saturating_sub(2))));
     }
-    if let Some(warning) = ringfort_proxy::exposure::warning(&status.open_addresses) {
+    if let Some(warning) = ringfort_session::protected_mode::warning(&status.open_addresses) {
         lines.push(String::new());
         lines.push(style.paint(Paint::Bold, "warning"));
         lines.push(format!("  {}", style.paint(Paint::Yellow, &wrap(&warning, 2, width))));

@@ -62,7 +62,7 @@ mod tests {
     use super::*;
     use crate::meta::form::tests::sample_map;
     use crate::meta::recover::{aside, asides};
-    use ringfort_wire::Aside;
+    use ringfort_wire::QuarantineReport;
 
     #[test]
     fn each_event_since_the_start_is_announced_once() {
@@ -75,7 +75,7 @@ mod tests {
         let seats = map.groups[0].seats.clone();
         let incarnation = map.groups[0].incarnation;
         for (number, seat) in seats.iter().enumerate() {
-            let report = Aside { group: 1, incarnation, aside: aside(seat.replica, true, (1, 9)) };
+            let report = QuarantineReport { group: 1, incarnation, aside: aside(seat.replica, true, (1, 9)) };
             asides(&mut map, &[report], 1_500);
             let lines = announcements.sentences(&map, 2_500);
             assert_eq!(lines.len(), 1, "{lines:?}");

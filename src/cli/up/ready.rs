@@ -51,7 +51,7 @@ pub(super) async fn wait(listen: SocketAddr, report: impl Fn(&str)) {
 pub(super) async fn open_warning(listen: SocketAddr) -> Option<String> {
     let ask = move || query_json::<ClusterMap>(&mut Client::connect(listen)?, "MAP");
     let map = tokio::task::spawn_blocking(ask).await.ok()?.ok()?;
-    ringfort_proxy::exposure::warning(&map.open_addresses)
+    ringfort_session::protected_mode::warning(&map.open_addresses)
 }
 
 /// Returns the address at which local clients reach a listener, replacing a wildcard with loopback.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ringfort_proxy::logging::{self, Format};
+use ringfort_net::logging::{self, Format};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::sync::watch;
 

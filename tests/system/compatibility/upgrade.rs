@@ -3,7 +3,7 @@
 use crate::operations::operator::ringfort;
 use crate::support::client::proxy_hello;
 use crate::support::cluster::{Cluster, Options};
-use ringfort_proxy::server::peer;
+use ringfort_net::peer;
 use ringfort_wire::FEATURE_LEVEL;
 use ringfort_wire::hello::{Channel, Hello};
 use ringfort_wire::level;

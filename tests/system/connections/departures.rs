@@ -3,7 +3,7 @@
 use crate::support::client::{Client, encode, encode_line, proxy_hello};
 use crate::support::cluster::{Cluster, Options};
 use crate::support::wait::eventually;
-use ringfort_proxy::server::peer;
+use ringfort_net::peer;
 use ringfort_resp::{Command, Protocol};
 use ringfort_ring::{PartitionCount, slot_of};
 use ringfort_wire::hello::{Channel, Hello};

@@ -9,7 +9,7 @@ use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
 use crate::support::wait::{eventually, now};
 use ringfort_loadgen::check;
-use ringfort_proxy::clients::CLIENTS_BYTES_MAX;
+use ringfort_session::clients::CLIENTS_BYTES_MAX;
 use ringfort_store::VALUE_BYTES_MAX;
 use ringfort_wire::request::CREDIT_BYTES;
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};

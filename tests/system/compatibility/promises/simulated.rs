@@ -9,19 +9,19 @@ use crate::support::process::Process;
 use crate::support::wait::eventually;
 use ringfort::config::Config;
 use ringfort::meta::form::first_map;
-use ringfort::meta::plan::{Facts, GroupFacts, Wanted, plan};
+use ringfort::meta::plan::{ObservedCluster, ObservedGroup, Wanted, plan};
 use ringfort::shard::membership::Membership;
 use ringfort::shard::scripts::{LongScript, ScriptStatus};
 use ringfort::shard::{Activity, FollowerStatus, GroupStatus};
 use ringfort::worker::shared::NodeState;
 use ringfort::worker::status::WorkerStatus;
 use ringfort::worker::{Shared, View};
-use ringfort_proxy::http::health;
-use ringfort_proxy::session::{Host as _, RingfortQuery};
+use ringfort_net::http::health;
 use ringfort_ring::{NodeId, PartitionId};
+use ringfort_session::{Host as _, RingfortQuery};
 use ringfort_store::MemoryLimit;
-use ringfort_wire::functions::{Functions, Receipt};
-use ringfort_wire::map::{MapAside, MapChange, MapRecovery, MapSeat, WorkerPorts};
+use ringfort_wire::functions::{ChangeOutcome, Functions};
+use ringfort_wire::map::{MapChange, MapQuarantine, MapRecovery, MapSeat, WorkerPorts};
 use ringfort_wire::{ClusterMap, GroupId};
 use serde_json::Value as Json;
 use std::io::{Read as _, Write as _};
@@ -100,7 +100,7 @@ fn full_map(config: &Config) -> ClusterMap {
     first.target = Some(placed.clone());
     first.before = Some(placed);
     first.deputy = Some(old[1].node.clone());
-    first.asides.push(MapAside { replica: old[0].replica, is_suspect: true, term: 1, index: 1 });
+    first.asides.push(MapQuarantine { replica: old[0].replica, is_suspect: true, term: 1, index: 1 });
     first.loss_accepted_ms = Some(1);
     let recovery = |from: Option<&MapSeat>| {
         let (is_loss_accepted, is_awaited) = (true, true);
@@ -114,8 +114,8 @@ fn full_map(config: &Config) -> ClusterMap {
     for (node, tls_first) in [("n2", None), ("n3", Some(7))] {
         map.set_worker_ports(&NodeId(node.to_owned()), Some(WorkerPorts { workers: 2, first: 5, tls_first }));
     }
-    let library = ringfort_proxy::functions::named(b"#!lua name=lib\n").expect("a first line");
-    let receipts = [Receipt { id: 1, epoch: 2, error: Some("ERR".to_owned()) }].into();
+    let library = ringfort_session::functions::named(b"#!lua name=lib\n").expect("a first line");
+    let receipts = [ChangeOutcome { id: 1, epoch: 2, error: Some("ERR".to_owned()) }].into();
     *map.functions_mut() = Functions { version: 2, libraries: vec![library], receipts, forgotten_epoch: 1 };
     assert_eq!(empty_fields(&format!("{map:#?}")), [""; 0], "give these fields of the map a value here");
     map
@@ -218,9 +218,10 @@ fn watched(nobody: SocketAddr) -> Json {
 fn plans(map: &ClusterMap, addresses: &[SocketAddr]) -> [Json; 3] {
     let plan = |map: &ClusterMap, wanted: &Wanted| {
         let live = map.nodes.iter().map(|node| node.id.clone()).collect();
-        let group = GroupFacts { leader: Some(map.nodes[0].id.clone()), live, keys: 1, bytes: 1 };
+        let group = ObservedGroup { leader: Some(map.nodes[0].id.clone()), live, keys: 1, bytes: 1 };
         let partitions = vec![group.clone(); map.groups.len()];
-        let plan = plan(map, wanted, &Facts { partitions, meta: group, ..Facts::default() });
+        let plan =
+            plan(map, wanted, &ObservedCluster { partitions, meta: group, ..ObservedCluster::default() });
         serde_json::to_value(plan.expect("it is not refused")).expect("a plan is JSON")
     };
     let mut other = Wanted::of_map(map);
