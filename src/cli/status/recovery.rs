@@ -5,7 +5,7 @@ use ringfort_wire::map::MapGroup;
 use serde::Serialize;
 
 use crate::meta::partitions_named;
-use crate::meta::recover::unheard;
+use crate::meta::recover::unreported;
 
 /// How a partition was restarted after a loss.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -61,7 +61,7 @@ pub(in crate::cli) fn waiting(groups: &[MapGroup]) -> Vec<Waiting> {
     all.map(|(partition, group)| Waiting {
         partition,
         aside: group.asides.iter().filter_map(|aside| group.node_of(aside.replica)).cloned().collect(),
-        unheard: unheard(group).map(|seat| seat.node.clone()).collect(),
+        unheard: unreported(group).map(|seat| seat.node.clone()).collect(),
     })
     .collect()
 }
@@ -139,7 +139,7 @@ fn ago(ms: u64) -> String {
 mod tests {
     use super::*;
     use crate::meta::form::tests::sample_map;
-    use crate::meta::recover::{aside, asides};
+    use crate::meta::recover::{quarantine_report, record_quarantined};
     use ringfort_wire::QuarantineReport;
 
     #[test]
@@ -151,9 +151,9 @@ mod tests {
             let report = QuarantineReport {
                 group: partition + 1,
                 incarnation: group.incarnation,
-                aside: aside(replica, is_suspect, (1, if node == "n2" { 9 } else { 8 })),
+                aside: quarantine_report(replica, is_suspect, (1, if node == "n2" { 9 } else { 8 })),
             };
-            asides(map, &[report], 1_000);
+            record_quarantined(map, &[report], 1_000);
         };
         for partition in 0..3 {
             quarantine(&mut map, partition, "n1", true);

@@ -61,7 +61,7 @@ fn folders(map: &ClusterMap) -> BTreeMap<NodeId, u128> {
 mod tests {
     use super::*;
     use crate::meta::form::tests::sample_map;
-    use crate::meta::recover::{aside, asides};
+    use crate::meta::recover::{quarantine_report, record_quarantined};
     use ringfort_wire::QuarantineReport;
 
     #[test]
@@ -75,8 +75,8 @@ mod tests {
         let seats = map.groups[0].seats.clone();
         let incarnation = map.groups[0].incarnation;
         for (number, seat) in seats.iter().enumerate() {
-            let report = QuarantineReport { group: 1, incarnation, aside: aside(seat.replica, true, (1, 9)) };
-            asides(&mut map, &[report], 1_500);
+            let report = QuarantineReport { group: 1, incarnation, aside: quarantine_report(seat.replica, true, (1, 9)) };
+            record_quarantined(&mut map, &[report], 1_500);
             let lines = announcements.sentences(&map, 2_500);
             assert_eq!(lines.len(), 1, "{lines:?}");
             let wanted =
