@@ -5,27 +5,34 @@
 //! reply would lose the popped data. The leader therefore stops applying in front of such a write until the link has room.
 //! A pause changes no outcome, so followers apply at their own pace.
 
-use super::machine::parse;
-use super::{Group, Origin};
+use super::machine::{Turns, parse};
+use super::{Group, Origin, Ports};
 use ringfort_resp::Command;
 
 impl Group {
-    /// Sets whether the links have room for more large replies. If not, applying pauses before the next write that may
-    /// return data, and a write that has started gets no further slice.
-    #[inline]
-    pub(crate) fn admit_large_replies(&mut self, is_admitted: bool) {
-        self.long.turns.may_return_data = is_admitted;
+    /// Whether applying has paused in front of a write, or inside one, whose link still has no room for its reply.
+    pub(crate) fn waits_for_link(&self, ports: &impl Ports) -> bool {
+        let turns = &self.long.turns;
+        turns.waits_for_link.zip(self.inflight.front()).is_some_and(|(position, entry)| {
+            entry.origins.get(position).is_some_and(|&origin| must_wait(turns, position, origin, ports))
+        })
     }
+}
 
-    /// Whether applying has stopped because a link has no room for a reply.
-    pub(crate) fn waits_for_link(&self) -> bool {
-        self.is_busy() && self.long.turns.waits_for_link
-    }
+/// Records which operations of the entry that is applied next came over a link without room. `origins` is empty unless
+/// this replica proposed the entry.
+#[cold]
+pub(super) fn find_congested(turns: &mut Turns, origins: &[Origin], ports: &impl Ports) {
+    let positions = 0..origins.len();
+    turns.congested = positions.filter(|&at| must_wait(turns, at, origins[at], ports)).collect();
+}
 
-    /// Whether a write that came over `link` is proposed and not yet answered.
-    pub(crate) fn owes_reply_on(&self, link: u64) -> bool {
-        let mut origins = self.inflight.iter().flat_map(|entry| &entry.origins);
-        origins.any(|origin| matches!(origin, Origin::Link { link: from, .. } if *from == link))
+fn must_wait(turns: &Turns, position: usize, origin: Origin, ports: &impl Ports) -> bool {
+    // A write that has started pauses only at a higher bound. Otherwise a stream of new writes could take all the room
+    // that the link frees, and leave a long script one slice for each reply that is sent.
+    match turns.running_position() == Some(position) {
+        true => ports.is_full(origin),
+        false => ports.is_congested(origin),
     }
 }
 

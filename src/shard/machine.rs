@@ -83,10 +83,10 @@ pub struct Turns {
     pub(super) may_start_script: bool,
     /// Whether applying last paused because there was no memory for a script.
     pub(super) waits_to_start_script: bool,
-    /// Whether the links that wait for this replica's replies have room for a large one.
-    pub(super) may_return_data: bool,
-    /// Whether applying last paused because a link had no room for a reply.
-    pub(super) waits_for_link: bool,
+    /// Positions in the current entry, ascending, of the operations whose link has no room for a large reply.
+    pub(super) congested: Vec<usize>,
+    /// Position of the operation at which applying has paused for that reason.
+    pub(super) waits_for_link: Option<usize>,
 }
 
 /// The point at which a partly applied entry resumes.
@@ -101,6 +101,11 @@ struct Stopped {
 }
 
 impl Turns {
+    /// Position in its entry of the operation that has started and needs further slices.
+    pub(super) fn running_position(&self) -> Option<usize> {
+        self.stopped.as_ref().filter(|stopped| stopped.running.is_some()).map(|stopped| stopped.position - 1)
+    }
+
     /// Creates the state for slices of `steps` steps; see [`Store::apply_begin`].
     pub fn new(steps: usize) -> Self {
         Self {
@@ -110,8 +115,8 @@ impl Turns {
             prefetched: RefCell::default(),
             may_start_script: true,
             waits_to_start_script: false,
-            may_return_data: true,
-            waits_for_link: false,
+            congested: Vec::new(),
+            waits_for_link: None,
         }
     }
 
@@ -373,8 +378,8 @@ impl PartitionMachine {
         // First finish the long command at which the entry paused, if there is one.
         if let Some(Stopped { position, running: Some((task, session, seq)), .. }) = &mut turns.stopped {
             // Any slice may be the last one and produce the reply, so a started write waits for the link too.
-            turns.waits_for_link = !turns.may_return_data;
-            if turns.waits_for_link {
+            turns.waits_for_link = Some(*position - 1).filter(|running| turns.congested.contains(running));
+            if turns.waits_for_link.is_some() {
                 return Ok(());
             }
             super::skip::reach(*position - 1);
@@ -392,7 +397,7 @@ impl PartitionMachine {
                 return Err(WireError::Malformed("memory limit"));
             }
         }
-        (turns.waits_to_start_script, turns.waits_for_link) = (false, false);
+        (turns.waits_to_start_script, turns.waits_for_link) = (false, None);
         // Resume where the entry paused, or else start it by advancing the log time.
         let Stopped { position: first, mut seed, .. } = turns.stopped.take().unwrap_or_else(|| {
             self.follow(index, &entry);
@@ -407,9 +412,13 @@ impl PartitionMachine {
             // Pause between operations if resources or the budget have run out. This affects only when the rest is
             // applied, not its result, so replicas may pause at different places.
             let lacks_memory = !turns.may_start_script && may_run_script(op.body);
-            let lacks_room = !turns.may_return_data && op.kind == OpKind::Command && may_return_data(op.body);
+            let lacks_room = !turns.congested.is_empty()
+                && turns.congested.binary_search(&position).is_ok()
+                && op.kind == OpKind::Command
+                && may_return_data(op.body);
             if lacks_memory || lacks_room || steps < turns.spent / SLICES_PER_TURN {
-                (turns.waits_to_start_script, turns.waits_for_link) = (lacks_memory, lacks_room);
+                turns.waits_to_start_script = lacks_memory;
+                turns.waits_for_link = lacks_room.then_some(position);
                 turns.stopped = Some(Stopped { position, seed, running: None });
                 return Ok(());
             }

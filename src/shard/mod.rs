@@ -138,6 +138,18 @@ pub trait Ports {
     }
     /// Size in bytes of the largest reply that `origin` can take now. A read with a larger reply is parked.
     fn room(&self, origin: Origin) -> usize;
+    /// Whether [`Ports::is_congested`] may be true for any origin. It is asked for every entry, so it must be cheap.
+    fn has_congested_links(&self) -> bool {
+        false
+    }
+    /// Whether `origin` is so far behind with its replies that a write which may return data should not start.
+    fn is_congested(&self, _origin: Origin) -> bool {
+        false
+    }
+    /// Whether `origin` is even further behind, so that a write which has started should pause too.
+    fn is_full(&self, _origin: Origin) -> bool {
+        false
+    }
     /// Reserves output space for the reply to a read that was executed in this turn.
     fn reserve(&mut self, origin: Origin, bytes: usize);
     /// Holds a read until there is room for `reply_bytes`, and then resubmits it. `since_us` is its arrival time.

@@ -271,6 +271,9 @@ impl Group {
         // Only the proposer has clients to answer. Each origin is cleared as it is used, so none is answered twice.
         let origins =
             self.inflight.front_mut().filter(|_| is_own).map_or(&mut [][..], |own| &mut own.origins);
+        if ports.has_congested_links() || !self.long.turns.congested.is_empty() {
+            super::backpressure::find_congested(&mut self.long.turns, origins, ports);
+        }
         let mut answer = |position: usize, status: Status<'_>| {
             if let Some(origin) = origins.get_mut(position) {
                 ports.reply(std::mem::replace(origin, Origin::None), status);

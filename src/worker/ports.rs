@@ -8,7 +8,7 @@ use super::replies::{LargeReply, LinkReplies, ParkedRead};
 use crate::clock::Now;
 use crate::shard::limits::Limits;
 use crate::shard::raft::Message;
-use crate::shard::{Group, Origin, Ports, Submission};
+use crate::shard::{Origin, Ports, Submission};
 use bytes::Bytes;
 use ringfort_proxy::gather::Gather;
 use ringfort_resp::{Cursor, Protocol, ReplyWriter};
@@ -144,8 +144,8 @@ pub(super) struct PortTable {
     /// Links and clients that have output to send.
     pub(super) touched_links: Vec<u64>,
     pub(super) touched_clients: Vec<u64>,
-    /// Links that have been congested since the last progress check.
-    congested_links: Vec<u64>,
+    /// Whether any link has been congested since the last progress check.
+    has_congested_links: bool,
     /// Links on which room was reserved in this turn.
     reserved_links: Vec<u64>,
     /// Whether a read with a large reply was executed in this turn.
@@ -173,7 +173,7 @@ impl PortTable {
             workers: Outbox::default(),
             touched_links: Vec::new(),
             touched_clients: Vec::new(),
-            congested_links: Vec::new(),
+            has_congested_links: false,
             reserved_links: Vec::new(),
             is_large_taken: false,
             next_large_us: 0,
@@ -372,28 +372,22 @@ impl PortTable {
             _ => state.replies.put(reply, &self.limits),
         }
         state.unanswered = state.unanswered.saturating_sub(1);
-        if state.replies.is_congested(&self.limits) && !self.congested_links.contains(&link) {
-            self.congested_links.push(link);
-        }
+        self.has_congested_links |= state.replies.is_congested(&self.limits);
     }
 
-    /// Whether `group` owes a reply on a congested link that is worth waiting for; see [`Group::admit_large_replies`].
-    #[inline]
-    pub(super) fn is_congested_for(&self, group: &Group) -> bool {
-        self.congested_links.iter().any(|&link| {
-            let replies = self.links.get(link).map(|state| &state.replies);
-            replies.is_some_and(|replies| replies.is_congested(&self.limits) && replies.is_progressing())
-                && group.owes_reply_on(link)
-        })
+    /// The replies queued for `origin`, if it is a link that makes enough progress to be waited for.
+    fn progressing_link(&self, origin: Origin) -> Option<&LinkReplies> {
+        let Origin::Link { link, .. } = origin else { return None };
+        self.links.get(link).map(|state| &state.replies).filter(|replies| replies.is_progressing())
     }
 
-    /// Measures the progress of every link, and forgets the links that are no longer congested.
+    /// Measures the progress of every link, and checks whether any is still congested.
     pub(super) fn check_progress(&mut self) {
-        self.congested_links.clear();
+        self.has_congested_links = false;
         for link in self.links.keys() {
             let Some(state) = self.links.get_mut(link) else { continue };
             state.replies.check_progress();
-            self.congested_links.extend(state.replies.is_congested(&self.limits).then_some(link));
+            self.has_congested_links |= state.replies.is_congested(&self.limits);
         }
     }
 
@@ -532,6 +526,19 @@ impl PortTable {
 }
 
 impl Ports for PortTable {
+    #[inline]
+    fn has_congested_links(&self) -> bool {
+        self.has_congested_links
+    }
+
+    fn is_congested(&self, origin: Origin) -> bool {
+        self.progressing_link(origin).is_some_and(|replies| replies.is_congested(&self.limits))
+    }
+
+    fn is_full(&self, origin: Origin) -> bool {
+        self.progressing_link(origin).is_some_and(|replies| replies.is_full(&self.limits))
+    }
+
     #[inline]
     fn reply(&mut self, origin: Origin, status: Status<'_>) {
         match (origin, status) {

@@ -40,6 +40,8 @@ pub(super) const PARKED_LARGE_MAX: usize = 1024;
 const LARGE_BYTES_MAX: usize = 512 << 20;
 /// A link is congested when its large replies are this many times `reply_room_bytes`: 256 MiB by default.
 const CONGESTED_ROOMS: usize = 32;
+/// A link is full at this multiple, 384 MiB by default. One more reply of any size stays below [`LARGE_BYTES_MAX`].
+const FULL_ROOMS: usize = 48;
 /// Leaders wait only for a link that carries [`PROGRESS_PARTS`] parts within this many progress checks: 4 MiB in 2 s by default.
 /// Otherwise one stalled proxy would stop the partitions for everybody.
 const PROGRESS_CHECKS: u32 = 20;
@@ -169,10 +171,15 @@ impl LinkReplies {
         self.delayed.release(reply.id);
     }
 
-    /// Whether so many bytes of large replies wait that no more should be produced.
+    /// Whether so many bytes of large replies wait that no write which may return data should start.
     #[inline]
     pub(super) fn is_congested(&self, limits: &Limits) -> bool {
         self.large_bytes / CONGESTED_ROOMS >= limits.reply_room_bytes
+    }
+
+    /// Whether so many bytes of large replies wait that writes which have started should pause too.
+    pub(super) fn is_full(&self, limits: &Limits) -> bool {
+        self.large_bytes / FULL_ROOMS >= limits.reply_room_bytes
     }
 
     /// Whether the proxy takes large replies fast enough that leaders may wait for it.

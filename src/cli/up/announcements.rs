@@ -75,7 +75,11 @@ mod tests {
         let seats = map.groups[0].seats.clone();
         let incarnation = map.groups[0].incarnation;
         for (number, seat) in seats.iter().enumerate() {
-            let report = QuarantineReport { group: 1, incarnation, aside: quarantine_report(seat.replica, true, (1, 9)) };
+            let report = QuarantineReport {
+                group: 1,
+                incarnation,
+                aside: quarantine_report(seat.replica, true, (1, 9)),
+            };
             record_quarantined(&mut map, &[report], 1_500);
             let lines = announcements.sentences(&map, 2_500);
             assert_eq!(lines.len(), 1, "{lines:?}");

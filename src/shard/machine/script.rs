@@ -217,8 +217,8 @@ impl PartitionMachine {
     pub(super) fn execute_script_admin(&self, command: Command, args: &[&[u8]], reply: &mut ReplyWriter<'_>) {
         let state = &mut *self.scripts.0.lock();
         match (command, args) {
-            (Command::ScriptKeep, [op_context, text]) => {
-                let kept = compile(text, &self.store).and_then(|(body, _)| match *op_context == LOADED {
+            (Command::ScriptKeep, [origin, text]) => {
+                let kept = compile(text, &self.store).and_then(|(body, _)| match *origin == LOADED {
                     true => state.bodies.load(body).map_err(Vec::from),
                     false => {
                         state.bodies.record_evaluated(body);

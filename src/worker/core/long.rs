@@ -48,9 +48,7 @@ impl LongWork {
 
     /// Whether a group waits for the memory of scripts, or for room on a proxy's link.
     fn is_paused(&self, id: u16, groups: &Groups, ports: &PortTable) -> bool {
-        groups.get(id).is_some_and(|group| {
-            self.scripts.pauses(group) || group.waits_for_link() && ports.is_congested_for(group)
-        })
+        groups.get(id).is_some_and(|group| self.scripts.pauses(group) || group.waits_for_link(ports))
     }
 
     /// Queues a group at the front if it has long work, so that it gets the next slice.
@@ -85,13 +83,14 @@ impl<D: Disk> WorkerCore<D> {
                 hub_service.before_apply(group, &mut self.ports);
             }
             group.admit_scripts(self.long.scripts.admits_new_runs());
-            group.admit_large_replies(!self.ports.is_congested_for(group));
             let has_finished = group.resume(&mut self.ports).map_err(anyhow::Error::msg)?;
             if let Some(hub_service) = &mut self.hub_service {
                 hub_service.after_apply(group, &mut self.ports);
             }
             // An unfinished group goes to the back of the queue.
             self.long.enqueue(group);
+            // If the oldest script has ended, `can_run_long_work` must see that the younger ones are no longer paused.
+            self.long.scripts.update();
             if KeptReplies::counts(group) {
                 self.kept_replies.bound(id, &mut self.groups);
             }

@@ -114,9 +114,8 @@ impl<D: Disk> WorkerCore<D> {
             if let Some(hub_service) = &mut self.hub_service {
                 hub_service.before_apply(group, &mut self.ports);
             }
-            // Applying pauses before an entry for which the worker lacks script memory, or the link lacks room.
+            // Applying pauses before a script for which the worker lacks memory.
             group.admit_scripts(self.long.scripts.admits_new_runs());
-            group.admit_large_replies(!self.ports.is_congested_for(group));
             group.apply_taken(&mut self.ports).map_err(anyhow::Error::msg)?;
             if let Some(hub_service) = &mut self.hub_service {
                 hub_service.after_apply(group, &mut self.ports);

@@ -137,12 +137,13 @@ impl<D: Disk> Snapshots<D> {
         }
     }
 
-    /// Whether a turn could start a snapshot or read its next piece.
+    /// Whether a turn could start a snapshot or read its next piece. `is_paused` says whether a group waits for a link:
+    /// such a group cannot start a snapshot, and turns that ask it again and again would only burn CPU time.
     #[inline]
-    fn has_work(&self) -> bool {
+    fn has_work(&self, is_paused: impl Fn(u16) -> bool) -> bool {
         match &self.building {
             Some(building) => building.writer.is_some(),
-            None => !self.wanted.is_empty(),
+            None => self.wanted.iter().any(|&id| !is_paused(id)),
         }
     }
 
@@ -482,7 +483,8 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Whether a snapshot or a recovery needs further turns, even without input.
     pub fn has_background_work(&self) -> bool {
-        self.snapshots.has_work() || self.can_recover()
+        let is_paused = |id| self.groups.get(id).is_some_and(|group| group.waits_for_link(&self.ports));
+        self.snapshots.has_work(is_paused) || self.can_recover()
     }
 
     /// Replaces a replica's state with the received snapshot that Raft has accepted, and drops its log entries.

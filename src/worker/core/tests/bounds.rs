@@ -251,24 +251,46 @@ fn congested_leader(command: Command, args: impl Fn(&str) -> Vec<&str>) -> (Lead
 }
 
 fn paused_groups(leader: &mut Leader) -> usize {
-    leader.node().groups().filter(|group| group.waits_for_link()).count()
+    let node = &*leader.node();
+    node.groups().filter(|group| group.waits_for_link(&node.ports)).count()
 }
 
 #[test]
 fn writes_that_return_data_wait_until_their_link_has_room() {
     const SLICED: &str = "for i = 1, 1e5 do end return redis.call('GETDEL', KEYS[1])";
     let cases = [
-        congested_leader(Command::GetDel, |key| vec![key]),
-        congested_leader(Command::Set, |key| vec![key, "new", "get"]),
-        congested_leader(Command::Eval, |key| vec![SLICED, "1", key]),
+        (congested_leader(Command::GetDel, |key| vec![key]), 3),
+        (congested_leader(Command::Set, |key| vec![key, "new", "get"]), 3),
+        // All scripts have started before the first one replies, so they run until the link is full.
+        (congested_leader(Command::Eval, |key| vec![SLICED, "1", key]), 4),
     ];
-    for (mut leader, keys) in cases {
-        assert!(keys.len() > 3);
-        assert_eq!(paused_groups(&mut leader), keys.len() - 3, "three replies congest the link");
+    for ((mut leader, keys), executed) in cases {
+        assert!(keys.len() > executed);
+        assert_eq!(paused_groups(&mut leader), keys.len() - executed);
         assert!(!leader.node().wants_turn(), "a worker that waits for a link sleeps");
         let replies = leader.take_replies();
         assert_eq!(replies.iter().filter(|(_, reply)| reply == "large").count(), keys.len());
     }
+}
+
+#[test]
+fn a_congested_link_pauses_only_its_own_writes_that_return_data() {
+    let (mut leader, keys) = congested_leader(Command::GetDel, |key| vec![key]);
+    let node = &*leader.node();
+    let is_running = |key: &&String| !node.group(GroupId::of(partition_of(key))).unwrap().is_busy();
+    let key = keys.iter().find(is_running).unwrap();
+    // One entry holds a script of another link, and behind it a plain SET of the congested one.
+    let (congested, other) = (leader.link, leader.node().link_open());
+    leader.link = other;
+    let script = encode(Command::Eval, &["for i = 1, 1e5 do end return 7", "1", key]);
+    leader.submit(1, key, RequestKind::Write, &script);
+    leader.link = congested;
+    leader.set(&[key, "new"]);
+    leader.link = other;
+    leader.read(id(1, 2), Command::Get, &[key]);
+    leader.run(5_000);
+    assert_eq!(leader.take_replies(), [(1, ":7\r\n".to_owned()), (id(1, 2), "$3\r\nnew\r\n".to_owned())]);
+    assert_ne!(paused_groups(&mut leader), 0);
 }
 
 #[test]
