@@ -4,6 +4,7 @@
 //! re-exports them in its last line. Methods cannot be aliased, so they forward to their new names.
 
 use crate::clock::Now;
+use crate::config::NodeConfig;
 use crate::log::Disk;
 use crate::shard::fast_path::FastRead;
 use crate::shard::machine::PartitionMachine;
@@ -215,5 +216,25 @@ impl<D: Disk> WorkerCore<D> {
     #[deprecated(since = "0.3.0", note = "renamed to `meta_request_done`")]
     pub fn errand_done(&mut self, number: u64, outcome: &Result<(), String>) {
         self.meta_request_done(number, outcome)
+    }
+}
+
+impl NodeConfig {
+    /// The former name of [`Self::advertised_client`].
+    #[deprecated(since = "0.3.0", note = "renamed to `advertised_client`")]
+    pub fn told_client(&self) -> String {
+        self.advertised_client()
+    }
+
+    /// The former name of [`Self::advertised_tls_client`].
+    #[deprecated(since = "0.3.0", note = "renamed to `advertised_tls_client`")]
+    pub fn told_tls_client(&self) -> Option<String> {
+        self.advertised_tls_client()
+    }
+
+    /// The former name of [`Self::advertised_peer`].
+    #[deprecated(since = "0.3.0", note = "renamed to `advertised_peer`")]
+    pub fn told_peer(&self) -> String {
+        self.advertised_peer()
     }
 }

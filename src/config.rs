@@ -170,7 +170,7 @@ impl Default for LogConfig {
 pub struct NodeConfig {
     /// The node's id, which is never reused. It allows the same characters as the cluster's name.
     pub id: NodeId,
-    /// The listen address for cluster-aware clients. The advertised address is [`Self::told_client`].
+    /// The listen address for cluster-aware clients. The advertised address is [`Self::advertised_client`].
     pub client: SocketAddr,
     /// The listen address for cluster-aware TLS clients. Set on all nodes or on none.
     pub tls_client: Option<SocketAddr>,
@@ -178,7 +178,7 @@ pub struct NodeConfig {
     pub worker_port: Option<u16>,
     /// The TLS port of the first worker, at the IP of `tls_client`. Requires `tls_client` and `worker_port`.
     pub tls_worker_port: Option<u16>,
-    /// The listen address for other nodes and proxies. The advertised address is [`Self::told_peer`].
+    /// The listen address for other nodes and proxies. The advertised address is [`Self::advertised_peer`].
     pub peer: SocketAddr,
     /// The address at which the node also serves as a proxy.
     pub proxy: Option<SocketAddr>,
@@ -255,14 +255,14 @@ impl Config {
         nodes.sort_by(|a, b| a.id.cmp(&b.id));
         for node in nodes {
             put(&mut bytes, &node.id.0);
-            put(&mut bytes, &node.told_client());
-            put(&mut bytes, &node.told_peer());
+            put(&mut bytes, &node.advertised_client());
+            put(&mut bytes, &node.advertised_peer());
             put(&mut bytes, &node.proxy.map(|at| node.hosts.written("proxy", at)).unwrap_or_default());
             put(&mut bytes, &node.weight.to_string());
             put(&mut bytes, &node.zone);
             // Add nothing without TLS, so that the hash matches that of versions without it.
             let tls_proxy = node.tls_proxy.map(|at| node.hosts.written("tls_proxy", at));
-            for address in [node.told_tls_client(), tls_proxy].into_iter().flatten() {
+            for address in [node.advertised_tls_client(), tls_proxy].into_iter().flatten() {
                 put(&mut bytes, &format!("tls {address}"));
             }
         }

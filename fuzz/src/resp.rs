@@ -66,7 +66,7 @@ fn describe(command: &[Vec<u8>]) {
         assert!(!commands::unknown_command_error(&command[0], args).contains(['\r', '\n']));
         return;
     };
-    if let Ok(row) = spec.judge(command[1..].iter().map(Vec::as_slice)) {
+    if let Ok(row) = spec.validate(command[1..].iter().map(Vec::as_slice)) {
         let mut keys = row.keys_among(command.len(), |at| &command[at]);
         assert!(keys.all(|at| at < command.len()), "a key is an argument");
     }

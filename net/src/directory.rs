@@ -64,9 +64,9 @@ impl Directory {
         let at =
             |address: String| async move { peer::connect_within(time, &address, hello, secret, check).await };
         let mapped = map.node(node).ok_or_else(|| invalid("the node has left the cluster"))?.peer.clone();
-        let signalled = self.0.lock().get(node).filter(|signalled| **signalled != mapped).cloned();
-        let Some(signalled) = signalled else { return at(mapped).await };
-        let (mut first, mut second) = (pin!(at(signalled)), pin!(at(mapped)));
+        let recorded = self.0.lock().get(node).filter(|recorded| **recorded != mapped).cloned();
+        let Some(recorded) = recorded else { return at(mapped).await };
+        let (mut first, mut second) = (pin!(at(recorded)), pin!(at(mapped)));
         let (outcome, other) = tokio::select! {
             outcome = &mut first => (outcome, second),
             outcome = async { tokio::time::sleep(HEAD_START).await; second.as_mut().await } => (outcome, first),

@@ -13,8 +13,8 @@ use tokio::task::LocalSet;
 use tokio::task::coop::unconstrained;
 
 /// Flag: a turn has been requested.
-const ASKED: u8 = 1;
-/// Flag: the thread will check [`ASKED`] before it sleeps, so waking it would waste a system call.
+const REQUESTED: u8 = 1;
+/// Flag: the thread will check [`REQUESTED`] before it sleeps, so waking it would waste a system call.
 const AWAKE: u8 = 2;
 
 /// Lets any thread request a turn from a worker.
@@ -27,7 +27,7 @@ pub struct Turns {
 impl Turns {
     /// Requests a turn that starts after this call. One turn serves all earlier requests.
     pub fn request(&self) {
-        if self.state.fetch_or(ASKED, AcqRel) == 0
+        if self.state.fetch_or(REQUESTED, AcqRel) == 0
             && let Some(runtime) = self.runtime.get()
         {
             runtime.wake_by_ref();
@@ -53,7 +53,7 @@ impl Turns {
             // `Ready` only means that there is no task at the moment.
             let _ = Pin::new(&mut tasks).poll(cx);
             // Clear both flags before the turn, so that a request made during it wakes the thread again.
-            if self.state.swap(0, AcqRel) & ASKED == 0 {
+            if self.state.swap(0, AcqRel) & REQUESTED == 0 {
                 return Poll::Pending;
             }
             let _may_spawn = tasks.enter();

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! A *round* is one attempt, in which every unanswered request is sent once, to one node. A failure (a change of
-//! leader, a lost link, a gap in the seqs, a timeout) ends the round, and [`Lane::go_back`] starts the next one. A late
+//! leader, a lost link, a gap in the seqs, a timeout) ends the round, and [`Lane::restart_round`] starts the next one. A late
 //! result from an earlier round is still delivered, but a late rejection does not end the current round. Neither does a
 //! leader that is merely slow; see [`backpressure`].
 //!
@@ -672,7 +672,7 @@ impl<O> Lane<O> {
     }
 
     /// Ends the round, so that every unanswered request is sent again. The writes keep their seqs.
-    pub(crate) fn go_back(&mut self, is_failure: bool) {
+    pub(crate) fn restart_round(&mut self, is_failure: bool) {
         self.round += 1;
         self.failures = self.failures.saturating_add(u32::from(is_failure));
         self.in_flight = 0;

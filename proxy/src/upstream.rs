@@ -623,7 +623,7 @@ impl Upstream {
         let other = if matches!(next, Next::Other) { self.other_replica(p) } else { None };
         let random = self.random.next();
         let partition = &mut self.partitions[usize::from(p)];
-        partition.lane.go_back(true);
+        partition.lane.restart_round(true);
         match next {
             Next::Again | Next::Later => {}
             Next::Node(n) => partition.leader = Some(n),
@@ -764,7 +764,7 @@ impl Upstream {
                 let resume_us = self.now_us + RETRY_BACKOFF_MAX_US;
                 let calls = partition.lane.refuse_all(resume_us);
                 // This does not count as a failure, which would throttle the reads too.
-                partition.lane.go_back(false);
+                partition.lane.restart_round(false);
                 self.asleep.insert((resume_us, p));
                 self.calls -= calls.len();
                 return Outcome::DeliverAll(calls.into_iter().map(|call| call.origin).collect());

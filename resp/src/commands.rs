@@ -559,11 +559,11 @@ mod tests {
     }
 
     #[test]
-    fn a_container_judges_its_subcommands() {
-        let judge = |line: &str| {
+    fn a_container_validates_its_subcommands() {
+        let validate = |line: &str| {
             let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
             let spec = lookup(words[0]).unwrap();
-            spec.judge(words[1..].iter().copied()).map(|spec| spec.name)
+            spec.validate(words[1..].iter().copied()).map(|spec| spec.name)
         };
         for (line, expected) in [
             ("GET k", Ok("get")),
@@ -581,12 +581,12 @@ mod tests {
             ("OBJECT HELP x", Err("ERR wrong number of arguments for 'object|help' command")),
             ("MEMORY usage", Err("ERR wrong number of arguments for 'memory|usage' command")),
         ] {
-            assert_eq!(judge(line), expected.map_err(str::to_owned), "{line}");
+            assert_eq!(validate(line), expected.map_err(str::to_owned), "{line}");
         }
     }
 
     #[test]
-    fn help_tells_of_each_subcommand() {
+    fn help_lists_each_subcommand() {
         let mut out = Vec::new();
         write_help(Command::Object.spec(), &mut crate::ReplyWriter::new(&mut out, crate::Protocol::Resp2));
         let out = String::from_utf8(out).unwrap();

@@ -163,7 +163,7 @@ impl CommandDecoder {
                 && self.args.len() <= args_max
                 && whole::HEADER_BYTES_MAX <= inline_bytes_max
             {
-                self.start_anew();
+                self.reset();
                 return Ok(Status::Complete { consumed });
             }
         }
@@ -172,7 +172,7 @@ impl CommandDecoder {
 
     /// Discards the progress on an incomplete command, so that the next call decodes from the start of its buffer.
     #[inline]
-    pub fn start_anew(&mut self) {
+    pub fn reset(&mut self) {
         self.go_to(0);
         self.state = State::Start;
     }
@@ -291,7 +291,7 @@ impl CommandDecoder {
 
     fn complete(&mut self) -> Status {
         let consumed = self.offset;
-        self.start_anew();
+        self.reset();
         Status::Complete { consumed }
     }
 

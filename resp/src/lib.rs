@@ -12,6 +12,7 @@
 //! - [`level`] defines the feature levels of a cluster.
 
 pub mod commands;
+mod compat;
 mod decimal;
 pub mod decode;
 pub mod encode;

@@ -29,7 +29,7 @@ pub(crate) struct Cache {
     /// tracking stops.
     generation: u64,
     /// Whether the hub has yet to take keys from this session, or to learn that tracking is off.
-    pub(crate) has_news: bool,
+    pub(crate) has_hub_updates: bool,
 }
 
 #[derive(Debug, Default)]
@@ -82,7 +82,8 @@ impl Connection {
 
     pub(crate) fn stop_tracking(&mut self) {
         if self.is_tracking() {
-            self.cache = Cache { tracking: None, generation: self.cache.generation + 1, has_news: true };
+            self.cache =
+                Cache { tracking: None, generation: self.cache.generation + 1, has_hub_updates: true };
             self.record.set_tracking(None, false);
         }
     }
@@ -124,7 +125,7 @@ impl Connection {
                 read_ends[bucket(key)] = ticket + 1;
             }
             read.append(&mut take(queued));
-            self.cache.has_news = true;
+            self.cache.has_hub_updates = true;
         }
     }
 }
@@ -133,14 +134,15 @@ impl Session {
     /// Whether the session has something for [`Hub::track`](crate::hub::Hub::track).
     #[inline]
     pub fn has_tracked(&self) -> bool {
-        self.connection.cache.has_news
+        self.connection.cache.has_hub_updates
     }
 
     /// Takes the length-prefixed keys that are about to be read. Returns `None` if there is nothing to report to the
     /// hub.
     pub(crate) fn take_tracked(&mut self) -> Option<Vec<u8>> {
-        let Cache { tracking, has_news, .. } = &mut self.connection.cache;
-        take(has_news).then(|| tracking.as_mut().map_or_else(Vec::new, |tracking| take(&mut tracking.read)))
+        let Cache { tracking, has_hub_updates, .. } = &mut self.connection.cache;
+        take(has_hub_updates)
+            .then(|| tracking.as_mut().map_or_else(Vec::new, |tracking| take(&mut tracking.read)))
     }
 
     pub(crate) fn tracking(&self) -> Option<&TrackingOptions> {

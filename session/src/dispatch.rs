@@ -78,7 +78,7 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
             false => Dispatch::Error(None, unknown_command_error(name, args.rest())),
         };
     };
-    let spec = match spec.judge(args.rest()) {
+    let spec = match spec.validate(args.rest()) {
         // Without a destination key the command is a read, which one replica executes without a log entry.
         Ok(spec) => match spec.without_destination() {
             Some(read) if spec.keys_among(args.len(), |i| args.get(i)).count() == 1 => read.spec(),

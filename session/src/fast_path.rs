@@ -68,7 +68,7 @@ fn has_one_key(spec: &'static CommandSpec, args: Args<'_>) -> bool {
     // Dispatching these commands takes more than their entries in the command table.
     let is_special =
         matches!(spec.command, Command::Move | Command::Watch) || spec.without_destination().is_some();
-    is_first_alone && !is_special && spec.judge(args.rest()).is_ok()
+    is_first_alone && !is_special && spec.validate(args.rest()).is_ok()
 }
 
 impl Session {
@@ -160,7 +160,7 @@ impl Session {
     #[inline]
     pub fn end_run(&mut self, last: &FastCommand) {
         // The decoder may hold partial state for the run's first command, from before all of its bytes had arrived.
-        self.decoder.start_anew();
+        self.decoder.reset();
         self.connection.asked(last.spec);
         if self.start == self.input.len() {
             self.is_starved = true;

@@ -77,7 +77,7 @@ impl Session {
             return self.refuse(spec, &format!("EXECABORT Transaction discarded because of: {why}"));
         }
         if let Some(multi) = &mut self.multi {
-            multi.is_spoiled = true;
+            multi.is_aborted = true;
         }
         self.refuse(spec, error);
     }
@@ -160,7 +160,7 @@ impl Session {
         self.record_queued();
         let ticket = self.expect(multi.spec(), start);
         match multi.seal(&watched, host.map().map(|map| map.partitions)) {
-            _ if multi.is_spoiled => {
+            _ if multi.is_aborted => {
                 self.answer_error(ticket, "EXECABORT Transaction discarded because of previous errors.");
             }
             Err(error) => self.answer_error(ticket, &error),

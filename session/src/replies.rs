@@ -253,7 +253,7 @@ impl ReplyQueue {
     }
 
     /// Undoes the last [`Self::expect_one`]. Nothing may have been queued since.
-    pub(crate) fn expect_one_less(&mut self) {
+    pub(crate) fn cancel_expected_reply(&mut self) {
         let last = self.waiting.pop_back();
         debug_assert!(
             last.is_some_and(|last| last.reply.is_none()),

@@ -385,7 +385,7 @@ impl Session {
         self.awaited = None;
         self.start = self.last_start;
         self.is_put_back = true;
-        self.replies.expect_one_less();
+        self.replies.cancel_expected_reply();
     }
 
     /// Takes the change that the client has requested of the meta group. Answer it with [`Session::answer`], like any
@@ -467,7 +467,7 @@ impl Session {
             if let Some(spec) = dispatch.executes() {
                 // CLIENT PAUSE WRITE holds an EXEC only if its transaction writes.
                 let ending =
-                    self.multi.as_deref().filter(|multi| spec.command == Command::Exec && !multi.is_spoiled);
+                    self.multi.as_deref().filter(|multi| spec.command == Command::Exec && !multi.is_aborted);
                 if self.connection.is_paused(ending.map_or(spec, Transaction::spec)) {
                     // Rewind before any side effect: the command is decoded again after the pause.
                     (self.start, self.is_paused) = (start, true);
@@ -488,7 +488,7 @@ impl Session {
                 // A transaction that is bound to abort reads nothing, so its keys are not tracked. The command has no
                 // ticket yet; it will get the next one.
                 let is_dropped =
-                    queued.is_some() && self.multi.as_ref().is_some_and(|multi| multi.is_spoiled);
+                    queued.is_some() && self.multi.as_ref().is_some_and(|multi| multi.is_aborted);
                 let (spec, ticket) = (
                     dispatch.executes().filter(|_| !is_dropped),
                     self.replies.last_ticket().0.wrapping_add(1),

@@ -111,7 +111,7 @@ pub(super) fn map_of<T: DeserializeOwned + Send, K: Ord>(
     file: &str,
     order: impl Fn(&T) -> K,
 ) -> anyhow::Result<T> {
-    let mut addresses: Vec<String> = config.nodes.iter().map(|node| node.told_client()).collect();
+    let mut addresses: Vec<String> = config.nodes.iter().map(|node| node.advertised_client()).collect();
     addresses.extend(config.proxy.as_ref().map(|proxy| proxy.hosts.written("listen", proxy.listen)));
     let answers: Vec<anyhow::Result<T>> = in_parallel(&addresses, |address| {
         try_each_address(address, |mut client| query_json(&mut client, "MAP"))

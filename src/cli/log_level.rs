@@ -59,7 +59,8 @@ fn processes(target: &Target) -> anyhow::Result<Vec<(String, String)>> {
         return Ok(vec![(at.clone(), at.clone())]);
     }
     let (config, _) = target.file()?;
-    let mut all: Vec<_> = config.nodes.iter().map(|node| (node.id.to_string(), node.told_client())).collect();
+    let mut all: Vec<_> =
+        config.nodes.iter().map(|node| (node.id.to_string(), node.advertised_client())).collect();
     all.extend(config.proxy.map(|proxy| ("proxy".to_owned(), proxy.hosts.written("listen", proxy.listen))));
     Ok(all)
 }

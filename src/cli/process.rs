@@ -105,9 +105,10 @@ pub(super) fn raise_open_files() {
 /// # Errors
 /// The thread that expires faults cannot be started.
 pub(super) fn enable_faults(config: &Config) -> anyhow::Result<()> {
-    config.nodes.iter().for_each(|node| resolver().prefetch(&node.told_peer()));
+    config.nodes.iter().for_each(|node| resolver().prefetch(&node.advertised_peer()));
     let nodes = config.nodes.iter().flat_map(|node| {
-        let addresses = resolver().resolve_blocking(&node.told_peer(), LOOKUP_WAIT_MAX).unwrap_or_default();
+        let addresses =
+            resolver().resolve_blocking(&node.advertised_peer(), LOOKUP_WAIT_MAX).unwrap_or_default();
         addresses.into_iter().map(|address| (node.id.0.clone(), address))
     });
     faults::enable(nodes).context("cannot start a thread")

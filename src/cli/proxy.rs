@@ -44,7 +44,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let proxy = proxy.with_context(|| format!("{} has no [proxy] section", args.config.display()))?;
     // Start logging first, so that a slow lookup can be reported.
     args.log.start(&config.log)?;
-    config.nodes.iter().for_each(|node| ringfort_net::resolver().prefetch(&node.told_peer()));
+    config.nodes.iter().for_each(|node| ringfort_net::resolver().prefetch(&node.advertised_peer()));
     let proxy = proxy.looked_up()?;
     let tls = match proxy.tls_listen {
         Some(listen) => config.load_tls(&args.config)?.map(|tls| TlsOptions { listen, tls: Arc::new(tls) }),
@@ -62,7 +62,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         process::stop_with_parent()?;
     }
     let workers = args.workers.map_or_else(process::default_workers, |workers| workers.get().into());
-    let seeds = config.nodes.iter().map(|node| node.told_peer()).collect();
+    let seeds = config.nodes.iter().map(|node| node.advertised_peer()).collect();
     let metrics = proxy.metrics;
     let options = ProxyOptions { tls, workers, metrics, secret, ..ProxyOptions::new(proxy.listen, seeds) };
     run_with(options, proxy.named_front()).with_context(|| format!("the proxy of {}", args.config.display()))

@@ -117,17 +117,17 @@ impl Hosts {
 
 impl NodeConfig {
     /// Returns the address advertised to clients.
-    pub fn told_client(&self) -> String {
+    pub fn advertised_client(&self) -> String {
         self.hosts.written("client", self.client)
     }
 
     /// Returns the address advertised to TLS clients, if there is one.
-    pub fn told_tls_client(&self) -> Option<String> {
+    pub fn advertised_tls_client(&self) -> Option<String> {
         Some(self.hosts.written("tls_client", self.tls_client?))
     }
 
     /// Returns the address advertised to nodes and proxies.
-    pub fn told_peer(&self) -> String {
+    pub fn advertised_peer(&self) -> String {
         self.hosts.written("peer", self.peer)
     }
 

@@ -49,7 +49,10 @@ impl Config {
         for node in &self.nodes {
             let within = node.tls_proxy.and_then(|at| of_proxy(self.front_within(node), at));
             all.extend(
-                node.told_tls_client().into_iter().chain(within).map(|at| (format!("node {}", node.id), at)),
+                node.advertised_tls_client()
+                    .into_iter()
+                    .chain(within)
+                    .map(|at| (format!("node {}", node.id), at)),
             );
         }
         if let Some(proxy) = &self.proxy {

@@ -139,9 +139,9 @@ pub fn first_map(
         .iter()
         .map(|n| MapNode {
             id: n.id.clone(),
-            client: n.told_client(),
-            tls_client: n.told_tls_client(),
-            peer: n.told_peer(),
+            client: n.advertised_client(),
+            tls_client: n.advertised_tls_client(),
+            peer: n.advertised_peer(),
             weight: n.weight,
             zone: n.zone.clone(),
             store_id: stores.iter().find(|(id, _)| *id == n.id).map_or(0, |(_, store)| *store),

@@ -67,8 +67,8 @@ impl Wanted {
     /// Returns the membership that a config file proposes.
     pub fn of_config(config: &Config) -> Self {
         let member = |n: &crate::config::NodeConfig| Member {
-            client: n.told_client(),
-            peer: n.told_peer(),
+            client: n.advertised_client(),
+            peer: n.advertised_peer(),
             weight: n.weight,
             zone: n.zone.clone(),
         };

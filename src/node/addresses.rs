@@ -19,9 +19,9 @@ impl Control {
         let own = Addresses {
             node: self.node.clone(),
             store: format!("{:032x}", self.store_id),
-            client: node.told_client(),
-            tls_client: node.told_tls_client(),
-            peer: node.told_peer(),
+            client: node.advertised_client(),
+            tls_client: node.advertised_tls_client(),
+            peer: node.advertised_peer(),
         };
         let mut was_right = false;
         while let Some(map) = self.shared.map() {

@@ -164,7 +164,7 @@ impl Control {
         responder.accept(&ack, &mut out);
         stream.write_all(&out).await?;
         if hello.channel == Channel::Control {
-            let outcome = self.answer_questions(stream).await;
+            let outcome = self.answer_queries(stream).await;
             drop(permit);
             return outcome;
         }
@@ -211,7 +211,7 @@ impl Control {
     }
 
     /// Answers the requests on a control link, one at a time, until it closes.
-    async fn answer_questions(&self, mut stream: TcpStream) -> anyhow::Result<()> {
+    async fn answer_queries(&self, mut stream: TcpStream) -> anyhow::Result<()> {
         let mut body = Vec::new();
         loop {
             let kind = read_frame(&mut stream, &mut body).await?;
@@ -308,7 +308,7 @@ impl Control {
         let mut why = None;
         for node in self.config.nodes.iter().filter(|n| n.id != self.node) {
             let mut answer = Vec::new();
-            let address = node.told_peer();
+            let address = node.advertised_peer();
             let asked = self.query(&node.id, &address, 2 * PROBE_TIMEOUT, &question, &mut answer).await;
             if matches!(asked, Ok((Kind::MetaReport, _))) && !answer.is_empty() {
                 why = Some(format!("node {}: {}", node.id, String::from_utf8_lossy(&answer)));
@@ -408,7 +408,7 @@ impl Control {
             let mut has_cluster = false;
             let mut level = FEATURE_LEVEL;
             for node in &others {
-                let address = node.told_peer();
+                let address = node.advertised_peer();
                 let answer = match self.probe(&node.id, &address).await {
                     Err(error) if error.downcast_ref().is_some_and(peer::is_refusal) => {
                         let said = refusals.insert(node.id.clone(), error.to_string());

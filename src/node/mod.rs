@@ -84,7 +84,7 @@ type Ended = (u16, anyhow::Result<()>);
 
 async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     let NodeOptions { config, id, data_dir, workers, tls, rebuild } = options;
-    config.nodes.iter().for_each(|node| ringfort_net::resolver().prefetch(&node.told_peer()));
+    config.nodes.iter().for_each(|node| ringfort_net::resolver().prefetch(&node.advertised_peer()));
     let node = config.node(&id).with_context(|| format!("no node '{id}' in the config file"))?.looked_up()?;
     let secret = config.load_peer_secret()?;
     config.cluster.io.choose();
@@ -108,7 +108,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     shared.skips = skips::read(&data_dir)?;
     let shared = Arc::new(shared.with_worker_ports(worker_ports));
     for node in &config.nodes {
-        shared.directory.add(node.id.clone(), node.told_peer());
+        shared.directory.add(node.id.clone(), node.advertised_peer());
     }
     // Behind NAT, a node may be unable to reach its own advertised address.
     shared.directory.add(id.clone(), addresses::local_address(node.peer).to_string());
@@ -147,7 +147,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
         never = &mut waiting => match never {},
         () = stop.requested() => return Ok(()),
     };
-    let own_peer = node.told_peer();
+    let own_peer = node.advertised_peer();
     tokio::select! {
         checked = control.refuse_duplicate(&map, &own_peer) => checked?,
         never = &mut waiting => match never {},
@@ -202,7 +202,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
         _ => None,
     };
     let proxy = node.proxy.map(|listen| {
-        let seeds = control.config.nodes.iter().map(|n| n.told_peer()).collect();
+        let seeds = control.config.nodes.iter().map(|n| n.advertised_peer()).collect();
         let tls = node.tls_proxy.zip(tls).map(|(listen, tls)| TlsOptions { listen, tls });
         let options = ProxyOptions {
             tls,

@@ -38,7 +38,7 @@ const SESSION_IDLE_MS: u64 = 10 * 60 * 1000;
 
 /// Most that one entry adds to the idle time of sessions, from [`level::QUIET_LEAPS`] on. Otherwise a clock that jumps
 /// ahead by hours would end every session, and leave the outcome of every pending write unknown.
-const SILENCE_STEP_MS: u64 = 60 * 1000;
+const IDLE_CLOCK_STEP_MS: u64 = 60 * 1000;
 
 /// Capacity of the reply buffer that is retained between entries.
 const REPLY_KEPT_BYTES: usize = 1 << 10;
@@ -56,7 +56,7 @@ pub struct PartitionMachine {
     /// The highest [feature level](level) of any applied entry.
     level: u16,
     /// The part of log time that is due to clock jumps, and does not count as idle time of sessions.
-    leapt_ms: u64,
+    clock_jumps_ms: u64,
     /// Index of the last non-empty entry. Stored in snapshots from [`level::TRANSACTIONS`] on.
     index: u64,
     /// Log time after which the store's watch versions are dropped; 0 if it has none.
@@ -273,7 +273,7 @@ impl PartitionMachine {
             sessions: Sessions::default(),
             log_time_ms: 0,
             level: level::FIRST,
-            leapt_ms: 0,
+            clock_jumps_ms: 0,
             index: 0,
             tracked_until_ms: 0,
             scripts: Scripts::default(),
@@ -313,8 +313,8 @@ impl PartitionMachine {
     }
 
     /// The clock that measures how long sessions are idle: log time without its jumps.
-    fn quiet_ms(&self) -> u64 {
-        self.log_time_ms - self.leapt_ms
+    fn idle_clock_ms(&self) -> u64 {
+        self.log_time_ms - self.clock_jumps_ms
     }
 
     /// Advances index, feature level and log time to those of an entry. Level and time never go back.
@@ -326,7 +326,7 @@ impl PartitionMachine {
         self.log_time_ms += passed_ms;
         self.store.set_log_time(self.log_time_ms);
         if level::QUIET_LEAPS <= self.level {
-            self.leapt_ms += passed_ms.saturating_sub(SILENCE_STEP_MS);
+            self.clock_jumps_ms += passed_ms.saturating_sub(IDLE_CLOCK_STEP_MS);
         }
     }
 
@@ -433,7 +433,7 @@ impl PartitionMachine {
                     let id = index << 16 | position as u64;
                     // Snapshots of older levels cannot store a session's bound.
                     let bound = if level::BOUNDS <= self.level { op.body } else { &[] };
-                    self.sessions.open(id, bound, self.quiet_ms());
+                    self.sessions.open(id, bound, self.idle_clock_ms());
                     answer(position, Status::Opened(id));
                 }
                 OpKind::Expire => {
@@ -478,7 +478,7 @@ impl PartitionMachine {
         reply.shrink_to(REPLY_KEPT_BYTES);
         self.reply = reply;
         // Drop at most one idle session per entry, to keep the cost of an entry bounded.
-        self.sessions.forget_if_idle(self.quiet_ms().saturating_sub(SESSION_IDLE_MS));
+        self.sessions.forget_if_idle(self.idle_clock_ms().saturating_sub(SESSION_IDLE_MS));
         self.forget_idle_watch_versions();
         Ok(())
     }
@@ -507,7 +507,7 @@ impl PartitionMachine {
 
     /// Executes the operation if it is the next in its session. A duplicate gets the kept reply instead.
     fn apply_in_session(&mut self, op: &Op<'_>, op_context: OpContext, reply: &mut Vec<u8>) -> Outcome {
-        match self.sessions.check(op.session, op.seq, op.acked, self.quiet_ms()) {
+        match self.sessions.check(op.session, op.seq, op.acked, self.idle_clock_ms()) {
             None => return Outcome::Refused(Status::NoSession),
             Some(Seq::Gap { last }) => return Outcome::Refused(Status::Gap(last)),
             // The proxy distinguishes this from a real gap by its seq being `last + 1`. A skip adds no bytes, so it

@@ -626,7 +626,7 @@ impl Group {
         if led_term != self.led_term || self.raft.leader() != Some(self.known_leader) {
             self.change_role(led_term, ports);
         }
-        if led_term == 0 && (!self.queue.is_empty() || self.reads.is_leader_waited_for()) {
+        if led_term == 0 && (!self.queue.is_empty() || self.reads.awaits_leader()) {
             self.redirect_waiters(ports);
         }
     }

@@ -255,7 +255,7 @@ impl Reads {
     }
 
     /// Whether reads wait that only a leader may answer.
-    pub(super) fn is_leader_waited_for(&self) -> bool {
+    pub(super) fn awaits_leader(&self) -> bool {
         self.waiting.iter().any(|r| !r.may_follow)
     }
 
@@ -427,7 +427,7 @@ impl Group {
             self.answer_not_leader(s.origin, ports);
             return;
         }
-        if self.oversees_script(&s, ports) {
+        if self.answer_script_control(&s, ports) {
             return;
         }
         self.reads.is_used = true;
@@ -563,7 +563,7 @@ impl Group {
             ReadOutcome::Expired(keys) => {
                 // Expiry goes through the log, so that no replica can show the key again later. The retry counts its
                 // own hits and misses.
-                self.take_back_lookups(lookups);
+                self.restore_lookup_counts(lookups);
                 self.queue_deletions(keys);
                 return Attempt::Expired(self.last_batch, now_ms);
             }
@@ -579,7 +579,7 @@ impl Group {
         let is_long = task.is_some();
         if let Some(task) = task {
             if !self.has_long_read_permit(read.origin, ports, executed) {
-                self.take_back_lookups(lookups);
+                self.restore_lookup_counts(lookups);
                 return Attempt::NoPermit;
             }
             let _permit = Rc::clone(executed.long_read_permits.get_or_insert_default());
@@ -593,7 +593,7 @@ impl Group {
         // The reply does not fit. Discard it, and execute the read again when there is room.
         if room < reply_bytes {
             scratch.truncate(start);
-            self.take_back_lookups(lookups);
+            self.restore_lookup_counts(lookups);
             return park(self.id, read, reply_bytes, ports, executed);
         }
         ports.reserve(read.origin, reply_bytes);

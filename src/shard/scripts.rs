@@ -158,7 +158,7 @@ impl Group {
     /// Answers `ScriptKill` and `FunctionStats` at once, without waiting behind the script. Returns whether the read
     /// was one of them.
     #[inline]
-    pub(super) fn oversees_script(&self, read: &Submission<'_>, ports: &mut impl Ports) -> bool {
+    pub(super) fn answer_script_control(&self, read: &Submission<'_>, ports: &mut impl Ports) -> bool {
         let is = |command: Command| read.body.starts_with(&(command as u16).to_le_bytes());
         if is(Command::ScriptKill) {
             ports.reply(read.origin, Status::Done(self.kill_script(read.body)));

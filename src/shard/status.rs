@@ -132,7 +132,7 @@ impl Group {
 
     /// Resets the hit and miss counters to `before`, for lookups whose replies no client receives from this replica.
     #[inline]
-    pub(super) fn take_back_lookups(&self, before: Lookups) {
+    pub(super) fn restore_lookup_counts(&self, before: Lookups) {
         if let Some(store) = self.store() {
             store.set_lookups(before);
         }

@@ -306,7 +306,7 @@ impl Group {
             self.expired_keys += keys - expired_before.0;
             self.expired_fields += fields - expired_before.1;
         } else {
-            self.take_back_lookups(lookups);
+            self.restore_lookup_counts(lookups);
         }
         if is_own
             && !self.is_busy()

@@ -472,7 +472,7 @@ impl<D: Disk> WorkerCore<D> {
         }
         self.run_queue.end_turn(driven);
         // The duration matters only after a large reply, so other turns skip reading the clock.
-        let took_us = match self.ports.is_large_taken() {
+        let took_us = match self.ports.is_large_read_executed() {
             true => clock.now().boot_us.saturating_sub(started.boot_us),
             false => 0,
         };

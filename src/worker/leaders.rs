@@ -13,7 +13,7 @@ use ringfort_wire::leads::{self, LeaderTerm, Leads};
 const LIFE: u8 = 15;
 /// Remaining lifetime once the announcing node has stopped leading. During a leadership transfer that node knows best
 /// where to redirect.
-const LIFE_AFTER_FAREWELL: u8 = 3;
+const LIFETIME_AFTER_CLOSE: u8 = 3;
 
 /// The known leader of each partition, shared by a node's workers.
 #[derive(Debug)]
@@ -83,7 +83,7 @@ impl Leaders {
     /// Records the announcement of a worker of this or another node.
     pub(crate) fn receive(&self, leads: &Leads) {
         let mut all = self.known.write();
-        let after_farewell = if leads.node == self.own { 0 } else { LIFE_AFTER_FAREWELL };
+        let after_farewell = if leads.node == self.own { 0 } else { LIFETIME_AFTER_CLOSE };
         for (p, leader_term) in leads.partitions(all.len() as u16) {
             let known = &mut all[usize::from(p)];
             match leader_term {
@@ -212,7 +212,7 @@ mod tests {
             |leaders| leaders.follow(P, None),
             |leaders| {
                 leaders.receive(&leads("n2", None));
-                (0..LIFE_AFTER_FAREWELL).for_each(|_| leaders.age());
+                (0..LIFETIME_AFTER_CLOSE).for_each(|_| leaders.age());
             },
         ];
         for end in ends {

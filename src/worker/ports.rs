@@ -149,7 +149,7 @@ pub(super) struct PortTable {
     /// Links on which room was reserved in this turn.
     reserved_links: Vec<u64>,
     /// Whether a read with a large reply was executed in this turn.
-    is_large_taken: bool,
+    is_large_read_executed: bool,
     /// Time before which no further read with a large reply is executed, µs.
     next_large_us: u64,
     pub(super) now_us: u64,
@@ -175,7 +175,7 @@ impl PortTable {
             touched_clients: Vec::new(),
             has_congested_links: false,
             reserved_links: Vec::new(),
-            is_large_taken: false,
+            is_large_read_executed: false,
             next_large_us: 0,
             now_us: 0,
         }
@@ -443,15 +443,15 @@ impl PortTable {
 
     /// The largest read reply that this worker has time to produce now, in bytes.
     pub(super) fn large_room(&self) -> usize {
-        match self.is_large_taken || self.now_us < self.next_large_us {
+        match self.is_large_read_executed || self.now_us < self.next_large_us {
             true => self.limits.large_reply_bytes,
             false => usize::MAX,
         }
     }
 
     /// Whether a read with a large reply was executed in this turn.
-    pub(super) fn is_large_taken(&self) -> bool {
-        self.is_large_taken
+    pub(super) fn is_large_read_executed(&self) -> bool {
+        self.is_large_read_executed
     }
 
     /// Releases the room that was reserved in a turn which took `took_us`.
@@ -459,7 +459,7 @@ impl PortTable {
     /// Copying a value of several megabytes stalls all other clients for milliseconds. So after a large reply, the next
     /// one waits twice as long as this turn took.
     pub(super) fn end_turn(&mut self, now_us: u64, took_us: u64) {
-        if std::mem::take(&mut self.is_large_taken) {
+        if std::mem::take(&mut self.is_large_read_executed) {
             self.next_large_us = now_us + 2 * took_us;
         }
         for link in std::mem::take(&mut self.reserved_links) {
@@ -585,7 +585,7 @@ impl Ports for PortTable {
     }
 
     fn reserve(&mut self, origin: Origin, bytes: usize) {
-        self.is_large_taken |= self.limits.large_reply_bytes < bytes;
+        self.is_large_read_executed |= self.limits.large_reply_bytes < bytes;
         if let Origin::Link { link, .. } = origin
             && let Some(state) = self.links.get_mut(link)
         {

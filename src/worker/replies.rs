@@ -113,7 +113,7 @@ pub(super) struct LinkReplies {
     /// Parts that were sent and that the proxy has not acknowledged yet.
     parts_ahead: usize,
     /// Whether the next part of a bulk reply may be sent.
-    is_bulk_let: bool,
+    is_bulk_allowed: bool,
     /// Room reserved for the replies to reads that were executed in this turn.
     reserved_bytes: usize,
     is_large_reserved: bool,
@@ -308,14 +308,14 @@ impl LinkReplies {
 
     /// Whether a part of a bulk reply waits for [`LinkReplies::let_bulk`].
     pub(super) fn has_bulk(&self, limits: &Limits) -> bool {
-        !self.is_bulk_let
+        !self.is_bulk_allowed
             && self.parts_ahead < limits.parts_ahead
             && self.large.front().is_some_and(|reply| reply.is_bulk(limits))
     }
 
     /// Allows the next part of a bulk reply to be sent.
     pub(super) fn let_bulk(&mut self) {
-        self.is_bulk_let = true;
+        self.is_bulk_allowed = true;
     }
 
     /// The next bytes to send, and whether they belong to a large reply.
@@ -341,10 +341,10 @@ impl LinkReplies {
         if (!was_large || self.small.is_empty())
             && self.parts_ahead < limits.parts_ahead
             && let Some(reply) =
-                self.large.front_mut().filter(|reply| self.is_bulk_let || !reply.is_bulk(limits))
+                self.large.front_mut().filter(|reply| self.is_bulk_allowed || !reply.is_bulk(limits))
         {
             // A permission covers one part of a bulk reply.
-            self.is_bulk_let &= !reply.is_bulk(limits);
+            self.is_bulk_allowed &= !reply.is_bulk(limits);
             self.is_current_large = true;
             self.parts_ahead += 1;
             if !reply.put_part(limits.large_reply_bytes, &mut self.current) {

@@ -287,7 +287,7 @@ impl Ours {
 /// Returns the command's row in the command table, and the slots of its keys.
 pub(crate) fn slots(words: &Words) -> Option<(&'static CommandSpec, impl Iterator<Item = u16>)> {
     let spec = commands::lookup(&words[0])?;
-    let spec = spec.judge(words[1..].iter().map(|word| &word[..])).ok()?;
+    let spec = spec.validate(words[1..].iter().map(|word| &word[..])).ok()?;
     Some((spec, spec.keys_among(words.len(), |i| &words[i]).map(|key| slot_of(&words[key]).0)))
 }
 

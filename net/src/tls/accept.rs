@@ -79,7 +79,7 @@ pub async fn serve(
 #[derive(Debug, thiserror::Error)]
 enum Failure {
     #[error("it does not speak TLS, which this port is for: let it connect with TLS, or to the plain port")]
-    FastCommand,
+    NotTls,
     #[error("{0}")]
     Tls(rustls::Error),
     #[error("its handshake was not done within {} s", HANDSHAKE_TIMEOUT.as_secs())]
@@ -114,7 +114,7 @@ async fn shake_hands(stream: TcpStream, config: Arc<ServerConfig>) -> Result<Cli
         };
         if is_first && buffer[0] != HANDSHAKE_RECORD {
             let _ = stream.try_write(PLAIN_REFUSAL);
-            return Err(Failure::FastCommand);
+            return Err(Failure::NotTls);
         }
         is_first = false;
         let outcome = session.handshake(&buffer[..count]);

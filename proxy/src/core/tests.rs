@@ -200,8 +200,8 @@ impl Sim {
     /// Starts connecting the links that the proxy wants and that do not exist yet.
     fn connect(&mut self) {
         for wanted in self.proxy.wanted_links() {
-            if let Entry::Vacant(permit) = self.links.entry(wanted.link) {
-                permit.insert(LinkModel::default());
+            if let Entry::Vacant(entry) = self.links.entry(wanted.link) {
+                entry.insert(LinkModel::default());
                 let delay = self.random.below(20_000);
                 self.at(self.now_us + delay, Event::LinkUp(wanted.link));
             }

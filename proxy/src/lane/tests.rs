@@ -60,12 +60,12 @@ fn going_back_sends_the_same_seqs_again() {
     let mut lane = open_lane(3);
     assert_eq!(send(&mut lane).len(), 3);
     lane.settle(SESSION, 2);
-    lane.go_back(true);
+    lane.restart_round(true);
     assert_eq!(send(&mut lane), [(RequestKind::Write, 1, 0), (RequestKind::Write, 3, 0)]);
     assert_eq!(lane.settle(SESSION, 1).map(|call| call.origin), Some(1));
     assert!(lane.settle(SESSION, 1).is_none(), "the other copy's reply");
     assert_eq!(lane.expire(100).unknown.len(), 1);
-    lane.go_back(true);
+    lane.restart_round(true);
     assert_eq!(send(&mut lane), [(RequestKind::Skip, 3, 2)]);
     assert!(lane.settle(SESSION, 3).is_none());
 }
@@ -77,7 +77,7 @@ fn late_replies_of_a_lost_session_answer_nothing() {
     lane.disown(SESSION, 2);
     // The second write was certainly not executed, so it moves to the next session.
     assert_eq!(lane.lose_session().iter().map(|call| call.origin).collect::<Vec<_>>(), [1]);
-    lane.go_back(true);
+    lane.restart_round(true);
     assert_eq!(send(&mut lane), [(RequestKind::OpenSession, 0, 0)]);
     lane.opened(SESSION + 1);
     assert_eq!(send(&mut lane), [(RequestKind::Write, 1, 0)]);
@@ -132,9 +132,9 @@ fn a_read_whose_write_is_answered_is_not_left_behind_one_that_waits() {
 #[test]
 fn lane_that_failed_twice_asks_with_one_request() {
     let mut lane = open_lane(5);
-    lane.go_back(true);
+    lane.restart_round(true);
     assert_eq!(send(&mut lane).len(), 5);
-    lane.go_back(true);
+    lane.restart_round(true);
     assert_eq!(send(&mut lane).len(), 1);
     lane.heard(lane.round(), 0);
     lane.succeeded();
@@ -196,7 +196,7 @@ fn an_urgent_read_passes_the_others_and_delays_none_of_their_deadlines() {
     [10, 11].into_iter().for_each(|origin| lane.push_read(call(origin), after(0)));
     lane.push_urgent_read(Call { deadline_us: 200, ..call(12) }, after(0));
     assert_eq!(send_reads(&mut lane), [12, 10, 11]);
-    lane.go_back(true);
+    lane.restart_round(true);
     assert_eq!(lane.expire(100).not_executed.len(), 2);
     assert_eq!(send_reads(&mut lane), [12]);
 }

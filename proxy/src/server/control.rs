@@ -42,10 +42,10 @@ pub(super) async fn fetch_maps(shared: &Shared) {
         let address = &addresses[turn % addresses.len()];
         turn += 1;
         let error = fetch_from(address, shared).await;
-        let is_news = said.insert(address.clone(), error.to_string()) != Some(error.to_string());
-        if is_news && peer::is_refusal(&error) {
+        let is_changed = said.insert(address.clone(), error.to_string()) != Some(error.to_string());
+        if is_changed && peer::is_refusal(&error) {
             tracing::warn!(node = %address, %error, "this node refuses the proxy");
-        } else if is_news && shared.maps.borrow().is_none() {
+        } else if is_changed && shared.maps.borrow().is_none() {
             tracing::info!(node = %address, %error, "no cluster map yet");
         } else {
             tracing::debug!(node = %address, %error, "cannot fetch the cluster map from this node");

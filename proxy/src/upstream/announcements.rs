@@ -69,7 +69,7 @@ impl Upstream {
                 // Only a newer term counts, because a deposed leader may still announce its old one.
                 Some(term) if known.is_none_or(|(known, _)| known < term) => {
                     *known = Some((term, link));
-                    self.turn_to(p, link.node);
+                    self.switch_to(p, link.node);
                 }
                 // A worker can withdraw only its own claim.
                 None if known.is_some_and(|(_, by)| by == link) => *known = None,
@@ -79,7 +79,7 @@ impl Upstream {
     }
 
     /// Redirects a lane to a new leader at once, even if it is backing off or waiting for another node.
-    fn turn_to(&mut self, p: u16, node: usize) {
+    fn switch_to(&mut self, p: u16, node: usize) {
         if self.partitions[usize::from(p)].leader != Some(node) {
             self.fail(p, Next::Node(node));
         }

@@ -379,7 +379,7 @@ impl CommandSpec {
     ///
     /// # Errors
     /// The subcommand is unknown, or the number of arguments is wrong. The error is Redis's reply text.
-    pub fn judge<'a>(
+    pub fn validate<'a>(
         &'static self,
         mut args: impl ExactSizeIterator<Item = &'a [u8]>,
     ) -> Result<&'static Self, String> {

@@ -127,7 +127,7 @@ impl Session {
         start: usize,
         host: &dyn Host,
     ) -> Option<Next> {
-        let multi = self.multi.as_ref().filter(|multi| spec.command.is_script() && !multi.is_spoiled)?;
+        let multi = self.multi.as_ref().filter(|multi| spec.command.is_script() && !multi.is_aborted)?;
         let args = Args::new(&self.decoder, &self.input[start..], 0);
         classify_run(spec, args).executes()?;
         let job = self.prepare(spec, multi.slots(), args, host).err()?;

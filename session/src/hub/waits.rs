@@ -66,7 +66,7 @@ pub(super) struct Waits {
     /// Partitions whose leader term has ended or started, so that their wait entries must be registered again.
     moved: BTreeSet<u16>,
     /// Partitions that a waiter has found without a leader, with the time at which that was first noticed.
-    unled_us: BTreeMap<u16, u64>,
+    leaderless_since_us: BTreeMap<u16, u64>,
     /// Whether the process is about to end.
     is_stopping: bool,
     claims: claims::Claims,
@@ -79,7 +79,7 @@ impl Waits {
 
     pub(super) fn term_changed(&mut self, partition: u16) {
         self.moved.insert(partition);
-        self.unled_us.remove(&partition);
+        self.leaderless_since_us.remove(&partition);
     }
 
     /// Applies a leader's event for the wait entry `id`, and wakes its waiter if that still exists.
@@ -196,11 +196,12 @@ impl Hub {
         // Computes until when to wait for a leader's first answer about a key. A partition that has long had no leader
         // does not delay each new waiter again.
         let awaited_until_us = |entry: &WaitEntry| {
-            let unled_us = self.waits.unled_us.get(&entry.partition).copied().unwrap_or(u64::MAX);
+            let leaderless_since_us =
+                self.waits.leaderless_since_us.get(&entry.partition).copied().unwrap_or(u64::MAX);
             match waiter.wait.timeout {
                 _ if entry.is_known => 0,
                 Timeout::AtOnce => waiter.since_us + self.deadline_us,
-                _ => waiter.since_us.min(unled_us) + PATIENCE_US,
+                _ => waiter.since_us.min(leaderless_since_us) + PATIENCE_US,
             }
         };
         // Pops honour the order of the keys, so wait for an answer about each key before the chosen one. Streams are
@@ -253,7 +254,7 @@ impl Hub {
             // A node's port serves only what the node leads.
             let is_near = |link| self.home.is_none() || self.links.node(link) == self.home.as_ref();
             let Some((link, office)) = self.leader(partition).filter(|(link, _)| is_near(*link)) else {
-                self.waits.unled_us.entry(partition).or_insert(self.now_us);
+                self.waits.leaderless_since_us.entry(partition).or_insert(self.now_us);
                 continue;
             };
             // `waited_us` tells a new leader how long this waiter has already waited.

@@ -48,7 +48,7 @@ pub(crate) struct Transaction {
     /// Approximate memory use, in bytes.
     pub(crate) held_bytes: usize,
     /// Whether a command was rejected while queueing, so that EXEC will abort.
-    pub(crate) is_spoiled: bool,
+    pub(crate) is_aborted: bool,
     /// Whether some steps are answered by the session rather than the partition.
     pub(crate) is_mixed: bool,
     is_write: bool,
@@ -64,7 +64,7 @@ impl Transaction {
             database,
             shown: Vec::new(),
             held_bytes: 0,
-            is_spoiled: false,
+            is_aborted: false,
             is_mixed: false,
             is_write: false,
         }

@@ -440,8 +440,8 @@ impl<'a> Reconciler<'a> {
         let (map, _) = &view;
         let mut wanted = Wanted::of_map(map);
         if let Some(member) = wanted.nodes.get_mut(&id) {
-            member.client = node.told_client();
-            member.peer = node.told_peer();
+            member.client = node.advertised_client();
+            member.peer = node.advertised_peer();
         }
         // With fewer than three replicas, the meta group has no majority without this node. It must then accept the
         // change before the node stops.

@@ -189,7 +189,7 @@ impl PartitionMachine {
         Commands(commands)
             .find(|command| command.first_chunk().is_some_and(|n| is_script(u16::from_le_bytes(*n))))?;
         let slot = Commands(commands).filter_map(parse).find_map(|(_, command, args)| {
-            let spec = command.spec().judge(args.iter().copied()).ok()?;
+            let spec = command.spec().validate(args.iter().copied()).ok()?;
             spec.keys_among(args.len() + 1, |i| args[i - 1]).next().map(|key| slot_of(args[key - 1]).0)
         });
         let script_context =

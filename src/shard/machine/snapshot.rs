@@ -50,7 +50,7 @@ impl PartitionMachine {
     pub(super) fn encode_head(&self, purpose: Purpose, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.log_time_ms.to_le_bytes());
         if level::QUIET_LEAPS <= self.level {
-            out.extend_from_slice(&self.leapt_ms.to_le_bytes());
+            out.extend_from_slice(&self.clock_jumps_ms.to_le_bytes());
         }
         self.sessions.encode(self.level, purpose, out);
         if level::TRANSACTIONS <= self.level {
@@ -73,8 +73,8 @@ impl PartitionMachine {
         let mut r = Reader::new(head, "snapshot head");
         self.log_time_ms = r.u64()?;
         if level::QUIET_LEAPS <= self.level {
-            self.leapt_ms = r.u64()?;
-            if self.log_time_ms < self.leapt_ms {
+            self.clock_jumps_ms = r.u64()?;
+            if self.log_time_ms < self.clock_jumps_ms {
                 return Err(r.malformed());
             }
         }

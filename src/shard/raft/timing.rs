@@ -57,7 +57,7 @@ impl Raft {
         if !self.is_leader() {
             self.recently_active.clear();
         }
-        for _ in self.pass_quietly(ticks)..ticks {
+        for _ in self.skip_idle_ticks(ticks)..ticks {
             self.remember_active();
             // A tick could start a campaign, which must not happen until the snapshot is durable.
             if self.installing.is_some() {
@@ -81,7 +81,7 @@ impl Raft {
     }
 
     /// Skips, in one step, the next ticks in which only the crate's timer would advance. Returns how many it skipped.
-    fn pass_quietly(&mut self, ticks: u64) -> u64 {
+    fn skip_idle_ticks(&mut self, ticks: u64) -> u64 {
         let raft = &mut self.engine;
         if self.installing.is_some() {
             return 0;

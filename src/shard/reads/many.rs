@@ -41,7 +41,7 @@ impl Group {
             }
             _ => {
                 out.truncate(start);
-                self.take_back_lookups(lookups);
+                self.restore_lookup_counts(lookups);
                 PartRead::Declined
             }
         }

@@ -77,6 +77,6 @@ fn or_all(count: u64) -> usize {
 
 /// Validates the subcommand and its arity, and returns its full name, such as `xinfo|groups`.
 fn subcommand(command: Command, args: &[&[u8]]) -> Result<&'static str, CommandError> {
-    let spec = command.spec().judge(args.iter().copied());
+    let spec = command.spec().validate(args.iter().copied());
     spec.map(|spec| spec.name).map_err(|error| CommandError::Quoting(error.as_bytes().into()))
 }

@@ -135,7 +135,7 @@ impl Ours {
         let args: Vec<&[u8]> = words[1..].iter().map(|word| &word[..]).collect();
         let mut out = Vec::new();
         let mut reply = ReplyWriter::new(&mut out, self.protocol);
-        let judged = spec.judge(args.iter().copied());
+        let judged = spec.validate(args.iter().copied());
         let is_write = spec.is_write || spec.subcommands.iter().any(|spec| spec.is_write);
         if let (true, Err(error)) = (spec.subcommands.is_empty(), judged) {
             reply.error(&error);

@@ -24,7 +24,7 @@ const SHARED_REFCOUNT: i64 = i32::MAX as i64;
 /// `OBJECT FREQ key`, `OBJECT IDLETIME key`: this replica's access statistics. FREQ needs an LFU policy, and IDLETIME
 /// any other.
 pub(crate) fn object(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    let spec = match Command::Object.spec().judge(args.iter().copied()) {
+    let spec = match Command::Object.spec().validate(args.iter().copied()) {
         Ok(spec) => spec,
         Err(error) => {
             reply.error(&error);
@@ -85,7 +85,7 @@ fn encoding(record: Record<'_>) -> &'static str {
 
 /// `MEMORY USAGE key [SAMPLES count]`: the record's logical size in bytes, as counted against `maxmemory`.
 pub(crate) fn memory(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    if let Err(error) = Command::Memory.spec().judge(args.iter().copied()) {
+    if let Err(error) = Command::Memory.spec().validate(args.iter().copied()) {
         reply.error(&error);
         return Ok(());
     }

@@ -25,7 +25,7 @@ const DEFAULT_COUNT: usize = 100;
 /// XAUTOCLAIM's maximum COUNT, as in Redis.
 const COUNT_MAX: i64 = i64::MAX / 16;
 /// Pending entries that XAUTOCLAIM examines per unit of COUNT, as in Redis.
-const LOOKS_PER_COUNT: usize = 10;
+const EXAMINED_PER_COUNT: usize = 10;
 
 /// The options of a claim: which entries qualify, and their new delivery time and count.
 #[derive(Debug, Default)]
@@ -171,7 +171,7 @@ pub(super) fn xautoclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWri
     }
     let now_ms = store.usage.log_time_ms;
     let (stream, group) = find(store, key, name)?;
-    let looks = stream.groups.pending_from(&group, None, start).0.min(count * LOOKS_PER_COUNT);
+    let looks = stream.groups.pending_from(&group, None, start).0.min(count * EXAMINED_PER_COUNT);
     let cost = looks * CLAIM + looks.min(count) * entry_steps(stream);
     store.edit_streams_in_turns(&[key], &[name, consumer], reply, cost, async move |stream, call| {
         let mut visit = Visit::begin(stream, *call.args.first_chunk()?, now_ms)?;

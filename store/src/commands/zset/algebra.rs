@@ -204,7 +204,7 @@ impl<'a> Join<'a> {
             entries = self.unite(pace).await;
         } else {
             entries.reserve(self.sources.first().map_or(0, |(first, _)| first.len()));
-            self.each_common(pace, |member, score| entries.push(Entry::new(member, score))).await;
+            self.for_each_common(pace, |member, score| entries.push(Entry::new(member, score))).await;
         }
         let bytes = entries.len() * self.entry_bytes;
         (entries, bytes)
@@ -248,7 +248,7 @@ impl<'a> Join<'a> {
     }
 
     /// Calls `take` for each member of an intersection or difference, up to the limit. Returns their number.
-    async fn each_common(&self, pace: &mut Pace, mut take: impl FnMut(Element<'a>, f64)) -> usize {
+    async fn for_each_common(&self, pace: &mut Pace, mut take: impl FnMut(Element<'a>, f64)) -> usize {
         let [(first, weight), others @ ..] = &self.sources[..] else { return 0 };
         let Options { operation, aggregate, limit, .. } = self.options;
         let mut count = 0;
@@ -285,7 +285,7 @@ pub(crate) fn read(
     reader.walk(keys, options, reply, async move |inputs, call| {
         let join = Join::new(command, inputs, call.args)?;
         if command == Command::ZInterCard {
-            call.reply.integer(join.each_common(&mut call.pace, |_, _| {}).await as i64);
+            call.reply.integer(join.for_each_common(&mut call.pace, |_, _| {}).await as i64);
             return Ok(());
         }
         let (mut entries, bytes) = join.entries(&mut call.pace).await;
