@@ -385,7 +385,7 @@ impl Control {
             let own = known.is_some_and(|n| [0, self.store_id].contains(&n.store_id));
             anyhow::ensure!(
                 map.name == self.config.cluster.name,
-                "the data folder is of cluster '{}', the config file of cluster '{}'",
+                "the data folder belongs to cluster '{}', but the config file names cluster '{}'",
                 map.name,
                 self.config.cluster.name
             );

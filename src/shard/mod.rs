@@ -441,7 +441,7 @@ impl Group {
             Step::Change(membership::Change::AddLearner(_)) if is_busy => return Step::Wait,
             Step::Change(change) => match self.raft.change(change, epoch) {
                 Ok(index) => {
-                    tracing::debug!(group = %self.id, index, ?change, "the membership changes");
+                    tracing::debug!(group = %self.id, index, ?change, "applying a membership change");
                     if let membership::Change::Enter { add, remove } = change {
                         tracing::info!(group = %self.id, ?add, ?remove, "replacing a replica");
                     }

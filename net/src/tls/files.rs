@@ -267,17 +267,17 @@ fn warn_of_end(path: &Path, cert: &CertificateDer<'_>) -> Result<(), String> {
     match end_of(&cert, now) {
         Some(Invalid::From(since)) => {
             let days = since.saturating_sub(now.as_secs()) / DAY_S;
-            tracing::warn!(%path, days, "the TLS certificate is not valid yet: clients will refuse it for so many days");
+            tracing::warn!(%path, days, "the TLS certificate is not valid yet: clients will refuse it for the given number of days");
         }
         Some(Invalid::Until(end)) => {
             let days = now.as_secs().saturating_sub(end) / DAY_S;
-            tracing::warn!(%path, days, "the TLS certificate expired so many days ago: clients will refuse it; renew it");
+            tracing::warn!(%path, days, "the TLS certificate expired the given number of days ago: clients will refuse it; renew it");
         }
         None => {
             let soon = UnixTime::since_unix_epoch(Duration::from_secs(now.as_secs()) + ENDING);
             if let Some(Invalid::Until(end)) = end_of(&cert, soon) {
                 let days = end.saturating_sub(now.as_secs()) / DAY_S;
-                tracing::warn!(%path, days, "the TLS certificate expires in so many days: renew it");
+                tracing::warn!(%path, days, "the TLS certificate expires in the given number of days: renew it");
             }
         }
     }

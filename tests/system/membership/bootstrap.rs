@@ -79,7 +79,10 @@ fn what_cannot_be_right_is_one_clear_line() {
     let renamed = cluster.folder.0.join("renamed.toml");
     fs::write(&renamed, cluster.config_text().replace("\"test\"", "\"other\"")).expect("written");
     let lines = cluster.node_with(0, &renamed, &folder).refusal();
-    assert_eq!(lines, ["error: the data folder is of cluster 'test', the config file of cluster 'other'"]);
+    assert_eq!(
+        lines,
+        ["error: the data folder belongs to cluster 'test', but the config file names cluster 'other'"]
+    );
 
     // A data folder that cannot be created.
     let lines = cluster.node_with(0, &config, "/dev/null/data".as_ref()).refusal();

@@ -271,9 +271,9 @@ impl Host for Slice<'_, '_> {
         self.calls.logged_lines += 1;
         let text = text[..text.len().min(LOG_BYTES_MAX)].escape_ascii();
         match level {
-            LogLevel::Debug | LogLevel::Verbose => tracing::debug!(%text, "a script says"),
-            LogLevel::Notice => tracing::info!(%text, "a script says"),
-            LogLevel::Warning => tracing::warn!(%text, "a script says"),
+            LogLevel::Debug | LogLevel::Verbose => tracing::debug!(%text, "message from a script"),
+            LogLevel::Notice => tracing::info!(%text, "message from a script"),
+            LogLevel::Warning => tracing::warn!(%text, "message from a script"),
         }
     }
 }
