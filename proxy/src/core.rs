@@ -1,10 +1,10 @@
 //! The sans-I/O core of one proxy worker. Client bytes, frames and the time go in; bytes to send and requests to the
-//! shell come out.
+//! *shell* (`server.rs`, which owns the sockets) come out.
 //!
 //! ```text
-//!  client_data -> Session -> route -> Lane (exactly-once session) --turn--> link_output
+//!  client_data -> Session -> route -> Lane (numbers the writes) --turn--> take_link_output
 //!                    ^                  |
-//!  client_output <---+---- gather <-----+<------------------------- link_frame (Reply)
+//!  client_output <---+---- gather <-----+<------------------------- link_reply
 //! ```
 //!
 //! The core is deterministic: it reads no clock, and its only source of randomness is the seed.
@@ -51,7 +51,7 @@ struct Client {
     last_writes: LastWrites,
     /// The slots of the client's unanswered reads, in ticket order.
     reads: PendingReads,
-    /// Whether the client is blocked by a full lane.
+    /// Whether decoding waits for room in a full lane. This is unrelated to blocking commands such as BLPOP.
     is_blocked: bool,
     /// Whether the client's next command is a write that must wait for one of its earlier reads.
     is_held: bool,
@@ -656,6 +656,7 @@ impl Proxy {
         if reply.is_wrapped() {
             return self.publish_carried(id, ticket, &reply);
         }
+        // No client has the id `HUB_CLIENT`, so the reply to a pop for a blocked client goes to the hub here.
         let Some(client) = self.clients.get_mut(id) else { return self.answer_hub(id, ticket, &reply) };
         client.session.answer_with(ticket, reply);
         client.reads.remove(ticket);

@@ -6,12 +6,16 @@
 //!
 //! In the order in which a command passes them:
 //!
-//! - [`server`]: the threads, listeners and links. It is the only part that does I/O.
-//! - [`core`]: one worker's state, [`Proxy`]: its sessions, its hub, and everything below.
+//! - [`server`]: the threads, listeners and *links*, which are the connections to the nodes. It alone does I/O.
+//! - [`core`]: one worker's state, [`Proxy`]. A *worker* is one thread. It has a session for each of its clients, a
+//!   *hub* that serves their subscriptions and blocking commands, and everything below.
 //! - [`route`]: which partitions a command goes to.
 //! - `lane`: the requests for one partition, each executed exactly once, within the [`limits`].
 //! - `upstream`: which node a lane sends to, and what a node's reply means.
 //! - [`gather`]: joining the replies of a command that was split.
+//!
+//! The path continues on the node, in `WorkerCore::link_data` (`src/worker/core/links.rs` at the repository's root).
+//! The reply comes back through `Proxy::link_reply`.
 //!
 //! A node uses the lanes, through a [`forwarder`], for the commands that its own hub sends to other nodes.
 

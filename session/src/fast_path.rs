@@ -4,6 +4,8 @@
 //! may scan a run of such commands before it takes the first ([`Session::look_ahead`]), so that the processor can
 //! prefetch their records together. It then answers each one straight from the input buffer ([`Session::answer_fast`])
 //! or takes it as a [`ClientCommand`] ([`Session::take_fast`]), and finishes with [`Session::end_run`].
+//!
+//! Only a node's worker takes such runs. A proxy calls `Session::next`, which uses the same test, `classify_fast`.
 
 use crate::connection::{Connection, Silence};
 use crate::{Args, ClientCommand, Session, Slots, Ticket};

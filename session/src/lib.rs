@@ -6,11 +6,12 @@
 //!
 //! Three commands illustrate the paths through it:
 //!
-//! - HSET has one key and needs nothing but its partition, so it takes the fast path (`fast_path.rs`). Everything else
-//!   takes the general path, [`Session::next`], where `dispatch.rs` chooses a handler.
-//! - EVALSHA becomes a job (`commands/script.rs`) that gives the host one request after the other.
-//! - BLPOP is parsed in `commands/blocking.rs` and handed to the worker's [`hub`]. The hub waits at the key's leader, and
-//!   pops when the leader offers an element.
+//! - HSET has one key and needs nothing but its partition, so `Session::next` returns it to the host without the checks
+//!   of `dispatch.rs`. A node's worker can also take such commands in runs (`fast_path.rs`); a proxy does not.
+//! - EVALSHA is classified in `dispatch.rs`. If the worker knows that the partition has the script, and the command has
+//!   keys, it is returned like HSET. Otherwise a *job* (`commands/script.rs`) may give the host a series of requests.
+//! - BLPOP is classified there too, parsed in `commands/blocking.rs` and handed to the worker's [`hub`] instead of the
+//!   host. The hub waits at the key's leader, and pops when the leader reports an element (`hub/waits.rs`).
 //!
 //! One connection:
 //!

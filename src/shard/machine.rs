@@ -1,5 +1,8 @@
 //! The replicated state machine of one partition: its keys, sessions and scripts.
 //!
+//! A *session* here is the numbered series of writes from one lane of a proxy (`proxy/src/lane.rs`), not a client's
+//! connection. *Log time* is the time that the leader wrote into the entry.
+//!
 //! # Invariants
 //! - `apply` is a function of (state, index, entry) alone: no clock, no randomness, no memory pressure.
 //! - Log time never goes back, whatever an entry says.
@@ -47,7 +50,7 @@ const REPLY_KEPT_BYTES: usize = 1 << 10;
 /// turn.
 const SLICES_PER_TURN: usize = 64;
 
-/// The state machine of a shard group.
+/// The state machine of a partition's Raft group.
 #[derive(Debug)]
 pub struct PartitionMachine {
     store: Store,
@@ -330,7 +333,8 @@ impl PartitionMachine {
         }
     }
 
-    /// Applies one entry. `answer` receives each operation's position in the entry and its outcome.
+    /// Applies one entry to completion. `answer` receives each operation's position in the entry and its outcome. A
+    /// running replica calls `apply_in_turns` instead.
     ///
     /// # Errors
     /// The entry is malformed. All replicas hold the same bytes, so all of them stop. Nothing is executed, because the
@@ -551,6 +555,7 @@ impl PartitionMachine {
         self.execute_any(op, op_context, reply)
     }
 
+    /// Decodes a command and passes it to the store, or to the code for transactions or scripts.
     fn execute_any(&mut self, op: &Op<'_>, op_context: OpContext, reply: &mut Vec<u8>) -> Outcome {
         let OpContext { seed, steps, location } = op_context;
         let context = ApplyContext { log_time_ms: self.log_time_ms, seed };

@@ -1,9 +1,16 @@
 //! The worker without its sockets: its Raft groups, their shared log, and the buffers of its peers, links and clients.
 //!
-//! A worker runs many groups on one thread. If each group wrote and sent for itself, the cost of I/O would grow with the number of
-//! partitions. So inputs are only queued as they arrive ([`WorkerCore::link_data`], [`WorkerCore::client_data`],
-//! [`WorkerCore::peer_frame`]), and a *turn* then does the work of all groups together. The core opens no socket and starts no
-//! thread. It reaches files only through [`Disk`], and hands syncs and other slow work to the shell as [`Job`]s.
+//! A worker runs many groups on one thread. If each group wrote and sent for itself, the cost of I/O would grow with
+//! the number of partitions. So inputs are only queued as they arrive ([`WorkerCore::link_data`],
+//! [`WorkerCore::client_data`], [`WorkerCore::peer_frame`]), and a *turn* then does the work of all groups together.
+//! The core opens no socket and starts no thread. It reaches files only through [`Disk`], and hands syncs and other
+//! slow work to the *shell* (`shell.rs`, which owns the sockets and threads) as [`Job`]s.
+//!
+//! A *peer* is another node, a *link* is a proxy's connection, and a *client* is connected to the node's own port. A
+//! *hub* serves the subscribers, caches and blocked clients of one worker of a proxy or a node.
+//!
+//! A proxy's write enters in `core/links.rs`, and is queued at its group at once (`src/shard/writes.rs`).
+//! `core/rounds.rs` has it proposed and applied, and its reply leaves through `WorkerCore::link_output`.
 //!
 //! # The turn
 //! [`WorkerCore::turn`] has these steps:
@@ -13,7 +20,7 @@
 //!    before this turn applies anything, and those of one key are answered at once on the [fast path](crate::shard::fast_path).
 //! 3. **Resume long work**: a slice of log replay or of long commands, and one batch of expired keys.
 //! 4. **Run Raft rounds** for the groups that have work, a bounded number of times:
-//!    - *Propose* **one** log entry with all queued writes of a partition.
+//!    - *Propose* a partition's queued writes as **one** log entry, or as several if they exceed an entry's limits.
 //!    - *Send* a leader's messages, before its own disk has the entries (Ongaro's thesis, 10.2.1).
 //!    - *Apply* committed entries. The leader replies to the writes in them.
 //!    - *Append* the records of all groups to the log with **one** write.
@@ -21,7 +28,7 @@
 //!      meta group). Entries that waited only for this write, as all entries of a single replica do, are applied at once.
 //! 5. **Execute the reads that waited** for those rounds.
 //! 6. **Read the clock again**, and answer the executed reads that the lease still covers or that a ReadIndex round confirmed.
-//! 7. **Serve the hubs**: publications, cache probes and blocked clients.
+//! 7. **Serve the hubs** (`core/hubs.rs`): publications, cache probes and blocked clients.
 //! 8. **Do background work**: announcements, a step of a snapshot, and the recovery of a quarantined group.
 //!
 //! The shell then sends one buffer to each peer, link and client.

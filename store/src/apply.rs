@@ -1,4 +1,5 @@
-//! The entry points for commands: `apply` for committed log entries, and `read_begin_in` for reads outside the log.
+//! The entry points for commands: `apply_begin` and its variants for committed log entries, and `read_begin_in` for
+//! reads outside the log. `commands/mod.rs` chooses the function for each command.
 
 use ringfort_resp::{Command, ReplyWriter};
 

@@ -255,6 +255,7 @@ fn take_frames(worker: &Worker, link: &LinkShell, bytes: &[u8]) -> io::Result<us
                 core.link_part(link.wanted.link, &part, now_us).map_err(invalid)?;
             }
             Kind::Leads => core.link_leads(link.wanted.link, frame.body, now_us).map_err(invalid)?,
+            // `Note` frames carry all events for the hub, such as the offer of an element to a blocked client.
             Kind::Note => core.link_hub_event(link.wanted.link, frame.body, now_us).map_err(invalid)?,
             Kind::Tally => core.link_worker_stats(link.wanted.link, frame.body).map_err(invalid)?,
             Kind::Working => core.link_working(link.wanted.link, frame.body, now_us).map_err(invalid)?,

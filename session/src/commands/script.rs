@@ -1,8 +1,11 @@
 //! EVAL, EVALSHA, FCALL and SCRIPT in a session.
 //!
-//! A script that declares its keys, and whose partition has its body, is sent like any command. Everything else becomes
-//! a [`Job`]: a series of requests under one ticket. The session decodes nothing meanwhile, so that no pipelined
-//! command overtakes a script.
+//! A script that declares its keys, and whose partition is known to have its body, is sent like any command. So is one
+//! without keys that cannot call a command. Everything else becomes a [`Job`]: a series of requests under one ticket.
+//! The session decodes nothing meanwhile, so that no pipelined command overtakes a script. FCALL with keys is the
+//! exception, because its job is a single request.
+//!
+//! On the node, `src/shard/machine/script.rs` runs the script.
 
 mod job;
 

@@ -7,6 +7,9 @@
 //!                      +---- nil: Pass ---+
 //! ```
 //!
+//! `Enter` and `Pass` are requests to the leader, which handles them in `src/worker/hubs/blocking.rs`. An *offer* is
+//! the leader's message that a key has an element, and `Pass` gives an offer back.
+//!
 //! An offer is only a hint. The [claim](claims) that follows is an ordinary command, and a waiter waits for one claim
 //! at a time. It therefore gets one element, once, even if offers are lost or repeated.
 //!
@@ -253,6 +256,7 @@ impl Hub {
             let (partition, id) = (entry.partition, *number << POSITION_BITS | i as u64);
             // A node's port serves only what the node leads.
             let is_near = |link| self.home.is_none() || self.links.node(link) == self.home.as_ref();
+            // `office` identifies the leader's term. A worker that does not lead in that term drops the request.
             let Some((link, office)) = self.leader(partition).filter(|(link, _)| is_near(*link)) else {
                 self.waits.leaderless_since_us.entry(partition).or_insert(self.now_us);
                 continue;

@@ -74,6 +74,7 @@ impl<D: Disk> WorkerCore<D> {
                     self.take_credit(link)?;
                     self.queue_many(link, &ReadMany::decode(frame.body)?);
                 }
+                // `Watch` frames carry all requests of a hub, such as waiting for BLPOP. They are unrelated to WATCH.
                 Kind::Watch => self.take_hub_request(HubRoute::Link(link), frame.body)?,
                 Kind::PartTaken => self.ports.part_taken(link),
                 Kind::RestUnwanted => {
@@ -160,6 +161,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
+    /// Queues a write at its group, or refuses it. The path continues in `Group::write` (`src/shard/writes.rs`).
     pub(super) fn submit_write(&mut self, id: GroupId, kind: OpKind, submission: Submission<'_>) {
         let level = self.view.map().map_or(0, |map| map.feature_level);
         // Operations of the meta group are not client commands.
