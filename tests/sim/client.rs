@@ -357,7 +357,7 @@ pub(crate) fn classify_reply(reply: &Value) -> Result<Outcome, String> {
             // This must never happen: a proxy does not resend a write whose reply it has, and its session executes in
             // order without gaps.
             () if error.contains("no longer kept") => Err(format!(
-                "exactly once (design 6): a write's reply was forgotten before its client had it: {error:?}"
+                "exactly once: a write's reply was forgotten before its client had it: {error:?}"
             )),
             () if error.contains("outcome unknown") => Ok(Outcome::Unknown),
             () if error.starts_with("ERR value is not an integer") => Ok(Outcome::Done(Answer::NotInteger)),
