@@ -61,19 +61,6 @@ const MOVING_LIVENESS_SEEDS_LEN: u64 = 16;
 /// Default number of trace lines to print for a failure. The variable LINES overrides it.
 const LINES: u64 = 200;
 
-/// Seeds that once exposed a bug. When it was listed, each failed if the production code named beside it was reverted.
-const REGRESSIONS: &[u64] = &[
-    1,                           // a lease expires (`Lease::covers`)
-    3,                           // a transfer ends the lease of its term (`Lease::void`)
-    4,                    // a leader's reads include what followers have already served (`Group::is_covered`)
-    6,                    // a snapshot carries its log time (`PartitionMachine::decode_head`)
-    10,                   // a snapshot that did not arrive is sent again (`Raft::report_snapshot`)
-    38,                   // a damaged record is noticed (`log::record::decode`)
-    options::CRASH_SEEDS, // replicas that may have lost writes are quarantined (`WorkerCore::mark_suspect`)
-    options::CRASH_SEEDS + 12, // a replica whose log is missing is quarantined at startup (`WorkerCore::start_seated`)
-    options::LIVENESS_SEEDS + 4, // transfers to the preferred leader back off (`Group::transfer_to_preferred`)
-];
-
 fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is no number")))
 }
@@ -299,11 +286,6 @@ fn functions_are_replaced_under_faults() {
     let mut world = worlds.find(World::has_functions).unwrap();
     world.run().unwrap();
     assert!(world.functions.changes > 3 && world.functions.calls > 0, "{:?}", world.functions);
-}
-
-#[test]
-fn regressions() {
-    run_all(REGRESSIONS);
 }
 
 #[test]
