@@ -111,7 +111,12 @@ const SUMS: &[OfGroups] = &[
         g.leader.is_none().into()
     }),
     ("ringfort_keys", Kind::Gauge, "Keys of the partitions that this node leads.", |g| led(g, g.keys)),
-    ("ringfort_expiring_keys", Kind::Gauge, "Those of them that expire.", |g| led(g, g.expires)),
+    (
+        "ringfort_expiring_keys",
+        Kind::Gauge,
+        "Keys with an expiry in the partitions that this node leads.",
+        |g| led(g, g.expires),
+    ),
     ("ringfort_data_bytes", Kind::Gauge, "Logical bytes of the partitions that this node leads.", |g| {
         led(g, g.bytes)
     }),

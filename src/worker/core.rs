@@ -10,7 +10,7 @@
 //! *hub* serves the subscribers, caches and blocked clients of one worker of a proxy or a node.
 //!
 //! A proxy's write enters in `core/links.rs`, and is queued at its group at once (`src/shard/writes.rs`).
-//! `core/rounds.rs` has it proposed and applied, and its reply leaves through `WorkerCore::link_output`.
+//! `core/rounds.rs` proposes and applies it, and its reply leaves through `WorkerCore::link_output`.
 //!
 //! # The turn
 //! [`WorkerCore::turn`] has these steps:
@@ -28,8 +28,10 @@
 //!      meta group). Entries that waited only for this write, as all entries of a single replica do, are applied at once.
 //! 5. **Execute the reads that waited** for those rounds.
 //! 6. **Read the clock again**, and answer the executed reads that the lease still covers or that a ReadIndex round confirmed.
-//! 7. **Serve the hubs** (`core/hubs.rs`): publications, cache probes and blocked clients.
-//! 8. **Do background work**: announcements, a step of a snapshot, and the recovery of a quarantined group.
+//! 7. **Serve the hubs** (`core/hubs.rs`): publications, blocked clients, and the probes by which a hub checks that its
+//!    clients' caches have missed no invalidation.
+//! 8. **Do background work**: announce the partitions that this worker leads, build a piece of a snapshot, and restart a
+//!    group whose replicas are quarantined because they may have lost writes.
 //!
 //! The shell then sends one buffer to each peer, link and client.
 
