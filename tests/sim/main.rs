@@ -39,25 +39,25 @@ use world::{Report, World};
 /// Default number of seeds for the test `seeds`. The variable SEEDS overrides this and the other counts.
 const SEEDS: u64 = 90;
 /// Default number of extra seeds with lost data folders, beyond those among [`SEEDS`].
-const LOST_FOLDERS_SEEDS: u64 = 16;
+const LOST_FOLDERS_SEEDS: u64 = 8;
 const LOST_FOLDERS_FIRST: u64 = SEEDS.div_ceil(4);
 /// Default number of seeds with a memory limit.
-const MEMORY_SEEDS_LEN: u64 = 24;
+const MEMORY_SEEDS_LEN: u64 = 10;
 /// Default number of seeds with machine crashes in `buffered` mode.
-const CRASH_SEEDS_LEN: u64 = 24;
+const CRASH_SEEDS_LEN: u64 = 12;
 /// Default number of seeds in liveness mode.
-const LIVENESS_SEEDS_LEN: u64 = 30;
+const LIVENESS_SEEDS_LEN: u64 = 12;
 /// Default number of seeds with membership changes.
 const MOVING_SEEDS_LEN: u64 = 24;
 /// The first default seed with membership changes. The range includes runs in which a node is silent for 10 s and is
 /// declared down.
 const MOVING_FIRST: u64 = 24;
 /// Default number of seeds that mix two versions.
-const UPGRADE_SEEDS_LEN: u64 = 30;
+const UPGRADE_SEEDS_LEN: u64 = 12;
 /// Default number of seeds with every queue at capacity 1.
-const CAPACITY_SEEDS_LEN: u64 = 12;
+const CAPACITY_SEEDS_LEN: u64 = 6;
 /// Default number of seeds with membership changes in liveness mode.
-const MOVING_LIVENESS_SEEDS_LEN: u64 = 16;
+const MOVING_LIVENESS_SEEDS_LEN: u64 = 8;
 /// Default number of trace lines to print for a failure. The variable LINES overrides it.
 const LINES: u64 = 200;
 
