@@ -296,7 +296,8 @@ impl Data {
         let elements = self.elements.entry(args[1].clone()).or_default();
         match (fault, args[0].as_slice()) {
             (Fault::Refuses, _) if is_hit => return Answer::Reply(b"-TRYAGAIN later\r\n".to_vec()),
-            (Fault::LosesSadd, b"SADD") if is_hit => {
+            // Few commands are SADDs, and a second SADD of the member hides the loss, so this fault must strike more often.
+            (Fault::LosesSadd, b"SADD") if self.count.is_multiple_of(ONE_OF / 10) => {
                 let is_new = !elements.contains_key(&args[2]);
                 return Answer::Reply(format!(":{}\r\n", u8::from(is_new)).into_bytes());
             }
