@@ -438,6 +438,7 @@ impl Proxy {
     }
 
     /// Handles the reply to a lane's request. For a large reply, `pieces` replaces the payload and is not copied.
+    #[inline(always)]
     fn handle_reply(&mut self, link: LinkId, reply: &Reply<'_>, pieces: Option<&[Bytes]>, now_us: u64) {
         self.set_now(now_us);
         let (p, outcome) = self.upstream.handle_reply(link, reply);

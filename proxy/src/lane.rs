@@ -255,6 +255,7 @@ impl<O> Lane<O> {
     }
 
     /// Queues a read.
+    #[inline(always)]
     pub(crate) fn push_read(&mut self, call: Call<O>, ReadOrder { after, connection }: ReadOrder) {
         self.queued_bytes += call.body.len();
         self.last_read += 1;
@@ -353,6 +354,7 @@ impl<O> Lane<O> {
     /// Returns the next request, and records it as sent at `now_us`.
     ///
     /// `has_room` receives the size of a command in bytes, and returns whether the link has credit for it.
+    #[inline(always)]
     pub(crate) fn next_request(
         &mut self,
         now_us: u64,

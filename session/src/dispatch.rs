@@ -226,6 +226,7 @@ fn classify_slot_query(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Ho
     }
 }
 
+#[inline]
 pub(crate) fn slots_of(spec: &CommandSpec, args: Args<'_>) -> Slots {
     let mut keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| slot_of(args.get(i)));
     let Some(first) = keys.next() else { return Slots::None };

@@ -104,6 +104,16 @@ struct Stopped {
 }
 
 impl Turns {
+    /// Whether the operation at `position` lacks memory for a script or room for its reply. Records which of the two.
+    #[cold]
+    fn must_wait(&mut self, position: usize, kind: OpKind, body: &[u8]) -> bool {
+        let is_congested = self.congested.binary_search(&position).is_ok();
+        let lacks_room = is_congested && kind == OpKind::Command && may_return_data(body);
+        self.waits_to_start_script = !self.may_start_script && may_run_script(body);
+        self.waits_for_link = lacks_room.then_some(position);
+        self.waits_to_start_script || lacks_room
+    }
+
     /// Position in its entry of the operation that has started and needs further slices.
     pub(super) fn running_position(&self) -> Option<usize> {
         self.stopped.as_ref().filter(|stopped| stopped.running.is_some()).map(|stopped| stopped.position - 1)
@@ -410,19 +420,15 @@ impl PartitionMachine {
         let (steps, mut reply) = (turns.steps, std::mem::take(&mut self.reply));
         let mut ops = entry.ops().map_while(Result::ok);
         ops.by_ref().take(first).for_each(drop);
+        let may_wait = !turns.may_start_script || !turns.congested.is_empty();
         for position in first.. {
             let from_here = ops.clone();
             let Some(op) = ops.next() else { break };
             // Pause between operations if resources or the budget have run out. This affects only when the rest is
             // applied, not its result, so replicas may pause at different places.
-            let lacks_memory = !turns.may_start_script && may_run_script(op.body);
-            let lacks_room = !turns.congested.is_empty()
-                && turns.congested.binary_search(&position).is_ok()
-                && op.kind == OpKind::Command
-                && may_return_data(op.body);
-            if lacks_memory || lacks_room || steps < turns.spent / SLICES_PER_TURN {
-                turns.waits_to_start_script = lacks_memory;
-                turns.waits_for_link = lacks_room.then_some(position);
+            if may_wait && turns.must_wait(position, op.kind, op.body)
+                || steps < turns.spent / SLICES_PER_TURN
+            {
                 turns.stopped = Some(Stopped { position, seed, running: None });
                 return Ok(());
             }

@@ -311,6 +311,7 @@ impl Store {
     }
 
     /// Computes the location of a key; `None` if its slot belongs to another partition.
+    #[inline]
     pub fn key_location<'a>(&self, name: impl Into<Name<'a>>) -> Option<KeyLocation> {
         let name = name.into();
         self.key_location_in(slot_of(name.key).0, name)

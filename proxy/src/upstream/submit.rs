@@ -30,6 +30,7 @@ impl<'a> Sender<'a> {
 impl Upstream {
     /// Routes a client's command and queues it. Returns a partition whose lane is now full, if any; the caller should
     /// then [block](Self::block) the client.
+    #[inline]
     pub(crate) fn submit(
         &mut self,
         client: u64,

@@ -49,7 +49,7 @@ impl Store {
 
     /// Applies a SET without options; the caller writes the OK. Returns `false`, and changes nothing, if the key or
     /// value is too long.
-    #[inline]
+    #[inline(always)]
     pub fn set_at(
         &mut self,
         KeyLocation(place): KeyLocation,
