@@ -43,7 +43,7 @@ pub enum Job<D: Disk> {
         /// The state being restored.
         restore: Restore,
         /// `Some` if the state was restored as the bytes arrived. `None` if it must still be read from the file.
-        permit: Option<RestorePermit>,
+        place: Option<RestorePermit>,
     },
     /// Drop a value off the worker's thread, because freeing many keys takes long.
     Free(Box<dyn std::fmt::Debug + Send>),
@@ -84,7 +84,7 @@ impl<D: Disk> Job<D> {
                 let header = job.header().clone();
                 JobDone::Snapshot(group, header, job.run())
             }
-            Self::Received { job, message, group, restore, permit } => {
+            Self::Received { job, message, group, restore, place: permit } => {
                 let header = job.header().clone();
                 let from_file = |restore: Restore| restore.run(job.open()?);
                 let restored = if permit.is_some() { restore.finish() } else { from_file(restore) };

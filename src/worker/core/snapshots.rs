@@ -299,7 +299,7 @@ impl<D: Disk> WorkerCore<D> {
         };
         // Reserve the group, so that no other snapshot is accepted while this one is synced.
         self.snapshots.received.insert(group, None);
-        self.jobs.extend(whole.map(|job| Job::Received { job, message, group, restore, permit }));
+        self.jobs.extend(whole.map(|job| Job::Received { job, message, group, restore, place: permit }));
         Ok(Some(id))
     }
 
