@@ -576,6 +576,19 @@ proptest! {
 }
 
 #[test]
+fn spop_picks_the_same_members_while_a_snapshot_is_written() {
+    let members: String = (0..100).map(|n| format!(" m{n}")).collect();
+    let [mut plain, mut writing] = [Session::new(), Session::new()];
+    plain.run(&format!("SADD s{members}"));
+    writing.run(&format!("SADD s{members}"));
+    writing.store.snapshot_begin_at(3);
+    for command in ["SPOP s", "SPOP s 10", "SPOP s"] {
+        assert_eq!(writing.run(command), plain.run(command));
+    }
+    plain.script("SCARD s -> :88");
+}
+
+#[test]
 fn a_large_collection_is_written_and_freed_in_bounded_steps() {
     let mut session = Session::new();
     let place = session.store.place(b"s").unwrap();
