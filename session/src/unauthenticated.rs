@@ -16,8 +16,8 @@ const UNAUTHENTICATED_BULK_BYTES_MAX: usize = 16 << 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Allowance {
     Unauthenticated,
-    /// The same total size with any number of arguments. Used for inline commands, and while it is unknown whether
-    /// there is a password.
+    /// The total size allowed to an unauthenticated client, with any number of arguments. Used for inline commands, and
+    /// while it is unknown whether there is a password.
     AnyShape,
     Full,
 }

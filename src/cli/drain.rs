@@ -34,7 +34,7 @@ pub(super) struct Args {
 
 /// Let a drained node lead again.
 ///
-/// Its leaderships return one at a time. Each transfer pauses its partition for a few milliseconds.
+/// The node's leaderships return one at a time. Each transfer pauses its partition for a few milliseconds.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:

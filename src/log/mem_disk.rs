@@ -1,6 +1,6 @@
 //! An in-memory [`Disk`] for tests and the simulator, with seeded crashes and injected failures.
 //!
-//! Its model is harsher than common file systems, and as harsh as POSIX allows:
+//! The simulated disk is harsher than common file systems, and as harsh as POSIX allows:
 //! - After a machine crash, only a prefix of the unsynced data survives. The end of that prefix may be garbled, and
 //!   sectors in it may read as zeros, since blocks reach the disk in any order.
 //! - Each unsynced creation, rename or removal survives a machine crash or not, independently of the others.

@@ -85,9 +85,9 @@ pub(super) enum Item {
     FlushRequest { worker: u16, client: u64 },
     /// The sender has run a turn with the client's commands. Every reply that it could give at once is in this batch.
     FlushAck { client: u64 },
-    /// Its bytes are encoded requests from the hub of `worker`.
+    /// The item's bytes are encoded requests from the hub of `worker`.
     HubRequests { worker: u16 },
-    /// Its bytes are encoded events from `worker` for the receiver's hub.
+    /// The item's bytes are encoded events from `worker` for the receiver's hub.
     HubEvents { worker: u16 },
     /// The hub of `worker` has consumed `bytes` of the receiver's events.
     HubEventsTaken { worker: u16, bytes: usize },

@@ -110,8 +110,8 @@ impl Connection {
 impl Session {
     /// Handles the revocation of a connection that an outdated map admitted.
     ///
-    /// Its next command gets NOAUTH. That would not stop data that a client receives without sending a command, so such
-    /// a connection is closed, as Redis does when a user loses access to a channel.
+    /// The client's next command gets NOAUTH. A client that receives data without sending commands would never notice,
+    /// so its connection is closed, as Redis does when a user loses access to a channel.
     #[cold]
     pub(crate) fn handle_revocation(&mut self) {
         // An awaited command may be a blocking pop or a pending subscription. CONFIG SET is neither, and its client

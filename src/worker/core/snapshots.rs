@@ -102,7 +102,7 @@ pub(super) struct Snapshots<D: Disk> {
     building: Option<Building<D>>,
     /// The buffer for the next snapshot. Touching fresh memory would cost a turn more than reading the state into it.
     spare_piece: Vec<u8>,
-    /// Its clones are the permits of the incoming snapshots that are restored as their bytes arrive.
+    /// The source of restore permits: each incoming snapshot that is restored as its bytes arrive holds a clone.
     restoring: RestorePermit,
     /// By group, a received snapshot that Raft has neither installed nor rejected. `None` while it is being synced.
     received: BTreeMap<u16, Option<Received>>,

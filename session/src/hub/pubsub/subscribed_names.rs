@@ -13,7 +13,7 @@ pub(in crate::hub) const EVERYWHERE: u16 = u16::MAX;
 pub(in crate::hub) struct SubscribedName {
     pub(in crate::hub) topic: Topic,
     pub(in crate::hub) name: Arc<[u8]>,
-    /// Its partition, or [`EVERYWHERE`].
+    /// The partition at which the name is subscribed, or [`EVERYWHERE`].
     pub(in crate::hub) place: u16,
     /// The serial at which the name was first subscribed to.
     pub(in crate::hub) serial: u64,
