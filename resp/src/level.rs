@@ -19,7 +19,7 @@
 //! | 4 | 0.2.0 | lists and sorted sets, SORT, DUMP and RESTORE ([`LISTS`]) |
 //! | 5 | 0.2.0 | MULTI, EXEC and WATCH; SELECT, MOVE, SWAPDB and COPY to another database; ports of workers in the map ([`TRANSACTIONS`]) |
 //! | 6 | 0.2.0 | scripts and functions; blocking commands, pub/sub and tracking; streams, bitmaps, HyperLogLog, geo, expiring fields ([`SCRIPTS`]) |
-//! | 7 | 0.3.0 | kept replies are bounded in bytes; scripts are charged for the work that they do ([`BOUNDS`]) |
+//! | 7 | 0.3.0 | kept replies are bounded in bytes; scripts are charged for the work that they do; memory budgets of nodes; databases 16 to 31; snapshots in ranges; exact WATCH; one partition for PUBLISH ([`BOUNDS`]) |
 //!
 //! To change replicated behaviour, add a row and a constant, and raise [`NEWEST`]. The changed code must check the
 //! level that it is given, and keep the old behaviour for lower levels.
@@ -51,7 +51,7 @@ pub const TRANSACTIONS: u16 = 5;
 pub const SCRIPTS: u16 = 6;
 
 /// From this level on, the replies that a partition keeps are bounded in bytes, and scripts are charged for the work
-/// that they do.
+/// that they do. The table in the [module's documentation](self) lists what else the level adds.
 pub const BOUNDS: u16 = 7;
 
 /// The newest level that this version knows.
@@ -59,10 +59,16 @@ pub const NEWEST: u16 = BOUNDS;
 
 /// The draft number of [`NEWEST`]. Raise it with every change of `apply` or of a format at that level. Set it to 0 to declare
 /// the level final; nothing else has to change.
-pub const DRAFT: u8 = 1;
+pub const DRAFT: u8 = 2;
 
 /// The newest level that will not change any more.
 pub const NEWEST_FINAL: u16 = if DRAFT == 0 { NEWEST } else { NEWEST - 1 };
+
+/// The number of databases at `level`. The unsharded databases, 16 to 31, come with [`BOUNDS`].
+#[inline]
+pub const fn databases(level: u16) -> u8 {
+    if level < BOUNDS { 16 } else { 32 }
+}
 
 /// Returns this build's draft number for `level`, or 0 if the level is final.
 #[inline]

@@ -13,7 +13,10 @@ pub mod slot;
 pub use placement::{NodeSpec, PlaceError, Placement, Seats, minimum_moves, place, shares};
 pub use plan::{Move, Plan, plan};
 pub use ring::{HashRing, WEIGHT_MAX};
-pub use slot::{PartitionCount, PartitionCountError, PartitionId, SLOTS, Slot, slot_of};
+pub use slot::{
+    PartitionCount, PartitionCountError, PartitionId, SLOTS, Slot, UNSHARDED_DATABASES, slot_in, slot_of,
+    unsharded_slot,
+};
 
 /// A node's name from the config file. Names are never reused.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]

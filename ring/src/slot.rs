@@ -1,5 +1,7 @@
 //! Maps a key to its hash slot, and a slot to its partition.
 
+use core::ops::Range;
+
 /// Number of slots, as in Redis Cluster.
 pub const SLOTS: u16 = 16384;
 
@@ -131,6 +133,28 @@ pub fn slot_of(key: &[u8]) -> Slot {
     Slot(crc16(hash_tag(key).unwrap_or(key)) % SLOTS)
 }
 
+/// The databases that each live in one slot. The keys of all lower databases are spread over the slots.
+pub const UNSHARDED_DATABASES: Range<u8> = 16..32;
+
+/// The slot that holds all keys of an unsharded database; `None` for any other database.
+///
+/// The slots are 1024 apart, so they lie in different partitions however many there are. The second term moves them
+/// within their 1024 slots, so that they also spread evenly over two or four workers.
+#[inline]
+pub const fn unsharded_slot(database: u8) -> Option<Slot> {
+    if database < UNSHARDED_DATABASES.start || UNSHARDED_DATABASES.end <= database {
+        return None;
+    }
+    let i = (database - UNSHARDED_DATABASES.start) as u16;
+    Some(Slot(1024 * i + 341 * (i % 4)))
+}
+
+/// The slot of a key in a database. Hash tags mean nothing in an unsharded database.
+#[inline]
+pub fn slot_in(database: u8, key: &[u8]) -> Slot {
+    unsharded_slot(database).unwrap_or_else(|| slot_of(key))
+}
+
 /// Maximum length of a key that [`hash_tag`] first checks with [`has_byte`], because `memchr` takes longer to start up.
 const SHORT_KEY_BYTES: usize = 64;
 
@@ -236,6 +260,26 @@ mod tests {
     fn slots_equal_those_of_redis() {
         for (key, slot) in KEYSLOTS {
             assert_eq!(slot_of(key), Slot(*slot), "key {:?}", key.escape_ascii().to_string());
+        }
+    }
+
+    #[test]
+    fn an_unsharded_database_has_one_slot_for_all_keys() {
+        assert_eq!(slot_in(15, b"a"), slot_of(b"a"));
+        assert_eq!([slot_in(16, b"a"), slot_in(16, b"{t}b")], [Slot(0); 2]);
+        assert_eq!([slot_in(17, b"a"), slot_in(31, b"a")], [Slot(1365), Slot(16383)]);
+    }
+
+    #[test]
+    fn unsharded_databases_spread_over_partitions_and_workers() {
+        for count in [16, 32, 64, 128, 256, 512, 1024] {
+            let partitions = PartitionCount::new(count).expect("a power of two from 16 to 1024");
+            let used: Vec<u16> =
+                UNSHARDED_DATABASES.map(|database| partitions.of(slot_in(database, b"")).0).collect();
+            assert!(used.is_sorted_by(|a, b| a < b), "{count}: {used:?}");
+            for worker in 0..4 {
+                assert_eq!(used.iter().filter(|partition| *partition % 4 == worker).count(), 4, "{count}");
+            }
         }
     }
 

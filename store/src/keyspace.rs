@@ -24,7 +24,7 @@ pub(crate) use reader::Reader;
 use core::{cell::Cell, ops::RangeInclusive};
 
 use ringfort_resp::level;
-use ringfort_ring::{SLOTS, slot_of};
+use ringfort_ring::{SLOTS, slot_in};
 
 use crate::{
     ExpiredKey, KEY_BYTES_MAX, MemoryLimit, VALUE_BYTES_MAX,
@@ -314,7 +314,7 @@ impl Store {
     #[inline]
     pub fn key_location<'a>(&self, name: impl Into<Name<'a>>) -> Option<KeyLocation> {
         let name = name.into();
-        self.key_location_in(slot_of(name.key).0, name)
+        self.key_location_in(slot_in(name.database, name.key).0, name)
     }
 
     /// Like [`Store::key_location`], for a key whose slot is already known.
@@ -783,6 +783,7 @@ impl KeyPlace {
 #[cfg(test)]
 mod tests {
     use ringfort_resp::Command;
+    use ringfort_ring::slot_of;
 
     use super::*;
     use crate::commands::testing::{START_MS, Session};

@@ -65,8 +65,8 @@ const KEPT_FIELD_VALUE_BYTES: usize = 4096;
 /// Maximum size of the header that precedes the key in a body.
 const HEAD_BYTES_MAX: usize = 1 + 2 + 8;
 
-/// Number of databases, 0 to 15, as in Redis's default configuration.
-pub const DATABASES: u8 = 16;
+/// The number of databases at the newest feature level: Redis's default of 16, and the 16 unsharded ones.
+pub const DATABASES: u8 = ringfort_resp::level::databases(ringfort_resp::level::NEWEST);
 
 /// A key together with its database, which identifies a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -9,7 +9,8 @@
 //! | 22 | .. | operations |
 //!
 //! Operation: [`OpKind`] and, in the upper four bits, the database (1), session (8), seq (8), acked (8), length of the body (4),
-//! body. Databases other than 0 come with [`crate::level::COLLECTIONS`].
+//! body. Databases other than 0 come with [`crate::level::COLLECTIONS`]. `Expire` and `Evict` have no use for `acked`,
+//! so from [`crate::level::BOUNDS`] on its lowest bit is the fifth bit of their database.
 //! The body of `Command` is a [`crate::request::CommandBody`]; of `Expire`: expiry in ms (8), then the key; of `Limit`:
 //! see `MemoryLimit::encode` of the store; of `Evict`: version of the record (8), then the key.
 
@@ -42,7 +43,7 @@ pub enum OpKind {
 pub struct Op<'a> {
     /// The kind of operation.
     pub kind: OpKind,
-    /// The database of the key that is expired or evicted, below 16. A command carries its own.
+    /// The database of the key that is expired or evicted. A command carries its own.
     pub database: u8,
     /// The session id; 0 for none.
     pub session: u64,
@@ -102,11 +103,11 @@ impl EntryBuilder {
             self.bytes.resize(ENTRY_HEADER_BYTES, 0);
         }
         let mut head = [0u8; OP_HEADER_BYTES];
-        debug_assert!(op.database < 16, "a database has four bits");
+        debug_assert!(op.database < crate::request::DATABASES, "a database has five bits");
         head[0] = op.kind as u8 | op.database << 4;
         head[1..9].copy_from_slice(&op.session.to_le_bytes());
         head[9..17].copy_from_slice(&op.seq.to_le_bytes());
-        head[17..25].copy_from_slice(&op.acked.to_le_bytes());
+        head[17..25].copy_from_slice(&(op.acked | u64::from(op.database >> 4)).to_le_bytes());
         head[25..29].copy_from_slice(&(body_bytes as u32).to_le_bytes());
         self.bytes.extend_from_slice(&head);
         let end = self.bytes.len() + body_bytes;
@@ -249,7 +250,11 @@ fn read_op<'a>(bytes: &mut &'a [u8]) -> Option<Op<'a>> {
     let word = |at: usize| head[at..].first_chunk().copied().map(u64::from_le_bytes);
     let (body, rest) = rest.split_at_checked(u32::from_le_bytes(*head.last_chunk()?) as usize)?;
     *bytes = rest;
-    Some(Op { kind, database: head[0] >> 4, session: word(1)?, seq: word(9)?, acked: word(17)?, body })
+    let (database, acked) = match kind {
+        OpKind::Expire | OpKind::Evict => (head[0] >> 4 | (head[17] & 1) << 4, 0),
+        _ => (head[0] >> 4, word(17)?),
+    };
+    Some(Op { kind, database, session: word(1)?, seq: word(9)?, acked, body })
 }
 
 #[cfg(test)]
@@ -298,6 +303,9 @@ mod tests {
         let ops = [
             Op { kind: OpKind::OpenSession, database: 0, session: 0, seq: 0, acked: 0, body: b"" },
             Op { kind: OpKind::Command, database: 0, session: 7, seq: 2, acked: 1, body: b"body" },
+            Op { kind: OpKind::Expire, database: 16, session: 0, seq: 0, acked: 0, body: b"12345678key" },
+            Op { kind: OpKind::Evict, database: 31, session: 0, seq: 0, acked: 0, body: b"12345678key" },
+            Op { kind: OpKind::Evict, database: 15, session: 0, seq: 0, acked: 0, body: b"12345678key" },
         ];
         let mut builder = EntryBuilder::default();
         for op in &ops {

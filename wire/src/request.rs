@@ -286,8 +286,8 @@ const NO_TOUCH: u8 = 0x80;
 const DATABASE_SHIFT: u8 = 2;
 const DATABASE_BITS: u8 = (DATABASES - 1) << DATABASE_SHIFT;
 
-/// The number of databases.
-pub const DATABASES: u8 = 16;
+/// The number of databases at the newest feature level; see [`level::databases`](crate::level::databases).
+pub const DATABASES: u8 = crate::level::databases(crate::level::NEWEST);
 
 impl<'a> CommandBody<'a> {
     /// Appends a command with its arguments (the name not included).

@@ -305,7 +305,7 @@ impl Restorer {
     /// The place for a restored key. Fails if the key belongs to another slot or is a duplicate.
     fn place_of_new(&self, slot: u16, name: Name<'_>) -> Result<KeyPlace, RestoreError> {
         let invalid = RestoreError::Record(slot);
-        if ringfort_ring::slot_of(name.key).0 != slot {
+        if ringfort_ring::slot_in(name.database, name.key).0 != slot {
             return Err(invalid);
         }
         let place = self.store.locate(name).map_err(|_| invalid.clone())?;
