@@ -42,6 +42,12 @@ const REPLIES_TOO_LARGE: &str =
     "ERR the transaction was executed, but its replies are too large; ask for less at once";
 
 impl PartitionMachine {
+    /// Applies a `Track` with its body. Returns the steps that it spent.
+    pub(super) fn apply_track(&mut self, _body: &[u8]) -> usize {
+        self.track();
+        0
+    }
+
     /// Applies a `Track`.
     pub(super) fn track(&mut self) {
         if level::TRANSACTIONS <= self.level {

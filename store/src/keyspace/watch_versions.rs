@@ -12,7 +12,10 @@
 //! | 8 | 16 × 24 | the [`DatabaseReset`] of each database |
 //! | 392 | n × 10 | cell number (2) and log index (8) of each cell that is set, ordered by cell |
 
-use crate::{DATABASES, Name, Store};
+use crate::{Name, Store};
+
+/// Databases in the table's encoding, which is older than databases 16 to 31.
+const DATABASES: u8 = 16;
 
 /// Cells per partition. With 100 other keys changed between WATCH and EXEC, one EXEC in 400 fails needlessly.
 const CELLS_LEN: usize = 4096;
@@ -139,7 +142,7 @@ impl WatchVersions {
 
     /// Records that a flush or swap removed all keys of a database. `has_keys`: a swap brought in other keys.
     pub(crate) fn record_reset(&mut self, database: u8, has_keys: bool, index: u64) {
-        let reset = &mut self.resets[usize::from(database)];
+        let Some(reset) = self.resets.get_mut(usize::from(database)) else { return };
         let swapped_in = if has_keys { index } else { reset.swapped_in };
         *reset = DatabaseReset { removed: index, swapped_in, swapped_in_and_removed: reset.swapped_in };
     }
