@@ -452,7 +452,7 @@ impl PartitionMachine {
                         turns.spent += self.store.take_spent();
                     }
                 }
-                OpKind::Track => self.track(),
+                OpKind::Track => turns.spent += self.apply_track(op.body),
                 OpKind::Limit => {
                     if let Some(limit) = MemoryLimit::decode(op.body) {
                         self.store.set_limit(limit);
