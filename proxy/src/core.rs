@@ -49,7 +49,7 @@ struct Client {
     /// The client's latest write in each partition, which its reads must see. Cleared when all its commands are
     /// answered.
     last_writes: LastWrites,
-    /// The slots of the client's unanswered reads, in ticket order.
+    /// The keys of the client's unanswered reads, in ticket order.
     reads: PendingReads,
     /// Whether decoding waits for room in a full lane. This is unrelated to blocking commands such as BLPOP.
     is_blocked: bool,
@@ -600,6 +600,7 @@ impl Proxy {
             } else if client.reads.conflicts_with(&command) {
                 // A read may be retried, and would then see this later write. Hold the write until the read is
                 // answered.
+                client.reads.refine(&command);
                 client.session.put_back();
                 client.is_held = true;
                 break;

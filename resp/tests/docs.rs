@@ -124,7 +124,10 @@ const PARTLY: &[(&str, &str)] = &[
     ("script|debug", "only NO: there is no debugger"),
     ("script|kill", "kills only read-only scripts; others stop when their budget runs out"),
     ("script|load", "up to 1 MiB each and 8 MiB in all; not inside MULTI"),
-    ("select", "databases 0 to 15 through a proxy; a node's port has database 0 only"),
+    (
+        "select",
+        "databases 0 to 31 through a proxy, of which 16 to 31 are [unsharded](databases.md); a node's port has database 0 only",
+    ),
     ("setbit", "offsets below 2^28"),
     ("sinter", "keys of one slot"),
     ("sintercard", "keys of one slot"),
@@ -220,6 +223,7 @@ A test generates it from the command table (`resp/tests/docs.rs`), which also an
 
 A node's port behaves like Redis Cluster: it answers CROSSSLOT if a command's keys are in several slots, and MOVED if another node leads them.
 A proxy accepts DEL, EXISTS, MGET, MSET, TOUCH and UNLINK with any keys.
+In [databases 16 to 31](databases.md) all keys share one slot, so the notes about slots and partitions do not apply there, except to FLUSHALL.
 
 A command that stores or removes a million members (SUNIONSTORE, SPOP, LREM) takes about a second.
 Its own partition waits meanwhile, and the others keep serving.
@@ -299,6 +303,7 @@ fn page() -> String {
         if !redis.values().flatten().any(|name| *name == spec.name) {
             let from = match spec.name {
                 "delifeq" => "Valkey 9".to_owned(),
+                "client|order" => "[Ringfort](databases.md#the-order-of-a-pipeline)".to_owned(),
                 name if name.starts_with("ringfort") => "Ringfort".to_owned(),
                 _ => format!("Redis {}", first_version(spec)),
             };

@@ -15,6 +15,7 @@ use ringfort_resp::{CommandSpec, Protocol, ReplyWriter, Value, reply, write_comm
 /// Commands and subcommands that redis-server 7.0.15 does not have, besides RINGFORT.
 const OWN: &[&str] = &[
     "client|no-touch",
+    "client|order",
     "client|setinfo",
     "cluster|myshardid",
     "delifeq",

@@ -14,7 +14,8 @@ pub struct Ticket(pub(crate) u64);
 pub enum Slots {
     /// The command has no keys (DBSIZE, FLUSHALL, KEYS).
     None,
-    /// All keys are in this slot. For SCAN, it is the slot of the cursor.
+    /// All keys are in this slot. For SCAN, it is the slot of the cursor. In an unsharded database, it is the slot of
+    /// the database, also for commands without keys.
     One(Slot),
     /// The keys are in several slots (only in [`Mode::Proxy`](crate::Mode::Proxy) and for [`Scope::Split`](ringfort_resp::Scope::Split)).
     Many,

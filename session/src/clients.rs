@@ -97,6 +97,8 @@ struct Limits {
     idle_s: AtomicI64,
     /// `maxclients`; 0: not set.
     clients: AtomicI64,
+    /// Whether `pipeline-order` is `connection`.
+    keeps_connection_order: AtomicBool,
 }
 
 /// Two samples of the time in µs and the command count. `later` becomes `earlier` once it is [`RATE_US`] old.
@@ -195,6 +197,7 @@ impl Clients {
                 slow_log: AtomicI64::new(128),
                 idle_s: AtomicI64::new(0),
                 clients: AtomicI64::new(0),
+                keeps_connection_order: AtomicBool::new(false),
             },
         })
     }
@@ -211,7 +214,8 @@ impl Clients {
     /// Adopts the settings of a newer map.
     pub fn follow(&self, map: &ClusterMap) {
         self.follow_access(map);
-        let Limits { slow_us, slow_log, idle_s, clients } = &self.limits;
+        let Limits { slow_us, slow_log, idle_s, clients, keeps_connection_order } = &self.limits;
+        keeps_connection_order.store(map.setting(settings::PIPELINE_ORDER) == "connection", Relaxed);
         slow_us.store(map.setting_integer(settings::SLOWLOG_LOG_SLOWER_THAN), Relaxed);
         slow_log.store(map.setting_integer(settings::SLOWLOG_MAX_LEN), Relaxed);
         idle_s.store(map.setting_integer(settings::TIMEOUT), Relaxed);
@@ -393,6 +397,12 @@ impl Clients {
     pub(crate) fn unpause(&self) {
         self.pause.end();
         self.workers.iter().for_each(Worker::wake);
+    }
+
+    /// Whether the setting `pipeline-order` is `connection`.
+    #[inline]
+    pub(crate) fn keeps_connection_order(&self) -> bool {
+        self.limits.keeps_connection_order.load(Relaxed)
     }
 
     /// Whether any connection has sent MONITOR.

@@ -2,12 +2,14 @@
 
 use crate::clients::{Address, ConnectionPermit, Held, Record, SlowEntry, WorkerClients};
 use crate::commands::{auth, cluster, command, config, info, latency, monitor, server, slow_log};
+use crate::order::Order;
 use crate::replies::CommandInfo;
 use crate::replies::recent_args::{self, RecentArgs};
 use crate::{Args, Host, RingfortQuery};
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::commands::{self, write_help, wrong_arity_error};
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, Scope};
+use ringfort_ring::{UNSHARDED_DATABASES, unsharded_slot};
 use ringfort_wire::level;
 use ringfort_wire::request::DATABASES;
 use std::sync::Arc;
@@ -15,6 +17,9 @@ use std::sync::Arc;
 const HELLO_BEFORE_AUTH: &str = "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO \
                                  <proto> AUTH <user> <pass> option can be used to authenticate the client and select \
                                  the RESP protocol version at the same time";
+
+/// The error for an unsharded database below its feature level.
+pub(crate) const NO_UNSHARDED_DATABASES: &str = "ERR DB index is out of range: the feature level of the cluster has no databases 16 to 31; run `ringfort upgrade`";
 
 /// Which replies CLIENT REPLY drops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +40,10 @@ pub(crate) struct Connection {
     pub(crate) record: Arc<Record>,
     protocol: Protocol,
     pub(crate) database: u8,
+    /// Whether `database` is unsharded and no command has yet found it at the cluster's feature level. SELECT cannot
+    /// check that before the first cluster map.
+    pub(crate) is_database_unchecked: bool,
+    pub(crate) order: Order,
     is_readonly: bool,
     /// Whether the client connected over TLS, so that it is redirected to TLS addresses.
     pub(crate) is_tls: bool,
@@ -63,6 +72,8 @@ impl Connection {
             permit,
             protocol: Protocol::Resp2,
             database: 0,
+            is_database_unchecked: false,
+            order: Order::default(),
             is_readonly: false,
             is_tls: false,
             is_monitor: false,
@@ -305,6 +316,7 @@ impl Connection {
             | Command::WaitAof => {
                 return server::execute(spec, args, host, self.clients.wall_us(), out);
             }
+            Command::Client if spec.name == "client|order" => return self.client_order(args, host, out),
             Command::Client => return self.client(spec, args, out),
             Command::Command => return command::execute(spec, args, out),
             Command::Function => return crate::commands::function::execute(spec, args, host, out),
@@ -324,6 +336,7 @@ impl Connection {
         self.set_protocol(Protocol::Resp2);
         self.set_name(String::new());
         self.select(0);
+        self.order = Order::default();
         self.set_readonly(false);
         self.stop_tracking();
         self.record.admission.clear();
@@ -340,6 +353,7 @@ impl Connection {
 
     fn select(&mut self, database: u8) {
         self.database = database;
+        self.is_database_unchecked = unsharded_slot(database).is_some();
         self.record.database.store(database, Relaxed);
     }
 
@@ -422,11 +436,18 @@ pub(crate) fn database_of(arg: &[u8], host: &dyn Host) -> Result<u8, &'static st
         .map_err(|_| "ERR value is out of range, value must between -2147483648 and 2147483647")?;
     match (u8::try_from(number), host.map()) {
         (Ok(0), _) => Ok(0),
+        (Ok(database), _) if host.my_node().is_some() && UNSHARDED_DATABASES.contains(&database) => Err(
+            "ERR SELECT is not allowed in cluster mode: databases 16 to 31 ignore the slots of their keys, so only a \
+             proxy has them",
+        ),
         _ if host.my_node().is_some() => Err("ERR SELECT is not allowed in cluster mode"),
         (Ok(DATABASES..) | Err(_), _) => Err("ERR DB index is out of range"),
         // Accept while there is no map: after a refusal, ioredis would continue in database 0. If the feature level
-        // turns out too low, the nodes refuse its commands.
+        // turns out too low, its commands are refused.
         (Ok(database), None) => Ok(database),
+        (Ok(database), Some(map)) if level::databases(map.feature_level) <= database => {
+            Err(NO_UNSHARDED_DATABASES)
+        }
         (Ok(database), Some(map)) if level::TRANSACTIONS <= map.feature_level => Ok(database),
         _ => Err(
             "ERR DB index is out of range: the feature level of the cluster has only 0; run `ringfort upgrade`",

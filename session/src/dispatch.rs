@@ -3,15 +3,15 @@
 //! Nothing is executed here. `Session::dispatch_classified` acts on the resulting [`Dispatch`].
 
 use crate::commands::{cluster, config, function, info, script, transfer};
-use crate::connection::{Connection, integer};
+use crate::connection::{Connection, NO_UNSHARDED_DATABASES, integer};
 use crate::session::NO_MAP;
 use crate::{Args, Host, Mode, Slots};
 use ringfort_resp::commands::unknown_command_error;
 use ringfort_resp::{Command, CommandSpec, ScanArgs, Scope};
-use ringfort_ring::{SLOTS, Slot, slot_of};
-use ringfort_wire::MetaWrite;
-use ringfort_wire::request::DATABASES;
+use ringfort_ring::{SLOTS, Slot, UNSHARDED_DATABASES, slot_of, unsharded_slot};
+use ringfort_wire::{MetaWrite, level};
 
+/// The error of a node's own port for keys in several slots, as in Redis Cluster.
 pub(crate) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
 
 /// The slot that a SCAN is sent to when its cursor is past the last slot.
@@ -100,6 +100,16 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
     if matches!(spec.command, Command::Multi | Command::Exec | Command::Discard | Command::Unwatch) {
         return Dispatch::Transaction(spec);
     }
+    // A node of a lower level cannot decode a command in such a database, so none may be sent, not even that of INFO.
+    if connection.is_database_unchecked
+        && let Some(map) = host.map()
+    {
+        if connection.database < level::databases(map.feature_level) {
+            connection.is_database_unchecked = false;
+        } else if spec.scope != Scope::Connection || spec.command == Command::Info {
+            return Dispatch::Error(Some(spec), NO_UNSHARDED_DATABASES.to_owned());
+        }
+    }
     if spec.scope == Scope::Connection {
         if spec.command == Command::Cluster && connection.clients.all().advertised().refuses_cluster {
             return Dispatch::Fails(spec, "ERR This instance has cluster support disabled".to_owned());
@@ -120,8 +130,8 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
     if spec.command.is_script() {
         return script::classify_run(spec, args);
     }
-    // SCAN has no key: its cursor names the slot at which it continues.
-    if spec.scope == Scope::Cursor {
+    // SCAN has no key. In a sharded database, its cursor names the slot at which it continues.
+    if spec.scope == Scope::Cursor && unsharded_slot(args.database).is_none() {
         return match ScanArgs::parse(&args.rest().collect::<Vec<_>>()) {
             Ok(scan) => Dispatch::Host(spec, Slots::One(scan.cursor.map_or(LAST_SLOT, |at| Slot(at.slot())))),
             Err(error) => Dispatch::Error(Some(spec), error.to_string()),
@@ -158,7 +168,8 @@ fn copy_database(args: Args<'_>) -> Option<i64> {
         // As in Redis, a zero byte ends an option.
         let option = option.split(|byte| *byte == 0).next()?;
         if option.eq_ignore_ascii_case(b"db") {
-            database = integer(options.next()?).filter(|number| (0..DATABASES.into()).contains(number))?;
+            let sharded = 0..UNSHARDED_DATABASES.start.into();
+            database = integer(options.next()?).filter(|number| sharded.contains(number))?;
         } else if !option.eq_ignore_ascii_case(b"replace") {
             return None;
         }
@@ -213,6 +224,11 @@ fn classify_connection_command(
 /// Classifies CLUSTER COUNTKEYSINSLOT or GETKEYSINSLOT. As in Redis Cluster, a node reports any slot that it does not
 /// serve as empty.
 fn classify_slot_query(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
+    if unsharded_slot(args.database).is_some() {
+        let error =
+            format!("ERR database {} keeps all its keys in one slot; use DBSIZE or SCAN", args.database);
+        return Dispatch::Error(Some(spec), error);
+    }
     let slot = match cluster::slot_of_query(spec, args) {
         Ok(slot) => slot,
         Err(error) => return Dispatch::Error(Some(spec), error),
@@ -226,8 +242,18 @@ fn classify_slot_query(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Ho
     }
 }
 
+/// Whether a command concerns only the selected database, unlike FLUSHALL and SWAPDB.
+pub(crate) fn is_of_one_database(spec: &CommandSpec) -> bool {
+    spec.scope != Scope::AllPartitions
+        || matches!(spec.command, Command::Keys | Command::DbSize | Command::RandomKey | Command::FlushDb)
+}
+
+/// The slots that a command goes to. In an unsharded database that is the database's slot, even without keys.
 #[inline]
 pub(crate) fn slots_of(spec: &CommandSpec, args: Args<'_>) -> Slots {
+    if let Some(slot) = unsharded_slot(args.database) {
+        return if is_of_one_database(spec) { Slots::One(slot) } else { Slots::None };
+    }
     let mut keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| slot_of(args.get(i)));
     let Some(first) = keys.next() else { return Slots::None };
     if keys.all(|slot| slot == first) { Slots::One(first) } else { Slots::Many }

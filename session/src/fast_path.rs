@@ -12,7 +12,7 @@ use crate::{Args, ClientCommand, Session, Slots, Ticket};
 use core::ops::Range;
 use ringfort_resp::decode::split_whole;
 use ringfort_resp::{Command, CommandSpec, Keys, ReplyWriter, Scope};
-use ringfort_ring::{Slot, slot_of};
+use ringfort_ring::{Slot, slot_in};
 
 const FIRST_ARGUMENT: Keys = Keys { first: 1, last: 1, step: 1, count: 0 };
 
@@ -41,6 +41,8 @@ impl Connection {
             && self.is_authenticated()
             && self.silence == Silence::No
             && !self.is_monitor
+            && !self.is_database_unchecked
+            && !self.checks_order()
             && !self.is_tracking()
             && !self.is_in_subscriber_mode()
             && !all.is_monitored()
@@ -56,7 +58,7 @@ impl Connection {
             (b"SET" | b"set", 3..) => Command::Set.spec(),
             (name, _) => self.look_up(name).filter(|spec| has_one_key(spec, args))?,
         };
-        Some((spec, slot_of(args.get(1))))
+        Some((spec, slot_in(args.database, args.get(1))))
     }
 }
 
@@ -108,7 +110,8 @@ impl Session {
             // The run ends at the first command that is incomplete or does not qualify; the general path handles that
             // one.
             let Some(end) = split_whole(&self.input, start, ranges) else { break };
-            let args = Args { buf: &self.input, ranges: &ranges[first..], database: 0 };
+            let args =
+                Args { buf: &self.input, ranges: &ranges[first..], database: self.connection.database };
             let Some((spec, slot)) = self.connection.classify_fast(args) else { break };
             found(FastCommand { spec, slot, args: first..ranges.len(), end }, args.get(1));
             start = end;

@@ -18,6 +18,7 @@
 //! - `session`, `dispatch`, `fast_path`, `replies`: decoding, choosing a handler, and ordering the replies.
 //! - `connection`, `commands`: the connection's settings, and the commands that are not simply sent to a partition.
 //! - `multi`: MULTI, EXEC and WATCH.
+//! - `order`, `pending_reads`: which commands of a pipeline wait for earlier ones.
 //!
 //! One worker:
 //!
@@ -40,6 +41,7 @@ pub mod clients;
 mod commands;
 mod compat;
 mod connection;
+mod cross_slot;
 pub mod data_stats;
 mod dispatch;
 mod fast_path;
@@ -51,6 +53,7 @@ pub mod meta_requests;
 pub mod metrics;
 mod multi;
 pub mod open_files;
+mod order;
 mod pending_reads;
 pub mod protected_mode;
 pub mod random;

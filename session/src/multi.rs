@@ -9,7 +9,8 @@ pub(crate) mod watched;
 
 use crate::commands::script::Request;
 use crate::commands::{monitor, pubsub};
-use crate::dispatch::Dispatch;
+use crate::cross_slot::{self, Cure};
+use crate::dispatch::{Dispatch, slots_of};
 use crate::replies::recent_args;
 use crate::session::{Due, Pending};
 use crate::{Answer, Args, ClientCommand, Host, Session, Slots, Ticket, connection};
@@ -41,7 +42,7 @@ impl Session {
             (Command::Discard, false) => b"-ERR DISCARD without MULTI\r\n",
             (Command::Multi, true) => b"-ERR MULTI calls can not be nested\r\n",
             (Command::Multi, false) => {
-                self.multi = Some(Box::new(Transaction::new(self.connection.database)));
+                self.multi = Some(Box::new(Transaction::new(self.connection.database, Cure::of(host))));
                 self.record_queued();
                 OK
             }
@@ -116,18 +117,25 @@ impl Session {
             _ if matches!(spec.command, Command::SlotCount | Command::SlotKeys) => {
                 Err(NOT_ALLOWED.to_owned())
             }
-            _ if spec.scope == Scope::Connection => {
-                // The commands queued after SELECT are encoded with the new database. The connection itself switches
-                // only at EXEC.
-                if spec.command == Command::Select {
-                    multi.database = connection::database_of(args.get(1), host).unwrap_or(multi.database);
+            // The commands queued after SELECT are encoded with the new database. The connection itself switches only
+            // at EXEC.
+            _ if spec.command == Command::Select => match connection::database_of(args.get(1), host) {
+                Ok(database) => {
+                    multi.database = database;
+                    multi.push_own(spec, Step::Connection(whole.into()), whole.len())
                 }
+                // The refusal stands even if the feature level rises before EXEC, because the commands that follow are
+                // encoded with the old database.
+                Err(error) => multi.push_own(spec, Step::Failure(error.into()), error.len()),
+            },
+            _ if spec.scope == Scope::Connection => {
                 multi.push_own(spec, Step::Connection(whole.into()), whole.len())
             }
-            _ if matches!(spec.scope, Scope::AllPartitions | Scope::Cursor) => Err(format!(
-                "CROSSSLOT {} is about all slots, and a transaction about one; send it outside of MULTI",
-                spec.name.to_ascii_uppercase()
-            )),
+            _ if matches!(spec.scope, Scope::AllPartitions | Scope::Cursor)
+                && slots_of(spec, args) == Slots::None =>
+            {
+                Err(cross_slot::of_all_slots(spec, Cure::of(host)))
+            }
             Dispatch::Host(_, slots) if spec.command.is_function_call() => {
                 multi.push(spec, slots, protocol, Request::call(spec, slots, args, host).args())
             }

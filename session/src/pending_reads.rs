@@ -1,67 +1,135 @@
 //! Keeps a client's writes from overtaking its own reads.
 
 use crate::{ClientCommand, Slots, Ticket};
-use ringfort_resp::Scope;
-use ringfort_ring::{Slot, slot_of};
+use ringfort_resp::{Command, Scope};
+use ringfort_ring::{Slot, slot_of, unsharded_slot};
 use std::collections::VecDeque;
+use std::hash::{DefaultHasher, Hasher as _};
 
-/// The slots touched by one client's unanswered reads.
+/// The keys touched by one client's unanswered reads.
 ///
-/// A pipeline must behave as if its commands ran one after the other. The partition ensures that a read sees earlier
-/// writes. This type ensures that it does not see a later write of the same client: that write waits until the reads of
-/// its slots are answered. Commands on other slots overtake freely.
+/// A pipeline must behave as if its commands on one key ran one after the other. The partition ensures that a read sees
+/// earlier writes. This type ensures that it does not see a later write of the same client: that write waits until the
+/// reads of its keys are answered. Commands on other keys overtake freely.
+///
+/// At first only slots are compared, which costs nothing and is exact enough for keys without a hash tag. For a client
+/// whose keys share a slot, [`PendingReads::refine`] turns on the comparison of keys.
 #[derive(Debug, Default)]
-pub struct PendingReads(VecDeque<(Ticket, u16)>);
+pub struct PendingReads {
+    /// In ticket order.
+    reads: VecDeque<(Ticket, Access)>,
+    compares_keys: bool,
+}
+
+/// A key, a slot or all slots that a command may touch.
+#[derive(Debug, Clone, Copy)]
+struct Access {
+    /// A slot, or [`ALL_SLOTS`].
+    slot: u16,
+    /// The hash of a key, or [`ALL_KEYS`].
+    key: u32,
+}
 
 /// Stands for every slot (DBSIZE), or for a range that is not tracked exactly (SCAN).
 const ALL_SLOTS: u16 = u16::MAX;
+/// Stands for every key of a slot. A key that happens to have this hash only causes needless waits.
+const ALL_KEYS: u32 = 0;
+/// Most keys of a command that are compared one by one. A command with more counts as touching its whole slot, which
+/// bounds the work of a comparison.
+const COMPARED_KEYS_MAX: usize = 16;
+
+impl Access {
+    fn overlaps(self, other: Self) -> bool {
+        let is_same_key = || self.key == other.key || self.key == ALL_KEYS || other.key == ALL_KEYS;
+        self.slot == ALL_SLOTS || other.slot == ALL_SLOTS || self.slot == other.slot && is_same_key()
+    }
+}
 
 impl PendingReads {
     /// Records a read that was handed to the host.
     pub fn add(&mut self, command: &ClientCommand<'_>) {
-        each_slot(command, |slot| self.0.push_back((command.ticket, slot)));
+        each_access(command, self.compares_keys, |access| self.reads.push_back((command.ticket, access)));
     }
 
     /// Forgets an answered command. Does nothing if the ticket is not a recorded read.
     pub fn remove(&mut self, ticket: Ticket) {
+        let reads = &mut self.reads;
         // Replies mostly arrive in request order, so try the front first.
-        if self.0.front().is_none_or(|(first, _)| ticket <= *first) {
-            while self.0.front().is_some_and(|(t, _)| *t == ticket) {
-                self.0.pop_front();
+        if reads.front().is_none_or(|(first, _)| ticket <= *first) {
+            while reads.front().is_some_and(|(t, _)| *t == ticket) {
+                reads.pop_front();
             }
             return;
         }
-        let start = self.0.partition_point(|(t, _)| *t < ticket);
-        let count = self.0.range(start..).take_while(|(t, _)| *t == ticket).count();
-        self.0.drain(start..start + count);
+        let start = reads.partition_point(|(t, _)| *t < ticket);
+        let count = reads.range(start..).take_while(|(t, _)| *t == ticket).count();
+        reads.drain(start..start + count);
     }
 
     /// Whether an unanswered read touches `slot`.
     #[inline]
     pub fn has(&self, slot: Slot) -> bool {
-        self.0.iter().any(|(_, s)| *s == slot.0 || *s == ALL_SLOTS)
+        self.reads.iter().any(|(_, read)| read.slot == slot.0 || read.slot == ALL_SLOTS)
     }
 
     /// Whether `write` has to wait: put it back into its session until the next command is answered.
     pub fn conflicts_with(&self, write: &ClientCommand<'_>) -> bool {
         let mut is_conflict = false;
-        if !self.0.is_empty() {
-            each_slot(write, |slot| {
-                is_conflict |= slot == ALL_SLOTS || self.has(Slot(slot));
+        if !self.reads.is_empty() {
+            each_access(write, self.compares_keys, |access| {
+                is_conflict = is_conflict
+                    || match access {
+                        Access { slot, key: ALL_KEYS } if slot != ALL_SLOTS => self.has(Slot(slot)),
+                        _ => self.reads.iter().any(|(_, read)| read.overlaps(access)),
+                    };
             });
         }
         is_conflict
     }
+
+    /// Compares keys instead of slots from now on, if `write`, which has to wait, is in an unsharded database or has a
+    /// hash tag. The next write of such a client is likely to share the slot of a read, but not its key.
+    #[cold]
+    pub fn refine(&mut self, write: &ClientCommand<'_>) {
+        let mut keys = write.spec.keys_among(write.args.len(), |i| write.args.get(i));
+        self.compares_keys |= unsharded_slot(write.database()).is_some()
+            || keys.next().is_some_and(|i| write.args.get(i).contains(&b'{'));
+    }
 }
 
-fn each_slot(command: &ClientCommand<'_>, mut visit: impl FnMut(u16)) {
+#[inline]
+fn each_access(command: &ClientCommand<'_>, compares_keys: bool, mut visit: impl FnMut(Access)) {
+    let whole = |slot| Access { slot, key: ALL_KEYS };
     match command.slots {
-        Slots::None => visit(ALL_SLOTS),
-        Slots::One(_) if command.spec.scope == Scope::Cursor => visit(ALL_SLOTS),
-        Slots::One(slot) => visit(slot.0),
+        Slots::None => visit(whole(ALL_SLOTS)),
+        Slots::One(_)
+            if command.spec.scope == Scope::Cursor && unsharded_slot(command.database()).is_none() =>
+        {
+            visit(whole(ALL_SLOTS));
+        }
+        Slots::One(slot) if compares_keys => each_key(command, slot, &mut visit),
+        Slots::One(slot) => visit(whole(slot.0)),
         Slots::Many => {
             let keys = command.spec.keys_among(command.args.len(), |i| command.args.get(i));
-            keys.for_each(|key| visit(slot_of(command.args.get(key)).0));
+            keys.for_each(|key| visit(whole(slot_of(command.args.get(key)).0)));
         }
+    }
+}
+
+/// Visits the keys of a command in `slot`, or the whole slot if the command may touch keys that it does not name.
+#[inline(never)]
+fn each_key(command: &ClientCommand<'_>, slot: Slot, visit: &mut dyn FnMut(Access)) {
+    let ClientCommand { spec, args, .. } = command;
+    let keys = || spec.keys_among(args.len(), |i| args.get(i));
+    let has_unnamed_keys =
+        spec.command.is_script() || matches!(spec.command, Command::Exec | Command::Sort | Command::SortRo);
+    if has_unnamed_keys || !(1..=COMPARED_KEYS_MAX).contains(&keys().take(COMPARED_KEYS_MAX + 1).count()) {
+        return visit(Access { slot: slot.0, key: ALL_KEYS });
+    }
+    for i in keys() {
+        // The database is left out of the hash, because MOVE and COPY touch a key in two of them.
+        let mut hasher = DefaultHasher::new();
+        hasher.write(args.get(i));
+        visit(Access { slot: slot.0, key: hasher.finish() as u32 });
     }
 }

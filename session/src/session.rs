@@ -13,6 +13,7 @@
 use crate::clients::{Address, ConnectionPermit, HELD_STEP, Held, WorkerClients};
 use crate::commands::{auth, info, monitor, pubsub, script, tracking};
 use crate::connection::Connection;
+use crate::cross_slot::{self, Cure};
 use crate::dispatch::{CROSSSLOT, Dispatch, classify};
 use crate::multi::transaction::{TRANSACTION_BYTES_MAX, Transaction};
 use crate::multi::watched::Watched;
@@ -24,7 +25,7 @@ use crate::unauthenticated::Allowance;
 use crate::{Answer, Args, ClientCommand, ProcessInfo, Slots, Ticket};
 use crate::{hub_ops, multi};
 use ringfort_resp::{Command, CommandDecoder, CommandSpec, Protocol, ReplyWriter, Status};
-use ringfort_ring::{NodeId, PartitionId};
+use ringfort_ring::{NodeId, PartitionId, slot_in};
 use ringfort_wire::{ClusterMap, MetaWrite, level};
 use std::collections::BTreeMap;
 
@@ -440,6 +441,8 @@ impl Session {
         self.connection.asked(spec);
         self.is_silent = false;
         let Some(multi) = &mut self.multi else { return Some(Next::Decoded(spec, Slots::One(slot))) };
+        // A queued SELECT has changed the transaction's database, but not yet the connection's.
+        let slot = if multi.database == args.database { slot } else { slot_in(multi.database, args.get(1)) };
         let queued = multi.push(spec, Slots::One(slot), self.connection.protocol(), args);
         self.answer_queued(spec, queued);
         None
@@ -448,17 +451,18 @@ impl Session {
     /// Dispatches a command on the general path. Returns it if the host must execute it.
     #[inline(never)]
     fn dispatch_classified(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
-        let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
+        let database = self.multi.as_ref().map_or(self.connection.database, |multi| multi.database);
+        let args = Args::new(&self.decoder, &self.input[start..], database);
         let dispatch = classify(self.mode, args, &mut self.connection, host);
         let dispatch = self.allow_slots(dispatch);
-        if matches!(dispatch, Dispatch::MetaRequest(_, MetaWrite::Functions(_)))
-            && self.replies.unanswered() != 0
-        {
-            // Wait for the earlier commands and decode this one again: an FCALL in flight could otherwise run the
-            // changed library.
+        // A change of the functions waits under any order: an FCALL in flight could otherwise run the changed library.
+        let changes_functions = matches!(dispatch, Dispatch::MetaRequest(_, MetaWrite::Functions(_)));
+        if changes_functions && self.replies.unanswered() != 0 || self.waits_for_order(&dispatch, start) {
+            // Rewind before any side effect, and decode the command again when the earlier ones are answered.
             (self.start, self.awaited) = (start, Some(self.replies.last_unanswered()));
             return None;
         }
+        let args = Args::new(&self.decoder, &self.input[start..], database);
         // Inside MULTI, some errors are queued too, because Redis reports them only at EXEC.
         let queued =
             self.multi.as_ref().and_then(|_| dispatch.accepted()).filter(|spec| multi::is_queued(spec));
@@ -530,7 +534,11 @@ impl Session {
                 self.awaited = Some(ticket);
             }
             Dispatch::Reply(spec, reply) => self.answer_at_once(spec, start, reply),
-            Dispatch::CrossSlot(spec) => self.reject(Some(spec), CROSSSLOT),
+            Dispatch::CrossSlot(spec) if self.mode == Mode::Node => self.reject(Some(spec), CROSSSLOT),
+            Dispatch::CrossSlot(spec) => {
+                let error = cross_slot::of_command(spec, args, Cure::of(host));
+                self.reject(Some(spec), &error);
+            }
             // Unlike `reject`, `refuse` does not abort an open transaction.
             Dispatch::Fails(spec, error) => self.refuse(Some(spec), &error),
             Dispatch::Error(spec, error) => self.reject(spec, &error),

@@ -27,7 +27,7 @@
 //! | offset | size | field |
 //! | --- | --- | --- |
 //! | 0 | 2 | number of the command |
-//! | 2 | 1 | bits 0 and 1: protocol of the reply, 2 or 3; bits 2 to 5: the database; bit 7: no touch |
+//! | 2 | 1 | bits 0 and 1: protocol of the reply, 2 or 3; bits 2 to 6: the database; bit 7: no touch |
 //! | 3 | 4 | count of arguments, the name not included |
 //! | 7 | .. | each argument: length (4), bytes |
 //!

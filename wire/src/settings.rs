@@ -47,6 +47,8 @@ pub const SCRIPT_BYTES: &str = "script-bytes";
 pub const SCRIPT_UNITS: &str = "script-units";
 /// Which keyspace events are published: [`EventLetters`].
 pub const NOTIFY_KEYSPACE_EVENTS: &str = "notify-keyspace-events";
+/// Which pipelined commands of a connection take effect in order: those on one `key`, or all of the `connection`.
+pub const PIPELINE_ORDER: &str = "pipeline-order";
 /// Password of the user `default`; empty = none.
 pub const REQUIREPASS: &str = "requirepass";
 /// Whether only loopback clients are served while there is no password. Unless it is set, the config file decides.

@@ -9,7 +9,7 @@ use crate::session::Next;
 use crate::{Args, Host, Mode, Session, Slots};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec, Protocol, parse_i64, timeout};
-use ringfort_ring::{PartitionId, Slot, slot_of};
+use ringfort_ring::{PartitionId, Slot, slot_in};
 use ringfort_wire::hub::{LEVEL, WaitKind};
 use ringfort_wire::request::CommandBody;
 
@@ -154,14 +154,18 @@ impl Session {
         start: usize,
         host: &dyn Host,
     ) -> Option<Next> {
-        let args = Args::new(&self.decoder, &self.input[start..], 0);
+        let database = self.connection.database;
+        let args = Args::new(&self.decoder, &self.input[start..], database);
         let rest: Vec<&[u8]> = args.rest().collect();
         let shape = shape(spec.command, &rest, self.connection.clients.wall_us() / 1000);
         let Some(shape) = shape.filter(|(.., timeout)| *timeout != Timeout::AtOnce || slots == Slots::Many)
         else {
             // The command is malformed, or is a plain read of one slot. The first key's partition answers it.
             let first = spec.keys_among(args.len(), |i| args.get(i)).next();
-            return Some(Next::Decoded(spec, first.map_or(slots, |i| Slots::One(slot_of(args.get(i))))));
+            return Some(Next::Decoded(
+                spec,
+                first.map_or(slots, |i| Slots::One(slot_in(database, args.get(i)))),
+            ));
         };
         let keys = &rest[shape.1.clone()];
         if host.map().is_none_or(|map| map.feature_level < LEVEL) {
@@ -171,7 +175,7 @@ impl Session {
                 format!("ERR this command takes at most {WAIT_KEYS_MAX} keys and {WAIT_BYTES_MAX} bytes");
             self.refuse(Some(spec), &error);
         } else {
-            let slots = keys.iter().map(|key| slot_of(key)).collect();
+            let slots = keys.iter().map(|key| slot_in(database, key)).collect();
             self.start_wait(spec, start, shape, slots);
         }
         None

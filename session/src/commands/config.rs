@@ -6,8 +6,8 @@ use crate::protected_mode::is_protected;
 use crate::{Args, Host};
 use ringfort_resp::glob::Glob;
 use ringfort_resp::{CommandSpec, ReplyWriter};
-use ringfort_wire::MetaWrite;
 use ringfort_wire::settings::{self, Setting};
+use ringfort_wire::{MetaWrite, level};
 
 const NO_REWRITE: &str = "ERR CONFIG REWRITE is not needed: the cluster itself keeps what CONFIG SET changes, and the config file is \
                           not touched";
@@ -43,6 +43,10 @@ fn get(args: Args<'_>, host: &dyn Host, out: &mut ReplyWriter<'_>) {
         match setting.name {
             "port" => out.bulk(host.facts().tcp_port.to_string().as_bytes()),
             settings::PROTECTED_MODE => out.bulk(if is_protected(host.map()) { b"yes" } else { b"no" }),
+            "databases" if host.my_node().is_none() => {
+                let level = host.map().map_or(level::FIRST, |map| map.feature_level);
+                out.bulk(level::databases(level).to_string().as_bytes());
+            }
             "cluster-enabled" => out.bulk(if host.my_node().is_some() { b"yes" } else { b"no" }),
             _ => out.bulk(setting.value(host.map()).as_bytes()),
         }

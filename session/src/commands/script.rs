@@ -131,7 +131,7 @@ impl Session {
         host: &dyn Host,
     ) -> Option<Next> {
         let multi = self.multi.as_ref().filter(|multi| spec.command.is_script() && !multi.is_aborted)?;
-        let args = Args::new(&self.decoder, &self.input[start..], 0);
+        let args = Args::new(&self.decoder, &self.input[start..], multi.database);
         classify_run(spec, args).executes()?;
         let job = self.prepare(spec, multi.slots(), args, host).err()?;
         Some(self.start_job(job, spec, start))

@@ -1,18 +1,16 @@
 //! What a client has queued since MULTI, and how it becomes one command for one partition.
 
 use super::watched::Watched;
+use crate::cross_slot::{self, Cure};
 use crate::{Args, Slots};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec, Protocol};
-use ringfort_ring::{PartitionCount, Slot, slot_of};
+use ringfort_ring::{PartitionCount, Slot, slot_in, unsharded_slot};
 use ringfort_wire::transaction::{Commands, put_command};
 use std::sync::LazyLock;
 
 /// Most bytes of the commands of one transaction. With its watched keys they fit one frame.
 pub(crate) const TRANSACTION_BYTES_MAX: usize = 48 << 20;
-
-/// Most bytes of a key that an error shows.
-const SHOWN_KEY_BYTES: usize = 100;
 
 /// The spec of an EXEC whose transaction writes, and so goes through the log.
 static WRITING_EXEC: LazyLock<CommandSpec> = LazyLock::new(|| {
@@ -39,8 +37,11 @@ pub(crate) struct Transaction {
     bytes: Vec<u8>,
     /// Ranges in `bytes` of EXEC's three arguments: its name, the watched keys and the commands.
     args: [Range<usize>; 3],
-    /// The transaction's first key and its slot, which decide where it is sent.
+    /// The slot that the transaction is sent to, and its first key. The key is left empty in an unsharded database.
     home: Option<(Slot, Vec<u8>)>,
+    /// The database of the first command for the partition, or else of the first watched key.
+    first_database: Option<u8>,
+    cure: Cure,
     /// The database of the next queued command. A queued SELECT changes it.
     pub(crate) database: u8,
     /// The queued commands as MONITOR will show them at EXEC.
@@ -55,12 +56,14 @@ pub(crate) struct Transaction {
 }
 
 impl Transaction {
-    pub(crate) fn new(database: u8) -> Self {
+    pub(crate) fn new(database: u8, cure: Cure) -> Self {
         Self {
             steps: Vec::with_capacity(8),
             bytes: Vec::with_capacity(1 << 10),
             args: Default::default(),
             home: None,
+            first_database: None,
+            cure,
             database,
             shown: Vec::new(),
             held_bytes: 0,
@@ -89,7 +92,8 @@ impl Transaction {
     /// Adds a command for the partition.
     ///
     /// # Errors
-    /// One of its keys is in another slot than the first key, or the transaction would be too large.
+    /// One of its keys is in another slot than the first key, its database does not go with the earlier ones, or the
+    /// transaction would be too large.
     pub(crate) fn push(
         &mut self,
         spec: &'static CommandSpec,
@@ -97,10 +101,11 @@ impl Transaction {
         protocol: Protocol,
         args: Args<'_>,
     ) -> Result<(), String> {
+        self.join_database(self.database)?;
         // A command that is already known to be in the transaction's slot needs no check of each key.
         if self.home.is_none() || slots != self.slots() {
             for key in spec.keys_among(args.len(), |i| args.get(i)).map(|i| args.get(i)) {
-                self.join(key, |slot| slot.0)?;
+                self.join(self.database, key, |slot| slot.0)?;
             }
         }
         self.reserve(args.body_bytes())?;
@@ -124,18 +129,34 @@ impl Transaction {
         Ok(())
     }
 
+    /// Checks that the transaction uses either one unsharded database or none. Comparing slots is not enough, because
+    /// keys of sharded databases lie in the slot of an unsharded one too.
+    fn join_database(&mut self, database: u8) -> Result<(), String> {
+        let (first, slot) = (*self.first_database.get_or_insert(database), unsharded_slot(database));
+        if unsharded_slot(first) != slot {
+            return Err(cross_slot::of_databases(first, database));
+        }
+        if let Some(slot) = slot {
+            self.home = Some((slot, Vec::new()));
+        }
+        Ok(())
+    }
+
     /// Checks that `place_of` maps this key's slot to the same value as the first key's. The first key seen is
     /// recorded.
-    fn join(&mut self, key: &[u8], place_of: impl Fn(Slot) -> u16) -> Result<(), String> {
-        let slot = slot_of(key);
+    fn join(&mut self, database: u8, key: &[u8], place_of: impl Fn(Slot) -> u16) -> Result<(), String> {
+        let slot = slot_in(database, key);
         let (home, first) = self.home.get_or_insert_with(|| (slot, key.to_vec()));
-        if place_of(*home) == place_of(slot) { Ok(()) } else { Err(cross_slot_error(first, key)) }
+        match place_of(*home) == place_of(slot) {
+            true => Ok(()),
+            false => Err(cross_slot::of_keys("a transaction", first, key, self.cure)),
+        }
     }
 
     /// Appends the watched keys and completes the EXEC command. Returns whether a partition has anything to do.
     ///
     /// # Errors
-    /// A watched key is of another partition.
+    /// A watched key is of another partition, or its database does not go with those of the commands.
     pub(crate) fn seal(
         &mut self,
         watched: &Watched,
@@ -143,8 +164,11 @@ impl Transaction {
     ) -> Result<bool, String> {
         let commands_end = self.bytes.len();
         for watched_key in watched.watched_keys() {
+            self.join_database(watched_key.database)?;
             // A watched key need only share the transaction's partition, not its slot.
-            self.join(watched_key.key, |slot| partitions.map_or(slot.0, |all| all.of(slot).0))?;
+            self.join(watched_key.database, watched_key.key, |slot| {
+                partitions.map_or(slot.0, |all| all.of(slot).0)
+            })?;
             watched_key.encode(&mut self.bytes);
         }
         let watched_keys_end = self.bytes.len();
@@ -175,22 +199,4 @@ impl Transaction {
     pub(crate) fn commands(&self) -> Commands<'_> {
         Commands(self.args().get(2))
     }
-}
-
-/// Builds a CROSSSLOT error that names both keys and suggests a hash tag for them.
-#[cold]
-fn cross_slot_error(first: &[u8], second: &[u8]) -> String {
-    let [first, second] = [first, second].map(|key| {
-        let text = String::from_utf8_lossy(&key[..key.len().min(SHOWN_KEY_BYTES)]);
-        text.replace(char::is_control, " ")
-    });
-    let own_tag = first.split_once('{').and_then(|(_, rest)| rest.split_once('}')).map(|(tag, _)| tag);
-    let cure = match own_tag.filter(|tag| !tag.is_empty()) {
-        Some(tag) => format!("'{first}' and '{{{tag}}}{second}'"),
-        None => format!("'{{tag}}{first}' and '{{tag}}{second}'"),
-    };
-    format!(
-        "CROSSSLOT Keys in request don't hash to the same slot: '{first}' and '{second}'. The keys of a transaction need \
-         one hash tag, as in {cure}"
-    )
 }

@@ -3,6 +3,7 @@
 mod admissions;
 mod clients;
 mod commands;
+mod databases;
 mod flow;
 mod guards;
 mod multi;

@@ -29,7 +29,6 @@ fn long_commands_of_a_pipeline_take_effect_in_their_order() {
         ("LRANGE {k}c 0 -1", &sorted),
         ("SORT {k}c BY {k}weight:* LIMIT 0 1", "*1\r\n$1\r\n0\r\n"),
         ("DEL {k}c", ":1\r\n"),
-        ("SORT {k}a STORE elsewhere", "-CROSSSLOT Keys in request don't hash to the same slot\r\n"),
     ];
     for mut client in [cluster.client(), cluster.node_client(cluster.leader_of("{k}"))] {
         client.send(&steps.map(|(line, _)| encode_line(line)).concat()).expect("it is sent");
@@ -37,6 +36,8 @@ fn long_commands_of_a_pipeline_take_effect_in_their_order() {
             let reply = client.reply();
             assert!(reply == expected, "{line}: {reply:.100}");
         }
+        let reply = client.call("SORT {k}a STORE elsewhere");
+        assert!(reply.starts_with("-CROSSSLOT Keys in request don't hash to the same slot"), "{reply}");
     }
     cluster.wait_until_digests_are_equal();
 }

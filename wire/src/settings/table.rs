@@ -87,7 +87,7 @@ pub static ALL: &[Setting] = &[
     fixed("cluster-node-timeout", "700", RAFT),
     fixed("cluster-require-full-coverage", "no", RAFT),
     fixed("daemonize", "no", NO_PART),
-    fixed("databases", "16", "a proxy has databases 0 to 15, a node's own port only 0"),
+    fixed("databases", "16", "a proxy has databases 0 to 31, a node's own port only 0"),
     fixed("dbfilename", "dump.rdb", LOG),
     fixed("dir", "", FILE),
     compact(
@@ -160,6 +160,15 @@ pub static ALL: &[Setting] = &[
     fixed("min-replicas-max-lag", "10", RAFT),
     fixed("min-replicas-to-write", "0", RAFT),
     of_scripts("notify-keyspace-events", Kind::Text, "", "The classes of keyspace events to publish."),
+    Setting {
+        level: level::BOUNDS,
+        ..own(
+            "pipeline-order",
+            Kind::Enum(&["key", "connection"]),
+            "key",
+            "Whether pipelined commands take effect in order for each key, or for the whole connection.",
+        )
+    },
     fixed("port", "6379", FILE),
     Setting {
         level: level::TRANSACTIONS,

@@ -111,6 +111,12 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 )
                 .complexity("O(1)")
                 .arguments("enabled:oneof(on=ON off=OFF)"),
+            row(Command::Client, "client|order", -2, Scope::Connection)
+                .flags(&["noscript", "loading", "stale"])
+                .acl(&["connection"])
+                .about("connection", "7.0.0", "Get or set the order in which pipelined commands take effect")
+                .complexity("O(1)")
+                .arguments("order:oneof?(key=KEY connection=CONNECTION default=DEFAULT)"),
             row(Command::Client, "client|pause", -3, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
                 .acl(&["connection"])

@@ -14,7 +14,7 @@ fn connection_commands_answer_as_redis_does() {
         ("get", "-ERR wrong number of arguments for 'get' command\r\n"),
         ("mset a 1 b", "-ERR wrong number of arguments for 'mset' command\r\n"),
         ("SELECT 0", "+OK\r\n"),
-        ("SELECT 16", "-ERR DB index is out of range\r\n"),
+        ("SELECT 32", "-ERR DB index is out of range\r\n"),
         (
             "SELECT 99999999999",
             "-ERR value is out of range, value must between -2147483648 and 2147483647\r\n",
@@ -334,7 +334,12 @@ fn several_keys_of_one_command_lie_in_one_slot_unless_they_can_be_split() {
         for host in [proxy(), node()] {
             let one_slot = command.replace(" a ", " {t}a ").replace(" b", " {t}b");
             assert_eq!(reply(&host, &one_slot), format!("+{one_slot}\r\n"));
-            let crossslot = "-CROSSSLOT Keys in request don't hash to the same slot\r\n";
+            let name = command.split(' ').next().unwrap();
+            let cure = format!(
+                ": 'a' and 'b'. The keys of {name} need one hash tag, as in '{{tag}}a' and '{{tag}}b'"
+            );
+            let cure = if host.me.is_some() { "" } else { &cure };
+            let crossslot = format!("-CROSSSLOT Keys in request don't hash to the same slot{cure}\r\n");
             assert_eq!(reply(&host, command), crossslot, "{command}");
         }
     }

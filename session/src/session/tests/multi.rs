@@ -67,15 +67,17 @@ fn a_watch_that_failed_lets_no_transaction_through() {
 
 #[test]
 fn keys_of_two_slots_are_named_with_their_cure() {
-    for (commands, cure) in [
-        ("INCR a;INCR b", "'{tag}a' and '{tag}b'"),
-        ("MSET {u}a 1 b 2", "'{u}a' and '{u}b'"),
-        ("RENAME a \"x\\r\\ny\"", "'{tag}a' and '{tag}x  y'"),
-        ("FLUSHALL", "send it outside of MULTI"),
+    let or_database = "; or use database 16, which keeps all its keys in one slot";
+    for (commands, cure, ending) in [
+        ("INCR a;INCR b", "'{tag}a' and '{tag}b'", or_database),
+        ("MSET {u}a 1 b 2", "'{u}a' and '{u}b'", or_database),
+        ("RENAME a \"x\\r\\ny\"", "'{tag}a' and '{tag}x  y'", or_database),
+        ("FLUSHDB", "send it outside of MULTI", or_database),
+        ("FLUSHALL", "send it outside of MULTI", ""),
     ] {
         let (_, output) = run(&format!("MULTI;{commands};EXEC"), &[]);
         assert!(
-            output.contains("-CROSSSLOT ") && output.ends_with(&format!("{cure}\r\n{ABORTED}")),
+            output.contains("-CROSSSLOT ") && output.ends_with(&format!("{cure}{ending}\r\n{ABORTED}")),
             "{output}"
         );
     }

@@ -72,3 +72,83 @@ fn a_change_of_the_functions_waits_for_all_commands_before_it() {
     session.answer(ticket, b"+OK\r\n");
     assert_eq!(session.output(), b"+OK\r\n+OK\r\n+PONG\r\n$3\r\nlib\r\n");
 }
+
+/// Whether `write` waits for `read`, for a client in this database whose keys are compared.
+fn write_waits(database: u8, read: &str, write: &str) -> bool {
+    let (mut session, host) = (session(Mode::Proxy), databases::upgraded(proxy()));
+    let lines = format!("SELECT {database};SET {{t}}first 1;{read};{write};");
+    session.push_input(lines.replace(';', "\r\n").as_bytes());
+    let mut reads = PendingReads::default();
+    reads.refine(&session.next(&host).unwrap());
+    reads.add(&session.next(&host).unwrap());
+    reads.conflicts_with(&session.next(&host).unwrap())
+}
+
+#[test]
+fn within_a_slot_a_write_waits_only_for_reads_that_may_see_it() {
+    let many = format!("MGET{}", " {t}a".repeat(17));
+    for (read, write, waits) in [
+        ("GET {t}a", "SET {t}b 1", false),
+        ("MGET {t}a {t}b", "RENAME {t}c {t}d", false),
+        ("GET {t}a", "SET {t}a 1", true),
+        ("MGET {t}a {t}b", "RENAME {t}c {t}b", true),
+        ("GET {t}a", "MSET x 1 {t}a 1", true),
+        ("GET {t}a", "EVAL return 1 {t}b", true),
+        ("GET {t}a", "MULTI;SET {t}b 1;EXEC", true),
+        ("GET {t}a", "SORT {t}b STORE {t}c", true),
+        ("GET {t}a", "FLUSHDB", true),
+        ("GET {t}a", "FLUSHALL", true),
+        ("MULTI;GET {t}a;EXEC", "SET {t}b 1", true),
+        ("SORT_RO {t}a BY {t}*", "SET {t}b 1", true),
+        ("DBSIZE", "SET {t}b 1", true),
+        ("SCAN 0", "SET {t}b 1", true),
+        (&many, "SET {t}b 1", true),
+    ] {
+        for database in [0, 16] {
+            assert_eq!(write_waits(database, read, write), waits, "{database}: {read}; {write}");
+        }
+    }
+}
+
+/// Sends commands, separated by `;`, and returns how many the host gets before each time that it answers them all.
+fn batches(session: &mut Session, commands: &str) -> Vec<usize> {
+    let (host, mut sizes) = (databases::upgraded(proxy()), Vec::new());
+    session.push_input(format!("{commands};").replace(';', "\r\n").as_bytes());
+    while session.wants_next() {
+        let mut tickets: Vec<_> = core::iter::from_fn(|| Some(session.next(&host)?.ticket)).collect();
+        tickets.extend(core::iter::from_fn(|| Some(session.take_hub_op()?.0)));
+        sizes.push(tickets.len());
+        tickets.into_iter().rev().for_each(|ticket| session.answer(ticket, b"*0\r\n"));
+    }
+    sizes
+}
+
+#[test]
+fn under_connection_order_only_commands_of_one_slot_are_in_flight() {
+    for (commands, sizes) in [
+        ("SET a 1;SET b 1;GET a;GET b", &[1, 1, 1, 1][..]),
+        ("SET {t}a 1;PING;SET {t}b 1;GET {t}a;GET {t}c;SET {t}d 1", &[4, 1]),
+        ("SELECT 16;SET a 1;MULTI;SET b 1;EXEC;MGET a b;SCAN 0;SET c 1", &[4, 1]),
+        ("SET a 1;MULTI;SET b 1;EXEC;SET b 2", &[1, 2]),
+        ("MGET a b;MGET a b;SCAN 0;SCAN 0", &[1, 1, 1, 1]),
+        ("PUBLISH a 1;PUBLISH b 1;SPUBLISH a 1;SPUBLISH a 2;SPUBLISH b 1;SET b 1", &[2, 2, 1, 1]),
+        ("GET a;CLIENT ORDER KEY;GET b;CLIENT ORDER CONNECTION;GET a", &[2, 1]),
+        ("RESET;GET a;GET b", &[2]),
+    ] {
+        let commands = format!("CLIENT ORDER CONNECTION;{commands}");
+        assert_eq!(batches(&mut session(Mode::Proxy), &commands), sizes, "{commands}");
+    }
+}
+
+#[test]
+fn client_order_overrides_the_setting() {
+    let mut pair = Pair::new();
+    assert!(pair.say(0, "CLIENT ORDER CONNECTION").ends_with("run `ringfort upgrade`\r\n"));
+    assert!(pair.say(0, "CONFIG SET pipeline-order connection").contains("`ringfort upgrade`"));
+    assert_eq!(pair.say(0, "CLIENT ORDER\r\nCLIENT ORDER slot"), "$3\r\nkey\r\n-ERR syntax error\r\n");
+    pair.set("pipeline-order", "connection");
+    assert_eq!(pair.say(0, "CLIENT ORDER"), "$10\r\nconnection\r\n");
+    assert_eq!(batches(&mut pair.sessions[0], "GET a;GET b"), [1, 1]);
+    assert_eq!(batches(&mut pair.sessions[0], "CLIENT ORDER KEY;GET a;GET b"), [2]);
+    assert_eq!(batches(&mut pair.sessions[0], "CLIENT ORDER DEFAULT;GET a;GET b"), [1, 1]);
+}

@@ -1,0 +1,154 @@
+//! The order in which the pipelined commands of one connection take effect: `pipeline-order` and CLIENT ORDER.
+//!
+//! Under `key`, commands on different keys may overtake each other, and this module does nothing. Under `connection`, a
+//! session hands a command on only if all unanswered ones are in the same [`Run`]. Otherwise it waits for their replies.
+//!
+//! The commands of a run keep their order without waiting. A partition executes a connection's writes in order, and its
+//! reads in order and after its earlier writes. Only a write could pass an earlier read, so it starts a new run.
+
+use crate::commands::pubsub;
+use crate::connection::{Connection, Outcome};
+use crate::dispatch::Dispatch;
+use crate::{Args, Host, Session, Slots};
+use ringfort_resp::{Command, ReplyWriter, Scope};
+use ringfort_ring::{Slot, slot_of, unsharded_slot};
+use ringfort_wire::level;
+
+/// A value of `pipeline-order`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum PipelineOrder {
+    Key,
+    Connection,
+}
+
+/// Consecutive commands that may be unanswered at the same time under `connection`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Run {
+    /// Writes of one slot.
+    Writes(Slot),
+    /// Reads of one slot, which may follow writes of that slot.
+    Reads(Slot),
+    /// PUBLISH commands, which all go through one partition.
+    Publications,
+    /// SPUBLISH commands of one slot.
+    ShardPublications(Slot),
+    /// One command that waits for all earlier ones, and that all later ones wait for.
+    Alone,
+}
+
+impl Run {
+    /// Whether a command of the kind `next` may be sent while the commands of this run are unanswered.
+    fn admits(self, next: Self) -> bool {
+        match (self, next) {
+            (Self::Alone, _) => false,
+            (Self::Writes(slot), Self::Reads(next)) => slot == next,
+            _ => self == next,
+        }
+    }
+}
+
+/// The order of one connection.
+#[derive(Debug, Default)]
+pub(crate) struct Order {
+    /// What CLIENT ORDER has chosen; `None` to follow the setting.
+    chosen: Option<PipelineOrder>,
+    /// The run of the unanswered commands; `None` if they were sent under `key`.
+    run: Option<Run>,
+}
+
+impl Connection {
+    fn pipeline_order(&self) -> PipelineOrder {
+        match self.order.chosen {
+            Some(chosen) => chosen,
+            None if self.clients.all().keeps_connection_order() => PipelineOrder::Connection,
+            None => PipelineOrder::Key,
+        }
+    }
+
+    /// Whether commands must pass [`Session::waits_for_order`]. After a change to `key` one more must, so that no run
+    /// stays recorded while other commands are sent.
+    #[inline]
+    pub(crate) fn checks_order(&self) -> bool {
+        self.order.run.is_some() || self.pipeline_order() == PipelineOrder::Connection
+    }
+
+    /// Executes `CLIENT ORDER [KEY | CONNECTION | DEFAULT]`. Without an argument it returns the order in effect.
+    pub(crate) fn client_order(
+        &mut self,
+        args: Args<'_>,
+        host: &dyn Host,
+        out: &mut ReplyWriter<'_>,
+    ) -> Outcome {
+        if args.len() == 2 {
+            out.bulk(if self.pipeline_order() == PipelineOrder::Key { b"key" } else { b"connection" });
+            return Ok(());
+        }
+        let is = |word: &str| args.len() == 3 && args.get(2).eq_ignore_ascii_case(word.as_bytes());
+        self.order.chosen = if is("key") {
+            Some(PipelineOrder::Key)
+        } else if is("default") {
+            None
+        } else if !is("connection") {
+            return Err("ERR syntax error".to_owned());
+        } else if host.map().is_some_and(|map| map.feature_level < level::BOUNDS) {
+            // Below this level, the messages of different channels go through different partitions.
+            return Err(
+                "ERR the feature level of the cluster has only the order `key`; run `ringfort upgrade`"
+                    .to_owned(),
+            );
+        } else {
+            Some(PipelineOrder::Connection)
+        };
+        out.ok();
+        Ok(())
+    }
+}
+
+impl Session {
+    /// Whether the command at `start` must wait for the unanswered ones. If not, it is recorded as part of their run.
+    pub(crate) fn waits_for_order(&mut self, dispatch: &Dispatch, start: usize) -> bool {
+        if self.connection.pipeline_order() == PipelineOrder::Key {
+            self.connection.order.run = None;
+            return false;
+        }
+        let Some(next) = self.run_of(dispatch, start) else { return false };
+        let run = &mut self.connection.order.run;
+        if self.replies.unanswered() != 0 && !run.is_some_and(|run| run.admits(next)) {
+            return true;
+        }
+        *run = Some(next);
+        false
+    }
+
+    /// The run that the command at `start` belongs to; `None` if it is only queued, or if the session answers it itself.
+    /// Subscriptions and WAIT have none either, because the hub starts them after all earlier commands in any case.
+    fn run_of(&self, dispatch: &Dispatch, start: usize) -> Option<Run> {
+        let of_slots = |slots, is_write| match slots {
+            Slots::One(slot) if is_write => Run::Writes(slot),
+            Slots::One(slot) => Run::Reads(slot),
+            Slots::None | Slots::Many => Run::Alone,
+        };
+        let spec = dispatch.executes()?;
+        if let Some(multi) = &self.multi {
+            // Watched keys may be in other slots, and the connection's own commands may publish.
+            let is_alone = multi.is_mixed || !self.watched.is_empty();
+            let run = if is_alone { Run::Alone } else { of_slots(multi.slots(), multi.spec().is_write) };
+            return (spec.command == Command::Exec).then_some(run);
+        }
+        match dispatch {
+            // The SCAN of a sharded database reads many slots, starting with that of its cursor.
+            Dispatch::Host(..)
+                if spec.scope == Scope::Cursor && unsharded_slot(self.connection.database).is_none() =>
+            {
+                Some(Run::Alone)
+            }
+            Dispatch::Host(_, slots) => Some(of_slots(*slots, spec.is_write)),
+            Dispatch::MetaRequest(..) => Some(Run::Alone),
+            _ if spec.command == Command::SPublish => {
+                let channel = Args::new(&self.decoder, &self.input[start..], 0).get(1);
+                Some(Run::ShardPublications(slot_of(channel)))
+            }
+            _ => pubsub::is_publication(spec).then_some(Run::Publications),
+        }
+    }
+}

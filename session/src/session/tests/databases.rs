@@ -1,0 +1,125 @@
+//! Where the commands of the unsharded databases go, and what is refused there.
+
+use super::*;
+use ringfort_ring::{slot_of, unsharded_slot};
+
+/// Raises a host's map to the level of the unsharded databases.
+pub(super) fn upgraded(mut host: Fake) -> Fake {
+    host.map.as_mut().unwrap().feature_level = level::BOUNDS;
+    host
+}
+
+fn slot(database: u8) -> Slots {
+    Slots::One(unsharded_slot(database).unwrap())
+}
+
+/// Sends commands, separated by `;`, to a proxy's session. Returns the slots of what the host gets, and the output.
+fn run(commands: &str) -> (Vec<Slots>, String) {
+    let (mut session, host, mut slots) = (session(Mode::Proxy), upgraded(proxy()), Vec::new());
+    session.push_input(format!("{}\r\n", commands.replace(';', "\r\n")).as_bytes());
+    while let Some(command) = session.next(&host) {
+        slots.push(command.slots);
+        let (ticket, is_watch) = (command.ticket, command.spec.command == Command::Watch);
+        session.answer(ticket, if is_watch { b"*1\r\n:4\r\n" } else { b"*0\r\n" });
+    }
+    (slots, String::from_utf8(session.output().to_vec()).unwrap())
+}
+
+#[test]
+fn every_command_of_an_unsharded_database_goes_whole_to_its_slot() {
+    for command in [
+        "GET a",
+        "HSET {t}a f v",
+        "MGET a b",
+        "RENAME a b",
+        "SORT a BY w* STORE b",
+        "XREAD STREAMS a b 0 0",
+        "EVAL return 2 a b",
+        r#"EVAL "redis.call('get','a')" 0"#,
+        "KEYS *",
+        "SCAN 123456789012",
+        "DBSIZE",
+        "RANDOMKEY",
+        "FLUSHDB",
+    ] {
+        for commands in [
+            format!("SELECT 17;{command};{command}"),
+            format!("SELECT 17;MULTI;SET c 1;{command};EXEC;MULTI;{command};EXEC"),
+            format!("MULTI;SELECT 17;{command};SET c 1;EXEC;{command}"),
+        ] {
+            let (slots, output) = run(&commands);
+            assert_eq!(slots, [slot(17); 2], "{commands}: {output}");
+        }
+    }
+    assert_eq!(run("SELECT 31;FLUSHALL;SWAPDB 0 1;INFO keyspace").0, [Slots::None; 3]);
+    assert_eq!(run("SELECT 31;MULTI;SELECT 0;GET a;EXEC").0, [Slots::One(slot_of(b"a"))]);
+    assert_eq!(run("SELECT 31;WATCH a;SELECT 0;MULTI;EXEC").0, [slot(31); 2]);
+}
+
+#[test]
+fn a_transaction_uses_one_unsharded_database_or_none() {
+    assert_eq!(Slots::One(slot_of(b"\0")), slot(16), "the test needs a sharded key in that slot");
+    for commands in [
+        r#"MULTI;SET "\x00" 1;SELECT 16;SET a 1;EXEC"#,
+        r#"SELECT 16;MULTI;DBSIZE;SELECT 0;SET "\x00" 1;EXEC"#,
+        r#"WATCH "\x00";SELECT 16;MULTI;SET a 1;EXEC"#,
+        r#"SELECT 16;WATCH a;SELECT 0;MULTI;SET "\x00" 1;EXEC"#,
+        "MULTI;EVAL return 0;SELECT 16;SET a 1;EXEC",
+        "SELECT 16;MULTI;SET a 1;SELECT 17;SET a 1;EXEC",
+    ] {
+        let (slots, output) = run(commands);
+        assert_eq!(slots.len(), commands.matches("WATCH").count(), "{commands}");
+        assert!(
+            output.contains("-CROSSSLOT A transaction cannot use both database "),
+            "{commands}: {output}"
+        );
+    }
+    let (slots, output) =
+        run("SELECT 16;MULTI;FLUSHALL;EXEC;CLUSTER COUNTKEYSINSLOT 0;CLUSTER GETKEYSINSLOT 0 1");
+    assert!(slots.is_empty() && output.contains("outside of MULTI\r\n-EXECABORT"), "{output}");
+    assert_eq!(output.matches("use DBSIZE or SCAN").count(), 2, "{output}");
+}
+
+#[test]
+fn only_a_proxy_at_the_level_has_unsharded_databases() {
+    assert!(reply(&proxy(), "SELECT 16").ends_with("run `ringfort upgrade`\r\n"));
+    assert!(reply(&upgraded(node()), "SELECT 16").ends_with("only a proxy has them\r\n"));
+    assert_eq!(run("SELECT 31;SELECT 32").1, "+OK\r\n-ERR DB index is out of range\r\n");
+    for (host, databases) in [(proxy(), 16), (upgraded(node()), 16), (upgraded(proxy()), 32)] {
+        assert!(reply(&host, "CONFIG GET databases").ends_with(&format!("\r\n{databases}\r\n")));
+        for commands in ["RENAME a b", "MULTI\r\nGET a\r\nGET b", "MULTI\r\nDBSIZE"] {
+            let output = reply(&host, commands);
+            assert!(output.contains("-CROSSSLOT "), "{output}");
+            assert_eq!(output.contains("or use database 16"), databases == 32, "{output}");
+        }
+    }
+}
+
+#[test]
+fn a_database_selected_before_the_first_map_is_checked_later() {
+    let mut session = session(Mode::Proxy);
+    session.push_input(b"SELECT 16\r\n");
+    assert!(session.next(&Fake { map: None, ..proxy() }).is_none());
+    session.push_input(b"PING\r\nSET a 1\r\nSET a 1\r\nINFO\r\n");
+    assert!(session.next(&proxy()).is_none());
+    assert_eq!(String::from_utf8_lossy(session.output()).matches("ringfort upgrade").count(), 3);
+    session.push_input(b"SET a 1\r\n");
+    assert_eq!(session.next(&upgraded(proxy())).unwrap().slots, slot(16));
+    assert!(session.connection.can_use_fast_path());
+}
+
+#[test]
+fn a_queued_select_stays_refused_when_the_level_rises() {
+    let mut session = session(Mode::Proxy);
+    session.push_input(b"MULTI\r\nSELECT 16\r\n");
+    assert!(session.next(&proxy()).is_none());
+    session.push_input(b"EXEC\r\nGET a\r\n");
+    assert_eq!(session.next(&upgraded(proxy())).unwrap().database(), 0);
+    assert!(session.output().ends_with(b"run `ringfort upgrade`\r\n"));
+}
+
+#[test]
+fn a_long_key_is_shortened_in_crossslot() {
+    let output = reply(&proxy(), &format!("RENAME {} b", "a".repeat(5000)));
+    assert!(output.len() < 400 && output.contains("aaa...' and 'b'"), "{output}");
+}
