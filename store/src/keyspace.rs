@@ -201,21 +201,6 @@ impl Store {
         self.usage.limit.thresholds = thresholds;
     }
 
-    /// Whether commands that may need memory must be refused: the quota is exceeded and no key can be evicted.
-    pub fn is_full(&self) -> bool {
-        let MemoryLimit { quota_bytes, policy, .. } = self.usage.limit;
-        let is_fully_expired = quota_bytes != 0 && quota_bytes < self.totals.logical_bytes;
-        is_fully_expired && (!policy.evicts() || (policy.is_volatile() && self.totals.expires == 0))
-    }
-
-    /// Whether the store holds more than twice its quota. Commands that store a copy of existing data must then be
-    /// refused even though keys can be evicted: when the leader makes room for such a command, it cannot know how much
-    /// the earlier writes still in flight will add to the command's inputs.
-    pub fn is_overfull(&self) -> bool {
-        let quota_bytes = self.usage.limit.quota_bytes;
-        quota_bytes != 0 && quota_bytes.saturating_mul(2) < self.totals.logical_bytes
-    }
-
     /// Number of keys that have an expiry.
     pub fn expires_len(&self) -> usize {
         self.totals.expires

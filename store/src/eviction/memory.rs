@@ -290,6 +290,23 @@ fn lfu(now_ms: u64, count: u32) -> u32 {
     minutes(now_ms) << 8 | count
 }
 
+impl crate::Store {
+    /// Whether commands that may need memory must be refused: the quota is exceeded and no key can be evicted.
+    pub fn is_full(&self) -> bool {
+        let MemoryLimit { quota_bytes, policy, .. } = self.usage.limit;
+        let is_fully_expired = quota_bytes != 0 && quota_bytes < self.logical_bytes();
+        is_fully_expired && (!policy.evicts() || (policy.is_volatile() && self.expires_len() == 0))
+    }
+
+    /// Whether the store holds more than twice its quota. Commands that store a copy of existing data must then be
+    /// refused even though keys can be evicted: when the leader makes room for such a command, it cannot know how much
+    /// the earlier writes still in flight will add to the command's inputs.
+    pub fn is_overfull(&self) -> bool {
+        let quota_bytes = self.usage.limit.quota_bytes;
+        quota_bytes != 0 && quota_bytes.saturating_mul(2) < self.logical_bytes()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
