@@ -8,6 +8,7 @@ pub(crate) mod bucket;
 pub(crate) mod changes;
 pub(crate) mod counts;
 pub(crate) mod databases;
+pub(crate) mod digest;
 pub(crate) mod edit;
 pub(crate) mod expiry;
 mod in_place;
@@ -24,7 +25,7 @@ pub(crate) use reader::Reader;
 use core::{cell::Cell, ops::RangeInclusive};
 
 use ringfort_resp::level;
-use ringfort_ring::{SLOTS, slot_in};
+use ringfort_ring::{SLOTS, slot_in, unsharded_slot};
 
 use crate::{
     ExpiredKey, KEY_BYTES_MAX, MemoryLimit, VALUE_BYTES_MAX,
@@ -36,7 +37,7 @@ use crate::{
         location::Located,
         lookups::Counters,
         reclaim::Reclaim,
-        slots::{RecordPosition, SlotTables},
+        slots::{HashRanges, RecordPosition, SlotTables},
     },
     record::{
         Content, EXPIRY_MS_MAX, Name, Record, arena::DefragMode, hash_key, overwrite, packed::reserve_more,
@@ -50,12 +51,16 @@ use crate::{
     },
 };
 
+/// Maximum number of keys in a slot that `CLUSTER GETKEYSINSLOT` reads to find the first ones in byte order.
+const SORTED_SLOT_KEYS_MAX: usize = if cfg!(test) { 1 << 10 } else { 1 << 16 };
+
 /// The keyspace of the slots of one partition.
 ///
 /// # Invariants
 /// - Every record is stored exactly once: in its database, in the table of its key's slot, under its key's hash.
+/// - Every record of an unsharded database is in that database's slot.
 /// - `len`, `logical_bytes`, `expires_len` and the counts of each table are the sums over the records.
-/// - A slot that a running snapshot has not written yet still holds what it held when the snapshot started.
+/// - A range of hashes that a running snapshot has not written yet still holds what it held when the snapshot started.
 ///
 /// Only `put`, `update`, `remove`, `flush` and `swap`, and their variants for large collections, change the tables.
 #[derive(Debug)]
@@ -224,12 +229,27 @@ impl Store {
 
     /// The first `max` keys of a slot of database 0, in byte order. O(k + max log max) for a slot with k keys.
     pub fn keys_in_slot(&self, slot: u16, max: usize) -> Vec<Vec<u8>> {
-        self.slot_keys_in(0, slot, max)
+        self.first_in_byte_order(self.records_of_slot(0, slot).map(Record::key).collect(), max)
     }
 
-    /// Like [`Store::keys_in_slot`], in any database.
+    /// Like [`Store::keys_in_slot`], in any database. From [`level::BOUNDS`] on, a large slot costs only O(max log max): its
+    /// keys are then chosen by their hashes, alike on every replica.
     pub(crate) fn slot_keys_in(&self, database: u8, slot: u16, max: usize) -> Vec<Vec<u8>> {
-        let mut keys: Vec<&[u8]> = self.records_of_slot(database, slot).map(Record::key).collect();
+        let Some((tables, table)) = self.table(database, slot) else { return Vec::new() };
+        let len = tables.len_of(table);
+        let is_small = self.level < level::BOUNDS || len <= SORTED_SLOT_KEYS_MAX;
+        let ranges = if is_small { HashRanges::WHOLE } else { HashRanges::for_keys(len) };
+        let mut keys = Vec::new();
+        for number in 0..ranges.count() {
+            keys.extend(tables.records_in(table, ranges.get(number)).map(Record::key));
+            if keys.len() >= max {
+                break;
+            }
+        }
+        self.first_in_byte_order(keys, max)
+    }
+
+    fn first_in_byte_order(&self, mut keys: Vec<&[u8]>, max: usize) -> Vec<Vec<u8>> {
         self.count_work(keys.len() * LOOKUP + keys.len().min(max) * WRITE);
         if max < keys.len() {
             keys.select_nth_unstable(max);
@@ -280,7 +300,8 @@ impl Store {
         if self.totals.expires == 0 {
             return hashes;
         }
-        let due = self.databases.soonest(now_ms, max - hashes.len().min(max / 2)).into_iter();
+        let due =
+            self.databases.soonest_within(now_ms, max - hashes.len().min(max / 2), usize::MAX).into_iter();
         due.map(|(expires_at_ms, key)| ExpiredKey::new(key.name(), expires_at_ms))
             .chain(hashes)
             .take(max)
@@ -338,6 +359,13 @@ impl Store {
     fn check_database(&self, database: u8, Database { tables, counts, totals }: &Database) {
         let mut sums = Totals::NONE;
         tables.check_invariants();
+        if let Some(slot) = unsharded_slot(database) {
+            assert_eq!(
+                self.slot_len_in(database, slot.0),
+                totals.keys,
+                "unsharded_in_one_slot: every record of an unsharded database is in its slot"
+            );
+        }
         for i in 0..tables.slots_len() {
             let mut names = std::collections::BTreeSet::new();
             for record in tables.records_of(i) {
@@ -719,11 +747,13 @@ impl Store {
         self.tables(place.database)?.find(place.table(), place.hash, key)
     }
 
-    /// Must precede every change to a slot: a running snapshot that has not reached the slot yet serialises it now.
+    /// Must precede every change to a key: a running snapshot that has not reached the key's range yet serialises it now.
     #[inline]
     fn before_write(&mut self, place: KeyPlace) {
         if let Some(snapshot) = &mut self.snapshot {
-            snapshot.write_ahead(place.database, place.table(), &self.databases);
+            let steps = snapshot.write_ahead(place.database, place.table(), place.hash, &self.databases);
+            // Replicas take snapshots at different times, so these steps end the turn but are not part of a script's budget.
+            self.count_spent(steps);
         }
     }
 
@@ -771,7 +801,7 @@ mod tests {
     use ringfort_ring::slot_of;
 
     use super::*;
-    use crate::commands::testing::{START_MS, Session};
+    use crate::commands::testing::{START_MS, Session, apply};
 
     /// Returns two keys of 16 bytes with the same hash and the same slot.
     ///
@@ -865,6 +895,32 @@ mod tests {
         let slot = slot_of(b"{t}").0;
         assert_eq!(session.store.keys_in_slot(slot, 2), [b"{t}a", b"{t}b"]);
         assert_eq!(session.store.slot_len(slot), 3);
+    }
+
+    #[test]
+    fn a_few_keys_of_a_large_slot_cost_little_and_are_the_same_on_every_replica() {
+        let [mut one, mut two] = [(); 2].map(|()| Session::of_tag().store);
+        for n in 0..3000 {
+            apply(&mut one, Command::Set, &[format!("{{t}}{n}").as_bytes(), b"v"]);
+            apply(&mut two, Command::Set, &[format!("{{t}}{}", 2999 - n).as_bytes(), b"v"]);
+        }
+        let (slot, work_before) = (one.first_slot(), one.work());
+        let keys = one.slot_keys_in(0, slot, 20);
+        assert!(one.work() - work_before < 500);
+        assert_eq!((keys.len(), &keys), (20, &two.slot_keys_in(0, slot, 20)));
+        assert_eq!(one.slot_keys_in(0, slot, 4000), one.keys_in_slot(slot, 4000));
+        one.set_level(level::SCRIPTS);
+        assert_eq!(one.slot_keys_in(0, slot, 20), one.keys_in_slot(slot, 20));
+    }
+
+    #[test]
+    fn commands_that_free_flushed_tables_are_charged_for_it() {
+        let mut store = Session::of_tag().store;
+        (0..3000).for_each(|n| apply(&mut store, Command::Set, &[format!("{{t}}{n}").as_bytes(), b"v"]));
+        store.flush(0);
+        let (work_before, _) = (store.work(), store.take_spent());
+        store.reclaim_for_command(8);
+        assert!(store.take_spent() > 1000 && store.work() == work_before);
     }
 
     #[test]

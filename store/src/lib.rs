@@ -47,6 +47,7 @@ pub use compat::{Reach, Spot, Supply};
 pub use eviction::memory::{MemoryLimit, Policy};
 pub use eviction::{Evictor, Victim};
 pub use keyspace::changes::{Change, Event, EventClass};
+pub use keyspace::digest::PartialDigest;
 pub use keyspace::expiry::ExpiredBatch;
 pub use keyspace::lookups::Lookups;
 pub use keyspace::poppable::Poppable;

@@ -231,7 +231,12 @@ pub(crate) fn hash_key(key: &[u8]) -> u64 {
 
 /// The digest of one record that is not large; independent of its layout in memory.
 pub(crate) fn digest(name: Name<'_>, kind: Kind, value: &[u8], expires_at_ms: Option<u64>) -> u64 {
-    XxHash3_64::oneshot_with_seed(digest_seed(name, kind, expires_at_ms), value)
+    digest_with_seed(digest_seed(name, kind, expires_at_ms), value)
+}
+
+/// Like [`digest`], given the record's [`digest_seed`].
+pub(crate) fn digest_with_seed(seed: u64, value: &[u8]) -> u64 {
+    XxHash3_64::oneshot_with_seed(seed, value)
 }
 
 /// The seed of a record's digest, which covers its name, kind and expiry.

@@ -1,18 +1,19 @@
-//! Serialises the state slot by slot while writes continue.
+//! Serialises the state in small blocks while writes continue.
 //!
-//! The snapshot must show the state at its start. It walks the slots in order, and a slot that is about to change
-//! before the walk reaches it is serialised at once. For large collections only the root is taken then, because writers
-//! copy the nodes that they change.
+//! The snapshot must show the state at its start. Its unit is a [range of key hashes](HashRanges) of one slot, over all
+//! databases. It walks the ranges in order, and a range that is about to change before the walk reaches it is serialised
+//! at once. Long strings and large collections are only shared then, because writers copy what they change.
 //!
-//! All integers are little endian. A snapshot is a head, any number of slot blocks and an end. Each slot appears at
-//! most once and in any order, and empty slots are left out.
+//! All integers are little endian. A snapshot is a head, any number of blocks and an end. A block holds the records of
+//! one range. Blocks come in any order, and empty ranges are left out. Before version 3 a slot is a single range, so it
+//! has at most one block.
 //!
 //! | part | offset | size | field |
 //! | --- | --- | --- | --- |
 //! | head | 0 | 1 | version, [`version`] |
 //! | | 1 | 2 | first slot of the partition |
 //! | | 3 | 2 | last slot of the partition |
-//! | slot | 0 | 2 | slot |
+//! | block | 0 | 2 | slot |
 //! | | 2 | 4 | number n of its records, at least 1 |
 //! | | 6 | | n records, ordered by (hash of the name, key, database) |
 //! | record | 0 | 1 | [`Kind`](crate::record::Kind) in bits 0 to 2, and the flags [`IN_DATABASE`], [`IN_PARTS`], [`EXPIRES`] |
@@ -27,13 +28,15 @@
 //! | | 2 | 8 | number of records |
 //! | | 10 | 8 | digest of the content, as [`Store::digest`] |
 //!
-//! Equal content gives equal blocks. Only the order of the blocks reveals which slots were written to during the
+//! Equal content gives equal blocks. Only the order of the blocks reveals which ranges were written to during the
 //! snapshot.
 
 mod parts;
+mod pending;
+mod progress;
 pub(crate) mod restore;
-
-use std::collections::VecDeque;
+#[cfg(test)]
+mod tests;
 
 use ringfort_resp::level;
 
@@ -42,12 +45,16 @@ use crate::{
     keyspace::{
         databases::{Databases, NamedRecord},
         reclaim::Reclaim,
-        slots::SlotTables,
+        slots::{HashRange, HashRanges, SlotTables},
     },
-    record::LOGICAL_OVERHEAD_BYTES,
+    record::{LOGICAL_OVERHEAD_BYTES, digest_seed},
+    task::{BYTES_PER_STEP, WRITE},
 };
+use pending::Part;
+use progress::SlotProgress;
 
 pub(crate) use parts::{PART_HEAD_BYTES, PartsReader, PartsWriter};
+pub(crate) use pending::Pending;
 
 /// Flag in a record's first byte: an expiry follows.
 pub(crate) const EXPIRES: u8 = 0x80;
@@ -55,21 +62,27 @@ pub(crate) const EXPIRES: u8 = 0x80;
 pub(crate) const IN_PARTS: u8 = 0x40;
 /// Flag in a record's first byte: a database number follows.
 pub(crate) const IN_DATABASE: u8 = 0x20;
-/// A large collection with fewer bytes than this is serialised with its slot, instead of part by part later.
+/// A large collection with fewer bytes than this is serialised with its block, instead of part by part later.
 const LARGE_BYTES_MIN: u64 = 4096;
 /// Marks the end of the snapshot, in place of a slot number.
 pub(crate) const END: u16 = u16::MAX;
 /// Size of a serialised record's fixed header.
 pub(crate) const RECORD_HEAD_BYTES: usize = 7;
 
-/// The format version for a feature level. Version 1 has only strings in database 0, and encodes them as version 2
-/// does.
+/// The first format version in which a slot may have several blocks, and which has the unsharded databases.
+pub(crate) const VERSION_OF_RANGES: u8 = 3;
+
+/// The format version for a feature level. Version 1 has only strings in database 0. All versions encode a record alike.
 pub(crate) fn version(level: u16) -> u8 {
-    if level < level::COLLECTIONS { 1 } else { 2 }
+    match level {
+        ..level::COLLECTIONS => 1,
+        level::COLLECTIONS..level::BOUNDS => 2,
+        _ => VERSION_OF_RANGES,
+    }
 }
 
 /// The size of the records in a snapshot of `keys` keys with `logical_bytes`. It is an upper bound if there are large
-/// collections. Each slot adds 6 bytes, and the head and end add 23.
+/// collections. Each block adds 6 bytes, and the head and end add 23.
 #[must_use]
 pub fn snapshot_bytes(keys: u64, logical_bytes: u64) -> u64 {
     logical_bytes.saturating_sub(keys.saturating_mul(LOGICAL_OVERHEAD_BYTES - RECORD_HEAD_BYTES as u64))
@@ -78,19 +91,20 @@ pub fn snapshot_bytes(keys: u64, logical_bytes: u64) -> u64 {
 /// A snapshot that is being written.
 ///
 /// # Invariants
-/// - A slot is *written* once its parts are in `ahead` or have been output. Until then, its records as of the
-///   snapshot's start are in `frozen` and in those databases of the store that have an origin.
-/// - Every slot below `next` is written.
+/// - A range is *written* once its block is in `ahead` or has been output. Until then, its records as of the snapshot's
+///   start are in `frozen` and in those databases of the store that have an origin.
+/// - Every range of the slots below `next` is written.
 #[derive(Debug)]
 pub(crate) struct Snapshot {
     first: u16,
-    /// Index of the next slot of the walk.
+    version: u8,
+    /// Index of the slot at which the walk is.
     next: usize,
-    is_written: Vec<bool>,
-    /// Output that precedes the next slot of the walk: the head, slots that were serialised before a write, and the
-    /// remainder of a block with a large collection.
-    ahead: VecDeque<Part>,
-    ahead_bytes: usize,
+    /// By slot. `None` until the walk or a write first reaches the slot, which fixes its ranges.
+    progress: Vec<Option<SlotProgress>>,
+    /// Output that precedes the next range of the walk: the head, ranges that were serialised before a write, and the
+    /// remainder of a block with a shared value.
+    ahead: Pending,
     /// For each database of the store, the number that it had when the snapshot started; swaps change it. `None` if all
     /// its keys are newer than the snapshot.
     origins: [Option<u8>; DATABASES as usize],
@@ -98,13 +112,6 @@ pub(crate) struct Snapshot {
     frozen: Vec<(u8, SlotTables)>,
     keys: u64,
     digest: u64,
-}
-
-/// A piece of pending output.
-#[derive(Debug)]
-enum Part {
-    Bytes(Vec<u8>),
-    Large(PartsWriter),
 }
 
 impl Store {
@@ -122,7 +129,7 @@ impl Store {
         self.snapshot = Some(Snapshot::new(self.first_slot(), self.last_slot(), level, self.databases()));
     }
 
-    /// Appends whole slots, or parts of large collections, to `out` until it has grown by `bytes` (at least 1) or the
+    /// Appends whole blocks, or parts of large collections, to `out` until it has grown by `bytes` (at least 1) or the
     /// snapshot ends. Returns `true` once the snapshot is complete and no longer running. If none is running, appends
     /// nothing and returns `true`.
     pub fn snapshot_next(&mut self, bytes: usize, out: &mut Vec<u8>) -> bool {
@@ -130,13 +137,14 @@ impl Store {
         let enough = out.len().saturating_add(bytes.max(1));
         while out.len() < enough {
             // Pending output comes first, because it may be the remainder of a block that has been started.
-            if let Some(part) = snapshot.ahead.pop_front() {
-                snapshot.output_part(part, out, &mut self.garbage);
+            if !snapshot.ahead.is_empty() {
+                let digest = snapshot.ahead.write_next(out, &mut self.garbage);
+                snapshot.digest = snapshot.digest.wrapping_add(digest);
             } else if snapshot.next < self.databases().slots_len() {
                 snapshot.step(self.databases(), out);
             } else {
-                self.garbage.extend(snapshot.take_frozen());
                 snapshot.end(out);
+                snapshot.discard(&mut self.garbage);
                 return true;
             }
         }
@@ -146,21 +154,16 @@ impl Store {
 
     /// Aborts the running snapshot, if any. Its memory is freed incrementally.
     pub fn snapshot_abort(&mut self) {
-        if let Some(mut snapshot) = self.snapshot.take() {
-            self.garbage.extend(snapshot.take_frozen());
-            for part in snapshot.ahead {
-                if let Part::Large(parts) = part {
-                    self.garbage.push_large(parts.into_body());
-                }
-            }
+        if let Some(snapshot) = self.snapshot.take() {
+            snapshot.discard(&mut self.garbage);
         }
     }
 
-    /// Bytes of slots that were serialised ahead of the walk because of writes, and are waiting to be output. This can
+    /// Bytes that were serialised ahead of the walk because of writes, and are waiting to be output. This can
     /// grow to the size of the snapshot, so a caller that sees a high value calls [`Store::snapshot_next`] before
     /// applying more.
     pub fn snapshot_ahead_bytes(&self) -> usize {
-        self.snapshot.as_ref().map_or(0, |snapshot| snapshot.ahead_bytes)
+        self.snapshot.as_ref().map_or(0, |snapshot| snapshot.ahead.bytes())
     }
 
     /// Whether a snapshot is running.
@@ -174,12 +177,14 @@ impl Snapshot {
         let mut head = vec![version(level)];
         head.extend_from_slice(&first.to_le_bytes());
         head.extend_from_slice(&last.to_le_bytes());
+        let mut ahead = Pending::default();
+        ahead.push(Part::Bytes(head));
         Self {
             first,
+            version: version(level),
             next: 0,
-            is_written: vec![false; usize::from(last - first) + 1],
-            ahead_bytes: head.len(),
-            ahead: VecDeque::from([Part::Bytes(head)]),
+            progress: (first..=last).map(|_| None).collect(),
+            ahead,
             origins: core::array::from_fn(|i| Some(i as u8).filter(|i| databases.totals(*i).keys != 0)),
             frozen: Vec::new(),
             keys: 0,
@@ -192,18 +197,19 @@ impl Snapshot {
         self.origins[usize::from(database)].is_some()
     }
 
-    /// Serialises slot `i` before it changes in `database`, unless it is already written or that database is not
-    /// needed.
-    pub(crate) fn write_ahead(&mut self, database: u8, i: usize, databases: &Databases) {
-        if !self.needs(database) || core::mem::replace(&mut self.is_written[i], true) {
-            return;
+    /// Serialises the range of `hash` in slot `i` before a key of it changes in `database`, unless the range is already
+    /// written or that database is not needed. Returns the steps that this took.
+    pub(crate) fn write_ahead(&mut self, database: u8, i: usize, hash: u64, databases: &Databases) -> usize {
+        if !self.needs(database) {
+            return 0;
         }
+        let Some(range) = self.progress_of(i, databases).take_range_of(hash) else { return 0 };
+        let (keys_before, bytes_before) = (self.keys, self.ahead.bytes());
         let mut block = Vec::new();
-        let rest = self.write(i, databases, &mut block);
-        if !block.is_empty() {
-            self.push(Part::Bytes(block));
-        }
-        rest.into_iter().for_each(|part| self.push(part));
+        let rest = self.write(i, range, databases, &mut block);
+        self.ahead.push(Part::Bytes(block));
+        rest.into_iter().for_each(|part| self.ahead.push(part));
+        (self.keys - keys_before) as usize * WRITE + (self.ahead.bytes() - bytes_before) / BYTES_PER_STEP
     }
 
     /// Takes over the tables of a flushed database, instead of serialising them at once.
@@ -216,53 +222,43 @@ impl Snapshot {
         self.origins.swap(one.into(), other.into());
     }
 
-    fn take_frozen(&mut self) -> impl Iterator<Item = SlotTables> {
-        self.frozen.drain(..).map(|(_, tables)| tables)
-    }
-
-    fn push(&mut self, part: Part) {
-        self.ahead_bytes += part.bytes_len();
-        self.ahead.push_back(part);
-    }
-
-    /// Appends a pending part to `out`. Of a large collection, only the next part is appended, and the remainder is
-    /// queued again.
-    fn output_part(&mut self, part: Part, out: &mut Vec<u8>, garbage: &mut Reclaim) {
-        self.ahead_bytes -= part.bytes_len();
-        match part {
-            Part::Bytes(bytes) => out.extend_from_slice(&bytes),
-            Part::Large(mut parts) => match parts.write(out) {
-                None => self.ahead.push_front(Part::Large(parts)),
-                Some(digest) => {
-                    self.digest = self.digest.wrapping_add(digest);
-                    // The snapshot may be the last owner of these nodes, so free them incrementally.
-                    garbage.push_large(parts.into_body());
-                }
-            },
+    /// Hands what the snapshot still holds to `garbage`, because freeing it at once could take long.
+    fn discard(self, garbage: &mut Reclaim) {
+        self.frozen.into_iter().for_each(|(_, tables)| garbage.push_tables(tables));
+        if !self.ahead.is_empty() {
+            garbage.push_output(self.ahead);
         }
     }
 
-    /// Writes the next slot of the walk.
+    /// The written ranges of slot `i`. The first call divides the slot, which is still as it was at the start.
+    fn progress_of(&mut self, i: usize, databases: &Databases) -> &mut SlotProgress {
+        self.progress[i].get_or_insert_with(|| {
+            if self.version < VERSION_OF_RANGES {
+                return SlotProgress::new(HashRanges::WHOLE);
+            }
+            let keys = sources(&self.origins, &self.frozen, databases).map(|(_, tables)| tables.len_of(i));
+            SlotProgress::new(HashRanges::for_keys(keys.sum()))
+        })
+    }
+
+    /// Writes the next range of the walk, or moves on to the next slot.
     fn step(&mut self, databases: &Databases, out: &mut Vec<u8>) {
         let i = self.next;
-        self.next += 1;
-        if !core::mem::replace(&mut self.is_written[i], true) {
-            // Writing directly to `out` is safe: the caller has drained `ahead`.
-            let rest = self.write(i, databases, out);
-            rest.into_iter().for_each(|part| self.push(part));
-        }
+        let Some(range) = self.progress_of(i, databases).take_next() else {
+            self.next += 1;
+            return;
+        };
+        // Writing directly to `out` is safe: the caller has drained `ahead`.
+        let rest = self.write(i, range, databases, out);
+        rest.into_iter().for_each(|part| self.ahead.push(part));
     }
 
-    /// Appends the block of slot `i`, if it has keys, up to the first large collection that is deferred. Returns the
-    /// remainder.
-    fn write(&mut self, i: usize, databases: &Databases, out: &mut Vec<u8>) -> Vec<Part> {
-        let live = databases
-            .iter()
-            .filter_map(|(number, database)| Some((self.origins[usize::from(number)]?, &database.tables)));
+    /// Appends the block of a range of slot `i`, if it has keys, up to the first value that is shared instead of copied.
+    /// Returns the remainder.
+    fn write(&mut self, i: usize, range: HashRange, databases: &Databases, out: &mut Vec<u8>) -> Vec<Part> {
         let mut records = Vec::new();
-        for (database, tables) in live.chain(self.frozen.iter().map(|(origin, tables)| (*origin, tables))) {
-            let named = tables.records_of(i).map(|record| NamedRecord { database, record });
-            records.reserve(tables.len_of(i));
+        for (database, tables) in sources(&self.origins, &self.frozen, databases) {
+            let named = tables.records_in(i, range).map(|record| NamedRecord { database, record });
             records.extend(named.map(|named| (named.name().hash(), named)));
         }
         if records.is_empty() {
@@ -275,13 +271,19 @@ impl Snapshot {
         self.keys += records.len() as u64;
         let mut rest = Vec::new();
         for (_, named @ NamedRecord { database, record }) in records {
-            // Records after a deferred collection must be deferred too, to stay in order.
+            // Records after a deferred value must be deferred too, to stay in order.
             let out = match rest.last_mut() {
                 Some(Part::Bytes(bytes)) => bytes,
                 _ => &mut *out,
             };
-            write_record(named, out);
+            write_record_head(named, out);
+            if let Some(value) = record.large_value() {
+                let digest_seed = digest_seed(named.name(), record.kind(), record.expires_at_ms());
+                rest.extend([Part::String { value, digest_seed }, Part::Bytes(Vec::new())]);
+                continue;
+            }
             let Some(large) = record.large() else {
+                out.extend_from_slice(record.stored());
                 self.digest = self.digest.wrapping_add(record.digest(database));
                 continue;
             };
@@ -291,14 +293,13 @@ impl Snapshot {
                 let digest = core::iter::repeat_with(|| parts.write(out)).find_map(|digest| digest);
                 self.digest = self.digest.wrapping_add(digest.unwrap_or_default());
             } else {
-                rest.push(Part::Large(parts));
-                rest.push(Part::Bytes(Vec::new()));
+                rest.extend([Part::Collection(parts), Part::Bytes(Vec::new())]);
             }
         }
         rest
     }
 
-    fn end(self, out: &mut Vec<u8>) {
+    fn end(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&END.to_le_bytes());
         out.extend_from_slice(&self.keys.to_le_bytes());
         out.extend_from_slice(&self.digest.to_le_bytes());
@@ -306,11 +307,14 @@ impl Snapshot {
 
     /// Checks the invariants of the type.
     pub(crate) fn check_invariants(&self, tables_len: usize) {
-        let ahead_bytes: usize = self.ahead.iter().map(Part::bytes_len).sum();
-        assert_eq!(self.ahead_bytes, ahead_bytes, "bytes ahead are counted");
-        assert_eq!(self.is_written.len(), tables_len, "a snapshot knows every table");
+        self.ahead.check_invariants();
+        assert_eq!(self.progress.len(), tables_len, "a snapshot knows every table");
         assert!(self.next <= tables_len, "the walk stays within the tables");
-        assert!(self.is_written[..self.next].iter().all(|w| *w), "the walk wrote what it passed");
+        let mut passed = self.progress[..self.next].iter();
+        assert!(
+            passed.all(|slot| slot.as_ref().is_some_and(SlotProgress::is_complete)),
+            "the walk wrote what it passed"
+        );
         let mut origins: Vec<_> = self.origins.iter().flatten().collect();
         origins.extend(self.frozen.iter().map(|(origin, _)| origin));
         origins.sort_unstable();
@@ -318,18 +322,20 @@ impl Snapshot {
     }
 }
 
-impl Part {
-    /// Bytes of memory that the part holds. A large collection shares its nodes, and counts as 0.
-    fn bytes_len(&self) -> usize {
-        match self {
-            Self::Bytes(bytes) => bytes.len(),
-            Self::Large { .. } => 0,
-        }
-    }
+/// The tables that hold a snapshot's unwritten records, each with the number that its database had at the start.
+fn sources<'a>(
+    origins: &'a [Option<u8>],
+    frozen: &'a [(u8, SlotTables)],
+    databases: &'a Databases,
+) -> impl Iterator<Item = (u8, &'a SlotTables)> {
+    let live = databases
+        .iter()
+        .filter_map(|(number, database)| Some((origins[usize::from(number)]?, &database.tables)));
+    live.chain(frozen.iter().map(|(origin, tables)| (*origin, tables)))
 }
 
-/// Serialises a record. For a large collection, it stops before the stamp.
-fn write_record(named: NamedRecord<'_>, out: &mut Vec<u8>) {
+/// Serialises a record up to the end of its key.
+fn write_record_head(named: NamedRecord<'_>, out: &mut Vec<u8>) {
     let (name, record, expiry) = (named.name(), named.record, named.record.expires_at_ms());
     let value = if record.is_large() { &[][..] } else { record.stored() };
     let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
@@ -348,117 +354,4 @@ fn write_record(named: NamedRecord<'_>, out: &mut Vec<u8>) {
         out.push(name.database);
     }
     out.extend_from_slice(name.key);
-    out.extend_from_slice(value);
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::{Store, commands::testing::Session};
-
-    fn restore(bytes: &[u8]) -> Store {
-        let mut restorer = Store::restorer_at(0, 16383, 3);
-        restorer.push(bytes).unwrap();
-        let store = restorer.finish().unwrap();
-        store.check_invariants();
-        store
-    }
-
-    #[test]
-    fn flushall_freezes_tables_and_serialises_nothing() {
-        let mut session = Session::new();
-        for i in 0..1000 {
-            session.run(&format!("SET {i} v"));
-        }
-        let digest = session.store.digest();
-        session.store.snapshot_begin_at(3);
-        session.run("SET 1 w");
-        session.run("FLUSHALL");
-        let snapshot = session.store.snapshot.as_ref().unwrap();
-        assert_eq!(snapshot.ahead.len(), 2, "the head and the slot of the SET");
-        assert!(!snapshot.frozen.is_empty());
-        let ahead_bytes = session.store.snapshot_ahead_bytes();
-        assert!((10..1000).contains(&ahead_bytes), "{ahead_bytes} bytes of one slot");
-        session.run("SET 2 new");
-        session.run("FLUSHALL");
-        assert_eq!(session.store.snapshot_ahead_bytes(), ahead_bytes);
-        let mut bytes = Vec::new();
-        assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
-        assert!(!session.store.is_snapshot_running());
-        assert_eq!(restore(&bytes).digest(), digest);
-        while session.store.reclaim(1000) {}
-    }
-
-    #[test]
-    fn parts_are_whole_slots_of_about_the_size_asked_for() {
-        let mut session = Session::new();
-        for i in 0..500 {
-            session.run(&format!("SET {i} 0123456789"));
-        }
-        session.store.snapshot_begin_at(3);
-        let mut bytes = vec![];
-        let mut parts = 0;
-        loop {
-            let before = bytes.len();
-            let is_end = session.store.snapshot_next(100, &mut bytes);
-            parts += 1;
-            if is_end {
-                break;
-            }
-            assert!((100..300).contains(&(bytes.len() - before)));
-        }
-        assert!(50 < parts);
-        assert_eq!(restore(&bytes).digest(), session.store.digest());
-        assert!(session.store.snapshot_next(100, &mut bytes), "nothing runs any more");
-    }
-
-    #[test]
-    fn equal_content_gives_equal_bytes() {
-        let (mut one, mut two) = (Session::new(), Session::new());
-        for i in 0..300 {
-            one.run(&format!("SET {{t}}{i} v"));
-            two.run(&format!("SET {{t}}{} v", 299 - i));
-            two.run(&format!("SET {{t}}gone{i} v"));
-            two.run(&format!("DEL {{t}}gone{i}"));
-        }
-        let bytes = [&mut one, &mut two].map(|session| {
-            let mut bytes = Vec::new();
-            session.store.snapshot_begin_at(3);
-            assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
-            bytes
-        });
-        assert_eq!(bytes[0], bytes[1]);
-        assert_eq!(one.store.digest(), two.store.digest());
-    }
-
-    #[test]
-    fn snapshot_bytes_predicts_the_size() {
-        let mut session = Session::new();
-        for i in 0..1000 {
-            session.run(&format!("SET {{t}}{i} {} EX 1000", "v".repeat(i)));
-            session.run(&format!("SET {{t}}long{i} v"));
-        }
-        let mut bytes = Vec::new();
-        session.store.snapshot_begin_at(3);
-        assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
-        let (keys, logical_bytes) = (session.store.len() as u64, session.store.logical_bytes());
-        assert_eq!(bytes.len() as u64, 5 + 6 + crate::snapshot_bytes(keys, logical_bytes) + 18);
-    }
-
-    #[test]
-    fn abort_and_begin_again() {
-        let mut session = Session::new();
-        session.script("MSET a 1 b 2 -> +OK");
-        session.store.snapshot_begin_at(3);
-        let mut bytes = Vec::new();
-        assert!(!session.store.snapshot_next(1, &mut bytes));
-        session.run("FLUSHALL");
-        session.store.snapshot_abort();
-        assert!(!session.store.is_snapshot_running());
-        session.script("SET c 3 -> +OK");
-        session.store.snapshot_begin_at(3);
-        session.store.snapshot_begin_at(3);
-        bytes.clear();
-        assert!(session.store.snapshot_next(usize::MAX, &mut bytes));
-        assert_eq!(restore(&bytes).keys_in_slot(7365, 9), [b"c"]);
-    }
 }

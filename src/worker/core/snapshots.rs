@@ -26,6 +26,8 @@ use std::sync::Arc;
 
 /// Number of waiting groups from which snapshots are built without pauses, because the log grows meanwhile.
 const PRESSING_GROUPS: usize = 4;
+/// Bytes that writes may copy ahead of a snapshot before it is built without pauses, because they wait in memory.
+const PRESSING_AHEAD_BYTES: usize = 16 << 20;
 
 /// A snapshot to send to another node. The shell opens a connection and copies the bytes.
 #[derive(Debug)]
@@ -334,6 +336,9 @@ impl<D: Disk> WorkerCore<D> {
         };
         let step_bytes = self.options.limits.snapshot_step_bytes;
         building.is_read = group.snapshot_next(step_bytes, &mut building.piece);
+        let is_pressing = is_pressing
+            || matches!(group.machine(), Machine::Partition(machine)
+                if machine.store().snapshot_ahead_bytes() > PRESSING_AHEAD_BYTES);
         // The writer leaves with the job, so the next piece waits until this one is written. That frees the CPU between
         // steps.
         let bytes = std::mem::take(&mut building.piece);

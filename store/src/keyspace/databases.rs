@@ -7,6 +7,9 @@ use crate::{
     record::{Record, hash_key},
 };
 
+/// Segments that a search for the keys that expire first may read, besides one for each key. They take a few milliseconds.
+const SPARE_SEGMENTS: usize = 512;
+
 /// The databases, by number. A database is allocated on its first write, and behaves as an empty one until then.
 #[derive(Debug)]
 pub(crate) struct Databases {
@@ -84,11 +87,22 @@ impl Databases {
     }
 
     /// Up to `max` keys of all databases that expire no later than `until_ms`, as pairs of expiry and record, soonest
-    /// first.
+    /// first. O(`max`): if very many keys expire in the same millisecond, or many bounds are outdated, the search may miss
+    /// some. It corrects the bounds that it meets, so the next search gets further.
     pub(crate) fn soonest(&self, until_ms: u64, max: usize) -> Vec<(u64, NamedRecord<'_>)> {
+        self.soonest_within(until_ms, max, max.saturating_add(SPARE_SEGMENTS))
+    }
+
+    /// Like [`Databases::soonest`], but searches up to `segments_max` segments of each database.
+    pub(crate) fn soonest_within(
+        &self,
+        until_ms: u64,
+        max: usize,
+        segments_max: usize,
+    ) -> Vec<(u64, NamedRecord<'_>)> {
         let mut found = Vec::new();
         for (database, Database { tables, .. }) in self.iter() {
-            let soonest = tables.soonest(until_ms, max).into_iter();
+            let soonest = tables.soonest(until_ms, max, segments_max).into_iter();
             found.extend(
                 soonest.map(|next| (next.expires_at_ms, NamedRecord { database, record: next.record })),
             );

@@ -1,4 +1,4 @@
-//! Frees flushed tables and deleted large collections incrementally.
+//! Frees flushed tables, deleted large collections and the output of aborted snapshots incrementally.
 //!
 //! FLUSHALL of a million keys must not free a hundred megabytes inside one `apply`, and neither must DEL of a set with
 //! a million members. Such garbage is moved here. Each later `apply` frees a little of it, and an idle worker frees
@@ -7,7 +7,9 @@
 use std::collections::VecDeque;
 
 use crate::{
+    Store,
     keyspace::slots::{RecordPosition, SlotTables},
+    snapshot::Pending,
     types::large::{Body, LargeGarbage},
 };
 
@@ -15,22 +17,42 @@ use crate::{
 /// most.
 const IDLE_LEAVES: usize = 64;
 
+/// Steps to return a chunk of flushed tables to the operating system.
+const CHUNK_STEPS: usize = 1024;
+
 /// Garbage that is waiting to be freed.
 #[derive(Debug, Default)]
 pub(crate) struct Reclaim {
-    tables: VecDeque<SlotTables>,
+    queue: VecDeque<Garbage>,
     larges: LargeGarbage,
+}
+
+#[derive(Debug)]
+enum Garbage {
+    Tables(Box<SlotTables>),
+    Output(Pending),
+}
+
+impl Store {
+    /// Frees up to `max` pieces of garbage for a command, and charges the turn for it. Otherwise the thousands of short
+    /// commands of one turn would free a whole flushed database.
+    pub(crate) fn reclaim_for_command(&mut self, max: usize) {
+        if !self.garbage.queue.is_empty() {
+            self.count_spent(CHUNK_STEPS);
+        }
+        self.garbage.step(max);
+    }
 }
 
 impl Reclaim {
     /// Takes tables to be freed later.
     pub(crate) fn push_tables(&mut self, tables: SlotTables) {
-        self.tables.push_back(tables);
+        self.queue.push_back(Garbage::Tables(Box::new(tables)));
     }
 
-    /// Takes tables, if any, to be freed later.
-    pub(crate) fn extend(&mut self, tables: impl Iterator<Item = SlotTables>) {
-        self.tables.extend(tables);
+    /// Takes the pending output of an aborted snapshot, to be freed later.
+    pub(crate) fn push_output(&mut self, output: Pending) {
+        self.queue.push_back(Garbage::Output(output));
     }
 
     /// Takes a large collection to be freed later.
@@ -48,20 +70,20 @@ impl Reclaim {
     /// Whether there is nothing to be freed.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.tables.is_empty() && self.larges.is_empty()
+        self.queue.is_empty() && self.larges.is_empty()
     }
 
     /// Frees up to `max` pieces, and returns whether any remain. A piece is a leaf of a large collection, a long
-    /// record, a directory, or a 256 KiB chunk of short records. One call frees at most one chunk.
+    /// record, a directory, a buffer of a snapshot, or a 256 KiB chunk of short records. One call frees at most one chunk.
     pub(crate) fn step(&mut self, max: usize) -> bool {
         let left = self.step_larges(max);
-        self.step_tables(left)
+        self.step_queue(left)
     }
 
     /// Like [`Reclaim::step`] with larger steps, for an idle worker.
     pub(crate) fn step_when_idle(&mut self, max: usize) -> bool {
         let left = self.step_larges(max.saturating_mul(IDLE_LEAVES));
-        self.step_tables(left.div_ceil(IDLE_LEAVES))
+        self.step_queue(left.div_ceil(IDLE_LEAVES))
     }
 
     /// Frees up to `max` leaves of large collections, and returns the unused part of `max`.
@@ -73,19 +95,21 @@ impl Reclaim {
         left
     }
 
-    fn step_tables(&mut self, max: usize) -> bool {
-        if let Some(tables) = self.tables.front_mut()
-            && max != 0
-            && !tables.free_step(max)
-        {
-            self.tables.pop_front();
+    fn step_queue(&mut self, max: usize) -> bool {
+        let is_freed = match self.queue.front_mut().filter(|_| max != 0) {
+            Some(Garbage::Tables(tables)) => !tables.free_step(max),
+            Some(Garbage::Output(output)) => !output.free_step(max, &mut self.larges),
+            None => false,
+        };
+        if is_freed {
+            self.queue.pop_front();
         }
         !self.is_empty()
     }
 
     /// Moves one large collection from the flushed tables to the garbage. Returns `false` if they have none left.
     fn take_large(&mut self) -> bool {
-        let large = self.tables.front_mut().and_then(SlotTables::pop_large);
-        large.map(|large| self.larges.push(large.body)).is_some()
+        let Some(Garbage::Tables(tables)) = self.queue.front_mut() else { return false };
+        tables.pop_large().map(|large| self.larges.push(large.body)).is_some()
     }
 }

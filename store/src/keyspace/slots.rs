@@ -27,6 +27,7 @@
 mod directory;
 mod due;
 mod invariants;
+mod ranges;
 mod segments;
 mod slab;
 #[cfg(test)]
@@ -48,6 +49,7 @@ use crate::{
     types::large::{Large, LargeSlab},
 };
 use directory::Slot;
+pub(crate) use ranges::{HashRange, HashRanges};
 pub(crate) use slab::Slab;
 
 /// No segment or run.

@@ -3,11 +3,12 @@
 use ringfort_resp::level;
 
 use crate::{
-    DATABASES, KEY_BYTES_MAX, MemoryLimit, Name, Store, VALUE_BYTES_MAX,
+    KEY_BYTES_MAX, MemoryLimit, Name, Store, VALUE_BYTES_MAX,
     keyspace::KeyPlace,
     record::{Content, EXPIRY_MS_MAX, Kind},
     snapshot::{
-        END, EXPIRES, IN_DATABASE, IN_PARTS, PART_HEAD_BYTES, PartsReader, RECORD_HEAD_BYTES, version,
+        END, EXPIRES, IN_DATABASE, IN_PARTS, PART_HEAD_BYTES, PartsReader, RECORD_HEAD_BYTES,
+        VERSION_OF_RANGES, version,
     },
 };
 
@@ -35,7 +36,8 @@ pub enum RestoreError {
         /// The snapshot's last slot.
         last: u16,
     },
-    /// A slot belongs to another partition, appears twice or has no records.
+    /// A slot belongs to another partition, has a block without records, or has a second block in a format that
+    /// allows only one.
     #[error("snapshot has an invalid block for slot {0}")]
     Slot(u16),
     /// A record is malformed, too long, of an unknown kind, in the wrong slot, or a duplicate.
@@ -75,7 +77,7 @@ pub struct Restorer {
     /// The oldest format version that is accepted in place of `version`.
     version_min: u8,
     state: State,
-    /// Whether the next record is the first of its slot.
+    /// Whether the next record is the first of its block.
     is_first: bool,
     /// A large collection that is being built, and its slot.
     parts: Option<(u16, Box<PartsReader>)>,
@@ -214,7 +216,8 @@ impl Restorer {
             return self.end(bytes);
         }
         let is_ours = (self.store.first_slot()..=self.store.last_slot()).contains(&slot);
-        if !is_ours || self.store.slot_len(slot) != 0 {
+        // Where a slot may have many blocks, a repeated block is refused at its first key, and a missing one at the end.
+        if !is_ours || self.version < VERSION_OF_RANGES && self.store.slot_len(slot) != 0 {
             return Err(RestoreError::Slot(slot));
         }
         let Some(head) = bytes.first_chunk::<BLOCK_HEAD_BYTES>() else { return Ok(None) };
@@ -254,7 +257,8 @@ impl Restorer {
         let (expiry, body) = body.split_at(expiry_len);
         let (database, body) = body.split_at(database_len);
         let (key, value) = body.split_at(key_len);
-        let is_canonical = database.iter().all(|database| (1..DATABASES).contains(database));
+        let level = if self.version < VERSION_OF_RANGES { level::SCRIPTS } else { level::BOUNDS };
+        let is_canonical = database.iter().all(|database| (1..level::databases(level)).contains(database));
         let name = Name { key, database: database.first().copied().unwrap_or(0) };
         let expires_at_ms = expiry.first_chunk().map(|b| u64::from_le_bytes(*b));
         if !is_canonical || expires_at_ms.is_some_and(|at| EXPIRY_MS_MAX < at) {
@@ -264,6 +268,7 @@ impl Restorer {
         // Preallocate the slot. The block does not say how many records each database has, but most partitions use only
         // one.
         if core::mem::take(&mut self.is_first)
+            && self.store.slot_len_in(name.database, slot) == 0
             && self.store.len() / 2 <= self.store.databases().totals(name.database).keys
         {
             self.store.reserve(place, left);

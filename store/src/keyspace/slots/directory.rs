@@ -18,6 +18,8 @@ pub(super) struct Directory {
     pub(super) depth: u8,
     /// Number of distinct segments in `entries`.
     pub(super) segments: u32,
+    /// Number of segments whose prefix has all `depth` bits.
+    pub(super) deepest: u32,
     pub(super) entries: Vec<u32>,
 }
 
@@ -57,12 +59,16 @@ impl Directory {
 
     /// Halves the directory when it is far larger than its segments need and no segment needs the last bit.
     pub(super) fn shrink(&mut self) {
-        while self.segments as usize * 4 <= self.entries.len()
-            && self.entries.as_chunks::<2>().0.iter().all(|[a, b]| a == b)
-        {
+        while self.deepest == 0 && self.segments as usize * 4 <= self.entries.len() {
             self.entries = self.entries.iter().step_by(2).copied().collect();
             self.depth -= 1;
+            self.deepest = self.count_deepest();
         }
+    }
+
+    /// Computes `deepest` from the entries. O(entries).
+    pub(super) fn count_deepest(&self) -> u32 {
+        2 * self.entries.as_chunks::<2>().0.iter().filter(|[a, b]| a != b).count() as u32
     }
 }
 

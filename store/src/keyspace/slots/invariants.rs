@@ -50,6 +50,7 @@ impl SlotTables {
                 );
                 let ids = slot.segment_ids(&self.segments, 0).count();
                 assert_eq!(directory.segments as usize, ids, "segments are counted");
+                assert_eq!(directory.deepest, directory.count_deepest(), "the deepest segments are counted");
                 assert!(1 < ids && slot.only.is_none(), "a directory has several segments");
                 let mut entry = 0;
                 while entry < directory.entries.len() {

@@ -153,13 +153,16 @@ impl SlotTables {
         // needed.
         let slot = &mut self.slots[slot];
         slot.only = None;
-        let directory = slot
-            .directory
-            .get_or_insert_with(|| Box::new(Directory { depth: 0, segments: 1, entries: vec![id] }));
+        let directory = slot.directory.get_or_insert_with(|| {
+            Box::new(Directory { depth: 0, segments: 1, deepest: 0, entries: vec![id] })
+        });
         directory.segments += 1;
         if directory.depth == old.depth {
             directory.entries = directory.entries.iter().flat_map(|id| [*id, *id]).collect();
-            directory.depth += 1;
+            (directory.depth, directory.deepest) = (directory.depth + 1, 0);
+        }
+        if directory.depth == depth {
+            directory.deepest += 2;
         }
         let entries = directory.entries_of(hash, old.depth);
         let half = entries.len() / 2;
@@ -186,6 +189,9 @@ impl SlotTables {
         let depth = segment.depth - 1;
         directory.entries_of(hash, depth).fill(id);
         directory.segments -= 1;
+        if directory.depth == segment.depth {
+            directory.deepest -= 2;
+        }
         directory.shrink();
         if directory.segments == 1 {
             (self.slots[slot].only, self.slots[slot].directory) = (Some(id), None);

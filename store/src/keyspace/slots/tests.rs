@@ -107,13 +107,22 @@ impl World {
                 least = hashes.into_iter().fold(least, u64::max);
             }
             assert_eq!(self.tables.len_of(slot), keys.len());
+            for ranges in [0, 100, 10_000].map(HashRanges::for_keys) {
+                // The range of one key is enough here, because the tables are checked after every operation.
+                let number = ranges.number_of(keys.first().map_or(0, |key| self.hash(key)));
+                let mut found: Vec<_> =
+                    self.tables.records_in(slot, ranges.get(number)).map(Record::key).collect();
+                found.sort_unstable();
+                let expected = keys.iter().filter(|key| ranges.number_of(self.hash(key)) == number);
+                assert!(found.iter().eq(expected), "a range has the keys of its hashes");
+            }
             len += keys.len();
             let mut expiring: Vec<_> =
                 self.model.iter().filter_map(|(k, v)| Some((v.1?, k.0, self.hash(&k.1), &k.1))).collect();
             expiring.sort_unstable();
             for (until_ms, max) in [(u64::MAX, usize::MAX), (1 << 62, 3), (1 << 60, 20), (1 << 63, 0)] {
                 let expected = expiring.iter().take_while(|(at, ..)| *at <= until_ms).take(max);
-                let found = self.tables.soonest(until_ms, max);
+                let found = self.tables.soonest(until_ms, max, usize::MAX);
                 let found = found.iter().map(|e| (e.expires_at_ms, e.slot, e.hash, e.record.key()));
                 assert!(found.eq(expected.map(|(at, slot, hash, key)| (*at, *slot, *hash, &key[..]))));
             }

@@ -21,11 +21,12 @@ const DRAWS_MAX: usize = 64;
 
 impl SlotTables {
     /// The first `max` keys that expire no later than `until_ms`, ordered by expiry, slot, hash and key. Searches each
-    /// segment whose bound has passed; O(1) if there is none.
-    pub(crate) fn soonest(&self, until_ms: u64, max: usize) -> Vec<Expiring<'_>> {
+    /// segment whose bound has passed; O(1) if there is none. The search ends after `segments_max` segments, and may
+    /// then have missed earlier keys.
+    pub(crate) fn soonest(&self, until_ms: u64, max: usize, segments_max: usize) -> Vec<Expiring<'_>> {
         let mut found: Vec<Expiring<'_>> = Vec::new();
         let mut until_ms = until_ms;
-        for (bound, id) in self.expiries.in_order() {
+        for (bound, id) in self.expiries.in_order().take(segments_max) {
             if until_ms < bound || max == 0 {
                 break;
             }
