@@ -8,6 +8,7 @@ mod changes;
 mod chaos;
 mod credit;
 mod failures;
+mod order;
 mod slow_replies;
 
 use super::*;
@@ -143,6 +144,8 @@ struct Sim {
     next_token: u64,
     /// How often each token was executed, and the reply it was given.
     executed: BTreeMap<String, (u32, Vec<u8>)>,
+    /// The key and token of each executed APPEND, in the order of execution.
+    appends: Vec<(String, String)>,
     slowest_us: u64,
 }
 
@@ -172,6 +175,7 @@ impl Sim {
             clients: Vec::new(),
             next_token: 0,
             executed: BTreeMap::new(),
+            appends: Vec::new(),
             slowest_us: 0,
         };
         (0..clients).for_each(|_| sim.add_client());
@@ -442,6 +446,7 @@ impl Sim {
                 value.extend_from_slice(args[1]);
                 writer.integer(value.len() as i64);
                 let token = String::from_utf8(args[1].to_vec()).unwrap();
+                self.appends.push((String::from_utf8(args[0].to_vec()).unwrap(), token.clone()));
                 self.executed.entry(token).or_insert_with(|| (0, out.clone())).0 += 1;
             }
             Command::Get => match data.get(args[0]) {
