@@ -270,6 +270,7 @@ fn apply_fast_set(
 ) -> bool {
     let (Some(location), Ok(body)) = (location, CommandBody::decode(command)) else { return false };
     body.command == Command::Set as u16
+        && store.has_database(body.database())
         && body.two_args().is_some_and(|args| store.set_at(location, context, args))
 }
 
@@ -448,7 +449,8 @@ impl PartitionMachine {
                 }
                 OpKind::Expire => {
                     if let Some((at, key)) = op.body.split_first_chunk::<8>() {
-                        self.store.expire(Name { key, database: op.database }, u64::from_le_bytes(*at));
+                        self.store
+                            .expire(Name { key, database: self.database_of(&op) }, u64::from_le_bytes(*at));
                         turns.spent += self.store.take_spent();
                     }
                 }
@@ -461,7 +463,7 @@ impl PartitionMachine {
                 OpKind::Evict => {
                     // The key survives if a write has changed it since the leader chose it.
                     if let Some((version, key)) = op.body.split_first_chunk::<8>() {
-                        let name = Name { key, database: op.database };
+                        let name = Name { key, database: self.database_of(&op) };
                         let is_evicted = self.store.evict(name, u64::from_le_bytes(*version));
                         self.evicted_keys += u64::from(is_evicted);
                     }
@@ -491,6 +493,11 @@ impl PartitionMachine {
         self.sessions.forget_if_idle(self.idle_clock_ms().saturating_sub(SESSION_IDLE_MS));
         self.forget_idle_watch_versions();
         Ok(())
+    }
+
+    /// The database of an `Expire` or `Evict`. Below [`level::BOUNDS`] its fifth bit means nothing.
+    fn database_of(&self, op: &Op<'_>) -> u8 {
+        op.database % level::databases(self.level)
     }
 
     /// Runs one slice of a task that was started on this state. Returns the reply once the task is complete.
@@ -569,8 +576,9 @@ impl PartitionMachine {
             let args = body.args()?;
             Ok((body, args))
         });
+        // To an older replica, a command of an unsharded database is malformed.
         match parsed {
-            Ok((body, args)) => {
+            Ok((body, args)) if self.store.has_database(body.database()) => {
                 debug_assert_ne!(
                     crate::failpoint::limit("fatal_command", u64::MAX),
                     u64::from(body.command),
@@ -613,7 +621,7 @@ impl PartitionMachine {
                     None => writer.error(LEVEL_TOO_LOW),
                 }
             }
-            Err(_) => ReplyWriter::new(reply, Protocol::Resp2).error(MALFORMED),
+            _ => ReplyWriter::new(reply, Protocol::Resp2).error(MALFORMED),
         }
         Outcome::Replied
     }

@@ -69,6 +69,9 @@ pub(crate) enum CommandError {
     /// A database number is out of range.
     #[error("ERR DB index is out of range")]
     Database,
+    /// MOVE, COPY or SWAPDB between an unsharded database and another one; not in Redis.
+    #[error("ERR databases 16 to 31 are unsharded, and exchange no keys with another database")]
+    UnshardedExchange,
     /// An argument of SWAPDB is not a 32-bit integer.
     #[error("ERR invalid {0} DB index")]
     SwapIndex(&'static str),

@@ -22,7 +22,7 @@ use exhausted::{BUDGET_DIVISOR, Exhausted, ScriptId};
 use libraries::Libraries;
 use parking_lot::Mutex;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_ring::slot_of;
+use ringfort_ring::{slot_in, slot_of, unsharded_slot};
 use ringfort_script::{Engine, Flags, Input, Limits, Pool, Script};
 use ringfort_store::{ExpiredKey, ReadContext, Store, Task};
 use ringfort_wire::frame::{Reader, WireError};
@@ -41,6 +41,7 @@ const NO_SLOT: u16 = u16::MAX;
 const STEPS_PER_UNIT: u64 = 3;
 
 const OUTDATED: &str = "TRYAGAIN The functions have just changed; the command was not executed";
+const MISPLACED: &str = "ERR key belongs to another partition";
 const NOT_READ_ONLY: &str = "ERR Can not execute a script with write flag using *_ro command.";
 
 /// The work and memory that one run may use.
@@ -105,6 +106,21 @@ struct ScriptContext {
     is_full: bool,
     /// Logical size of the partition above which the script may add nothing.
     bytes_max: u64,
+}
+
+impl ScriptContext {
+    /// Sets the slot of a script that starts in `database` and declares `keys`. Fails if the database is unsharded and
+    /// lives in another partition.
+    #[inline]
+    fn confine(&mut self, database: u8, keys: Words<'_>, store: &Store) -> Result<(), &'static str> {
+        let Some(slot) = unsharded_slot(database) else {
+            self.slot = keys.first().map(|key| slot_of(key).0).or(self.slot);
+            return Ok(());
+        };
+        // A read may arrive before the partition has applied an entry of the level that brought its database.
+        (self.slot, self.level) = (Some(slot.0), self.level.max(level::BOUNDS));
+        (store.first_slot()..=store.last_slot()).contains(&slot.0).then_some(()).ok_or(MISPLACED)
+    }
 }
 
 /// Identifies the script of a run, and whether its budget is reduced.
@@ -188,9 +204,11 @@ impl PartitionMachine {
     pub(super) fn scripts_among(&self, commands: &[u8], now_ms: u64, steps: usize) -> Option<InTransaction> {
         Commands(commands)
             .find(|command| command.first_chunk().is_some_and(|n| is_script(u16::from_le_bytes(*n))))?;
-        let slot = Commands(commands).filter_map(parse).find_map(|(_, command, args)| {
+        let slot = Commands(commands).filter_map(parse).find_map(|(body, command, args)| {
             let spec = command.spec().validate(args.iter().copied()).ok()?;
-            spec.keys_among(args.len() + 1, |i| args[i - 1]).next().map(|key| slot_of(args[key - 1]).0)
+            spec.keys_among(args.len() + 1, |i| args[i - 1])
+                .next()
+                .map(|key| slot_in(body.database(), args[key - 1]).0)
         });
         let script_context =
             ScriptContext { slot: Some(slot.unwrap_or(NO_SLOT)), ..self.script_context(now_ms, steps) };
@@ -379,6 +397,7 @@ impl Scripts {
         protocol: Protocol,
     ) -> Result<Run, Vec<u8>> {
         let (script, keys, arguments) = invocation.split()?;
+        script_context.confine(invocation.database, keys, keyspace.store())?;
         let (state, is_logged) = (&mut *self.0.lock(), keyspace.read_context().is_none());
         // A read has no log entry to supply a seed, so it uses a local sequence.
         if !is_logged {
@@ -402,7 +421,6 @@ impl Scripts {
             Pool::local(|pool| pool.give_back(engine));
             return Err(if is_ro { NOT_READ_ONLY } else { OUT_OF_MEMORY }.into());
         }
-        script_context.slot = keys.first().map(|key| slot_of(key).0).or(script_context.slot);
         let may_write = is_logged && !is_ro && !has(Flags::NO_WRITES);
         Ok(Run::new(
             engine,

@@ -282,7 +282,11 @@ impl<D: Disk> WorkerCore<D> {
 pub(super) fn level_of(body: &[u8]) -> u16 {
     let Ok(body) = CommandBody::decode(body) else { return u16::MAX };
     let level = Command::from_u16(body.command).map_or(u16::MAX, |command| command.spec().feature_level);
-    if body.database() == 0 { level } else { level.max(ringfort_wire::level::TRANSACTIONS) }
+    match body.database() {
+        0 => level,
+        1..16 => level.max(ringfort_wire::level::TRANSACTIONS),
+        _ => level.max(ringfort_wire::level::BOUNDS),
+    }
 }
 
 #[cfg(test)]
@@ -297,6 +301,8 @@ mod tests {
         CommandBody::encode(&mut body, Command::Incr as u16, Protocol::Resp2, [b"k"].iter());
         CommandBody::mark_database(&mut body, 1);
         assert_eq!(level_of(&body), ringfort_wire::level::TRANSACTIONS);
+        CommandBody::mark_database(&mut body, 16);
+        assert_eq!(level_of(&body), ringfort_wire::level::BOUNDS);
     }
 
     #[test]

@@ -3,12 +3,17 @@
 pub(super) mod dump;
 pub(super) mod expire;
 pub(super) mod introspect;
+pub(super) mod random_key;
 pub(super) mod scan;
 pub(super) mod sort;
 
 use ringfort_resp::{ReplyWriter, level};
 
-use super::{Done, is_option, server::parse_database};
+use super::{
+    Done,
+    databases::{check_exchange, parse_database},
+    is_option,
+};
 use crate::{Event, Store, error::CommandError, keyspace::Reader};
 
 /// `DEL key [key ...]`, `UNLINK key [key ...]`: the number of keys removed.
@@ -98,7 +103,8 @@ pub(super) fn copy(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut R
 /// `MOVE key database`: 1 if the key was moved, otherwise 0.
 pub(super) fn move_key(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, database] = args else { return Err(CommandError::Arity("move")) };
-    let database = parse_database(database)?;
+    let database = parse_database(database, store.level)?;
+    check_exchange(store.database, database)?;
     if database == store.database {
         return Err(CommandError::SameKey);
     }
@@ -151,7 +157,7 @@ impl CopyOptions {
             if is_option(arg, "replace") {
                 options.is_replace = true;
             } else if is_option(arg, "db") {
-                options.database = parse_database(args.next().ok_or(CommandError::Syntax)?)?;
+                options.database = parse_database(args.next().ok_or(CommandError::Syntax)?, level)?;
                 if options.database != 0 && level < level::TRANSACTIONS {
                     return Err(CommandError::Database);
                 }
@@ -159,6 +165,7 @@ impl CopyOptions {
                 return Err(CommandError::Syntax);
             }
         }
+        check_exchange(database, options.database)?;
         Ok(options)
     }
 }

@@ -12,6 +12,7 @@
 mod bitmap;
 mod blocking;
 mod collection;
+mod databases;
 mod generic;
 mod geo;
 mod hash;
@@ -212,7 +213,7 @@ pub(crate) fn read(
         Command::Keyspace => server::keyspace(reader, reply),
         Command::Scan => generic::scan::scan(reader, args, reply),
         Command::Keys => generic::scan::keys(reader, args, reply),
-        Command::RandomKey => generic::scan::random_key(reader, args, reply),
+        Command::RandomKey => generic::random_key::random_key(reader, args, reply),
         Command::SlotCount => generic::scan::slot_count(reader, args, reply),
         Command::SlotKeys => generic::scan::slot_keys(reader, args, reply),
         Command::HGet | Command::HMGet | Command::HLen | Command::HStrLen | Command::HExists => {

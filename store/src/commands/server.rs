@@ -1,33 +1,47 @@
 //! DBSIZE, FLUSHALL, FLUSHDB and SWAPDB, which act on whole databases of the partition.
 
 use ringfort_resp::{Command, ReplyWriter};
+use ringfort_ring::UNSHARDED_DATABASES;
 
+use super::databases::{check_exchange, checked_database, parse_i32};
 use super::{Done, is_option};
-use crate::{DATABASES, Store, error::CommandError, keyspace::Reader, number::parse_i64};
+use crate::{DATABASES, Store, error::CommandError, keyspace::Reader};
+
+/// Steps of work for a FLUSHDB, plus one for each slot. They pay for the tables that the next write allocates.
+const FLUSH_STEPS: usize = 256;
+
+/// Rounds of freeing garbage after a FLUSHDB, and the pieces of each. They suffice for the tables of a few keys.
+const FLUSH_RECLAIM_ROUNDS: usize = 4;
+const FLUSH_RECLAIM_PIECES: usize = 8;
 
 /// `DBSIZE`: the number of keys in this partition. As in Redis, expired keys count until they are removed.
 pub(super) fn dbsize(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     if !args.is_empty() {
         return Err(CommandError::Arity("dbsize"));
     }
+    reader.store().slots_of(reader.database)?;
     reply.integer(reader.keys_len() as i64);
     Ok(())
 }
 
-/// Reports key counts for INFO: for each database, the number of keys and the number of keys with an expiry.
+/// Reports key counts for INFO, in blocks of 16 databases.
 ///
-/// If any hash has expiring fields, the number of such hashes in each database follows. By then all proxies understand
-/// this longer form.
+/// A block has, for each database, the number of keys and the number of keys with an expiry. Then follows each
+/// database's number of hashes with expiring fields. The reply ends early where only zeros would follow: after the keys
+/// of the first block, or after that block. So it needs no feature level, because a longer form appears only with data
+/// that all proxies understand, and the replies of all partitions can be added up element by element.
 pub(super) fn keyspace(reader: &mut Reader<'_>, reply: &mut ReplyWriter<'_>) -> Done {
-    let timed_len =
-        |database| reader.store().databases().get(database).map_or(0, |keys| keys.tables.timed_len());
-    let timed = 0..if (0..DATABASES).any(|database| timed_len(database) != 0) { DATABASES } else { 0 };
-    reply.array(2 * usize::from(DATABASES) + timed.len());
-    for len in
-        (0..DATABASES).flat_map(|database| reader.store().lens_in(database)).chain(timed.map(timed_len))
-    {
-        reply.integer(len as i64);
+    const BLOCK: usize = UNSHARDED_DATABASES.start as usize;
+    let store = reader.store();
+    let timed_len = |database| store.databases().get(database).map_or(0, |keys| keys.tables.timed_len());
+    let mut counts = Vec::new();
+    for block in [0..UNSHARDED_DATABASES.start, UNSHARDED_DATABASES] {
+        counts.extend(block.clone().flat_map(|database| store.lens_in(database)).chain(block.map(timed_len)));
     }
+    let is_end = |len: &usize| counts[*len..].iter().all(|count| *count == 0);
+    let len = [2 * BLOCK, 3 * BLOCK].into_iter().find(is_end).unwrap_or(counts.len());
+    reply.array(len);
+    counts[..len].iter().for_each(|count| reply.integer(*count as i64));
     Ok(())
 }
 
@@ -45,10 +59,23 @@ pub(super) fn flush(
         _ => return Err(CommandError::Syntax),
     }
     match command {
-        Command::FlushDb => store.flush(store.database),
+        Command::FlushDb => flush_selected(store)?,
         _ => (0..DATABASES).for_each(|database| store.flush(database)),
     }
     reply.ok();
+    Ok(())
+}
+
+/// Removes the keys of the selected database.
+fn flush_selected(store: &mut Store) -> Done {
+    store.slots_of(store.database)?;
+    store.flush(store.database);
+    // A script may fill and flush its database in a loop. It must pay for new tables each time, and must not leave
+    // old ones behind faster than they are freed.
+    store.count_work(FLUSH_STEPS + store.databases().slots_len());
+    for _ in 0..FLUSH_RECLAIM_ROUNDS {
+        store.garbage.step(FLUSH_RECLAIM_PIECES);
+    }
     Ok(())
 }
 
@@ -57,22 +84,11 @@ pub(super) fn swapdb(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<
     let [one, other] = args else { return Err(CommandError::Arity("swapdb")) };
     let one = parse_i32(one).map_err(|_| CommandError::SwapIndex("first"))?;
     let other = parse_i32(other).map_err(|_| CommandError::SwapIndex("second"))?;
-    store.swap(checked_database(one)?, checked_database(other)?);
+    let (one, other) = (checked_database(one, store.level)?, checked_database(other, store.level)?);
+    check_exchange(one, other)?;
+    store.swap(one, other);
     reply.ok();
     Ok(())
-}
-
-/// Parses a database index, and checks its range.
-pub(super) fn parse_database(arg: &[u8]) -> Result<u8, CommandError> {
-    checked_database(parse_i32(arg)?)
-}
-
-fn parse_i32(arg: &[u8]) -> Result<i32, CommandError> {
-    parse_i64(arg).ok_or(CommandError::NotInteger)?.try_into().map_err(|_| CommandError::NotInt32)
-}
-
-fn checked_database(number: i32) -> Result<u8, CommandError> {
-    u8::try_from(number).ok().filter(|number| *number < DATABASES).ok_or(CommandError::Database)
 }
 
 #[cfg(test)]

@@ -6,9 +6,9 @@ use super::{STEPS_PER_UNIT, ScriptContext};
 use ringfort_resp::{
     Command, CommandSpec, Cursor, Protocol, ReplyWriter, ScanArgs, Scope, commands, parse_i64, reply,
 };
-use ringfort_ring::{SLOTS, slot_of};
+use ringfort_ring::{SLOTS, UNSHARDED_DATABASES, slot_in, slot_of};
 use ringfort_script::{Answered, Host, LogLevel};
-use ringfort_store::{ApplyContext, DATABASES, ExpiredKey, Name, ReadContext, Store, Task};
+use ringfort_store::{ApplyContext, ExpiredKey, Name, ReadContext, Store, Task};
 use ringfort_wire::{carried, level};
 
 /// Logical bytes of growth for which a script is charged a unit. That bounds what a run adds without `maxmemory`: COPY of a large
@@ -39,6 +39,10 @@ const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
 const OTHER_SLOT: &str = "CROSSSLOT Script attempted to access keys that do not hash to the same slot; give them one hash tag, and pass one in KEYS";
 const NO_PARTITION: &str = "CROSSSLOT A script sees only the partition of its keys; pass one in KEYS, or send this command outside of the script";
+const UNSHARDED_SELECT: &str =
+    "ERR databases 16 to 31 are unsharded, and a script can neither leave nor enter one";
+const NO_FLUSHALL: &str =
+    "ERR FLUSHALL concerns other partitions, and is not allowed from script; use FLUSHDB";
 const TOO_MANY_MESSAGES: &str = "ERR a script publishes at most 8 MiB; split it into several";
 const NO_USAGE: &str = "ERR OBJECT FREQ and IDLETIME are not known in a script that may write; use EVAL_RO";
 
@@ -189,6 +193,25 @@ impl Calls {
         }
     }
 
+    /// Whether the script runs in an unsharded database, and so sees all of it.
+    fn is_unsharded(&self) -> bool {
+        UNSHARDED_DATABASES.contains(&self.database)
+    }
+
+    /// Selects the database for the script's further commands.
+    fn select(&mut self, number: &[u8]) -> Result<(), &'static str> {
+        let number = parse_i64(number).ok_or("ERR value is not an integer or out of range")?;
+        let databases = level::databases(self.script_context.level);
+        let database = u8::try_from(number).ok().filter(|database| *database < databases);
+        let database = database.ok_or("ERR DB index is out of range")?;
+        // The script is confined to one slot, and an unsharded database has its keys in a slot of its own.
+        if database != self.database && UNSHARDED_DATABASES.contains(&database.max(self.database)) {
+            return Err(UNSHARDED_SELECT);
+        }
+        self.database = database;
+        Ok(())
+    }
+
     /// Executes a connection-level command. Only commands whose reply is the same on every replica are allowed.
     fn execute_connection_command(
         &mut self,
@@ -207,9 +230,7 @@ impl Calls {
                 }
             }
             (Command::Select, [number]) => {
-                let number = parse_i64(number).ok_or("ERR value is not an integer or out of range")?;
-                let database = u8::try_from(number).ok().filter(|database| *database < DATABASES);
-                self.database = database.ok_or("ERR DB index is out of range")?;
+                self.select(number)?;
                 reply.ok();
             }
             (Command::Publish | Command::SPublish, _) if !self.may_write => return Err(READ_ONLY),
@@ -309,11 +330,13 @@ impl Slice<'_, '_> {
             (_, Command::Keys | Command::Scan | Command::DbSize) => {
                 calls.script_context.slot.filter(|slot| *slot < SLOTS).ok_or(NO_PARTITION)?;
             }
+            (_, Command::RandomKey | Command::FlushDb) if calls.is_unsharded() => {}
+            (_, Command::FlushAll) if calls.is_unsharded() => return Err(NO_FLUSHALL),
             _ => return Err(NOT_ALLOWED),
         }
         // All keys must share one slot. A script that was given no keys adopts the slot of its first one.
         for key in spec.keys_among(words.len(), |i| words[i]) {
-            let slot = slot_of(words[key]).0;
+            let slot = slot_in(calls.database, words[key]).0;
             calls.work += words[key].len() / KEY_BYTES_PER_STEP;
             match calls.script_context.slot {
                 Some(own) if own == slot => {}
@@ -333,7 +356,7 @@ impl Slice<'_, '_> {
         };
         calls.has_written |= spec.is_write;
         calls.script_context.seed = next_seed(calls.script_context.seed);
-        if command == Command::Scan {
+        if command == Command::Scan && !calls.is_unsharded() {
             self.scan(args, reply);
             return Ok(None);
         }
@@ -379,7 +402,7 @@ impl Slice<'_, '_> {
         }
     }
 
-    /// SCAN within the partition: cursor 0 stands for both its start and its end.
+    /// SCAN of a sharded database within the partition: cursor 0 stands for both its start and its end.
     #[cold]
     fn scan(&mut self, args: &[&[u8]], reply: &mut ReplyWriter<'_>) {
         let store = self.keyspace.store();

@@ -1,5 +1,6 @@
 mod budget;
 mod replicas;
+mod unsharded;
 
 use super::*;
 use ringfort_script::Sha;

@@ -1,4 +1,4 @@
-//! Commands that enumerate keys: SCAN, KEYS, RANDOMKEY, CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT.
+//! Commands that enumerate keys: SCAN, KEYS, CLUSTER COUNTKEYSINSLOT and GETKEYSINSLOT.
 //!
 //! Keys are returned by slot and hash, or sorted, but never in hash table order, which differs between replicas. A
 //! key's *position* is the part of its hash that fits in a cursor; several keys can share one. Expired keys are
@@ -6,7 +6,7 @@
 
 use ringfort_resp::scan::{Cursor, ScanArgs, parse_pattern};
 use ringfort_resp::{Glob, GlobProgress, ReplyWriter, level};
-use ringfort_ring::SLOTS;
+use ringfort_ring::{SLOTS, unsharded_slot};
 
 use crate::{
     REPLY_BYTES_MAX,
@@ -18,10 +18,10 @@ use crate::{
     task::{BYTES_PER_STEP, PARSED_BYTES_PER_STEP},
 };
 
-/// Maximum number of keys that one SCAN examines, whatever its COUNT. [`SLOT_CALLS_MAX`] can override it.
+/// Maximum number of keys that one SCAN examines, whatever its COUNT.
 pub(crate) const SCAN_KEYS_MAX: u64 = 16_384;
 
-/// Maximum number of calls to scan one slot. In a large slot, a call therefore examines more keys than its COUNT.
+/// Maximum number of calls in which a logged SCAN below [`level::BOUNDS`] covers one slot, whatever its COUNT.
 const SLOT_CALLS_MAX: usize = 256;
 
 /// Total key bytes at which a SCAN reply ends. Keys that share a position are never split between replies.
@@ -40,24 +40,31 @@ const PIECE_STEPS_MAX: usize = 1 << 14;
 const KEY_STEPS: usize = 4;
 
 /// Steps of work for the keys that are sorted only because they share a table segment with the wanted ones.
-const SEGMENT_STEPS: usize = 32 * KEY_STEPS;
-
-/// Maximum number of draws with which RANDOMKEY tries to find a key that has not expired.
-const RANDOM_TRIES: usize = 100;
+pub(super) const SEGMENT_STEPS: usize = 32 * KEY_STEPS;
 
 /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`: the next cursor, and a batch of this partition's keys.
 /// After the partition's last key, the cursor points to the start of the next partition.
+///
+/// In an unsharded database the cursor is a position without a slot. It then has at most 12 digits, which survive the
+/// formatting of a Lua number.
 pub(crate) fn scan(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let args = ScanArgs::parse(args)?;
     let filter = Filter::new(args.pattern, args.type_name);
     let mut steps = filter.compile_steps;
-    let (next, keys) = match args.cursor {
+    let unsharded = unsharded_slot(reader.database);
+    let cursor = match unsharded {
+        Some(slot) => args.cursor.filter(|at| at.slot() == 0).map(|at| Cursor::new(slot.0, at.position())),
+        None => args.cursor,
+    };
+    let (next, keys) = match cursor {
         Some(cursor) => batch(reader, cursor, args.count, &filter, &mut steps)?,
         None => (Cursor::slot_start(SLOTS), Vec::new()),
     };
+    // After a slot's last key, `next` is the start of another slot, whose position 0 ends the scan.
+    let next = if unsharded.is_some() { next.position() } else { next.number() };
     reader.store().count_work(steps);
     reply.array(2);
-    reply.bulk(next.number().to_string().as_bytes());
+    reply.bulk(next.to_string().as_bytes());
     write_keys(&keys, reply);
     Ok(())
 }
@@ -72,20 +79,23 @@ fn batch<'a>(
     steps: &mut usize,
 ) -> Result<(Cursor, Vec<&'a [u8]>), CommandError> {
     let store = reader.store();
-    if !(store.first_slot()..=store.last_slot()).contains(&cursor.slot()) {
+    let slots = store.slots_of(reader.database)?;
+    if !slots.contains(&cursor.slot()) {
         return Err(CommandError::Misplaced);
     }
     let mut left = count.min(SCAN_KEYS_MAX) as usize;
     let (mut keys, mut bytes) = (Vec::new(), 0);
     let mut start = cursor.position();
-    // Below feature level `BOUNDS`, a logged SCAN has no step limit: its reply must match that of older replicas.
-    let steps_max =
-        if reader.is_logged() && store.level < level::BOUNDS { usize::MAX } else { SCAN_STEPS_MAX };
-    for slot in cursor.slot()..=store.last_slot() {
+    // Below feature level `BOUNDS`, a logged SCAN must reply as older replicas do: without a limit on its steps, and with
+    // more than `count` keys of a large slot.
+    let is_before_bounds = reader.is_logged() && store.level < level::BOUNDS;
+    let (steps_max, calls_max) =
+        if is_before_bounds { (usize::MAX, SLOT_CALLS_MAX) } else { (SCAN_STEPS_MAX, usize::MAX) };
+    for slot in cursor.slot()..=*slots.end() {
         if left == 0 || *steps > steps_max {
             return Ok((Cursor::slot_start(slot), keys));
         }
-        let wanted = left.max(store.slot_len_in(reader.database, slot).div_ceil(SLOT_CALLS_MAX));
+        let wanted = left.max(store.slot_len_in(reader.database, slot).div_ceil(calls_max));
         let found = first_of_slot(reader, slot, start, wanted);
         *steps += fetch_steps(reader, slot, &found);
         let mut last = None;
@@ -109,12 +119,17 @@ fn batch<'a>(
         left = left.saturating_sub(found.len());
         start = 0;
     }
-    Ok((Cursor::slot_start(store.last_slot() + 1), keys))
+    Ok((Cursor::slot_start(slots.end() + 1), keys))
 }
 
 /// Returns the first `wanted` records of a slot from position `start` on, ordered by position and key, plus all others
 /// that share the last position. Returns fewer at the end of the slot.
-fn first_of_slot<'a>(reader: &Reader<'a>, slot: u16, start: u64, wanted: usize) -> Vec<(u64, Record<'a>)> {
+pub(super) fn first_of_slot<'a>(
+    reader: &Reader<'a>,
+    slot: u16,
+    start: u64,
+    wanted: usize,
+) -> Vec<(u64, Record<'a>)> {
     let mut found = Vec::new();
     for portion in reader.store().portions_of_slot(reader.database, slot, Cursor::hash_min(start)) {
         add_sorted(portion, start, &mut found);
@@ -131,7 +146,7 @@ fn first_of_slot<'a>(reader: &Reader<'a>, slot: u16, start: u64, wanted: usize) 
 
 /// Returns the steps to charge for a call of [`first_of_slot`]. They are computed from logical sizes, because the
 /// segments actually read differ between replicas.
-fn fetch_steps(reader: &Reader<'_>, slot: u16, found: &[(u64, Record<'_>)]) -> usize {
+pub(super) fn fetch_steps(reader: &Reader<'_>, slot: u16, found: &[(u64, Record<'_>)]) -> usize {
     let others = reader.store().slot_len_in(reader.database, slot) - found.len();
     let key_bytes: usize = found.iter().map(|(_, record)| record.key().len()).sum();
     1 + found.len() * KEY_STEPS + key_bytes / BYTES_PER_STEP + (others * KEY_STEPS).min(SEGMENT_STEPS)
@@ -152,8 +167,7 @@ fn position(record: Record<'_>) -> u64 {
 /// `KEYS pattern`: the matching keys of this partition. Scans all of its keys, in O(n).
 pub(crate) fn keys(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [pattern] = args else { return Err(CommandError::Arity("keys")) };
-    let store = reader.store();
-    let (slots, steps) = (store.first_slot()..=store.last_slot(), reader.keys_len() * KEY_STEPS);
+    let (slots, steps) = (reader.store().slots_of(reader.database)?, reader.keys_len() * KEY_STEPS);
     reader.walk(&[], &[pattern], reply, async move |inputs, call| {
         let (filter, mut count) = (Filter::new(parse_pattern(call.args[0])?, None), 0);
         call.pace.expect(steps).await;
@@ -188,34 +202,6 @@ pub(crate) fn keys(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
     })?;
     // The task looks up keys as it runs, so no write may be applied until it finishes.
     reader.needs_keyspace();
-    Ok(())
-}
-
-/// Executes one partition's share of RANDOMKEY. The argument is a random seed of 8 bytes.
-///
-/// Replies with the partition's key count, which is needed to join the replies of all partitions, and a uniformly
-/// chosen key. Replies 0 and nil if it finds no live key. It draws a position in the hash tables, whose order does not
-/// matter for a random choice.
-pub(crate) fn random_key(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    let [random] = args else { return Err(CommandError::Arity("randomkey")) };
-    let mut state = u64::from_le_bytes((*random).try_into().map_err(|_| CommandError::Syntax)?);
-    let mut random = || {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (state >> 33) as usize
-    };
-    let (database, len, now_ms) =
-        (reader.store().databases().get(reader.database), reader.keys_len(), reader.now_ms());
-    reader.store().count_work(SEGMENT_STEPS / 4);
-    let found = (0..RANDOM_TRIES).find_map(|_| {
-        let record = database?.random_near(random().checked_rem(len)?, &mut random)?;
-        (!record.is_expired(now_ms)).then(|| record.key())
-    });
-    reply.array(2);
-    reply.integer(if found.is_some() { len as i64 } else { 0 });
-    match found {
-        Some(key) => reply.bulk(key),
-        None => reply.null(),
-    }
     Ok(())
 }
 
@@ -357,9 +343,41 @@ mod tests {
         let session = filled((0..20_000).map(|i| format!("{{t}}{i}")).chain((0..50).map(|i| i.to_string())));
         let (keys, calls) = scan_all(&session, &["COUNT", "10"]);
         assert_eq!((keys.len(), keys.iter().collect::<BTreeSet<_>>().len()), (20_050, 20_050));
-        assert!(calls <= SLOT_CALLS_MAX + 10, "{calls} calls");
+        assert!((2005..=2006).contains(&calls), "{calls} calls");
         let (_, calls) = scan_all(&session, &["COUNT", "1000"]);
         assert!(calls <= 22, "{calls} calls");
+    }
+
+    #[test]
+    fn a_logged_scan_obeys_count_in_a_large_slot_from_its_level_on() {
+        let mut session = Session::of_tag();
+        (0..1024)
+            .for_each(|i| apply(&mut session.store, Command::Set, &[format!("{{t}}{i}").as_bytes(), b"v"]));
+        let line = format!("SCAN {} COUNT 1", Cursor::slot_start(session.store.first_slot()).number());
+        assert!(session.run(&line).contains("|*1|"));
+        session.store.set_level(level::BOUNDS - 1);
+        assert!(session.run(&line).contains("|*4|"));
+    }
+
+    #[test]
+    fn the_cursor_of_an_unsharded_database_is_a_position() {
+        for (database, slot) in [(16, 0), (17, 1365), (31, 16383)] {
+            let mut session = Session { store: Store::new(slot, slot), ..Session::new() };
+            session.store.select(database);
+            (0..95)
+                .for_each(|i| apply(&mut session.store, Command::Set, &[format!("k{i}").as_bytes(), b"v"]));
+            let (mut cursor, mut seen) = ("0".to_owned(), BTreeSet::new());
+            for call in 0..10 {
+                let reply = session.run(&format!("SCAN {cursor} COUNT 10"));
+                let lines: Vec<_> = reply.split('|').collect();
+                seen.extend(lines.iter().filter(|line| line.starts_with('k')).map(|key| (*key).to_owned()));
+                cursor = lines[2].to_owned();
+                assert_eq!((lines[3], cursor == "0"), if call < 9 { ("*10", false) } else { ("*5", true) });
+                assert!(cursor.len() <= 12, "{cursor}");
+            }
+            assert_eq!(seen.len(), 95);
+            assert_eq!(session.run(&format!("SCAN {}", 1_u64 << 39)), "*2|$1|0|*0");
+        }
     }
 
     #[test]
@@ -438,39 +456,6 @@ mod tests {
         assert_ne!(next, 0);
         assert!((17..20).contains(&keys.len()), "{}", keys.len());
         assert_eq!(scan_all(&session, &["COUNT", "1000"]).0.len(), 100);
-    }
-
-    #[test]
-    fn each_key_is_as_random_as_any_other() {
-        let mut session = filled((0..5).map(|i| format!("{{t}}{i}")).chain((0..5).map(|i| i.to_string())));
-        session.run("SET gone v PX 1");
-        session.now_ms += 1;
-        let mut counts = std::collections::BTreeMap::new();
-        let mut random = 7_u64;
-        for _ in 0..2000 {
-            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            let mut out = Vec::new();
-            let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-            session.store.read(
-                session.now_ms,
-                Command::RandomKey,
-                &[&(random >> 8).to_le_bytes()],
-                &mut reply,
-                &mut Vec::new(),
-            );
-            let (value, _) = parse(&out).unwrap().unwrap();
-            let [Value::Integer(11), Value::Bulk(key)] = value.elements().unwrap() else {
-                panic!("{value:?}")
-            };
-            *counts.entry(key.clone()).or_insert(0) += 1;
-        }
-        assert_eq!(counts.len(), 10);
-        assert!(counts.values().all(|n| (130..270).contains(n)), "{counts:?}");
-        session.run("FLUSHALL");
-        let mut out = Vec::new();
-        let mut reply = ReplyWriter::new(&mut out, Protocol::Resp2);
-        session.store.read(session.now_ms, Command::RandomKey, &[&[0; 8]], &mut reply, &mut Vec::new());
-        assert_eq!(out, b"*2\r\n:0\r\n$-1\r\n");
     }
 
     #[test]

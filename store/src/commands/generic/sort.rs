@@ -1,13 +1,14 @@
 //! SORT and SORT_RO.
 //!
 //! Strings are compared bytewise, ignoring the locale, because replicas must agree. As in Redis Cluster since 7.4, a BY
-//! or GET pattern needs a hash tag before its `*` that keeps its keys in the slot of the sorted key.
+//! or GET pattern needs a hash tag before its `*` that keeps its keys in the slot of the sorted key. An unsharded
+//! database has only one slot, so any pattern is allowed there.
 
 use core::{cmp::Ordering, ops::Range};
 
 use ringfort_rdb::Texts;
 use ringfort_resp::{Command, ReplyWriter};
-use ringfort_ring::slot_of;
+use ringfort_ring::{slot_of, unsharded_slot};
 
 use crate::{
     KEY_BYTES_MAX, MADE_BYTES_MAX, Store,
@@ -59,14 +60,15 @@ pub(crate) enum Pattern<'a> {
 }
 
 impl<'a> Pattern<'a> {
-    /// Parses `before*behind->field`. `key` is the sorted key, and `name` is the option's name, for the error.
-    fn parse(text: &'a [u8], key: &[u8], name: &'static str) -> Result<Self, CommandError> {
+    /// Parses `before*behind->field`. Its keys must share the slot of `key`, if that is given. `name` is the option's
+    /// name, for the error.
+    fn parse(text: &'a [u8], key: Option<&[u8]>, name: &'static str) -> Result<Self, CommandError> {
         let Some(star) = c_str(text).iter().position(|byte| *byte == b'*') else { return Ok(Self::Nothing) };
         let (before, rest) = (&text[..star], &text[star + 1..]);
         // The hash tag must be complete before the `*`. Otherwise the element could change the slot.
         let mut tag = before.iter().skip_while(|byte| **byte != b'{').skip(1);
         let has_tag = tag.position(|byte| *byte == b'}').is_some_and(|len| len != 0);
-        if !has_tag || slot_of(before) != slot_of(key) {
+        if key.is_some_and(|key| !has_tag || slot_of(before) != slot_of(key)) {
             return Err(CommandError::PatternSlot(name));
         }
         Ok(match c_str(rest).windows(3).position(|part| part.starts_with(b"->")) {
@@ -107,10 +109,12 @@ impl<'a> Pattern<'a> {
 }
 
 impl<'a> Query<'a> {
-    /// Parses `key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE destination]`.
-    pub(crate) fn parse(command: Command, args: &[&'a [u8]]) -> Result<Self, CommandError> {
+    /// Parses `key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE destination]`
+    /// for a command in `database`.
+    pub(crate) fn parse_in(database: u8, command: Command, args: &[&'a [u8]]) -> Result<Self, CommandError> {
         let [key, options @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
         let (mut query, mut options) = (Self { key, ..Self::default() }, options);
+        let slot_key = unsharded_slot(database).is_none().then_some(*key);
         while let [option, rest @ ..] = options {
             options = rest;
             match rest {
@@ -124,7 +128,7 @@ impl<'a> Query<'a> {
                     (query.target, options) = (Some(*target), rest);
                 }
                 [text, rest @ ..] if is_option(option, "by") => {
-                    let by = Pattern::parse(text, key, "BY")?;
+                    let by = Pattern::parse(text, slot_key, "BY")?;
                     // As in Redis, a later BY does not override one that turned sorting off.
                     (query.by, options) = (if query.by == Pattern::Nothing { query.by } else { by }, rest);
                 }
@@ -132,7 +136,7 @@ impl<'a> Query<'a> {
                     query.gets.push(if c_str(text) == b"#" {
                         Pattern::Own
                     } else {
-                        Pattern::parse(text, key, "GET")?
+                        Pattern::parse(text, slot_key, "GET")?
                     });
                     options = rest;
                 }
@@ -143,6 +147,11 @@ impl<'a> Query<'a> {
             query.gets.push(Pattern::Own);
         }
         Ok(query)
+    }
+
+    /// Like [`Query::parse_in`], but accepts patterns of any slot.
+    pub(crate) fn parse(command: Command, args: &[&'a [u8]]) -> Result<Self, CommandError> {
+        Self::parse_in(ringfort_ring::UNSHARDED_DATABASES.start, command, args)
     }
 
     /// Returns the indexes that LIMIT selects among `len` sorted elements.
@@ -248,7 +257,7 @@ fn number(element: Element<'_>) -> Option<f64> {
 
 /// `SORT_RO key [options]`.
 pub(crate) fn sort_ro(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    let query = Query::parse(Command::SortRo, args)?;
+    let query = Query::parse_in(reader.database, Command::SortRo, args)?;
     reader.walk(&[query.key], args, reply, write_sorted)?;
     // Such a pattern looks up other keys as the task runs, so no write may be applied until it finishes.
     if query.gets.iter().chain([&query.by]).any(|pattern| matches!(pattern, Pattern::Key { .. })) {
@@ -259,7 +268,7 @@ pub(crate) fn sort_ro(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Reply
 
 /// `SORT key [options]`: the sorted elements or, with STORE, the length of the stored list.
 pub(crate) fn sort(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
-    let query = Query::parse(Command::Sort, args)?;
+    let query = Query::parse_in(store.database, Command::Sort, args)?;
     match query.target {
         Some(target) => store.compute_into(target, &[query.key], args, reply, list_of_sorted),
         None => store.compute(&[query.key], args, reply, write_sorted, |_, ()| {}),

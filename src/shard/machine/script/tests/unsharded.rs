@@ -1,0 +1,112 @@
+//! Commands, transactions and scripts in an unsharded database.
+
+use super::*;
+use ringfort_wire::entry::{EntryBuilder, Op};
+use ringfort_wire::request::Status;
+
+/// The first of 64 partitions, which has database 16.
+fn first_partition(steps: usize) -> Partition {
+    Partition { machine: PartitionMachine::new(0, 255), ..Partition::new(steps) }
+}
+
+fn in_database(database: u8, mut body: Vec<u8>) -> Vec<u8> {
+    CommandBody::mark_database(&mut body, database);
+    body
+}
+
+fn line(database: u8, text: &str) -> Vec<u8> {
+    let words: Vec<_> = text.split(' ').collect();
+    let spec = ringfort_resp::commands::lookup(words[0].as_bytes()).unwrap();
+    in_database(database, command(spec.command, &words[1..]))
+}
+
+fn script(database: u8, text: &str) -> Vec<u8> {
+    in_database(database, command(Command::Eval, &[text, "0"]))
+}
+
+const FILL: &str = "for i = 1, 300 do redis.call('SET', 'k' .. i, i) end return redis.call('DBSIZE')";
+
+/// Counts the keys of a whole scan, whose cursor passes through a Lua number.
+const SCAN: &str = "local cursor, n = 0, 0
+    repeat local r = redis.call('SCAN', cursor .. '') cursor, n = tonumber(r[1]), n + #r[2] until cursor == 0
+    return n";
+
+#[test]
+fn a_script_without_keys_sees_the_whole_database() {
+    let mut partition = first_partition(usize::MAX);
+    for (text, reply) in [
+        (FILL, ":300"),
+        (SCAN, ":300"),
+        ("return #redis.call('KEYS', 'k1*')", ":111"),
+        ("return redis.call('MGET', 'k1', '{other}')", "*2|$1|1|$-1"),
+        ("return redis.call('EXISTS', redis.call('RANDOMKEY'))", ":1"),
+        ("return redis.call('SELECT', 16)", "+OK"),
+    ] {
+        assert_eq!(partition.write(&script(16, text)), reply, "{text}");
+        if text != FILL {
+            assert_eq!(
+                partition.read(&in_database(16, command(Command::EvalRo, &[text, "0"]))),
+                reply,
+                "{text}"
+            );
+        }
+    }
+    assert!(partition.write(&script(16, "redis.call('FLUSHALL')")).contains("use FLUSHDB"));
+    assert_eq!(partition.write(&script(16, "redis.call('FLUSHDB') return redis.call('DBSIZE')")), ":0");
+    assert!(partition.write(&script(0, "redis.call('FLUSHDB')")).contains("not allowed"));
+}
+
+#[test]
+fn a_script_stays_on_its_side_of_the_border() {
+    let mut partition = first_partition(usize::MAX);
+    for (from, to) in [(16, 0), (0, 16), (16, 17)] {
+        let reply = partition.write(&script(from, &format!("redis.call('SELECT', {to})")));
+        assert!(reply.contains("can neither leave nor enter"), "{reply}");
+    }
+    assert_eq!(partition.write(&script(17, "return 1")), "-ERR key belongs to another partition");
+}
+
+#[test]
+fn replicas_agree_on_commands_over_the_whole_database() {
+    let replies = [1, usize::MAX].map(|steps| {
+        let mut partition = first_partition(steps);
+        partition.write(&script(16, FILL));
+        if steps == 1 {
+            partition.machine.pass_through_snapshot();
+        }
+        let lines = ["SET a 1", "RANDOMKEY", "KEYS *", "SCAN 0", "DBSIZE"].map(|text| line(16, text));
+        let all = "return {redis.call('RANDOMKEY'), redis.call('KEYS', '*'), redis.call('FLUSHDB')}";
+        let reply = partition.write(&exec(&[&lines[..], &[script(16, all), line(16, "DBSIZE")]].concat()));
+        assert!(reply.contains("|:301|*3|") && reply.ends_with("|+OK|:0"), "{reply}");
+        assert_eq!(partition.turns > 0, steps == 1, "KEYS pauses");
+        (reply, partition.machine.digest())
+    });
+    assert_eq!(replies[0], replies[1]);
+}
+
+#[test]
+fn earlier_levels_know_no_unsharded_database() {
+    let mut machine = PartitionMachine::new(0, 255);
+    let mut index = 0;
+    let mut write = |body: &[u8]| {
+        let (mut builder, mut reply) = (EntryBuilder::default(), String::new());
+        builder.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
+        index += 1;
+        let answer = |_, status: Status<'_>| match status {
+            Status::Done(bytes) => reply = shown(bytes),
+            other => panic!("{other:?}"),
+        };
+        machine.apply(index, &builder.finish_at(level::BOUNDS - 1, 1000, 1), answer).unwrap();
+        reply
+    };
+    for body in [line(16, "SET k v"), line(16, "INCR k"), script(16, "return 1")] {
+        assert_eq!(write(&body), "-ERR malformed command");
+    }
+    assert!(write(&script(0, "redis.call('SELECT', 16)")).starts_with("-ERR DB index is out of range"));
+    assert!(machine.store().is_empty());
+    // The cluster's level may have risen although this partition has applied no entry since.
+    let mut partition = Partition { machine, ..Partition::new(usize::MAX) };
+    assert_eq!(partition.read(&line(16, "DBSIZE")), ":0");
+    let select = command(Command::EvalRo, &["return redis.call('SELECT', 16)", "0"]);
+    assert_eq!(partition.read(&in_database(16, select)), "+OK");
+}
