@@ -18,7 +18,8 @@ use std::sync::OnceLock;
 
 use super::input::Input;
 
-/// Last slot of the partition. There are few slots, because each one allocates a table.
+/// Last slot of the partition. There are few slots, because each one allocates a table. They include the slot
+/// of database 16, but not that of database 31, whose commands the partition must refuse.
 pub const LAST_SLOT: u16 = 63;
 
 /// Maximum number of entries applied for one input.
@@ -146,9 +147,16 @@ fn entry(machine: &PartitionMachine, evictor: &mut Evictor, input: &mut Input<'_
                 (session, seq, acked, body) = (0, 0, 0, exec(input));
                 OpKind::Command
             }
-            0..160 => {
+            choice @ 0..160 => {
                 (session, seq, acked) = (0, 0, 0);
-                body = write(input);
+                body = in_database(
+                    write(input),
+                    match choice {
+                        80..125 => 16,
+                        125..130 => 31,
+                        _ => 0,
+                    },
+                );
                 OpKind::Command
             }
             160..200 => {
@@ -168,7 +176,10 @@ fn entry(machine: &PartitionMachine, evictor: &mut Evictor, input: &mut Input<'_
                 let due = machine.store().due(time, 1);
                 database = due.first().map_or(0, |due| due.database);
                 body = match due.first() {
-                    Some(due) => [&due.expires_at_ms.to_le_bytes()[..], &due.key].concat(),
+                    Some(due) => {
+                        database = due.database;
+                        [&due.expires_at_ms.to_le_bytes()[..], &due.key].concat()
+                    }
                     None => input.bytes().to_vec(),
                 };
                 OpKind::Expire
@@ -206,19 +217,32 @@ fn entry(machine: &PartitionMachine, evictor: &mut Evictor, input: &mut Input<'_
 /// Builds an EXEC. Layout: number of watched keys (1), and for each its observed version (a number), database (1) and
 /// key (1); then number of commands (1), and for each its database (1) and the command.
 fn exec(input: &mut Input<'_>) -> Vec<u8> {
-    const DATABASES: [u8; 4] = [0, 1, 2, 15];
     let (mut looks, mut commands, mut body) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..input.u8() % 4 {
         let seen = WatchedVersion::from_number(input.number());
-        WatchedKey { seen, database: input.one_of(&DATABASES), key: key(input.u8()) }.encode(&mut looks);
+        WatchedKey { seen, database: database(input.u8()), key: key(input.u8()) }.encode(&mut looks);
     }
     for _ in 0..input.u8() % 8 {
-        let (database, mut command) = (input.one_of(&DATABASES), command(input));
-        CommandBody::mark_database(&mut command, database);
+        let database = database(input.u8());
+        let mut command = in_database(command(input), database);
         put_command(&mut commands, |out| out.append(&mut command));
     }
     CommandBody::encode(&mut body, Command::Exec as u16, Protocol::Resp2, [looks, commands].iter());
     body
+}
+
+/// Maps a byte to one of a few databases.
+fn database(choice: u8) -> u8 {
+    match choice {
+        ..208 => [0, 1, 2, 15][usize::from(choice) % 4],
+        208..248 => 16,
+        248.. => 31,
+    }
+}
+
+fn in_database(mut command: Vec<u8>, database: u8) -> Vec<u8> {
+    CommandBody::mark_database(&mut command, database);
+    command
 }
 
 /// Builds a command for the log. OBJECT is excluded, because its reply may differ between replicas.
@@ -379,13 +403,16 @@ pub fn key(n: u8) -> &'static [u8] {
     &keys[usize::from(n) % keys.len()]
 }
 
-/// Runs a read, and checks that it changes nothing. Layout: time since the last entry (1), the command.
+/// Runs a read, and checks that it changes nothing. Layout: time since the last entry (1), the command, its flag
+/// or database (1).
 fn read(machine: &PartitionMachine, command: fn(&mut Input<'_>) -> Vec<u8>, input: &mut Input<'_>) {
     let before = machine.digest();
     let now_ms = machine.log_time_ms() + u64::from(input.u8()) * 100;
     let mut body = command(input);
-    if input.u8() < 64 {
-        CommandBody::mark_no_touch(&mut body);
+    match input.u8() {
+        ..64 => CommandBody::mark_no_touch(&mut body),
+        choice @ 208.. => body = in_database(body, database(choice)),
+        _ => {}
     }
     let mut out = Vec::new();
     let outcome = machine.read(now_ms, 0, 0, &body, &mut out);

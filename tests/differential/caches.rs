@@ -150,7 +150,7 @@ fn tracking(clients: &mut [Client; 3]) -> Vec<String> {
 
 pub(crate) fn compare(target: Target, cluster: &Cluster, redis: SocketAddr) {
     let ours = [(); 3].map(|()| match target {
-        Target::Proxy => cluster.client(),
+        Target::Proxy | Target::Unsharded => cluster.client(),
         Target::Nodes => cluster.node_client(cluster.leader_of("k")),
     });
     let [theirs, ours] = [[redis; 3].map(Client::connect), ours]

@@ -44,7 +44,7 @@ const STEPS_OF_PROXY: &[(usize, &str, usize)] = &[
 
 pub(crate) fn compare(target: Target, cluster: &Cluster, redis: SocketAddr) {
     let (mut ours, more) = match target {
-        Target::Proxy => ([cluster.client(), cluster.client()], STEPS_OF_PROXY),
+        Target::Proxy | Target::Unsharded => ([cluster.client(), cluster.client()], STEPS_OF_PROXY),
         Target::Nodes => ([cluster.node_client(0), cluster.node_client(1)], &[(0, "SSUBSCRIBE a b", 1)][..]),
     };
     let mut theirs = [Client::connect(redis), Client::connect(redis)];

@@ -65,7 +65,7 @@ fn elements(reply: &[u8]) -> Result<Vec<Vec<u8>>, Disturbed> {
 }
 
 /// Reads every key of all connections, so that both servers delete their expired keys.
-fn touch(link: &mut Link, tags: &[String]) -> Result<(), Disturbed> {
+pub(crate) fn touch(link: &mut Link, tags: &[String]) -> Result<(), Disturbed> {
     let all: Vec<Words> = tags.iter().map(|tag| link.generator.touch(tag)).collect();
     link.run(&all, None).map(drop)
 }

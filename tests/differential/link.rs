@@ -2,7 +2,7 @@
 
 use crate::client::{Client, encode, moved_to};
 use crate::cluster::Cluster;
-use crate::generator::{Comparison, Generator, Words, shown};
+use crate::generator::{Comparison, Generator, UNSHARDED, Words, shown};
 use crate::{Target, connection};
 use ringfort_resp::commands::{self, CommandSpec, Scope};
 use ringfort_resp::reply::array_elements;
@@ -52,9 +52,12 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) fn new(target: Target, seed: u64, number: u64, cluster: &Cluster, redis: SocketAddr) -> Self {
-        let tags = (0..TAGS).map(|tag| format!("{{{number}.{tag}}}")).collect();
+        let is_unsharded = target == Target::Unsharded;
+        let prefix =
+            |tag| if is_unsharded { format!("{number}.{tag}:") } else { format!("{{{number}.{tag}}}") };
+        let tags = (0..TAGS).map(prefix).collect();
         let addresses: Vec<_> = match target {
-            Target::Proxy => vec![cluster.proxy_address],
+            Target::Proxy | Target::Unsharded => vec![cluster.proxy_address],
             Target::Nodes => cluster.addresses.iter().map(|a| a.client).collect(),
         };
         let mut ours = Ours::connect(addresses);
@@ -62,8 +65,12 @@ impl Link {
         let protocol = if number.is_multiple_of(2) { "2" } else { "3" };
         for client in ours.clients.iter_mut().chain([&mut reference]) {
             client.value(&format!("HELLO {protocol}"));
+            if is_unsharded {
+                assert_eq!(ask(client, &select_unsharded()), b"+OK\r\n");
+            }
         }
         let generator = Generator::among_others(seed ^ number << 56, tags);
+        let generator = if is_unsharded { generator.unsharded() } else { generator };
         let comparison = Comparison::default();
         Self {
             generator,
@@ -94,7 +101,7 @@ impl Link {
                 _ => self.generator.step(),
             });
             // A proxy rejects most commands that span slots, whereas standalone Redis has no slots.
-            all.retain(|words| self.target == Target::Nodes || !spans_slots(words));
+            all.retain(|words| self.target != Target::Proxy || !spans_slots(words));
         }
         self.compare(&all, None)
     }
@@ -102,6 +109,7 @@ impl Link {
     /// Sends a pipeline to both servers and compares the replies. If `endpoint` is given, the whole pipeline goes to that
     /// endpoint; otherwise commands are routed by slot.
     pub(crate) fn compare(&mut self, all: &[Words], endpoint: Option<usize>) -> Result<Counted, Disturbed> {
+        let all = &if self.target == Target::Unsharded { stay_unsharded(all) } else { all.to_vec() };
         let (ours, theirs) = self.run(all, endpoint)?;
         let mut counted = Counted::default();
         for ((words, a), b) in all.iter().zip(&ours).zip(&theirs) {
@@ -151,6 +159,9 @@ impl Link {
     pub(crate) fn reset(&mut self) {
         self.everywhere(&words("RESET"));
         self.everywhere(&words(&format!("HELLO {}", self.protocol)));
+        if self.target == Target::Unsharded {
+            self.everywhere(&select_unsharded());
+        }
     }
 
     /// Sends a pipeline to both servers, and returns Ringfort's replies and Redis's.
@@ -234,7 +245,21 @@ fn is_explained(words: &Words, ours: &[u8], theirs: &[u8]) -> bool {
 }
 
 fn is_key(word: &[u8]) -> bool {
-    word.starts_with(b"{") && word.windows(4).any(|part| part == b"key:")
+    word.windows(4).any(|part| part == b"key:")
+}
+
+fn select_unsharded() -> Words {
+    words(&format!("SELECT {UNSHARDED}"))
+}
+
+/// Adapts commands that would leave the unsharded database: a SELECT of another one, and RESET.
+fn stay_unsharded(all: &[Words]) -> Vec<Words> {
+    let adapt = |command: &Words| match (&command[0].to_ascii_lowercase()[..], &command[1..]) {
+        (b"select", [database]) if database == b"0" || database == b"1" => vec![select_unsharded()],
+        (b"reset", []) => vec![command.clone(), select_unsharded()],
+        _ => vec![command.clone()],
+    };
+    all.iter().flat_map(adapt).collect()
 }
 
 /// The connections to Ringfort's endpoints: either one proxy, or all nodes.

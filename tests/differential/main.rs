@@ -1,6 +1,6 @@
 //! Differential tests: sends random commands to a cluster and to a real `redis-server`, and requires byte-for-byte
-//! equal replies, except for what [`EXPLAINED`] lists. The cluster is tested through its proxy and directly on its
-//! nodes.
+//! equal replies, except for what [`EXPLAINED`] lists. The cluster is tested through its proxy, directly on its
+//! nodes, and with untagged keys in an unsharded database.
 //!
 //! Several RESP2 and RESP3 connections send pipelines concurrently, each on its own keys. Transactions and
 //! keyspace-wide commands run between the pipelines.
@@ -29,6 +29,7 @@ mod process;
 mod redis;
 mod scripts;
 mod transactions;
+mod unsharded;
 #[path = "../system/support/wait.rs"]
 mod wait;
 mod waits;
@@ -66,6 +67,7 @@ const EXPLAINED: &[(&str, &str)] = &[
     ("object encoding, refcount", "Redis remembers how a value came about: compared right after a SET"),
     ("object refcount in a transaction", "Redis counts the queued SET as a reference. Not sent"),
     ("hello, config set, commands on all keys in a transaction", "refused while queueing. Not sent"),
+    ("move, copy, swapdb, select", "refused across the border of an unsharded database. Not sent across it"),
     ("copy with DB 01", "a node refuses the other database, Redis Cluster the leading zero"),
     ("object freq, idletime, help", "depend on time, policy and version. Not sent"),
     ("pfcount of one key", "Redis writes the count into the value. Sent for a copy"),
@@ -106,6 +108,8 @@ enum Target {
     Proxy,
     /// The nodes' client ports, compared with a single-node Redis Cluster.
     Nodes,
+    /// Database 16 through the proxy, compared with standalone Redis.
+    Unsharded,
 }
 
 fn number(name: &str) -> Option<u64> {
@@ -121,10 +125,16 @@ fn compare(target: Target, seed: u64) {
     };
     let address = redis.address;
     let mut run = Run::start(target, number("SEED").unwrap_or(seed), redis);
-    waits::compare(target, &run.cluster, address);
-    channels::compare(target, &run.cluster, address);
-    caches::compare(target, &run.cluster, address);
-    let commands_len = number("COMMANDS").unwrap_or(COMMANDS_LEN);
+    if target != Target::Unsharded {
+        waits::compare(target, &run.cluster, address);
+        channels::compare(target, &run.cluster, address);
+        caches::compare(target, &run.cluster, address);
+    }
+    let commands_len = number("COMMANDS").unwrap_or(if target == Target::Unsharded {
+        COMMANDS_LEN / 3
+    } else {
+        COMMANDS_LEN
+    });
     println!("SEED={} COMMANDS={commands_len} {target:?}", run.seed);
     while run.compared < commands_len {
         if run.round().is_err() {
@@ -134,7 +144,9 @@ fn compare(target: Target, seed: u64) {
     let Run { compared, errors, disturbed, .. } = run;
     println!("{compared} replies compared, {errors} of them errors; {disturbed} rounds disturbed");
     assert!((compared / 100..compared / 2).contains(&errors), "{errors} errors of {compared}: a poor mix");
-    run.assert_all_commands_were_sent();
+    if target != Target::Unsharded || commands_len >= COMMANDS_LEN {
+        run.assert_all_commands_were_sent();
+    }
     run.cluster.stop_all();
 }
 
@@ -190,6 +202,11 @@ impl Run {
         let name = global::compare(link, self.target, &tags)?;
         self.names.extend(name);
         self.compared += u64::from(name.is_some());
+        if self.target == Target::Unsharded {
+            unsharded::compare(&mut self.links[0], &tags)?
+                .into_iter()
+                .for_each(|counted| self.count(counted));
+        }
         Ok(())
     }
 
@@ -226,4 +243,9 @@ fn the_proxy_answers_as_redis_does() {
 #[test]
 fn the_nodes_answer_as_redis_cluster_does() {
     compare(Target::Nodes, 20_261_002);
+}
+
+#[test]
+fn an_unsharded_database_answers_as_one_redis_does() {
+    compare(Target::Unsharded, 20_261_003);
 }

@@ -80,14 +80,7 @@ pub(crate) fn compare(link: &mut Link) -> Result<Vec<Counted>, Disturbed> {
         let steps = (0..=link.generator.random(8))
             .flat_map(|_| step_of_slot(&mut link.generator, &tag, is_comparable));
         let commands: Vec<Words> = steps.collect();
-        let script = around(&mut link.generator, &commands, &tag);
-        let (ours, theirs) = link.run(core::slice::from_ref(&script), endpoint)?;
-        let [a, b] = [&ours[0], &theirs[0]].map(|reply| array_elements(reply).unwrap_or_default());
-        link.assert_equal(&script, [a.len(), b.len()] == [commands.len(); 2], &ours[0], &theirs[0]);
-        for ((command, a), b) in commands.iter().zip(a).zip(b) {
-            link.compare_reply(command, a, b);
-        }
-        counted.push(Counted { replies: commands.len() as u64, ..Counted::default() });
+        counted.push(compare_in_script(link, &commands, &tag, endpoint)?);
     }
     let all = script_lifecycle(&mut link.generator, &tag);
     counted.push(link.compare(&all, endpoint)?);
@@ -97,6 +90,23 @@ pub(crate) fn compare(link: &mut Link) -> Result<Vec<Counted>, Disturbed> {
         counted.push(link.compare(&all, endpoint)?);
     }
     Ok(counted)
+}
+
+/// Runs `commands` in one script that declares at most `key`, and compares their replies.
+pub(crate) fn compare_in_script(
+    link: &mut Link,
+    commands: &[Words],
+    key: &str,
+    endpoint: Option<usize>,
+) -> Result<Counted, Disturbed> {
+    let script = around(&mut link.generator, commands, key);
+    let (ours, theirs) = link.run(core::slice::from_ref(&script), endpoint)?;
+    let [a, b] = [&ours[0], &theirs[0]].map(|reply| array_elements(reply).unwrap_or_default());
+    link.assert_equal(&script, [a.len(), b.len()] == [commands.len(); 2], &ours[0], &theirs[0]);
+    for ((command, a), b) in commands.iter().zip(a).zip(b) {
+        link.compare_reply(command, a, b);
+    }
+    Ok(Counted { replies: commands.len() as u64, ..Counted::default() })
 }
 
 /// Whether a command behaves the same inside a script on both servers. Excluded are times near the integer limit, which
@@ -121,7 +131,14 @@ fn around(generator: &mut Generator, commands: &[Words], key: &str) -> Words {
         body += "\n";
         last += command.len();
     }
-    ["EVAL", &(body + "return r"), "1", key].map(Vec::from).into_iter().chain(commands.concat()).collect()
+    let keys: &[&str] =
+        if generator.is_unsharded() && generator.random(2) == 0 { &["0"] } else { &["1", key] };
+    [&["EVAL", &(body + "return r")], keys]
+        .concat()
+        .into_iter()
+        .map(Vec::from)
+        .chain(commands.concat())
+        .collect()
 }
 
 /// Builds calls of one random script by its source and by its SHA, loaded or not, and sometimes inside a transaction.

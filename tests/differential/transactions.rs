@@ -61,7 +61,7 @@ const HARMLESS: &[&str] = &[
     "COMMAND GETKEYS get k",
     "CONFIG GET nosuch",
     "SELECT #",
-    "SELECT 16",
+    "SELECT 32",
     "SELECT x",
     "MULTI",
     "WATCH @",
@@ -125,7 +125,7 @@ impl Script<'_> {
         for _ in 0..self.generator.random(3) {
             self.line(WRITES);
         }
-        if target == Target::Proxy && self.generator.random(20) == 0 {
+        if target != Target::Nodes && self.generator.random(20) == 0 {
             self.line(WHOLE_DATABASES);
         }
         core::mem::take(&mut self.all)
@@ -166,21 +166,24 @@ impl Script<'_> {
     }
 }
 
-/// Draws steps from the generator until all their commands are wanted and use only keys with `tag`.
+/// Draws steps from the generator until all their commands are wanted and use only keys with `tag`. In an
+/// unsharded database, any keys will do.
 pub(crate) fn step_of_slot(
     generator: &mut Generator,
     tag: &str,
     is_wanted: fn(&Words) -> bool,
 ) -> Vec<Words> {
     let slot = slot_of(tag.as_bytes()).0;
+    let is_unsharded = generator.is_unsharded();
+    let is_own = |other| is_unsharded || other == slot;
     let fits = |words: &Words| {
         is_wanted(words)
             && slots(words).is_some_and(|(spec, mut slots)| {
                 // Redis 7.0 does not support WITHSCORE.
                 let is_newer = matches!(spec.name, "zrank" | "zrevrank") && 3 < words.len();
                 // Redis Cluster finds keys after a malformed count such as `1.0`, where Ringfort finds none.
-                let has_key = slots.next() == Some(slot);
-                has_key && !is_newer && spec.name != "object|refcount" && slots.all(|other| other == slot)
+                let has_key = slots.next().is_some_and(is_own);
+                has_key && !is_newer && spec.name != "object|refcount" && slots.all(is_own)
             })
     };
     let step = core::iter::repeat_with(|| generator.step()).find(|step| step.iter().all(fits));

@@ -47,6 +47,15 @@ fn is_explained(words: &Words, before: &[u8], ours: &[u8], theirs: &[u8], slack_
             let width = if words[0].eq_ignore_ascii_case(b"hgetall") { 2 } else { 1 };
             before == b"$9\r\nhashtable\r\n" && sorted(ours, width) == sorted(theirs, width)
         }
+        b"keys" => ours[0] == b'*' && sorted(ours, 1) == sorted(theirs, 1),
+        b"scan" => {
+            let keys = |reply| match reply::array_elements(reply)?[..] {
+                [b"$1\r\n0\r\n", keys] => sorted(keys, 1),
+                _ => None,
+            };
+            keys(ours).is_some() && keys(ours) == keys(theirs)
+        }
+        b"randomkey" => reply::array_elements(before).is_some_and(|keys| keys.contains(&ours)),
         b"sinter" | b"sunion" | b"sdiff" => ours[0] == theirs[0] && sorted(ours, 1) == sorted(theirs, 1),
         b"zscan" => {
             before == b"$8\r\nskiplist\r\n" && is_same_scan(words, ours, theirs)

@@ -29,6 +29,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use collections::COLLECTIONS_LEN;
 pub(crate) use comparison::Comparison;
+pub(crate) use databases::UNSHARDED;
 
 /// Number of keys per tag that mostly hold strings.
 const KEYS_LEN: u64 = 40;
@@ -49,6 +50,8 @@ pub(crate) struct Generator {
     is_mixed: bool,
     /// Whether this is the only client, so that commands on the whole keyspace can be generated too.
     is_alone: bool,
+    /// Whether all commands run in [`UNSHARDED`]. Otherwise they stay among the sharded databases.
+    is_unsharded: bool,
 }
 
 impl Generator {
@@ -63,6 +66,7 @@ impl Generator {
             tag: 0,
             is_mixed: false,
             is_alone: true,
+            is_unsharded: false,
         }
     }
 
@@ -396,6 +400,7 @@ impl Generator {
     /// Returns the next command, with the commands that make its reply comparable.
     pub(crate) fn step(&mut self) -> Vec<Words> {
         let mut all = self.step_of_any_type();
+        all.iter_mut().for_each(|words| self.keep_within_border(words));
         // Redis counts and measures expired keys until it accesses them, so access all keys first.
         let sees_expired =
             |words: &Words| matches!(&words[0].to_ascii_lowercase()[..], b"dbsize" | b"memory");

@@ -28,7 +28,7 @@ use std::{
     time::Duration,
 };
 
-use generator::{Comparison, Generator, Words, shown, wall_clock_ms};
+use generator::{Comparison, Generator, UNSHARDED, Words, shown, wall_clock_ms};
 use redis::Redis;
 use ringfort_resp::{Command, Protocol, ReplyWriter, Value, reply};
 use ringfort_ring::SLOTS;
@@ -175,12 +175,17 @@ impl Ours {
 
 #[test]
 fn random_commands_are_answered_as_redis_answers_them() {
-    compare(Protocol::Resp2);
+    compare(Protocol::Resp2, 0, COMMANDS_LEN);
 }
 
 #[test]
 fn so_they_are_under_resp3() {
-    compare(Protocol::Resp3);
+    compare(Protocol::Resp3, 0, COMMANDS_LEN);
+}
+
+#[test]
+fn so_they_are_in_an_unsharded_database() {
+    compare(Protocol::Resp2, UNSHARDED, COMMANDS_LEN / 5);
 }
 
 fn number<T: std::str::FromStr>(name: &str) -> Option<T> {
@@ -189,8 +194,11 @@ fn number<T: std::str::FromStr>(name: &str) -> Option<T> {
 
 /// Generates a batch of commands to send together.
 fn batch(generator: &mut Generator) -> Vec<Words> {
-    let step =
-        |_| if generator.random(25) == 0 { vec![generator.database_command()] } else { generator.step() };
+    let step = |_| match generator.random(25) {
+        0 if generator.is_unsharded() && generator.random(4) == 0 => generator.keyspace_step(),
+        0 => vec![generator.database_command()],
+        _ => generator.step(),
+    };
     (0..BATCH_LEN).flat_map(step).collect()
 }
 
@@ -266,7 +274,7 @@ fn context(history: &[Words]) -> String {
 }
 
 #[expect(clippy::print_stdout, reason = "a failing run is replayed by what it prints")]
-fn compare(protocol: Protocol) {
+fn compare(protocol: Protocol, database: u8, commands_len: usize) {
     let Some(mut redis) = Reference::start(protocol) else {
         println!("skipped: there is no redis-server to compare with");
         return;
@@ -275,9 +283,15 @@ fn compare(protocol: Protocol) {
     println!("SEED={seed} {protocol:?}");
     let mut generator = Generator::alone(seed);
     let mut ours = Ours::new(protocol);
+    if database == UNSHARDED {
+        let select = vec![b"SELECT".to_vec(), database.to_string().into_bytes()];
+        redis.send(std::slice::from_ref(&select));
+        assert_eq!(ours.run(&select, false), redis.reply());
+        generator = generator.unsharded();
+    }
     let mut comparison = Comparison::default();
     let (mut errors, mut history) = (0, Vec::new());
-    let commands_len = number("COMMANDS").unwrap_or(COMMANDS_LEN);
+    let commands_len = number("COMMANDS").unwrap_or(commands_len);
     for batch in 0..commands_len / BATCH_LEN {
         let commands = self::batch(&mut generator);
         redis.send(&commands);

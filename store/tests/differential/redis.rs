@@ -41,6 +41,7 @@ impl Redis {
         let mut process = Command::new("redis-server")
             .args(["--port", &port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"])
             .args(["--proto-max-bulk-len", "32mb", "--daemonize", "no", "--logfile", ""])
+            .args(["--databases", "32"])
             .args(["--cluster-port", &bus.port().to_string()])
             .args(more)
             // SORT ALPHA follows the locale.

@@ -8,6 +8,11 @@ impl Generator {
     /// Returns a SORT, preceded by the commands that fill its key. No other command uses that key, because Redis
     /// changes the encoding of a sorted set that it sorts.
     pub(super) fn sort_step(&mut self) -> Vec<Words> {
+        self.sort_commands(self.is_alone)
+    }
+
+    /// Like [`Generator::sort_step`]. The SORT has patterns and compares numbers only if no other client is active.
+    pub(crate) fn sort_commands(&mut self, is_alone: bool) -> Vec<Words> {
         let key = format!("{}sorted-key:0", self.tags[self.tag]);
         let line = |line: String| line.split(' ').map(Vec::from).collect::<Words>();
         let add = self.one_of(&["RPUSH", "RPUSH", "SADD", "ZADD", "SET"]);
@@ -22,11 +27,12 @@ impl Generator {
         let mut commands = vec![line(format!("DEL {key}")), fill];
         let (name, target) = (self.one_of(&["SORT", "SORT", "SORT_RO"]), self.collection("list"));
         let mut words = vec![self.cased(name), key.clone().into()];
+        let prefix = if self.is_unsharded { key.clone() } else { format!("{{{key}}}") };
         let pattern =
-            |of: &mut Self| format!("{{{key}}}{}", of.one_of(&["s*", "s*", "h*->f", "h*->", "h*", "s*->f"]));
+            |of: &mut Self| format!("{prefix}{}", of.one_of(&["s*", "s*", "h*->f", "h*->", "h*", "s*->f"]));
         // Redis 7.0 refuses to sort numbers while `errno` still holds a range error from an earlier number, on any
         // connection.
-        let is_alpha = !self.is_alone || self.random(3) == 0;
+        let is_alpha = !is_alone || self.random(3) == 0;
         for _ in 0..self.random(4) {
             words.extend(match self.random(8) {
                 0 => vec![self.cased("DESC")],
@@ -35,17 +41,17 @@ impl Generator {
                 3 => vec![self.cased("STORE"), target.clone()],
                 4 if add != "SADD" => line("BY nosort".into()),
                 // A Redis 7.0 cluster accepts no patterns. Elements with equal sort strings have no defined order.
-                5 if self.is_alone && !is_alpha => line(format!("BY {}", pattern(self))),
-                6 if self.is_alone => line(format!("GET {}", pattern(self))),
-                7 if self.is_alone => line(format!("GET {}", self.one_of(&["#", "constant"]))),
+                5 if is_alone && !is_alpha => line(format!("BY {}", pattern(self))),
+                6 if is_alone => line(format!("GET {}", pattern(self))),
+                7 if is_alone => line(format!("GET {}", self.one_of(&["#", "constant"]))),
                 _ => Vec::new(),
             });
         }
         words.extend(is_alpha.then(|| self.cased("ALPHA")));
         self.spoil(&mut words);
-        if self.is_alone {
+        if is_alone {
             let n = self.random(12);
-            for set in [format!("SET {{{key}}}s{n}"), format!("HSET {{{key}}}h{n} f")] {
+            for set in [format!("SET {prefix}s{n}"), format!("HSET {prefix}h{n} f")] {
                 commands.push([line(set), vec![self.weight(12)]].concat());
             }
             // Parsing a valid score clears Redis's `errno`.
