@@ -39,6 +39,8 @@ const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
 const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
 const OTHER_SLOT: &str = "CROSSSLOT Script attempted to access keys that do not hash to the same slot; give them one hash tag, and pass one in KEYS";
 const NO_PARTITION: &str = "CROSSSLOT A script sees only the partition of its keys; pass one in KEYS, or send this command outside of the script";
+/// Appended to both CROSSSLOT errors from [`level::BOUNDS`] on.
+const CROSSSLOT_CURE: &str = "; or use database 16 through a proxy, which keeps all its keys in one slot";
 const UNSHARDED_SELECT: &str =
     "ERR databases 16 to 31 are unsharded, and a script can neither leave nor enter one";
 const NO_FLUSHALL: &str =
@@ -264,6 +266,9 @@ impl Host for Slice<'_, '_> {
             Ok(wait) => {
                 self.calls.wait = wait;
                 return Answered::Later;
+            }
+            Err(error @ (OTHER_SLOT | NO_PARTITION)) if self.calls.script_context.level >= level::BOUNDS => {
+                writer.error(&[error, CROSSSLOT_CURE].concat());
             }
             Err(error) => writer.error(error),
         }

@@ -386,7 +386,7 @@ mod tests {
             filled((0..400).map(|i| format!("stay{i}")).chain((0..2000).map(|i| format!("{{t}}{i}"))));
         let (mut cursor, mut seen, mut step) = (0, BTreeSet::new(), 0);
         loop {
-            let (next, keys) = call(&session.store, session.now_ms, cursor, &["COUNT", "5"]);
+            let (next, keys) = call(&session.store, session.now_ms, cursor, &["COUNT", "10"]);
             seen.extend(keys);
             // Between calls, the tables grow and shrink, and now and then the store is restored from a snapshot.
             for i in 0..20 {

@@ -63,6 +63,8 @@ fn a_script_stays_on_its_side_of_the_border() {
         let reply = partition.write(&script(from, &format!("redis.call('SELECT', {to})")));
         assert!(reply.contains("can neither leave nor enter"), "{reply}");
     }
+    let two_slots = command(Command::Eval, &["redis.call('GET', 'a')", "1", "b"]);
+    assert!(partition.write(&two_slots).contains("use database 16"));
     assert_eq!(partition.write(&script(17, "return 1")), "-ERR key belongs to another partition");
 }
 
@@ -103,6 +105,7 @@ fn earlier_levels_know_no_unsharded_database() {
         assert_eq!(write(&body), "-ERR malformed command");
     }
     assert!(write(&script(0, "redis.call('SELECT', 16)")).starts_with("-ERR DB index is out of range"));
+    assert!(!write(&command(Command::Eval, &["redis.call('GET', 'a')", "1", "b"])).contains("database 16"));
     assert!(machine.store().is_empty());
     // The cluster's level may have risen although this partition has applied no entry since.
     let mut partition = Partition { machine, ..Partition::new(usize::MAX) };
