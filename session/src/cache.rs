@@ -11,6 +11,7 @@ use crate::{Args, Session};
 use core::mem::{replace, take};
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter};
+use ringfort_ring::{Slot, slot_in};
 use ringfort_wire::frame::{Reader, put_bytes};
 use ringfort_wire::hub::{NAME_BYTES_MAX, key_hash};
 use std::collections::BTreeMap;
@@ -37,10 +38,10 @@ pub(crate) struct Tracking {
     pub(crate) options: TrackingOptions,
     /// Whether CLIENT CACHING applies to the next command.
     pub(crate) is_excepted: bool,
-    /// Length-prefixed keys that the open transaction will read at EXEC.
-    queued: Vec<u8>,
-    /// Length-prefixed keys that the hub has yet to take.
-    read: Vec<u8>,
+    /// The keys that the open transaction will read at EXEC.
+    queued: ReadKeys,
+    /// The keys that the hub has yet to take.
+    read: ReadKeys,
     /// For each bucket, the ticket after that of its latest read.
     read_ends: [u64; BUCKETS],
     /// Invalidations to repeat, by key (`None` for all keys). Each has the ticket before which replies may be stale.
@@ -48,6 +49,27 @@ pub(crate) struct Tracking {
     owed_bytes: usize,
     /// The first ticket that was not in the output when the owed invalidations were last sent.
     repeated_at: u64,
+}
+
+/// Keys that a client reads. Each is stored as its database (1 byte), then the key with a length prefix.
+#[derive(Debug, Default)]
+pub(crate) struct ReadKeys(Vec<u8>);
+
+impl ReadKeys {
+    fn push(&mut self, database: u8, key: &[u8]) {
+        self.0.push(database);
+        put_bytes(&mut self.0, key);
+    }
+
+    fn iter(&self) -> impl Iterator<Item = (u8, &[u8])> {
+        let mut r = Reader::new(&self.0, "keys");
+        core::iter::from_fn(move || Some((r.u8().ok()?, r.bytes().ok()?)))
+    }
+
+    /// Iterates over the keys, each with its slot in the database from which it is read.
+    pub(crate) fn with_slots(&self) -> impl Iterator<Item = (Slot, &[u8])> {
+        self.iter().map(|(database, key)| (slot_in(database, key), key))
+    }
 }
 
 fn bucket(key: &[u8]) -> usize {
@@ -101,7 +123,7 @@ impl Connection {
         let Tracking { options, is_excepted, queued, read, read_ends, .. } = tracking;
         let is_wanted = if *is_excepted { !options.is_opt_out } else { !options.is_opt_in };
         if !is_in_multi {
-            queued.clear();
+            queued.0.clear();
         }
         let Some(spec) = spec else { return *is_excepted &= is_in_multi };
         // CLIENT CACHING applies to the next command, or to the whole of the next transaction.
@@ -116,15 +138,14 @@ impl Connection {
         if is_wanted && (spec.flags.contains(&"readonly") || spec.command.is_script()) {
             let keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| args.get(i));
             // A longer key can never be written, so it needs no tracking.
-            keys.filter(|key| key.len() <= NAME_BYTES_MAX).for_each(|key| put_bytes(queued, key));
+            keys.filter(|key| key.len() <= NAME_BYTES_MAX).for_each(|key| queued.push(args.database, key));
         }
         // A transaction's keys are read at EXEC, so they are tracked under its ticket.
-        if !queued.is_empty() && (!is_in_multi || spec.command == Command::Exec) {
-            let mut keys = Reader::new(queued, "keys");
-            while let Ok(key) = keys.bytes() {
+        if !queued.0.is_empty() && (!is_in_multi || spec.command == Command::Exec) {
+            for (_, key) in queued.iter() {
                 read_ends[bucket(key)] = ticket + 1;
             }
-            read.append(&mut take(queued));
+            read.0.append(&mut take(queued).0);
             self.cache.has_hub_updates = true;
         }
     }
@@ -137,12 +158,11 @@ impl Session {
         self.connection.cache.has_hub_updates
     }
 
-    /// Takes the length-prefixed keys that are about to be read. Returns `None` if there is nothing to report to the
-    /// hub.
-    pub(crate) fn take_tracked(&mut self) -> Option<Vec<u8>> {
+    /// Takes the keys that are about to be read. Returns `None` if there is nothing to report to the hub.
+    pub(crate) fn take_tracked(&mut self) -> Option<ReadKeys> {
         let Cache { tracking, has_hub_updates, .. } = &mut self.connection.cache;
         take(has_hub_updates)
-            .then(|| tracking.as_mut().map_or_else(Vec::new, |tracking| take(&mut tracking.read)))
+            .then(|| tracking.as_mut().map_or_else(ReadKeys::default, |tracking| take(&mut tracking.read)))
     }
 
     pub(crate) fn tracking(&self) -> Option<&TrackingOptions> {

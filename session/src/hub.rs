@@ -27,7 +27,7 @@ use core::mem::take;
 use pubsub::{
     bursts, deliveries, events, publications, queries, subscribed_names, subscriptions, unconfirmed,
 };
-use ringfort_ring::{NodeId, PartitionCount, slot_of};
+use ringfort_ring::{NodeId, PartitionCount, Slot};
 use ringfort_wire::hub::HubEvent;
 use ringfort_wire::{ClusterMap, WireError};
 
@@ -337,8 +337,8 @@ impl Hub {
         self.has_changes = true;
     }
 
-    fn partition_of(&self, name: &[u8]) -> u16 {
-        self.partitions.map_or(0, |all| all.of(slot_of(name)).0)
+    fn partition_of(&self, slot: Slot) -> u16 {
+        self.partitions.map_or(0, |all| all.of(slot).0)
     }
 
     fn all_partitions(&self) -> core::ops::Range<u16> {

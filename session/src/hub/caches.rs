@@ -20,7 +20,6 @@ use crate::commands::tracking::TrackingOptions;
 use crate::link::LinkId;
 use cached_keys::{CachedKey, CachedKeys, KeyId};
 use core::mem::{replace, take};
-use ringfort_wire::frame::Reader;
 use ringfort_wire::hub::{HubEvent, HubRequest, Topic, key_hash};
 use ringfort_wire::leads::LeaderTerm;
 use std::collections::{BTreeMap, BTreeSet};
@@ -101,9 +100,8 @@ impl Hub {
         let Some(is_broadcast) = session.tracking().map(|options| options.is_broadcast) else {
             return self.stop_tracking(client);
         };
-        let mut keys = Reader::new(&keys, "keys");
-        while let Ok(key) = keys.bytes() {
-            let (partition, hash) = (self.partition_of(key), key_hash(key));
+        for (slot, key) in keys.with_slots() {
+            let (partition, hash) = (self.partition_of(slot), key_hash(key));
             let Some((link, office)) = self.tracking_leader(partition) else {
                 // No leader would report a change of this key, so invalidate it right after its reply.
                 session.invalidate_later(Some(key));

@@ -11,6 +11,7 @@ use crate::hub::{Caller, Hub, HubClients, SWEEP_US};
 use crate::link::Failure;
 use crate::slab::Slab;
 use ringfort_resp::{Protocol, ReplyWriter};
+use ringfort_ring::slot_of;
 use ringfort_wire::carried;
 use ringfort_wire::hub::{HubRequest, Numbers};
 use std::collections::{BTreeMap, VecDeque};
@@ -169,7 +170,7 @@ impl Hub {
 
     fn enqueue(&mut self, publisher: Publisher, message: Message, clients: &mut impl HubClients) {
         self.has_channels = true;
-        let (partition, all) = (self.partition_of(message.channel()), &mut self.publications);
+        let (partition, all) = (self.partition_of(slot_of(message.channel())), &mut self.publications);
         if QUEUED_BYTES_MAX <= all.queued_bytes {
             self.shared.all().pushes().count_unpublished();
             return all.finish(publisher, &message, Err(TOO_MANY), clients);

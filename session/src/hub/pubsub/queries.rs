@@ -5,6 +5,7 @@ use crate::commands::pubsub::Query;
 use crate::hub::{Caller, Hub, HubClients};
 use crate::link::Failure;
 use ringfort_resp::{Protocol, ReplyWriter};
+use ringfort_ring::slot_of;
 use ringfort_wire::frame::Reader;
 use ringfort_wire::hub::{HubRequest, NAMES_BYTES_MAX, Topic};
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,7 +51,9 @@ impl Queries {
 impl Hub {
     pub(in crate::hub) fn query(&mut self, caller: Caller, query: Query) {
         let partitions = match &query {
-            Query::Subscribers(_, names) => names.iter().map(|name| self.partition_of(name)).collect(),
+            Query::Subscribers(_, names) => {
+                names.iter().map(|name| self.partition_of(slot_of(name))).collect()
+            }
             Query::Channels(..) => self.all_partitions().collect(),
             // Every worker has all patterns, so any one leader can answer.
             Query::Patterns => {
@@ -112,7 +115,7 @@ impl Hub {
             }
             Query::Subscribers(topic, names) => {
                 for (part, name) in (0..).zip(names) {
-                    if let Some((link, _)) = self.leader(self.partition_of(name)) {
+                    if let Some((link, _)) = self.leader(self.partition_of(slot_of(name))) {
                         self.links.send(link, &HubRequest::Count { question, part, topic: *topic, name });
                     }
                 }

@@ -2,6 +2,7 @@
 
 use crate::hub::Hub;
 use crate::slab::Slab;
+use ringfort_ring::slot_of;
 use ringfort_wire::hub::{HubRequest, NAMES_BYTES_MAX, SUBSCRIPTIONS_MAX, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -103,7 +104,7 @@ impl Hub {
             Topic::Pattern | Topic::Prefix => EVERYWHERE,
             // Keyspace events come from the partitions of their keys.
             Topic::Channel if topic.may_receive_events(name) => EVERYWHERE,
-            Topic::Channel | Topic::Shard => self.partition_of(name),
+            Topic::Channel | Topic::Shard => self.partition_of(slot_of(name)),
         };
         let (subscribed_names, name, serial) =
             (&mut self.subscribed_names, Arc::<[u8]>::from(name), self.links.serial());
