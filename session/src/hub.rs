@@ -25,10 +25,10 @@ use crate::link::LinkId;
 use crate::{Session, Ticket};
 use core::mem::take;
 use pubsub::{
-    bursts, deliveries, events, publications, queries, subscribed_names, subscriptions, unconfirmed,
+    bursts, deliveries, events, publications, queries, routing, subscribed_names, subscriptions, unconfirmed,
 };
 use ringfort_ring::{NodeId, PartitionCount, Slot};
-use ringfort_wire::hub::HubEvent;
+use ringfort_wire::hub::{HubEvent, REFUSED};
 use ringfort_wire::{ClusterMap, WireError};
 
 /// Interval between checks of deadlines and silent links, µs.
@@ -94,6 +94,7 @@ pub struct Hub {
     links: links::Links,
     /// The leader terms being followed, indexed by partition.
     term_feeds: Vec<terms::TermFeeds>,
+    routing: routing::Routing,
     subscribed_names: subscribed_names::SubscribedNames,
     waits: waits::Waits,
     events: events::Events,
@@ -127,6 +128,7 @@ impl Hub {
             partitions: None,
             links: Default::default(),
             term_feeds: Vec::new(),
+            routing: Default::default(),
             subscribed_names: Default::default(),
             waits: Default::default(),
             events: Default::default(),
@@ -144,10 +146,11 @@ impl Hub {
 
     /// Adopts a newer map of the same cluster.
     pub fn follow_map(&mut self, map: &ClusterMap) {
-        self.partitions = Some(map.partitions);
+        let is_first_map = self.partitions.replace(map.partitions).is_none();
         self.term_feeds.resize_with(map.partitions.get().into(), Default::default);
         self.follow_seats(map);
         self.follow_letters(map);
+        self.follow_level(map, is_first_map);
     }
 
     /// Whether the host must call [`Hub::turn`].
@@ -203,6 +206,11 @@ impl Hub {
         // its links are alive.
         self.pass_time(now_us, clients);
         if !self.receive(link, &event) {
+            // Confirm subscriptions before the next message. If a new channel's messages waited for the turn, those of
+            // the client's older channels would overtake them.
+            if matches!(event, HubEvent::Synced { .. }) {
+                self.settle_changes(clients);
+            }
             return Ok(());
         }
         match event {
@@ -220,7 +228,7 @@ impl Hub {
             HubEvent::Message { partition, publisher, number, ids, channel, payload }
                 if self.deliveries.is_new(partition, publisher, number) =>
             {
-                self.deliver(partition, ids, channel, payload, clients);
+                self.take_message(partition, ids, channel, payload, clients);
             }
             HubEvent::Due { partition, publisher, number }
                 if self.deliveries.is_new(partition, publisher, number) =>
@@ -237,6 +245,9 @@ impl Hub {
             | HubEvent::Prefixed { .. }
             | HubEvent::Flushed { .. }
             | HubEvent::Vouched { .. } => self.take_change(event, clients),
+            HubEvent::Published { partition, number, subscribers: REFUSED, .. } => {
+                self.refused(partition, number, clients);
+            }
             HubEvent::Published { partition, number, subscribers, hubs } => {
                 self.published(partition, number, subscribers, hubs, clients);
             }
@@ -272,6 +283,7 @@ impl Hub {
             if !take(&mut self.has_changes) {
                 break;
             }
+            self.settle_switch(clients);
             self.settle_changes(clients);
             self.settle_starts(clients);
             self.settle_queries(clients);

@@ -20,9 +20,9 @@ use crate::shard::Origin;
 use crate::shard::limits::Limits;
 use leader_state::LeaderState;
 use ringfort_session::slab::Slab;
-use ringfort_wire::WireError;
-use ringfort_wire::hub::{HubEvent, HubRequest, Topic};
+use ringfort_wire::hub::{HubEvent, HubRequest, ONE_PUBLISH_PARTITION, Topic, publish_partition};
 use ringfort_wire::settings::EventLetters;
+use ringfort_wire::{WireError, level};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -154,6 +154,8 @@ pub(super) struct HubService {
     /// The current leader term of each partition that this worker leads.
     leader_states: BTreeMap<u16, LeaderState>,
     publishing: publications::Publishing,
+    /// Whether PUBLISH goes only through the last partition, according to this node's map or to a hub.
+    has_one_publish_partition: bool,
     heartbeat_us: u64,
 }
 
@@ -189,7 +191,10 @@ impl HubService {
                 self.subscribe(hub_key, id, topic, subscribers, name)?;
                 self.listen((hub_key, id), subscribers != 0 && topic.may_receive_events(name), ports);
             }
-            HubRequest::Notify { epoch, letters } => self.follow_letters(epoch, EventLetters(letters), ports),
+            HubRequest::Notify { epoch, letters } => {
+                self.has_one_publish_partition |= letters & ONE_PUBLISH_PARTITION != 0;
+                self.follow_letters(epoch, EventLetters(letters & !ONE_PUBLISH_PARTITION), ports);
+            }
             HubRequest::Track { .. } | HubRequest::Untrack { .. } | HubRequest::Probe { .. } => {
                 self.handle_cache_request(hub_key, request, ports)
             }
@@ -212,6 +217,21 @@ impl HubService {
             HubRequest::Attach { .. } => {}
         }
         Ok(())
+    }
+
+    /// Adopts the feature level of this node's cluster map, and its setting for keyspace events if that is newer.
+    pub(super) fn follow_map(&mut self, ports: &mut PortTable) {
+        let Some(map) = &ports.map else { return };
+        self.has_one_publish_partition |= level::BOUNDS <= map.feature_level;
+        if self.events.is_older_than(map.epoch) {
+            self.follow_letters(map.epoch, EventLetters::of(map), ports);
+        }
+    }
+
+    /// The one partition through which a topic's messages go; `None` if they go by their channel's slot.
+    fn only_partition_of(&self, topic: Topic, ports: &PortTable) -> Option<u16> {
+        let map = ports.map.as_ref().filter(|_| self.has_one_publish_partition && topic == Topic::Channel)?;
+        Some(publish_partition(map.partitions))
     }
 
     fn attach(&mut self, route: HubRoute, hub: u64, serial: u64, is_foreign: bool, now_us: u64) {

@@ -18,6 +18,7 @@ mod codec;
 use crate::frame::{self, Kind, Reader, WireError};
 use crate::leads::LeaderTerm;
 use codec::{Field, messages};
+use ringfort_ring::PartitionCount;
 
 /// The feature level that a node must know to be sent a [`HubRequest`].
 pub const LEVEL: u16 = crate::level::SCRIPTS;
@@ -31,6 +32,19 @@ pub const NAME_BYTES_MAX: usize = 64 << 10;
 pub const WAIT_ENTRIES_BYTES_MAX: usize = 256 << 20;
 /// The bytes that a wait entry counts in addition to its key and group.
 pub const WAIT_ENTRY_BYTES: usize = 256;
+
+/// A bit in the `letters` of [`HubRequest::Notify`], above those of the letters. It reports that the cluster has reached
+/// [`level::BOUNDS`](crate::level::BOUNDS), so that PUBLISH goes only through the [`publish_partition`].
+pub const ONE_PUBLISH_PARTITION: u16 = 1 << 15;
+/// The `subscribers` of a [`HubEvent::Published`] whose message was not published, because it must go through the
+/// [`publish_partition`].
+pub const REFUSED: u64 = u64::MAX;
+
+/// The partition that publishes the messages of all channels from [`level::BOUNDS`](crate::level::BOUNDS) on, except
+/// those of shard channels. It is the last one.
+pub fn publish_partition(partitions: PartitionCount) -> u16 {
+    partitions.get() - 1
+}
 
 /// What can be subscribed to. Each kind has its own names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -122,7 +136,7 @@ messages! {
         /// Removes an entry from its wait queue.
         10 Leave { partition: u16, id: u64 }
         /// Passes on the [`EventLetters`](crate::settings::EventLetters) from the map of `epoch`, which the worker may
-        /// not have yet.
+        /// not have yet. `letters` also has the bit [`ONE_PUBLISH_PARTITION`].
         30 Notify { epoch: u64, letters: u16 }
         /// Requests [`HubEvent::Changed`] for the key with this [`key_hash`].
         31 Track { partition: u16, office: LeaderTerm, hash: u64 }
@@ -151,7 +165,8 @@ messages! {
         6 Message { partition: u16, publisher: u64, number: u64, ids: Numbers<'a>, channel: &'a [u8], payload: &'a [u8] }
         /// Names a message that the hub should already have received. If it has not, it has missed it.
         7 Due { partition: u16, publisher: u64, number: u64 }
-        /// Acknowledges a publication with its number of subscribers. `hubs` lists the hubs that should receive it.
+        /// Acknowledges a publication with its number of subscribers, or reports it as [`REFUSED`]. `hubs` lists the hubs
+        /// that should receive it.
         8 Published { partition: u16, number: u64, subscribers: u64, hubs: Numbers<'a> }
         /// Answers [`HubRequest::Count`] or [`HubRequest::List`]. For a list, `names` has as many of the `count` names
         /// as fit, each with a length prefix.

@@ -1,15 +1,15 @@
 //! A hub's links, and which subscriptions each of them carries.
 //!
-//! A channel is registered at every replica of its partition, and a pattern at every worker. A new leader therefore has
-//! the subscriptions before it leads, and need not wait for any hub.
+//! A subscription is registered at every replica of each partition that may send messages for it. A new leader therefore
+//! has the subscriptions before it leads, and need not wait for any hub.
 //!
 //! Each change has a *serial*. On every link that the change went to, a `Sync` with at least that serial follows it;
 //! the node's `Synced` then confirms the change.
 //!
-//! A subscription's *place* is its partition, or [`EVERYWHERE`].
+//! A subscription's *place* is such a partition, or [`EVERYWHERE`].
 
 use super::Hub;
-use super::pubsub::subscribed_names::EVERYWHERE;
+use super::pubsub::subscribed_names::{EVERYWHERE, Places};
 use crate::link::LinkId;
 use core::mem::take;
 use ringfort_ring::NodeId;
@@ -66,9 +66,10 @@ impl Links {
         }
     }
 
-    /// Sends a change on all links that carry its place.
-    pub(super) fn spread(&mut self, place: u16, request: &HubRequest<'_>) {
-        for link in self.up.values_mut().filter(|link| link.carries.contains_key(&place)) {
+    /// Sends a change on all links that carry one of its places.
+    pub(super) fn spread(&mut self, places: Places, request: &HubRequest<'_>) {
+        let carries_one = |link: &&mut Link| places.iter().any(|place| link.carries.contains_key(place));
+        for link in self.up.values_mut().filter(carries_one) {
             request.encode(&mut link.output);
             link.needs_sync = true;
         }
@@ -178,12 +179,12 @@ impl Hub {
 
     pub(super) fn attach_links(&mut self) {
         for id in self.links.select(|link| link.state == State::Fresh) {
-            let serial = self.links.serial();
+            let (serial, notification) = (self.links.serial(), self.notification());
             let Some(link) = self.links.up.get_mut(&id) else { continue };
             (link.state, link.received_us) = (State::Attaching(serial), self.now_us);
             let is_foreign = self.home.as_ref().is_some_and(|home| *home != link.node);
             HubRequest::Attach { hub: self.id, serial, is_foreign }.encode(&mut link.output);
-            self.events.setting().encode(&mut link.output);
+            notification.encode(&mut link.output);
             self.carry(id, EVERYWHERE);
             self.carry_seated(id);
         }

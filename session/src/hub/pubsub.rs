@@ -3,6 +3,7 @@
 //! The leader of a channel's partition knows which hubs have subscribed to it, and sends each of them one copy of a message.
 //! The hub knows which of its clients have subscribed, and copies the message into their sessions.
 //!
+//! - [`routing`] chooses a channel's partition.
 //! - Subscribing: [`subscribed_names`] holds the channels and patterns, and [`subscriptions`] sends their changes to the leaders.
 //! - Publishing: [`publications`] numbers each PUBLISH and retries it until a leader answers.
 //! - Receiving: [`deliveries`] and [`events`] write to the subscribers; [`unconfirmed`] and [`bursts`] decide when.
@@ -13,6 +14,7 @@ pub(super) mod deliveries;
 pub(super) mod events;
 pub(super) mod publications;
 pub(super) mod queries;
+pub(super) mod routing;
 pub(super) mod subscribed_names;
 pub(super) mod subscriptions;
 pub(super) mod unconfirmed;

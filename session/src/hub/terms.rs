@@ -50,7 +50,7 @@ impl TermFeed {
     }
 
     fn has_covered(&self, subscribed: &SubscribedName) -> bool {
-        subscribed.serial <= if subscribed.place == EVERYWHERE { self.covers.1 } else { self.covers.0 }
+        subscribed.serial <= if subscribed.is_everywhere() { self.covers.1 } else { self.covers.0 }
     }
 }
 

@@ -36,6 +36,10 @@ impl KeyspaceEvents {
         if self.listeners.is_empty() { 0 } else { self.classes }
     }
 
+    pub(super) fn is_older_than(&self, epoch: u64) -> bool {
+        self.epoch < epoch
+    }
+
     pub(super) fn is_on(&self) -> bool {
         self.letters.is_on()
     }
@@ -46,15 +50,8 @@ impl KeyspaceEvents {
 }
 
 impl HubService {
-    /// Adopts the setting from this node's cluster map, if that map is newer than the last one seen.
-    pub(in crate::worker) fn follow_map(&mut self, ports: &mut PortTable) {
-        if let Some(map) = ports.map.as_ref().filter(|map| self.events.epoch < map.epoch) {
-            self.follow_letters(map.epoch, EventLetters::of(map), ports);
-        }
-    }
-
     pub(super) fn follow_letters(&mut self, epoch: u64, letters: EventLetters, ports: &mut PortTable) {
-        if epoch <= self.events.epoch {
+        if !self.events.is_older_than(epoch) {
             return;
         }
         self.events.epoch = epoch;

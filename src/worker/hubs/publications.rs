@@ -6,7 +6,7 @@
 use super::HubService;
 use super::topics::Subscription;
 use crate::worker::ports::PortTable;
-use ringfort_wire::hub::{HubEvent, HubRequest, NAME_BYTES_MAX, Numbers, Topic};
+use ringfort_wire::hub::{HubEvent, HubRequest, NAME_BYTES_MAX, Numbers, REFUSED, Topic};
 use ringfort_wire::leads::LeaderTerm;
 use std::collections::VecDeque;
 use std::mem::take;
@@ -50,6 +50,19 @@ pub(super) struct Publishing {
     found: Vec<Subscription>,
     ids: Vec<[u8; 8]>,
     hubs: Vec<[u8; 8]>,
+}
+
+impl Publishing {
+    /// Queues the answer to a publication, which names the hubs in `self.hubs`.
+    fn answer(&mut self, hub_key: u64, partition: u16, number: u64, subscribers: u64) {
+        let Self { answers, answered, hubs, .. } = self;
+        let start = answers.len();
+        HubEvent::Published { partition, number, subscribers, hubs }.encode(answers);
+        match answered.last_mut() {
+            Some((last, range)) if *last == hub_key => range.end = answers.len(),
+            _ => answered.push((hub_key, start..answers.len())),
+        }
+    }
 }
 
 impl HubService {
@@ -169,7 +182,12 @@ impl HubService {
     fn deliver(&mut self, partition: u16, waiting: &QueuedPublication, bytes: &[u8], ports: &mut PortTable) {
         let QueuedPublication { hub_key, number, topic, channel_len, .. } = *waiting;
         let Some(publisher) = self.hubs.attached.get(hub_key).map(|attached| attached.hub) else { return };
-        let Publishing { answers, answered, has_crossed, found, ids, hubs, .. } = &mut self.publishing;
+        // Refuse here and not on arrival: no message may go by slot after a hub's `Notify` has been confirmed.
+        if self.only_partition_of(topic, ports).is_some_and(|only| only != partition) {
+            self.publishing.hubs.clear();
+            return self.publishing.answer(hub_key, partition, number, REFUSED);
+        }
+        let Publishing { has_crossed, found, ids, hubs, .. } = &mut self.publishing;
         let (channel, payload) = bytes.split_at(channel_len);
         let subscribers = self.topics.find(topic, channel, found);
         hubs.clear();
@@ -187,12 +205,7 @@ impl HubService {
             hubs.extend(self.hubs.attached.get(to).map(|attached| attached.hub.to_le_bytes()));
             *has_crossed |= to != hub_key;
         }
-        let start = answers.len();
-        HubEvent::Published { partition, number, subscribers, hubs }.encode(answers);
-        match answered.last_mut() {
-            Some((last, range)) if *last == hub_key => range.end = answers.len(),
-            _ => answered.push((hub_key, start..answers.len())),
-        }
+        self.publishing.answer(hub_key, partition, number, subscribers);
     }
 
     /// Whether [`HubService::answer_publishers`] has something to do.

@@ -129,11 +129,12 @@ impl HubService {
     /// answer.
     pub(super) fn list(&self, topic: Topic, pattern: &[u8], ports: &PortTable) -> (u64, Vec<u8>) {
         let (glob, mut count, mut names) = (Glob::new(pattern), 0, Vec::new());
+        let only_partition = self.only_partition_of(topic, ports);
         let is_led = |name: &[u8]| {
-            ports
-                .map
-                .as_ref()
-                .is_some_and(|map| self.leader_states.contains_key(&map.partitions.of(slot_of(name)).0))
+            let by_slot = || Some(ports.map.as_ref()?.partitions.of(slot_of(name)).0);
+            only_partition
+                .or_else(by_slot)
+                .is_some_and(|partition| self.leader_states.contains_key(&partition))
         };
         for name in self.topics.0[topic as usize].keys() {
             // Without a pattern Redis lists the empty name too.

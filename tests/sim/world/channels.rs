@@ -3,12 +3,15 @@
 //! - A subscriber receives one publisher's messages on a channel in order, and none twice.
 //! - It misses no acknowledged message that was published after its subscription was confirmed.
 //! - A message that was acknowledged before another was published on the same channel arrives first.
+//! - `publish_order`: once a publisher's process knows of [`level::BOUNDS`], both orders hold over all channels but the
+//!   shard channel.
 //! - After the last fault, every subscriber receives messages again.
 
 use super::local_clients::LocalClient;
 use super::{Event, World};
 use crate::options::SECOND;
 use ringfort_resp::reply::Value;
+use ringfort_wire::level;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Remainder and modulus of the seeds that run this workload.
@@ -28,6 +31,8 @@ pub(super) fn is_in(seed: u64) -> bool {
 
 struct Publication {
     channel: usize,
+    /// The publisher's connection, if the message must keep its order with those of other channels.
+    ordered_in: Option<LocalClient>,
     /// The previous publication on the same connection and channel.
     previous: Option<usize>,
     sent_us: u64,
@@ -49,6 +54,10 @@ struct Subscriber {
     passed: BTreeMap<usize, &'static str>,
     /// For each channel, the send time of the newest message received.
     newest_us: [u64; CHANNELS],
+    /// Among the messages that are ordered over all channels: the number of the last one received from each connection,
+    /// and the send time of the newest one received.
+    last_ordered: BTreeMap<LocalClient, usize>,
+    newest_ordered_us: u64,
 }
 
 #[derive(Default)]
@@ -78,11 +87,20 @@ impl Subscriber {
         if let Some(how) = self.passed.insert(number, "twice") {
             return Err(broken(how));
         }
-        let Publication { channel, mut previous, sent_us, acknowledged_us, .. } = all[number];
+        let Publication { channel, ordered_in, mut previous, sent_us, acknowledged_us, .. } = all[number];
         if acknowledged_us.is_some_and(|us| us < self.newest_us[channel]) {
             return Err(broken("after one that was published later"));
         }
         self.newest_us[channel] = self.newest_us[channel].max(sent_us);
+        if let Some(publisher) = ordered_in {
+            if self.last_ordered.insert(publisher, number).is_some_and(|last| number < last) {
+                return Err(broken("after a later one of its connection (publish_order)"));
+            }
+            if acknowledged_us.is_some_and(|us| us < self.newest_ordered_us) {
+                return Err(broken("after one that was published later on another channel (publish_order)"));
+            }
+            self.newest_ordered_us = self.newest_ordered_us.max(sent_us);
+        }
         while let Some(skipped) = previous.filter(|number| !self.passed.contains_key(number)) {
             self.passed.insert(skipped, "out of its publisher's order");
             if first <= skipped {
@@ -123,7 +141,14 @@ impl World {
         let lines = ["SUBSCRIBE c0", "SUBSCRIBE c1 c2", "PSUBSCRIBE c[02]", "SSUBSCRIBE c3"];
         let line = lines[self.rng.index(lines.len())];
         self.send_as(local, line);
-        Some(Subscriber { local, first: None, passed: BTreeMap::new(), newest_us: [0; CHANNELS] })
+        Some(Subscriber {
+            local,
+            first: None,
+            passed: BTreeMap::new(),
+            newest_us: [0; CHANNELS],
+            last_ordered: BTreeMap::new(),
+            newest_ordered_us: 0,
+        })
     }
 
     fn listen(&mut self, s: usize, mut subscriber: Subscriber) -> Result<Option<Subscriber>, String> {
@@ -175,21 +200,36 @@ impl World {
             self.close_local_client(local);
             return Ok(None);
         }
+        let is_ordered = level::BOUNDS <= self.level_known_to(local);
         for _ in 0..(1 + self.rng.index(3)).min(DEPTH - publisher.unanswered.len()) {
             let (channel, number) = (self.rng.index(CHANNELS), self.channels.publications.len());
+            let is_shard = channel == CHANNELS - 1;
             let previous = publisher.last[channel].replace(number);
             self.channels.publications.push(Publication {
                 channel,
+                ordered_in: (is_ordered && !is_shard).then_some(local),
                 previous,
                 sent_us: self.now,
                 acknowledged_us: None,
                 skipped_by: None,
             });
             publisher.unanswered.push_back(number);
-            let command = if channel == CHANNELS - 1 { "SPUBLISH" } else { "PUBLISH" };
+            let command = if is_shard { "SPUBLISH" } else { "PUBLISH" };
             self.send_as(local, &format!("{command} c{channel} {number}"));
         }
         Ok(Some(publisher))
+    }
+
+    /// The feature level in the map of a client's proxy or node; 0 without a map.
+    fn level_known_to(&self, local: LocalClient) -> u16 {
+        let level = match local {
+            LocalClient::Proxy { proxy, .. } => self.proxies[proxy].core.map().map(|map| map.feature_level),
+            LocalClient::Node { node, worker, .. } => {
+                let core = self.nodes[node].workers[worker].core.as_ref();
+                core.and_then(|core| core.shared().map()).map(|map| map.feature_level)
+            }
+        };
+        level.unwrap_or(0)
     }
 
     /// Whether every subscriber has received a message since the faults were healed. Fails once the deadline has

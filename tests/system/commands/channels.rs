@@ -5,6 +5,8 @@ use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::eventually;
 
 const BURST: usize = 20;
+/// A channel in the last slot, so that one leader serves it for both PUBLISH and SPUBLISH.
+const NEWS: &str = "news{hia}";
 
 fn text(words: &[&str]) -> String {
     let frame = encode(&words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>());
@@ -22,7 +24,7 @@ fn publish_across(
     let mut send = |numbers: std::ops::Range<usize>| {
         for (p, publisher) in publishers.iter_mut().enumerate() {
             let lines: String =
-                numbers.clone().map(|i| text(&["PUBLISH", "news", &format!("{p} {name} {i}")])).collect();
+                numbers.clone().map(|i| text(&["PUBLISH", NEWS, &format!("{p} {name} {i}")])).collect();
             publisher.send(lines.as_bytes()).expect("it is open");
         }
     };
@@ -46,37 +48,77 @@ fn publish_across(
 fn subscribers_stay_and_miss_nothing_through_a_hand_over_and_a_kill() {
     let mut cluster = Cluster::start(Options { workers: 2, ..Options::default() });
     cluster.wait_for_preferred_leaders();
-    let first = cluster.leader_of("news");
+    assert_eq!(ringfort_ring::slot_of(NEWS.as_bytes()).0, ringfort_ring::SLOTS - 1);
+    let first = cluster.leader_of(NEWS);
     let (heir, other) = ((first + 1) % 3, (first + 2) % 3);
     let mut publishers = [cluster.client(), cluster.node_client(other)];
     let mut subscribers = [cluster.client(), cluster.node_client(first), cluster.node_client(other)];
-    for (subscriber, line) in
-        subscribers.iter_mut().zip(["SUBSCRIBE news", "SUBSCRIBE news", "PSUBSCRIBE n*"])
-    {
+    let (subscribe, ssubscribe) = (format!("SUBSCRIBE {NEWS}"), format!("SSUBSCRIBE {NEWS}"));
+    for (subscriber, line) in subscribers.iter_mut().zip([&subscribe, &subscribe, "PSUBSCRIBE n*"]) {
         assert!(subscriber.call(line).ends_with(":1\r\n"));
     }
-    assert_eq!(publishers[1].call("PUBSUB NUMSUB news"), "*2\r\n$4\r\nnews\r\n:2\r\n");
+    assert_eq!(publishers[1].call(&format!("PUBSUB NUMSUB {NEWS}")), format!("*2\r\n$9\r\n{NEWS}\r\n:2\r\n"));
     let listed = publishers[0].call("CLIENT LIST TYPE pubsub");
     assert!(listed.contains("flags=P db=0 sub=1 psub=0 ssub=0") && !listed.contains("flags=N"), "{listed}");
     let info = publishers[1].call("INFO");
     assert!(info.contains("pubsub_clients:1\r\n") && info.contains("pubsub_patterns:1\r\n"), "{info}");
 
     let mut sharded = cluster.node_client(first);
-    assert_eq!(moved_to(&publishers[1].call("SSUBSCRIBE news")), Some(cluster.addresses[first].client));
-    assert!(sharded.call("SSUBSCRIBE news").ends_with(":1\r\n"));
+    assert_eq!(moved_to(&publishers[1].call(&ssubscribe)), Some(cluster.addresses[first].client));
+    assert!(sharded.call(&ssubscribe).ends_with(":1\r\n"));
     let large = "x".repeat(1 << 20);
-    assert_eq!(publishers[0].call(&format!("SPUBLISH news {large}")), ":1\r\n");
-    assert!(sharded.reply() == text(&["smessage", "news", &large]));
+    assert_eq!(publishers[0].call(&format!("SPUBLISH {NEWS} {large}")), ":1\r\n");
+    assert!(sharded.reply() == text(&["smessage", NEWS, &large]));
 
-    let partition = ringfort_ring::slot_of(b"news").0 / (ringfort_ring::SLOTS / cluster.options.partitions);
+    let partition = cluster.options.partitions - 1;
     assert_eq!(publishers[0].call(&format!("RINGFORT TRANSFER {partition} n{}", heir + 1)), "+OK\r\n");
     eventually("the hand-over", START, || {
         publish_across(&mut publishers, &mut subscribers, "hand-over", || ());
-        if cluster.leader_of("news") == heir { Ok(()) } else { Err("not yet".to_owned()) }
+        if cluster.leader_of(NEWS) == heir { Ok(()) } else { Err("not yet".to_owned()) }
     });
-    assert_eq!(sharded.reply(), "*3\r\n$12\r\nsunsubscribe\r\n$4\r\nnews\r\n:0\r\n");
+    assert_eq!(sharded.reply(), format!("*3\r\n$12\r\nsunsubscribe\r\n$9\r\n{NEWS}\r\n:0\r\n"));
     publish_across(&mut publishers, &mut subscribers, "kill", || cluster.kill(heir));
 
     assert_eq!(publishers[0].call("CLIENT KILL TYPE pubsub"), ":1\r\n");
     assert_eq!(subscribers[0].rest(), "");
+}
+
+#[test]
+fn a_connections_messages_keep_their_order_over_all_channels() {
+    const ROUNDS: usize = 50;
+    let cluster = Cluster::start(Options { workers: 2, ..Options::default() });
+    let mut subscribers = [cluster.client(), cluster.node_client(0)];
+    for subscriber in &mut subscribers {
+        subscriber.call("SUBSCRIBE all");
+        subscriber.call("PSUBSCRIBE chat/*");
+    }
+    let mut client = cluster.client();
+    assert_eq!(client.call("PUBSUB CHANNELS"), text(&["all"]));
+    assert_eq!(client.call("PUBSUB NUMPAT"), ":1\r\n");
+    assert_eq!(client.call("PUBLISH all first"), ":2\r\n");
+    subscribers
+        .iter_mut()
+        .for_each(|subscriber| assert_eq!(subscriber.reply(), text(&["message", "all", "first"])));
+
+    for mut publisher in [client, cluster.node_client(1)] {
+        let round = |i| {
+            let script = format!("redis.call('publish', 'chat/script/{i}', '{i} d')");
+            [
+                text(&["PUBLISH", &format!("chat/room/{i}"), &format!("{i} a")]),
+                text(&["PUBLISH", "all", &format!("{i} b")]),
+                text(&["MULTI"]),
+                text(&["PUBLISH", &format!("chat/user/{i}"), &format!("{i} c")]),
+                text(&["EXEC"]),
+                text(&["EVAL", &script, "0"]),
+            ]
+        };
+        publisher.send((0..ROUNDS).flat_map(round).collect::<String>().as_bytes()).expect("it is open");
+        let sent: Vec<_> =
+            (0..ROUNDS).flat_map(|i| ["a", "b", "c", "d"].map(|n| format!("{i} {n}"))).collect();
+        for subscriber in &mut subscribers {
+            let heard: Vec<_> =
+                sent.iter().filter_map(|_| subscriber.reply().lines().last().map(str::to_owned)).collect();
+            assert_eq!(heard, sent);
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! Tests a proxy's hub against three fake nodes, whose hub events the tests supply.
 
 mod caches;
+mod routing;
 mod waits;
 
 use crate::testing;
@@ -12,8 +13,10 @@ use ringfort_wire::leads::LeaderTerm;
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, Kind, Reply, Request, RequestKind, Status, carried, frame};
 use std::sync::Arc;
 
-/// The partition of the channel and the key `c`.
+/// The partition of the slot of `c`.
 const P: u16 = 7;
+/// The partition through which PUBLISH goes.
+const LAST: u16 = 15;
 /// The id of a hub's first subscription.
 const FIRST: &[[u8; 8]] = &[(1u64 << 32).to_le_bytes()];
 const SECOND_US: u64 = 1_000_000;
@@ -24,7 +27,7 @@ struct Bench {
     now_us: u64,
     /// For each node, the frames that it has not read yet.
     unread: [Vec<(Kind, Vec<u8>)>; 3],
-    /// A client subscribed to `c`, whose partition node 0 leads in term 1.
+    /// A client subscribed to `c`. Node 0 leads [`P`] and [`LAST`] in term 1.
     subscriber: ClientId,
 }
 
@@ -32,31 +35,41 @@ fn link(node: usize) -> LinkId {
     LinkId { node, worker: 0 }
 }
 
-fn new_term(term: u64, previous_term: u64, has_told: bool) -> HubEvent<'static> {
-    HubEvent::Office { partition: P, office: LeaderTerm { incarnation: 1, term }, previous_term, has_told }
+fn new_term(partition: u16, term: u64, previous_term: u64, has_told: bool) -> HubEvent<'static> {
+    HubEvent::Office { partition, office: LeaderTerm { incarnation: 1, term }, previous_term, has_told }
 }
 
 fn message(publisher: u64, number: u64, payload: &[u8]) -> HubEvent<'_> {
-    HubEvent::Message { partition: P, publisher, number, ids: FIRST, channel: b"c", payload }
+    HubEvent::Message { partition: LAST, publisher, number, ids: FIRST, channel: b"c", payload }
 }
 
 fn published(number: u64) -> HubEvent<'static> {
-    HubEvent::Published { partition: P, number, subscribers: 1, hubs: &[[9; 8]] }
+    HubEvent::Published { partition: LAST, number, subscribers: 1, hubs: &[[9; 8]] }
 }
 
 impl Bench {
     fn new() -> Self {
+        Self::at_level(FEATURE_LEVEL)
+    }
+
+    fn at_level(feature_level: u16) -> Self {
         let clients = Clients::new(1);
         let mut proxy = Proxy::new(1, 2 * SECOND_US, clients.worker(0));
-        proxy.update_map(ClusterMap { feature_level: FEATURE_LEVEL, ..testing::map(3, 16) });
+        proxy.update_map(ClusterMap { feature_level, ..testing::map(3, 16) });
         (0..3).for_each(|node| assert!(proxy.link_up_at(link(node), 1, FEATURE_LEVEL, 0)));
         let mut bench =
             Self { proxy, clients, now_us: 0, unread: Default::default(), subscriber: ClientId(0) };
         bench.subscriber = bench.open("SUBSCRIBE c");
         (0..3).for_each(|node| drop(bench.serve(node)));
-        bench.send_events(0, &[new_term(1, 0, false)]);
+        bench.send_events(0, &[P, LAST].map(|partition| new_term(partition, 1, 0, false)));
         assert_eq!(bench.received(), "subscribe c :1");
         bench
+    }
+
+    /// Announces a node as the first leader of every partition but [`P`] and [`LAST`].
+    fn lead_the_rest(&mut self, node: usize) {
+        let rest = (0..LAST).filter(|partition| *partition != P);
+        self.send_events(node, &rest.map(|partition| new_term(partition, 1, 0, false)).collect::<Vec<_>>());
     }
 
     fn turn(&mut self) {
@@ -154,7 +167,7 @@ fn a_subscription_is_confirmed_when_the_leader_has_it() {
     assert_eq!(bench.read(second), "");
     bench.serve(0);
     assert_eq!(bench.read(second), "subscribe c :1 pong ");
-    let third = bench.open("SUBSCRIBE leaderless\nPING");
+    let third = bench.open("SSUBSCRIBE leaderless\nPING");
     bench.wait(2 * SECOND_US, &[0]);
     let reply = bench.read(third);
     assert!(reply.starts_with("-CLUSTERDOWN") && reply.ends_with("+PONG"), "{reply}");
@@ -162,19 +175,18 @@ fn a_subscription_is_confirmed_when_the_leader_has_it() {
 
 #[test]
 fn what_a_leader_has_counted_follows_the_confirmation_unless_there_is_a_gap() {
-    let due = HubEvent::Due { partition: P, publisher: 5, number: 3 };
+    let due = HubEvent::Due { partition: LAST, publisher: 5, number: 3 };
     for (between, first) in [(HubEvent::Beat {}, " message c b"), (due, "")] {
         let mut bench = Bench::new();
-        let client = bench.open("SUBSCRIBE c a");
+        let client = bench.open("SUBSCRIBE c __key");
         bench.send_events(0, &[message(5, 1, b"uncounted")]);
         bench.serve(0);
         bench.send_events(0, &[message(5, 2, b"b"), between, message(5, 4, b"d")]);
         assert_eq!(bench.read(client), "");
-        // Announce a leader for the partition of the channel `a`.
-        let (partition, office) = (15, LeaderTerm { incarnation: 1, term: 1 });
-        bench.send_events(0, &[HubEvent::Office { partition, office, previous_term: 0, has_told: false }]);
+        // The channel `__key` needs a leader for every partition.
+        bench.lead_the_rest(0);
         bench.serve(0);
-        assert_eq!(bench.read(client), format!("subscribe c :1 subscribe a :2{first} message c d"));
+        assert_eq!(bench.read(client), format!("subscribe c :1 subscribe __key :2{first} message c d"));
     }
 }
 
@@ -191,12 +203,12 @@ fn names_that_wait_for_a_leader_count_among_what_clients_hold() {
 #[test]
 fn a_new_leader_neither_overtakes_nor_repeats() {
     let mut bench = Bench::new();
-    let due = HubEvent::Due { partition: P, publisher: 5, number: 1 };
-    bench.send_events(1, &[new_term(3, 1, false), due, message(5, 2, b"b"), message(6, 1, b"c")]);
-    bench.send_events(0, &[message(5, 1, b"a"), message(5, 2, b"b"), HubEvent::Farewell { partition: P }]);
+    let due = HubEvent::Due { partition: LAST, publisher: 5, number: 1 };
+    bench.send_events(1, &[new_term(LAST, 3, 1, false), due, message(5, 2, b"b"), message(6, 1, b"c")]);
+    bench.send_events(0, &[message(5, 1, b"a"), message(5, 2, b"b"), HubEvent::Farewell { partition: LAST }]);
     assert_eq!(bench.received(), "message c a message c b message c c");
     // A paused leader sends no `Farewell`, and its events are ignored once it resumes.
-    bench.send_events(2, &[new_term(4, 3, false), message(5, 3, b"d")]);
+    bench.send_events(2, &[new_term(LAST, 4, 3, false), message(5, 3, b"d")]);
     bench.wait(600_000, &[2]);
     bench.send_events(1, &[message(7, 1, b"late")]);
     assert_eq!(bench.received(), "message c d");
@@ -204,12 +216,12 @@ fn a_new_leader_neither_overtakes_nor_repeats() {
 
 #[test]
 fn a_subscriber_that_may_have_missed_a_message_is_disconnected() {
-    let due = HubEvent::Due { partition: P, publisher: 5, number: 1 };
+    let due = HubEvent::Due { partition: LAST, publisher: 5, number: 1 };
     let table: [(&[HubEvent<'_>], u64, &str); 6] = [
-        (&[new_term(2, 1, false)], 6, ""),
-        (&[new_term(2, 1, false), due], 0, "cut"),
-        (&[new_term(2, 1, true)], 0, "cut"),
-        (&[new_term(3, 2, false)], 1, "cut"),
+        (&[new_term(LAST, 2, 1, false)], 6, ""),
+        (&[new_term(LAST, 2, 1, false), due], 0, "cut"),
+        (&[new_term(LAST, 2, 1, true)], 0, "cut"),
+        (&[new_term(LAST, 3, 2, false)], 1, "cut"),
         (&[], 4, ""),
         (&[], 5, "cut"),
     ];
@@ -223,8 +235,8 @@ fn a_subscriber_that_may_have_missed_a_message_is_disconnected() {
     let mut bench = Bench::new();
     let newer = bench.open("SUBSCRIBE {c}2");
     bench.serve(0);
-    bench.send_events(0, &[HubEvent::Farewell { partition: P }]);
-    bench.send_events(1, &[new_term(2, 1, false)]);
+    bench.send_events(0, &[HubEvent::Farewell { partition: LAST }]);
+    bench.send_events(1, &[new_term(LAST, 2, 1, false)]);
     assert_eq!([bench.received(), bench.read(newer)], ["", "cut"], "the office began without it");
 }
 
@@ -243,8 +255,8 @@ fn the_next_leader_gets_the_receipts_and_what_is_unanswered() {
     let mut bench = Bench::new();
     let publisher = bench.open("PUBLISH c a\nPUBLISH c b");
     assert_eq!(bench.serve(0), ["1 a", "2 b"]);
-    bench.send_events(0, &[published(1), HubEvent::Farewell { partition: P }]);
-    bench.send_events(2, &[new_term(2, 1, false)]);
+    bench.send_events(0, &[published(1), HubEvent::Farewell { partition: LAST }]);
+    bench.send_events(2, &[new_term(LAST, 2, 1, false)]);
     assert_eq!(bench.serve(2), ["receipt 1", "2 b"]);
     bench.wait(2 * SECOND_US, &[2]);
     assert!(bench.read(publisher).starts_with(":1 -ERR outcome unknown"));

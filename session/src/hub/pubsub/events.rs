@@ -6,7 +6,7 @@
 use super::subscribed_names::EVERYWHERE;
 use crate::hub::{Hub, HubClients};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::hub::{HubEvent, HubRequest};
+use ringfort_wire::hub::{HubEvent, HubRequest, ONE_PUBLISH_PARTITION};
 use ringfort_wire::settings::EventLetters;
 
 #[derive(Debug, Default)]
@@ -17,13 +17,13 @@ pub(in crate::hub) struct Events {
     next: Vec<(u64, u64)>,
 }
 
-impl Events {
-    pub(in crate::hub) fn setting(&self) -> HubRequest<'static> {
-        HubRequest::Notify { epoch: self.epoch, letters: self.letters.0 }
-    }
-}
-
 impl Hub {
+    /// The request that passes on what a worker must know of the map: the setting, and how PUBLISH is routed.
+    pub(in crate::hub) fn notification(&self) -> HubRequest<'static> {
+        let routing = if self.routing.is_by_slot() { 0 } else { ONE_PUBLISH_PARTITION };
+        HubRequest::Notify { epoch: self.events.epoch, letters: self.events.letters.0 | routing }
+    }
+
     /// Forwards a changed `notify-keyspace-events` setting, so that it reaches the leaders before the commands that
     /// follow CONFIG SET.
     pub(in crate::hub) fn follow_letters(&mut self, map: &ClusterMap) {
@@ -31,7 +31,7 @@ impl Hub {
         self.events.next.resize(map.partitions.get().into(), (0, 0));
         self.events.epoch = map.epoch;
         if core::mem::replace(&mut self.events.letters, letters) != letters {
-            self.links.spread(EVERYWHERE, &self.events.setting());
+            self.links.spread([EVERYWHERE; 2], &self.notification());
         }
     }
 

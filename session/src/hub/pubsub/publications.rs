@@ -11,9 +11,8 @@ use crate::hub::{Caller, Hub, HubClients, SWEEP_US};
 use crate::link::Failure;
 use crate::slab::Slab;
 use ringfort_resp::{Protocol, ReplyWriter};
-use ringfort_ring::slot_of;
 use ringfort_wire::carried;
-use ringfort_wire::hub::{HubRequest, Numbers};
+use ringfort_wire::hub::{HubRequest, Numbers, Topic};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Bytes in flight to one partition at which no more publications are sent.
@@ -39,7 +38,8 @@ struct Publication {
     number: u64,
     message: Message,
     deadline_us: u64,
-    was_sent: bool,
+    /// How often the message was sent to a leader.
+    sends: u32,
 }
 
 /// A script's reply, held back until the messages that it carried are published.
@@ -65,6 +65,8 @@ struct Outbox {
 #[derive(Debug, Default)]
 pub(in crate::hub) struct Publications {
     outboxes: BTreeMap<u16, Outbox>,
+    /// The publications that wait for the [switch](super::routing) to the last partition, by number.
+    held: BTreeMap<u64, Publication>,
     script_replies: Slab<ScriptReply>,
     last_number: u64,
     queued_bytes: usize,
@@ -170,7 +172,7 @@ impl Hub {
 
     fn enqueue(&mut self, publisher: Publisher, message: Message, clients: &mut impl HubClients) {
         self.has_channels = true;
-        let (partition, all) = (self.partition_of(slot_of(message.channel())), &mut self.publications);
+        let all = &mut self.publications;
         if QUEUED_BYTES_MAX <= all.queued_bytes {
             self.shared.all().pushes().count_unpublished();
             return all.finish(publisher, &message, Err(TOO_MANY), clients);
@@ -178,22 +180,69 @@ impl Hub {
         all.queued_bytes += message.held_bytes();
         all.last_number += 1;
         let (number, deadline_us) = (all.last_number, self.now_us + self.deadline_us);
-        let publication = Publication { publisher, number, message, deadline_us, was_sent: false };
-        all.outboxes.entry(partition).or_default().queue.push_back(publication);
+        self.route(Publication { publisher, number, message, deadline_us, sends: 0 });
+    }
+
+    /// Queues a publication for its partition, or holds it back during the switch to the last partition.
+    fn route(&mut self, publication: Publication) {
+        let message = &publication.message;
+        if message.topic == Topic::Channel && self.routing.is_switching() {
+            self.publications.held.insert(publication.number, publication);
+            self.has_changes = true;
+            return;
+        }
+        let partition = self.partition_of_channel(message.topic, message.channel());
+        self.publications.outboxes.entry(partition).or_default().queue.push_back(publication);
         self.send_publications(partition);
+    }
+
+    /// Whether a PUBLISH waits for the answer of any partition but the last.
+    pub(in crate::hub) fn has_publications_by_slot(&self) -> bool {
+        let others = self.publications.outboxes.range(..self.last_partition());
+        others.flat_map(|(_, outbox)| &outbox.queue).any(|queued| queued.message.topic == Topic::Channel)
+    }
+
+    /// Sends the publications that waited for the switch.
+    pub(in crate::hub) fn release_publications(&mut self) {
+        for held in core::mem::take(&mut self.publications.held).into_values() {
+            // The last partition may have published higher numbers meanwhile, and hubs would drop a lower one.
+            self.publications.last_number += 1;
+            self.route(Publication { number: self.publications.last_number, sends: 0, ..held });
+        }
+    }
+
+    /// Handles a leader's refusal to publish by slot.
+    pub(in crate::hub) fn refused(&mut self, partition: u16, number: u64, clients: &mut impl HubClients) {
+        self.start_switch();
+        let all = &mut self.publications;
+        let Some(refused) = all.pop_if(partition, |first| first.number == number) else { return };
+        if refused.sends == 1 && self.routing.is_switching() {
+            all.queued_bytes += refused.message.held_bytes();
+            self.route(refused);
+        } else {
+            // An earlier leader may have delivered the message, and hubs detect duplicates only within a partition.
+            self.fail_publication(partition, &refused, clients);
+        }
+        self.send_publications(partition);
+    }
+
+    fn fail_publication(&mut self, partition: u16, failed: &Publication, clients: &mut impl HubClients) {
+        let failure = if failed.sends == 0 { Failure::NotExecuted } else { Failure::Unknown };
+        self.shared.all().pushes().count_unpublished();
+        self.publications.finish(failed.publisher, &failed.message, Err(&failure.text(partition)), clients);
     }
 
     fn send_publications(&mut self, partition: u16) {
         let Some((link, office)) = self.leader(partition) else { return };
         let Some(outbox) = self.publications.outboxes.get_mut(&partition) else { return };
         while outbox.sent_bytes < WINDOW_BYTES
-            && let Some(Publication { number, message, was_sent, .. }) = outbox.queue.get_mut(outbox.sent)
+            && let Some(Publication { number, message, sends, .. }) = outbox.queue.get_mut(outbox.sent)
         {
             let (number, topic, channel, payload) =
                 (*number, message.topic, message.channel(), message.payload());
             self.links
                 .send(link, &HubRequest::Publish { partition, office, number, topic, channel, payload });
-            *was_sent = true;
+            *sends += 1;
             outbox.sent += 1;
             outbox.sent_bytes += message.held_bytes();
         }
@@ -225,6 +274,7 @@ impl Hub {
         let receipts = hubs.iter().map(|hub| (u64::from_le_bytes(*hub), (number, RECEIPT_SWEEPS)));
         all.outboxes.entry(partition).or_default().receipts.extend(receipts);
         all.finish(done.publisher, &done.message, Ok(subscribers), clients);
+        self.has_changes |= self.routing.is_switching();
         self.send_publications(partition);
     }
 
@@ -234,14 +284,7 @@ impl Hub {
             while let Some(late) =
                 self.publications.pop_if(partition, |first| first.deadline_us <= self.now_us)
             {
-                let failure = if late.was_sent { Failure::Unknown } else { Failure::NotExecuted };
-                self.shared.all().pushes().count_unpublished();
-                self.publications.finish(
-                    late.publisher,
-                    &late.message,
-                    Err(&failure.text(partition)),
-                    clients,
-                );
+                self.fail_publication(partition, &late, clients);
             }
             self.send_publications(partition);
             // Receipts age only while there is a leader, so that they survive an outage of any length.

@@ -5,7 +5,6 @@ use crate::commands::pubsub::Query;
 use crate::hub::{Caller, Hub, HubClients};
 use crate::link::Failure;
 use ringfort_resp::{Protocol, ReplyWriter};
-use ringfort_ring::slot_of;
 use ringfort_wire::frame::Reader;
 use ringfort_wire::hub::{HubRequest, NAMES_BYTES_MAX, Topic};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +15,7 @@ const TOO_MANY: &str = "ERR too many channels match; use a narrower pattern";
 struct PendingQuery {
     caller: Caller,
     query: Query,
+    /// The partitions whose leaders were asked.
     partitions: BTreeSet<u16>,
     deadline_us: u64,
 }
@@ -50,19 +50,26 @@ impl Queries {
 
 impl Hub {
     pub(in crate::hub) fn query(&mut self, caller: Caller, query: Query) {
-        let partitions = match &query {
-            Query::Subscribers(_, names) => {
-                names.iter().map(|name| self.partition_of(slot_of(name))).collect()
+        let (partitions, deadline_us) = (BTreeSet::new(), self.now_us + self.deadline_us);
+        self.queries.unsent.push(PendingQuery { caller, query, partitions, deadline_us });
+        (self.has_channels, self.has_changes) = (true, true);
+    }
+
+    /// The partitions whose leaders answer a query.
+    fn partitions_for(&self, query: &Query) -> BTreeSet<u16> {
+        match query {
+            Query::Subscribers(topic, names) => {
+                names.iter().map(|name| self.partition_of_channel(*topic, name)).collect()
+            }
+            Query::Channels(Topic::Channel, _) | Query::Patterns if !self.routing.is_by_slot() => {
+                [self.last_partition()].into()
             }
             Query::Channels(..) => self.all_partitions().collect(),
-            // Every worker has all patterns, so any one leader can answer.
+            // While PUBLISH goes by slot, every worker has all patterns, so any one leader can answer.
             Query::Patterns => {
                 [self.all_partitions().find(|p| self.leader(*p).is_some()).unwrap_or(0)].into()
             }
-        };
-        let deadline_us = self.now_us + self.deadline_us;
-        self.queries.unsent.push(PendingQuery { caller, query, partitions, deadline_us });
-        (self.has_channels, self.has_changes) = (true, true);
+        }
     }
 
     pub(in crate::hub) fn take_answer(&mut self, question: u64, part: u32, count: u64, names: &[u8]) {
@@ -81,7 +88,9 @@ impl Hub {
     }
 
     pub(in crate::hub) fn settle_queries(&mut self, clients: &mut impl HubClients) {
-        for question in core::mem::take(&mut self.queries.unsent) {
+        for mut question in core::mem::take(&mut self.queries.unsent) {
+            // Choose the partitions only now, because the level may have risen while the query waited.
+            question.partitions = self.partitions_for(&question.query);
             match question.partitions.iter().find(|p| self.leader(**p).is_none()) {
                 None => self.send_query(question),
                 Some(_) if self.now_us < question.deadline_us => self.queries.unsent.push(question),
@@ -115,7 +124,7 @@ impl Hub {
             }
             Query::Subscribers(topic, names) => {
                 for (part, name) in (0..).zip(names) {
-                    if let Some((link, _)) = self.leader(self.partition_of(slot_of(name))) {
+                    if let Some((link, _)) = self.leader(self.partition_of_channel(*topic, name)) {
                         self.links.send(link, &HubRequest::Count { question, part, topic: *topic, name });
                     }
                 }

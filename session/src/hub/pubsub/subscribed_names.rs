@@ -2,20 +2,22 @@
 
 use crate::hub::Hub;
 use crate::slab::Slab;
-use ringfort_ring::slot_of;
 use ringfort_wire::hub::{HubRequest, NAMES_BYTES_MAX, SUBSCRIPTIONS_MAX, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Stands in for the partition of a name, such as a pattern, for which any partition may send messages.
+/// Stands in for the partition of a name for which any partition may send messages, such as keyspace events.
 pub(in crate::hub) const EVERYWHERE: u16 = u16::MAX;
+
+/// The partitions at which a name is subscribed, or [`EVERYWHERE`]. The two differ only for a channel that was
+/// subscribed to while PUBLISH could still [go by slot](super::routing).
+pub(in crate::hub) type Places = [u16; 2];
 
 #[derive(Debug)]
 pub(in crate::hub) struct SubscribedName {
     pub(in crate::hub) topic: Topic,
     pub(in crate::hub) name: Arc<[u8]>,
-    /// The partition at which the name is subscribed, or [`EVERYWHERE`].
-    pub(in crate::hub) place: u16,
+    places: Places,
     /// The serial at which the name was first subscribed to.
     pub(in crate::hub) serial: u64,
     /// The clients whose subscription is confirmed.
@@ -25,6 +27,10 @@ pub(in crate::hub) struct SubscribedName {
 }
 
 impl SubscribedName {
+    pub(in crate::hub) fn is_everywhere(&self) -> bool {
+        self.places[0] == EVERYWHERE
+    }
+
     /// Whether a client waits for its confirmation.
     pub(in crate::hub) fn has_unconfirmed(&self) -> bool {
         self.members.len() < self.subscribers as usize
@@ -86,33 +92,28 @@ impl SubscribedNames {
 }
 
 impl Hub {
-    /// Adds an unconfirmed subscription and sends it to the nodes. Returns the name's id and place, or `None` if the
+    /// Adds an unconfirmed subscription and sends it to the nodes. Returns the name's id and places, or `None` if the
     /// client was already subscribed.
-    pub(in crate::hub) fn join(&mut self, client: u64, topic: Topic, name: &[u8]) -> Option<(u64, u16)> {
+    pub(in crate::hub) fn join(&mut self, client: u64, topic: Topic, name: &[u8]) -> Option<(u64, Places)> {
         let id = self.subscribed_names.find(topic, name).unwrap_or_else(|| self.add_name(topic, name));
         let subscribed_names = &mut self.subscribed_names;
         let is_new = subscribed_names.by_client.entry(client).or_default()[topic as usize].insert(id);
         let subscribed = subscribed_names.by_id.get_mut(id).filter(|_| is_new)?;
         subscribed.subscribers += 1;
         subscribed_names.subscriptions += 1;
-        self.links.spread(subscribed.place, &subscribed.request(id));
-        Some((id, subscribed.place))
+        self.links.spread(subscribed.places, &subscribed.request(id));
+        Some((id, subscribed.places))
     }
 
     fn add_name(&mut self, topic: Topic, name: &[u8]) -> u64 {
-        let place = match topic {
-            Topic::Pattern | Topic::Prefix => EVERYWHERE,
-            // Keyspace events come from the partitions of their keys.
-            Topic::Channel if topic.may_receive_events(name) => EVERYWHERE,
-            Topic::Channel | Topic::Shard => self.partition_of(slot_of(name)),
-        };
+        let places = self.places_of(topic, name);
         let (subscribed_names, name, serial) =
             (&mut self.subscribed_names, Arc::<[u8]>::from(name), self.links.serial());
         self.shared.all().pushes().add_name(topic, &name);
         let subscribed = SubscribedName {
             topic,
             name: Arc::clone(&name),
-            place,
+            places,
             serial,
             members: BTreeSet::new(),
             subscribers: 0,
@@ -120,28 +121,30 @@ impl Hub {
         let id = subscribed_names.by_id.insert(subscribed);
         subscribed_names.name_bytes += name.len();
         subscribed_names.by_name[topic as usize].insert(name, id);
-        subscribed_names.by_partition.insert((place, id));
+        subscribed_names.by_partition.extend(places.map(|place| (place, id)));
         id
     }
 
-    /// Ends a client's subscription. Returns the name's place, or `None` if the client was not subscribed.
-    pub(in crate::hub) fn leave(&mut self, client: u64, id: u64) -> Option<u16> {
+    /// Ends a client's subscription. Returns the name's places, or `None` if the client was not subscribed.
+    pub(in crate::hub) fn leave(&mut self, client: u64, id: u64) -> Option<Places> {
         let subscribed_names = &mut self.subscribed_names;
         let subscribed = subscribed_names.by_id.get_mut(id)?;
         subscribed_names.by_client.get_mut(&client)?[subscribed.topic as usize].take(&id)?;
         subscribed.members.remove(&client);
         subscribed.subscribers -= 1;
         subscribed_names.subscriptions -= 1;
-        let place = subscribed.place;
-        self.links.spread(place, &subscribed.request(id));
+        let places = subscribed.places;
+        self.links.spread(places, &subscribed.request(id));
         if subscribed.subscribers == 0 {
             self.shared.all().pushes().remove_name(subscribed.topic, &subscribed.name);
             subscribed_names.name_bytes -= subscribed.name.len();
             subscribed_names.by_name[subscribed.topic as usize].remove(&subscribed.name);
-            subscribed_names.by_partition.remove(&(place, id));
+            for place in places {
+                subscribed_names.by_partition.remove(&(place, id));
+            }
             subscribed_names.by_id.remove(id);
         }
-        Some(place)
+        Some(places)
     }
 
     pub(in crate::hub) fn leave_all(&mut self, client: u64) {

@@ -46,9 +46,9 @@ impl Hub {
         let mut change = self.change(caller, self.deadline_us);
         let out = &mut ReplyWriter::new(&mut change.reply, session.protocol());
         for name in names {
-            if let Some((id, place)) = self.join(caller.client, topic, name) {
+            if let Some((id, places)) = self.join(caller.client, topic, name) {
                 change.joined.push(id);
-                change.places.insert(place);
+                change.places.extend(places);
             }
             self.confirm(caller.client, topic, "subscribe", Some(name), out);
         }
@@ -69,9 +69,8 @@ impl Hub {
         let mut change = self.change(caller, LANE_SILENCE_US);
         let out = &mut ReplyWriter::new(&mut change.reply, session.protocol());
         for name in &names {
-            change
-                .places
-                .extend(self.subscribed_names.find(topic, name).and_then(|id| self.leave(caller.client, id)));
+            let places = self.subscribed_names.find(topic, name).and_then(|id| self.leave(caller.client, id));
+            change.places.extend(places.into_iter().flatten());
             self.confirm(caller.client, topic, "unsubscribe", Some(name), out);
         }
         if names.is_empty() {
@@ -108,6 +107,10 @@ impl Hub {
 
     /// Answers the subscription changes that all leaders have confirmed or that have timed out.
     pub(in crate::hub) fn settle_changes(&mut self, clients: &mut impl HubClients) {
+        // A client that is confirmed now would get a held message twice: as a buffered one, and on its release.
+        if self.routing.has_held_messages() {
+            return;
+        }
         for change in core::mem::take(&mut self.changes) {
             let client = change.caller.client;
             let Some(session) = clients.session(client).filter(|session| !session.is_over()) else {

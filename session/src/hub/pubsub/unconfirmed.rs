@@ -7,6 +7,7 @@
 //! sees a gap.
 
 use super::deliveries::encode;
+use super::subscribed_names::EVERYWHERE;
 use crate::hub::{Hub, HubClients};
 use ringfort_resp::ReplyWriter;
 use ringfort_wire::hub::Numbers;
@@ -67,8 +68,8 @@ impl Hub {
             if let Some(subscribed) =
                 self.subscribed_names.by_id.get(id).filter(|subscribed| subscribed.has_unconfirmed())
             {
-                let (synced, bytes) =
-                    (self.links.synced(link, subscribed.place), [channel, payload].concat());
+                let place = if subscribed.is_everywhere() { EVERYWHERE } else { partition };
+                let (synced, bytes) = (self.links.synced(link, place), [channel, payload].concat());
                 self.unconfirmed.add(Kept {
                     partition,
                     subscribed: id,

@@ -4,10 +4,11 @@ mod blocking;
 
 use super::*;
 use ringfort_wire::frame;
-use ringfort_wire::hub::{HubEvent, HubRequest, Topic};
+use ringfort_wire::hub::{HubEvent, HubRequest, ONE_PUBLISH_PARTITION, REFUSED, Topic};
+use ringfort_wire::level;
 
 const SUBSCRIBE: HubRequest<'static> =
-    HubRequest::Subscribe { id: 1, topic: Topic::Channel, subscribers: 3, name: b"c" };
+    HubRequest::Subscribe { id: 1, topic: Topic::Shard, subscribers: 3, name: b"c" };
 
 /// The first node, with the links of hub 1, which publishes, and of hub 2, which has subscribed.
 struct HubLinks {
@@ -18,7 +19,11 @@ struct HubLinks {
 
 impl HubLinks {
     fn new() -> Self {
-        let mut cluster = Cluster::new(&sample_map(), 1_000_000);
+        Self::at_level(FEATURE_LEVEL)
+    }
+
+    fn at_level(feature_level: u16) -> Self {
+        let mut cluster = Cluster::new(&ClusterMap { feature_level, ..sample_map() }, 1_000_000);
         cluster.run(200_000, |_| false);
         let mut hubs = Self { cluster, publisher: 0, subscriber: 0 };
         (hubs.publisher, hubs.subscriber) = (hubs.attach(1, 5), hubs.attach(2, 5));
@@ -48,17 +53,14 @@ impl HubLinks {
     }
 
     fn publish(&mut self, payload: &[u8]) {
+        self.publish_to(Topic::Shard, payload);
+    }
+
+    fn publish_to(&mut self, topic: Topic, payload: &[u8]) {
         let (partition, leader_term) = self.any_leader_term();
         self.send(
             self.publisher,
-            HubRequest::Publish {
-                partition,
-                office: leader_term,
-                number: 1,
-                topic: Topic::Channel,
-                channel: b"c",
-                payload,
-            },
+            HubRequest::Publish { partition, office: leader_term, number: 1, topic, channel: b"c", payload },
         );
     }
 
@@ -71,6 +73,7 @@ impl HubLinks {
                 Some(HubEvent::Entered { id, is_offered: false, .. }) => format!("{id} waits"),
                 Some(HubEvent::Offer { id, .. }) => format!("offer {id}"),
                 Some(HubEvent::Message { .. }) => "message".to_owned(),
+                Some(HubEvent::Published { subscribers: REFUSED, .. }) => "refused".to_owned(),
                 Some(HubEvent::Published { subscribers, hubs, .. }) => {
                     format!("{subscribers} at {} hubs", hubs.len())
                 }
@@ -106,6 +109,26 @@ fn a_leader_publishes_when_it_knows_that_it_leads_and_answers_afterwards() {
     assert_eq!(hubs.read_both(), ["message", ""]);
     hubs.run();
     assert_eq!(hubs.read_both(), ["", "3 at 1 hubs"]);
+}
+
+#[test]
+fn a_leader_stops_publishing_by_slot_when_its_map_or_a_hub_reports_the_level() {
+    let table = [
+        (level::SCRIPTS, 0, ["message", "1 at 1 hubs"]),
+        (level::SCRIPTS, ONE_PUBLISH_PARTITION, ["", "refused"]),
+        (level::BOUNDS, 0, ["", "refused"]),
+    ];
+    for (feature_level, letters, expected) in table {
+        let mut hubs = HubLinks::at_level(feature_level);
+        let subscribe = HubRequest::Subscribe { id: 2, topic: Topic::Channel, subscribers: 1, name: b"c" };
+        hubs.send(hubs.subscriber, subscribe);
+        // Without a lease the message waits, so the hub's report arrives between its arrival and its delivery.
+        hubs.cluster.run(400_000, |_| false);
+        hubs.publish_to(Topic::Channel, b"by slot");
+        hubs.send(hubs.subscriber, HubRequest::Notify { epoch: 0, letters });
+        hubs.run();
+        assert_eq!(hubs.read_both(), expected, "level {feature_level}, letters {letters}");
+    }
 }
 
 #[test]

@@ -19,7 +19,7 @@ impl Bench {
     /// replies.
     fn with(lines: &str) -> (Self, ClientId) {
         let mut bench = Self::new();
-        bench.send_events(0, &[HubEvent::Farewell { partition: P }]);
+        bench.send_events(0, &[P, LAST].map(|partition| HubEvent::Farewell { partition }));
         for partition in 0..16 {
             let office = LeaderTerm { incarnation: 1, term: 2 };
             bench
@@ -58,6 +58,28 @@ fn a_key_is_named_before_its_read_also_in_a_bundle() {
     bench.send(client, "MGET {c}2 a");
     let kinds: Vec<Kind> = bench.unread[1].iter().map(|(kind, _)| *kind).collect();
     assert_eq!(kinds[..3], [Kind::Watch, Kind::Watch, Kind::ReadMany]);
+}
+
+#[test]
+fn a_key_is_tracked_in_the_partition_of_its_database() {
+    let table = [
+        ("SELECT 15\nGET c", P),
+        ("SELECT 17\nGET c", 1),
+        ("MULTI\nSELECT 31\nGET c\nEXEC", LAST),
+        ("SELECT 16\nMULTI\nGET c\nSELECT 0\nEXEC", 0),
+    ];
+    for (lines, expected) in table {
+        let (mut bench, client) = Bench::with("CLIENT TRACKING ON");
+        bench.send(client, lines);
+        let tracked = |body: &Vec<u8>| match HubRequest::decode(body).unwrap() {
+            HubRequest::Track { partition, .. } => Some(partition),
+            _ => None,
+        };
+        assert_eq!(bench.take(1, Kind::Watch).iter().find_map(tracked), Some(expected), "{lines}");
+        bench.read(client);
+        bench.send_events(1, &[HubEvent::Changed { partition: expected, hash: key_hash(b"c"), author: 0 }]);
+        assert_eq!(bench.read(client), "invalidate c", "{lines}");
+    }
 }
 
 #[test]
@@ -114,7 +136,7 @@ fn an_event_is_sent_once_and_a_gap_disconnects_its_subscribers() {
         );
         assert_eq!(bench.read(client), "message __key a message __key b");
         bench.proxy.link_down(link(1), 0);
-        bench.send_events(2, &[new_term(3, 2, false), HubEvent::Untold { partition: P, index: untold }]);
+        bench.send_events(2, &[new_term(P, 3, 2, false), HubEvent::Untold { partition: P, index: untold }]);
         bench.send_events(2, &[event(4, 0, b"a"), event(5, 0, b"b"), event(5, 1, b"c")]);
         assert_eq!([bench.read(client), bench.received()], [expected, ""]);
     }
