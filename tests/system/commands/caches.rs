@@ -1,6 +1,6 @@
 //! Client-side caches and keyspace events, through the proxy and on nodes' ports, while a node dies.
 
-use crate::support::client::{Client, moved_to};
+use crate::support::client::{Client, encode_line, moved_to};
 use crate::support::cluster::{Cluster, Options};
 use std::collections::BTreeSet;
 
@@ -95,4 +95,32 @@ fn caches_are_invalidated_and_each_expiry_is_told_once_through_a_kill() {
     assert_eq!(writer.call("CONFIG SET maxmemory 1000 maxmemory-policy allkeys-lru"), "+OK\r\n");
     assert_eq!(reader.reply(), INVALIDATED);
     assert!(subscriber.reply().ends_with(":evicted\r\n$1\r\nk\r\n"));
+}
+
+#[test]
+fn an_unsharded_database_invalidates_notifies_and_wakes() {
+    let cluster = Cluster::start(Options { workers: 2, ..Options::default() });
+    cluster.wait_for_preferred_leaders();
+    let [mut writer, mut waiter, mut subscriber] = [(); 3].map(|()| cluster.client());
+    let [mut reader, mut broadcast] = ["", "BCAST PREFIX k"].map(|mode| tracker(cluster.client(), mode));
+    for client in [&mut writer, &mut waiter, &mut reader] {
+        assert_eq!(client.call("SELECT 17"), "+OK\r\n");
+    }
+    assert_eq!(writer.call("CONFIG SET notify-keyspace-events Kl"), "+OK\r\n");
+    subscriber.call("SUBSCRIBE __keyspace@17__:k");
+
+    assert_eq!(reader.call("LLEN k"), ":0\r\n");
+    waiter.send(&encode_line("BLMOVE jobs k LEFT LEFT 0")).expect("it is open");
+    assert_eq!(writer.call("RPUSH jobs x"), ":1\r\n");
+    assert_eq!(waiter.reply(), "$1\r\nx\r\n");
+    assert_eq!([reader.reply(), broadcast.reply()], [INVALIDATED; 2]);
+    assert!(subscriber.reply().ends_with("lpush\r\n"));
+
+    assert_eq!(waiter.call("BLPOP jobs k 0"), "*2\r\n$1\r\nk\r\n$1\r\nx\r\n");
+    waiter.send(&encode_line("XREAD BLOCK 0 STREAMS a b 0 0")).expect("it is open");
+    assert_eq!(writer.call("XADD b 1 f v"), "$3\r\n1-0\r\n");
+    assert!(waiter.reply().contains("1-0"));
+    assert_eq!(reader.call("XLEN b"), ":1\r\n");
+    assert_eq!(writer.call("FLUSHDB"), "+OK\r\n");
+    assert_eq!(reader.reply(), FLUSHED);
 }

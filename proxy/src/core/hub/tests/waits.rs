@@ -69,6 +69,26 @@ fn what_was_popped_for_a_client_that_is_gone_is_put_back() {
 }
 
 #[test]
+fn an_unsharded_database_is_waited_for_and_put_back_to_in_its_own_partition() {
+    let mut bench = Bench::new();
+    let client = bench.open("SELECT 31\nBLPOP b c 0");
+    let entered = |body: &Vec<u8>| match HubRequest::decode(body).unwrap() {
+        HubRequest::Enter { partition, database, .. } => Some((partition, database)),
+        _ => None,
+    };
+    assert_eq!(bench.take(0, Kind::Watch).iter().filter_map(entered).collect::<Vec<_>>(), [(LAST, 31); 2]);
+    let offered =
+        HubEvent::Entered { partition: LAST, id: PLACE, is_offered: true, is_faulty: false, after: b"" };
+    bench.send_events(0, &[offered]);
+    bench.proxy.client_end_input(client);
+    assert_eq!(bench.execute(b"*2\r\n$1\r\nb\r\n$1\r\nx\r\n").unwrap(), "BLPop b 0");
+    let body = (0..3).find_map(|node| bench.take(node, Kind::Request).pop()).unwrap();
+    let Request { partition, command, .. } = Request::decode(&body).unwrap();
+    let put_back = CommandBody::decode(command).unwrap();
+    assert_eq!((partition.0, put_back.command, put_back.database()), (LAST, Command::PutBack as u16, 31));
+}
+
+#[test]
 fn a_pop_outlives_its_waiter_and_holds_no_other_write_up() {
     let (mut bench, client) = Bench::with_waiter("BLPOP c 0.1");
     bench.send_events(0, &[OFFER]);
@@ -89,7 +109,7 @@ fn a_waiter_enters_at_the_next_leader_with_its_time_and_its_id() {
     let (mut bench, _) = Bench::with_waiter("XREAD BLOCK 0 STREAMS c $");
     bench.wait(SECOND_US, &[0, 1]);
     bench.send_events(0, &[HubEvent::Farewell { partition: P }]);
-    bench.send_events(1, &[new_term(2, 1, false)]);
+    bench.send_events(1, &[new_term(P, 2, 1, false)]);
     assert_eq!(bench.entries(1), ["enter 1000000 7-0"]);
 }
 
