@@ -466,6 +466,7 @@ impl PartitionMachine {
                         let name = Name { key, database: self.database_of(&op) };
                         let is_evicted = self.store.evict(name, u64::from_le_bytes(*version));
                         self.evicted_keys += u64::from(is_evicted);
+                        turns.spent += self.store.take_spent();
                     }
                 }
                 OpKind::Command | OpKind::Skip => {

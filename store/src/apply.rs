@@ -134,7 +134,7 @@ impl Store {
         self.changes.cause = Cause::Command(command);
         if !self.garbage.is_empty() {
             let bytes: usize = args.iter().map(|arg| arg.len()).sum();
-            self.garbage.step((1 + args.len()) * RECLAIM_PER_ARG + bytes / RECLAIM_BYTES);
+            self.reclaim_for_command((1 + args.len()) * RECLAIM_PER_ARG + bytes / RECLAIM_BYTES);
         }
     }
 
