@@ -919,8 +919,8 @@ mod tests {
         (0..3000).for_each(|n| apply(&mut store, Command::Set, &[format!("{{t}}{n}").as_bytes(), b"v"]));
         store.flush(0);
         let (work_before, _) = (store.work(), store.take_spent());
-        store.reclaim_for_command(8);
-        assert!(store.take_spent() > 1000 && store.work() == work_before);
+        apply(&mut store, Command::Set, &[b"{t}", b"v"]);
+        assert!(store.take_spent() > 1000 && store.work() - work_before < 100);
     }
 
     #[test]

@@ -107,3 +107,16 @@ fn growth_of_copy_is_measured_in_the_target_database() {
     let growth = session.store.growth_max_in(2, Command::Copy, &[b"{t}a", b"{t}a", b"DB", b"1"]);
     assert!(session.store.logical_bytes() <= growth);
 }
+
+#[test]
+fn a_search_for_the_soonest_keys_is_bounded_and_the_next_one_gets_further() {
+    let mut store = Session::new().store;
+    // Each of these keys leaves an outdated bound in its segment.
+    for key in (0..2000).map(|n: u32| n.to_string()) {
+        apply(&mut store, Command::Set, &[key.as_bytes(), b"v", b"EX", b"10"]);
+        apply(&mut store, Command::Persist, &[key.as_bytes()]);
+    }
+    apply(&mut store, Command::Set, &[b"late", b"v", b"EX", b"100"]);
+    let searches = (1..10).find(|_| !store.databases().soonest(u64::MAX, 1).is_empty());
+    assert!(searches > Some(2), "{searches:?}");
+}
