@@ -555,6 +555,9 @@ impl Group {
             _ if !is_followers && !machine.is_applied(read.session, read.seq) => {
                 (ReadOutcome::AwaitsWrite, None)
             }
+            _ if !is_followers && machine.is_watch_behind_level(self.seats.level, read.body) => {
+                (ReadOutcome::Untracked, None)
+            }
             _ => machine.read_begin(now_ms, is_followers, self.limits.turn_steps, read.body, scratch),
         };
         executed.steps += machine.store().take_spent();
@@ -568,7 +571,8 @@ impl Group {
                 return Attempt::Expired(self.last_batch, now_ms);
             }
             ReadOutcome::Untracked => {
-                let track = Op { kind: OpKind::Track, database: 0, session: 0, seq: 0, acked: 0, body: &[] };
+                let body = &machine.track_body(self.seats.level, read.body);
+                let track = Op { kind: OpKind::Track, database: 0, session: 0, seq: 0, acked: 0, body };
                 self.push(Origin::None, &track);
                 return Attempt::After(self.last_batch);
             }

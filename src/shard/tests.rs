@@ -11,6 +11,7 @@ mod long;
 mod membership;
 mod reads;
 mod scripts;
+mod watch;
 mod writes;
 
 use super::machine::PartitionMachine;

@@ -12,7 +12,8 @@
 //! body. Databases other than 0 come with [`crate::level::COLLECTIONS`]. `Expire` and `Evict` have no use for `acked`,
 //! so from [`crate::level::BOUNDS`] on its lowest bit is the fifth bit of their database.
 //! The body of `Command` is a [`crate::request::CommandBody`]; of `Expire`: expiry in ms (8), then the key; of `Limit`:
-//! see `MemoryLimit::encode` of the store; of `Evict`: version of the record (8), then the key.
+//! see `MemoryLimit::encode` of the store; of `Evict`: version of the record (8), then the key; of `Track`: empty, or
+//! from [`crate::level::BOUNDS`] on the hash (8) of each watched name.
 
 use crate::frame::{Reader, WireError};
 use crate::level;
@@ -34,7 +35,8 @@ pub enum OpKind {
     Limit = 5,
     /// Evicts a key, unless its record has changed since it was chosen.
     Evict = 6,
-    /// Turns on the recording of key changes for a while, for WATCH. Needs [`crate::level::TRANSACTIONS`].
+    /// Turns on the recording of key changes for a while, for WATCH. Needs [`crate::level::TRANSACTIONS`]. From
+    /// [`crate::level::BOUNDS`] on, it does so only for the names in its body.
     Track = 7,
 }
 

@@ -33,7 +33,7 @@ impl WatchedVersion {
 pub struct WatchedKey<'a> {
     /// What WATCH answered.
     pub seen: WatchedVersion,
-    /// The key's database, below 16.
+    /// The key's database, below [`crate::request::DATABASES`].
     pub database: u8,
     /// The key.
     pub key: &'a [u8],

@@ -1,28 +1,17 @@
-//! WATCH and EXEC in a partition. [`ringfort_wire::transaction`] defines their encoding.
-//!
-//! A partition does not track watching clients. WATCH returns the index of the last entry, and EXEC asks the store's
-//! watch versions whether the key has changed since. These are replicated, so a failover in between is harmless. They
-//! add a cost to every write, so they are kept only for a while after a `Track` operation, which the leader logs when a
-//! WATCH needs one.
+//! EXEC in a partition. [`ringfort_wire::transaction`] defines its encoding, and [`watch`] checks its watched keys.
+
+mod watch;
 
 use super::{
     LEVEL_TOO_LOW, MALFORMED, OUT_OF_MEMORY, PartitionMachine, ReadOutcome, SLICES_PER_TURN, apply_fast_set,
     fetch_records, locate_key, next_seed, parse,
 };
-use crate::meta::recover::INCARNATION_SHIFT;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_store::{
-    ApplyContext, ExpiredKey, KeyLocation, Name, REPLY_BYTES_MAX, ReadContext, Store, Task,
-};
+use ringfort_store::{ApplyContext, ExpiredKey, KeyLocation, REPLY_BYTES_MAX, ReadContext, Store, Task};
 use ringfort_wire::carried;
-use ringfort_wire::frame::Reader;
 use ringfort_wire::level;
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::transaction::{Commands, WatchedKey, WatchedVersion};
-
-/// Minimum log time for which a WATCH stays valid. A `Track` keeps the watch versions twice as long, so that few are
-/// needed.
-const WATCH_MS: u64 = 300_000;
+use ringfort_wire::transaction::Commands;
 
 /// Logical bytes by which a running transaction may exceed the partition's quota, or its starting size if that is
 /// larger.
@@ -42,54 +31,6 @@ const REPLIES_TOO_LARGE: &str =
     "ERR the transaction was executed, but its replies are too large; ask for less at once";
 
 impl PartitionMachine {
-    /// Applies a `Track` with its body. Returns the steps that it spent.
-    pub(super) fn apply_track(&mut self, _body: &[u8]) -> usize {
-        self.track();
-        0
-    }
-
-    /// Applies a `Track`.
-    pub(super) fn track(&mut self) {
-        if level::TRANSACTIONS <= self.level {
-            self.tracked_until_ms = self.log_time_ms.saturating_add(2 * WATCH_MS);
-            self.store.track();
-        }
-    }
-
-    /// Drops the watch versions once no WATCH has needed them for a while.
-    pub(super) fn forget_idle_watch_versions(&mut self) {
-        if (1..self.log_time_ms).contains(&self.tracked_until_ms) {
-            self.tracked_until_ms = 0;
-            self.store.untrack();
-        }
-    }
-
-    /// Executes WATCH.
-    pub(super) fn watch(
-        &self,
-        now_ms: u64,
-        database: u8,
-        keys: &[&[u8]],
-        reply: &mut ReplyWriter<'_>,
-    ) -> ReadOutcome {
-        // The watch versions must outlive this WATCH; otherwise the log needs a new `Track` first.
-        if self.tracked_until_ms < now_ms.saturating_add(WATCH_MS) {
-            return ReadOutcome::Untracked;
-        }
-        // Delete expired keys first, or their later deletion would count as a change.
-        let mut expired = Vec::new();
-        self.find_expired(now_ms, database, keys, &mut expired);
-        if !expired.is_empty() {
-            return ReadOutcome::Expired(expired);
-        }
-        reply.array(keys.len());
-        for key in keys {
-            let exists = self.store.exists_at(Name { key, database }, now_ms);
-            reply.integer(WatchedVersion { index: self.index, exists }.number().cast_signed());
-        }
-        ReadOutcome::Done
-    }
-
     /// Applies EXEC. Returns a task if it needs more turns.
     pub(super) fn exec(
         &mut self,
@@ -183,9 +124,9 @@ impl PartitionMachine {
         reply: &mut ReplyWriter<'_>,
     ) -> Option<Run> {
         let judged = match *args {
-            [looks, commands] => self
+            [watched_keys, commands] => self
                 .count_allowed(commands, is_logged)
-                .and_then(|count| Ok(self.is_unchanged(looks, now_ms)?.then_some(count))),
+                .and_then(|count| Ok(self.is_unchanged(watched_keys, is_logged, now_ms)?.then_some(count))),
             _ => Err(MALFORMED),
         };
         match judged {
@@ -205,6 +146,9 @@ impl PartitionMachine {
         let (mut commands, mut count) = (Commands(commands), 0);
         for bytes in &mut commands {
             let body = CommandBody::decode(bytes).map_err(|_| MALFORMED)?;
+            if is_logged && !self.has_database(body.database()) {
+                return Err(MALFORMED);
+            }
             let command = Command::from_u16(body.command).ok_or(LEVEL_TOO_LOW)?;
             match is_logged {
                 true if self.level < command.spec().feature_level => return Err(LEVEL_TOO_LOW),
@@ -216,20 +160,10 @@ impl PartitionMachine {
         if commands.0.is_empty() { Ok(count) } else { Err(MALFORMED) }
     }
 
-    fn is_unchanged(&self, looks: &[u8], now_ms: u64) -> Result<bool, &'static str> {
-        let mut looks = Reader::new(looks, "watched keys");
-        while !looks.is_empty() {
-            let WatchedKey { seen, database, key } = WatchedKey::decode(&mut looks).map_err(|_| MALFORMED)?;
-            // A group that restarted with a new incarnation may have lost the state that the client read.
-            let is_of_this_log = seen.index <= self.index
-                && seen.index >> INCARNATION_SHIFT == self.index >> INCARNATION_SHIFT;
-            if !is_of_this_log
-                || self.store.has_changed(Name { key, database }, seen.index, seen.exists, now_ms)
-            {
-                return Ok(false);
-            }
-        }
-        Ok(true)
+    /// Whether the log's feature level has a database. Older replicas take any other for a malformed command, and all
+    /// replicas must give the same reply.
+    fn has_database(&self, database: u8) -> bool {
+        database < level::databases(self.level)
     }
 
     /// Appends to `expired` those `keys` that must be deleted through the log before a leader may report them as

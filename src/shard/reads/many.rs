@@ -26,6 +26,9 @@ impl Group {
             return PartRead::Uncovered;
         }
         let Machine::Partition(machine) = &self.machine else { return PartRead::Declined };
+        if machine.is_watch_behind_level(self.seats.level, body) {
+            return PartRead::Declined;
+        }
         // Check the size first, to avoid copying megabytes that would be thrown away.
         if room <= machine.value_bytes(body) {
             return PartRead::Declined;

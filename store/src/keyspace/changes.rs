@@ -429,8 +429,13 @@ impl Changes {
         self.watch_versions.as_deref()
     }
 
-    pub(crate) fn set_watch_versions(&mut self, watch_versions: Option<WatchVersions>) {
-        self.watch_versions = watch_versions.map(Box::new);
+    /// Takes the watch versions out. The caller must call [`Changes::set_watch_versions`] before the next write.
+    pub(crate) fn take_watch_versions(&mut self) -> Option<Box<WatchVersions>> {
+        self.watch_versions.take()
+    }
+
+    pub(crate) fn set_watch_versions(&mut self, watch_versions: Option<Box<WatchVersions>>) {
+        self.watch_versions = watch_versions;
         self.want(self.wanted);
     }
 

@@ -1,35 +1,31 @@
 //! Tells whether a key has changed since a log index, for WATCH, without storing any key or client.
 //!
-//! A fixed table holds log indexes. A change writes the index of its entry into two cells, which are chosen by the hash
-//! of the key's name. The lower of a key's two cells is therefore never before its last change. No change is missed,
-//! and a false positive needs changes of other keys in both cells.
+//! There are two kinds of watch versions, and both are replicated state, because the outcome of EXEC depends on them:
 //!
-//! The table is replicated state, because the outcome of EXEC depends on it. Its encoding, all little endian:
+//! - [`exact`] versions belong to the names that clients have watched. They come with feature level 7.
+//! - [`shared`] versions are a fixed table for all keys, which lower levels use. After the level has risen, they stay
+//!   until the WATCH commands that relied on them are too old.
 //!
-//! | offset | size | field |
-//! | --- | --- | --- |
-//! | 0 | 8 | log index at which tracking started |
-//! | 8 | 16 × 24 | the [`DatabaseReset`] of each database |
-//! | 392 | n × 10 | cell number (2) and log index (8) of each cell that is set, ordered by cell |
+//! Neither kind misses a change, so a key is unchanged as soon as one kind says so.
+//!
+//! The encoding is that of the exact versions, if there are any, and then that of the shared ones, if there are any.
+
+mod exact;
+mod shared;
 
 use crate::{Name, Store};
+use exact::ExactVersions;
+use shared::SharedVersions;
 
-/// Databases in the table's encoding, which is older than databases 16 to 31.
-const DATABASES: u8 = 16;
-
-/// Cells per partition. With 100 other keys changed between WATCH and EXEC, one EXEC in 400 fails needlessly.
-const CELLS_LEN: usize = 4096;
-
-/// The table of log indexes at which keys last changed.
-#[derive(Debug, PartialEq, Eq)]
+/// The log indexes at which keys last changed. A store drops this when both kinds are gone, so that writes skip it.
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct WatchVersions {
-    /// Log index at which tracking started. Changes up to this index are unknown.
-    started: u64,
-    resets: [DatabaseReset; DATABASES as usize],
-    indexes: Vec<u64>,
+    exact: Option<ExactVersions>,
+    shared: Option<SharedVersions>,
 }
 
-/// The log indexes at which a flush or swap last replaced all keys of a database. These operations update no cells.
+/// The log indexes at which a flush or swap last replaced all keys of a database. These operations update no key's
+/// version.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct DatabaseReset {
     /// When the database's keys were last removed.
@@ -41,26 +37,75 @@ struct DatabaseReset {
     swapped_in_and_removed: u64,
 }
 
+/// Whether a watched key existed at WATCH, and whether it has a record now.
+#[derive(Debug, Clone, Copy)]
+struct Presence {
+    existed: bool,
+    has_record: bool,
+}
+
 impl Store {
+    /// Most names that one call of [`Store::track_names`] takes, and that one generation of exact versions holds. At
+    /// 5,000 new names a second a WATCH stays valid for 13 s, and two full generations take about 4 MiB.
+    pub const TRACKED_NAMES_MAX: usize = 1 << 16;
+
     /// Sets the log index of the entry that is applied from now on.
     #[inline]
     pub fn set_index(&mut self, index: u64) {
         self.changes.index = index;
     }
 
-    /// Starts tracking changes for WATCH at the current log index, unless they are tracked already.
+    /// Starts tracking the changes of all keys in shared versions at the current log index, unless they are tracked
+    /// already. Databases from 16 on have no shared versions.
     pub fn track(&mut self) {
-        if !self.is_tracking() {
-            self.changes.set_watch_versions(Some(WatchVersions::new(self.changes.index)));
+        let index = self.changes.index;
+        self.edit_watch_versions(|versions| {
+            versions.shared.get_or_insert_with(|| SharedVersions::new(index));
+        });
+    }
+
+    /// Drops the shared versions that [`Store::track`] created.
+    pub fn untrack(&mut self) {
+        self.edit_watch_versions(|versions| versions.shared = None);
+    }
+
+    /// Encodes names for [`Store::track_names`]: the hash of each (8 bytes, little endian).
+    pub fn encode_tracked_names<'a>(names: impl IntoIterator<Item = Name<'a>>) -> Vec<u8> {
+        names.into_iter().flat_map(|name| name.hash().to_le_bytes()).collect()
+    }
+
+    /// Tracks the changes of the names from [`Store::encode_tracked_names`] exactly, from the current log index on. A
+    /// name that is tracked already keeps its version. Returns the number of names that it took, which is at most
+    /// [`Store::TRACKED_NAMES_MAX`].
+    pub fn track_names(&mut self, encoded: &[u8], log_time_ms: u64) -> usize {
+        let (hashes, index) = (encoded.as_chunks().0, self.changes.index);
+        let hashes = &hashes[..hashes.len().min(Self::TRACKED_NAMES_MAX)];
+        if !hashes.is_empty() {
+            self.edit_watch_versions(|versions| {
+                let exact = versions.exact.get_or_insert_with(|| ExactVersions::new(log_time_ms));
+                exact.track(hashes.iter().copied().map(u64::from_le_bytes), index, log_time_ms);
+            });
+        }
+        hashes.len()
+    }
+
+    /// Whether a name has an exact version that lasts for at least one more generation.
+    pub fn is_name_tracked(&self, name: Name<'_>) -> bool {
+        self.exact_versions().is_some_and(|exact| exact.is_young(name))
+    }
+
+    /// Starts a new generation of exact versions if the young one is at least `generation_ms` old. That forgets the
+    /// names of the old generation.
+    #[inline]
+    pub fn age_tracked_names(&mut self, log_time_ms: u64, generation_ms: u64) {
+        if self.exact_versions().is_some_and(|exact| exact.young_age_ms(log_time_ms) >= generation_ms) {
+            self.edit_watch_versions(|versions| {
+                versions.exact = versions.exact.take().and_then(|exact| exact.aged(log_time_ms));
+            });
         }
     }
 
-    /// Stops tracking changes for WATCH, and drops the table.
-    pub fn untrack(&mut self) {
-        self.changes.set_watch_versions(None);
-    }
-
-    /// Whether changes are tracked for WATCH.
+    /// Whether any changes are tracked for WATCH.
     #[inline]
     pub fn is_tracking(&self) -> bool {
         self.changes.watch_versions().is_some()
@@ -72,167 +117,114 @@ impl Store {
     }
 
     /// Whether a key may have changed after the log entry `index`. `existed` says whether it existed at that entry.
-    /// Returns `true` if changes have not been tracked since then.
+    /// Returns `true` if its changes have not been tracked since then.
     pub fn has_changed<'a>(&self, name: impl Into<Name<'a>>, index: u64, existed: bool, now_ms: u64) -> bool {
         let name = name.into();
-        let Some(versions) = self.changes.watch_versions() else { return true };
-        let Some(reset) = versions.resets.get(usize::from(name.database)) else { return true };
+        let Some(WatchVersions { exact, shared }) = self.changes.watch_versions() else { return true };
         let record = self.record_of(name);
-        // A flush or swap counts only if it could have affected this key. As in Redis, flushing does not change a
-        // missing key.
-        let reset_index = match (existed, record) {
-            (true, _) => reset.removed,
-            (false, Some(_)) => reset.swapped_in,
-            (false, None) => reset.swapped_in_and_removed,
-        };
-        // Expiry changes a key or its fields before the deletion is logged, so the table alone would miss it.
-        index < versions.last_change(name).max(reset_index)
+        let presence = Presence { existed, has_record: record.is_some() };
+        let last_changes = [
+            exact.as_ref().and_then(|exact| exact.last_change(name, presence)),
+            shared.as_ref().and_then(|shared| shared.last_change(name, presence)),
+        ];
+        // Expiry changes a key or its fields before the deletion is logged, so the versions alone would miss it.
+        last_changes.into_iter().flatten().all(|last_change| last_change > index)
             || existed != self.exists_at(name, now_ms)
             || record.is_some_and(|record| record.has_due_fields(now_ms))
     }
 
-    /// Appends the encoded table, at most 41 KiB. Appends nothing if changes are not tracked.
+    /// Appends the encoded watch versions: at most 41 KiB of shared ones, and about 2 MiB of exact ones. Appends
+    /// nothing if changes are not tracked.
     pub fn encode_watch_versions(&self, out: &mut Vec<u8>) {
         let Some(versions) = self.changes.watch_versions() else { return };
-        out.extend_from_slice(&versions.started.to_le_bytes());
-        for DatabaseReset { removed, swapped_in, swapped_in_and_removed } in versions.resets {
-            out.extend_from_slice(
-                [removed, swapped_in, swapped_in_and_removed].map(u64::to_le_bytes).as_flattened(),
-            );
+        if let Some(exact) = &versions.exact {
+            exact.encode(out);
         }
-        for (cell, index) in (0_u16..).zip(&versions.indexes).filter(|(_, index)| **index != 0) {
-            out.extend_from_slice(&cell.to_le_bytes());
-            out.extend_from_slice(&index.to_le_bytes());
+        if let Some(shared) = &versions.shared {
+            shared.encode(out);
         }
     }
 
-    /// Replaces the table by what [`Store::encode_watch_versions`] wrote. Returns `false` if the bytes are malformed.
+    /// Replaces the watch versions by what [`Store::encode_watch_versions`] wrote. Returns `false` if the bytes are
+    /// malformed.
     #[must_use]
     pub fn decode_watch_versions(&mut self, bytes: &[u8]) -> bool {
-        self.changes.set_watch_versions(WatchVersions::decode(bytes));
+        self.edit_watch_versions(|versions| *versions = WatchVersions::decode(bytes).unwrap_or_default());
         bytes.is_empty() || self.is_tracking()
+    }
+
+    #[inline]
+    fn exact_versions(&self) -> Option<&ExactVersions> {
+        self.changes.watch_versions()?.exact.as_ref()
+    }
+
+    fn edit_watch_versions(&mut self, edit: impl FnOnce(&mut WatchVersions)) {
+        let mut versions = self.changes.take_watch_versions().unwrap_or_default();
+        edit(&mut versions);
+        let is_needed = versions.exact.is_some() || versions.shared.is_some();
+        self.changes.set_watch_versions(is_needed.then_some(versions));
     }
 }
 
 impl WatchVersions {
-    fn new(started: u64) -> Self {
-        Self { started, resets: Default::default(), indexes: vec![0; CELLS_LEN] }
-    }
-
     fn decode(mut bytes: &[u8]) -> Option<Self> {
-        let mut next = || Some(u64::from_le_bytes(*bytes.split_off(..8)?.first_chunk()?));
-        let mut versions = Self::new(next()?);
-        for reset in &mut versions.resets {
-            *reset = DatabaseReset { removed: next()?, swapped_in: next()?, swapped_in_and_removed: next()? };
+        let mut versions = Self::default();
+        if ExactVersions::is_at_start_of(bytes) {
+            versions.exact = Some(ExactVersions::decode(&mut bytes)?);
         }
-        let (set, rest) = bytes.as_chunks::<10>();
-        for &[low, high, ref index @ ..] in set {
-            *versions.indexes.get_mut(usize::from(u16::from_le_bytes([low, high])))? =
-                u64::from_le_bytes(*index);
+        if !bytes.is_empty() {
+            versions.shared = Some(SharedVersions::decode(bytes)?);
         }
-        rest.is_empty().then_some(versions)
+        Some(versions)
     }
 
     /// Records that a key changed at log index `index`.
     pub(crate) fn record_change(&mut self, name: Name<'_>, index: u64) {
-        for cell in cells(name) {
-            self.indexes[cell] = index;
+        if let Some(exact) = &mut self.exact {
+            exact.record_change(name, index);
+        }
+        if let Some(shared) = &mut self.shared {
+            shared.record_change(name, index);
         }
     }
 
     /// Records that a flush or swap removed all keys of a database. `has_keys`: a swap brought in other keys.
     pub(crate) fn record_reset(&mut self, database: u8, has_keys: bool, index: u64) {
-        let Some(reset) = self.resets.get_mut(usize::from(database)) else { return };
-        let swapped_in = if has_keys { index } else { reset.swapped_in };
-        *reset = DatabaseReset { removed: index, swapped_in, swapped_in_and_removed: reset.swapped_in };
-    }
-
-    /// An upper bound on the log index of a key's last change.
-    fn last_change(&self, name: Name<'_>) -> u64 {
-        let [one, other] = cells(name).map(|cell| self.indexes[cell]);
-        one.min(other).max(self.started)
+        let exact = self.exact.as_mut().and_then(|exact| exact.reset_mut(database));
+        let shared = self.shared.as_mut().and_then(|shared| shared.reset_mut(database));
+        for reset in exact.into_iter().chain(shared) {
+            let swapped_in = if has_keys { index } else { reset.swapped_in };
+            *reset = DatabaseReset { removed: index, swapped_in, swapped_in_and_removed: reset.swapped_in };
+        }
     }
 }
 
-/// The two cells of a key. This mapping is part of the stored format.
-fn cells(name: Name<'_>) -> [usize; 2] {
-    let hash = name.hash();
-    [hash, hash >> 32].map(|bits| (bits % CELLS_LEN as u64) as usize)
+impl DatabaseReset {
+    /// The log index of the last flush or swap that could have affected a key. As in Redis, flushing does not change a
+    /// missing key.
+    fn last_change(self, presence: Presence) -> u64 {
+        match presence {
+            Presence { existed: true, .. } => self.removed,
+            Presence { has_record: true, .. } => self.swapped_in,
+            Presence { .. } => self.swapped_in_and_removed,
+        }
+    }
+
+    fn encode(self, out: &mut Vec<u8>) {
+        let indexes = [self.removed, self.swapped_in, self.swapped_in_and_removed];
+        out.extend_from_slice(indexes.map(u64::to_le_bytes).as_flattened());
+    }
+
+    fn decode(bytes: &mut &[u8]) -> Option<Self> {
+        let mut next = || take_u64(bytes);
+        Some(Self { removed: next()?, swapped_in: next()?, swapped_in_and_removed: next()? })
+    }
+}
+
+/// Takes a little-endian number from the front of `bytes`.
+fn take_u64(bytes: &mut &[u8]) -> Option<u64> {
+    Some(u64::from_le_bytes(*bytes.split_off(..8)?.first_chunk()?))
 }
 
 #[cfg(test)]
-mod tests {
-    use crate::{Name, commands::testing::Session};
-
-    /// Runs a case, and returns whether the key `{t}` changed after the WATCH, which `|` stands for. A number advances
-    /// the clock by that many milliseconds.
-    fn has_changed(case: &str) -> bool {
-        let mut session = Session::of_tag();
-        let mut watched = (0, false);
-        session.store.track();
-        for (index, line) in (1..).zip(case.split(", ")) {
-            session.store.set_index(index);
-            match line.parse::<u64>() {
-                Ok(ms) => session.now_ms += ms,
-                _ if line == "|" => watched = (index - 1, session.store.exists_at("{t}", session.now_ms)),
-                _ => assert!(!session.run(line).starts_with('-'), "{line}"),
-            }
-        }
-        session.store.has_changed("{t}", watched.0, watched.1, session.now_ms)
-    }
-
-    #[test]
-    fn expiry_flushes_and_swaps_change_only_affected_keys() {
-        for (case, expected) in [
-            ("SET {t} v PX 5, |, 4", false),
-            ("SET {t} v PX 5, |, 5", true),
-            ("SET {t} v PX 5, 5, |, 5", false),
-            ("|, SET {t} v PX 5, 5", true),
-            ("SET {t} v, |, FLUSHALL", true),
-            ("SET {t}x v, |, FLUSHALL", false),
-            ("SET {t} v, |, SELECT 1, SET {t} v, FLUSHDB, SWAPDB 1 2, SWAPDB 0 0", false),
-            ("SET {t} v, COPY {t} {t} DB 1, |, SWAPDB 0 1", true),
-            ("SET {t}x v, MOVE {t}x 1, |, SWAPDB 0 1", false),
-            ("SET {t} v, MOVE {t} 1, |, SWAPDB 0 1, SWAPDB 0 1", true),
-            ("SET {t} v, MOVE {t} 1, |, SWAPDB 0 1, FLUSHDB", true),
-            ("SET {t} v PX 5, MOVE {t} 1, |, SWAPDB 0 1, 5", true),
-        ] {
-            assert_eq!(has_changed(case), expected, "{case}");
-        }
-    }
-
-    #[test]
-    fn an_index_before_tracking_counts_as_changed() {
-        let mut store = Session::of_tag().store;
-        for index in [7, 9] {
-            store.set_index(index);
-            store.track();
-        }
-        assert_eq!([6, 7].map(|index| store.has_changed("{t}", index, false, 0)), [true, false]);
-        store.untrack();
-        assert!(store.has_changed("{t}", 9, false, 0));
-    }
-
-    #[test]
-    fn the_cells_of_a_name_are_part_of_the_format() {
-        assert_eq!(
-            [0, 1].map(|database| super::cells(Name { key: b"k", database })),
-            [[1851, 1646], [848, 40]]
-        );
-    }
-
-    #[test]
-    fn encoding_round_trips_and_refuses_malformed_bytes() {
-        let (mut session, mut other, mut bytes) = (Session::of_tag(), Session::of_tag().store, Vec::new());
-        session.store.set_index(3);
-        session.store.track();
-        session.script("SET {t} v -> +OK\nSWAPDB 0 1 -> +OK");
-        session.store.encode_watch_versions(&mut bytes);
-        assert!(other.decode_watch_versions(&bytes));
-        assert_eq!(other.changes.watch_versions(), session.store.changes.watch_versions());
-        assert!(other.decode_watch_versions(&[]) && !other.is_tracking());
-        for bad in [&bytes[..9], &bytes[..bytes.len() - 1], &[&bytes[..], &[0xff; 10]].concat()] {
-            assert!(!other.decode_watch_versions(bad));
-        }
-    }
-}
+mod tests;

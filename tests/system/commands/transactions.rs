@@ -70,6 +70,23 @@ fn watches_outlive_their_leader_and_databases_a_restart() {
 }
 
 #[test]
+fn writes_to_other_keys_abort_no_transaction_also_across_a_failover() {
+    let mut cluster = Cluster::start(Options::default());
+    let mut writer = cluster.client();
+    let mut watchers: Vec<Client> = (0..10).map(|_| cluster.client()).collect();
+    for (n, watcher) in watchers.iter_mut().enumerate() {
+        assert_eq!(watcher.call(&format!("WATCH {{k}}lock:{n}")), OK);
+    }
+    let others: Vec<String> = (0..10_000).map(|n| format!("{{k}}other:{n} 1")).collect();
+    assert_eq!(writer.call(&format!("MSET {}", others.join(" "))), OK);
+    cluster.kill(cluster.leader_of("k"));
+    wait_for_reply(&mut writer, "SET {k}lock:0 1", &[OK]);
+    for (n, watcher) in watchers.iter_mut().enumerate() {
+        assert_eq!(exec(watcher, &format!("INCR {{k}}lock:{n}")), if n == 0 { NIL } else { "*1\r\n:1\r\n" });
+    }
+}
+
+#[test]
 fn a_node_redirects_transactions_and_has_one_database() {
     let cluster = Cluster::start(Options::default());
     cluster.wait_for_preferred_leaders();

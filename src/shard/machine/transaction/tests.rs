@@ -1,8 +1,13 @@
+mod exact_watch;
+
+use super::watch::WATCH_MS;
 use super::*;
+use crate::meta::recover::INCARNATION_SHIFT;
 use ringfort_resp::reply;
 use ringfort_store::{MemoryLimit, Policy};
-use ringfort_wire::entry::OpKind;
-use ringfort_wire::transaction::put_command;
+use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
+use ringfort_wire::level;
+use ringfort_wire::transaction::{WatchedKey, WatchedVersion, put_command};
 
 const NIL: &str = "*-1\r\n";
 
@@ -19,6 +24,12 @@ fn command(text: &str) -> Vec<u8> {
     let (words, mut body) = (text.split(' ').collect::<Vec<_>>(), Vec::new());
     let spec = ringfort_resp::commands::lookup(words[0].as_bytes()).unwrap();
     CommandBody::encode(&mut body, spec.command as u16, Protocol::Resp2, words[1..].iter());
+    body
+}
+
+fn command_in(database: u8, text: &str) -> Vec<u8> {
+    let mut body = command(text);
+    CommandBody::mark_database(&mut body, database);
     body
 }
 
@@ -48,9 +59,12 @@ impl Partition {
     fn read(&mut self, body: &[u8]) -> String {
         let mut out = Vec::new();
         match self.machine.read_begin(self.now_ms, false, self.steps, body, &mut out) {
-            (ReadOutcome::Untracked, _) => self.log(OpKind::Track, b""),
+            (ReadOutcome::Untracked, _) => {
+                self.log(OpKind::Track, &self.machine.track_body(level::NEWEST, body));
+            }
             (ReadOutcome::Expired(keys), _) => {
-                self.log(OpKind::Expire, &[&keys[0].expires_at_ms.to_le_bytes(), &keys[0].key[..]].concat())
+                let body = [&keys[0].expires_at_ms.to_le_bytes(), &keys[0].key[..]].concat();
+                self.log_at(level::NEWEST, OpKind::Expire, keys[0].database, &body);
             }
             (_, task) => {
                 if let Some(mut task) = task {
@@ -58,22 +72,29 @@ impl Partition {
                 }
                 return String::from_utf8(out).unwrap();
             }
-        };
+        }
         assert_eq!(out, b"");
         self.read(body)
     }
 
     fn watch(&mut self, key: &str) -> Vec<u8> {
-        let seen = self.read(&command(&format!("WATCH {key}")));
-        let seen = reply::integer(reply::array_elements(seen.as_bytes()).unwrap()[0]).unwrap();
-        let mut look = Vec::new();
-        WatchedKey {
-            seen: WatchedVersion::from_number(seen.cast_unsigned()),
-            database: 0,
-            key: key.as_bytes(),
-        }
-        .encode(&mut look);
-        look
+        self.watch_in(0, key)
+    }
+
+    fn watch_in(&mut self, database: u8, key: &str) -> Vec<u8> {
+        let answer = self.read(&command_in(database, &format!("WATCH {key}")));
+        let number = reply::integer(reply::array_elements(answer.as_bytes()).unwrap()[0]).unwrap();
+        let (seen, mut watched) = (WatchedVersion::from_number(number.cast_unsigned()), Vec::new());
+        WatchedKey { seen, database, key: key.as_bytes() }.encode(&mut watched);
+        watched
+    }
+
+    /// Applies an entry of one operation at a feature level.
+    fn log_at(&mut self, level: u16, kind: OpKind, database: u8, body: &[u8]) {
+        let mut builder = EntryBuilder::default();
+        builder.push(&Op { kind, database, session: 0, seq: 0, acked: 0, body });
+        self.index += 1;
+        self.machine.apply(self.index, &builder.finish_at(level, self.now_ms, 0), |_, _| {}).unwrap();
     }
 }
 
@@ -133,8 +154,11 @@ fn a_key_that_a_subcommand_saw_gone_cannot_come_back() {
 fn a_watch_fails_when_its_versions_or_its_log_are_gone() {
     let mut p = Partition::new(usize::MAX);
     let old = p.watch("k");
-    p.now_ms += 2 * WATCH_MS + 1;
-    p.write(&command("SET other 1"));
+    for _ in 0..2 {
+        p.now_ms += WATCH_MS;
+        assert_eq!(p.read(&exec(&old, &[])), "*0\r\n");
+        p.write(&command("SET other 1"));
+    }
     assert!(!p.machine.store.is_tracking());
     let new = p.watch("k");
     assert_eq!(p.write(&exec(&old, &[])), NIL);

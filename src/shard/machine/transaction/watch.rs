@@ -1,0 +1,129 @@
+//! WATCH in a partition, and EXEC's check of the watched keys.
+//!
+//! A partition does not track watching clients. WATCH returns the index of the last entry, and EXEC asks the store's
+//! watch versions whether the key has changed since. These are replicated, so a failover in between is harmless. They
+//! add a cost to every write, so they are kept only for a while after a `Track` operation, which the leader logs when a
+//! WATCH needs one.
+//!
+//! From [`level::BOUNDS`] on, a `Track` names the watched keys, and each of them gets a version of its own. Below that
+//! level it turns on versions that all keys share.
+
+use crate::meta::recover::INCARNATION_SHIFT;
+use crate::shard::machine::{MALFORMED, PartitionMachine, ReadOutcome, parse};
+use ringfort_resp::{Command, ReplyWriter};
+use ringfort_store::{Name, Store};
+use ringfort_wire::frame::Reader;
+use ringfort_wire::level;
+use ringfort_wire::request::CommandBody;
+use ringfort_wire::transaction::{WatchedKey, WatchedVersion};
+
+/// Minimum log time for which a WATCH stays valid. Watch versions are kept up to twice as long, so that few `Track`
+/// operations are needed.
+pub(super) const WATCH_MS: u64 = 300_000;
+
+/// Steps charged to the turn for each name of a `Track`.
+const NAME_STEPS: usize = 16;
+
+impl PartitionMachine {
+    /// Applies a `Track` with its body. Returns the steps that it spent.
+    pub(in crate::shard::machine) fn apply_track(&mut self, body: &[u8]) -> usize {
+        if self.level >= level::BOUNDS {
+            // Age the names first. Otherwise the end of this entry could make the new ones old, and their WATCH would
+            // need another `Track`.
+            self.store.age_tracked_names(self.log_time_ms, WATCH_MS);
+            return NAME_STEPS * self.store.track_names(body, self.log_time_ms);
+        }
+        if self.level >= level::TRANSACTIONS {
+            self.tracked_until_ms = self.log_time_ms.saturating_add(2 * WATCH_MS);
+            self.store.track();
+        }
+        0
+    }
+
+    /// Drops the watch versions that no WATCH has needed for a while.
+    pub(in crate::shard::machine) fn forget_idle_watch_versions(&mut self) {
+        if (1..self.log_time_ms).contains(&self.tracked_until_ms) {
+            self.tracked_until_ms = 0;
+            self.store.untrack();
+        }
+        self.store.age_tracked_names(self.log_time_ms, WATCH_MS);
+    }
+
+    /// Whether `command` is a WATCH that would get shared versions although the cluster's level has exact ones. The
+    /// state learns of a new level only from an entry, so such a WATCH must log its `Track` first.
+    #[inline]
+    pub(in crate::shard) fn is_watch_behind_level(&self, cluster_level: u16, command: &[u8]) -> bool {
+        self.level < level::BOUNDS
+            && cluster_level >= level::BOUNDS
+            && CommandBody::decode(command).is_ok_and(|body| body.command == Command::Watch as u16)
+    }
+
+    /// The body of the `Track` that the WATCH `command` needs in a cluster at `cluster_level`.
+    pub(in crate::shard) fn track_body(&self, cluster_level: u16, command: &[u8]) -> Vec<u8> {
+        let has_names = self.level.max(cluster_level) >= level::BOUNDS;
+        let Some((body, _, keys)) = parse(command).filter(|_| has_names) else { return Vec::new() };
+        let names = keys.iter().map(|key| Name { key, database: body.database() });
+        Store::encode_tracked_names(names.take(Store::TRACKED_NAMES_MAX))
+    }
+
+    /// Executes WATCH.
+    pub(in crate::shard::machine) fn watch(
+        &self,
+        now_ms: u64,
+        database: u8,
+        keys: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+    ) -> ReadOutcome {
+        // The watch versions must outlive this WATCH; otherwise the log needs a new `Track` first.
+        let is_tracked = if self.level < level::BOUNDS {
+            self.tracked_until_ms >= now_ms.saturating_add(WATCH_MS)
+        } else if keys.len() <= Store::TRACKED_NAMES_MAX {
+            keys.iter().all(|key| self.store.is_name_tracked(Name { key, database }))
+        } else {
+            let max = Store::TRACKED_NAMES_MAX;
+            reply.error(&format!("ERR WATCH takes at most {max} keys of one partition; watch fewer keys"));
+            return ReadOutcome::Done;
+        };
+        if !is_tracked {
+            return ReadOutcome::Untracked;
+        }
+        // Delete expired keys first, or their later deletion would count as a change.
+        let mut expired = Vec::new();
+        self.find_expired(now_ms, database, keys, &mut expired);
+        if !expired.is_empty() {
+            return ReadOutcome::Expired(expired);
+        }
+        reply.array(keys.len());
+        for key in keys {
+            let exists = self.store.exists_at(Name { key, database }, now_ms);
+            reply.integer(WatchedVersion { index: self.index, exists }.number().cast_signed());
+        }
+        ReadOutcome::Done
+    }
+
+    /// Whether none of an EXEC's encoded watched keys has changed, or the error for malformed ones.
+    pub(super) fn is_unchanged(
+        &self,
+        watched_keys: &[u8],
+        is_logged: bool,
+        now_ms: u64,
+    ) -> Result<bool, &'static str> {
+        let mut reader = Reader::new(watched_keys, "watched keys");
+        while !reader.is_empty() {
+            let WatchedKey { seen, database, key } =
+                WatchedKey::decode(&mut reader).map_err(|_| MALFORMED)?;
+            if is_logged && !self.has_database(database) {
+                return Err(MALFORMED);
+            }
+            // A group that restarted with a new incarnation may have lost the state that the client read.
+            let is_of_this_log = seen.index <= self.index
+                && seen.index >> INCARNATION_SHIFT == self.index >> INCARNATION_SHIFT;
+            if !is_of_this_log
+                || self.store.has_changed(Name { key, database }, seen.index, seen.exists, now_ms)
+            {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
