@@ -555,8 +555,11 @@ impl Group {
             _ if !is_followers && !machine.is_applied(read.session, read.seq) => {
                 (ReadOutcome::AwaitsWrite, None)
             }
-            _ if !is_followers && machine.is_watch_behind_level(self.seats.level, read.body) => {
-                (ReadOutcome::Untracked, None)
+            _ if !is_followers
+                && let Some(outcome) =
+                    machine.prepare_watch(self.seats.level, now_ms, read.time_ms.is_some(), read.body) =>
+            {
+                (outcome, None)
             }
             _ => machine.read_begin(now_ms, is_followers, self.limits.turn_steps, read.body, scratch),
         };

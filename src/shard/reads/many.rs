@@ -26,15 +26,15 @@ impl Group {
             return PartRead::Uncovered;
         }
         let Machine::Partition(machine) = &self.machine else { return PartRead::Declined };
-        if machine.is_watch_behind_level(self.seats.level, body) {
-            return PartRead::Declined;
-        }
         // Check the size first, to avoid copying megabytes that would be thrown away.
         if room <= machine.value_bytes(body) {
             return PartRead::Declined;
         }
         let (start, lookups) = (out.len(), self.lookups());
         let now_ms = self.floor.time_ms(machine.log_time_ms(), now);
+        if machine.prepare_watch(self.seats.level, now_ms, false, body).is_some() {
+            return PartRead::Declined;
+        }
         let begun = machine.read_begin(now_ms, false, self.limits.turn_steps, body, out);
         // Discard the step count, or it would be charged to the next write. A bundle's size already bounds its work.
         machine.store().take_spent();

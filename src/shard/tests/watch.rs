@@ -77,3 +77,14 @@ fn the_first_watch_after_the_level_has_risen_is_exact() {
     trio.write_others(1);
     assert_eq!(trio.run(1, Command::Exec, &[&exact, b""]), "*0");
 }
+
+#[test]
+fn fields_that_expired_before_the_watch_are_no_change() {
+    let mut trio = Trio::new();
+    trio.set_level(level::BOUNDS);
+    trio.run(1, Command::HSet, &[b"h", b"a", b"1", b"b", b"2"]);
+    trio.run(1, Command::HPExpire, &[b"h", b"1000", b"FIELDS", b"1", b"a"]);
+    trio.now.wall_ms += 2000;
+    let watched = trio.watch(1, b"h");
+    assert_eq!(trio.run(1, Command::Exec, &[&watched, b""]), "*0");
+}

@@ -13,7 +13,8 @@
 mod exact;
 mod shared;
 
-use crate::{Name, Store};
+use crate::types::large_hash::SWEPT_MAX;
+use crate::{ExpiredKey, Name, Store};
 use exact::ExactVersions;
 use shared::SharedVersions;
 
@@ -114,6 +115,14 @@ impl Store {
     /// Whether a key exists and has not expired at `now_ms`. Does not count as a use of the key.
     pub fn exists_at<'a>(&self, name: impl Into<Name<'a>>, now_ms: u64) -> bool {
         self.record_of(name.into()).is_some_and(|record| !record.is_expired(now_ms))
+    }
+
+    /// The calls of [`Store::expire`] that remove all fields of a hash that have expired at `now_ms`. A field that
+    /// stays would count as a later change.
+    pub fn field_deletions(&self, name: Name<'_>, now_ms: u64) -> impl Iterator<Item = ExpiredKey> {
+        let hash = self.record_of(name).and_then(|record| record.timed_hash());
+        let sweeps = hash.map_or(0, |hash| hash.due_len(now_ms).div_ceil(SWEPT_MAX));
+        (0..sweeps).map(move |_| ExpiredKey::new(name, now_ms))
     }
 
     /// Whether a key may have changed after the log entry `index`. `existed` says whether it existed at that entry.

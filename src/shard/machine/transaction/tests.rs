@@ -58,7 +58,9 @@ impl Partition {
 
     fn read(&mut self, body: &[u8]) -> String {
         let mut out = Vec::new();
-        match self.machine.read_begin(self.now_ms, false, self.steps, body, &mut out) {
+        let prepared = self.machine.prepare_watch(self.machine.level(), self.now_ms, false, body);
+        let begin = || self.machine.read_begin(self.now_ms, false, self.steps, body, &mut out);
+        match prepared.map_or_else(begin, |outcome| (outcome, None)) {
             (ReadOutcome::Untracked, _) => {
                 self.log(OpKind::Track, &self.machine.track_body(level::NEWEST, body));
             }

@@ -14,7 +14,6 @@ use ringfort_resp::{Command, ReplyWriter};
 use ringfort_store::{Name, Store};
 use ringfort_wire::frame::Reader;
 use ringfort_wire::level;
-use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion};
 
 /// Minimum log time for which a WATCH stays valid. Watch versions are kept up to twice as long, so that few `Track`
@@ -23,6 +22,9 @@ pub(super) const WATCH_MS: u64 = 300_000;
 
 /// Steps charged to the turn for each name of a `Track`.
 const NAME_STEPS: usize = 16;
+
+/// Most operations that one WATCH logs to remove expired fields. Each removes up to 64 fields of one hash.
+const FIELD_DELETIONS_MAX: usize = 256;
 
 impl PartitionMachine {
     /// Applies a `Track` with its body. Returns the steps that it spent.
@@ -49,13 +51,36 @@ impl PartitionMachine {
         self.store.age_tracked_names(self.log_time_ms, WATCH_MS);
     }
 
-    /// Whether `command` is a WATCH that would get shared versions although the cluster's level has exact ones. The
-    /// state learns of a new level only from an entry, so such a WATCH must log its `Track` first.
+    /// What the leader must log before it executes `command`, if that is a WATCH in a cluster with exact versions.
+    /// `is_retry` says that deletions were logged for this read already.
     #[inline]
-    pub(in crate::shard) fn is_watch_behind_level(&self, cluster_level: u16, command: &[u8]) -> bool {
-        self.level < level::BOUNDS
-            && cluster_level >= level::BOUNDS
-            && CommandBody::decode(command).is_ok_and(|body| body.command == Command::Watch as u16)
+    pub(in crate::shard) fn prepare_watch(
+        &self,
+        cluster_level: u16,
+        now_ms: u64,
+        is_retry: bool,
+        command: &[u8],
+    ) -> Option<ReadOutcome> {
+        if !command.starts_with(&(Command::Watch as u16).to_le_bytes()) {
+            return None;
+        }
+        // The state learns of a new level only from an entry. Without one, this WATCH would get shared versions.
+        if self.level < level::BOUNDS {
+            return (cluster_level >= level::BOUNDS).then_some(ReadOutcome::Untracked);
+        }
+        // Remove expired fields only once, or a hash whose fields expire one after another could starve the WATCH. A
+        // field that expires later has changed the hash after the client sent the command.
+        if is_retry { None } else { self.find_expired_fields(now_ms, command) }
+    }
+
+    /// The deletions of the expired fields of a WATCH's keys, if there are any. Other reads only hide such fields.
+    #[cold]
+    fn find_expired_fields(&self, now_ms: u64, command: &[u8]) -> Option<ReadOutcome> {
+        let (body, _, keys) = parse(command).filter(|_| self.store.has_expiries())?;
+        let names = keys.iter().map(|key| Name { key, database: body.database() });
+        let deletions = names.flat_map(|name| self.store.field_deletions(name, now_ms.max(self.log_time_ms)));
+        let deletions: Vec<_> = deletions.take(FIELD_DELETIONS_MAX).collect();
+        (!deletions.is_empty()).then_some(ReadOutcome::Expired(deletions))
     }
 
     /// The body of the `Track` that the WATCH `command` needs in a cluster at `cluster_level`.

@@ -189,12 +189,17 @@ fn compare_with_model(seed: u64) -> [usize; 2] {
                 assert_eq!(p.write(&command("SWAPDB 0 1")), "+OK\r\n");
                 model.swap_0_and_1();
             }
-            88..98 => {
+            88..96 => {
                 p.now_ms += random(WATCH_MS / 4);
                 model.remove(|_, expiry| expiry <= p.now_ms);
             }
-            98 => p.machine.pass_through_snapshot(),
-            _ => {}
+            96..99 => {
+                for key in p.machine.store.due(p.now_ms, 8) {
+                    let body = [&key.expires_at_ms.to_le_bytes(), &key.key[..]].concat();
+                    p.log_at(level::BOUNDS, OpKind::Expire, key.database, &body);
+                }
+            }
+            _ => p.machine.pass_through_snapshot(),
         }
     }
     outcomes
