@@ -9,7 +9,7 @@
 use ringfort::meta::MetaMachine;
 use ringfort::shard::machine::{PartitionMachine, ReadOutcome};
 use ringfort_resp::{Command, Keys, Protocol};
-use ringfort_store::{Evictor, MemoryLimit, Policy};
+use ringfort_store::{Evictor, MemoryLimit, Name, Policy, Store};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion, put_command};
@@ -139,8 +139,10 @@ fn entry(machine: &PartitionMachine, evictor: &mut Evictor, input: &mut Input<'_
         let (session, seq, acked, body);
         let mut database = 0;
         let kind = match input.u8() {
-            130..140 => {
-                (session, seq, acked, body) = (0, 0, 0, Vec::new());
+            choice @ 130..140 => {
+                let database = [0, 1, 2, 15, 16][usize::from(choice) % 5];
+                let names = (0..24).map(|n| Name { key: key(n), database });
+                (session, seq, acked, body) = (0, 0, 0, Store::encode_tracked_names(names));
                 OpKind::Track
             }
             140..160 if level::TRANSACTIONS <= machine.level() => {

@@ -38,7 +38,6 @@ fn watched_keys_change_when_they_do_in_redis() {
     let seed = number("SEED").unwrap_or(20_261_225);
     let (mut generator, mut ours) = (Generator::alone(seed), Ours::new(Protocol::Resp2));
     let mut markers = BTreeSet::new();
-    ours.store.track();
     for _ in 0..number("COMMANDS").unwrap_or(COMMANDS_LEN) / BATCH_LEN as u64 {
         let (mut cases, mut sent) = (Vec::new(), Vec::new());
         for words in super::batch(&mut generator) {
@@ -87,6 +86,8 @@ impl Case {
         let ask: Words = vec!["OBJECT".into(), "ENCODING".into(), key.clone()];
         let encoding = adds.then(|| ours.run(&ask, true));
         let name = Name { key: &key, database };
+        ours.store.set_index(ours.applied);
+        ours.store.track_names(&ringfort_store::Store::encode_tracked_names([name]), 0);
         let (index, existed) = (ours.applied, ours.store.exists_at(name, ours.now_ms));
         ours.store.set_index(index + 1);
         ours.run(&words, true);
