@@ -895,6 +895,11 @@ impl Host for Upstream {
         self.announcements.figures()
     }
 
+    fn node_bytes(&self) -> Vec<(&NodeId, u64)> {
+        let members = self.nodes.iter().enumerate().filter(|(_, node)| node.is_member);
+        members.map(|(n, node)| (&node.id, self.announcements.replica_bytes(n))).collect()
+    }
+
     fn ringfort(&self, query: RingfortQuery) -> Result<String, String> {
         match query {
             RingfortQuery::Map => {

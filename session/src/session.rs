@@ -84,6 +84,10 @@ pub trait Host {
     fn figures(&self) -> Option<crate::data_stats::DataStats> {
         None
     }
+    /// Returns the logical bytes of all replicas on each node behind this process's port.
+    fn node_bytes(&self) -> Vec<(&NodeId, u64)> {
+        Vec::new()
+    }
     /// Returns the number of scripts and their size in bytes, for the partition that has the most.
     fn scripts(&self) -> [u64; 2] {
         [0; 2]

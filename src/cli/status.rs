@@ -2,6 +2,7 @@
 
 mod health;
 mod lookups;
+mod memory;
 mod merge;
 pub(super) mod recovery;
 mod view;

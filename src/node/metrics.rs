@@ -89,6 +89,12 @@ impl Metrics {
             shared.clients.totals().proxy_requests,
         );
         write_groups(&shared.statuses(), &shared.totals(None), &mut out);
+        out.single(
+            "ringfort_budget_bytes",
+            Kind::Gauge,
+            "Logical bytes that all replicas on this node may hold together; 0 is no limit.",
+            shared.budget_bytes(),
+        );
         write_workers(&shared.worker_statuses(), &mut out);
         out.family(
             "ringfort_snapshot_bytes_total",
@@ -125,7 +131,7 @@ const SUMS: &[OfGroups] = &[
     (
         "ringfort_quota_bytes",
         Kind::Gauge,
-        "Logical bytes that the partitions led here may hold; 0 is no limit.",
+        "The equal shares of `maxmemory` of the partitions led here; 0 is no limit.",
         |g| led(g, g.limit.quota_bytes),
     ),
     (

@@ -70,6 +70,18 @@ impl Group {
         }
     }
 
+    /// Like [`Group::expire`], between two of its calls. Building the next entry checks whether any key has expired.
+    pub(super) fn request_expiry_search(&mut self) {
+        if self.store().is_some_and(|store| store.may_have_expired(u64::MAX)) {
+            self.expiry.allowed = self.expiry.allowed.max(self.small_batch_len());
+        }
+    }
+
+    /// Whether the last search left expired keys over.
+    pub(super) fn is_expiry_behind(&self) -> bool {
+        self.expiry.behind_since.is_some()
+    }
+
     /// Whether expiry is behind, and its next batch waits only for [`Group::allow_expiry_batch`].
     #[inline]
     pub(crate) fn wants_expiry_batch(&self) -> bool {
@@ -117,7 +129,7 @@ impl Group {
     #[inline]
     pub(super) fn awaits_large_writes(&self, writes: &Batch) -> bool {
         let Some(store) = self.store().filter(|_| !self.inflight.is_empty()) else { return false };
-        let (quota, bytes) = (store.limit().quota_bytes, self.bytes_after_inflight(store));
+        let (quota, bytes) = (self.quota_bytes(), self.bytes_after_inflight(store));
         quota != 0
             && bytes - store.logical_bytes() > quota / UNSEEN_PARTS_PER_QUOTA
             && bytes + rough_growth(writes.builder.bytes_len() as u64) > quota
@@ -156,7 +168,7 @@ impl Group {
         if evicting(machine).is_some() {
             self.memory.exclude(&batch.keys, change);
         }
-        change.freed = batch.freed_bytes;
+        (change.freed, change.is_measured) = (batch.freed_bytes, true);
         batch.keys.iter().for_each(|key| push_expire(&mut builder, key));
         builder
     }
@@ -181,7 +193,7 @@ impl Group {
             None if !self.is_quota_near(writes) => return false,
             None => {}
         }
-        let quota = store.limit().quota_bytes;
+        let quota = self.quota_bytes();
         if quota == 0 {
             return false;
         }
@@ -193,7 +205,7 @@ impl Group {
     /// A cheap estimate of whether `writes` may exceed the quota. It errs towards `true`.
     fn is_quota_near(&self, writes: &Batch) -> bool {
         let Machine::Partition(machine) = &self.machine else { return false };
-        let (store, quota) = (machine.store(), machine.store().limit().quota_bytes);
+        let (store, quota) = (machine.store(), self.quota_bytes());
         let growth = rough_growth(writes.builder.bytes_len() as u64) + script_growth(quota);
         // Under eviction the answer is always yes: it makes room for all that a command can add, and a short COPY can
         // add any amount.

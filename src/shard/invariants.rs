@@ -185,6 +185,17 @@ pub fn expired_keys_removed(v: &View, expired: usize) -> CheckResult {
     require("expired keys are removed", expired == 0, || format!("{expired} in {v:?}"))
 }
 
+/// The partitions on a node exceed its memory budget by at most a tenth, plus `values_bytes`: the largest write of each
+/// worker that leads one of them.
+///
+/// # Errors
+/// They hold more.
+pub fn within_budget(bytes: u64, budget: u64, values_bytes: u64) -> CheckResult {
+    require("a node stays near its memory budget", bytes <= budget + budget / 10 + values_bytes, || {
+        format!("{bytes} bytes with a budget of {budget} and values of {values_bytes}")
+    })
+}
+
 /// Transactions are atomic: two counters that are only ever incremented together in a transaction are equal inside
 /// every EXEC.
 ///

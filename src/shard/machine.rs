@@ -8,6 +8,7 @@
 //! - Log time never goes back, whatever an entry says.
 //! - A session's commands run at most once each, in sequence-number order (RIFL, Lee et al. 2015).
 
+pub(super) mod out_of_memory;
 mod prefetch;
 mod put_back;
 pub(crate) mod script;
@@ -23,11 +24,10 @@ pub use sessions::SessionBytes;
 pub use snapshot::MachineRestorer;
 
 use super::backpressure::may_return_data;
+use out_of_memory::{COPYING_COMMANDS, OUT_OF_MEMORY, decode_limit};
 use prefetch::PrefetchedKeys;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_store::{
-    ApplyContext, ExpiredKey, KeyLocation, LargeValue, MemoryLimit, Name, ReadContext, Store, Task,
-};
+use ringfort_store::{ApplyContext, ExpiredKey, KeyLocation, LargeValue, Name, ReadContext, Store, Task};
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::frame::WireError;
 use ringfort_wire::level;
@@ -69,6 +69,9 @@ pub struct PartitionMachine {
     snapshot_head: Option<Vec<u8>>,
     /// Keys evicted since this replica started. Not replicated.
     evicted_keys: u64,
+    /// The node that the current entry's `OOM` replies name; empty if none. No snapshot starts within an entry, so none
+    /// needs to hold this.
+    full_node: String,
     /// Reusable reply buffer. Empty between entries.
     reply: Vec<u8>,
 }
@@ -185,32 +188,8 @@ enum Outcome {
 /// The reply to a write that was skipped, or to a repeated one whose reply was acknowledged or dropped.
 const REPLY_GONE: &str = "ERR outcome unknown: the reply of this write is no longer kept";
 
-/// The answer to a command that may need memory when there is none left; the text is Redis's.
-const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
-
 const MALFORMED: &str = "ERR malformed command";
 const LEVEL_TOO_LOW: &str = "ERR this command is not supported by the feature level of the cluster";
-
-/// Commands that can store megabytes for a few bytes of log, so that one entry could add more than eviction frees.
-const PADDING: [Command; 3] = [Command::SetRange, Command::SetBit, Command::BitField];
-
-/// Commands whose arguments do not reveal how much they store; see [`Store::is_overfull`].
-const COPYING_COMMANDS: [Command; 14] = [
-    Command::Copy,
-    Command::SUnionStore,
-    Command::SInterStore,
-    Command::SDiffStore,
-    Command::ZUnionStore,
-    Command::ZInterStore,
-    Command::ZDiffStore,
-    Command::ZRangeStore,
-    Command::Sort,
-    Command::Restore,
-    Command::BitOp,
-    Command::GeoSearchStore,
-    Command::GeoRadius,
-    Command::GeoRadiusByMember,
-];
 
 /// The result of executing a read.
 #[derive(Debug, PartialEq, Eq)]
@@ -253,13 +232,6 @@ fn may_run_script(command: &[u8]) -> bool {
     number.is_some_and(|number| number == Command::Exec as u16 || script::is_script(number))
 }
 
-/// Whether a command is one that a full partition refuses. For XGROUP that depends on the subcommand.
-fn may_need_memory(command: Command, body: &CommandBody<'_>) -> bool {
-    let subcommand = || command.spec().subcommand(body.args().ok()?.first()?);
-    command.spec().may_need_memory()
-        || command == Command::XGroup && subcommand().is_some_and(|spec| spec.may_need_memory())
-}
-
 /// Applies the command if it is a SET without options. Returns whether it did, in which case the reply is OK.
 #[inline(always)]
 fn apply_fast_set(
@@ -294,6 +266,7 @@ impl PartitionMachine {
             slots: (first, last),
             snapshot_head: None,
             evicted_keys: 0,
+            full_node: String::new(),
             reply: Vec::new(),
         }
     }
@@ -334,6 +307,7 @@ impl PartitionMachine {
     /// Advances index, feature level and log time to those of an entry. Level and time never go back.
     fn follow(&mut self, index: u64, entry: &Entry<'_>) {
         (self.index, self.level) = (index, self.level.max(entry.feature_level));
+        self.full_node.clear();
         self.store.set_index(index);
         self.store.set_level(self.level);
         let passed_ms = entry.log_time_ms.saturating_sub(self.log_time_ms);
@@ -398,7 +372,8 @@ impl PartitionMachine {
                 return Ok(());
             }
             super::skip::reach(*position - 1);
-            let Some(reply) = self.resume(task) else { return Ok(()) };
+            let Some(mut reply) = self.resume(task) else { return Ok(()) };
+            self.name_full_node(&mut reply);
             answer(*position - 1, Status::Done(&reply));
             if *session != 0 {
                 self.sessions.keep(*session, *seq, KeptReply::of(&reply), self.level);
@@ -408,7 +383,7 @@ impl PartitionMachine {
         let entry = Entry::decode(entry)?;
         for op in entry.ops() {
             let op = op?;
-            if op.kind == OpKind::Limit && MemoryLimit::decode(op.body).is_none() {
+            if op.kind == OpKind::Limit && decode_limit(&op, entry.feature_level).is_none() {
                 return Err(WireError::Malformed("memory limit"));
             }
         }
@@ -456,8 +431,9 @@ impl PartitionMachine {
                 }
                 OpKind::Track => turns.spent += self.apply_track(op.body),
                 OpKind::Limit => {
-                    if let Some(limit) = MemoryLimit::decode(op.body) {
+                    if let Some((limit, node)) = decode_limit(&op, entry.feature_level) {
                         self.store.set_limit(limit);
+                        node.clone_into(&mut self.full_node);
                     }
                 }
                 OpKind::Evict => {
@@ -566,7 +542,9 @@ impl PartitionMachine {
             reply.extend_from_slice(OK);
             return Outcome::Replied;
         }
-        self.execute_any(op, op_context, reply)
+        let outcome = self.execute_any(op, op_context, reply);
+        self.name_full_node(reply);
+        outcome
     }
 
     /// Decodes a command and passes it to the store, or to the code for transactions or scripts.
@@ -625,14 +603,6 @@ impl PartitionMachine {
             _ => ReplyWriter::new(reply, Protocol::Resp2).error(MALFORMED),
         }
         Outcome::Replied
-    }
-
-    /// Whether a command must be refused with `OOM`.
-    fn is_out_of_memory(&self, command: Command, body: &CommandBody<'_>) -> bool {
-        let stores_copy = || level::COLLECTIONS <= self.level && COPYING_COMMANDS.contains(&command);
-        let pads = || level::SCRIPTS <= self.level && PADDING.contains(&command) && self.is_overdrawn();
-        self.store.is_full() && may_need_memory(command, body)
-            || self.store.is_overfull() && (stores_copy() || pads())
     }
 
     /// Every session and the number of its last executed write.

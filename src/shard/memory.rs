@@ -1,38 +1,43 @@
 //! Enforces `maxmemory` in one group: what the leader proposes to keep the partition within its quota.
 //!
-//! Every replica refuses the same writes, because [`PartitionMachine::apply`](super::machine::PartitionMachine::apply)
-//! checks a limit that was set through the log. Only the leader chooses victims, using access statistics that it alone
-//! has.
+//! Every replica refuses the same writes, because [`PartitionMachine::apply`] checks a limit that was set through the
+//! log. Only the leader chooses victims, using access statistics that it alone has. Expired keys are deleted before any
+//! other key is evicted; see `expiry.rs`.
 //!
-//! Under an evicting policy, an entry starts with the evictions that make room for its own writes. The applied bytes,
-//! plus the growth of all entries in flight, minus what those delete, must fit the quota. Growth is an upper bound
-//! ([`Store::growth_max`](ringfort_store::Store::growth_max)).
+//! From [`level::BOUNDS`] on, each node has a budget, and any partition may use what is free:
 //!
-//! A victim survives if a write in flight changes it. If that leaves the partition over its quota, or nothing more can
-//! be evicted, the leader waits for the entries in flight before it proposes another. Expired keys are deleted before
-//! any other key is evicted; see `expiry.rs`.
+//! - `budget.rs` sums up the replicas of a node, and bounds the growth that a worker has in flight;
+//! - `room.rs` tells a leader the room on its followers' nodes;
+//! - `admission.rs` lets writes pass, wait or be refused;
+//! - `eviction.rs` frees memory in all partitions of a full node.
+//!
+//! Below that level each partition has a fixed share (`equal_share.rs`).
+
+mod admission;
+pub(crate) mod budget;
+mod equal_share;
+mod eviction;
+mod room;
 
 use super::machine::{PartitionMachine, parse};
 use super::{Batch, ENTRY_BYTES, Group, Machine, OPS_MAX, Origin};
+use admission::Admission;
+use budget::Account;
+use equal_share::{VICTIMS_MAX, VICTIMS_PER_WRITE};
+use eviction::{Hand, Shortage};
 use ringfort_resp::Command;
-use ringfort_store::{Evictor, ExpiredKey, MemoryLimit, Policy, Store, Thresholds};
+use ringfort_store::{Evictor, ExpiredKey, MemoryLimit, Policy, Store, Thresholds, Victim};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::settings::{
-    HASH_MAX_LISTPACK_ENTRIES, HASH_MAX_LISTPACK_VALUE, LFU_DECAY_TIME, LFU_LOG_FACTOR, MAXMEMORY,
-    MAXMEMORY_POLICY, MAXMEMORY_SAMPLES, SET_MAX_INTSET_ENTRIES, SET_MAX_LISTPACK_ENTRIES,
-    SET_MAX_LISTPACK_VALUE, ZSET_MAX_LISTPACK_ENTRIES, ZSET_MAX_LISTPACK_VALUE,
+    HASH_MAX_LISTPACK_ENTRIES, HASH_MAX_LISTPACK_VALUE, LFU_DECAY_TIME, LFU_LOG_FACTOR, MAXMEMORY_POLICY,
+    MAXMEMORY_SAMPLES, SET_MAX_INTSET_ENTRIES, SET_MAX_LISTPACK_ENTRIES, SET_MAX_LISTPACK_VALUE,
+    ZSET_MAX_LISTPACK_ENTRIES, ZSET_MAX_LISTPACK_VALUE,
 };
 use ringfort_wire::transaction::Commands;
-use ringfort_wire::{ClusterMap, level};
+use ringfort_wire::{ClusterMap, GroupId, level};
+use room::Reports;
 use std::collections::BTreeMap;
 
-/// Base number of keys that one entry may evict. Its writes raise the limit.
-const VICTIMS_MAX: usize = 256;
-/// Additional victims allowed per write in the entry.
-const VICTIMS_PER_WRITE: usize = 2;
-/// Alternatively, one additional victim per this many bytes, the minimum for a key of MSET. A single write or EXEC may
-/// add thousands of keys.
-const WRITTEN_BYTES_PER_VICTIM: usize = 8;
 /// Most writes per entry under an evicting policy, which leaves room in the entry for their victims.
 const WRITES_MAX: usize = (OPS_MAX - VICTIMS_MAX) / (VICTIMS_PER_WRITE + 1);
 /// Under an evicting policy, an entry's writes are limited to the quota divided by this.
@@ -40,7 +45,7 @@ const ENTRIES_PER_QUOTA: u64 = 16;
 /// Lower bound of that per-entry limit, for tiny quotas.
 const ENTRY_BYTES_MIN: u64 = 256;
 
-/// A leader's eviction state.
+/// What a replica knows about memory. Most of it matters only while the replica leads.
 #[derive(Debug)]
 pub(super) struct Memory {
     evictor: Evictor,
@@ -50,12 +55,18 @@ pub(super) struct Memory {
     limit_after_batch: u64,
     /// Keys that this node evicted as a leader.
     pub(super) evicted_keys: u64,
+    /// The replica's part of its node's budget; `None` in the meta group.
+    account: Option<Account>,
+    reports: Reports,
+    pub(super) admission: Admission,
+    shortage: Shortage,
+    hand: Hand,
 }
 
 /// The effect of an entry in flight on memory use.
 #[derive(Debug, Default)]
 pub(super) struct Change {
-    /// Upper bound on the logical bytes that its writes add. `None` if it was proposed while the policy did not evict.
+    /// Upper bound on the logical bytes that its writes add. `None` if it was not computed.
     growth: Option<u64>,
     /// Encoded size of its writes.
     pub(super) written_bytes: u64,
@@ -65,6 +76,12 @@ pub(super) struct Change {
     pub(super) freed: u64,
     /// Names of the keys that it removes, which must not be chosen as victims meanwhile.
     victims: Vec<u64>,
+    /// Number of its scripts, if it is measured.
+    scripts: u32,
+    /// Whether the node's account must follow the entry at once, and not only at the next tick.
+    pub(super) is_measured: bool,
+    /// Whether the entry's growth has a place in the worker's window.
+    is_windowed: bool,
 }
 
 impl Change {
@@ -100,7 +117,7 @@ pub fn share(map: &ClusterMap) -> MemoryLimit {
         |level: u16, name: &str, usual: u32| if map.feature_level < level { usual } else { word(name) };
     let usual = Thresholds::default();
     MemoryLimit {
-        quota_bytes: number(MAXMEMORY).div_ceil(map.partitions.get().into()),
+        quota_bytes: ringfort_wire::budget::share_bytes(map),
         policy: Policy::parse(map.setting(MAXMEMORY_POLICY)).unwrap_or_default(),
         samples: word(MAXMEMORY_SAMPLES),
         lfu_log_factor: word(LFU_LOG_FACTOR),
@@ -126,14 +143,18 @@ pub fn share(map: &ClusterMap) -> MemoryLimit {
 }
 
 impl Memory {
-    pub(super) fn new(seed: u64) -> Self {
-        Self { evictor: Evictor::new(seed), await_index: 0, limit_after_batch: 0, evicted_keys: 0 }
-    }
-
-    /// Resets the state of a leader term that has ended. `changes` are those of its lost entries.
-    pub(super) fn reset_for_new_term(&mut self, changes: impl Iterator<Item = Change>) {
-        (self.await_index, self.limit_after_batch) = (0, 0);
-        changes.for_each(|change| self.forget(&change));
+    pub(super) fn new(seed: u64, group: GroupId) -> Self {
+        Self {
+            evictor: Evictor::new(seed),
+            await_index: 0,
+            limit_after_batch: 0,
+            evicted_keys: 0,
+            account: None,
+            reports: Reports::default(),
+            admission: Admission::default(),
+            shortage: Shortage::default(),
+            hand: Hand::new(twox_hash::XxHash3_64::oneshot_with_seed(seed, &group.0.to_le_bytes())),
+        }
     }
 
     /// Keeps keys that an entry deletes anyway from being evicted too, which would count their bytes twice.
@@ -151,7 +172,17 @@ impl Group {
     /// Proposes `limit` if it differs from the one in force. Level-triggered: call it periodically.
     pub fn follow_limit(&mut self, limit: &MemoryLimit) {
         let Machine::Partition(machine) = &self.machine else { return };
-        let is_same = machine.store().limit() == limit;
+        let logged = *machine.store().limit();
+        if let Some(settings) = self.budget() {
+            // Each entry brings the limit that it needs, so only an idle partition needs an entry for new settings.
+            let quota_bytes = logged.quota_bytes.max(1);
+            let is_idle = self.queue.is_empty() && self.inflight.is_empty();
+            if logged != (MemoryLimit { quota_bytes, ..settings.limit }) && is_idle && self.raft.is_leader() {
+                self.queue_batch();
+            }
+            return;
+        }
+        let is_same = logged == *limit;
         let is_proposed = !self.is_batch_done(self.memory.limit_after_batch);
         if is_same || is_proposed || !self.raft.is_own_term_applied() || !self.raft.is_leader() {
             return;
@@ -161,18 +192,7 @@ impl Group {
             Origin::None,
             &Op { kind: OpKind::Limit, database: 0, session: 0, seq: 0, acked: 0, body: &body },
         );
-        self.memory.limit_after_batch = self.last_batch;
-    }
-
-    /// Queues an entry that only evicts, if the limit was lowered and there are no writes to carry the evictions.
-    pub fn evict_excess(&mut self) {
-        let Machine::Partition(machine) = &self.machine else { return };
-        let store = machine.store();
-        let is_over =
-            evicting(machine).is_some_and(|quota| quota < store.logical_bytes()) && !store.is_full();
-        if is_over && self.raft.is_leader() && self.queue.is_empty() && self.inflight.is_empty() {
-            self.queue_batch();
-        }
+        (self.memory.limit_after_batch, self.memory.admission.logged) = (self.last_batch, None);
     }
 
     /// Keys that this replica evicted while it led.
@@ -191,78 +211,31 @@ impl Group {
         }
     }
 
-    /// Prepends the evictions that make room for `batch`, and records both in `change`. The entry also holds
-    /// `deletions` deletions of expired keys, which `change` already counts.
+    /// Makes room for `batch`, and records its growth in `change`. The entry also holds `deletions` deletions of expired
+    /// keys, which `change` already counts.
     ///
     /// # Errors
-    /// Returns the batch unchanged if it must wait until the log is applied.
+    /// Returns the batch unchanged if it must wait.
     pub(super) fn make_room(
         &mut self,
         batch: Batch,
         deletions: usize,
         change: &mut Change,
     ) -> Result<Batch, Batch> {
-        let Machine::Partition(machine) = &self.machine else { return Ok(batch) };
-        let Some(quota) = evicting(machine) else { return Ok(batch) };
-        let store = machine.store();
-        // Wait for the log to be applied if the estimate is unreliable. The growth of a previous leader's entries, or
-        // of entries proposed before the limit, is unknown. And a victim may have survived because a write in flight
-        // changed it, which can recur until none is in flight.
-        let is_over = quota < store.logical_bytes() && !self.inflight.is_empty();
-        let grown: Option<u64> = self.inflight.iter().map(|i| i.change.growth).sum();
-        let Some(grown) = grown.filter(|_| !is_over && self.raft.is_own_term_applied()) else {
-            self.memory.await_index = self.raft.last_index();
-            return Err(batch);
-        };
-        // Estimate the size after all entries in flight and this batch.
-        let growth = growth_max(store, batch.builder.ops().flatten()).bytes;
-        change.growth = Some(growth);
-        let freed = change.freed + self.inflight.iter().map(|i| i.change.freed).sum::<u64>();
-        let expected = (store.logical_bytes() + grown).saturating_sub(freed) + growth;
-        let Some(excess) = expected.checked_sub(quota).filter(|excess| *excess > 0) else {
-            return Ok(batch);
-        };
-        // Choose victims for the excess, up to a count that bounds the entry's work.
-        let writes = batch.origins.len();
-        let earned = (VICTIMS_PER_WRITE * writes).max(batch.builder.bytes_len() / WRITTEN_BYTES_PER_VICTIM);
-        let most = (VICTIMS_MAX + earned).min(OPS_MAX - writes - deletions);
-        let victims = store.victims(&mut self.memory.evictor, excess, most);
-        let mut builder = EntryBuilder::default();
-        let (mut body, mut evicted) = (Vec::new(), Change::default());
-        for victim in &victims {
-            if builder.bytes_len() > ENTRY_BYTES {
-                break;
-            }
-            body.clear();
-            // The digest makes the eviction conditional on the key being unchanged.
-            body.extend_from_slice(&victim.digest.to_le_bytes());
-            body.extend_from_slice(&victim.key);
-            builder.push(&Op {
-                kind: OpKind::Evict,
-                database: victim.database,
-                session: 0,
-                seq: 0,
-                acked: 0,
-                body: &body,
-            });
-            evicted.freed += victim.bytes;
-            evicted.victims.push(victim.hash);
+        match self.budget() {
+            Some(settings) => self.admit(&settings, batch, change),
+            None => self.evict_for(batch, deletions, change),
         }
-        // Victims that did not fit into the entry may be chosen again.
-        victims[builder.len()..].iter().for_each(|victim| self.memory.evictor.forget(victim.hash));
-        // Too few keys can be evicted now. Those written by the entries in flight become candidates once they are
-        // applied.
-        if evicted.freed < excess && builder.len() < most && !self.inflight.is_empty() {
-            self.memory.forget(&evicted);
-            self.memory.await_index = self.raft.last_index();
-            return Err(batch);
-        }
-        change.freed += evicted.freed;
-        change.victims.append(&mut evicted.victims);
-        let evictions = builder.len();
-        builder.append(&batch.builder);
-        let origins = std::iter::repeat_n(Origin::None, evictions).chain(batch.origins).collect();
-        Ok(Batch { number: batch.number, builder, origins })
+    }
+
+    /// Resets the state of a leader term that has ended. `changes` are those of its lost entries.
+    pub(super) fn reset_memory_for_new_term(&mut self, changes: impl Iterator<Item = Change>) {
+        self.stop_holding();
+        let memory = &mut self.memory;
+        (memory.await_index, memory.limit_after_batch) = (0, 0);
+        (memory.admission, memory.shortage) = Default::default();
+        memory.hand.stop();
+        changes.for_each(|change| memory.forget(&change));
     }
 }
 
@@ -277,31 +250,78 @@ pub(super) fn rough_growth(written_bytes: u64) -> u64 {
     2 * written_bytes
 }
 
-/// How much some operations grow the keyspace.
-pub(super) fn growth_max<'a>(store: &Store, ops: impl Iterator<Item = Op<'a>>) -> Growth {
-    let (mut sum, mut has_scripts, mut bitmaps) = (0, false, BTreeMap::new());
-    let mut add = |database: u8, command: Command, args: &[&'a [u8]]| {
-        has_scripts |= command.is_script();
-        let growth = store.growth_max_in(database, command, args);
-        if let (Command::SetBit | Command::BitField, [key, ..]) = (command, args) {
-            // Count a bitmap's growth once per key, or each command would be charged for the same megabytes of zero
-            // padding.
-            let most = bitmaps.entry((database, *key)).or_insert(0);
-            sum += growth.saturating_sub(*most);
-            *most = growth.max(*most);
-        } else {
-            sum += growth;
+/// Appends the eviction of as many `victims` as fit into an entry, and records them in `change`.
+fn push_evictions(
+    victims: &[Victim],
+    evictor: &mut Evictor,
+    builder: &mut EntryBuilder,
+    change: &mut Change,
+) {
+    for victim in victims {
+        if builder.bytes_len() > ENTRY_BYTES {
+            // A victim that does not fit may be chosen again.
+            evictor.forget(victim.hash);
+            continue;
         }
-    };
-    for op in ops.filter(|op| op.kind == OpKind::Command) {
-        match parse(op.body) {
+        let op =
+            Op { kind: OpKind::Evict, database: victim.database, session: 0, seq: 0, acked: 0, body: &[] };
+        builder.push_with(&op, size_of::<u64>() + victim.key.len(), |body| {
+            // The digest makes the eviction conditional on the key being unchanged.
+            body.extend_from_slice(&victim.digest.to_le_bytes());
+            body.extend_from_slice(&victim.key);
+        });
+        change.freed += victim.bytes;
+        change.victims.push(victim.hash);
+    }
+}
+
+/// How much some operations grow the keyspace.
+pub(super) fn growth_max<'a>(store: &'a Store, ops: impl Iterator<Item = Op<'a>>) -> Growth {
+    let mut sum = GrowthSum::new(store, 0);
+    ops.for_each(|op| sum.add(&op));
+    Growth { bytes: sum.bytes, has_scripts: sum.scripts != 0 }
+}
+
+/// Adds up the growth of operations, one at a time.
+struct GrowthSum<'a> {
+    store: &'a Store,
+    /// The least growth that is expected of a script.
+    script_bytes: u64,
+    /// The largest growth of each bitmap so far, by database and key.
+    bitmaps: BTreeMap<(u8, &'a [u8]), u64>,
+    bytes: u64,
+    scripts: u32,
+}
+
+impl<'a> GrowthSum<'a> {
+    fn new(store: &'a Store, script_bytes: u64) -> Self {
+        Self { store, script_bytes, bitmaps: BTreeMap::new(), bytes: 0, scripts: 0 }
+    }
+
+    fn add(&mut self, op: &Op<'a>) {
+        match parse(op.body).filter(|_| op.kind == OpKind::Command) {
             Some((_, Command::Exec, args)) => {
                 let commands = Commands(args.last().copied().unwrap_or_default()).filter_map(parse);
-                commands.for_each(|(body, command, args)| add(body.database(), command, &args));
+                commands.for_each(|(body, command, args)| self.add_command(body.database(), command, &args));
             }
-            Some((body, command, args)) => add(body.database(), command, &args),
+            Some((body, command, args)) => self.add_command(body.database(), command, &args),
             None => {}
         }
     }
-    Growth { bytes: sum, has_scripts }
+
+    fn add_command(&mut self, database: u8, command: Command, args: &[&'a [u8]]) {
+        let growth = self.store.growth_max_in(database, command, args);
+        if let (Command::SetBit | Command::BitField, [key, ..]) = (command, args) {
+            // Count a bitmap's growth once per key, or each command would be charged for the same megabytes of zero
+            // padding.
+            let most = self.bitmaps.entry((database, *key)).or_insert(0);
+            self.bytes += growth.saturating_sub(*most);
+            *most = growth.max(*most);
+        } else if command.is_script() {
+            self.bytes += growth.max(self.script_bytes);
+            self.scripts += 1;
+        } else {
+            self.bytes += growth;
+        }
+    }
 }

@@ -352,7 +352,7 @@ impl Group {
             scripts: scripts::ScriptMonitor::default(),
             installing: None,
             expiry: expiry::Expiry::default(),
-            memory: Memory::new(seed),
+            memory: Memory::new(seed, start.id),
             snapshot: None,
             led_ticks: 0,
             hand_overs: 0,
@@ -522,6 +522,7 @@ impl Group {
         self.raft.tick(ticks, is_beat);
         self.age_long_read(ticks, ports);
         self.age_script(ticks);
+        self.tick_memory(ticks);
         self.send_heartbeats(ports);
         self.led_ticks = if self.raft.is_leader() { self.led_ticks + ticks } else { 0 };
         self.retry_ticks = self.retry_ticks.saturating_sub(ticks);
@@ -558,7 +559,12 @@ impl Group {
             }
         } else if !(self.is_backlog_full() && message.is_append() && message.snapshot_index().is_none()) {
             // Appends are dropped while the apply backlog is full, which bounds it. The leader resends them.
+            let report = message.memory_figure();
             self.raft.step(message);
+            // The response is built when it is sent, so it already counts the entries that have just arrived.
+            if let Some((replica, is_response, figure)) = report {
+                self.take_report(replica, is_response, figure);
+            }
             self.send_heartbeats(ports);
         }
         !is_heartbeat || self.has_work()
@@ -652,7 +658,7 @@ impl Group {
             for origin in lost.iter().flat_map(|inflight| &inflight.origins) {
                 ports.reply(*origin, Status::Retry);
             }
-            self.memory.reset_for_new_term(lost.into_iter().map(|inflight| inflight.change));
+            self.reset_memory_for_new_term(lost.into_iter().map(|inflight| inflight.change));
         }
     }
 

@@ -143,6 +143,8 @@ pub struct Raft {
     is_waiting: bool,
     /// Whether this node's disk lacks room, or is slow.
     is_disk_degraded: bool,
+    /// See [`Raft::set_memory_figures`].
+    memory_figures: (u64, u64),
     /// For each replica, the term in which its last heartbeat response reported a healthy disk; 0 if it reported a
     /// degraded one.
     healthy_disk_terms: BTreeMap<u64, u64>,
@@ -237,6 +239,7 @@ impl Raft {
             recently_active: Vec::new(),
             is_waiting: false,
             is_disk_degraded: false,
+            memory_figures: (0, 0),
             healthy_disk_terms: BTreeMap::new(),
             installing: None,
             is_replaying: false,
@@ -293,12 +296,12 @@ impl Raft {
     ///
     /// They could also go through a [`Ready`], at several times the cost.
     pub fn take_heartbeats(&mut self) -> impl Iterator<Item = Message> {
-        let is_fit = !self.is_disk_degraded;
+        let (is_fit, figures) = (!self.is_disk_degraded, self.memory_figures);
         let raft = &mut self.engine;
         let is_held = (raft.term, raft.vote) == (self.hard_state.term, self.hard_state.vote);
         let count = if is_held && raft.msgs.iter().all(message::is_heartbeat) { raft.msgs.len() } else { 0 };
         raft.msgs.drain(..count).map(move |mut message| {
-            message::set_disk_healthy(&mut message, is_fit);
+            message::set_reports(&mut message, is_fit, figures);
             Message(message)
         })
     }
@@ -316,6 +319,18 @@ impl Raft {
     /// Sets whether this node's disk is full or slow. Heartbeat responses report it to the leader.
     pub fn set_disk_degraded(&mut self, is_disk_degraded: bool) {
         self.is_disk_degraded = is_disk_degraded;
+    }
+
+    /// Sets the number that this replica's appends and heartbeats carry, and the number that its responses to them
+    /// carry. 0 means none, and is what version 0.2.0 sends.
+    pub(super) fn set_memory_figures(&mut self, as_leader: u64, as_follower: u64) {
+        self.memory_figures = (as_leader, as_follower);
+    }
+
+    /// Sends heartbeats now, if this replica leads.
+    pub(super) fn ping(&mut self) {
+        self.engine.ping();
+        self.is_waiting = false;
     }
 
     /// Whether this node's disk lacks room, or is slow.

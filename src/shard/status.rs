@@ -33,7 +33,7 @@ pub struct GroupStatus {
     pub expires: u64,
     /// Logical bytes held.
     pub bytes: u64,
-    /// The partition's memory quota and eviction policy.
+    /// The partition's eviction policy, with its equal share of `maxmemory` as the quota.
     pub limit: MemoryLimit,
     /// Keys that this replica evicted while it led.
     pub evicted_keys: u64,
@@ -85,6 +85,7 @@ impl Group {
     /// The group's current status.
     pub fn status(&self) -> GroupStatus {
         let store = self.store();
+        let limit = store.map(|s| *s.limit()).unwrap_or_default();
         GroupStatus {
             id: self.id,
             replica: self.raft.replica(),
@@ -97,7 +98,7 @@ impl Group {
             keys: store.map_or(0, |s| s.len() as u64),
             expires: store.map_or(0, |s| s.expires_len() as u64),
             bytes: store.map_or(0, |s| s.logical_bytes()),
-            limit: store.map(|s| *s.limit()).unwrap_or_default(),
+            limit: MemoryLimit { quota_bytes: self.share_bytes().unwrap_or(limit.quota_bytes), ..limit },
             evicted_keys: self.memory.evicted_keys,
             followers: self.follower_statuses(),
             membership: self.raft.membership().clone(),

@@ -32,7 +32,7 @@ pub(super) struct Batch {
 impl Batch {
     /// Splits off the writes that exceed the entry limits, which may have shrunk since they were queued. Both halves
     /// keep the batch number.
-    fn split_off(&mut self, (bytes_max, ops_max): (usize, usize)) -> Option<Self> {
+    pub(super) fn split_off(&mut self, (bytes_max, ops_max): (usize, usize)) -> Option<Self> {
         let builder = self.builder.split_off(bytes_max, ops_max)?;
         let origins = self.origins.split_off(self.builder.len());
         Some(Self { number: self.number, builder, origins })
@@ -134,9 +134,11 @@ impl Group {
         }
     }
 
-    /// Whether queued writes, or deletions of expired keys, could be proposed now.
+    /// Whether queued writes, deletions of expired keys or evictions could be proposed now.
     pub fn has_proposable(&self) -> bool {
-        (!self.queue.is_empty() && !self.are_writes_held() || self.has_expiry_search_to_do())
+        (!self.queue.is_empty() && !self.are_writes_held() && !self.memory.admission.is_held
+            || self.has_expiry_search_to_do()
+            || self.has_keys_to_examine())
             && self.inflight.len() < self.limits.inflight_entries
             && self.memory.await_index <= self.raft.applied_index()
             && self.raft.is_leader()
@@ -156,6 +158,7 @@ impl Group {
             let level = self.seats.level.max(self.machine.level());
             let data = batch.builder.finish_at(level, log_time, self.seed);
             self.spare_builder = batch.builder;
+            let is_measured = change.is_measured;
             match self.raft.propose(data) {
                 Ok(index) => self.inflight.push_back(Inflight {
                     batch: batch.number,
@@ -173,6 +176,10 @@ impl Group {
                     }
                 }
             }
+            // The next entry of any partition on this node must see the growth, and the append message carries it.
+            if is_measured {
+                self.update_account();
+            }
         }
     }
 
@@ -186,7 +193,15 @@ impl Group {
             self.queue.insert(1, rest);
         }
         let mut change = Change::default();
-        let Some(deletions) = self.prepare_expiry(now, &mut change) else {
+        let deletions = self.prepare_expiry(now, &mut change);
+        // Expired keys go first, so nothing is evicted while there are any.
+        if self.has_keys_to_examine()
+            && deletions.as_ref().is_none_or(|deletions| deletions.builder.is_empty())
+            && let Some(evictions) = self.take_evictions()
+        {
+            return Some(evictions);
+        }
+        let Some(deletions) = deletions else {
             let batch = self.take_writes(0, &mut change)?;
             return Some((batch, change));
         };
@@ -197,10 +212,7 @@ impl Group {
         }
         let writes = writes.unwrap_or_else(|| {
             change.add_no_writes();
-            // Use the number of the next writes. An older number would block reads that `is_batch_done` has already
-            // released.
-            let number = self.queue.front().map_or(self.last_batch + 1, |batch| batch.number);
-            Batch { number, ..Batch::default() }
+            Batch { number: self.next_batch_number(), ..Batch::default() }
         });
         // Replies are matched to origins by position, so each deletion needs a placeholder.
         let origins = std::iter::repeat_n(Origin::None, builder.len()).chain(writes.origins).collect();
@@ -208,11 +220,18 @@ impl Group {
         Some((Batch { number: writes.number, builder, origins }, change))
     }
 
-    /// Dequeues the oldest batch, preceded by the evictions that make room for it. `deletions` is the number of
+    /// The number for an entry without writes: that of the next writes. An older number would block reads that
+    /// `is_batch_done` has already released.
+    pub(super) fn next_batch_number(&self) -> u64 {
+        self.queue.front().map_or(self.last_batch + 1, |batch| batch.number)
+    }
+
+    /// Dequeues the oldest writes, preceded by the operations that make room for them. `deletions` is the number of
     /// operations already in the entry. Returns `None` if no writes are queued, or they must wait.
     #[inline]
     fn take_writes(&mut self, deletions: usize, change: &mut Change) -> Option<Batch> {
-        if self.awaits_large_writes(self.queue.front()?) {
+        let has_credit = self.memory.admission.spend_credit(self.queue.front()?);
+        if !has_credit && self.awaits_large_writes(self.queue.front()?) {
             // Any deletions go alone as the next entry. Wait for that entry too, because no new expiry search starts
             // while it is in flight.
             self.memory.await_index = self.raft.last_index() + u64::from(deletions != 0);
@@ -220,7 +239,7 @@ impl Group {
         }
         let batch = self.queue.pop_front()?;
         let bytes = batch.builder.bytes_len();
-        match self.make_room(batch, deletions, change) {
+        match if has_credit { Ok(batch) } else { self.make_room(batch, deletions, change) } {
             Ok(batch) => {
                 self.queue_bytes -= bytes;
                 change.written_bytes = bytes as u64;
@@ -321,6 +340,9 @@ impl Group {
             }
             self.applied_proposals.push(own.proposed_us);
             self.memory.forget(&own.change);
+            if own.change.is_measured {
+                self.measured_entry_applied(&own.change);
+            }
             if own.origins.capacity() <= ORIGINS_KEPT {
                 self.spare_origins = own.origins;
                 self.spare_origins.clear();

@@ -76,7 +76,7 @@ pub use snapshots::{Restore, SnapshotReceive, SnapshotSend};
 use super::hubs::HubService;
 use super::ports::PortTable;
 use super::shared::{Shared, View};
-use super::status::WorkerStatus;
+use super::status::{DatabaseSizes, WorkerStatus};
 use crate::clock::{Clock, Now};
 use crate::log::{Disk, Log, LogEntry, LogError, LogOptions, SyncJob};
 use crate::shard::limits::Limits;
@@ -206,6 +206,7 @@ pub struct WorkerCore<D: Disk> {
     replays: replay::ReplayQueue,
     expiry: expiry::ExpiryQueue,
     kept_replies: kept_replies::KeptReplies,
+    budget: Rc<memory::budget::Budget>,
     libraries_allowance: crate::shard::functions::Allowance,
 
     // Pub/sub, client-side caching and blocking commands.
@@ -690,8 +691,9 @@ impl<D: Disk> WorkerCore<D> {
 
     fn publish(&mut self) {
         self.publish_totals();
-        let lens = self.groups.iter().filter_map(|group| Some((group.id(), group.store()?.lens_in(0))));
-        self.shared.publish_first_databases(self.options.worker, lens.collect());
+        let sizes =
+            self.groups.iter().filter_map(|group| Some((group.id(), DatabaseSizes::of(group.store()?))));
+        self.shared.publish_databases(self.options.worker, sizes.collect());
         let scripts = self.groups.iter().filter_map(|group| Some((group.id(), group.script_status()?)));
         self.shared.publish_scripts(self.options.worker, scripts.collect());
         self.shared.publish(self.options.worker, self.groups.iter().map(Group::status).collect());

@@ -2,10 +2,11 @@
 //! read by all.
 
 use super::leaders::Leaders;
-use super::status::WorkerStatus;
+use super::status::{DatabaseSizes, WorkerStatus};
 use super::totals::Totals;
 use super::worker_of;
 use crate::shard::GroupStatus;
+use crate::shard::memory::budget::NodeMemory;
 use crate::shard::scripts::ScriptStatus;
 use parking_lot::{Mutex, RwLock};
 use ringfort_net::directory::Directory;
@@ -103,10 +104,11 @@ pub struct Shared {
     /// Epoch of the map in the data folder. A restart never sees an older one.
     kept_epoch: AtomicU64,
     pub(crate) leaders: Arc<Leaders>,
+    pub(super) memory: Arc<NodeMemory>,
     totals: Vec<Mutex<Totals>>,
     statuses: Vec<Mutex<Vec<GroupStatus>>>,
-    /// For each worker and replica: the number of keys in database 0, and how many of them expire.
-    first_databases: Vec<Mutex<BTreeMap<GroupId, [usize; 2]>>>,
+    /// For each worker, the sizes of its replicas' databases.
+    databases: Vec<Mutex<BTreeMap<GroupId, DatabaseSizes>>>,
     scripts: Vec<Mutex<BTreeMap<GroupId, ScriptStatus>>>,
     worker_statuses: Vec<Mutex<WorkerStatus>>,
     /// The clients of the node's own port. It has one part per worker, and a last one for clients that connect before
@@ -183,9 +185,10 @@ impl Shared {
             epochs: watch::Sender::new(0),
             level: AtomicU16::new(0),
             kept_epoch: AtomicU64::new(0),
+            memory: Arc::default(),
             totals: (0..workers).map(|_| Mutex::default()).collect(),
             statuses: (0..workers).map(|_| Mutex::new(Vec::new())).collect(),
-            first_databases: (0..workers).map(|_| Mutex::default()).collect(),
+            databases: (0..workers).map(|_| Mutex::default()).collect(),
             scripts: (0..workers).map(|_| Mutex::default()).collect(),
             worker_statuses: (0..workers).map(|_| Mutex::default()).collect(),
             clients: Clients::new(usize::from(workers) + 1),
@@ -261,6 +264,11 @@ impl Shared {
         self.kept_epoch.load(Ordering::Acquire)
     }
 
+    /// The logical bytes that the node's replicas may hold together; 0 if there is no limit.
+    pub fn budget_bytes(&self) -> u64 {
+        self.map().map_or(0, |map| ringfort_wire::budget::of_node(&map, &self.node))
+    }
+
     /// The cluster's feature level; 0 without a map.
     pub fn level(&self) -> u16 {
         self.level.load(Ordering::Acquire)
@@ -303,15 +311,15 @@ impl Shared {
         }
     }
 
-    /// Publishes the key counts of a worker's replicas in database 0, the only one on a node's port.
-    pub(super) fn publish_first_databases(&self, worker: u16, lens: BTreeMap<GroupId, [usize; 2]>) {
-        if let Some(place) = self.first_databases.get(usize::from(worker)) {
-            *place.lock() = lens;
+    /// Publishes the sizes of the databases of a worker's replicas.
+    pub(super) fn publish_databases(&self, worker: u16, sizes: BTreeMap<GroupId, DatabaseSizes>) {
+        if let Some(place) = self.databases.get(usize::from(worker)) {
+            *place.lock() = sizes;
         }
     }
 
-    fn first_database(&self, group: GroupId) -> Option<[usize; 2]> {
-        self.first_databases.get(usize::from(worker_of(group, self.workers)))?.lock().get(&group).copied()
+    fn databases(&self, group: GroupId) -> Option<DatabaseSizes> {
+        self.databases.get(usize::from(worker_of(group, self.workers)))?.lock().get(&group).copied()
     }
 
     /// Publishes the script status of a worker's replicas.
@@ -444,7 +452,7 @@ impl Host for View {
         statuses.retain(|status| self.serves(status.id));
         let worker_port = self.lone_worker().and_then(|worker| self.shared.worker_ports?.port(worker, false));
         let led = || statuses.iter().filter(|s| s.is_leader);
-        let lens = || led().filter_map(|s| self.shared.first_database(s.id));
+        let lens = || led().filter_map(|s| self.shared.databases(s.id)).map(|sizes| sizes.first);
         let totals = self.shared.totals(self.lone_worker());
         ProcessInfo {
             run_id: format!("{:040x}", self.shared.run_id),
@@ -477,6 +485,10 @@ impl Host for View {
             resident_bytes: self.shared.usage.lock().rss_bytes,
             replica_bytes: statuses.iter().map(|s| s.bytes).sum(),
         })
+    }
+
+    fn node_bytes(&self) -> Vec<(&NodeId, u64)> {
+        vec![(&self.shared.node, self.shared.statuses().iter().map(|s| s.bytes).sum())]
     }
 
     fn scripts(&self) -> [u64; 2] {
@@ -533,7 +545,7 @@ impl View {
         let groups: Vec<_> = statuses
             .iter()
             .map(|s| {
-                serde_json::json!({
+                let mut json = serde_json::json!({
                     "partition": s.id.partition().map(|p| p.0),
                     "role": if s.is_leader { "leader" } else { "follower" },
                     "leader": s.leader.as_ref().map(|n| n.0.as_str()),
@@ -548,13 +560,18 @@ impl View {
                     "is_replaying": s.id.partition().is_some_and(|p| self.shared.leaders.is_replaying(p)),
                     "voters": s.membership.voters, "leaving": s.membership.outgoing,
                     "learners": s.membership.learners,
-                })
+                });
+                if let Some((database, keys, bytes)) = self.shared.databases(s.id).and_then(|sizes| sizes.unsharded) {
+                    json["database"] = serde_json::json!({ "database": database, "keys": keys, "bytes": bytes });
+                }
+                json
             })
             .collect();
         let mut json = serde_json::json!({
             "id": self.shared.node.0, "state": self.shared.state().as_str(),
             "version": env!("CARGO_PKG_VERSION"), "feature_level": FEATURE_LEVEL, "proxy_level": proxy_level,
             "store_id": format!("{:032x}", self.shared.store_id), "workers": self.shared.workers,
+            "budget_bytes": self.shared.budget_bytes(),
             "memory_bytes": memory_bytes, "is_disk_full": is_disk_full, "is_disk_slow": is_disk_slow,
             "commands_per_s": self.shared.commands_per_s.load(Ordering::Relaxed),
             "io": ringfort_net::sockets::Io::in_use().as_str(),

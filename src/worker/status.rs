@@ -1,7 +1,9 @@
 //! A worker's metrics. The worker counts in ordinary fields and publishes a copy every 100 ms (every second when idle),
 //! so counting costs only an addition.
 
+use ringfort_ring::UNSHARDED_DATABASES;
 use ringfort_session::stats::Histogram;
+use ringfort_store::Store;
 
 /// A histogram of durations, and their sum.
 #[derive(Debug, Clone, Default)]
@@ -65,4 +67,20 @@ pub struct WorkerStatus {
     pub is_disk_full: bool,
     /// Whether the disk is so slow that other nodes should lead.
     pub is_disk_slow: bool,
+}
+
+/// The sizes of those databases of a replica that a node reports separately.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct DatabaseSizes {
+    /// The number of keys in database 0, the only one on a node's port, and how many of them expire.
+    pub(super) first: [usize; 2],
+    /// The number, keys and logical bytes of the partition's unsharded database, if it has one with keys.
+    pub(super) unsharded: Option<(u8, usize, u64)>,
+}
+
+impl DatabaseSizes {
+    pub(super) fn of(store: &Store) -> Self {
+        let mut sizes = UNSHARDED_DATABASES.map(|n| (n, store.lens_in(n)[0], store.logical_bytes_in(n)));
+        Self { first: store.lens_in(0), unsharded: sizes.find(|(_, keys, _)| *keys != 0) }
+    }
 }

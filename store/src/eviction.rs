@@ -40,6 +40,10 @@ const PROMOTION_USES_LRU: u32 = 1;
 const PROMOTION_USES_LFU: u32 = 2;
 /// Keys examined per victim, as a multiple of `maxmemory-samples`. After that, the least used of them is evicted.
 const EXAMINED_PER_SAMPLE: u32 = 16;
+/// Steps that [`Store::unused_keys`] may take for each key that it is to examine.
+const STEPS_PER_KEY: usize = 4;
+/// Further steps that it may take. The small queue keeps up to this many deleted keys, however few keys are left.
+const EMPTY_STEPS_MIN: usize = 64;
 /// Draws per victim under a random policy, before giving up. That finds a key that has not been chosen yet even if
 /// nearly all have.
 const RANDOM_DRAWS_MAX: usize = 256;
@@ -98,6 +102,11 @@ impl Evictor {
         hash
     }
 
+    fn choose(&mut self, named @ NamedRecord { database, record }: NamedRecord<'_>) -> Victim {
+        let (key, digest, bytes) = (record.key().to_vec(), record.version(database), record.logical_bytes());
+        Victim { key, database, digest, bytes, hash: self.exclude(named.name()) }
+    }
+
     /// Allows a key to be chosen again, once its eviction has been applied or abandoned.
     pub fn forget(&mut self, hash: u64) {
         self.chosen.remove(&hash);
@@ -127,14 +136,36 @@ impl Store {
         let (mut victims, mut freed) = (Vec::new(), 0);
         while freed < bytes
             && victims.len() < max
-            && let Some(named @ NamedRecord { database, record }) = self.victim(evictor, &mut soonest)
+            && let Some(named) = self.victim(evictor, &mut soonest)
         {
-            let hash = named.name().hash();
-            evictor.chosen.insert(hash);
-            let bytes = record.logical_bytes();
-            freed += bytes;
-            let (key, digest) = (record.key().to_vec(), record.version(database));
-            victims.push(Victim { key, database, digest, bytes, hash });
+            freed += named.record.logical_bytes();
+            victims.push(evictor.choose(named));
+        }
+        victims
+    }
+
+    /// Number of keys that the policy may evict.
+    pub fn evictable_len(&self) -> usize {
+        self.candidates_len()
+    }
+
+    /// Examines the next `keys` keys, and chooses those that are unused. Under a policy that does not go by use, it
+    /// chooses `keys` keys. As with [`Store::victims`], each must be passed to [`Evictor::forget`].
+    pub fn unused_keys(&self, evictor: &mut Evictor, keys: usize) -> Vec<Victim> {
+        if !self.limit().policy.goes_by_use() {
+            return self.victims(evictor, u64::MAX, keys);
+        }
+        let (mut victims, mut left) = (Vec::new(), keys);
+        // A step that finds no key, as in the small queue for a deleted one, does not count, but such steps are bounded.
+        for _ in 0..keys.saturating_mul(STEPS_PER_KEY).saturating_add(EMPTY_STEPS_MIN) {
+            if left == 0 {
+                break;
+            }
+            let Some((priority, named)) = self.examine_next(evictor) else { continue };
+            left -= 1;
+            if priority == 0 {
+                victims.push(evictor.choose(named));
+            }
         }
         victims
     }
@@ -160,11 +191,7 @@ impl Store {
     fn unused<'a>(&'a self, evictor: &mut Evictor) -> Option<NamedRecord<'a>> {
         let mut least: Option<(u32, NamedRecord<'a>)> = None;
         for _ in 0..self.limit().samples.clamp(1, SAMPLES_MAX) * EXAMINED_PER_SAMPLE {
-            let examined = match self.next_queued(evictor) {
-                Some(place) => self.examine_queued(evictor, place),
-                None => self.examine_at_hand(evictor),
-            };
-            match examined {
+            match self.examine_next(evictor) {
                 Some((0, record)) => return Some(record),
                 Some((uses, record)) if least.is_none_or(|(least, _)| uses < least) => {
                     least = Some((uses, record));
@@ -173,6 +200,14 @@ impl Store {
             }
         }
         least.map(|(_, record)| record)
+    }
+
+    /// Examines the oldest key of the small queue if that is too long, and otherwise the key at the clock hand.
+    fn examine_next(&self, evictor: &mut Evictor) -> Option<(u32, NamedRecord<'_>)> {
+        match self.next_queued(evictor) {
+            Some(place) => self.examine_queued(evictor, place),
+            None => self.examine_at_hand(evictor),
+        }
     }
 
     /// Takes the next packed place from the small queue, if the queue is above its target size.
@@ -488,6 +523,7 @@ mod tests {
             (Policy::VolatileTtl, true, false),
         ] {
             let mut session = session(policy);
+            session.store.set_limit(MemoryLimit { quota_bytes: 2, policy, ..MemoryLimit::default() });
             assert!(!session.store.is_full());
             session.run("SET k v");
             assert_eq!(session.store.is_full(), is_full, "{policy:?}");

@@ -31,7 +31,8 @@ pub enum OpKind {
     Skip = 3,
     /// Deletes a key if its expiry is exactly the one given.
     Expire = 4,
-    /// Sets the partition's memory limit and eviction policy.
+    /// Sets the partition's memory limit and eviction policy. From [`crate::level::BOUNDS`] on, the last `seq` bytes of
+    /// the body name the node that the entry's `OOM` replies blame.
     Limit = 5,
     /// Evicts a key, unless its record has changed since it was chosen.
     Evict = 6,

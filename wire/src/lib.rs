@@ -18,11 +18,12 @@
 //! - [`leads`], [`worker_stats`], [`working`]: a worker's reports of its leadership, its counters and its progress.
 //! - [`hub`]: requests and events for pub/sub, blocking commands and tracking; [`carried`]: what a script publishes.
 //! - [`entry`]: what a Raft log entry of a partition holds.
-//! - [`map`]: the cluster map with its epoch.
+//! - [`map`]: the cluster map with its epoch; [`budget`]: how much memory it gives each node.
 //! - [`meta`]: changes to the cluster map, which the meta group makes.
 //! - [`secret`]: the peer secret and its proofs.
 //! - [`settings`]: the table of the cluster's settings.
 
+pub mod budget;
 pub mod carried;
 mod compat;
 pub mod entry;

@@ -49,6 +49,12 @@ impl Announcements {
         })
     }
 
+    /// The logical bytes of all replicas on a node; 0 while its links are down.
+    pub(super) fn replica_bytes(&self, node: usize) -> u64 {
+        let of_node = self.worker_stats.iter().filter(|(link, _)| link.node == node);
+        of_node.map(|(_, stats)| stats.replica_bytes).fold(0, u64::saturating_add)
+    }
+
     pub(super) fn scripts(&self) -> [u64; 2] {
         let told = || self.worker_stats.values().flat_map(|stats| &stats.led_bytes);
         IN_WORKER_STATS.map(|id| told().filter(|told| told.0 == id).map(|told| told.1).max().unwrap_or(0))

@@ -8,8 +8,8 @@ use core::fmt::Write as _;
 use ringfort_resp::{ReplyWriter, reply};
 use ringfort_wire::hub::Topic;
 use ringfort_wire::request::DATABASES;
-use ringfort_wire::settings;
 use ringfort_wire::worker_stats::KeyEvents;
+use ringfort_wire::{budget, settings};
 
 /// The version of Redis whose behaviour clients may expect.
 pub(crate) fn redis_version(host: &dyn Host) -> &'static str {
@@ -155,14 +155,17 @@ fn own_data_stats(process_info: &ProcessInfo, host: &dyn Host) -> DataStats {
 /// Appends the key counts to `text` and writes the reply. `counts` is the partitions' reply to `Command::Keyspace` or
 /// DBSIZE, or empty.
 pub(crate) fn write(mut text: String, counts: &[u8], out: &mut ReplyWriter<'_>) {
-    // DBSIZE answers one integer, which counts as the keys of database 0. `Keyspace` answers keys and expiring keys for
-    // each database, followed by each database's `subexpiry`.
+    // DBSIZE answers one integer, which counts as the keys of database 0. `Keyspace` answers a block for each 16
+    // databases: the keys and expiring keys of each, followed by the `subexpiry` of each.
+    const BLOCK: usize = 16;
     let counts = reply::array_elements(counts).unwrap_or_else(|| vec![counts]);
     let count = |i: usize| counts.get(i).and_then(|n| reply::integer(n)).map_or(0, i64::unsigned_abs);
-    let databases = usize::from(DATABASES);
-    for database in (0..databases).filter(|database| count(2 * database) != 0) {
-        let counts = [2 * database, 2 * database + 1, 2 * databases + database].map(count);
-        write_keyspace(database, counts, &mut Lines(&mut text));
+    for database in 0..usize::from(DATABASES) {
+        let (start, i) = (database / BLOCK * 3 * BLOCK, database % BLOCK);
+        let counts = [2 * i, 2 * i + 1, 2 * BLOCK + i].map(|at| count(start + at));
+        if counts[0] != 0 {
+            write_keyspace(database, counts, &mut Lines(&mut text));
+        }
     }
     crate::connection::text(out, &text);
 }
@@ -311,6 +314,13 @@ impl Info<'_> {
         out.line("mem_fragmentation_ratio", &format_args!("{ratio:.2}"));
         out.line("mem_fragmentation_bytes", &resident_bytes.saturating_sub(replica_bytes));
         out.line("mem_allocator", &"mimalloc");
+        let mut full = Vec::new();
+        for (node, used) in self.host.node_bytes() {
+            let budget = map.map_or(0, |map| budget::of_node(map, node));
+            out.line(&format!("ringfort_memory_{node}"), &format_args!("used={used},budget={budget}"));
+            full.extend(budget::is_full(used, budget).then_some(node.0.as_str()));
+        }
+        out.line("ringfort_full_nodes", &full.join(","));
     }
 
     fn persistence(&self, out: &mut Lines<'_>) {

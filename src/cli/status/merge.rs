@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 
 use super::health::{self, Health};
 use super::lookups;
+use super::memory::{DatabaseSize, DatabaseStatus};
 use super::recovery::{self, Recovery, Waiting};
 use crate::meta::moves::{aim_of, received};
 use crate::shard::scripts::LongScript;
-use ringfort_wire::level;
 use ringfort_wire::map::{MapChange, MapGroup, Moving};
+use ringfort_wire::{budget, level};
 
 /// Reply of `RINGFORT MAP`.
 #[derive(Debug, Deserialize)]
@@ -59,6 +60,9 @@ pub(super) struct NodeAnswer {
     /// Memory of the node's machine. An older node does not report it.
     #[serde(default)]
     memory_bytes: Option<u64>,
+    /// The node's memory budget; 0 if there is no limit. An older node does not report it.
+    #[serde(default)]
+    budget_bytes: u64,
     /// Whether the node's disk is so full that it refuses writes. An older node does not report it.
     #[serde(default)]
     is_disk_full: bool,
@@ -103,6 +107,9 @@ struct Group {
     running_script: Option<LongScript>,
     #[serde(default)]
     is_replaying: bool,
+    /// The partition's unsharded database, if it has one with keys.
+    #[serde(default)]
+    database: Option<DatabaseSize>,
 }
 
 /// A follower as its leader sees it.
@@ -140,6 +147,8 @@ pub(in crate::cli) struct Status {
     pub(in crate::cli) bytes: u64,
     pub(in crate::cli) nodes: Vec<NodeStatus>,
     pub(in crate::cli) partitions: Vec<PartitionStatus>,
+    /// The unsharded databases that have keys and a leader.
+    pub(in crate::cli) databases: Vec<DatabaseStatus>,
     pub(in crate::cli) moves: Moves,
     /// Number of new replicas that are still copying their data and do not vote yet.
     pub(in crate::cli) learners: usize,
@@ -185,6 +194,10 @@ pub(in crate::cli) struct NodeStatus {
     pub(in crate::cli) keys: Option<u64>,
     /// Logical bytes in all of the node's replicas, or `None` if it is down.
     pub(in crate::cli) bytes: Option<u64>,
+    /// The most logical bytes that the node's replicas may hold; `None` if there is no limit or the node is down.
+    pub(in crate::cli) budget_bytes: Option<u64>,
+    /// Whether the node has used up its budget, or nearly so.
+    pub(in crate::cli) is_memory_full: bool,
     /// Commands that the node executed in the last second, or `None` if it is down.
     pub(in crate::cli) ops_per_second: Option<u64>,
     /// The largest number of log entries by which one of the node's replicas is behind, according to the leaders.
@@ -308,6 +321,8 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     let nodes = map.nodes.iter().zip(&answers).map(|(node, answer)| {
         let groups =
             answer.as_ref().ok().map(|answer| answer.groups.iter().filter(|group| group.partition.is_some()));
+        let bytes = groups.clone().map(|groups| groups.map(|group| group.bytes).sum());
+        let budget_bytes = answer.as_ref().ok().map(|answer| answer.budget_bytes).filter(|bytes| *bytes != 0);
         NodeStatus {
             id: node.id.clone(),
             client: node.client.clone(),
@@ -324,8 +339,12 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
             proxy_level: answer.as_ref().ok().and_then(|answer| answer.proxy_level),
             leaders: leaders.iter().flatten().filter(|leader| *leader.node == node.id).count(),
             replicas: map.placement.iter().filter(|seats| seats.replicas.contains(&node.id)).count(),
-            keys: groups.clone().map(|groups| groups.map(|group| group.keys).sum()),
-            bytes: groups.map(|groups| groups.map(|group| group.bytes).sum()),
+            keys: groups.map(|groups| groups.map(|group| group.keys).sum()),
+            bytes,
+            budget_bytes,
+            is_memory_full: bytes
+                .zip(budget_bytes)
+                .is_some_and(|(used, budget)| budget::is_full(used, budget)),
             ops_per_second: answer.as_ref().ok().map(|answer| answer.commands_per_s),
             lag: leaders.iter().flatten().flat_map(|leader| leader.lag_of(&node.id)).max(),
             workers: answer.as_ref().ok().map(|answer| answer.workers),
@@ -359,6 +378,10 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     problems
         .extend(up.iter().filter_map(|answer| lookups::of_node(map, &answer.id, &answer.lookup_problems)));
     let (health, summary) = health::summarize(&partitions, !problems.is_empty());
+    let database = |leader: &Leader<'_>| {
+        let (size, partition) = leader.group.database.zip(leader.group.partition)?;
+        Some(DatabaseStatus { size, partition, leader: leader.node.clone() })
+    };
     Ok(Status {
         name: map.name.clone(),
         epoch: map.epoch,
@@ -373,6 +396,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
         bytes: leaders.iter().flatten().map(|leader| leader.group.bytes).sum(),
         nodes,
         partitions,
+        databases: leaders.iter().flatten().filter_map(database).collect(),
         moves: moves(map, &leaders),
         learners: leaders.iter().flatten().map(|leader| leader.group.learners.len()).sum(),
         waiting,
@@ -508,7 +532,8 @@ pub(super) mod tests {
             status["nodes"][0],
             json!({"id": "n1", "client": "127.0.0.1:7001", "peer": "127.0.0.1:7101", "zone": "a",
                    "state": "up", "drained": false, "leaders": 2, "replicas": 16, "keys": 1203, "bytes": 2406, "ops_per_second": 12_500,
-                   "lag": 0, "is_replaced": false, "is_disk_full": false, "is_disk_slow": false,
+                   "lag": 0, "is_replaced": false, "budget_bytes": null, "is_memory_full": false,
+                   "is_disk_full": false, "is_disk_slow": false,
                    "version": "0.1.0", "feature_level": 1, "proxy_level": null})
         );
         assert_eq!(status["nodes"][1]["state"], "down");

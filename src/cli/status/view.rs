@@ -2,7 +2,7 @@
 
 use super::health::Health;
 use super::merge::{NodeState, NodeStatus, Status};
-use super::recovery;
+use super::{memory, recovery};
 use crate::cli::output::{Cell, Column, Paint, Style, bytes, cut, fitted_table, grouped, wrap};
 use crate::cli::upgrade::Upgrade;
 use std::collections::BTreeSet;
@@ -65,6 +65,12 @@ pub(super) fn render(status: &Status, style: Style, width: usize) -> String {
             width,
         ),
     ];
+    let memory = memory::sentences(status);
+    if !memory.is_empty() {
+        lines.push(String::new());
+        lines.push(style.paint(Paint::Bold, "memory"));
+        lines.extend(memory.iter().map(|sentence| format!("  {}", cut(sentence, width.saturating_sub(2)))));
+    }
     if !status.recoveries.is_empty() {
         lines.push(String::new());
         lines.push(style.paint(Paint::Bold, "recovered"));
@@ -172,6 +178,14 @@ problems
   1 of 2 replicas: partitions 0-1
   n2 does not answer at 127.0.0.1:7002: connection refused";
         assert_eq!(render(&sample(), Style::PLAIN, 200), expected);
+    }
+
+    #[test]
+    fn a_full_node_is_named() {
+        let mut status = sample();
+        (status.nodes[0].budget_bytes, status.nodes[0].is_memory_full) = (Some(2048), true);
+        let text = render(&status, Style::PLAIN, 80);
+        assert!(text.contains("memory\n  n1 is full: it holds 2.3 KiB of a budget of 2.0 KiB\n"), "{text}");
     }
 
     #[test]

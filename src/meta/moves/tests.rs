@@ -2,8 +2,8 @@ use super::*;
 use crate::meta::form::tests::sample_map;
 use crate::meta::{drain, replace};
 use ringfort_ring::{NodeSpec, Placement, place};
-use ringfort_wire::GroupId;
 use ringfort_wire::map::{MapSeat, Moving};
+use ringfort_wire::{GroupId, budget};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Splitmix64.
@@ -423,4 +423,22 @@ fn a_group_that_shrinks_to_two_of_which_one_is_lost_takes_another_one_in() {
     }
     settle(&mut map, &mut Random(4));
     assert_eq!((placed(&map), map.nodes.len()), (wanted(&change), 2));
+}
+
+#[test]
+fn a_node_keeps_its_whole_memory_budget_while_its_replicas_come_or_go() {
+    let mut map = sample_map();
+    let budgets = |map: &ClusterMap| {
+        [3, 4].map(|n| budget::of_node(map, &NodeId(format!("n{n}"))) / budget::share_bytes(map))
+    };
+    assert_eq!(budgets(&map), [64, 0]);
+    let change = plan(&map, members(&[1, 2, 4]), 3);
+    apply(&mut map, &change, 1).unwrap();
+    join(&mut map, &NodeId("n4".into()));
+    while map.change.is_some() {
+        assert_eq!(budgets(&map), [64, 64]);
+        let next = unsettled(&map)[0];
+        finish(&mut map, next);
+    }
+    assert_eq!(budgets(&map), [0, 64]);
 }

@@ -5,13 +5,15 @@ use super::{FORMER_NODES_MAX, ObservedCluster, ObservedGroup, Refusal, Wanted};
 use crate::config::Place;
 use crate::meta::partitions_named;
 use ringfort_ring::{NodeId, Placement, Seats};
-use ringfort_wire::ClusterMap;
+use ringfort_wire::{ClusterMap, budget};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// With fewer partitions per node than this, nodes get noticeably uneven shares.
 const PARTITIONS_PER_NODE: usize = 8;
 /// With fewer partitions per worker than this, some workers have much more to do than others.
 const PARTITIONS_PER_WORKER: usize = 4;
+/// A full cache exceeds a new budget by up to the budget divided by this, because no two partitions are equal.
+const BUDGET_NOISE_RATIO: u64 = 32;
 
 /// Refuses changes to the cluster's name, partition count and durability, and checks the ids of removed nodes.
 pub(super) fn identity(map: &ClusterMap, wanted: &Wanted) -> Vec<Refusal> {
@@ -181,6 +183,7 @@ pub(super) fn warnings(
     }
     warnings.extend(zones(wanted, next));
     warnings.extend(memory(map, wanted, observed, nodes));
+    warnings.extend(nodes.iter().filter_map(|node| over_budget(map, node)));
     let waiting = |node: &&NodePlan| {
         node.receives > 0 && observed.nodes.get(&node.id).is_some_and(|observed| !observed.is_up)
     };
@@ -270,6 +273,20 @@ fn memory(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster, nodes: 
         ))
     };
     machines.into_values().filter_map(warning).collect()
+}
+
+/// Warns if a change leaves a node with much more than its memory budget, as a large partition can.
+fn over_budget(map: &ClusterMap, node: &NodePlan) -> Option<String> {
+    let (bytes, budget) = (node.after.bytes, budget::of_replicas(map, node.after.replicas));
+    let mib = |bytes: u64| bytes.div_ceil(1 << 20);
+    (budget != 0 && budget + budget / BUDGET_NOISE_RATIO < bytes && node.after != node.before).then(|| {
+        format!(
+            "{} would hold {} MiB with a budget of {} MiB, and its partitions would evict keys or refuse writes: raise maxmemory first",
+            node.id,
+            mib(bytes),
+            mib(budget)
+        )
+    })
 }
 
 /// Formats a count with its noun: `1 replica`, `2 replicas`.

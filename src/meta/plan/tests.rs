@@ -375,6 +375,22 @@ fn warnings_name_what_is_too_small_or_missing() {
 }
 
 #[test]
+fn a_large_partition_that_exceeds_a_smaller_budget_is_warned_of() {
+    let map = sample_map();
+    let mut wanted = Wanted::of_map(&map);
+    add(&mut wanted, 4, "");
+    let mut observed = observe(&map, 1, 1);
+    let over = |observed: &ObservedCluster| {
+        let warnings = plan(&map, &wanted, observed).unwrap().warnings;
+        warnings.iter().filter(|warning| warning.contains("MiB with a budget of 768 MiB")).count()
+    };
+    observed.partitions[0].bytes = 700 << 20;
+    assert_eq!(over(&observed), 0);
+    observed.partitions[0].bytes = 900 << 20;
+    assert_eq!(over(&observed), 3, "once for each node that holds the partition");
+}
+
+#[test]
 fn time_is_that_of_the_node_with_most_to_do() {
     let map = sample_map();
     let mut wanted = Wanted::of_map(&map);

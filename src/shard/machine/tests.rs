@@ -1,4 +1,6 @@
+use super::out_of_memory::may_need_memory;
 use super::*;
+use ringfort_store::MemoryLimit;
 use ringfort_store::Policy;
 use ringfort_wire::entry::EntryBuilder;
 

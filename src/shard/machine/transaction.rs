@@ -68,7 +68,7 @@ impl PartitionMachine {
         }
     }
 
-    /// Whether eviction is so far behind that scripts and [padding](super::PADDING) commands find memory full.
+    /// Whether eviction is so far behind that scripts and [padding](super::out_of_memory::PADDING) commands find memory full.
     pub(super) fn is_overdrawn(&self) -> bool {
         self.store.is_overfull()
             && OVERDRAFT_BYTES < self.store.logical_bytes() - self.store.limit().quota_bytes
@@ -143,6 +143,9 @@ impl PartitionMachine {
 
     /// The number of commands, or the reason why one of them may not be executed.
     fn count_allowed(&self, commands: &[u8], is_logged: bool) -> Result<usize, &'static str> {
+        if is_logged && self.is_oversized(commands) {
+            return Err(OUT_OF_MEMORY);
+        }
         let (mut commands, mut count) = (Commands(commands), 0);
         for bytes in &mut commands {
             let body = CommandBody::decode(bytes).map_err(|_| MALFORMED)?;
@@ -212,7 +215,7 @@ fn apply_one(
     }
     match parse(command) {
         None => reply.error(MALFORMED),
-        Some((body, command, _)) if is_overdrawn && super::may_need_memory(command, &body) => {
+        Some((body, command, _)) if is_overdrawn && super::out_of_memory::may_need_memory(command, &body) => {
             reply.error(OUT_OF_MEMORY)
         }
         Some((_, Command::Object, args)) if args.first().is_some_and(|what| is_usage(what)) => {

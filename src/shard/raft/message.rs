@@ -17,7 +17,7 @@ pub struct Message(pub(super) eraftpb::Message);
 /// | offset | size | field |
 /// | --- | --- | --- |
 /// | 0 | 1 | message type |
-/// | 1 | 8 x 9 | to, from, term, log term, index, commit, commit term, reject hint, request snapshot |
+/// | 1 | 8 x 9 | to, from, term, log term, index, commit, commit term, reject hint, request snapshot; appends, heartbeats and their responses have a memory figure in place of the commit term |
 /// | 73 | 1 | bit 0: reject (of the answer to a heartbeat: the sender's disk lacks room), bit 1: a snapshot's metadata follows the context |
 /// | 74 | 4 + n | context |
 /// | .. | 16 + 4 + n | snapshot: index, term, its [`Membership`] |
@@ -94,6 +94,18 @@ impl Message {
     /// Takes the sender's disk health out of a heartbeat response; `None` for other messages.
     pub(super) fn take_disk_healthy(&mut self) -> Option<bool> {
         self.is_heartbeat_response().then(|| !std::mem::take(&mut self.0.reject))
+    }
+
+    /// The sender, whether the message is a response, and its [memory figure](super::Raft::set_memory_figures). `None`
+    /// for the kinds of messages that have none.
+    #[inline]
+    pub(in crate::shard) fn memory_figure(&self) -> Option<(u64, bool, u64)> {
+        let is_response = match self.0.get_msg_type() {
+            MessageType::MsgAppend | MessageType::MsgHeartbeat => false,
+            MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse => true,
+            _ => return None,
+        };
+        Some((self.0.from, is_response, self.0.commit_term))
     }
 
     /// What the message promises about its sender's disk, if anything. A leader's own messages rely on the votes that
@@ -216,10 +228,18 @@ pub(super) fn is_heartbeat(message: &eraftpb::Message) -> bool {
     matches!(message.get_msg_type(), MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse)
 }
 
-/// Stores the sender's disk health in a heartbeat response, in a field that is otherwise unused there.
-pub(super) fn set_disk_healthy(message: &mut eraftpb::Message, is_fit: bool) {
-    if message.get_msg_type() == MessageType::MsgHeartbeatResponse {
-        message.reject = !is_fit;
+/// Stores the sender's disk health and memory figures in fields that the engine does not use in these messages.
+#[inline]
+pub(super) fn set_reports(
+    message: &mut eraftpb::Message,
+    is_fit: bool,
+    (as_leader, as_follower): (u64, u64),
+) {
+    match message.get_msg_type() {
+        MessageType::MsgAppend | MessageType::MsgHeartbeat => message.commit_term = as_leader,
+        MessageType::MsgAppendResponse => message.commit_term = as_follower,
+        MessageType::MsgHeartbeatResponse => (message.reject, message.commit_term) = (!is_fit, as_follower),
+        _ => {}
     }
 }
 

@@ -236,7 +236,7 @@ impl Raft {
     /// Takes the messages of the round that was just taken.
     pub(crate) fn take_messages(&mut self) -> impl Iterator<Item = Message> {
         for message in &mut self.engine.msgs {
-            message::set_disk_healthy(message, !self.is_disk_degraded);
+            message::set_reports(message, !self.is_disk_degraded, self.memory_figures);
         }
         self.engine.msgs.drain(..).map(Message)
     }

@@ -1,5 +1,7 @@
 //! Eviction under a memory limit.
 
+mod budget;
+
 use super::*;
 
 #[test]

@@ -117,7 +117,10 @@ impl<D: Disk> WorkerCore<D> {
             let waits_for_long_read =
                 || !self.long.groups.is_empty() && group.long_read_waits_since().is_some();
             group.raft().is_leader()
-                && (group.has_long_work() || group.has_writes_behind_expiry() || waits_for_long_read())
+                && (group.has_long_work()
+                    || group.has_writes_behind_expiry()
+                    || group.has_writes_waiting_for_memory()
+                    || waits_for_long_read())
         };
         for group in self.groups.iter().filter(is_working) {
             if let Some(partition) = group.id().partition() {

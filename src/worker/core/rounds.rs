@@ -30,6 +30,10 @@ impl<D: Disk> WorkerCore<D> {
         now: Now,
     ) -> anyhow::Result<()> {
         for _ in 0..ROUNDS_MAX {
+            if let Some(id) = self.budget.take_retry() {
+                self.groups.get_mut(id.0).into_iter().for_each(Group::retry_held_writes);
+                self.schedule(id.0);
+            }
             if self.run_queue.is_empty() {
                 break;
             }

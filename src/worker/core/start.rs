@@ -12,6 +12,7 @@ use super::{LogReader, WorkerCore, WorkerOptions, read_age_us_max, snapshots::Re
 use crate::log::{Disk, HardState, Identity, Log, Recovered, SnapshotFiles, SnapshotPoint, Standing};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::membership::Membership;
+use crate::shard::memory::budget::{Budget, Settings};
 use crate::shard::raft::Start;
 use crate::shard::reads::ExecutedReads;
 use crate::shard::{Group, GroupStart, Machine, Seats};
@@ -46,7 +47,10 @@ impl<D: Disk> WorkerCore<D> {
         let mut ports = PortTable::new(options.worker, options.limits, Arc::clone(&shared.leaders));
         // If the shared map is newer than `map`, the first turn adopts it.
         ports.map = shared.map().filter(|shared| shared.epoch == map.epoch);
+        let budget = Budget::new(Arc::clone(&shared.memory));
+        budget.set_settings(Settings::of(map, &options.node, shared.workers));
         let mut core = Self {
+            budget,
             view: View::new(Arc::clone(&shared)),
             clients: shared.clients.worker(usize::from(options.worker)),
             paused_clients: Vec::new(),
@@ -292,6 +296,7 @@ impl<D: Disk> WorkerCore<D> {
         if group.awaits_first_leader() || is_first {
             group.campaign();
         }
+        group.join_budget(&self.budget);
         self.groups.insert(group);
         self.schedule(id.0);
         Ok(())

@@ -193,7 +193,8 @@ impl Estimator<'_> {
                 self.replacing_growth_max(target, bytes)
             }
             (Command::Sort, _) => {
-                let Ok(query @ SortQuery { target: Some(target), .. }) = SortQuery::parse(command, args)
+                let Ok(query @ SortQuery { target: Some(target), .. }) =
+                    SortQuery::parse_in(self.database, command, args)
                 else {
                     return 0;
                 };

@@ -2,6 +2,8 @@
 
 use core::cell::Cell;
 
+use ringfort_resp::level;
+
 use crate::Thresholds;
 
 /// Highest value of `maxmemory-samples` that has an effect.
@@ -77,6 +79,11 @@ impl Policy {
         matches!(self, Self::VolatileLru | Self::VolatileLfu | Self::VolatileRandom | Self::VolatileTtl)
     }
 
+    /// Whether the policy goes by the use of keys, as LRU and LFU do.
+    pub(crate) fn goes_by_use(self) -> bool {
+        matches!(self, Self::AllKeysLru | Self::AllKeysLfu | Self::VolatileLru | Self::VolatileLfu)
+    }
+
     /// Whether the policy goes by the frequency of use instead of the last use.
     pub fn is_lfu(self) -> bool {
         matches!(self, Self::AllKeysLfu | Self::VolatileLfu)
@@ -116,6 +123,10 @@ impl Default for MemoryLimit {
 }
 
 impl MemoryLimit {
+    /// The quota of a partition whose node has no room for it at all. From
+    /// [`level::BOUNDS`] on, even an empty partition exceeds it.
+    pub const NO_ROOM: u64 = 1;
+
     /// Whether a new record with this expiry enters the small queue, which only LRU and LFU policies with a quota use.
     pub(crate) fn uses_small_queue(&self, expires_at_ms: Option<u64>) -> bool {
         self.quota_bytes != 0
@@ -132,7 +143,7 @@ impl MemoryLimit {
     /// (4).
     ///
     /// The thresholds follow (4 bytes each) unless all have their defaults, as they always do below
-    /// [`level::COLLECTIONS`](ringfort_resp::level::COLLECTIONS). The last two, for sorted sets, are written only if
+    /// [`level::COLLECTIONS`]. The last two, for sorted sets, are written only if
     /// they differ from their defaults.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = self.quota_bytes.to_le_bytes().to_vec();
@@ -291,11 +302,17 @@ fn lfu(now_ms: u64, count: u32) -> u32 {
 }
 
 impl crate::Store {
+    /// The logical bytes of one database.
+    pub fn logical_bytes_in(&self, database: u8) -> u64 {
+        self.databases().totals(database).logical_bytes
+    }
+
     /// Whether commands that may need memory must be refused: the quota is exceeded and no key can be evicted.
     pub fn is_full(&self) -> bool {
         let MemoryLimit { quota_bytes, policy, .. } = self.usage.limit;
-        let is_fully_expired = quota_bytes != 0 && quota_bytes < self.logical_bytes();
-        is_fully_expired && (!policy.evicts() || (policy.is_volatile() && self.expires_len() == 0))
+        let has_no_room = || quota_bytes == MemoryLimit::NO_ROOM && level::BOUNDS <= self.level;
+        let is_over = quota_bytes != 0 && (quota_bytes < self.logical_bytes() || has_no_room());
+        is_over && (!policy.evicts() || (policy.is_volatile() && self.expires_len() == 0))
     }
 
     /// Whether the store holds more than twice its quota. Commands that store a copy of existing data must then be

@@ -1,4 +1,4 @@
-//! Ten times more data than `maxmemory` allows, under each policy, on real processes.
+//! More data than `maxmemory` allows, on real processes.
 
 use crate::support::client::{Client, encode};
 use crate::support::cluster::{Cluster, Options};
@@ -15,6 +15,7 @@ const KEY_BYTES: u64 = 32 + 8 + 8 + VALUE.len() as u64;
 const KEYS: u64 = 10 * MAXMEMORY / KEY_BYTES;
 /// Commands sent before the first reply is read.
 const PIPELINE: u64 = 256;
+const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
 const SETTLE: Duration = Duration::from_secs(30);
 
 /// Writes all keys; returns how many writes were refused.
@@ -33,7 +34,7 @@ fn fill(client: &mut Client, is_expiring: bool) -> u64 {
             let reply = client.try_reply().expect("a reply");
             match reply.as_slice() {
                 b"+OK\r\n" => {}
-                b"-OOM command not allowed when used memory > 'maxmemory'.\r\n" => refused += 1,
+                other if other.starts_with(OOM.as_bytes()) => refused += 1,
                 other => panic!("{}", String::from_utf8_lossy(other)),
             }
         }
@@ -106,4 +107,36 @@ fn ten_times_more_data_than_allowed() {
     });
     assert_eq!(client.call("FLUSHALL"), "+OK\r\n");
     assert_eq!(client.call("APPEND {00000001}x vvvv"), ":4\r\n");
+}
+
+#[test]
+fn one_database_fills_the_nodes_and_every_report_names_them() {
+    const BUDGET: u64 = 8 << 20;
+    let cluster = Cluster::start(Options { maxmemory: BUDGET, ..Options::default() });
+    let mut client = cluster.client();
+    assert_eq!(client.call("SELECT 16"), "+OK\r\n");
+    let value = "v".repeat(100 << 10);
+    let mut replies = (0..).map(|n| client.call(&format!("SET job:{n} {value}"))).enumerate();
+    let (taken, refusal) = replies.find(|(_, reply)| reply != "+OK\r\n").expect("there is a limit");
+    assert_eq!(taken as u64, BUDGET.div_ceil(value.len() as u64));
+    assert!(refusal.starts_with(&format!("{OOM} Node n")), "{refusal}");
+
+    eventually("INFO of the proxy", SETTLE, || {
+        let info = client.call("INFO memory keyspace");
+        let wanted = [
+            "ringfort_full_nodes:n1,n2,n3\r",
+            &format!(",budget={BUDGET}\r"),
+            &format!("db16:keys={taken},"),
+        ];
+        if wanted.iter().all(|part| info.contains(part)) { Ok(()) } else { Err(info) }
+    });
+    eventually("the status", SETTLE, || {
+        let status = cluster.status();
+        let is_full = |n: usize| {
+            status["nodes"][n]["is_memory_full"] == true && status["nodes"][n]["budget_bytes"] == BUDGET
+        };
+        let database = &status["databases"][0];
+        let is_shown = (0..3).all(is_full) && database["database"] == 16 && database["keys"] == taken;
+        if is_shown { Ok(()) } else { Err(status.to_string()) }
+    });
 }

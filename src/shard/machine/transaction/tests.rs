@@ -172,7 +172,7 @@ fn a_watch_fails_when_its_versions_or_its_log_are_gone() {
 #[test]
 fn memory_is_checked_once_for_all_commands() {
     let mut p = Partition::new(usize::MAX);
-    p.log(OpKind::Limit, &MemoryLimit { quota_bytes: 1, ..MemoryLimit::default() }.encode());
+    p.log(OpKind::Limit, &MemoryLimit { quota_bytes: 2, ..MemoryLimit::default() }.encode());
     assert_eq!(p.write(&exec(b"", &["INCR a", "INCR b"])), "*2\r\n:1\r\n:1\r\n");
     let refused = p.write(&exec(b"", &["DEL a", "INCR b"]));
     assert!(refused.starts_with("-EXECABORT Transaction discarded because of: OOM"), "{refused}");
@@ -220,7 +220,7 @@ fn a_lowered_limit_tears_no_transaction() {
     for n in 0..=OVERDRAFT_BYTES >> 24 {
         p.write(&command(&format!("COPY large {n}")));
     }
-    let limit = MemoryLimit { quota_bytes: 1, policy: Policy::AllKeysLru, ..MemoryLimit::default() };
+    let limit = MemoryLimit { quota_bytes: 2, policy: Policy::AllKeysLru, ..MemoryLimit::default() };
     p.log(OpKind::Limit, &limit.encode());
     assert_eq!(p.write(&exec(b"", &["DEL 0", "SET k v"])), "*2\r\n:1\r\n+OK\r\n");
 }

@@ -1,0 +1,206 @@
+//! The books of a node's memory budget: what all its replicas hold, and what one worker's leaders have in flight.
+//!
+//! The leaders on other nodes learn of a write only when its entry reaches them, so several could use the same room.
+//! Each worker therefore has a *window*, which bounds the growth of its uncommitted entries. The windows of all workers
+//! together are half the room, plus a 32nd of the budget. Entries that add very little need no place in the window, so
+//! a partition whose entries do not commit cannot stop the small writes of the others.
+
+use super::share;
+use ringfort_ring::NodeId;
+use ringfort_store::MemoryLimit;
+use ringfort_wire::{ClusterMap, GroupId, budget};
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// Eviction keeps the budget divided by this free, and all windows together exceed the room by as much.
+const HEADROOM_RATIO: u64 = 32;
+
+/// The sums over all replicas of one node, which its workers share.
+#[derive(Debug, Default)]
+pub(crate) struct NodeMemory {
+    /// Logical bytes that the replicas hold once their logs are applied.
+    bytes: AtomicU64,
+    /// The part of `bytes` that belongs to replicas which have not heard from a leader lately.
+    stale_bytes: AtomicU64,
+    /// Keys that the replicas have evicted, as leaders or as followers.
+    evicted_keys: AtomicU64,
+}
+
+/// What the cluster map says about a node's memory.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Settings {
+    /// The eviction settings, with a partition's equal share as the quota.
+    pub(crate) limit: MemoryLimit,
+    /// The node's budget; 0 if there is no limit.
+    pub(crate) bytes: u64,
+    /// The smallest budget of any node.
+    pub(crate) smallest_bytes: u64,
+    /// The number of windows in the cluster, if all nodes had as many workers as this one.
+    pub(crate) windows: u64,
+}
+
+impl Settings {
+    /// Reads the settings of `node`, which has `workers` workers.
+    pub(crate) fn of(map: &ClusterMap, node: &NodeId, workers: u16) -> Self {
+        let budgets = map.nodes.iter().map(|node| budget::of_node(map, &node.id));
+        Self {
+            limit: share(map),
+            bytes: budget::of_node(map, node),
+            smallest_bytes: budgets.filter(|bytes| *bytes != 0).min().unwrap_or(0),
+            windows: map.nodes.len() as u64 * u64::from(workers),
+        }
+    }
+
+    /// The bytes that eviction keeps free.
+    pub(super) fn headroom(&self) -> u64 {
+        self.bytes / HEADROOM_RATIO
+    }
+
+    /// The size of a worker's window, given the room that one of its partitions has.
+    pub(super) fn window(&self, room: i64) -> u64 {
+        // Nodes report their room only below half of their budget, so no more than that is certain to be free.
+        let room = room.max(0).cast_unsigned().min(self.smallest_bytes / 2);
+        (room / 2 + self.smallest_bytes / HEADROOM_RATIO) / self.windows.max(1)
+    }
+
+    /// The growth that each partition may have in flight outside of the window. All of it together is the headroom.
+    pub(super) fn unwindowed(&self) -> u64 {
+        self.limit.quota_bytes.min(self.bytes) / HEADROOM_RATIO
+    }
+}
+
+/// One worker's view of its node's budget, shared by the worker's groups.
+#[derive(Debug, Default)]
+pub(crate) struct Budget {
+    node: Arc<NodeMemory>,
+    settings: Cell<Settings>,
+    /// The growth of the uncommitted entries that have a place in the window.
+    uncommitted_bytes: Cell<u64>,
+    /// The groups that wait for a place in the window, in the order in which they get one.
+    waiting: RefCell<VecDeque<GroupId>>,
+    /// Whether the first waiting group should try again.
+    is_retry_due: Cell<bool>,
+}
+
+impl Budget {
+    /// Creates a worker's view, without a limit.
+    pub(crate) fn new(node: Arc<NodeMemory>) -> Rc<Self> {
+        Rc::new(Self { node, ..Self::default() })
+    }
+
+    pub(crate) fn set_settings(&self, settings: Settings) {
+        self.settings.set(settings);
+    }
+
+    /// The group whose turn in the window may have come since the last call.
+    #[inline]
+    pub(crate) fn take_retry(&self) -> Option<GroupId> {
+        self.is_retry_due.take().then(|| self.waiting.borrow().front().copied())?
+    }
+}
+
+/// One replica's part of the sums. Dropping it takes that part out again.
+#[derive(Debug)]
+pub(super) struct Account {
+    budget: Rc<Budget>,
+    group: GroupId,
+    bytes: u64,
+    stale_bytes: u64,
+    evicted_keys: u64,
+    uncommitted_bytes: u64,
+    is_waiting: bool,
+}
+
+impl Account {
+    pub(super) fn new(budget: Rc<Budget>, group: GroupId) -> Self {
+        Self {
+            budget,
+            group,
+            bytes: 0,
+            stale_bytes: 0,
+            evicted_keys: 0,
+            uncommitted_bytes: 0,
+            is_waiting: false,
+        }
+    }
+
+    pub(super) fn settings(&self) -> Settings {
+        self.budget.settings.get()
+    }
+
+    /// The bytes for which this replica is counted.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Counts this replica with `bytes`, which may be outdated if `is_stale` is set.
+    pub(super) fn set_bytes(&mut self, bytes: u64, is_stale: bool) {
+        replace_part(&self.budget.node.bytes, &mut self.bytes, bytes);
+        replace_part(&self.budget.node.stale_bytes, &mut self.stale_bytes, if is_stale { bytes } else { 0 });
+    }
+
+    /// Publishes how many keys this replica has evicted, and returns a number that changes whenever a replica on the
+    /// node evicts.
+    pub(super) fn exchange_evicted_keys(&mut self, evicted_keys: u64) -> u64 {
+        replace_part(&self.budget.node.evicted_keys, &mut self.evicted_keys, evicted_keys);
+        self.budget.node.evicted_keys.load(Relaxed)
+    }
+
+    /// The most that this partition may hold on this node: the budget less the other replicas. It may be negative.
+    pub(super) fn quota(&self) -> i64 {
+        let others = self.budget.node.bytes.load(Relaxed).saturating_sub(self.bytes);
+        self.settings().bytes.cast_signed() - others.cast_signed()
+    }
+
+    /// Like [`Account::quota`], but without the stale replicas. A node that returns has old sizes beside new ones, and
+    /// their sum must not make the leaders evict.
+    pub(super) fn reported_quota(&self) -> i64 {
+        self.quota()
+            + self.budget.node.stale_bytes.load(Relaxed).saturating_sub(self.stale_bytes).cast_signed()
+    }
+
+    /// Sets the growth of this group's uncommitted entries that have a place in the window.
+    pub(super) fn set_uncommitted(&mut self, bytes: u64) {
+        let Budget { uncommitted_bytes, is_retry_due, .. } = &*self.budget;
+        is_retry_due.set(is_retry_due.get() || bytes < self.uncommitted_bytes);
+        uncommitted_bytes.set(uncommitted_bytes.get() - self.uncommitted_bytes + bytes);
+        self.uncommitted_bytes = bytes;
+    }
+
+    /// Queues this group for the window, and returns whether it is first and `bytes` fit. An empty window takes an entry
+    /// of any size. The group keeps its place until [`Account::stop_waiting`].
+    pub(super) fn wait_for_window(&mut self, bytes: u64, window: u64) -> bool {
+        let mut waiting = self.budget.waiting.borrow_mut();
+        if !std::mem::replace(&mut self.is_waiting, true) {
+            waiting.push_back(self.group);
+        }
+        let used = self.budget.uncommitted_bytes.get();
+        waiting.front() == Some(&self.group) && (used == 0 || used + bytes <= window)
+    }
+
+    /// Gives up this group's place in the queue for the window, if it has one.
+    pub(super) fn stop_waiting(&mut self) {
+        if std::mem::take(&mut self.is_waiting) {
+            self.budget.waiting.borrow_mut().retain(|group| *group != self.group);
+            self.budget.is_retry_due.set(true);
+        }
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        self.set_bytes(0, false);
+        self.set_uncommitted(0);
+        self.stop_waiting();
+    }
+}
+
+/// Replaces `part` of `sum` by `new`. The sum is left alone if nothing changes, because all workers read its cache line.
+fn replace_part(sum: &AtomicU64, part: &mut u64, new: u64) {
+    if *part != new {
+        sum.fetch_add(new.wrapping_sub(std::mem::replace(part, new)), Relaxed);
+    }
+}

@@ -1,0 +1,162 @@
+//! Evicts under a node's budget, as one cache would.
+//!
+//! When a node lacks the fraction f of its bytes for its headroom, every partition on it examines the fraction f of its
+//! keys, and evicts the unused ones. The clock hands of all partitions then turn together, like the hand of one cache.
+//! So a partition that is written grows at the expense of the others, and a large key that is in use stays.
+
+use super::budget::Settings;
+use super::{Change, push_evictions};
+use crate::shard::raft::TICK_MS;
+use crate::shard::writes::Batch;
+use crate::shard::{Group, Machine, Origin};
+use ringfort_store::Policy;
+use ringfort_wire::entry::EntryBuilder;
+
+/// The fixed-point unit in which parts of a key are carried from one move of the hand to the next.
+const ONE_KEY: u64 = 1 << 20;
+/// A hand moves over at most its keys divided by this in one tick, because the other partitions' evictions show late.
+const MOVE_RATIO_MIN: u64 = 8;
+/// Ticks between two moves of a hand while most of the headroom is still free (100 ms).
+const SLOW_TICKS: u64 = 100 / TICK_MS;
+/// Most keys that are examined for one entry, and that any partition may examine in a tick.
+const ENTRY_KEYS_MAX: usize = 512;
+/// Most keys that the partitions of a node examine in a tick beyond that, divided by their sizes.
+const TICK_KEYS_MAX: u128 = 8192;
+/// Ticks without room or progress after which keys in use are evicted too (300 ms).
+const FORCE_TICKS: u64 = 300 / TICK_MS;
+/// Ticks without room or progress after which writes stop waiting for eviction (700 ms). By then a forced hand has
+/// passed every key.
+const EVICTION_WAIT_TICKS: u64 = 700 / TICK_MS;
+/// The same under `noeviction` (200 ms), which is enough for two rounds of heartbeats and of expiry.
+const REPORT_WAIT_TICKS: u64 = 200 / TICK_MS;
+
+/// How far a leader's clock hand is to move.
+#[derive(Debug, Default)]
+pub(in crate::shard) struct Hand {
+    /// Keys that are still to be examined in this tick.
+    due_keys: usize,
+    /// The part of a key that earlier moves have left over, in units of `1 / ONE_KEY`.
+    carry: u64,
+    /// Ticks since the last move.
+    idle_ticks: u64,
+    /// Log index of the last entry of evictions.
+    entry_index: u64,
+}
+
+impl Hand {
+    /// Creates a hand at a random phase. Otherwise all partitions with one key would examine it in the same tick.
+    pub(super) fn new(seed: u64) -> Self {
+        Self { carry: seed % ONE_KEY, ..Self::default() }
+    }
+
+    /// Drops the move that was planned.
+    pub(super) fn stop(&mut self) {
+        (self.due_keys, self.entry_index) = (0, 0);
+    }
+}
+
+/// How long a partition has been without room while nothing was freed.
+#[derive(Debug, Default)]
+pub(super) struct Shortage {
+    /// Ticks without room since the last progress. A little room in between does not reset them, or the consumers of a
+    /// full queue would wait behind its producers again and again.
+    ticks: u64,
+    /// The least room since the last progress, and at most 0.
+    least_room: i64,
+    /// The node's count of evictions at the last tick.
+    evicted_keys: u64,
+    /// Whether keys in use are evicted too.
+    is_forced: bool,
+}
+
+impl Shortage {
+    /// Whether writes should stop waiting for room.
+    pub(super) fn has_lasted(&self, policy: Policy) -> bool {
+        self.ticks >= if policy.evicts() { EVICTION_WAIT_TICKS } else { REPORT_WAIT_TICKS }
+    }
+
+    fn tick(&mut self, ticks: u64, settings: &Settings, room: i64, evicted_keys: u64) {
+        let has_evicted = std::mem::replace(&mut self.evicted_keys, evicted_keys) != evicted_keys;
+        if has_evicted || self.least_room + (settings.headroom() / 2).cast_signed() < room {
+            (self.ticks, self.least_room) = (0, room.min(0));
+        } else if room < 0 {
+            (self.ticks, self.least_room) = (self.ticks + ticks, self.least_room.min(room));
+        }
+        self.is_forced = room < 0 && (self.is_forced || FORCE_TICKS <= self.ticks);
+    }
+}
+
+impl Group {
+    /// Publishes this replica's size. On a leader, also lets held writes try again and decides how far to move the hand.
+    pub(in crate::shard) fn tick_memory(&mut self, ticks: u64) {
+        self.age_reports(ticks);
+        self.correct_account();
+        let (settings, evicted_keys) = (self.budget(), self.machine.evicted_keys());
+        let Some(account) = &mut self.memory.account else { return };
+        let (evicted_keys, bytes) = (account.exchange_evicted_keys(evicted_keys), account.bytes());
+        if self.queue.is_empty() || settings.is_none() {
+            self.stop_holding();
+        }
+        self.retry_held_writes();
+        let room = self.least_quota().bytes - bytes.cast_signed();
+        self.check_credit(settings.as_ref(), room);
+        let Some(settings) = settings.filter(|_| self.raft.is_leader()) else { return };
+        self.memory.shortage.tick(ticks, &settings, room, evicted_keys);
+        self.memory.hand.idle_ticks += ticks;
+        let lack = settings.headroom().cast_signed() - room;
+        if 0 < lack {
+            // Deleting expired keys comes before evicting or refusing, also for the writes of other partitions.
+            self.request_expiry_search();
+            self.plan_move(&settings, lack.cast_unsigned(), bytes);
+        }
+    }
+
+    fn plan_move(&mut self, settings: &Settings, lack: u64, bytes: u64) {
+        let keys = self.store().map_or(0, |store| store.evictable_len()) as u128;
+        let hand = &mut self.memory.hand;
+        // Until the last evictions are committed, the other leaders' may not have arrived either.
+        let is_early = hand.idle_ticks < SLOW_TICKS && lack <= settings.headroom() / 2;
+        if is_early || !settings.limit.policy.evicts() || self.raft.applied_index() < hand.entry_index {
+            return;
+        }
+        let node_bytes = u128::from(settings.bytes + lack.saturating_sub(settings.headroom()));
+        let lack = u128::from(lack).min(node_bytes.div_ceil(MOVE_RATIO_MIN.into()));
+        let parts = u128::from(hand.carry) + keys * u128::from(ONE_KEY) * lack / node_bytes;
+        let most = ENTRY_KEYS_MAX as u128 + TICK_KEYS_MAX * u128::from(bytes).min(node_bytes) / node_bytes;
+        hand.due_keys = (parts / u128::from(ONE_KEY)).min(most) as usize;
+        (hand.carry, hand.idle_ticks) = ((parts % u128::from(ONE_KEY)) as u64, 0);
+    }
+
+    /// Whether the hand is to move, and its last evictions are applied.
+    #[inline]
+    pub(in crate::shard) fn has_keys_to_examine(&self) -> bool {
+        let hand = &self.memory.hand;
+        hand.due_keys != 0 && hand.entry_index <= self.raft.applied_index() && !self.is_busy()
+    }
+
+    /// Moves the hand, and returns an entry that evicts the unused keys; `None` if there were none.
+    #[cold]
+    pub(in crate::shard) fn take_evictions(&mut self) -> Option<(Batch, Change)> {
+        let room = self.least_quota().bytes - self.projected_bytes().cast_signed();
+        let is_lacking =
+            |settings: Settings| settings.limit.policy.evicts() && room < settings.headroom().cast_signed();
+        let may_evict = self.budget().is_some_and(is_lacking) && !self.is_expiry_behind();
+        let (memory, Machine::Partition(machine)) = (&mut self.memory, &self.machine) else { return None };
+        let keys = if may_evict { memory.hand.due_keys.min(ENTRY_KEYS_MAX) } else { 0 };
+        memory.hand.due_keys = if may_evict { memory.hand.due_keys - keys } else { 0 };
+        let victims = match memory.shortage.is_forced {
+            true => machine.store().victims(&mut memory.evictor, u64::MAX, keys),
+            false => machine.store().unused_keys(&mut memory.evictor, keys),
+        };
+        if victims.is_empty() {
+            return None;
+        }
+        let (mut builder, mut change) = (EntryBuilder::default(), Change::default());
+        push_evictions(&victims, &mut memory.evictor, &mut builder, &mut change);
+        change.add_no_writes();
+        change.is_measured = true;
+        memory.hand.entry_index = self.raft.last_index() + 1;
+        let origins = vec![Origin::None; builder.len()];
+        Some((Batch { number: self.next_batch_number(), builder, origins }, change))
+    }
+}

@@ -1,0 +1,306 @@
+//! Several partitions that share the memory budgets of their nodes.
+
+use super::*;
+use crate::shard::invariants::within_budget;
+use crate::shard::memory::budget::{Budget, Settings};
+use ringfort_store::VALUE_BYTES_MAX;
+use ringfort_wire::transaction::put_command;
+
+const PARTITIONS: usize = 12;
+const BUDGET: u64 = 240_000;
+const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
+
+/// Three nodes with one worker each. Replica 1 leads every partition, and is on node `partition % 3`.
+struct Nodes {
+    partitions: Vec<Trio>,
+    budgets: [Rc<Budget>; 3],
+    /// The most bytes that the leaders have held together.
+    peak_bytes: u64,
+}
+
+impl Nodes {
+    fn new(policy: Policy) -> Self {
+        let budgets = [(); 3].map(|()| Budget::new(Default::default()));
+        let mut partitions: Vec<Trio> = (0..PARTITIONS).map(|_| Trio::new()).collect();
+        for (p, trio) in partitions.iter_mut().enumerate() {
+            for (replica, group) in trio.groups.iter_mut().enumerate() {
+                (group.id, group.seats.level) = (GroupId(p as u16 + 1), ringfort_wire::FEATURE_LEVEL);
+                group.memory = Memory::new(1, group.id);
+                group.join_budget(&budgets[(p + replica) % 3]);
+            }
+        }
+        let mut nodes = Self { partitions, budgets, peak_bytes: 0 };
+        nodes.set_budgets(policy, [BUDGET; 3]);
+        nodes
+    }
+
+    fn set_budgets(&mut self, policy: Policy, bytes: [u64; 3]) {
+        let limit =
+            MemoryLimit { quota_bytes: bytes[0] / PARTITIONS as u64, policy, ..MemoryLimit::default() };
+        let smallest_bytes = bytes.into_iter().min().unwrap();
+        for (budget, bytes) in self.budgets.iter().zip(bytes) {
+            budget.set_settings(Settings { limit, bytes, smallest_bytes, windows: 3 });
+        }
+        self.tick(1);
+        self.partitions.iter_mut().for_each(|trio| trio.groups[0].follow_limit(&limit));
+        self.tick(HEARTBEAT_TICKS);
+    }
+
+    fn write(&mut self, partition: usize, command: Command, args: &[&[u8]]) {
+        self.partitions[partition].write(1, 1, args, command);
+    }
+
+    /// Lets every leader propose before any message is delivered, again and again until only a tick can help.
+    fn settle(&mut self) {
+        loop {
+            for trio in &mut self.partitions {
+                trio.groups[0].propose(trio.now, &mut trio.ports[0]);
+            }
+            for trio in &mut self.partitions {
+                trio.holds_writes = true;
+                trio.settle();
+            }
+            self.peak_bytes = self.peak_bytes.max(self.bytes());
+            for id in self.budgets.iter().filter_map(|budget| budget.take_retry()) {
+                self.partitions[usize::from(id.0) - 1].groups[0].retry_held_writes();
+            }
+            if !self.partitions.iter().any(|trio| trio.groups[0].has_proposable()) {
+                return;
+            }
+        }
+    }
+
+    fn tick(&mut self, ticks: usize) {
+        for _ in 0..ticks {
+            self.partitions.iter_mut().for_each(|trio| trio.tick(1));
+            self.settle();
+        }
+    }
+
+    /// Waits until all writes are answered, and takes the answers.
+    fn answers(&mut self) -> Vec<String> {
+        self.settle();
+        for _ in 0..2_000 {
+            if self.partitions.iter().all(|trio| trio.groups[0].queue.is_empty()) {
+                let replies = self.partitions.iter_mut().flat_map(|trio| trio.ports[0].replies.drain(..));
+                return replies.map(|(_, text)| text).collect();
+            }
+            self.tick(1);
+        }
+        panic!("writes still wait after 20 s");
+    }
+
+    /// Writes `count` new keys with values of `value_bytes` to the given partitions in turn, all at once.
+    fn fill(&mut self, partitions: std::ops::Range<usize>, count: usize, value_bytes: usize) -> Vec<String> {
+        let (value, round) = (vec![b'v'; value_bytes], self.partitions[0].groups[0].last_batch);
+        for (n, partition) in partitions.cycle().take(count).enumerate() {
+            self.write(partition, Command::Set, &[format!("{round}-{n}").as_bytes(), &value]);
+        }
+        self.answers()
+    }
+
+    fn bytes_of(&self, partition: usize) -> u64 {
+        bytes(&self.partitions[partition])[0]
+    }
+
+    fn bytes(&self) -> u64 {
+        (0..PARTITIONS).map(|partition| self.bytes_of(partition)).sum()
+    }
+
+    fn evicted_keys(&self) -> u64 {
+        self.partitions.iter().map(|trio| trio.groups[0].evicted_keys()).sum()
+    }
+}
+
+fn refused(answers: &[String]) -> usize {
+    answers.iter().filter(|answer| answer.starts_with(OOM)).count()
+}
+
+#[test]
+fn one_partition_can_use_the_whole_budget() {
+    let mut nodes = Nodes::new(Policy::NoEviction);
+    let answers = nodes.fill(0..1, 300, 1000);
+    assert!((BUDGET..BUDGET + 1100).contains(&nodes.bytes()), "{}", nodes.bytes());
+    assert_eq!(answers.last().unwrap(), &format!("{OOM} Node n1 has used up its budget."));
+    assert!(answers.is_sorted_by_key(|answer| answer != "+OK"), "nothing is refused while there is room");
+
+    assert_eq!(refused(&nodes.fill(1..PARTITIONS, 11, 1)), 11, "even an empty partition has no room");
+    nodes.write(0, Command::FlushAll, &[]);
+    nodes.answers();
+    assert_eq!(refused(&nodes.fill(1..PARTITIONS, 200, 1000)), 0, "the room is free for all at once");
+    assert!(nodes.partitions.iter().all(|trio| trio.groups[0].status().limit.quota_bytes == BUDGET / 12));
+}
+
+#[test]
+fn leaders_that_see_the_same_room_stay_within_the_budget() {
+    for policy in [Policy::NoEviction, Policy::AllKeysLru, Policy::AllKeysRandom] {
+        for value_bytes in [500, 5_000, 50_000] {
+            let mut nodes = Nodes::new(policy);
+            let answers = nodes.fill(0..PARTITIONS, (3 * BUDGET as usize / value_bytes).max(24), value_bytes);
+            let value = value_bytes as u64 + 50;
+            within_budget(nodes.peak_bytes, BUDGET, 3 * value).unwrap_or_else(|v| panic!("{policy:?}: {v}"));
+            assert!(BUDGET * 9 / 10 <= nodes.peak_bytes, "{policy:?} {value_bytes}: {}", nodes.peak_bytes);
+            assert_eq!(refused(&answers) == 0, policy.evicts(), "{policy:?} {value_bytes}");
+        }
+    }
+}
+
+#[test]
+fn short_commands_that_store_much_stay_within_the_budget() {
+    let script: &[u8] = b"return redis.call('setbit', KEYS[1], 400000, 1)";
+    for policy in [Policy::NoEviction, Policy::AllKeysLru] {
+        for is_script in [false, true] {
+            let mut nodes = Nodes::new(policy);
+            for n in 0..26 {
+                let key = n.to_string();
+                match is_script {
+                    true => nodes.write(n % PARTITIONS, Command::Eval, &[script, b"1", key.as_bytes()]),
+                    false => nodes.write(n % PARTITIONS, Command::SetBit, &[key.as_bytes(), b"400000", b"1"]),
+                }
+            }
+            let answers = nodes.answers();
+            within_budget(nodes.peak_bytes, BUDGET, 3 * 50_100).unwrap_or_else(|v| panic!("{policy:?}: {v}"));
+            assert_eq!(refused(&answers) == 0, policy.evicts(), "{policy:?} {answers:?}");
+        }
+    }
+}
+
+#[test]
+fn a_transaction_that_pads_far_beyond_the_room_is_refused_whole() {
+    for policy in [Policy::NoEviction, Policy::AllKeysLru] {
+        let mut nodes = Nodes::new(policy);
+        nodes.fill(0..PARTITIONS, 100, 1000);
+        let (before, offset, mut commands) = (nodes.bytes(), (4 * VALUE_BYTES_MAX).to_string(), Vec::new());
+        for key in [b"a", b"b", b"c"] {
+            put_command(&mut commands, |out| {
+                out.extend(body(Command::SetBit, &[key, offset.as_bytes(), b"1"]))
+            });
+        }
+        nodes.write(0, Command::Exec, &[&[], &commands]);
+        let answers = nodes.answers();
+        assert!(answers[0].starts_with("-EXECABORT Transaction discarded because of: OOM"), "{answers:?}");
+        nodes.tick(30);
+        assert_eq!(nodes.bytes(), before, "{policy:?}");
+    }
+}
+
+#[test]
+fn the_node_with_the_least_room_decides() {
+    let mut nodes = Nodes::new(Policy::NoEviction);
+    nodes.set_budgets(Policy::NoEviction, [BUDGET, BUDGET, BUDGET / 4]);
+    let answers = nodes.fill(0..1, 200, 1000);
+    within_budget(nodes.peak_bytes, BUDGET / 4, 1100).unwrap();
+    assert_eq!(answers.last().unwrap(), &format!("{OOM} Node n3 has used up its budget."));
+
+    // A node that is gone restricts nobody.
+    nodes.partitions[0].cut = vec![3];
+    nodes.tick(110);
+    assert_eq!(refused(&nodes.fill(0..1, 100, 1000)), 0);
+}
+
+#[test]
+fn a_list_in_use_grows_at_the_expense_of_unused_keys_elsewhere() {
+    for policy in [Policy::AllKeysLru, Policy::AllKeysLfu] {
+        let mut nodes = Nodes::new(policy);
+        nodes.fill(1..PARTITIONS, 500, 500);
+        for _ in 0..150 {
+            nodes.write(0, Command::RPush, &[b"queue", &[b'j'; 1000]]);
+        }
+        assert_eq!(nodes.answers().last().unwrap(), ":150", "{policy:?}");
+        assert!((BUDGET * 9 / 10..BUDGET * 11 / 10).contains(&nodes.bytes()), "{}", nodes.bytes());
+    }
+}
+
+#[test]
+fn keys_without_an_expiry_take_the_room_of_expiring_keys_elsewhere() {
+    let mut nodes = Nodes::new(Policy::VolatileLru);
+    for n in 0..200 {
+        nodes.write(1 + n % 11, Command::Set, &[n.to_string().as_bytes(), &[b'v'; 1000], b"EX", b"9999"]);
+    }
+    nodes.answers();
+    assert_eq!(refused(&nodes.fill(0..1, 200, 1000)), 0);
+    assert!(refused(&nodes.fill(0..1, 100, 1000)) > 50);
+    assert_eq!((nodes.evicted_keys(), nodes.bytes_of(0)), (200, nodes.bytes()));
+}
+
+#[test]
+fn a_lowered_budget_evicts_in_all_partitions_and_no_more_than_it_must() {
+    let mut nodes = Nodes::new(Policy::AllKeysLru);
+    nodes.fill(0..PARTITIONS, 1200, 100);
+    assert_eq!(nodes.evicted_keys(), 0);
+    nodes.set_budgets(Policy::AllKeysLru, [BUDGET / 4; 3]);
+    nodes.tick(100);
+    assert!((BUDGET / 4 * 9 / 10..=BUDGET / 4).contains(&nodes.bytes()), "{}", nodes.bytes());
+    assert!((0..PARTITIONS).all(|p| nodes.bytes_of(p).abs_diff(nodes.bytes() / 12) < 500));
+}
+
+#[test]
+fn a_key_in_constant_use_is_evicted_if_nothing_else_can_be() {
+    let mut nodes = Nodes::new(Policy::AllKeysLru);
+    for _ in 0..400 {
+        nodes.write(0, Command::Append, &[b"log", &[b'x'; 1000]]);
+    }
+    for _ in 0..200 {
+        nodes.partitions[0].read(1, 2, b"log");
+        nodes.tick(1);
+    }
+    assert_eq!((refused(&nodes.answers()), nodes.evicted_keys()), (0, 1));
+    within_budget(nodes.peak_bytes, BUDGET, 1100).unwrap();
+}
+
+#[test]
+fn the_consumer_of_a_full_queue_waits_only_once() {
+    let mut nodes = Nodes::new(Policy::NoEviction);
+    for round in 0..10 {
+        let ticks = nodes.partitions[0].ticks;
+        for _ in 0..if round == 0 { 300 } else { 3 } {
+            nodes.write(0, Command::RPush, &[b"queue", &[b'j'; 1000]]);
+        }
+        nodes.write(0, Command::LPop, &[b"queue"]);
+        assert_ne!(refused(&nodes.answers()), 0);
+        assert_eq!(nodes.partitions[0].ticks == ticks, round != 0);
+        nodes.tick(1);
+    }
+}
+
+#[test]
+fn a_partition_that_cannot_commit_does_not_stop_small_writes() {
+    let mut nodes = Nodes::new(Policy::NoEviction);
+    nodes.partitions[0].cut = vec![2, 3];
+    nodes.write(0, Command::Set, &[b"large", &[b'v'; 50_000]]);
+    nodes.write(3, Command::Set, &[b"k", b"v"]);
+    nodes.settle();
+    assert_eq!(nodes.partitions[3].answers(1), ["+OK"]);
+}
+
+#[test]
+fn a_node_that_returns_with_old_sizes_makes_nobody_evict() {
+    let mut nodes = Nodes::new(Policy::AllKeysLru);
+    nodes.fill(0..1, 200, 1000);
+    // The third node misses that the data has moved from partition 0 to partition 3.
+    [0, 3].into_iter().for_each(|partition| nodes.partitions[partition].cut = vec![3]);
+    nodes.write(0, Command::FlushAll, &[]);
+    nodes.answers();
+    nodes.tick(110);
+    assert_eq!(refused(&nodes.fill(3..4, 200, 1000)), 0);
+    nodes.partitions[3].cut.clear();
+    nodes.tick(30);
+    assert_eq!(nodes.evicted_keys(), 0);
+}
+
+#[test]
+fn a_leader_with_an_old_map_leaves_a_large_partition_alone() {
+    let mut nodes = Nodes::new(Policy::AllKeysLru);
+    nodes.fill(0..1, 200, 1000);
+    let leader = &mut nodes.partitions[0].groups[0];
+    leader.seats.level = ringfort_wire::level::SCRIPTS;
+    leader.follow_limit(&MemoryLimit {
+        quota_bytes: 1000,
+        policy: Policy::AllKeysLru,
+        ..MemoryLimit::default()
+    });
+    nodes.fill(0..1, 1, 1000);
+    nodes.partitions[0].groups[0].evict_excess();
+    nodes.tick(10);
+    assert_eq!(nodes.evicted_keys(), 0);
+}

@@ -1,0 +1,42 @@
+//! How `maxmemory` is divided among the nodes of a cluster.
+//!
+//! A node's *budget* is `maxmemory` times the partitions that it holds, divided by all partitions. If every node keeps
+//! its budget, the cluster keeps `maxmemory`, however the bytes are spread over the partitions.
+
+use crate::ClusterMap;
+use crate::map::MapGroup;
+use crate::settings::MAXMEMORY;
+use ringfort_ring::NodeId;
+
+/// The largest budget. It lets budgets and sizes be added and subtracted as `i64`.
+const BYTES_MAX: u64 = 1 << 60;
+
+/// A node counts as full when less than its budget divided by this is free. Eviction keeps half as much free.
+const FULL_RATIO: u64 = 16;
+
+/// Each partition's equal share of `maxmemory`; 0 if there is no limit.
+pub fn share_bytes(map: &ClusterMap) -> u64 {
+    map.setting_integer(MAXMEMORY).cast_unsigned().div_ceil(map.partitions.get().into())
+}
+
+/// The budget of a node that holds `replicas` partitions; 0 if there is no limit.
+pub fn of_replicas(map: &ClusterMap, replicas: usize) -> u64 {
+    share_bytes(map).saturating_mul(replicas as u64).min(BYTES_MAX)
+}
+
+/// The budget of `node`; 0 if there is no limit or the node holds no partition.
+///
+/// While the members change, a node has the budget for all partitions that it held before the change or will hold after
+/// it. Otherwise a large partition that arrives first, or leaves last, would be evicted down to one share.
+pub fn of_node(map: &ClusterMap, node: &NodeId) -> u64 {
+    let holds = |group: &&MapGroup| {
+        group.seats.iter().chain(&group.leaving).any(|seat| seat.node == *node)
+            || group.before.iter().chain(&group.target).any(|seats| seats.replicas.contains(node))
+    };
+    of_replicas(map, map.groups.iter().filter(holds).count())
+}
+
+/// Whether a node whose replicas hold `used_bytes` is reported as full.
+pub fn is_full(used_bytes: u64, budget_bytes: u64) -> bool {
+    budget_bytes != 0 && budget_bytes - budget_bytes / FULL_RATIO <= used_bytes
+}
