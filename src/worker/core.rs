@@ -37,6 +37,7 @@
 
 mod announcements;
 mod clients;
+mod digests;
 mod disk_health;
 mod expiry;
 mod failure_detector;
@@ -219,8 +220,7 @@ pub struct WorkerCore<D: Disk> {
     announcements: announcements::Announcements,
     status: WorkerStatus,
     rate_sample: RateSample,
-    /// Number of the last request for digests that was answered.
-    digests_round: u64,
+    digests: digests::Digests,
 }
 
 impl<D: Disk> std::fmt::Debug for WorkerCore<D> {
@@ -411,6 +411,9 @@ impl<D: Disk> WorkerCore<D> {
         // 8. Do background work.
         self.send_announcements(now);
         self.build_snapshot()?;
+        if self.digests.has_work() {
+            self.continue_digests();
+        }
         self.recover_next()
     }
 
@@ -613,7 +616,7 @@ impl<D: Disk> WorkerCore<D> {
             self.process_quarantined()?;
             self.report_working();
             self.ports.check_progress();
-            self.publish_digests();
+            self.start_digests();
         }
         if publishes {
             // Publish the groups before the worker's status. `View::node_json` reads them in the opposite order.
@@ -697,20 +700,6 @@ impl<D: Disk> WorkerCore<D> {
         let scripts = self.groups.iter().filter_map(|group| Some((group.id(), group.script_status()?)));
         self.shared.publish_scripts(self.options.worker, scripts.collect());
         self.shared.publish(self.options.worker, self.groups.iter().map(Group::status).collect());
-    }
-
-    fn publish_digests(&mut self) {
-        let round = self.shared.digests_asked.load(Ordering::Relaxed);
-        if round != self.digests_round {
-            self.digests_round = round;
-            let digests = self
-                .groups
-                .iter()
-                .filter(|g| !g.is_busy())
-                .map(|g| (g.id(), g.raft().applied_index(), g.digest()))
-                .collect();
-            self.shared.publish_digests(self.options.worker, digests);
-        }
     }
 
     /// Starts transferring every leadership, for a planned stop. Ticks retry until [`WorkerCore::has_left`].

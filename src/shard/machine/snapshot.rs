@@ -2,7 +2,7 @@
 
 use super::{PartitionMachine, Purpose, Scripts, Sessions};
 use core::ops::Range;
-use ringfort_store::{MemoryLimit, Restorer, Store};
+use ringfort_store::{MemoryLimit, PartialDigest, Restorer, Store};
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
 use ringfort_wire::level;
 
@@ -36,6 +36,14 @@ impl PartitionMachine {
     pub fn snapshot_abort(&mut self) {
         self.snapshot_head = None;
         self.store.snapshot_abort();
+    }
+
+    /// Computes [`PartitionMachine::digest`] in slices; see [`Store::digest_next`].
+    pub(crate) fn digest_next(&self, partial: &mut PartialDigest, steps: &mut usize) -> Option<u64> {
+        let keys = self.store.digest_next(partial, steps)?;
+        let mut head = Vec::new();
+        self.encode_head(Purpose::Digest, &mut head);
+        Some(keys ^ twox_hash::XxHash3_64::oneshot(&head))
     }
 
     /// Encodes the head, in this order:

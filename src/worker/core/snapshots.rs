@@ -486,10 +486,10 @@ impl<D: Disk> WorkerCore<D> {
         self.snapshots.files.discard(id, header.index)
     }
 
-    /// Whether a snapshot or a recovery needs further turns, even without input.
+    /// Whether a snapshot, a recovery or a digest needs further turns, even without input.
     pub fn has_background_work(&self) -> bool {
         let is_paused = |id| self.groups.get(id).is_some_and(|group| group.waits_for_link(&self.ports));
-        self.snapshots.has_work(is_paused) || self.can_recover()
+        self.snapshots.has_work(is_paused) || self.can_recover() || self.digests.has_work()
     }
 
     /// Replaces a replica's state with the received snapshot that Raft has accepted, and drops its log entries.

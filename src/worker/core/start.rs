@@ -84,7 +84,7 @@ impl<D: Disk> WorkerCore<D> {
             meta_requests: MetaRequests::default(),
             libraries_allowance: Default::default(),
             random: Random::new(options.seed),
-            digests_round: 0,
+            digests: super::digests::Digests::default(),
             options,
             shared,
         };

@@ -1,0 +1,79 @@
+//! Computes the digests of a worker's replicas for `RINGFORT DIGEST`, in slices, so that large partitions do not stall it.
+//!
+//! A digest belongs to one applied index. A replica that applies an entry between two slices of its digest is therefore
+//! left out of the answer, like one that is in the middle of an entry.
+
+use super::WorkerCore;
+use crate::log::Disk;
+use crate::shard::Machine;
+use ringfort_store::PartialDigest;
+use ringfort_wire::GroupId;
+use std::sync::atomic::Ordering;
+
+/// Steps of one slice, a few milliseconds. A partition of some 25,000 short keys needs only one.
+const SLICE_STEPS: usize = 1 << 17;
+
+/// The state of the last request for digests.
+#[derive(Debug, Default)]
+pub(super) struct Digests {
+    /// Number of the request.
+    round: u64,
+    /// Groups whose digests are still missing. The last one is being computed.
+    waiting: Vec<u16>,
+    /// The applied index and the progress of the last waiting group, if it needs another slice.
+    unfinished: Option<(u64, PartialDigest)>,
+    /// Group, applied index and digest.
+    done: Vec<(GroupId, u64, u64)>,
+}
+
+impl Digests {
+    /// Whether further turns are needed.
+    #[inline]
+    pub(super) fn has_work(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+}
+
+impl<D: Disk> WorkerCore<D> {
+    /// Starts on a new request for digests, unless the previous one is unfinished.
+    pub(super) fn start_digests(&mut self) {
+        let round = self.shared.digests_asked.load(Ordering::Relaxed);
+        if round != self.digests.round && !self.digests.has_work() {
+            self.digests.round = round;
+            self.digests.waiting = self.groups.iter().map(|group| group.id().0).collect();
+            self.continue_digests();
+        }
+    }
+
+    /// Does one or two slices of work, and publishes the digests once all are computed.
+    #[cold]
+    pub(super) fn continue_digests(&mut self) {
+        let mut spent = 0;
+        while let Some(&id) = self.digests.waiting.last() {
+            if spent >= SLICE_STEPS {
+                return;
+            }
+            let unfinished = self.digests.unfinished.take();
+            if let Some(group) = self.groups.get(id).filter(|group| !group.is_busy()) {
+                let applied = group.raft().applied_index();
+                let (index, mut partial) = unfinished.unwrap_or((applied, PartialDigest::default()));
+                if index == applied {
+                    // Each group gets a whole slice, so that a small one is never interrupted by a write.
+                    let mut steps = SLICE_STEPS;
+                    let digest = match group.machine() {
+                        Machine::Partition(machine) => machine.digest_next(&mut partial, &mut steps),
+                        Machine::Meta(machine) => Some(machine.digest()),
+                    };
+                    let Some(digest) = digest else {
+                        self.digests.unfinished = Some((index, partial));
+                        return;
+                    };
+                    self.digests.done.push((group.id(), index, digest));
+                    spent += SLICE_STEPS - steps;
+                }
+            }
+            self.digests.waiting.pop();
+        }
+        self.shared.publish_digests(self.options.worker, std::mem::take(&mut self.digests.done));
+    }
+}
