@@ -152,10 +152,7 @@ const PARTLY: &[(&str, &str)] = &[
         "waitaof",
         "answers at once, with half of the replicas; counts disks under `durability = \"fsync\"` only",
     ),
-    (
-        "watch",
-        "keys of the transaction's partition; EXEC [occasionally answers nil](transactions.md#watch) although no key has changed",
-    ),
+    ("watch", "keys of the transaction's partition; it [holds for 5 minutes](transactions.md#watch)"),
     (
         "xadd",
         "an entry of up to 40 MiB; `*` takes the partition's time; trims as XTRIM; `maxmemory` counts the field names of each entry",
