@@ -1,0 +1,23 @@
+//! The order of pipelined commands on real processes.
+
+use crate::support::client::encode_line;
+use crate::support::cluster::{Cluster, Options};
+
+const JOBS: usize = 500;
+
+#[test]
+fn under_connection_order_a_worker_finds_every_queued_job() {
+    let cluster = Cluster::start(Options::default());
+    let (mut producer, mut worker) = (cluster.client(), cluster.client());
+    assert_eq!(producer.call("CONFIG SET pipeline-order connection"), "+OK\r\n");
+    assert_eq!(producer.call("CLIENT ORDER"), "$10\r\nconnection\r\n");
+    let lines = (0..JOBS).flat_map(|n| [format!("SET job:{n:03} data"), format!("RPUSH queue {n:03}")]);
+    producer.send(&lines.flat_map(|line| encode_line(&line)).collect::<Vec<_>>()).expect("sent");
+    // The worker takes the newest job, which is the likeliest to have overtaken its data.
+    for _ in 0..JOBS {
+        let popped = worker.call("BRPOP queue 0");
+        let job = popped.lines().last().expect("an element");
+        assert_eq!(worker.call(&format!("GET job:{job}")), "$4\r\ndata\r\n", "job {job}");
+    }
+    assert!((0..2 * JOBS).all(|_| !producer.reply().starts_with('-')));
+}
