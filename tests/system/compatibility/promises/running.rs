@@ -55,6 +55,8 @@ pub(super) fn lists(json: &mut List) -> [List; 3] {
 fn add_info(role: &str, address: SocketAddr, list: &mut List) {
     let mut client = Client::connect(address);
     client.call("GET");
+    // INFO latencystats is empty until some command has been executed.
+    client.call("PING");
     // A node counts its keys every 100 ms.
     let text = eventually("keys", START, || match client.value("INFO everything") {
         Value::Bulk(text) if text.windows(4).any(|bytes| bytes == b"db0:") => Ok(text),
