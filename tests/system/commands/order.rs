@@ -8,6 +8,8 @@ const JOBS: usize = 500;
 #[test]
 fn under_connection_order_a_worker_finds_every_queued_job() {
     let cluster = Cluster::start(Options::default());
+    // A node that has no map yet refuses CONFIG SET.
+    cluster.wait_until_the_map_has_spread();
     let (mut producer, mut worker) = (cluster.client(), cluster.client());
     assert_eq!(producer.call("CONFIG SET pipeline-order connection"), "+OK\r\n");
     assert_eq!(producer.call("CLIENT ORDER"), "$10\r\nconnection\r\n");
