@@ -19,6 +19,7 @@ mod equal_share;
 mod eviction;
 mod room;
 
+use super::machine::out_of_memory::has_loose_bound;
 use super::machine::{PartitionMachine, parse};
 use super::{Batch, ENTRY_BYTES, Group, Machine, OPS_MAX, Origin};
 use admission::Admission;
@@ -66,7 +67,7 @@ pub(super) struct Memory {
 /// The effect of an entry in flight on memory use.
 #[derive(Debug, Default)]
 pub(super) struct Change {
-    /// Upper bound on the logical bytes that its writes add. `None` if it was not computed.
+    /// The logical bytes that its writes are expected to add at most. `None` if it was not computed.
     growth: Option<u64>,
     /// Encoded size of its writes.
     pub(super) written_bytes: u64,
@@ -80,8 +81,10 @@ pub(super) struct Change {
     scripts: u32,
     /// Whether the node's account must follow the entry at once, and not only at the next tick.
     pub(super) is_measured: bool,
-    /// Whether the entry's growth has a place in the worker's window.
-    is_windowed: bool,
+    /// The bytes that the entry takes in the worker's window.
+    windowed_bytes: u64,
+    /// Whether the entry may add more than `growth`, so that it keeps its place in the window until it is applied.
+    is_uncertain: bool,
 }
 
 impl Change {
@@ -175,9 +178,8 @@ impl Group {
         let logged = *machine.store().limit();
         if let Some(settings) = self.budget() {
             // Each entry brings the limit that it needs, so only an idle partition needs an entry for new settings.
-            let quota_bytes = logged.quota_bytes.max(1);
             let is_idle = self.queue.is_empty() && self.inflight.is_empty();
-            if logged != (MemoryLimit { quota_bytes, ..settings.limit }) && is_idle && self.raft.is_leader() {
+            if !settings.are_in(&logged) && is_idle && self.raft.is_leader() {
                 self.queue_batch();
             }
             return;
@@ -290,12 +292,14 @@ struct GrowthSum<'a> {
     /// The largest growth of each bitmap so far, by database and key.
     bitmaps: BTreeMap<(u8, &'a [u8]), u64>,
     bytes: u64,
+    /// The part of `bytes` that is only a loose bound.
+    loose_bytes: u64,
     scripts: u32,
 }
 
 impl<'a> GrowthSum<'a> {
     fn new(store: &'a Store, script_bytes: u64) -> Self {
-        Self { store, script_bytes, bitmaps: BTreeMap::new(), bytes: 0, scripts: 0 }
+        Self { store, script_bytes, bitmaps: BTreeMap::new(), bytes: 0, loose_bytes: 0, scripts: 0 }
     }
 
     fn add(&mut self, op: &Op<'a>) {
@@ -322,6 +326,7 @@ impl<'a> GrowthSum<'a> {
             self.scripts += 1;
         } else {
             self.bytes += growth;
+            self.loose_bytes += if has_loose_bound(command) { growth } else { 0 };
         }
     }
 }

@@ -72,9 +72,8 @@ impl Ports for Captured {
         self.keeps_parked
     }
 
-    fn send(&mut self, _: GroupId, _: u32, to: &NodeId, message: &Message) {
-        let replica = to.0.trim_start_matches('n').parse().unwrap();
-        self.messages.push((replica, message.clone()));
+    fn send(&mut self, _: GroupId, _: u32, _: &NodeId, message: &Message) {
+        self.messages.push((message.to(), message.clone()));
     }
 }
 

@@ -194,7 +194,7 @@ impl Group {
         }
         let mut change = Change::default();
         let deletions = self.prepare_expiry(now, &mut change);
-        // Expired keys go first, so nothing is evicted while there are any.
+        // Expired keys go first, so this partition evicts nothing while it has any.
         if self.has_keys_to_examine()
             && deletions.as_ref().is_none_or(|deletions| deletions.builder.is_empty())
             && let Some(evictions) = self.take_evictions()

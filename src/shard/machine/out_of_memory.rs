@@ -62,6 +62,12 @@ static AMPLIFIES: [bool; 512] = {
     table
 };
 
+/// Whether a command may store far less than [`Store::growth_max`] allows for, as an intersection may.
+pub(in crate::shard) fn has_loose_bound(command: Command) -> bool {
+    COPYING_COMMANDS.contains(&command)
+        && !matches!(command, Command::Copy | Command::Restore | Command::BitOp)
+}
+
 /// Whether an encoded command can store much more than its own size.
 #[inline]
 pub(in crate::shard) fn may_amplify(command: &[u8]) -> bool {
@@ -69,8 +75,8 @@ pub(in crate::shard) fn may_amplify(command: &[u8]) -> bool {
     number.and_then(|number| AMPLIFIES.get(usize::from(number))).is_some_and(|amplifies| *amplifies)
 }
 
-/// Whether the encoded commands of a transaction would pad or copy more than one value beyond `room`. Such a transaction
-/// must be refused before it starts, because it cannot stop halfway.
+/// Whether the padding and copying commands of a transaction add more than the largest value, and would exceed `room`
+/// even without the largest of them. Such a transaction must be refused before it starts, because it cannot stop halfway.
 pub(in crate::shard) fn is_oversized(store: &Store, commands: &[u8], room: u64) -> bool {
     let commands = Commands(commands).filter(|command| may_amplify(command));
     let mut growths = BTreeMap::new();

@@ -8,12 +8,12 @@
 //! cannot foresee, such as scripts, from taking the same room in many partitions at once.
 
 use super::budget::Settings;
-use super::room::Quota;
+use super::room::Capacity;
 use super::{Change, GrowthSum, rough_growth};
 use crate::shard::machine::out_of_memory::{is_oversized, may_amplify};
 use crate::shard::machine::parse;
 use crate::shard::writes::Batch;
-use crate::shard::{Group, INFLIGHT_MAX, Origin};
+use crate::shard::{Group, Origin};
 use ringfort_resp::Command;
 use ringfort_store::{MemoryLimit, VALUE_BYTES_MAX};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
@@ -24,6 +24,8 @@ const SLACK_RATIO: u64 = 8;
 const TOLERANCE_RATIO: u64 = 4;
 /// Each applied entry with scripts divides the growth expected of a script by this, unless the scripts added more.
 const SCRIPT_DECAY: u64 = 4;
+/// Ticks after which writes that wait for the window go on in entries that are too small to need it.
+const WINDOW_WAIT_TICKS: u64 = 2;
 
 /// What a leader remembers about admitting writes during its term.
 #[derive(Debug, Default)]
@@ -36,6 +38,8 @@ pub(in crate::shard) struct Admission {
     pub(in crate::shard) is_held: bool,
     /// The room when those writes first had to wait for more.
     held_room: Option<i64>,
+    /// Ticks for which writes have been queued since the group last got a place in the window.
+    waited_ticks: u64,
     /// The growth that is expected of one script; `None` until one has run.
     script_bytes: Option<u64>,
     /// The partition's bytes before the entry that is applied next.
@@ -47,6 +51,8 @@ pub(in crate::shard) struct Admission {
 struct Fitting {
     ops: usize,
     growth: u64,
+    /// The part of `growth` that is only a loose bound.
+    loose_growth: u64,
     scripts: u32,
 }
 
@@ -73,74 +79,93 @@ impl Group {
         mut batch: Batch,
         change: &mut Change,
     ) -> Result<Batch, Batch> {
-        let (quota, bytes) = (self.least_quota(), self.projected_bytes().saturating_sub(change.freed));
-        let room = quota.bytes - bytes.cast_signed();
+        let (capacity, bytes) = (self.capacity(), self.projected_bytes().saturating_sub(change.freed));
+        let room = capacity.bytes - bytes.cast_signed();
         let policy = settings.limit.policy;
         let has_given_up = room < 0 && self.memory.shortage.has_lasted(policy);
         if self.inflight.is_empty() {
             self.memory.admission.applied_bytes = self.store().map_or(0, |store| store.logical_bytes());
         }
-        self.memory.admission.credit = 0;
+        (self.memory.admission.credit, change.is_measured) = (0, true);
 
         // An evicting policy refuses only if the partition has nothing to evict, and `apply` would decide the same.
         let can_evict = self.store().is_some_and(|store| store.expires_len() != 0) || !policy.is_volatile();
         if has_given_up && !(policy.evicts() && can_evict) {
             self.stop_holding();
             change.growth = Some(0);
-            change.is_measured = true;
-            return Ok(self.behind_limit(settings, quota.bytes.max(1).cast_unsigned(), Some(quota), batch));
+            return Ok(self.behind_limit(
+                settings,
+                capacity.bytes.max(1).cast_unsigned(),
+                Some(capacity),
+                batch,
+            ));
         }
 
-        let (window, small) = (settings.window(room), settings.unwindowed() / INFLIGHT_MAX as u64);
-        // Only the last write of an entry may pass the quota.
-        let growth_max = if room < 0 { small } else { window.max(small).min(room.cast_unsigned()) };
-        let mut fitting = self.fitting(&batch, growth_max, settings.is_plenty(room), window);
-        if fitting.ops == 1
-            && small < fitting.growth
-            && self.is_oversized(&batch, reachable_room(settings, bytes, room))
-        {
-            // Every replica will refuse the transaction, so nothing may be evicted for it.
-            fitting.growth = 0;
-        }
-        let is_windowed = small < fitting.growth;
-        let Some(account) = &mut self.memory.account else { return Ok(batch) };
         // The window comes first, so that the partitions of a worker get scarce room in the order of their waiting.
-        let is_in_turn = !is_windowed || account.wait_for_window(fitting.growth, window);
-        if !is_in_turn
-            || room < 0 && !has_given_up && !self.may_pass_shortage(settings, room, fitting, is_windowed)
-        {
+        let may_start = |group: &mut Self, fitting: &Fitting| {
+            0 <= room || has_given_up || group.may_pass_shortage(settings, room, fitting)
+        };
+        let Some(fitting) =
+            self.fit_window(settings, &batch, room).filter(|fitting| may_start(self, fitting))
+        else {
             self.memory.admission.is_held = true;
             return Err(batch);
+        };
+        (self.memory.admission.is_held, self.memory.admission.held_room) = (false, None);
+        if settings.small() < fitting.growth {
+            self.stop_holding();
+            change.windowed_bytes = fitting.growth;
         }
-        self.stop_holding();
         if let Some(rest) = batch.split_off((usize::MAX, fitting.ops)) {
             self.queue_bytes += rest.builder.bytes_len();
             self.queue.push_front(rest);
+        } else if self.queue.is_empty() {
+            self.stop_holding();
         }
-        (change.growth, change.scripts) = (Some(fitting.growth), fitting.scripts);
-        (change.is_measured, change.is_windowed) = (true, is_windowed);
+        // Other partitions must not evict or refuse for bytes that may never be stored.
+        let unannounced = fitting.loose_growth.saturating_sub(room.max(0).cast_unsigned() / 2);
+        (change.growth, change.is_uncertain) = (Some(fitting.growth - unannounced), unannounced != 0);
+        change.scripts = fitting.scripts;
         if settings.is_plenty(room - fitting.growth.cast_signed()) {
             self.memory.admission.credit = settings.unwindowed();
         }
-        Ok(self.behind_quota(settings, quota, bytes, fitting.growth, batch))
+        Ok(self.behind_quota(settings, capacity, bytes, fitting.growth, batch))
+    }
+
+    /// Chooses the writes of `batch` for the next entry; `None` if they must wait for the worker's window.
+    fn fit_window(&mut self, settings: &Settings, batch: &Batch, room: i64) -> Option<Fitting> {
+        let (window, small) = (settings.window(room), settings.small());
+        // A write that passes the room has an entry to itself.
+        let growth_max = if room < 0 { small } else { window.max(small).min(room.cast_unsigned()) };
+        let fitting = self.fitting(batch, growth_max, settings.is_plenty(room), window);
+        if fitting.growth <= small {
+            return Some(fitting);
+        }
+        if fitting.ops == 1 && self.is_oversized(batch, reachable_room(settings, room)) {
+            // Every replica will refuse the transaction, so nothing may be evicted for it.
+            return Some(Fitting { ops: 1, ..Fitting::default() });
+        }
+        if self.memory.account.as_mut()?.wait_for_window(fitting.growth, window) {
+            return Some(fitting);
+        }
+        let has_waited = WINDOW_WAIT_TICKS <= self.memory.admission.waited_ticks;
+        has_waited
+            .then(|| self.fitting(batch, small.min(growth_max), false, window))
+            .filter(|fitting| fitting.growth <= small)
     }
 
     /// Whether writes may be proposed although there is no room.
     ///
     /// After `maxmemory` was lowered, eviction can take minutes. Writes then go on at half the pace at which it frees
     /// memory, divided among all who may be waiting.
-    fn may_pass_shortage(
-        &mut self,
-        settings: &Settings,
-        room: i64,
-        fitting: Fitting,
-        is_windowed: bool,
-    ) -> bool {
+    fn may_pass_shortage(&mut self, settings: &Settings, room: i64, fitting: &Fitting) -> bool {
         let freed = room - *self.memory.admission.held_room.get_or_insert(room);
-        let partitions = settings.bytes.div_ceil(settings.limit.quota_bytes.max(1));
+        let partitions = settings.bytes.div_ceil(settings.share().max(1));
         let is_unknown = fitting.scripts != 0 && self.memory.admission.script_bytes.is_none();
         let growth = fitting.growth.max(if is_unknown { VALUE_BYTES_MAX as u64 } else { 0 });
-        let needed = growth.saturating_mul(2 * if is_windowed { settings.windows } else { partitions });
+        let needed = growth.saturating_mul(
+            2 * if settings.small() < fitting.growth { settings.windows } else { partitions },
+        );
         fitting.growth == 0 || settings.limit.policy.evicts() && needed <= freed.max(0).cast_unsigned()
     }
 
@@ -149,17 +174,22 @@ impl Group {
         let rough = rough_growth(batch.builder.bytes_len() as u64);
         let Some(store) = self.store().filter(|_| !(is_plenty && rough <= growth_max && is_ordinary(batch)))
         else {
-            return Fitting { ops: batch.builder.len(), growth: rough, scripts: 0 };
+            return Fitting { ops: batch.builder.len(), growth: rough, ..Fitting::default() };
         };
         // A script's arguments do not show what it stores, so the first one has the window to itself.
         let script_bytes = self.memory.admission.script_bytes.unwrap_or(window).max(1);
         let (mut sum, mut fitting) = (GrowthSum::new(store, script_bytes), Fitting::default());
         for op in batch.builder.ops().flatten() {
             sum.add(&op);
-            if fitting.ops != 0 && growth_max.max(fitting.growth) < sum.bytes {
+            if fitting.ops != 0 && growth_max < sum.bytes {
                 break;
             }
-            fitting = Fitting { ops: fitting.ops + 1, growth: sum.bytes, scripts: sum.scripts };
+            fitting = Fitting {
+                ops: fitting.ops + 1,
+                growth: sum.bytes,
+                loose_growth: sum.loose_bytes,
+                scripts: sum.scripts,
+            };
         }
         fitting
     }
@@ -175,20 +205,20 @@ impl Group {
     fn behind_quota(
         &mut self,
         settings: &Settings,
-        quota: Quota,
+        capacity: Capacity,
         bytes: u64,
         growth: u64,
         batch: Batch,
     ) -> Batch {
-        let (after, room) = (bytes + growth, (quota.bytes - bytes.cast_signed()).max(0).cast_unsigned());
+        let (after, room) = (bytes + growth, (capacity.bytes - bytes.cast_signed()).max(0).cast_unsigned());
         // A copy of data that is not applied yet was estimated as empty, so the slack covers that data too.
         let unapplied = after.saturating_sub(self.store().map_or(0, |store| store.logical_bytes()));
-        let slack = settings.limit.quota_bytes.max(room / SLACK_RATIO).max(unapplied);
-        let most = bytes + reachable_room(settings, bytes, quota.bytes - bytes.cast_signed());
+        let slack = settings.share().max(room / SLACK_RATIO).max(unapplied);
+        let most = bytes + reachable_room(settings, capacity.bytes - bytes.cast_signed());
         let wanted = (after + slack).min(most).max(MemoryLimit::NO_ROOM + 1);
         let may_refuse = !settings.limit.policy.evicts() && most < after + slack;
         let is_close = |logged: MemoryLimit| {
-            logged == MemoryLimit { quota_bytes: logged.quota_bytes, ..settings.limit }
+            settings.are_in(&logged)
                 && logged.quota_bytes.abs_diff(wanted) <= wanted.saturating_sub(after) / TOLERANCE_RATIO
         };
         // A limit that was queued for equal shares may still replace the one that was proposed here.
@@ -196,7 +226,7 @@ impl Group {
             self.memory.admission.logged.filter(|_| self.is_batch_done(self.memory.limit_after_batch));
         match !may_refuse && logged.is_some_and(is_close) {
             true => batch,
-            false => self.behind_limit(settings, wanted, may_refuse.then_some(quota), batch),
+            false => self.behind_limit(settings, wanted, may_refuse.then_some(capacity), batch),
         }
     }
 
@@ -205,12 +235,12 @@ impl Group {
         &mut self,
         settings: &Settings,
         quota_bytes: u64,
-        least: Option<Quota>,
+        least: Option<Capacity>,
         batch: Batch,
     ) -> Batch {
         let limit = MemoryLimit { quota_bytes, ..settings.limit };
         self.memory.admission.logged = Some(limit);
-        let node = least.and_then(|quota| self.node_of(quota.replica)).map_or("", |node| &node.0);
+        let node = least.and_then(|least| self.node_of(least.replica)).map_or("", |node| &node.0);
         let body = [&limit.encode(), node.as_bytes()].concat();
         let mut builder = EntryBuilder::default();
         let seq = node.len() as u64;
@@ -222,7 +252,20 @@ impl Group {
 
     pub(super) fn stop_holding(&mut self) {
         (self.memory.admission.is_held, self.memory.admission.held_room) = (false, None);
+        self.memory.admission.waited_ticks = 0;
         self.memory.account.iter_mut().for_each(|account| account.stop_waiting());
+    }
+
+    /// Lets held writes try again, and keeps a group that does not try from blocking the window.
+    pub(super) fn tick_admission(&mut self, ticks: u64, has_budget: bool) {
+        if self.queue.is_empty() || !has_budget {
+            return self.stop_holding();
+        }
+        // Writes that were not held again since the last tick wait for something else, such as a long script.
+        if !std::mem::take(&mut self.memory.admission.is_held) {
+            self.memory.account.iter_mut().for_each(|account| account.stop_waiting());
+        }
+        self.memory.admission.waited_ticks += ticks;
     }
 
     /// Lets writes that wait for memory try again.
@@ -235,15 +278,19 @@ impl Group {
         self.memory.admission.is_held || self.memory.admission.held_room.is_some()
     }
 
-    /// Makes the next writes check the room, unless there is plenty and the settings are the logged ones.
-    pub(super) fn check_credit(&mut self, settings: Option<&Settings>, room: i64) {
-        let Admission { credit, logged, .. } = &mut self.memory.admission;
-        let is_valid = |(settings, logged): (&Settings, MemoryLimit)| {
-            settings.is_plenty(room)
-                && logged == MemoryLimit { quota_bytes: logged.quota_bytes, ..settings.limit }
+    /// Takes the credit away unless there is plenty of room, and the logged limit is right and leaves room for it too.
+    pub(super) fn check_credit(&mut self) {
+        let Admission { credit: credit @ 1.., logged: Some(logged), .. } = self.memory.admission else {
+            self.memory.admission.credit = 0;
+            return;
         };
-        if *credit != 0 && !settings.zip(*logged).is_some_and(is_valid) {
-            *credit = 0;
+        let bytes = self.projected_bytes();
+        let is_valid = |settings: Settings| {
+            settings.is_plenty(self.capacity().bytes - bytes.cast_signed()) && settings.are_in(&logged)
+        };
+        // Many tiny keys add about twice their rough growth.
+        if !self.budget().is_some_and(is_valid) || logged.quota_bytes < bytes + 2 * credit {
+            self.memory.admission.credit = 0;
         }
     }
 
@@ -258,15 +305,16 @@ impl Group {
             admission.script_bytes = Some(each.max(expected / SCRIPT_DECAY));
         }
         self.correct_account();
+        // A script may have stored more than the logged quota, which would refuse the writes that follow on credit.
+        self.check_credit();
     }
 }
 
-/// The most that a partition of `bytes` can grow: its room, or under eviction up to the whole budget.
-fn reachable_room(settings: &Settings, bytes: u64, room: i64) -> u64 {
-    match settings.limit.policy.evicts() {
-        true => settings.bytes.saturating_sub(bytes).max(settings.limit.quota_bytes),
-        false => room.max(0).cast_unsigned(),
-    }
+/// The most that a partition may grow at once: its room, and under eviction what is soon freed beyond that.
+fn reachable_room(settings: &Settings, room: i64) -> u64 {
+    let freed_soon =
+        if settings.limit.policy.evicts() { settings.share().max(2 * settings.headroom()) } else { 0 };
+    room.max(0).cast_unsigned() + freed_soon
 }
 
 /// Whether no operation of `batch` can store much more than its own size.

@@ -6,11 +6,12 @@
 //! a partition whose entries do not commit cannot stop the small writes of the others.
 
 use super::share;
+use crate::shard::INFLIGHT_MAX;
 use ringfort_ring::NodeId;
 use ringfort_store::MemoryLimit;
 use ringfort_wire::{ClusterMap, GroupId, budget};
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -31,27 +32,26 @@ pub(crate) struct NodeMemory {
 
 /// What the cluster map says about a node's memory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Settings {
+pub(super) struct Settings {
     /// The eviction settings, with a partition's equal share as the quota.
-    pub(crate) limit: MemoryLimit,
+    pub(super) limit: MemoryLimit,
     /// The node's budget; 0 if there is no limit.
-    pub(crate) bytes: u64,
+    pub(super) bytes: u64,
     /// The smallest budget of any node.
-    pub(crate) smallest_bytes: u64,
+    pub(super) smallest_bytes: u64,
     /// The number of windows in the cluster, if all nodes had as many workers as this one.
-    pub(crate) windows: u64,
+    pub(super) windows: u64,
 }
 
 impl Settings {
-    /// Reads the settings of `node`, which has `workers` workers.
-    pub(crate) fn of(map: &ClusterMap, node: &NodeId, workers: u16) -> Self {
-        let budgets = map.nodes.iter().map(|node| budget::of_node(map, &node.id));
-        Self {
-            limit: share(map),
-            bytes: budget::of_node(map, node),
-            smallest_bytes: budgets.filter(|bytes| *bytes != 0).min().unwrap_or(0),
-            windows: map.nodes.len() as u64 * u64::from(workers),
-        }
+    /// A partition's equal share of `maxmemory`.
+    pub(super) fn share(&self) -> u64 {
+        self.limit.quota_bytes
+    }
+
+    /// Whether a logged limit has these settings, whatever its quota is.
+    pub(super) fn are_in(&self, logged: &MemoryLimit) -> bool {
+        logged.quota_bytes != 0 && *logged == MemoryLimit { quota_bytes: logged.quota_bytes, ..self.limit }
     }
 
     /// The bytes that eviction keeps free.
@@ -68,7 +68,12 @@ impl Settings {
 
     /// The growth that each partition may have in flight outside of the window. All of it together is the headroom.
     pub(super) fn unwindowed(&self) -> u64 {
-        self.limit.quota_bytes.min(self.bytes) / HEADROOM_RATIO
+        self.share().min(self.bytes) / HEADROOM_RATIO
+    }
+
+    /// The most growth of an entry that needs no place in the window.
+    pub(super) fn small(&self) -> u64 {
+        self.unwindowed() / INFLIGHT_MAX as u64
     }
 }
 
@@ -77,6 +82,8 @@ impl Settings {
 pub(crate) struct Budget {
     node: Arc<NodeMemory>,
     settings: Cell<Settings>,
+    /// The budget of every node that has one.
+    budgets: RefCell<BTreeMap<NodeId, u64>>,
     /// The growth of the uncommitted entries that have a place in the window.
     uncommitted_bytes: Cell<u64>,
     /// The groups that wait for a place in the window, in the order in which they get one.
@@ -91,8 +98,26 @@ impl Budget {
         Rc::new(Self { node, ..Self::default() })
     }
 
-    pub(crate) fn set_settings(&self, settings: Settings) {
-        self.settings.set(settings);
+    /// Takes the settings of `node`, which has `workers` workers, from the map.
+    pub(crate) fn follow_map(&self, map: &ClusterMap, node: &NodeId, workers: u16) {
+        let budgets = map.nodes.iter().map(|node| (node.id.clone(), budget::of_node(map, &node.id)));
+        self.set(share(map), budgets.filter(|(_, bytes)| *bytes != 0).collect(), node, workers);
+    }
+
+    pub(in crate::shard) fn set(
+        &self,
+        limit: MemoryLimit,
+        budgets: BTreeMap<NodeId, u64>,
+        node: &NodeId,
+        workers: u16,
+    ) {
+        self.settings.set(Settings {
+            limit,
+            bytes: budgets.get(node).copied().unwrap_or(0),
+            smallest_bytes: budgets.values().copied().min().unwrap_or(0),
+            windows: budgets.len() as u64 * u64::from(workers),
+        });
+        self.budgets.replace(budgets);
     }
 
     /// The group whose turn in the window may have come since the last call.
@@ -149,17 +174,21 @@ impl Account {
         self.budget.node.evicted_keys.load(Relaxed)
     }
 
-    /// The most that this partition may hold on this node: the budget less the other replicas. It may be negative.
-    pub(super) fn quota(&self) -> i64 {
-        let others = self.budget.node.bytes.load(Relaxed).saturating_sub(self.bytes);
-        self.settings().bytes.cast_signed() - others.cast_signed()
+    /// The budget of a node, by this worker's map.
+    pub(super) fn budget_of(&self, node: &NodeId) -> Option<u64> {
+        self.budget.budgets.borrow().get(node).copied()
     }
 
-    /// Like [`Account::quota`], but without the stale replicas. A node that returns has old sizes beside new ones, and
-    /// their sum must not make the leaders evict.
-    pub(super) fn reported_quota(&self) -> i64 {
-        self.quota()
-            + self.budget.node.stale_bytes.load(Relaxed).saturating_sub(self.stale_bytes).cast_signed()
+    /// The bytes of the node's other replicas.
+    pub(super) fn other_bytes(&self) -> u64 {
+        self.budget.node.bytes.load(Relaxed).saturating_sub(self.bytes)
+    }
+
+    /// Like [`Account::other_bytes`], but without the stale replicas. A node that returns or replays its logs has old
+    /// sizes beside new ones, and nothing may be evicted for their sum.
+    pub(super) fn other_current_bytes(&self) -> u64 {
+        let stale_bytes = self.budget.node.stale_bytes.load(Relaxed).saturating_sub(self.stale_bytes);
+        self.other_bytes().saturating_sub(stale_bytes)
     }
 
     /// Sets the growth of this group's uncommitted entries that have a place in the window.

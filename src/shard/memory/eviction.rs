@@ -94,18 +94,15 @@ impl Group {
         let (settings, evicted_keys) = (self.budget(), self.machine.evicted_keys());
         let Some(account) = &mut self.memory.account else { return };
         let (evicted_keys, bytes) = (account.exchange_evicted_keys(evicted_keys), account.bytes());
-        if self.queue.is_empty() || settings.is_none() {
-            self.stop_holding();
-        }
-        self.retry_held_writes();
-        let room = self.least_quota().bytes - bytes.cast_signed();
-        self.check_credit(settings.as_ref(), room);
+        self.tick_admission(ticks, settings.is_some());
+        let room = self.capacity().bytes - bytes.cast_signed();
+        self.check_credit();
         let Some(settings) = settings.filter(|_| self.raft.is_leader()) else { return };
         self.memory.shortage.tick(ticks, &settings, room, evicted_keys);
         self.memory.hand.idle_ticks += ticks;
-        let lack = settings.headroom().cast_signed() - room;
+        let lack = settings.headroom().cast_signed() - self.room_for_eviction();
         if 0 < lack {
-            // Deleting expired keys comes before evicting or refusing, also for the writes of other partitions.
+            // Expired keys are deleted at every tick now, so that few are left when another partition evicts or refuses.
             self.request_expiry_search();
             self.plan_move(&settings, lack.cast_unsigned(), bytes);
         }
@@ -137,7 +134,7 @@ impl Group {
     /// Moves the hand, and returns an entry that evicts the unused keys; `None` if there were none.
     #[cold]
     pub(in crate::shard) fn take_evictions(&mut self) -> Option<(Batch, Change)> {
-        let room = self.least_quota().bytes - self.projected_bytes().cast_signed();
+        let room = self.room_for_eviction();
         let is_lacking =
             |settings: Settings| settings.limit.policy.evicts() && room < settings.headroom().cast_signed();
         let may_evict = self.budget().is_some_and(is_lacking) && !self.is_expiry_behind();

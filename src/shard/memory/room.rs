@@ -2,15 +2,15 @@
 //!
 //! - Appends and heartbeats carry the partition's *projected* size: its bytes once the leader's log is applied. A
 //!   follower counts that size, so its node knows of a write as soon as the entry arrives.
-//! - The responses carry the partition's *quota* on the follower's node: the budget less the other replicas there. Unlike
-//!   the room, this figure stays true when the partition itself grows or shrinks.
+//! - The responses carry the bytes of the *other* replicas on the follower's node. Unlike the room, this figure stays
+//!   true when the partition itself grows or shrinks, or when the follower has an old map with another `maxmemory`.
 //!
 //! None of this is replicated state, and nothing has to be rebuilt after a failover.
 
 use super::budget::{Account, Budget, Settings};
 use super::rough_growth;
 use crate::shard::raft::TICK_MS;
-use crate::shard::{Group, Machine};
+use crate::shard::{Group, Inflight, Machine};
 use ringfort_wire::level;
 use std::rc::Rc;
 
@@ -18,8 +18,8 @@ use std::rc::Rc;
 const REPORT_TICKS: u64 = 1000 / TICK_MS;
 /// The largest projected size. The sum over all partitions then fits an `i64`, whatever a peer sends.
 const PROJECTED_BYTES_MAX: u64 = 1 << 50;
-/// Added to a quota in a message, where it is unsigned and 0 means none.
-const QUOTA_BIAS: i64 = 1 << 62;
+/// The largest sum of a node's replicas that is believed.
+const NODE_BYTES_MAX: u64 = 1 << 60;
 /// A node has plenty of room while its budget divided by this is free.
 const PLENTY_RATIO: u64 = 8;
 /// Without plenty of room, a leader announces at once a correction of more than its share divided by this.
@@ -32,22 +32,23 @@ pub(super) struct Reports {
     projected_bytes: Option<u64>,
     /// Ticks for which `projected_bytes` is still trusted.
     fresh_ticks: u64,
-    /// On a leader, the quotas on the nodes of its followers.
-    quotas: Vec<FollowerQuota>,
+    /// On a leader, what its followers have reported.
+    followers: Vec<FollowerReport>,
 }
 
 #[derive(Debug)]
-struct FollowerQuota {
+struct FollowerReport {
     replica: u64,
-    bytes: i64,
-    /// The quota on the leader's node when the report arrived.
-    own_bytes: i64,
+    /// The budget of the follower's node, less the other replicas there.
+    capacity: i64,
+    /// The same on the leader's node when the report arrived.
+    own_capacity: i64,
     fresh_ticks: u64,
 }
 
-/// The most that a partition may hold.
+/// The most that a partition can hold on all of its nodes.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Quota {
+pub(super) struct Capacity {
     /// Logical bytes. The number is negative if the other partitions alone exceed a budget.
     pub(super) bytes: i64,
     /// The replica whose node has the least room.
@@ -88,16 +89,28 @@ impl Group {
         bytes.saturating_sub(freed).min(PROJECTED_BYTES_MAX)
     }
 
-    /// The least of the partition's quotas on this node and on the nodes of the followers.
-    pub(super) fn least_quota(&self) -> Quota {
-        let own = self.memory.account.as_ref().map_or(i64::MAX, Account::quota);
-        let mut least = Quota { bytes: own, replica: self.raft.replica() };
-        for report in &self.memory.reports.quotas {
+    /// How much the partition can hold, as far as writes are concerned.
+    pub(super) fn capacity(&self) -> Capacity {
+        self.capacity_beside(Account::other_bytes)
+    }
+
+    /// The room that eviction goes by. Unlike writes, it ignores the replicas whose sizes may be outdated.
+    pub(super) fn room_for_eviction(&self) -> i64 {
+        self.capacity_beside(Account::other_current_bytes).bytes - self.projected_bytes().cast_signed()
+    }
+
+    fn capacity_beside(&self, other_bytes: impl Fn(&Account) -> u64) -> Capacity {
+        let replica = self.raft.replica();
+        let Some(account) = &self.memory.account else { return Capacity { bytes: i64::MAX, replica } };
+        let budget = account.settings().bytes.cast_signed();
+        let own_capacity = budget - account.other_bytes().cast_signed();
+        let mut least = Capacity { bytes: budget - other_bytes(account).cast_signed(), replica };
+        for report in &self.memory.reports.followers {
             // What this node has freed since the report is probably free on the follower's node too. Without that
             // guess, the same shortage would be answered by eviction again and again until the next report.
-            let bytes = report.bytes.saturating_add((own - report.own_bytes).max(0));
+            let bytes = report.capacity + (own_capacity - report.own_capacity).max(0);
             if bytes < least.bytes {
-                least = Quota { bytes, replica: report.replica };
+                least = Capacity { bytes, replica: report.replica };
             }
         }
         least
@@ -106,14 +119,14 @@ impl Group {
     /// The quota that expiry must respect; 0 if there is no limit.
     pub(in crate::shard) fn quota_bytes(&self) -> u64 {
         match self.budget() {
-            Some(_) => self.least_quota().bytes.max(1).cast_unsigned(),
+            Some(_) => self.capacity().bytes.max(1).cast_unsigned(),
             None => self.store().map_or(0, |store| store.limit().quota_bytes),
         }
     }
 
     /// The partition's equal share of `maxmemory`, while its logged quota follows the budget.
     pub(in crate::shard) fn share_bytes(&self) -> Option<u64> {
-        self.budget().map(|settings| settings.limit.quota_bytes)
+        self.budget().map(|settings| settings.share())
     }
 
     /// Takes the memory figure of a message from `replica`, after the engine has seen the message.
@@ -121,8 +134,8 @@ impl Group {
     pub(in crate::shard) fn take_report(&mut self, replica: u64, is_response: bool, figure: u64) {
         let reports = &mut self.memory.reports;
         if is_response {
-            if figure != 0 || !reports.quotas.is_empty() {
-                self.take_quota(replica, figure);
+            if figure != 0 || !reports.followers.is_empty() {
+                self.take_follower_report(replica, figure);
             }
         } else if self.raft.leader() == Some(replica) {
             reports.fresh_ticks = REPORT_TICKS;
@@ -134,16 +147,19 @@ impl Group {
         }
     }
 
-    fn take_quota(&mut self, replica: u64, figure: u64) {
-        let (Some(account), quotas) = (&self.memory.account, &mut self.memory.reports.quotas) else { return };
-        quotas.retain(|report| report.replica != replica);
-        if figure != 0 && self.raft.is_leader() && self.seats.node_of(replica).is_some() {
-            let bytes =
-                figure.cast_signed().saturating_sub(QUOTA_BIAS).clamp(-QUOTA_BIAS / 2, QUOTA_BIAS / 2);
-            quotas.push(FollowerQuota {
+    fn take_follower_report(&mut self, replica: u64, figure: u64) {
+        let (Some(account), followers) = (&self.memory.account, &mut self.memory.reports.followers) else {
+            return;
+        };
+        followers.retain(|report| report.replica != replica);
+        let budget = self.seats.node_of(replica).and_then(|node| account.budget_of(node));
+        if let Some((budget, other_bytes)) =
+            budget.zip(figure.checked_sub(1)).filter(|_| self.raft.is_leader())
+        {
+            followers.push(FollowerReport {
                 replica,
-                bytes,
-                own_bytes: account.quota(),
+                capacity: budget.cast_signed() - other_bytes.min(NODE_BYTES_MAX).cast_signed(),
+                own_capacity: account.settings().bytes.cast_signed() - account.other_bytes().cast_signed(),
                 fresh_ticks: REPORT_TICKS,
             });
         }
@@ -153,7 +169,7 @@ impl Group {
     pub(super) fn age_reports(&mut self, ticks: u64) {
         let reports = &mut self.memory.reports;
         reports.fresh_ticks = reports.fresh_ticks.saturating_sub(ticks);
-        reports.quotas.retain_mut(|report| {
+        reports.followers.retain_mut(|report| {
             report.fresh_ticks = report.fresh_ticks.saturating_sub(ticks);
             report.fresh_ticks != 0
         });
@@ -168,18 +184,18 @@ impl Group {
         }
         let Reports { projected_bytes, fresh_ticks, .. } = self.memory.reports;
         let bytes = projected_bytes.or(self.store().map(|store| store.logical_bytes())).unwrap_or(0);
-        let uncommitted = self.inflight.iter().filter(|entry| self.raft.commit_index() < entry.index);
-        let windowed =
-            uncommitted.filter(|entry| entry.change.is_windowed).filter_map(|entry| entry.change.growth);
+        // An entry leaves the window once the other nodes know of its growth.
+        let is_unknown =
+            |entry: &&Inflight| self.raft.commit_index() < entry.index || entry.change.is_uncertain;
+        let windowed = self.inflight.iter().filter(is_unknown).map(|entry| entry.change.windowed_bytes);
         let Some(account) = &mut self.memory.account else { return };
         account.set_bytes(bytes, fresh_ticks == 0);
         account.set_uncommitted(windowed.sum());
         let Some(settings) = settings else { return self.raft.set_memory_figures(0, 0) };
 
         // A node that is half empty reports nothing, which saves its leaders the work.
-        let quota = account.reported_quota();
-        let is_scarce = quota - bytes.cast_signed() < (settings.bytes / 2).cast_signed();
-        let reported = if is_scarce { quota.saturating_add(QUOTA_BIAS).max(1).cast_unsigned() } else { 0 };
+        let other_bytes = account.other_current_bytes();
+        let reported = if settings.bytes / 2 < other_bytes + bytes { other_bytes + 1 } else { 0 };
         self.raft.set_memory_figures(bytes + 1, reported);
     }
 
@@ -191,9 +207,8 @@ impl Group {
         self.update_account();
         let after = counted(self);
         let Some(settings) = (before != after).then(|| self.budget()).flatten() else { return };
-        let is_plenty = settings.is_plenty(self.least_quota().bytes - before.max(after).cast_signed());
-        if before.abs_diff(after) > settings.limit.quota_bytes / if is_plenty { 1 } else { CORRECTION_RATIO }
-        {
+        let is_plenty = settings.is_plenty(self.capacity().bytes - before.max(after).cast_signed());
+        if before.abs_diff(after) > settings.share() / if is_plenty { 1 } else { CORRECTION_RATIO } {
             self.raft.ping();
         }
     }

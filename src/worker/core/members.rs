@@ -8,7 +8,6 @@ use super::start::seats_of;
 use super::{Job, REPORT_TICKS, WorkerCore, read_age_us_max};
 use crate::log::{Disk, Identity, Recovered, Standing};
 use crate::shard::membership::{Change, Step};
-use crate::shard::memory::budget::Settings;
 use crate::shard::{Group, Machine, Origin, Submission};
 use crate::worker::WorkerMessage;
 use ringfort_wire::entry::OpKind;
@@ -26,7 +25,7 @@ impl<D: Disk> WorkerCore<D> {
         self.ports.map.iter().for_each(|map| self.local_hub.follow_map(map));
         let Some(map) = self.ports.map.clone() else { return Ok(()) };
         self.read_age_us_max = read_age_us_max(&map);
-        self.budget.set_settings(Settings::of(&map, &self.options.node, self.shared.workers));
+        self.budget.follow_map(&map, &self.options.node, self.shared.workers);
         // If the map knows this node by another data folder, its seats belong to the replicas in that folder, and
         // running them here would let them vote twice. A node that has left the cluster just removes its replicas and
         // keeps redirecting clients. So does a node that was added again, until it has joined (store id 0).

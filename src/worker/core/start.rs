@@ -12,7 +12,7 @@ use super::{LogReader, WorkerCore, WorkerOptions, read_age_us_max, snapshots::Re
 use crate::log::{Disk, HardState, Identity, Log, Recovered, SnapshotFiles, SnapshotPoint, Standing};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::membership::Membership;
-use crate::shard::memory::budget::{Budget, Settings};
+use crate::shard::memory::budget::Budget;
 use crate::shard::raft::Start;
 use crate::shard::reads::ExecutedReads;
 use crate::shard::{Group, GroupStart, Machine, Seats};
@@ -48,7 +48,7 @@ impl<D: Disk> WorkerCore<D> {
         // If the shared map is newer than `map`, the first turn adopts it.
         ports.map = shared.map().filter(|shared| shared.epoch == map.epoch);
         let budget = Budget::new(Arc::clone(&shared.memory));
-        budget.set_settings(Settings::of(map, &options.node, shared.workers));
+        budget.follow_map(map, &options.node, shared.workers);
         let mut core = Self {
             budget,
             view: View::new(Arc::clone(&shared)),

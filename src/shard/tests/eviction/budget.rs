@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::shard::invariants::within_budget;
-use crate::shard::memory::budget::{Budget, Settings};
+use crate::shard::memory::budget::Budget;
 use ringfort_store::VALUE_BYTES_MAX;
 use ringfort_wire::transaction::put_command;
 
@@ -26,6 +26,7 @@ impl Nodes {
             for (replica, group) in trio.groups.iter_mut().enumerate() {
                 (group.id, group.seats.level) = (GroupId(p as u16 + 1), ringfort_wire::FEATURE_LEVEL);
                 group.memory = Memory::new(1, group.id);
+                group.seats.peers = (0..3).map(|n| (n as u64 + 1, node(p + n))).collect();
                 group.join_budget(&budgets[(p + replica) % 3]);
             }
         }
@@ -37,13 +38,14 @@ impl Nodes {
     fn set_budgets(&mut self, policy: Policy, bytes: [u64; 3]) {
         let limit =
             MemoryLimit { quota_bytes: bytes[0] / PARTITIONS as u64, policy, ..MemoryLimit::default() };
-        let smallest_bytes = bytes.into_iter().min().unwrap();
-        for (budget, bytes) in self.budgets.iter().zip(bytes) {
-            budget.set_settings(Settings { limit, bytes, smallest_bytes, windows: 3 });
-        }
+        (0..3).for_each(|n| self.set_map_of(n, limit, bytes));
         self.tick(1);
         self.partitions.iter_mut().for_each(|trio| trio.groups[0].follow_limit(&limit));
         self.tick(HEARTBEAT_TICKS);
+    }
+
+    fn set_map_of(&self, n: usize, limit: MemoryLimit, bytes: [u64; 3]) {
+        self.budgets[n].set(limit, (0..3).map(node).zip(bytes).collect(), &node(n), 1);
     }
 
     fn write(&mut self, partition: usize, command: Command, args: &[&[u8]]) {
@@ -75,6 +77,14 @@ impl Nodes {
             self.partitions.iter_mut().for_each(|trio| trio.tick(1));
             self.settle();
         }
+    }
+
+    /// Lets some time pass while the entries of `partition` cannot commit.
+    fn tick_without_commits(&mut self, partition: usize) {
+        self.partitions[partition].cut = vec![2, 3];
+        self.tick(25);
+        self.partitions[partition].cut.clear();
+        self.tick(2 * HEARTBEAT_TICKS);
     }
 
     /// Waits until all writes are answered, and takes the answers.
@@ -110,6 +120,10 @@ impl Nodes {
     fn evicted_keys(&self) -> u64 {
         self.partitions.iter().map(|trio| trio.groups[0].evicted_keys()).sum()
     }
+}
+
+fn node(n: usize) -> NodeId {
+    NodeId(format!("n{}", n % 3 + 1))
 }
 
 fn refused(answers: &[String]) -> usize {
@@ -177,6 +191,8 @@ fn a_transaction_that_pads_far_beyond_the_room_is_refused_whole() {
             });
         }
         nodes.write(0, Command::Exec, &[&[], &commands]);
+        nodes.write(0, Command::Del, &[b"missing"]);
+        nodes.tick_without_commits(0);
         let answers = nodes.answers();
         assert!(answers[0].starts_with("-EXECABORT Transaction discarded because of: OOM"), "{answers:?}");
         nodes.tick(30);
@@ -268,9 +284,9 @@ fn a_partition_that_cannot_commit_does_not_stop_small_writes() {
     let mut nodes = Nodes::new(Policy::NoEviction);
     nodes.partitions[0].cut = vec![2, 3];
     nodes.write(0, Command::Set, &[b"large", &[b'v'; 50_000]]);
-    nodes.write(3, Command::Set, &[b"k", b"v"]);
-    nodes.settle();
-    assert_eq!(nodes.partitions[3].answers(1), ["+OK"]);
+    (0..50).for_each(|n| nodes.write(3, Command::Set, &[&[n], b"v"]));
+    nodes.tick(3);
+    assert_eq!(nodes.partitions[3].answers(1), ["+OK"; 50]);
 }
 
 #[test]
@@ -303,4 +319,48 @@ fn a_leader_with_an_old_map_leaves_a_large_partition_alone() {
     nodes.partitions[0].groups[0].evict_excess();
     nodes.tick(10);
     assert_eq!(nodes.evicted_keys(), 0);
+}
+
+#[test]
+fn a_follower_with_an_old_maxmemory_makes_nobody_evict() {
+    let mut nodes = Nodes::new(Policy::AllKeysLru);
+    nodes.fill(0..1, 200, 1000);
+    let old = MemoryLimit { quota_bytes: 100, policy: Policy::AllKeysLru, ..MemoryLimit::default() };
+    nodes.set_map_of(2, old, [1200; 3]);
+    nodes.tick(30);
+    assert_eq!(nodes.evicted_keys(), 0);
+}
+
+#[test]
+fn nothing_is_evicted_for_a_replica_whose_size_is_outdated() {
+    let mut nodes = Nodes::new(Policy::AllKeysLru);
+    nodes.fill(1..2, 200, 1000);
+    // The first node misses that partition 1 is empty, and leads the partition that is written next.
+    nodes.partitions[1].cut = vec![3];
+    nodes.write(1, Command::FlushAll, &[]);
+    nodes.answers();
+    nodes.tick(110);
+    assert_eq!((refused(&nodes.fill(0..1, 100, 1000)), nodes.evicted_keys()), (0, 0));
+}
+
+#[test]
+fn a_result_that_may_be_empty_evicts_little() {
+    let mut nodes = Nodes::new(Policy::AllKeysLru);
+    for n in 0..100 {
+        nodes.write(0, Command::SAdd, &[b"set", format!("{n:0>1000}").as_bytes()]);
+    }
+    nodes.fill(1..PARTITIONS, 240, 500);
+    let before = nodes.bytes();
+    nodes.write(0, Command::SDiffStore, &[b"nothing", b"set", b"set"]);
+    nodes.tick_without_commits(0);
+    assert_eq!(nodes.answers(), [":0"]);
+    assert!(before - nodes.bytes() < BUDGET / 32, "{before} {}", nodes.bytes());
+}
+
+#[test]
+fn writes_follow_a_script_that_has_stored_more_than_its_quota() {
+    let mut nodes = Nodes::new(Policy::NoEviction);
+    nodes.write(0, Command::Eval, &[b"return redis.call('setrange', KEYS[1], 150000, 'x')", b"1", b"k"]);
+    assert_eq!(nodes.answers(), [":150001"]);
+    assert_eq!(nodes.fill(0..1, 1, 1), ["+OK"]);
 }
