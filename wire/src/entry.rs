@@ -254,7 +254,7 @@ fn read_op<'a>(bytes: &mut &'a [u8]) -> Option<Op<'a>> {
     let (body, rest) = rest.split_at_checked(u32::from_le_bytes(*head.last_chunk()?) as usize)?;
     *bytes = rest;
     let (database, acked) = match kind {
-        OpKind::Expire | OpKind::Evict => (head[0] >> 4 | (head[17] & 1) << 4, 0),
+        OpKind::Expire | OpKind::Evict => (head[0] >> 4 | (head[17] & 1) << 4, word(17)? & !1),
         _ => (head[0] >> 4, word(17)?),
     };
     Some(Op { kind, database, session: word(1)?, seq: word(9)?, acked, body })

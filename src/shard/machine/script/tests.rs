@@ -117,7 +117,7 @@ fn commands_that_a_script_may_send() {
         "return {redis.call('ping'), redis.call('echo', 'e'), redis.call('time')} -> *3|+PONG|$1|e|*2|$4|1000|$6|250000
          redis.call('select', 3) return redis.call('incr', 'k') -> :1
          return redis.call('incr', 'k') -> :1
-         return redis.call('select', 16) -> -ERR DB index is out of range
+         return redis.call('select', 32) -> -ERR DB index is out of range
          return {redis.call('dbsize'), redis.call('keys', '*'), redis.call('scan', 0)} -> *3|:1|*1|$1|k|*2|$1|0|*1|$1|k
          return redis.call('blpop', '{k}l', 0) -> $-1
          return redis.call('nosuch') -> -ERR Unknown Redis command called from script

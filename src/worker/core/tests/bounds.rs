@@ -235,10 +235,17 @@ fn a_worker_drops_the_oldest_replies_when_its_partitions_keep_too_many() {
     }
 }
 
+/// A map without `maxmemory`, under which the first scripts of all partitions start at once.
+fn map_without_limit() -> ClusterMap {
+    let mut map = sample_map();
+    map.settings.insert(settings::MAXMEMORY.to_owned(), "0".to_owned());
+    map
+}
+
 /// A leader whose link is congested from 250,000 bytes on, after one write with a reply of 100,000 bytes was sent to each of
 /// its partitions and nothing was read. Also returns the keys of these writes.
 fn congested_leader(command: Command, args: impl Fn(&str) -> Vec<&str>) -> (Leader, Vec<String>) {
-    let mut leader = Leader::new(&sample_map());
+    let mut leader = Leader::new(&map_without_limit());
     let keys = leader.led_keys();
     keys.iter().for_each(|key| leader.set(&[key, &"v".repeat(100_000)]));
     leader.drain();
@@ -304,7 +311,7 @@ fn a_leader_does_not_wait_for_a_proxy_that_has_stalled() {
 #[test]
 fn scripts_in_many_partitions_share_one_bound_on_memory() {
     const SCRIPT_BYTES: usize = 16 << 20;
-    let mut map = sample_map();
+    let mut map = map_without_limit();
     map.settings.insert(settings::SCRIPT_BYTES.to_owned(), SCRIPT_BYTES.to_string());
     let mut leader = Leader::new(&map);
     let (keys, script) =
