@@ -1,10 +1,10 @@
-// BullMQ through a proxy, with a hash tag in its prefix as for any cluster: MODE PORT PROTOCOL PID-TO-KILL.
+// BullMQ through a proxy, with a hash tag in its prefix as for any cluster, or with none in mode db16: MODE PORT PROTOCOL PID-TO-KILL.
 "use strict";
 const assert = require("node:assert");
 const { FlowProducer, Queue, QueueEvents, Worker } = require("bullmq");
 const { range, run, until, writesWhileKilling } = require("./steps.js");
 
-const [, port, , victim] = process.argv.slice(2);
+const [mode, port, , victim] = process.argv.slice(2);
 const errors = [];
 const tasks = {
   double: (job) => 2 * job.data.n,
@@ -18,11 +18,13 @@ class App {
   runs = 0;
 
   constructor(tag) {
-    this.options = { connection: { host: "127.0.0.1", port: Number(port) }, prefix: `{bull:${tag}}` };
-    this.queue = new Queue("jobs", this.options);
-    this.events = new QueueEvents("jobs", { ...this.options, lastEventId: "0" });
+    const connection = { host: "127.0.0.1", port: Number(port) };
+    this.options = mode === "db16" ? { connection: { ...connection, db: 16 } } : { connection, prefix: `{bull:${tag}}` };
+    const name = `jobs-${tag}`;
+    this.queue = new Queue(name, this.options);
+    this.events = new QueueEvents(name, { ...this.options, lastEventId: "0" });
     this.events.on("completed", ({ returnvalue }) => this.results.push(returnvalue));
-    const worker = new Worker("jobs", (job) => this.work(job), this.options);
+    const worker = new Worker(name, (job) => this.work(job), this.options);
     for (const part of [this.queue, this.events, worker]) part.on("error", (error) => errors.push(error.message));
   }
 
@@ -70,8 +72,8 @@ const steps = {
   },
   async flows() {
     const app = new App("flows");
-    const children = [1, 2, 3].map((n) => ({ queueName: "jobs", name: "double", data: { n } }));
-    await new FlowProducer(app.options).add({ queueName: "jobs", name: "sum", children });
+    const children = [1, 2, 3].map((n) => ({ queueName: app.queue.name, name: "double", data: { n } }));
+    await new FlowProducer(app.options).add({ queueName: app.queue.name, name: "sum", children });
     await app.expect([2, 4, 6, 12]);
   },
   /** So many queues that the victim leads some. Each job runs once, and is told once and in order. */
