@@ -308,7 +308,7 @@ mod tests {
              COPY a b DB 0 REPLACE -> :1
              GET b -> $1|2
              TTL b -> :-1
-             COPY a b DB 16 -> -ERR DB index is out of range
+             COPY a b DB 32 -> -ERR DB index is out of range
              COPY a b DB x -> -ERR value is not an integer or out of range
              COPY a b DB 2147483648 -> -ERR value is out of range, value must between -2147483648 and 2147483647
              COPY a b DB -> -ERR syntax error
