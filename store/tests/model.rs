@@ -137,7 +137,8 @@ impl World {
 
     fn step(&mut self, op: &Op) {
         let (now_ms, before) = (self.now_ms, self.models.clone());
-        self.store.track();
+        let names = (0..DATABASES).flat_map(|database| KEYS.iter().map(move |key| Name { key, database }));
+        self.store.track_names(&Store::encode_tracked_names(names), 0);
         self.index += 1;
         self.store.set_index(self.index);
         match op {

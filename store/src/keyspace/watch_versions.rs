@@ -1,12 +1,13 @@
-//! Tells whether a key has changed since a log index, for WATCH, without storing any key or client.
+//! Tells whether a key has changed since a log index, for WATCH. Only hashes and log indexes are stored.
 //!
 //! There are two kinds of watch versions, and both are replicated state, because the outcome of EXEC depends on them:
 //!
-//! - [`exact`] versions belong to the names that clients have watched. They come with feature level 7.
-//! - [`shared`] versions are a fixed table for all keys, which lower levels use. After the level has risen, they stay
-//!   until the WATCH commands that relied on them are too old.
+//! - From feature level 7 on, each name that a client has watched has an [`exact`] version of its own.
+//! - Below that level, all keys use a fixed table of [`shared`] versions. After the level has risen, the table stays
+//!   until the WATCH commands that relied on it are too old.
 //!
-//! Neither kind misses a change, so a key is unchanged as soon as one kind says so.
+//! Either kind may report a change that did not happen, but neither misses one. So a key is unchanged if either kind
+//! says so.
 //!
 //! The encoding is that of the exact versions, if there are any, and then that of the shared ones, if there are any.
 
@@ -17,6 +18,7 @@ use crate::types::large_hash::SWEPT_MAX;
 use crate::{ExpiredKey, Name, Store};
 use exact::ExactVersions;
 use shared::SharedVersions;
+use std::collections::BTreeSet;
 
 /// The log indexes at which keys last changed. A store drops this when both kinds are gone, so that writes skip it.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -70,9 +72,11 @@ impl Store {
         self.edit_watch_versions(|versions| versions.shared = None);
     }
 
-    /// Encodes names for [`Store::track_names`]: the hash of each (8 bytes, little endian).
+    /// Encodes names for [`Store::track_names`]: the hash of each (8 bytes, little endian), without repeats.
     pub fn encode_tracked_names<'a>(names: impl IntoIterator<Item = Name<'a>>) -> Vec<u8> {
-        names.into_iter().flat_map(|name| name.hash().to_le_bytes()).collect()
+        let mut seen = BTreeSet::new();
+        let hashes = names.into_iter().map(|name| name.hash()).filter(|hash| seen.insert(*hash));
+        hashes.flat_map(u64::to_le_bytes).collect()
     }
 
     /// Tracks the changes of the names from [`Store::encode_tracked_names`] exactly, from the current log index on. A

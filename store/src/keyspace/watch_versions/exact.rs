@@ -50,10 +50,11 @@ impl ExactVersions {
     }
 
     /// Puts at most [`Store::TRACKED_NAMES_MAX`] names into the young generation. New ones get the version `index`.
+    /// A repeated name counts once.
     pub(super) fn track(&mut self, hashes: impl Iterator<Item = u64>, index: u64, log_time_ms: u64) {
         // A known name keeps its version, or this WATCH would abort the transactions of the name's earlier watchers.
-        let versions: Vec<_> = hashes.map(|hash| (hash, self.version(hash).unwrap_or(index))).collect();
-        let added = versions.iter().filter(|(hash, _)| !self.young.contains_key(hash)).count();
+        let versions: Generation = hashes.map(|hash| (hash, self.version(hash).unwrap_or(index))).collect();
+        let added = versions.keys().filter(|hash| !self.young.contains_key(*hash)).count();
         // Make room first: the WATCH is answered only when all its names are young at the same time.
         if self.young.len() + added > Store::TRACKED_NAMES_MAX {
             self.start_generation(log_time_ms);

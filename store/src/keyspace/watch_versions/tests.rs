@@ -103,6 +103,17 @@ fn a_name_outlasts_one_full_generation_and_the_versions_are_bounded() {
 }
 
 #[test]
+fn a_repeated_name_counts_once() {
+    let mut store = Session::of_tag().store;
+    track_name(&mut store);
+    for hash in [1u64, 2] {
+        store.track_names(&hash.to_le_bytes().repeat(Store::TRACKED_NAMES_MAX), 0);
+    }
+    assert!(store.is_name_tracked(NAME));
+    assert_eq!(Store::encode_tracked_names([NAME; 3]), Store::encode_tracked_names([NAME]));
+}
+
+#[test]
 fn a_change_of_a_name_in_the_old_generation_is_seen() {
     let mut session = Session::of_tag();
     track_name(&mut session.store);
