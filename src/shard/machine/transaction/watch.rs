@@ -20,6 +20,10 @@ use ringfort_wire::transaction::{WatchedKey, WatchedVersion};
 /// operations are needed.
 pub(super) const WATCH_MS: u64 = 300_000;
 
+/// Most keys of one WATCH. If a new generation starts between its `Track` and its answer, the WATCH needs another
+/// `Track`. This limit leaves three quarters of that generation to other clients, so that the second attempt succeeds.
+pub(super) const WATCH_KEYS_MAX: usize = Store::TRACKED_NAMES_MAX / 4;
+
 /// Steps charged to the turn for each name of a `Track`.
 const NAME_STEPS: usize = 16;
 
@@ -88,7 +92,7 @@ impl PartitionMachine {
         let has_names = self.level.max(cluster_level) >= level::BOUNDS;
         let Some((body, _, keys)) = parse(command).filter(|_| has_names) else { return Vec::new() };
         let names = keys.iter().map(|key| Name { key, database: body.database() });
-        Store::encode_tracked_names(names.take(Store::TRACKED_NAMES_MAX))
+        Store::encode_tracked_names(names.take(WATCH_KEYS_MAX))
     }
 
     /// Executes WATCH.
@@ -102,11 +106,13 @@ impl PartitionMachine {
         // The watch versions must outlive this WATCH; otherwise the log needs a new `Track` first.
         let is_tracked = if self.level < level::BOUNDS {
             self.tracked_until_ms >= now_ms.saturating_add(WATCH_MS)
-        } else if keys.len() <= Store::TRACKED_NAMES_MAX {
+        } else if keys.len() <= WATCH_KEYS_MAX {
             keys.iter().all(|key| self.store.is_name_tracked(Name { key, database }))
         } else {
-            let max = Store::TRACKED_NAMES_MAX;
-            reply.error(&format!("ERR WATCH takes at most {max} keys of one partition; watch fewer keys"));
+            let max = WATCH_KEYS_MAX;
+            reply.error(&format!(
+                "ERR WATCH takes at most {max} keys of one partition; use several WATCH commands"
+            ));
             return ReadOutcome::Done;
         };
         if !is_tracked {

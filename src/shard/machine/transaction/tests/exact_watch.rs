@@ -1,6 +1,7 @@
 //! From level 7 on, EXEC fails exactly when a watched key has changed.
 
 use super::*;
+use crate::shard::machine::transaction::watch::WATCH_KEYS_MAX;
 use ringfort_store::Evictor;
 use std::collections::BTreeMap;
 
@@ -40,12 +41,30 @@ fn a_name_needs_one_track_in_a_generation() {
 }
 
 #[test]
-fn a_watch_of_more_keys_than_a_generation_holds_is_refused() {
+fn a_watch_of_too_many_keys_is_refused() {
     let mut p = Partition::new(usize::MAX);
     p.write(&command("SET k v"));
-    let refused = p.read(&command(&format!("WATCH{}", " k".repeat(Store::TRACKED_NAMES_MAX + 1))));
-    assert!(refused.starts_with("-ERR WATCH takes at most 65536 keys"), "{refused}");
+    let refused = p.read(&command(&format!("WATCH{}", " k".repeat(WATCH_KEYS_MAX + 1))));
+    assert!(refused.starts_with("-ERR WATCH takes at most 16384 keys"), "{refused}");
     assert!(!p.machine.store.is_tracking());
+}
+
+#[test]
+fn the_largest_watch_is_answered_while_others_watch_new_keys() {
+    let mut p = Partition::new(usize::MAX);
+    let mut hashes = (0u64..).flat_map(u64::to_le_bytes);
+    let mut others = |count: usize| hashes.by_ref().take(8 * count).collect::<Vec<_>>();
+    // The first `Track` of the WATCH just fills the young generation.
+    p.log(OpKind::Track, &others(Store::TRACKED_NAMES_MAX - WATCH_KEYS_MAX));
+    let keys: Vec<String> = (0..WATCH_KEYS_MAX).map(|n| n.to_string()).collect();
+    let watch = command(&format!("WATCH {}", keys.join(" ")));
+    let answers = [(); 2].map(|()| {
+        p.log(OpKind::Track, &p.machine.track_body(level::NEWEST, &watch));
+        p.log(OpKind::Track, &others(10_000));
+        let (outcome, _) = p.machine.read_begin(p.now_ms, false, usize::MAX, &watch, &mut Vec::new());
+        matches!(outcome, ReadOutcome::Done)
+    });
+    assert_eq!(answers, [false, true]);
 }
 
 #[test]
