@@ -80,6 +80,19 @@ struct Digest {
     digest: String,
 }
 
+impl DigestReply {
+    /// Checks that there is a digest for every replica in the node's `status`. A node leaves out a replica whose digest
+    /// is unfinished or was interrupted by a write, and a missing digest must not pass for an equal one.
+    fn check_complete(&self, status: &NodeReply) -> Result<(), String> {
+        let reported: BTreeSet<_> = self.groups.iter().map(|digest| digest.partition).collect();
+        match status.groups.iter().find(|group| !reported.contains(&group.partition)) {
+            Some(group) => Err(format!("has no digest of {} yet", group_name(group.partition))),
+            None if reported.is_empty() => Err("has no digests yet".to_owned()),
+            None => Ok(()),
+        }
+    }
+}
+
 impl Cluster {
     /// Fetches the cluster map from `target`, and verifies that all nodes are processes on this machine.
     pub(super) async fn find(target: &str) -> io::Result<Self> {
@@ -180,16 +193,16 @@ impl Cluster {
     }
 
     /// Compares the digests of all replicas, and describes the partitions whose digests differ at the same log index.
-    /// `Err` says why they cannot be compared yet, for example because some replicas are behind.
+    /// `Err` says why they cannot be compared yet, for example because a replica is behind or has not reported.
     pub(super) async fn compare_digests(&self) -> Result<Vec<String>, String> {
         let mut seen: BTreeMap<Option<u16>, (u64, String, String)> = BTreeMap::new();
         let mut differ = Vec::new();
         for node in &self.nodes {
             let result = json::<DigestReply>(&node.client, &["RINGFORT", "DIGEST"]).await;
             let reply = result.map_err(|error| format!("{}: {error}", node.id))?;
-            if reply.groups.is_empty() {
-                return Err(format!("{} has no digests yet", node.id));
-            }
+            let result = json::<NodeReply>(&node.client, &["RINGFORT", "NODE"]).await;
+            let status = result.map_err(|error| format!("{}: {error}", node.id))?;
+            reply.check_complete(&status).map_err(|why| format!("{} {why}", node.id))?;
             for Digest { partition, applied, digest } in reply.groups {
                 match seen.get(&partition) {
                     None => drop(seen.insert(partition, (applied, digest, node.id.clone()))),
@@ -263,6 +276,19 @@ async fn json<T: for<'a> Deserialize<'a>>(address: &str, words: &[&str]) -> io::
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn digests_are_incomplete_until_every_replica_has_one() {
+        let group = |partition| Group { partition, role: "follower".to_owned(), followers: Vec::new() };
+        let status = NodeReply { state: "up".to_owned(), groups: [None, Some(0), Some(1)].map(group).into() };
+        let check = |partitions: &[Option<u16>]| {
+            let digest = |&partition| Digest { partition, applied: 1, digest: String::new() };
+            DigestReply { groups: partitions.iter().map(digest).collect() }.check_complete(&status)
+        };
+        assert_eq!(check(&[None, Some(0)]), Err("has no digest of partition 1 yet".to_owned()));
+        assert_eq!(check(&[Some(0), Some(1)]), Err("has no digest of the meta group yet".to_owned()));
+        assert_eq!(check(&[None, Some(0), Some(1)]), Ok(()));
+    }
 
     #[test]
     fn a_transfer_goes_to_a_node_that_holds_the_partition() {

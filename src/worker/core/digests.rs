@@ -1,7 +1,8 @@
 //! Computes the digests of a worker's replicas for `RINGFORT DIGEST`, in slices, so that large partitions do not stall it.
 //!
 //! A digest belongs to one applied index. A replica that applies an entry between two slices of its digest is therefore
-//! left out of the answer, like one that is in the middle of an entry.
+//! left out of the answer, like one that is in the middle of an entry. A worker that is still computing has its
+//! previous digests in the answer, or none. Whoever compares digests must ask again until every replica has reported.
 
 use super::WorkerCore;
 use crate::log::Disk;
