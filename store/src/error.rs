@@ -109,6 +109,9 @@ pub(crate) enum CommandError {
     /// The reply of KEYS or CLUSTER GETKEYSINSLOT is too long.
     #[error("ERR the reply is too large; use SCAN, or a narrower pattern")]
     KeysTooLong,
+    /// CLUSTER GETKEYSINSLOT would return too many keys.
+    #[error("ERR the slot has too many keys to list at once; ask for at most 65536, or use SCAN")]
+    TooManySlotKeys,
     /// A reply with elements of a collection is too long.
     #[error("ERR the reply is too large; ask for fewer elements at once, or use HSCAN or SSCAN")]
     ElementsTooLong,

@@ -51,7 +51,7 @@ use crate::{
     },
 };
 
-/// Maximum number of keys in a slot that `CLUSTER GETKEYSINSLOT` reads to find the first ones in byte order.
+/// Maximum number of keys that `CLUSTER GETKEYSINSLOT` returns, and that it reads to find the first ones in byte order.
 const SORTED_SLOT_KEYS_MAX: usize = if cfg!(test) { 1 << 10 } else { 1 << 16 };
 
 /// The keyspace of the slots of one partition.
@@ -229,15 +229,27 @@ impl Store {
 
     /// The first `max` keys of a slot of database 0, in byte order. O(k + max log max) for a slot with k keys.
     pub fn keys_in_slot(&self, slot: u16, max: usize) -> Vec<Vec<u8>> {
-        self.first_in_byte_order(self.records_of_slot(0, slot).map(Record::key).collect(), max)
+        let keys = self.first_in_byte_order(self.records_of_slot(0, slot).map(Record::key).collect(), max);
+        keys.into_iter().map(<[u8]>::to_vec).collect()
     }
 
     /// Like [`Store::keys_in_slot`], in any database. From [`level::BOUNDS`] on, a large slot costs only O(max log max): its
     /// keys are then chosen by their hashes, alike on every replica.
-    pub(crate) fn slot_keys_in(&self, database: u8, slot: u16, max: usize) -> Vec<Vec<u8>> {
-        let Some((tables, table)) = self.table(database, slot) else { return Vec::new() };
+    ///
+    /// # Errors
+    /// From that level on, there would be more than [`SORTED_SLOT_KEYS_MAX`] keys.
+    pub(crate) fn slot_keys_in(
+        &self,
+        database: u8,
+        slot: u16,
+        max: usize,
+    ) -> Result<Vec<&[u8]>, CommandError> {
+        let Some((tables, table)) = self.table(database, slot) else { return Ok(Vec::new()) };
         let len = tables.len_of(table);
         let is_small = self.level < level::BOUNDS || len <= SORTED_SLOT_KEYS_MAX;
+        if !is_small && max > SORTED_SLOT_KEYS_MAX {
+            return Err(CommandError::TooManySlotKeys);
+        }
         let ranges = if is_small { HashRanges::WHOLE } else { HashRanges::for_keys(len) };
         let mut keys = Vec::new();
         for number in 0..ranges.count() {
@@ -246,17 +258,17 @@ impl Store {
                 break;
             }
         }
-        self.first_in_byte_order(keys, max)
+        Ok(self.first_in_byte_order(keys, max))
     }
 
-    fn first_in_byte_order(&self, mut keys: Vec<&[u8]>, max: usize) -> Vec<Vec<u8>> {
+    fn first_in_byte_order<'a>(&self, mut keys: Vec<&'a [u8]>, max: usize) -> Vec<&'a [u8]> {
         self.count_work(keys.len() * LOOKUP + keys.len().min(max) * WRITE);
         if max < keys.len() {
             keys.select_nth_unstable(max);
             keys.truncate(max);
         }
         keys.sort_unstable();
-        keys.into_iter().map(<[u8]>::to_vec).collect()
+        keys
     }
 
     /// Digest of a slot's content: the wrapping sum of xxh3 over key, value and expiry of each record, hence independent
@@ -496,6 +508,9 @@ impl Store {
             database.recount(&mut self.totals, Totals::of(old), new);
             // The old record holds the only reference to its large collection, so detach that before overwriting it.
             if is_large {
+                if let Some(snapshot) = &mut self.snapshot {
+                    snapshot.count_released(database.tables.record(at));
+                }
                 self.garbage.release(&mut database.tables, at);
             }
             database.tables.replace(at, self.usage.used_mark(mark, self.usage.log_time_ms), content);
@@ -625,6 +640,7 @@ impl Store {
     ) {
         self.before_write(place);
         let Some(at) = self.find_at(place, key) else { return };
+        self.count_copy_on_write(place, at);
         let database = self.databases.open(place.database);
         let old = database.tables.record(at);
         let (mark, old) = (old.mark(), Totals::of(old));
@@ -666,6 +682,9 @@ impl Store {
         let is_large = old.is_large();
         database.recount(&mut self.totals, Totals::of(old), Totals::NONE);
         if is_large {
+            if let Some(snapshot) = &mut self.snapshot {
+                snapshot.count_released(database.tables.record(at));
+            }
             self.garbage.release(&mut database.tables, at);
         }
         database.tables.remove(place.table(), place.hash, at);
@@ -745,6 +764,13 @@ impl Store {
     #[inline]
     pub(crate) fn find_at(&self, place: KeyPlace, key: &[u8]) -> Option<RecordPosition> {
         self.tables(place.database)?.find(place.table(), place.hash, key)
+    }
+
+    /// Counts the copy that a change in place will make of a long record that a snapshot or a reply still shares.
+    #[inline]
+    fn count_copy_on_write(&self, place: KeyPlace, at: RecordPosition) {
+        // Only this replica shares the record, so these steps end the turn but are not part of a script's budget.
+        self.count_spent(self.record(place, at).copy_on_write_bytes() / BYTES_PER_STEP);
     }
 
     /// Must precede every change to a key: a running snapshot that has not reached the key's range yet serialises it now.
@@ -905,12 +931,26 @@ mod tests {
             apply(&mut two, Command::Set, &[format!("{{t}}{}", 2999 - n).as_bytes(), b"v"]);
         }
         let (slot, work_before) = (one.first_slot(), one.work());
-        let keys = one.slot_keys_in(0, slot, 20);
+        let keys = one.slot_keys_in(0, slot, 20).unwrap();
         assert!(one.work() - work_before < 500);
-        assert_eq!((keys.len(), &keys), (20, &two.slot_keys_in(0, slot, 20)));
-        assert_eq!(one.slot_keys_in(0, slot, 4000), one.keys_in_slot(slot, 4000));
+        assert_eq!((keys.len(), &keys), (20, &two.slot_keys_in(0, slot, 20).unwrap()));
+        assert!(one.slot_keys_in(0, slot, 1000).unwrap().is_sorted_by(|a, b| a < b));
         one.set_level(level::SCRIPTS);
-        assert_eq!(one.slot_keys_in(0, slot, 20), one.keys_in_slot(slot, 20));
+        assert_eq!(one.slot_keys_in(0, slot, 20).unwrap(), one.keys_in_slot(slot, 20));
+    }
+
+    #[test]
+    fn too_many_keys_of_a_large_slot_are_refused_unread() {
+        let mut session = Session::of_tag();
+        for n in 0..=SORTED_SLOT_KEYS_MAX {
+            apply(&mut session.store, Command::Set, &[format!("{{t}}{n}").as_bytes(), b"v"]);
+        }
+        let (slot, work_before) = (session.store.first_slot(), session.store.work());
+        assert!(session.store.slot_keys_in(0, slot, usize::MAX).is_err());
+        assert_eq!(session.store.work(), work_before);
+        assert_eq!(session.store.slot_keys_in(0, slot, 1024).unwrap().len(), 1024);
+        session.store.set_level(level::SCRIPTS);
+        assert_eq!(session.store.slot_keys_in(0, slot, usize::MAX).unwrap().len(), 1025);
     }
 
     #[test]

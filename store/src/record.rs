@@ -458,6 +458,12 @@ impl<'a> Record<'a> {
         &self.body[self.value_start()..]
     }
 
+    /// The bytes that a change in place would copy first, because they are currently shared.
+    #[inline]
+    pub(crate) fn copy_on_write_bytes(self) -> usize {
+        self.packed.filter(|packed| packed.has_other_owner()).map_or(0, |packed| packed.len())
+    }
+
     /// Shares the value without copying it; `None` unless it is a large string.
     pub(crate) fn large_value(self) -> Option<LargeValue> {
         let record = self.packed?.share()?;

@@ -47,7 +47,7 @@ use crate::{
         reclaim::Reclaim,
         slots::{HashRange, HashRanges, SlotTables},
     },
-    record::{LOGICAL_OVERHEAD_BYTES, digest_seed},
+    record::{LOGICAL_OVERHEAD_BYTES, Record, digest_seed},
     task::{BYTES_PER_STEP, WRITE},
 };
 use pending::Part;
@@ -159,11 +159,11 @@ impl Store {
         }
     }
 
-    /// Bytes that were serialised ahead of the walk because of writes, and are waiting to be output. This can
-    /// grow to the size of the snapshot, so a caller that sees a high value calls [`Store::snapshot_next`] before
-    /// applying more.
+    /// Bytes that wait to be output because writes came before the walk: serialised records, and an estimate of the
+    /// replaced values that the snapshot keeps alive. This can grow to the size of the snapshot, so a caller that sees a
+    /// high value calls [`Store::snapshot_next`] before applying more.
     pub fn snapshot_ahead_bytes(&self) -> usize {
-        self.snapshot.as_ref().map_or(0, |snapshot| snapshot.ahead.bytes())
+        self.snapshot.as_ref().map_or(0, |snapshot| snapshot.ahead.held_bytes())
     }
 
     /// Whether a snapshot is running.
@@ -208,8 +208,20 @@ impl Snapshot {
         let mut block = Vec::new();
         let rest = self.write(i, range, databases, &mut block);
         self.ahead.push(Part::Bytes(block));
-        rest.into_iter().for_each(|part| self.ahead.push(part));
+        for part in rest {
+            // Later writes to this range go unnoticed, and any of them leaves a whole string to the snapshot.
+            if let Part::String { value, .. } = &part {
+                self.ahead.count_retained(value.as_ref().len());
+            }
+            self.ahead.push(part);
+        }
         (self.keys - keys_before) as usize * WRITE + (self.ahead.bytes() - bytes_before) / BYTES_PER_STEP
+    }
+
+    /// Counts a large collection that the store is about to drop, because the pending output may still share it.
+    #[cold]
+    pub(crate) fn count_released(&mut self, record: Record<'_>) {
+        self.ahead.count_retained(record.large().map_or(0, |large| large.logical_bytes() as usize));
     }
 
     /// Takes over the tables of a flushed database, instead of serialising them at once.

@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 /// Number of waiting groups from which snapshots are built without pauses, because the log grows meanwhile.
 const PRESSING_GROUPS: usize = 4;
-/// Bytes that writes may copy ahead of a snapshot before it is built without pauses, because they wait in memory.
+/// Bytes that a snapshot may hold in memory because of writes, before it is built without pauses.
 const PRESSING_AHEAD_BYTES: usize = 16 << 20;
 
 /// A snapshot to send to another node. The shell opens a connection and copies the bytes.

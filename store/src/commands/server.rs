@@ -24,12 +24,13 @@ pub(super) fn dbsize(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
     Ok(())
 }
 
-/// Reports key counts for INFO, in blocks of 16 databases.
+/// Reports key counts for INFO, as 32, 48 or 96 numbers.
 ///
-/// A block has, for each database, the number of keys and the number of keys with an expiry. Then follows each
-/// database's number of hashes with expiring fields. The reply ends early where only zeros would follow: after the keys
-/// of the first block, or after that block. So it needs no feature level, because a longer form appears only with data
-/// that all proxies understand, and the replies of all partitions can be added up element by element.
+/// The first 32 are, for each of the databases 0 to 15, the number of keys and the number of keys with an expiry. The
+/// next 16 are each database's number of hashes with expiring fields. The last 48 are the same for databases 16 to 31.
+///
+/// The reply has the shortest length that leaves out only zeros. So it needs no feature level: a longer reply appears
+/// only with data that all proxies understand, and the replies of all partitions can be added up element by element.
 pub(super) fn keyspace(reader: &mut Reader<'_>, reply: &mut ReplyWriter<'_>) -> Done {
     const BLOCK: usize = UNSHARDED_DATABASES.start as usize;
     let store = reader.store();

@@ -56,6 +56,7 @@ impl Store {
             at = self.find_at(place, key).expect("its key is the same");
         }
         self.before_write(place);
+        self.count_copy_on_write(place, at);
         let body = self.databases.open(place.database).tables.body_mut(at);
         // The value is the tail of the record's body.
         let start = body.len() - len.max(len_min);

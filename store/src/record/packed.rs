@@ -89,6 +89,13 @@ impl Packed {
         Some(Arc::clone(&bytes))
     }
 
+    /// Whether a reference from [`Packed::share`] is still alive.
+    #[inline]
+    pub(crate) fn has_other_owner(&self) -> bool {
+        // One count is that of `self`, and one is that of `bytes`.
+        self.share().is_some_and(|bytes| Arc::strong_count(&bytes) > 2)
+    }
+
     /// The tag.
     pub(crate) fn tag(&self) -> u32 {
         self.tag.get()

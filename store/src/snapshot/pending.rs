@@ -14,6 +14,8 @@ pub(crate) struct Pending {
     parts: VecDeque<Part>,
     /// Sum of the lengths of all [`Part::Bytes`].
     bytes: usize,
+    /// Size of the shared values that writes may have left to this queue alone since it was last empty.
+    retained_bytes: usize,
 }
 
 /// A piece of pending output.
@@ -33,6 +35,18 @@ impl Pending {
     /// Bytes that were copied into the queue. Shared strings and collections count as 0.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The memory that the queue holds because of writes. Shared values count until the queue is empty.
+    pub(super) fn held_bytes(&self) -> usize {
+        self.bytes.saturating_add(self.retained_bytes)
+    }
+
+    /// Counts a shared value that the queue may keep alive after the store has dropped it.
+    pub(super) fn count_retained(&mut self, bytes: usize) {
+        if !self.is_empty() {
+            self.retained_bytes = self.retained_bytes.saturating_add(bytes);
+        }
     }
 
     /// Whether no output waits.
@@ -59,7 +73,7 @@ impl Pending {
 
     /// Appends the first part to `out`; of a large collection, only its next part. Returns what that adds to the digest.
     pub(super) fn write_next(&mut self, out: &mut Vec<u8>, garbage: &mut Reclaim) -> u64 {
-        match self.pop() {
+        let digest = match self.pop() {
             None => 0,
             Some(Part::Bytes(bytes)) => {
                 out.extend_from_slice(&bytes);
@@ -78,7 +92,11 @@ impl Pending {
                 garbage.push_large(parts.into_body());
                 digest
             }
+        };
+        if self.is_empty() {
+            self.retained_bytes = 0;
         }
+        digest
     }
 
     /// Frees up to `max` parts of an aborted snapshot, and returns whether any remain. Collections go to `garbage`.

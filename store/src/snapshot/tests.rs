@@ -239,12 +239,58 @@ fn a_write_copies_no_long_string_of_its_range() {
     }
     let digest = store.digest();
     store.snapshot_begin();
+    store.take_spent();
+    run(&mut store, 16, Command::Del, &["c"]);
+    assert!(store.take_spent() < 100);
     run(&mut store, 16, Command::SetBit, &["a", "0", "1"]);
     run(&mut store, 16, Command::Append, &["b", "more"]);
-    run(&mut store, 16, Command::Del, &["c"]);
-    assert!(store.snapshot_ahead_bytes() < 100);
     let bytes = finish(&mut store);
     assert_eq!(restore_like(&store, level::NEWEST, &bytes).unwrap().digest(), digest);
+}
+
+#[test]
+fn copying_a_shared_string_is_charged_to_the_turn_only() {
+    for (command, args) in [
+        (Command::SetBit, &["a", "0", "1"][..]),
+        (Command::SetBit, &["a", "5120000", "1"]),
+        (Command::SetRange, &["a", "0", "b"]),
+        (Command::Append, &["a", "more"]),
+        (Command::Expire, &["a", "100"]),
+    ] {
+        let [mut store, mut idle] = [(); 2].map(|()| unsharded(0));
+        for store in [&mut store, &mut idle] {
+            run(store, 16, Command::Set, &["a", &"a".repeat(640_000)]);
+        }
+        store.snapshot_begin();
+        for copy_steps in [10_000, 0] {
+            let [(work, spent), (idle_work, idle_spent)] = [&mut store, &mut idle].map(|store| {
+                let (work_before, _) = (store.work(), store.take_spent());
+                run(store, 16, command, args);
+                (store.work() - work_before, store.take_spent())
+            });
+            assert_eq!((spent - idle_spent) / 100 * 100, copy_steps, "{command:?}");
+            assert_eq!(work, idle_work, "the budget of a script does not depend on snapshots");
+        }
+    }
+}
+
+#[test]
+fn replaced_values_that_a_snapshot_keeps_alive_count_as_ahead() {
+    let value = "a".repeat(100_000);
+    for (create, args) in [(Command::Set, &["a", &value][..]), (Command::HSet, &["a", "field", &value])] {
+        for (replace, new) in [(Command::Set, &["a", "v"][..]), (Command::Del, &["a"])] {
+            let mut store = unsharded(0);
+            run(&mut store, 16, create, args);
+            store.snapshot_begin();
+            run(&mut store, 16, replace, new);
+            assert!((100_000..101_000).contains(&store.snapshot_ahead_bytes()), "{create:?} {replace:?}");
+            while store.snapshot.as_ref().is_some_and(|snapshot| !snapshot.ahead.is_empty()) {
+                store.snapshot_next(1, &mut Vec::new());
+                store.check_invariants();
+            }
+            assert_eq!((store.is_snapshot_running(), store.snapshot_ahead_bytes()), (true, 0));
+        }
+    }
 }
 
 #[test]

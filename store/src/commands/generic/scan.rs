@@ -214,14 +214,15 @@ pub(crate) fn slot_count(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Re
     Ok(())
 }
 
-/// `CLUSTER GETKEYSINSLOT slot count`: the first keys of the slot in byte order. O(keys of the slot).
+/// `CLUSTER GETKEYSINSLOT slot count`: up to `count` keys of the slot, sorted. They are the first ones in byte order,
+/// except that from [`level::BOUNDS`] on those of a slot with more than 65,536 keys are chosen by their hashes.
 pub(crate) fn slot_keys(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [_, slot, count] = args else { return Err(CommandError::Arity("cluster|getkeysinslot")) };
     let slot = parse_i64(slot).ok_or(CommandError::NotInteger)?;
     let count = parse_i64(count).ok_or(CommandError::NotInteger)?;
     let count = usize::try_from(count).map_err(|_| CommandError::SlotOrCount)?;
     let slot = checked_slot(slot).ok_or(CommandError::SlotOrCount)?;
-    let keys = reader.store().slot_keys_in(reader.database, slot, count);
+    let keys = reader.store().slot_keys_in(reader.database, slot, count)?;
     if REPLY_BYTES_MAX < keys.iter().map(|key| key.len() + REPLY_KEY_BYTES).sum() {
         return Err(CommandError::KeysTooLong);
     }

@@ -59,6 +59,15 @@ pub(crate) enum Pattern<'a> {
     Key { before: &'a [u8], behind: &'a [u8], field: Option<&'a [u8]> },
 }
 
+/// The slots that the keys of a BY or GET pattern may have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum PatternSlots {
+    /// Only the slot of the sorted key.
+    OfKey,
+    /// Any slot, because the database is unsharded or the command has been checked already.
+    Any,
+}
+
 impl<'a> Pattern<'a> {
     /// Parses `before*behind->field`. Its keys must share the slot of `key`, if that is given. `name` is the option's
     /// name, for the error.
@@ -109,12 +118,17 @@ impl<'a> Pattern<'a> {
 }
 
 impl<'a> Query<'a> {
-    /// Parses `key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE destination]`
-    /// for a command in `database`.
+    /// Parses a command in `database`. In a sharded database, the keys of its patterns must share the slot of its key.
     pub(crate) fn parse_in(database: u8, command: Command, args: &[&'a [u8]]) -> Result<Self, CommandError> {
+        let slots = if unsharded_slot(database).is_some() { PatternSlots::Any } else { PatternSlots::OfKey };
+        Self::parse(command, args, slots)
+    }
+
+    /// Parses `key [BY pattern] [LIMIT offset count] [GET pattern ...] [ASC | DESC] [ALPHA] [STORE destination]`.
+    fn parse(command: Command, args: &[&'a [u8]], slots: PatternSlots) -> Result<Self, CommandError> {
         let [key, options @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
         let (mut query, mut options) = (Self { key, ..Self::default() }, options);
-        let slot_key = unsharded_slot(database).is_none().then_some(*key);
+        let slot_key = (slots == PatternSlots::OfKey).then_some(*key);
         while let [option, rest @ ..] = options {
             options = rest;
             match rest {
@@ -147,11 +161,6 @@ impl<'a> Query<'a> {
             query.gets.push(Pattern::Own);
         }
         Ok(query)
-    }
-
-    /// Like [`Query::parse_in`], but accepts patterns of any slot.
-    pub(crate) fn parse(command: Command, args: &[&'a [u8]]) -> Result<Self, CommandError> {
-        Self::parse_in(ringfort_ring::UNSHARDED_DATABASES.start, command, args)
     }
 
     /// Returns the indexes that LIMIT selects among `len` sorted elements.
@@ -276,7 +285,7 @@ pub(crate) fn sort(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_
 }
 
 async fn write_sorted(inputs: Inputs<'_>, call: &mut Call<'_>) -> Done {
-    let query = Query::parse(Command::Sort, call.args)?;
+    let query = Query::parse(Command::Sort, call.args, PatternSlots::Any)?;
     let len = query.numbers(inputs.first().size().0).len() * query.gets.len();
     call.pace.expect(len).await;
     call.reserve(len);
@@ -292,7 +301,7 @@ async fn write_sorted(inputs: Inputs<'_>, call: &mut Call<'_>) -> Done {
 }
 
 async fn list_of_sorted(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<ListMut, CommandError> {
-    let query = Query::parse(Command::Sort, call.args)?;
+    let query = Query::parse(Command::Sort, call.args, PatternSlots::Any)?;
     let mut list = ListMut::building();
     let bytes_max = MADE_BYTES_MAX.max(inputs.first().size().1);
     for element in query.elements(inputs, &mut call.pace).await? {

@@ -283,3 +283,18 @@ fn many_keys_of_one_hash_are_built_in_linear_time() {
     world.check();
     assert_eq!(world.tables.long_runs.len(), 0);
 }
+
+#[test]
+fn a_search_for_a_key_with_an_expiry_passes_few_outdated_bounds() {
+    let mut world = World::new(hash_key);
+    for expiry in [Some(5), None] {
+        (0..20_000u32).for_each(|n| world.put(0, &n.to_le_bytes(), b"v", expiry));
+    }
+    world.put(1, b"last", b"v", Some(5));
+    let search = |_: &usize| world.tables.expiring_after(Some(0), || 0).is_some();
+    let outdated = || world.tables.expiries.in_order().filter(|(bound, _)| *bound == 5).count();
+    let before = outdated();
+    search(&0);
+    assert!(before > 200 && before - outdated() <= 64, "{before} bounds, then {}", outdated());
+    assert!((0..before).any(|call| search(&call)), "each search continues the previous one");
+}

@@ -16,6 +16,8 @@ use crate::{
 const WALK_CELLS: usize = 1024;
 /// Maximum number of segments that one search for expired fields examines.
 const DUE_SEGMENTS_MAX: usize = 512;
+/// Maximum number of segments that one search for a key with an expiry examines.
+const EXPIRING_SEGMENTS_MAX: usize = 64;
 /// Random cells that are tried in search of a record, before falling back to a scan of the segments.
 const DRAWS_MAX: usize = 64;
 
@@ -77,7 +79,7 @@ impl SlotTables {
     }
 
     /// Finds the next segment after number `after`, wrapping around, that has keys with an expiry. Returns its number
-    /// and a random one of those keys; `None` if no key has an expiry.
+    /// and a random one of those keys; `None` if [`SlotTables::next_expiring`] finds none.
     pub(crate) fn expiring_after(
         &self,
         after: Option<u32>,
@@ -89,7 +91,7 @@ impl SlotTables {
     }
 
     /// Advances the clock hand to the next record, cycling over all segments. With `of_expiring`, only keys with an
-    /// expiry count. Returns `None` if [`WALK_CELLS`] cells held no such record.
+    /// expiry count. Returns `None` if [`WALK_CELLS`] cells, or a search for the next segment, found no such record.
     pub(crate) fn walk(&self, hand: &mut ClockHand, of_expiring: bool) -> Option<Record<'_>> {
         for _ in 0..WALK_CELLS {
             let run = self.segments.get(hand.segment as usize).map_or(&[][..], |segment| self.run(segment));
@@ -117,18 +119,20 @@ impl SlotTables {
         None
     }
 
-    /// The first segment at or after number `from`, wrapping around, that has keys with an expiry.
+    /// The first segment at or after number `from`, wrapping around, that has keys with an expiry. `None` if there is
+    /// none, or after [`EXPIRING_SEGMENTS_MAX`] outdated bounds, as after a PERSIST of many keys.
     fn next_expiring(&self, from: u32) -> Option<u32> {
         let mut from = from;
-        loop {
+        for _ in 0..EXPIRING_SEGMENTS_MAX {
             let id = self.expiries.next_from(from).or_else(|| self.expiries.next_from(0))?;
             if self.records_of_segment(id).any(|record| record.expires_at_ms().is_some()) {
                 return Some(id);
             }
-            // The bound was stale. Clearing it also guarantees that this loop ends.
+            // The bound was stale. Clearing it lets the next search get further.
             self.expiries.set(id, NEVER);
             from = id + 1;
         }
+        None
     }
 
     fn prefetch_records(&self, bucket: &Bucket) {
