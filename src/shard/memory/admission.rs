@@ -36,6 +36,8 @@ pub(in crate::shard) struct Admission {
     pub(super) logged: Option<MemoryLimit>,
     /// Whether the oldest queued writes wait for room or for the window. They try again at the next tick.
     pub(in crate::shard) is_held: bool,
+    /// Whether they were held at the last tick.
+    was_held: bool,
     /// The room when those writes first had to wait for more.
     held_room: Option<i64>,
     /// Ticks for which writes have been queued since the group last got a place in the window.
@@ -258,11 +260,13 @@ impl Group {
 
     /// Lets held writes try again, and keeps a group that does not try from blocking the window.
     pub(super) fn tick_admission(&mut self, ticks: u64, has_budget: bool) {
+        let admission = &mut self.memory.admission;
+        admission.was_held = std::mem::take(&mut admission.is_held);
         if self.queue.is_empty() || !has_budget {
             return self.stop_holding();
         }
         // Writes that were not held again since the last tick wait for something else, such as a long script.
-        if !std::mem::take(&mut self.memory.admission.is_held) {
+        if !admission.was_held {
             self.memory.account.iter_mut().for_each(|account| account.stop_waiting());
         }
         self.memory.admission.waited_ticks += ticks;
@@ -275,7 +279,7 @@ impl Group {
 
     /// Whether queued writes wait for room, or for the window.
     pub(crate) fn has_writes_waiting_for_memory(&self) -> bool {
-        self.memory.admission.is_held || self.memory.admission.held_room.is_some()
+        self.memory.admission.is_held || self.memory.admission.was_held
     }
 
     /// Takes the credit away unless there is plenty of room, and the logged limit is right and leaves room for it too.

@@ -364,3 +364,14 @@ fn writes_follow_a_script_that_has_stored_more_than_its_quota() {
     assert_eq!(nodes.answers(), [":150001"]);
     assert_eq!(nodes.fill(0..1, 1, 1), ["+OK"]);
 }
+
+#[test]
+fn a_write_that_waits_for_the_window_is_reported_as_in_progress() {
+    let mut nodes = Nodes::new(Policy::NoEviction);
+    nodes.partitions[0].cut = vec![2, 3];
+    [0, 3].into_iter().for_each(|partition| nodes.write(partition, Command::Set, &[b"k", &[b'v'; 50_000]]));
+    nodes.settle();
+    // A worker reports to its proxies right after a tick, before the writes have tried again.
+    nodes.partitions[3].tick(1);
+    assert!(nodes.partitions[3].groups[0].has_writes_waiting_for_memory());
+}
