@@ -90,6 +90,8 @@ pub struct Hub {
     has_channels: bool,
     /// Whether something has happened that pending subscriptions or queries may be waiting for.
     has_changes: bool,
+    /// Whether a `Synced` has arrived since `changes` were last settled.
+    has_new_synced: bool,
     partitions: Option<PartitionCount>,
     links: links::Links,
     /// The leader terms being followed, indexed by partition.
@@ -125,6 +127,7 @@ impl Hub {
             is_awake: false,
             has_channels: false,
             has_changes: false,
+            has_new_synced: false,
             partitions: None,
             links: Default::default(),
             term_feeds: Vec::new(),
@@ -206,12 +209,13 @@ impl Hub {
         // its links are alive.
         self.pass_time(now_us, clients);
         if !self.receive(link, &event) {
-            // Confirm subscriptions before the next message. If a new channel's messages waited for the turn, those of
-            // the client's older channels would overtake them.
-            if matches!(event, HubEvent::Synced { .. }) {
-                self.settle_changes(clients);
-            }
+            self.has_new_synced |= matches!(event, HubEvent::Synced { .. });
             return Ok(());
+        }
+        // Confirm subscriptions before a leader's next message. If a new channel's messages waited for the turn, those of
+        // the client's older channels would overtake them.
+        if self.has_new_synced && event.partition().is_some() {
+            self.settle_changes(clients);
         }
         match event {
             HubEvent::Answer { question, part, count, names } => {

@@ -75,6 +75,16 @@ impl Links {
         }
     }
 
+    /// Sends a request on all links that carry one of the `old` places and none of the `new` ones.
+    pub(super) fn withdraw(&mut self, old: Places, new: Places, request: &HubRequest<'_>) {
+        for link in self.up.values_mut() {
+            let carries_one = |places: Places| places.iter().any(|place| link.carries.contains_key(place));
+            if carries_one(old) && !carries_one(new) {
+                request.encode(&mut link.output);
+            }
+        }
+    }
+
     /// Ends the turn's serial, and sends `Sync` on every link that got a change.
     pub(super) fn sync(&mut self) {
         self.last_serial += 1;

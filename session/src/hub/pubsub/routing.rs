@@ -12,6 +12,7 @@
 //!    the hub holds back what it receives from the last partition.
 //! 4. The hub also holds back its clients' publications, until those that it has sent by slot are answered. It then
 //!    sends the refused and the held ones through the last partition, in their original order.
+//! 5. A minute after the last leader's `Synced`, the hub keeps its older subscriptions only in the last partition.
 
 use super::subscribed_names::{EVERYWHERE, Places};
 use crate::hub::{Hub, HubClients};
@@ -23,6 +24,9 @@ use std::collections::BTreeSet;
 
 /// Longest that a switch waits for the leaders, µs. A failover takes less.
 const SWITCH_US: u64 = 2_000_000;
+/// How long subscriptions keep their old places after all leaders have confirmed the level, µs. Until then a publisher's
+/// receipt can still show that a message which went by slot was lost.
+const OLD_PLACES_US: u64 = 60_000_000;
 /// Bytes of held messages at which a switch stops waiting for the leaders. A leader allows a hub as large a backlog.
 const HELD_BYTES_MAX: usize = 64 << 20;
 
@@ -30,11 +34,12 @@ const HELD_BYTES_MAX: usize = 64 << 20;
 enum Stage {
     #[default]
     BySlot,
-    /// Step 3. The deadline is set once clients use channels, because only then a node's hub links to all leaders.
+    /// The hub waits for every leader to confirm the level. The deadline is set once clients use channels, because only
+    /// then does a node's hub link to all leaders.
     AwaitingLeaders {
         deadline_us: Option<u64>,
     },
-    /// Step 4.
+    /// The hub waits for the answers to the publications that it has sent by slot.
     AwaitingAnswers,
     LastPartition,
 }
@@ -56,6 +61,8 @@ pub(in crate::hub) struct Routing {
     /// The messages of the last partition that wait for those leaders, oldest first.
     held: Vec<HeldMessage>,
     held_bytes: usize,
+    /// When the subscriptions from before the switch give up their old places, µs.
+    narrow_us: Option<u64>,
 }
 
 impl Routing {
@@ -155,11 +162,18 @@ impl Hub {
     /// Takes each step of the switch that no longer has to wait.
     pub(in crate::hub) fn settle_switch(&mut self, clients: &mut impl HubClients) {
         let mut unaware = take(&mut self.routing.unaware);
+        let had_unaware = !unaware.is_empty();
         unaware.retain(|&partition| {
             let synced = self.leader(partition).map_or(0, |(link, _)| self.links.synced(link, EVERYWHERE));
             synced < self.routing.serial
         });
+        if had_unaware && unaware.is_empty() {
+            self.routing.narrow_us = Some(self.now_us + OLD_PLACES_US);
+        }
         self.routing.unaware = unaware;
+        if self.routing.narrow_us.take_if(|narrow_us| *narrow_us <= self.now_us).is_some() {
+            self.narrow_places();
+        }
         if let Stage::AwaitingLeaders { deadline_us } = &mut self.routing.stage {
             // The held publications must keep enough of their own time.
             let end_us = self.now_us + SWITCH_US.min(self.deadline_us / 2);

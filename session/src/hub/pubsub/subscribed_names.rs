@@ -125,6 +125,29 @@ impl Hub {
         id
     }
 
+    /// Gives every name the places that a new subscription would get, and ends it on the links of its other places.
+    ///
+    /// The new places are among the old ones, or those were [`EVERYWHERE`], so their links have the name already.
+    pub(in crate::hub) fn narrow_places(&mut self) {
+        for id in self.subscribed_names.by_id.keys() {
+            let Some(subscribed) = self.subscribed_names.by_id.get(id) else { continue };
+            let (topic, name, old) = (subscribed.topic, &subscribed.name, subscribed.places);
+            let new = self.places_of(topic, name);
+            if new == old {
+                continue;
+            }
+            self.links.withdraw(old, new, &HubRequest::Subscribe { id, topic, subscribers: 0, name });
+            let SubscribedNames { by_id, by_partition, .. } = &mut self.subscribed_names;
+            for place in old {
+                by_partition.remove(&(place, id));
+            }
+            by_partition.extend(new.map(|place| (place, id)));
+            if let Some(subscribed) = by_id.get_mut(id) {
+                subscribed.places = new;
+            }
+        }
+    }
+
     /// Ends a client's subscription. Returns the name's places, or `None` if the client was not subscribed.
     pub(in crate::hub) fn leave(&mut self, client: u64, id: u64) -> Option<Places> {
         let subscribed_names = &mut self.subscribed_names;

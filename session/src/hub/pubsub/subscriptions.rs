@@ -107,6 +107,7 @@ impl Hub {
 
     /// Answers the subscription changes that all leaders have confirmed or that have timed out.
     pub(in crate::hub) fn settle_changes(&mut self, clients: &mut impl HubClients) {
+        self.has_new_synced = false;
         // A client that is confirmed now would get a held message twice: as a buffered one, and on its release.
         if self.routing.has_held_messages() {
             return;

@@ -163,3 +163,35 @@ fn a_refused_publication_that_an_earlier_leader_had_is_not_sent_again() {
     bench.send_events(2, &[new_term(P, 3, 2, false), answer(P, 1, REFUSED)]);
     assert!(bench.read(client).starts_with("-ERR outcome unknown"));
 }
+
+#[test]
+fn some_time_after_the_switch_old_subscriptions_depend_only_on_the_last_partition() {
+    for (seconds, expected) in [(1, "cut"), (61, "message c x")] {
+        let mut bench = Bench::before_the_switch();
+        let pattern = bench.open("PSUBSCRIBE news.*");
+        bench.raise_level();
+        (0..3).for_each(|node| drop(bench.serve(node)));
+        assert_eq!(bench.read(pattern), "psubscribe news.* :1");
+        bench.wait(seconds * SECOND_US, &[0, 1, 2]);
+        bench.proxy.link_down(link(1), bench.now_us);
+        bench.wait(6 * SECOND_US, &[0]);
+        bench.send_events(0, &[message(5, 1, b"x")]);
+        assert_eq!(bench.received(), expected);
+        assert_eq!(bench.read(pattern) == "cut", expected == "cut");
+    }
+}
+
+#[test]
+fn a_worker_without_the_last_partition_forgets_old_subscriptions() {
+    let mut bench = Bench::before_the_switch();
+    // The last partition belongs to the second of a node's two workers.
+    assert!(bench.proxy.link_up_at(link(2), 2, FEATURE_LEVEL, 0));
+    bench.open("PSUBSCRIBE news.*");
+    bench.raise_level();
+    (0..3).for_each(|node| drop(bench.serve(node)));
+    bench.wait(61 * SECOND_US, &[0, 1, 2]);
+    let is_withdrawal = |body: &Vec<u8>| {
+        matches!(HubRequest::decode(body), Ok(HubRequest::Subscribe { name: b"news.*", subscribers: 0, .. }))
+    };
+    assert_eq!([0, 2].map(|node| bench.take(node, Kind::Watch).iter().any(is_withdrawal)), [false, true]);
+}
