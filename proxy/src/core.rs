@@ -101,6 +101,8 @@ pub struct Proxy {
     to_decode: Vec<u64>,
     /// Clients whose next command waits for the end of CLIENT PAUSE.
     paused: Vec<u64>,
+    /// Clients whose connection is closed, and whose sessions still have commands to execute.
+    departed: Vec<u64>,
     next_idle_check_us: u64,
     next_sweep_us: u64,
     /// Maximum number of unanswered commands of a client.
@@ -124,6 +126,7 @@ impl Proxy {
             touched: Vec::new(),
             to_decode: Vec::new(),
             paused: Vec::new(),
+            departed: Vec::new(),
             next_idle_check_us: 0,
             next_sweep_us: 0,
             pipeline_max: PIPELINE_MAX,
@@ -163,11 +166,23 @@ impl Proxy {
         }
     }
 
-    /// Handles a client's disconnection. Its submitted commands are still executed, but their replies are dropped; a
-    /// large reply is cancelled at its first part.
+    /// Handles a client's disconnection. The commands that it has sent are still executed, but their replies are
+    /// dropped. Once all are submitted, a large reply is cancelled at its first part.
     pub fn client_close(&mut self, id: ClientId) {
-        if self.clients.get_mut(id.0).is_some_and(|client| self.hub.close(id.0, &mut client.session)) {
+        let Some(client) = self.clients.get_mut(id.0) else { return };
+        if client.session.outlives_connection() {
+            self.departed.push(id.0);
+            self.plan_decode(id.0);
+        } else if self.hub.close(id.0, &mut client.session) {
             self.clients.remove(id.0);
+        }
+    }
+
+    /// Resumes the clients whose connection is closed, and removes those that have no commands left.
+    #[cold]
+    fn process_departed_clients(&mut self) {
+        for id in core::mem::take(&mut self.departed) {
+            self.client_close(ClientId(id));
         }
     }
 
@@ -249,7 +264,7 @@ impl Proxy {
         self.upstream.begin_stop();
     }
 
-    /// The number of open client connections.
+    /// The number of clients, including those whose commands outlive their connection.
     pub fn clients(&self) -> usize {
         self.clients.len()
     }
@@ -506,6 +521,9 @@ impl Proxy {
                 self.decode(self.to_decode[i]);
             }
             self.to_decode.drain(..count);
+            if !self.departed.is_empty() {
+                self.process_departed_clients();
+            }
             // The hub runs before `send`, so that its internal commands leave in this turn.
             if self.hub.is_awake() {
                 self.turn_hub(now_us);

@@ -100,7 +100,8 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
     if matches!(spec.command, Command::Multi | Command::Exec | Command::Discard | Command::Unwatch) {
         return Dispatch::Transaction(spec);
     }
-    // A node of a lower level cannot decode a command in such a database, so none may be sent, not even that of INFO.
+    // A node of a lower level cannot decode a command in an unsharded database. So no command may be sent in one, not even
+    // the one that counts the keys for INFO.
     if connection.is_database_unchecked
         && let Some(map) = host.map()
     {

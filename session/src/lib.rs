@@ -43,6 +43,7 @@ mod compat;
 mod connection;
 mod cross_slot;
 pub mod data_stats;
+mod departed;
 mod dispatch;
 mod fast_path;
 pub mod functions;

@@ -4,7 +4,8 @@
 //! session hands a command on only if all unanswered ones are in the same [`Run`]. Otherwise it waits for their replies.
 //!
 //! The commands of a run keep their order without waiting. A partition executes a connection's writes in order, and its
-//! reads in order and after its earlier writes. Only a write could pass an earlier read, so it starts a new run.
+//! reads in order and after its earlier writes. A write could pass an earlier read, so a write that follows a read
+//! waits for it and starts a new run.
 
 use crate::commands::pubsub;
 use crate::connection::{Connection, Outcome};
@@ -65,8 +66,8 @@ impl Connection {
         }
     }
 
-    /// Whether commands must pass [`Session::waits_for_order`]. After a change to `key` one more must, so that no run
-    /// stays recorded while other commands are sent.
+    /// Whether commands must pass [`Session::waits_for_order`]. The first command after a change to `key` must pass it
+    /// too, because that clears the recorded run.
     #[inline]
     pub(crate) fn checks_order(&self) -> bool {
         self.order.run.is_some() || self.pipeline_order() == PipelineOrder::Connection

@@ -183,6 +183,8 @@ pub struct Session {
     pub(crate) is_closing: bool,
     /// Whether the client will send no more.
     pub(crate) is_input_ended: bool,
+    /// When the connection was closed, µs; see [`Session::outlives_connection`].
+    pub(crate) departed_us: Option<u64>,
     /// A change for the meta group that the caller has not taken yet.
     meta_request: Option<(Ticket, MetaWrite)>,
     /// A command that later ones depend on, such as a meta request or WATCH. Nothing more is decoded until it is
@@ -233,6 +235,7 @@ impl Session {
             is_starved: true,
             is_closing: false,
             is_input_ended: false,
+            departed_us: None,
             meta_request: None,
             awaited: None,
             blocked: None,
@@ -546,6 +549,10 @@ impl Session {
             // Unlike `reject`, `refuse` does not abort an open transaction.
             Dispatch::Fails(spec, error) => self.refuse(Some(spec), &error),
             Dispatch::Error(spec, error) => self.reject(spec, &error),
+            // No leader may count a client that is gone among the subscribers.
+            Dispatch::Connection(spec) if self.departed_us.is_some() && pubsub::is_subscription(spec) => {
+                self.close()
+            }
             Dispatch::Connection(spec) if pubsub::is_hub_op(spec) => self.defer(spec, start),
             Dispatch::Connection(spec) if spec.command == Command::Wait => {
                 self.wait_for_followers(spec, start, host)

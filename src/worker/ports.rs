@@ -65,7 +65,7 @@ pub(super) struct Client {
     pub(super) in_flight: InFlight,
     /// Since when the client's input has waited for the turn. `None` if it is not scheduled.
     pub(super) scheduled_at: Option<Now>,
-    /// The client's unanswered reads. A write to one of their slots waits for them.
+    /// The client's unanswered reads. A write to one of their keys waits for them.
     pub(super) reads: PendingReads,
     /// Whether the next command is a write that waits for one of `reads`.
     pub(super) is_held: bool,
@@ -78,7 +78,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// Whether a write to `slot` must wait for an unanswered read.
+    /// Whether an unanswered read touches `slot`. A write to it then leaves the fast path, which compares no keys.
     #[inline]
     pub(super) fn is_read(&self, slot: Slot) -> bool {
         self.in_flight.touches(slot, &self.session) && self.reads.has(slot)
@@ -144,6 +144,8 @@ pub(super) struct PortTable {
     /// Links and clients that have output to send.
     pub(super) touched_links: Vec<u64>,
     pub(super) touched_clients: Vec<u64>,
+    /// Clients whose connection is closed, and whose sessions still have commands to execute.
+    pub(super) departed_clients: Vec<u64>,
     /// Whether any link has been congested since the last progress check.
     has_congested_links: bool,
     /// Links on which room was reserved in this turn.
@@ -173,6 +175,7 @@ impl PortTable {
             workers: Outbox::default(),
             touched_links: Vec::new(),
             touched_clients: Vec::new(),
+            departed_clients: Vec::new(),
             has_congested_links: false,
             reserved_links: Vec::new(),
             is_large_read_executed: false,

@@ -64,10 +64,27 @@ impl<D: Disk> WorkerCore<D> {
         if let Some(then) = self.ports.clients.get(client).and_then(|state| state.scheduled_at) {
             self.run_general_path(client, then);
         }
-        // The hub may still need the session, in which case it removes the client later.
-        let state = self.ports.clients.get_mut(client);
-        if state.is_some_and(|state| self.local_hub.hub.close(client, &mut state.session)) {
+        self.settle_departed_client(client);
+    }
+
+    /// Resumes a client whose connection is closed, or removes it if it has no commands left.
+    fn settle_departed_client(&mut self, client: u64) {
+        let Some(state) = self.ports.clients.get_mut(client) else { return };
+        if state.session.outlives_connection() {
+            self.ports.departed_clients.push(client);
+            if state.wants_next() {
+                self.ports.touched_clients.push(client);
+            }
+        } else if self.local_hub.hub.close(client, &mut state.session) {
+            // A hub that still needs the session removes the client later.
             self.ports.clients.remove(client);
+        }
+    }
+
+    #[cold]
+    fn process_departed_clients(&mut self) {
+        for client in std::mem::take(&mut self.ports.departed_clients) {
+            self.settle_departed_client(client);
         }
     }
 
@@ -99,8 +116,9 @@ impl<D: Disk> WorkerCore<D> {
             && !state.is_held
         {
             let Some(command) = state.session.next(&self.view) else { break };
-            // Hold a write back while an earlier read of its slots is unanswered, or that read might see it.
+            // Hold a write back while an earlier read of its keys is unanswered, or that read might see it.
             if command.spec.is_write && state.reads.conflicts_with(&command) {
+                state.reads.refine(&command);
                 state.session.put_back();
                 state.is_held = true;
                 break;
@@ -329,6 +347,9 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Takes the clients that may have output, and resumes those that can run their next command.
     pub fn take_touched_clients(&mut self, now: Now) -> Vec<u64> {
+        if !self.ports.departed_clients.is_empty() {
+            self.process_departed_clients();
+        }
         let mut touched = std::mem::take(&mut self.ports.touched_clients);
         touched.sort_unstable();
         touched.dedup();

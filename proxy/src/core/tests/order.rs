@@ -78,3 +78,44 @@ fn reads_and_writes_of_different_keys_in_one_slot_are_in_flight_together() {
     assert_eq!(quiet.0.proxy.unanswered(), 20, "only the write of the key that is read waits");
     assert_eq!(quiet.replies(0, 300_000).iter().filter(|reply| *reply == "$-1\r\n").count(), 10);
 }
+
+/// Sends a pipeline and closes the connection after one turn.
+fn send_and_close(quiet: &mut Quiet, pipeline: &str) {
+    quiet.say(0, pipeline);
+    quiet.0.turn();
+    quiet.0.proxy.client_close(quiet.0.clients[0].id);
+}
+
+#[test]
+fn commands_that_wait_in_the_session_are_executed_after_the_client_has_left() {
+    let large_replies = format!("ECHO {}\r\n", "x".repeat(60_000)).repeat(40);
+    let table = [
+        ("CLIENT ORDER CONNECTION\r\nAPPEND a 1\r\nAPPEND b 2\r\nAPPEND c 3\r\nAPPEND d".to_owned(), "123"),
+        ("GET a\r\nAPPEND a 1\r\nGET a\r\nAPPEND a 2\r\n".to_owned(), "12"),
+        (format!("GET a\r\nAPPEND a 1\r\n{large_replies}APPEND a 2\r\n"), "12"),
+        ("GET a\r\nAPPEND a 1\r\nBLPOP list 0\r\nAPPEND a 2\r\n".to_owned(), "1"),
+        ("GET a\r\nAPPEND a 1\r\nSUBSCRIBE c\r\nAPPEND a 2\r\n".to_owned(), "1"),
+    ];
+    for (row, (pipeline, expected)) in table.into_iter().enumerate() {
+        let mut quiet = Quiet::new(1);
+        let map = quiet.0.proxy.map().unwrap().clone();
+        let feature_level = ringfort_wire::level::BOUNDS;
+        assert!(quiet.0.proxy.update_map(ClusterMap { epoch: map.epoch + 1, feature_level, ..map }));
+        quiet.0.connect();
+        send_and_close(&mut quiet, &pipeline);
+        quiet.0.run_until(quiet.0.now_us + 300_000);
+        let executed: String = quiet.0.appends.iter().map(|(_, token)| token.as_str()).collect();
+        assert_eq!((executed.as_str(), quiet.0.proxy.clients()), (expected, 0), "row {row}");
+    }
+}
+
+#[test]
+fn a_session_outlives_its_connection_only_for_a_limited_time() {
+    let mut quiet = Quiet::new(1);
+    quiet.0.groups.iter_mut().for_each(|group| group.is_stuck = true);
+    send_and_close(&mut quiet, &"GET a\r\nAPPEND a 1\r\n".repeat(100));
+    for expected in [1, 0] {
+        quiet.0.run_until(quiet.0.now_us + 6_000_000);
+        assert_eq!(quiet.0.proxy.clients(), expected);
+    }
+}

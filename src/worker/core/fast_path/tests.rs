@@ -155,3 +155,30 @@ fn no_read_is_answered_ahead_of_one_that_is_executed_again() {
     trio.settle();
     assert_eq!(trio.output(), format!("*2\r\n{}", "$3\r\nnew\r\n".repeat(3)));
 }
+
+#[test]
+fn commands_that_wait_in_the_session_are_executed_after_the_client_has_left() {
+    let mut trio = Trio::new();
+    trio.ask("CLIENT ORDER CONNECTION");
+    trio.send(&encoded("SET k 1;GET k;INCR k;GET k;INCR k"));
+    let (node, departed) = (&mut trio.nodes[0], trio.client);
+    node.client_close(departed);
+    trio.client = node.client_open(node.shared.clients.accept(10).unwrap(), &Address::default());
+    trio.settle();
+    assert_eq!(trio.ask("GET k"), "$1\r\n3\r\n");
+    assert!(trio.nodes[0].client_output(departed).is_none());
+}
+
+#[test]
+fn reads_and_writes_of_different_keys_in_one_slot_are_in_flight_together() {
+    let mut trio = Trio::new();
+    let pipeline = ["SET {k}b x;GET k"; 10].join(";");
+    let replies = "+OK\r\n$3\r\nold\r\n".repeat(10);
+    assert_eq!(trio.ask(&pipeline), replies);
+    trio.send(&encoded(&format!("{pipeline};SET k new;GET k")));
+    trio.nodes[0].run_fast_path(trio.clock.now());
+    let unanswered = trio.nodes[0].ports.clients.get(trio.client).unwrap().session.unanswered();
+    assert_eq!(unanswered, 20, "only the write of the key that is read waits");
+    trio.settle();
+    assert_eq!(trio.output(), format!("{replies}+OK\r\n$3\r\nnew\r\n"));
+}
