@@ -20,7 +20,9 @@
 //! | [`known_level`] | our own: [`ringfort_wire::level`] |
 //! | [`stable_reply`], [`growing_session`] | RIFL (Lee et al. 2015), §3: a completion record is found again for every retry |
 //! | [`bounded_replies`] | our own: replies that a partition keeps cannot exhaust a replica |
-//! | [`whole_transactions`], [`unchanged_watch`] | what Redis promises of EXEC and WATCH |
+//! | [`within_budget`] | our own: any partition may use a node's free memory, but all together keep its budget |
+//! | [`whole_transactions`], [`unchanged_watch`], [`needless_abort`] | what Redis promises of EXEC and WATCH |
+//! | [`connection_order`] | what Redis promises of a pipeline |
 //! | [`growing_map`], [`minted_once`] | our own: the meta group's map |
 
 use super::machine::{PARTITION_REPLY_BYTES_MAX, SessionBytes};
@@ -228,6 +230,27 @@ pub fn current_functions(is_current: bool) -> CheckResult {
 /// The EXEC found other values.
 pub fn unchanged_watch(read: &[u64], found: &[u64]) -> CheckResult {
     require("no EXEC succeeds over a changed key", read == found, || format!("{read:?} -> {found:?}"))
+}
+
+/// From [`ringfort_wire::level::BOUNDS`] on, an EXEC is not aborted while its watched keys are untouched. Call this on a
+/// nil reply to an EXEC whose WATCH succeeded recently at that level.
+///
+/// # Errors
+/// No write can have changed a watched key.
+pub fn needless_abort(may_have_changed: bool) -> CheckResult {
+    require("only a change of a watched key aborts EXEC", may_have_changed, || "nil".to_owned())
+}
+
+/// Under `pipeline-order connection`, one linearization keeps the order of every connection, over all keys. `position` is
+/// the place of a connection's next command among the commands on its key, and `least..=most` are the places that may come
+/// next there.
+///
+/// # Errors
+/// The command cannot come next. If that is so for every connection, some command overtook an earlier one.
+pub fn connection_order(position: u64, least: u64, most: u64) -> CheckResult {
+    require("a connection's commands take effect in its order", (least..=most).contains(&position), || {
+        format!("position {position} is outside {least}..={most}")
+    })
 }
 
 /// At most one replica leads a group in each term. `first` is the first replica that was seen to lead in `v`'s term.
@@ -553,6 +576,21 @@ mod tests {
     fn the_laws_of_transactions_refuse_a_half_and_a_changed_key() {
         refuses(whole_transactions(3, 3), &[whole_transactions(4, 3)]);
         refuses(unchanged_watch(&[1, 2], &[1, 2]), &[unchanged_watch(&[1, 2], &[1, 3])]);
+    }
+
+    #[test]
+    fn needless_abort_refuses_an_abort_without_a_change() {
+        refuses(needless_abort(true), &[needless_abort(false)]);
+    }
+
+    #[test]
+    fn connection_order_refuses_an_early_and_a_late_command() {
+        refuses(connection_order(5, 5, 5), &[connection_order(4, 5, 5), connection_order(6, 5, 5)]);
+    }
+
+    #[test]
+    fn within_budget_refuses_more_than_a_tenth_and_the_values() {
+        refuses(within_budget(1_130, 1_000, 30), &[within_budget(1_131, 1_000, 30)]);
     }
 
     #[test]
