@@ -40,6 +40,8 @@ pub(crate) struct Client {
     /// The replies so far to the oldest operation, which may have several commands.
     pub(crate) replies: Vec<Value>,
     pub(crate) transactions: TransactionState,
+    /// The highest database that the current connection has selected. The feature level allows all lower ones too.
+    pub(crate) selected: u8,
     /// Whether the client sends READONLY and only reads.
     pub(crate) is_readonly: bool,
     /// The client's connection to each node, as indexes into the world's connections.
@@ -67,6 +69,7 @@ impl Client {
             input: Vec::new(),
             replies: Vec::new(),
             transactions: TransactionState::default(),
+            selected: 0,
             is_readonly: false,
             conns: Vec::new(),
             node: 0,

@@ -6,6 +6,7 @@ use crate::check::sequence::{List, Sequence, Token};
 use crate::check::{NEVER, Span};
 use crate::transaction::{Pair, Step};
 use ringfort_loadgen::linear::{self, Call, Fault, Op};
+use ringfort_ring::UNSHARDED_DATABASES;
 use std::collections::BTreeMap;
 
 /// Bytes of one token in a list.
@@ -24,6 +25,8 @@ const HASHES: u64 = 2;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
     Register(u64),
+    /// A register in an unsharded database.
+    Unsharded(u8, u64),
     Counter(u64),
     List(u64),
     Ephemeral(u64),
@@ -44,11 +47,11 @@ pub(crate) enum Key {
 }
 
 impl Key {
-    /// Returns the key's name. In a hot workload, all keys but the probes share a partition.
+    /// Returns the key's name. In a hot workload, all keys of sharded databases but the probes share a partition.
     pub(crate) fn name(self, is_hot: bool) -> String {
-        let hot = if is_hot { "{hot}" } else { "" };
+        let hot = if is_hot && !self.is_unsharded() { "{hot}" } else { "" };
         match self {
-            Self::Register(n) => format!("{hot}register:{n}"),
+            Self::Register(n) | Self::Unsharded(_, n) => format!("{hot}register:{n}"),
             Self::Counter(n) => format!("{hot}counter:{n}"),
             Self::List(n) => format!("{hot}list:{n}"),
             Self::Ephemeral(n) => format!("{hot}ephemeral:{n}"),
@@ -58,9 +61,21 @@ impl Key {
             }
             Self::Churn(n) if is_hot => format!("{hot}churn:{n}"),
             Self::Churn(n) => format!("{{churn}}:{n}"),
+            Self::Pair(pair) if self.is_unsharded() => format!("pair:{}", pair.number),
             Self::Pair(pair) => format!("{hot}{{pair:{}}}", pair.number),
             Self::Probe(n) => format!("probe:{n}"),
         }
+    }
+
+    pub(crate) fn database(self) -> u8 {
+        match self {
+            Self::Unsharded(database, _) | Self::Pair(Pair { database, .. }) => database,
+            _ => 0,
+        }
+    }
+
+    pub(crate) fn is_unsharded(self) -> bool {
+        UNSHARDED_DATABASES.contains(&self.database())
     }
 
     /// Returns the field's name, if this is a field of a hash.
@@ -111,11 +126,19 @@ impl Request {
 
     /// Number of replies that the request gets.
     pub(crate) fn replies_len(&self) -> usize {
-        if matches!(self, Self::Pair(..)) { self.commands(false).len() } else { 1 }
+        if matches!(self.key(), Key::Pair(_) | Key::Unsharded(..)) { self.commands(false).len() } else { 1 }
     }
 
-    /// Returns the arguments of each of the request's commands.
+    /// Returns the arguments of each of the request's commands. They leave the connection in database 0.
     pub(crate) fn commands(&self, is_hot: bool) -> Vec<Vec<String>> {
+        let select = |database: u8| vec![vec!["SELECT".to_owned(), database.to_string()]];
+        match self.key().database() {
+            0 => self.commands_in_database(is_hot),
+            database => [select(database), self.commands_in_database(is_hot), select(0)].concat(),
+        }
+    }
+
+    fn commands_in_database(&self, is_hot: bool) -> Vec<Vec<String>> {
         let mut args = Vec::new();
         match self {
             Self::Pair(pair, step) => return pair.commands(*step, is_hot),
@@ -191,7 +214,7 @@ impl Request {
 
     /// Whether a part of the request may have been executed even though it failed.
     pub(crate) fn is_split(&self) -> bool {
-        matches!(self, Self::MSet(_))
+        matches!(self, Self::MSet(_)) && !self.key().is_unsharded()
     }
 }
 
@@ -289,7 +312,7 @@ impl History {
                     self.record_read(*key, value.as_deref(), span)?;
                 }
             }
-            (Request::Set(key @ Key::Register(_), value), None | Some(Answer::Ok)) => {
+            (Request::Set(key @ (Key::Register(_) | Key::Unsharded(..)), value), None | Some(Answer::Ok)) => {
                 self.registers.entry(*key).or_default().writes.push((*value, span));
             }
             (Request::Set(key @ Key::Field(_), value), None | Some(Answer::Integer(0 | 1))) => {
@@ -311,10 +334,13 @@ impl History {
             (Request::Incr(key), Some(Answer::Integer(n))) if 0 < *n => {
                 self.counters.entry(*key).or_default().additions.push((*n as u64, span));
             }
-            (Request::Pair(_, Step::Exec { is_write: true, .. }), None) => {
+            (Request::Pair(_, Step::Exec { is_write: true, .. } | Step::Script { is_write: true }), None) => {
                 self.counters.entry(ask.key()).or_default().unknown.push(invoke);
             }
-            (Request::Pair(_, Step::Exec { is_write, .. }), Some(Answer::Integer(n))) => {
+            (
+                Request::Pair(_, Step::Exec { is_write, .. } | Step::Script { is_write }),
+                Some(Answer::Integer(n)),
+            ) => {
                 let Sequence { additions, reads, .. } = self.counters.entry(ask.key()).or_default();
                 let calls = if *is_write { additions } else { reads };
                 calls.push((*n as u64, span));
@@ -346,7 +372,7 @@ impl History {
                 .ok_or_else(|| format!("{key:?} holds {:?}", bytes.escape_ascii().to_string()))
         };
         match key {
-            Key::Register(_) | Key::Field(_) => {
+            Key::Register(_) | Key::Unsharded(..) | Key::Field(_) => {
                 let value = value.map(number).transpose()?;
                 self.registers.entry(key).or_default().reads.push((value, span));
             }
@@ -374,7 +400,7 @@ impl History {
         let lists = self.lists.iter().map(|(k, h)| (k, h.check()));
         let ephemerals = self.ephemerals.iter().map(|(k, h)| (k, h.check()));
         for (key, result) in registers.chain(counters).chain(lists).chain(ephemerals) {
-            result.map_err(|e| format!("{}: {e}", key.name(false)))?;
+            result.map_err(|e| format!("{} in database {}: {e}", key.name(false), key.database()))?;
         }
         let mut undecided = 0;
         for (key, calls) in &self.mixed {

@@ -12,7 +12,7 @@ use ringfort::shard::raft::{ENTRY_CHANGE, Message};
 use ringfort::shard::{Group, Machine};
 use ringfort_wire::frame::{self, Kind, Reader};
 use ringfort_wire::request::{Request, RequestKind, Status};
-use ringfort_wire::{ClusterMap, GroupId, Reply};
+use ringfort_wire::{ClusterMap, GroupId, Reply, level};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use twox_hash::XxHash3_64;
@@ -24,7 +24,7 @@ const DIGEST_EVERY: u64 = 16;
 const PROMISE_EVERY: u64 = 128;
 
 /// Most logical bytes by which one command of the workload grows a partition: a set of ten members that becomes large.
-const COMMAND_BYTES_MAX: u64 = 32 + 9 + 8 + 128 + 10 * 9;
+pub(crate) const COMMAND_BYTES_MAX: u64 = 32 + 9 + 8 + 128 + 10 * 9;
 
 /// Returns a replica's logical bytes and the most that it may hold, or `None` if it has no memory limit.
 fn memory(group: &Group, options: &Options) -> Option<(u64, u64)> {
@@ -356,15 +356,19 @@ impl Invariants {
         laws::stable_reply(session, seq, first, hash).map_err(|v| format!("{v} in {group}"))
     }
 
-    /// Checks that a partition exceeds its quota by no more than the slack in [`memory`]. Entries proposed before the
-    /// limit was applied are exempt, until the partition has first been within it.
-    pub(crate) fn check_memory(
+    /// Checks that below [`level::BOUNDS`] a partition exceeds its equal share by no more than the slack in [`memory`].
+    /// Entries proposed before the limit was applied are exempt, until the partition has first been within it.
+    pub(crate) fn check_equal_share(
         &mut self,
         node: usize,
         group: &Group,
         options: &Options,
     ) -> Result<(), String> {
         let Some((bytes, bytes_max)) = memory(group, options) else { return Ok(()) };
+        // A leader follows its node's budget as soon as its map has the level, which may be before its log has it.
+        if self.map.as_ref().is_some_and(|map| level::BOUNDS <= map.feature_level) {
+            return Ok(());
+        }
         let view = View::of(group);
         let known = self.groups.entry((view.group, view.incarnation)).or_default();
         // A leader and its successor may each have this many entries in flight that ignored the limit.
@@ -378,13 +382,6 @@ impl Invariants {
             return Err(format!("n{}: {} holds {bytes} bytes, {bytes_max} at most", node + 1, group.id()));
         }
         Ok(())
-    }
-
-    /// Whether a partition is within its quota, as an idle one must be if its policy may evict any key.
-    pub(crate) fn is_within_memory(group: &Group, options: &Options) -> bool {
-        let Some((quota, policy)) = options.memory else { return true };
-        let Machine::Partition(machine) = group.machine() else { return true };
-        !policy.evicts() || policy.is_volatile() || machine.store().logical_bytes() <= quota
     }
 
     /// Checks Log Matching (Raft, figure 3) for two replicas at a random index: equal index and term imply the same

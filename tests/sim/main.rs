@@ -28,6 +28,7 @@ mod rng;
 mod settings;
 mod trace;
 mod transaction;
+mod unsharded;
 mod world;
 
 use options::Options;
@@ -54,6 +55,9 @@ const MOVING_SEEDS_LEN: u64 = 24;
 const MOVING_FIRST: u64 = 24;
 /// Default number of seeds that mix two versions.
 const UPGRADE_SEEDS_LEN: u64 = 12;
+/// The first default seed that mixes two versions. The range includes a run with subscribers at level 6 while the level
+/// rises.
+const UPGRADE_FIRST: u64 = 7;
 /// Default number of seeds with every queue at capacity 1.
 const CAPACITY_SEEDS_LEN: u64 = 6;
 /// Default number of seeds with membership changes in liveness mode.
@@ -146,6 +150,9 @@ fn seeds() {
         assert!(report.busy_changes > 0, "no leader changed in the middle of a long command");
         assert!(report.replay_appends > 0, "no replica appended entries during its replay");
         assert!(report.watched_commits > 0 && report.conflicts > 0, "WATCH decided nothing");
+        assert!(report.unwritten_commits > 0, "no EXEC watched keys that nobody writes");
+        assert!(report.unsharded_writes > 0, "no unsharded database was written");
+        assert!(report.ordered > 0, "no pipeline kept its order");
     }
 }
 
@@ -188,13 +195,17 @@ fn channels() {
     assert!(report.messages > 0, "no subscriber heard anything");
 }
 
-/// Under a memory limit, replicas stay equal and within their quota whatever is evicted. Under `noeviction`, nothing is
-/// lost.
+/// Under a memory limit, replicas stay equal whatever is evicted, and nodes stay near their budgets; see
+/// `world/memory.rs`. Under `noeviction`, nothing is lost.
 #[test]
 fn memory_limits() {
     let first = options::MEMORY_SEEDS + variable("FIRST").unwrap_or(0);
     let seeds: Vec<u64> = (first..first + variable("SEEDS").unwrap_or(MEMORY_SEEDS_LEN)).collect();
-    run_all(&seeds);
+    let report = run_all(&seeds);
+    if seeds.len() >= MEMORY_SEEDS_LEN as usize {
+        assert!(report.budget_checks > 0, "no full node was checked");
+        assert!(report.shares_exceeded > 0, "no partition needed more than its equal share");
+    }
 }
 
 /// In `buffered` mode, a crashed machine loses what it had not synced. Its replicas are suspect and are replaced, and
@@ -247,10 +258,13 @@ fn every_queue_at_capacity_one() {
 /// Processes of two versions are mixed, and the feature level rises during the run.
 #[test]
 fn upgrades() {
-    let first = options::UPGRADE_SEEDS + variable("FIRST").unwrap_or(0);
+    let first = options::UPGRADE_SEEDS + variable("FIRST").unwrap_or(UPGRADE_FIRST);
     let seeds: Vec<u64> = (first..first + variable("SEEDS").unwrap_or(UPGRADE_SEEDS_LEN)).collect();
     let report = run_all(&seeds);
     assert!(report.installs > 0 && report.raises > 0, "no version took the place of another");
+    if seeds.len() >= UPGRADE_SEEDS_LEN as usize {
+        assert!(report.unsharded_writes > 0, "no unsharded database was written after the level rose");
+    }
 }
 
 /// Without any faults, a script runs until its budget is used up, which takes longer than any election timeout.

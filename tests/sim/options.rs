@@ -202,7 +202,7 @@ pub(crate) struct Options {
     pub(crate) is_liveness: bool,
     /// Whether the cluster forms with a released version, and is upgraded to the newest during the run.
     pub(crate) is_upgrading: bool,
-    /// Each partition's quota in logical bytes and the eviction policy, or `None` for no limit.
+    /// Each partition's equal share in logical bytes and the eviction policy, or `None` for no limit.
     pub(crate) memory: Option<(u64, Policy)>,
 }
 
@@ -212,6 +212,10 @@ impl Options {
         let mut options = Self::draw(seed);
         if (CAPACITY_SEEDS..UPGRADE_SEEDS).contains(&seed) {
             options.set_capacities_to_one();
+        }
+        if crate::world::has_pipelines(seed) {
+            // The pipelines replace a part of the usual load.
+            options.think_us *= 2;
         }
         options
     }
@@ -259,7 +263,9 @@ impl Options {
             || (MOVING_LIVENESS_SEEDS..CAPACITY_SEEDS).contains(&seed)
             || ((CAPACITY_SEEDS..UPGRADE_SEEDS).contains(&seed) && seed % 2 == 1);
         let is_moving = (MOVING_SEEDS..CAPACITY_SEEDS).contains(&seed);
-        let is_hot = rng.one_in(3) || has_memory_limit;
+        // Under a memory limit, either one partition needs most of a budget, or many leaders compete for it.
+        let is_drawn_hot = rng.one_in(3);
+        let is_hot = if has_memory_limit { !seed.is_multiple_of(3) } else { is_drawn_hot };
         let replicas = if rng.one_in(8) && !crashes && !is_liveness { 1 } else { 3 };
         if crashes {
             mix.crash = 8;
@@ -304,7 +310,8 @@ impl Options {
             },
             proxy_limits,
             is_liveness,
-            is_upgrading: UPGRADE_SEEDS <= seed,
+            // Only these seeds with a memory limit have equal shares, until the level rises.
+            is_upgrading: UPGRADE_SEEDS <= seed || has_memory_limit && seed.is_multiple_of(5),
             nodes,
             members,
             change_us,

@@ -1,22 +1,26 @@
 //! The clients' transactions: the commands that they send, and the checks of the replies.
 //!
 //! A *pair* is three keys in one slot: two counters that every writing transaction increments, and a note that plain
-//! SETs overwrite. The names are the same in every database. The two counters' history is checked as that of a single
-//! counter.
+//! SETs overwrite. The names have a hash tag, except in unsharded databases. The two counters' history is checked as
+//! that of a single counter.
 
 use crate::client::classify_reply;
 use crate::history::{Answer, Key, Outcome, Request};
 use crate::options::Options;
 use crate::rng::Rng;
+use crate::unsharded;
 use ringfort::shard::invariants as laws;
 use ringfort_resp::reply::Value;
 
 /// Number of pairs in each database.
 const PAIRS: u64 = 2;
-/// Databases that the clients of proxies use.
+/// Sharded databases that the clients of proxies use.
 const DATABASES: [u8; 2] = [0, 9];
+/// Does what the commands of [`Step::Exec`] do. It has no spaces, because those separate the arguments.
+const SCRIPT: &str =
+    "return{redis.call('GET',KEYS[1]),redis.call(ARGV[1],KEYS[2]),redis.call(ARGV[1],KEYS[3])}";
 
-/// Whether a seed has transactions. Three in eleven do.
+/// Whether a seed has transactions in sharded databases. Three in eleven do.
 pub(crate) fn is_in(seed: u64) -> bool {
     matches!(seed % 11, 0 | 2 | 7)
 }
@@ -24,7 +28,7 @@ pub(crate) fn is_in(seed: u64) -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Pair {
     pub(crate) number: u64,
-    database: u8,
+    pub(crate) database: u8,
 }
 
 /// A batch of commands on a pair, sent together.
@@ -34,6 +38,11 @@ pub(crate) enum Step {
     Note(u64),
     /// WATCH and GET of the note and of one counter.
     Watch,
+    /// WATCH of two keys that nobody writes. All clients watch the first, and the number makes the second a new one, so
+    /// that the WATCH is logged.
+    WatchUnwritten(u64),
+    /// A script that does the same as an EXEC.
+    Script { is_write: bool },
     /// MULTI, GET of the note, GET or INCR of both counters, EXEC.
     Exec { is_write: bool, watch: Watch },
 }
@@ -44,18 +53,22 @@ pub(crate) enum Watch {
     Never,
     /// By an earlier [`Step::Watch`], so that faults can occur in between.
     Earlier,
+    /// By an earlier [`Step::WatchUnwritten`], so that the EXEC must not be aborted.
+    Unwritten,
     /// In the same packet.
     Now,
 }
 
 impl Pair {
     /// Returns the pairs that a client can reach. A node's own port has only database 0.
-    pub(crate) fn all(is_proxy: bool) -> Vec<Self> {
-        let databases = DATABASES.into_iter().filter(|&database| is_proxy || database == 0);
+    pub(crate) fn all(seed: u64, is_proxy: bool) -> Vec<Self> {
+        let sharded = DATABASES.into_iter().filter(|_| is_in(seed));
+        let unsharded = unsharded::DATABASES.into_iter().filter(|_| unsharded::is_in(seed));
+        let databases = sharded.chain(unsharded).filter(|&database| is_proxy || database == 0);
         databases.flat_map(|database| (0..PAIRS).map(move |number| Self { number, database })).collect()
     }
 
-    /// The commands of a step; they leave the connection in database 0.
+    /// The commands of a step.
     pub(crate) fn commands(self, step: Step, is_hot: bool) -> Vec<Vec<String>> {
         let name = Key::Pair(self).name(is_hot);
         let mut lines = Vec::new();
@@ -69,6 +82,16 @@ impl Pair {
         }
         match step {
             Step::Watch => {}
+            Step::WatchUnwritten(number) => {
+                lines.extend([
+                    "UNWATCH".to_owned(),
+                    format!("WATCH {name}:unwritten {name}:unwritten:{number}"),
+                ]);
+            }
+            Step::Script { is_write } => {
+                let (eval, command) = if is_write { ("EVAL", "INCR") } else { ("EVAL_RO", "GET") };
+                lines.push(format!("{eval} {SCRIPT} 3 {name}:note {name}:a {name}:b {command}"));
+            }
             Step::Note(value) => lines.push(format!("SET {name}:note {value}")),
             Step::Exec { is_write, .. } => {
                 let command = if is_write { "INCR" } else { "GET" };
@@ -79,10 +102,6 @@ impl Pair {
                     "EXEC".to_owned(),
                 ]);
             }
-        }
-        if self.database != 0 {
-            lines.insert(0, format!("SELECT {}", self.database));
-            lines.push("SELECT 0".to_owned());
         }
         lines.iter().map(|line| line.split(' ').map(str::to_owned).collect()).collect()
     }
@@ -97,41 +116,66 @@ impl Step {
 /// A connection's transaction state.
 #[derive(Debug, Default)]
 pub(crate) struct TransactionState {
-    /// The pair of the [`Step::Watch`] that was sent and has no EXEC yet.
-    watching: Option<Pair>,
+    /// The pair whose WATCH was sent and has no EXEC yet, and which keys it watches.
+    watching: Option<(Pair, Watch)>,
     /// Note and counter as they were read after the last WATCH, if that succeeded.
     seen: Option<[u64; 2]>,
-    /// Whether a SELECT of another database has succeeded.
-    has_selected: bool,
+    /// Whether the last WATCH succeeded, and named only keys that nobody writes.
+    is_unwritten: bool,
+}
+
+/// What a connection may send next.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Choices<'a> {
+    pub(crate) pairs: &'a [Pair],
+    pub(crate) is_proxy: bool,
+    /// The highest database that the connection has selected.
+    pub(crate) selected: u8,
+    /// Whether every node knows of the feature level from which WATCH is exact.
+    pub(crate) is_watch_exact: bool,
 }
 
 impl TransactionState {
     /// Draws the next step. `fresh` is a value that has never been written.
-    pub(crate) fn draw(&mut self, rng: &mut Rng, is_proxy: bool, fresh: u64) -> Request {
-        let (pairs, watched) = (Pair::all(is_proxy), self.watching.take());
-        let pair = watched.unwrap_or_else(|| pairs[rng.index(pairs.len())]);
+    pub(crate) fn draw(&mut self, rng: &mut Rng, choices: Choices<'_>, fresh: u64) -> Request {
+        let (Choices { pairs, is_proxy, selected, is_watch_exact }, watched) =
+            (choices, self.watching.take());
+        let pair = watched.map_or_else(|| pairs[rng.index(pairs.len())], |(pair, _)| pair);
         // Below its feature level, SELECT is refused and the following commands run in database 0.
-        let may_write = pair.database == 0 || self.has_selected;
+        let may_write = pair.database <= selected;
         let is_write = may_write && !rng.one_in(3);
-        if watched.is_some() {
-            return Request::Pair(pair, Step::Exec { is_write, watch: Watch::Earlier });
+        if let Some((_, watch)) = watched {
+            return Request::Pair(pair, Step::Exec { is_write, watch });
         }
-        let step = match rng.below(6) {
+        let is_unsharded = Key::Pair(pair).is_unsharded();
+        // Only through a proxy: a direct client may send each step on a different connection. Keys that are watched in
+        // database 0 by mistake would not fit an EXEC in an unsharded database.
+        let may_watch = is_proxy && (may_write || !is_unsharded);
+        let step = match rng.below(8) {
             0 if may_write => Step::Note(fresh),
-            // Only through a proxy: a direct client may send each step on a different connection.
-            1 | 2 if is_proxy => Step::Watch,
-            3 => Step::Exec { is_write, watch: Watch::Now },
+            1 | 2 if may_watch => Step::Watch,
+            3 if may_watch && is_watch_exact => Step::WatchUnwritten(fresh),
+            4 => Step::Exec { is_write, watch: Watch::Now },
+            5 | 6 if may_write && is_unsharded => Step::Script { is_write },
             _ => Step::Exec { is_write, watch: Watch::Never },
         };
-        self.watching = (step == Step::Watch).then_some(pair);
+        self.watching = match step {
+            Step::Watch => Some((pair, Watch::Earlier)),
+            Step::WatchUnwritten(_) => Some((pair, Watch::Unwritten)),
+            _ => None,
+        };
         Request::Pair(pair, step)
     }
 
-    /// Checks the replies to a step and returns its outcome, which for EXEC is the counters' value. The two counters
-    /// may differ only if keys are evicted.
+    /// Forgets the last WATCH, after a step that ran in the wrong database.
+    pub(crate) fn forget_watch(&mut self) {
+        (self.seen, self.is_unwritten) = (None, false);
+    }
+
+    /// Checks the replies to a step and returns its outcome, which for EXEC or a script is the counters' value. The two
+    /// counters may differ only if keys are evicted.
     pub(crate) fn classify_reply(
         &mut self,
-        pair: Pair,
         step: Step,
         replies: &[Value],
         options: &Options,
@@ -139,21 +183,29 @@ impl TransactionState {
         for reply in replies {
             classify_reply(reply)?;
         }
-        if pair.database != 0 && replies[0].as_error().is_some() {
-            self.seen = None;
-            return Ok(Outcome::Failed);
-        }
-        self.has_selected |= pair.database != 0;
-        let replies = if pair.database == 0 { replies } else { &replies[1..replies.len() - 1] };
+        let last = &replies[replies.len() - 1];
         if step.watches() {
             self.seen = numbers(&replies[2..4]).filter(|_| replies[1].as_error().is_none());
         }
-        let last = &replies[replies.len() - 1];
-        let Step::Exec { is_write, watch } = step else { return classify_reply(last) };
+        let was_unwritten = std::mem::take(&mut self.is_unwritten);
+        let (is_write, watch) = match step {
+            Step::Exec { is_write, watch } => (is_write, watch),
+            Step::Script { is_write } => (is_write, Watch::Never),
+            Step::WatchUnwritten(_) => {
+                self.is_unwritten = last.as_error().is_none();
+                return classify_reply(last);
+            }
+            Step::Note(_) | Step::Watch => return classify_reply(last),
+        };
         let seen = self.seen.take();
         let found = match last {
             Value::Error(_) => return classify_reply(last),
-            Value::Null if watch != Watch::Never => return Ok(Outcome::Failed),
+            Value::Null if watch != Watch::Never => {
+                // No run lasts the 5 minutes for which a name is kept, or restarts a partition after a power loss.
+                let may_have_changed = watch != Watch::Unwritten || !was_unwritten;
+                laws::needless_abort(may_have_changed).map_err(|v| v.to_string())?;
+                return Ok(Outcome::Failed);
+            }
             _ => last.elements().and_then(numbers),
         };
         let [note, a, b] = found.ok_or_else(|| format!("EXEC answered {last:?}"))?;

@@ -2,12 +2,14 @@
 
 use super::{Event, World};
 use crate::client::{Pending, Via, classify_reply, encode, moved_to};
-use crate::history::{Outcome, Request};
+use crate::history::{Answer, Outcome, Request};
 use crate::options::SECOND;
-use crate::transaction::{self, Step, Watch};
+use crate::transaction::{self, Choices, Pair, Step, Watch};
+use crate::unsharded;
 use ringfort_resp::reply::Value;
 use ringfort_ring::slot_of;
 use ringfort_session::clients::{Address, Clients};
+use ringfort_wire::level;
 
 /// Time after which a direct client abandons an operation.
 const CLIENT_TIMEOUT_US: u64 = 2 * SECOND;
@@ -37,7 +39,9 @@ impl World {
         if depth <= self.clients[client].pending.len() || !self.ensure_connected(client) {
             return Ok(());
         }
-        let has_transactions = transaction::is_in(self.options.seed) && !self.clients[client].is_readonly;
+        let is_proxy = self.clients[client].via != Via::Nodes;
+        let pairs = Pair::all(self.options.seed, is_proxy);
+        let has_transactions = !pairs.is_empty() && !self.clients[client].is_readonly;
         let ask = match self.probes.get(&client) {
             Some(probes) => match probes.last() {
                 Some(ask) => ask.clone(),
@@ -45,7 +49,13 @@ impl World {
             },
             None if has_transactions && self.rng.one_in(4) => {
                 let (c, fresh) = (&mut self.clients[client], self.workload.fresh());
-                c.transactions.draw(&mut self.rng, c.via != Via::Nodes, fresh)
+                let mut maps = self.nodes.iter().filter_map(|node| node.kept.as_ref());
+                let is_watch_exact = maps.all(|map| level::BOUNDS <= map.feature_level);
+                let choices = Choices { pairs: &pairs, is_proxy, selected: c.selected, is_watch_exact };
+                c.transactions.draw(&mut self.rng, choices, fresh)
+            }
+            None if is_proxy && unsharded::is_in(self.options.seed) && self.rng.one_in(4) => {
+                unsharded::draw(&mut self.rng, &mut self.workload, self.clients[client].selected)
             }
             None if self.options.memory.is_some() => {
                 self.workload.draw_large(&mut self.rng, &mut self.clients[client])
@@ -174,11 +184,34 @@ impl World {
         ask: &Request,
         replies: &[Value],
     ) -> Result<Outcome, String> {
-        let &Request::Pair(pair, step) = ask else { return classify_reply(&replies[0]) };
-        let outcome = self.clients[client].transactions.classify_reply(pair, step, replies, &self.options)?;
+        let (c, key) = (&mut self.clients[client], ask.key());
+        let replies = match key.database() {
+            0 => replies,
+            _ if replies[0].as_error().is_some() => {
+                c.transactions.forget_watch();
+                return match key.database() <= c.selected {
+                    true => Err(format!("a connection can no longer select a database: {:?}", replies[0])),
+                    false => classify_reply(&replies[0]),
+                };
+            }
+            database => {
+                c.selected = c.selected.max(database);
+                &replies[1..replies.len() - 1]
+            }
+        };
+        let &Request::Pair(_, step) = ask else {
+            let outcome = classify_reply(&replies[0])?;
+            self.report.unsharded_writes +=
+                u64::from(key.is_unsharded() && outcome == Outcome::Done(Answer::Ok));
+            return Ok(outcome);
+        };
+        let outcome = c.transactions.classify_reply(step, replies, &self.options)?;
         let has_error = replies.iter().any(|reply| reply.as_error().is_some());
         match (step, &outcome) {
             (Step::Exec { watch: Watch::Never, .. }, Outcome::Done(_)) => self.report.commits += 1,
+            (Step::Exec { watch: Watch::Unwritten, .. }, Outcome::Done(_)) => {
+                self.report.unwritten_commits += 1
+            }
             (Step::Exec { .. }, Outcome::Done(_)) => self.report.watched_commits += 1,
             (Step::Exec { .. }, Outcome::Failed) if !has_error => self.report.conflicts += 1,
             _ => {}
@@ -193,6 +226,7 @@ impl World {
         c.input.clear();
         c.replies.clear();
         c.transactions = transaction::TransactionState::default();
+        c.selected = 0;
         c.id = None;
         c.connection = 0;
         c.tokens = 0;

@@ -85,6 +85,8 @@ pub(super) enum Event {
     Caches,
     /// Publishers and subscribers take a step.
     Channels,
+    /// Clients whose pipelines keep their order take a step.
+    Pipelines,
     /// An operator requests a membership change.
     Change,
     /// The producer and the consumers of blocking queues take a step.

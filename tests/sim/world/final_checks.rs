@@ -7,8 +7,8 @@ use crate::client::Via;
 use crate::history::{COUNTERS, Key, LISTS, REGISTERS, Request};
 use crate::invariants::Invariants;
 use crate::options::{PARTITIONS, SECOND};
-use crate::settings;
-use crate::transaction::{self, Pair, Step, Watch};
+use crate::transaction::{Pair, Step, Watch};
+use crate::{settings, unsharded};
 use ringfort::shard::{Group, Machine};
 use ringfort_loadgen::linear::Op;
 use ringfort_ring::{PartitionId, slot_of};
@@ -90,12 +90,14 @@ impl World {
             probes.extend((0..LISTS).map(|n| Request::Get(Key::List(n))));
             probes.extend(self.workload.fields().map(Request::Get));
             probes.extend(self.workload.mixed_keys().map(|key| Request::Mixed(key, Op::Get)));
-            if transaction::is_in(self.options.seed) {
-                // Nothing writes these keys any more, so a watched EXEC must succeed.
-                let read = Step::Exec { is_write: false, watch: Watch::Now };
-                let pairs = Pair::all(self.clients[client].via != Via::Nodes);
-                probes.extend(pairs.into_iter().map(|pair| Request::Pair(pair, read)));
+            let is_proxy = self.clients[client].via != Via::Nodes;
+            if is_proxy && unsharded::is_in(self.options.seed) {
+                probes.extend(unsharded::registers().map(Request::Get));
             }
+            // Nothing writes these keys any more, so a watched EXEC must succeed.
+            let read = Step::Exec { is_write: false, watch: Watch::Now };
+            let pairs = Pair::all(self.options.seed, is_proxy);
+            probes.extend(pairs.into_iter().map(|pair| Request::Pair(pair, read)));
             for p in 0..PARTITIONS {
                 let key = self.probe_key(PartitionId(p));
                 probes.push(Request::Set(key, self.workload.fresh()));
@@ -158,20 +160,18 @@ impl World {
         // All replicas of a group must reach the same index, with equal state.
         for g in 0..=PARTITIONS {
             let mut tops = Vec::new();
-            let (mut is_within, mut expired) = (true, Ok(()));
+            let mut expired = Ok(());
             for node in 0..self.nodes.len() {
                 for worker in &self.nodes[node].workers {
                     if let Some(group) = worker.core.as_ref().and_then(|c| c.group(GroupId(g))) {
                         self.invariants.check_digest(node, group)?;
                         tops.push(group.raft().applied_index());
-                        is_within &= Invariants::is_within_memory(group, &self.options);
                         expired = expired.and_then(|()| Invariants::check_expired(group));
                     }
                 }
             }
             let seats = self.newest_map().group(GroupId(g)).map_or(0, |group| group.seats.len());
-            if tops.iter().min() != tops.iter().max() || tops.len() != seats || !is_within || expired.is_err()
-            {
+            if tops.iter().min() != tops.iter().max() || tops.len() != seats || expired.is_err() {
                 // An expiry or eviction may be in flight, so check again before failing.
                 self.checks += 1;
                 if self.checks < CHECKS_MAX {
@@ -181,7 +181,7 @@ impl World {
                 expired.map_err(|violation| violation.to_string())?;
                 let group = self.newest_map().group(GroupId(g)).cloned();
                 return Err(format!(
-                    "liveness: replicas of group {g} stand at {tops:?}, within their memory: {is_within}; the map says {group:?}; {}",
+                    "liveness: replicas of group {g} stand at {tops:?}; the map says {group:?}; {}",
                     self.leaders()
                 ));
             }
@@ -189,6 +189,14 @@ impl World {
         let level = self.newest_map().feature_level;
         if level != FEATURE_LEVEL {
             return Err(format!("liveness: the feature level stays at {level}; {}", self.leaders()));
+        }
+        if let Err(excess) = self.check_idle_budgets() {
+            self.checks += 1;
+            if self.checks < CHECKS_MAX {
+                self.after(100_000, Event::FinalCheck);
+                return Ok(());
+            }
+            return Err(format!("liveness: {excess}; {}", self.leaders()));
         }
         if settings::is_in(self.options.seed) && !self.settings.is_alive() {
             return Err(format!("liveness: no change of the settings is made; {}", self.leaders()));

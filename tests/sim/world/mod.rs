@@ -13,8 +13,10 @@ mod leads;
 mod liveness;
 mod local_clients;
 mod members;
+mod memory;
 mod network;
 mod nodes;
+mod pipelines;
 mod proxies;
 mod queues;
 mod report;
@@ -24,6 +26,7 @@ mod upgrades;
 
 pub(crate) use caches::CACHE_SEEDS;
 pub(crate) use channels::CHANNEL_SEEDS;
+pub(crate) use pipelines::is_in as has_pipelines;
 pub(crate) use queues::QUEUE_SEEDS;
 pub(crate) use report::Report;
 
@@ -36,7 +39,7 @@ use crate::options::{Options, PARTITIONS};
 use crate::rng::Rng;
 use crate::settings::{self, Settings};
 use crate::trace::Trace;
-use crate::transaction;
+use crate::{transaction, unsharded};
 use event::Event;
 use folders::MAP_EVERY_US;
 use network::Late;
@@ -77,6 +80,8 @@ pub(crate) struct World {
     caches: caches::Caches,
     local_clients: local_clients::LocalClients,
     channels: channels::Channels,
+    pipelines: pipelines::Pipelines,
+    budgets: memory::Budgets,
     workload: Workload,
     pub(crate) scripts: scripts::Scripts,
     pub(crate) functions: functions::Functions,
@@ -156,6 +161,8 @@ impl World {
             caches: Default::default(),
             local_clients: Default::default(),
             channels: Default::default(),
+            pipelines: Default::default(),
+            budgets: Default::default(),
             workload: Workload::of(options.seed),
             scripts: scripts::Scripts::default(),
             functions: Default::default(),
@@ -239,10 +246,11 @@ impl World {
             let after = self.rng.below(self.options.change_us);
             self.after(after, Event::Change);
         }
-        // A proxy learns from the map that channels and other databases may be used.
+        // A proxy learns from the map that channels, CLIENT ORDER and other databases may be used.
         let has_channels = channels::is_in(self.options.seed);
-        let awaits_level =
-            self.options.is_upgrading && (has_channels || transaction::is_in(self.options.seed));
+        let has_pipelines = pipelines::is_in(self.options.seed);
+        let has_databases = transaction::is_in(self.options.seed) || unsharded::is_in(self.options.seed);
+        let awaits_level = self.options.is_upgrading && (has_channels || has_pipelines || has_databases);
         let has_queues = queues::is_in(self.options.seed);
         if has_queues {
             self.after(0, Event::Queues);
@@ -255,6 +263,9 @@ impl World {
         }
         if has_channels {
             self.after(0, Event::Channels);
+        }
+        if has_pipelines {
+            self.after(0, Event::Pipelines);
         }
         if settings::is_in(self.options.seed) {
             self.after(settings::EVERY_US, Event::Setting);
@@ -295,6 +306,7 @@ impl World {
             self.handle(event)?;
         }
         self.report.undecided = self.history.check()?;
+        self.report.ordered = self.pipelines.check()?;
         self.report.hash = self.trace.hash();
         self.report.events = self.trace.events();
         self.report.virtual_us = self.now;
@@ -312,6 +324,7 @@ impl World {
             self.report.evicted += status.evicted_keys;
             self.report.follower_reads += status.activity.follower_reads;
         }
+        self.check_hot_partition()?;
         Ok(self.report.clone())
     }
 
@@ -356,6 +369,7 @@ impl World {
             | Event::Setting
             | Event::Caches
             | Event::Channels
+            | Event::Pipelines
             | Event::Change
             | Event::ProxyMaps
             | Event::Upgrade
@@ -459,6 +473,7 @@ impl World {
             }
             Event::Caches => self.use_caches(),
             Event::Channels => self.use_channels(),
+            Event::Pipelines => self.use_pipelines(),
             Event::Upgrade => self.upgrade(),
             Event::Queues => self.use_queues(),
             Event::Fault => self.fault(),

@@ -178,6 +178,7 @@ impl World {
         }
         self.check(node, worker)?;
         self.check_leads(node, worker)?;
+        self.check_budgets(node, worker)?;
         if wants_turn {
             self.want_turn(node, worker);
         }
@@ -198,7 +199,7 @@ impl World {
             if self.invariants.check(node, group)? {
                 self.check_leases(node, group)?;
             }
-            self.invariants.check_memory(node, group, &self.options)?;
+            self.invariants.check_equal_share(node, group, &self.options)?;
         }
         if self.turns.is_multiple_of(MATCHING_EVERY) {
             let id = GroupId(self.rng.below(u64::from(PARTITIONS) + 1) as u16);

@@ -84,6 +84,17 @@ pub(crate) struct Report {
     /// Messages that subscribers received. The next field counts subscribers that were disconnected.
     pub(crate) messages: u64,
     pub(crate) subscribers_cut: u64,
+    /// Transactions that committed after a WATCH of keys that nobody writes.
+    pub(crate) unwritten_commits: u64,
+    /// Acknowledged writes to registers of unsharded databases.
+    pub(crate) unsharded_writes: u64,
+    /// Successful commands of connections with `CLIENT ORDER CONNECTION`.
+    pub(crate) ordered: u64,
+    /// Checks of a full node's budget. The next field counts those for which the law was suspended.
+    pub(crate) budget_checks: u64,
+    pub(crate) budget_checks_suspended: u64,
+    /// Runs in which one partition got most of a node's budget.
+    pub(crate) shares_exceeded: u64,
     /// Keys whose history was too complex to check.
     pub(crate) undecided: u64,
 }
@@ -126,6 +137,12 @@ impl Report {
             ("key_events", self.key_events),
             ("messages", self.messages),
             ("subscribers_cut", self.subscribers_cut),
+            ("exec_unwritten_commits", self.unwritten_commits),
+            ("unsharded_writes", self.unsharded_writes),
+            ("ordered", self.ordered),
+            ("budget_checks", self.budget_checks),
+            ("budget_checks_suspended", self.budget_checks_suspended),
+            ("shares_exceeded", self.shares_exceeded),
             ("keys_undecided", self.undecided),
         ];
         let counts = counts.into_iter().map(|(name, count)| (name.to_owned(), count));
@@ -182,6 +199,12 @@ impl Report {
         self.key_events += other.key_events;
         self.messages += other.messages;
         self.subscribers_cut += other.subscribers_cut;
+        self.unwritten_commits += other.unwritten_commits;
+        self.unsharded_writes += other.unsharded_writes;
+        self.ordered += other.ordered;
+        self.budget_checks += other.budget_checks;
+        self.budget_checks_suspended += other.budget_checks_suspended;
+        self.shares_exceeded += other.shares_exceeded;
         self.undecided += other.undecided;
     }
 }

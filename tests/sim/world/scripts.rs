@@ -60,7 +60,7 @@ impl World {
                 | Request::Incr(_)
                 | Request::Append(..)
                 | Request::Mixed(..)
-        );
+        ) && ask.key().database() == 0;
         if !is_in(self.options.seed) || self.is_healed || !is_single || !self.rng.one_in(3) {
             return (ask, bytes);
         }

@@ -1,0 +1,198 @@
+//! Checks the nodes' memory budgets, from [`level::BOUNDS`] on.
+//!
+//! - `within_budget`: the committed sizes of the partitions on a node stay near its budget.
+//! - An idle cluster that may evict any key ends within its budgets.
+//! - A partition that gets nearly all writes is not limited to its equal share.
+//!
+//! A leader can respect a node's budget only while the two exchange sizes and quotas. So the first law is suspended for a
+//! node that is out of contact with a leader of its partitions, until the entries of that time are applied. What the node
+//! gains meanwhile is tolerated until it is within its budget again.
+
+use super::World;
+use crate::invariants::COMMAND_BYTES_MAX;
+use crate::net::Use;
+use crate::options::PARTITIONS;
+use ringfort::shard::Group;
+use ringfort::shard::invariants as laws;
+use ringfort::worker::worker_of;
+use ringfort_wire::{GroupId, budget, level};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Time between two looks at the contact between nodes and leaders.
+const CONTACT_EVERY_US: u64 = 20_000;
+/// Time in which sizes and quotas are exchanged again once there is contact: a few heartbeats and their responses.
+const EXCHANGE_US: u64 = 300_000;
+
+/// A partition's size at the highest index that any replica has applied.
+#[derive(Debug, Clone, Copy, Default)]
+struct Size {
+    index: u64,
+    bytes: u64,
+}
+
+/// What is known about one node's budget.
+#[derive(Debug, Default)]
+struct NodeBudget {
+    bytes: u64,
+    groups: Vec<GroupId>,
+    /// Until this time, a leader may not know the node's room.
+    unknown_until: u64,
+    /// For each partition, the last entry that may have been proposed without that knowledge.
+    unknown_entries: BTreeMap<GroupId, u64>,
+    /// Bytes above the budget that the node gained while the law was suspended.
+    tolerated_bytes: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Budgets {
+    sizes: BTreeMap<GroupId, Size>,
+    nodes: Vec<NodeBudget>,
+    looks_at: u64,
+    /// The most bytes that any partition has held.
+    largest_bytes: u64,
+}
+
+impl World {
+    /// Records the sizes of a worker's partitions after its turn, and checks all budgets if a size has changed.
+    pub(super) fn check_budgets(&mut self, node: usize, worker: usize) -> Result<(), String> {
+        if self.options.memory.is_none() {
+            return Ok(());
+        }
+        if self.budgets.looks_at <= self.now {
+            self.budgets.looks_at = self.now + CONTACT_EVERY_US;
+            self.look_at_contact();
+        }
+        let mut has_changed = false;
+        for group in self.nodes[node].workers[worker].core.iter().flat_map(|core| core.groups()) {
+            let Some(store) = group.store().filter(|_| !group.is_busy()) else { continue };
+            let now = Size { index: group.raft().applied_index(), bytes: store.logical_bytes() };
+            let size = self.budgets.sizes.entry(group.id()).or_default();
+            if size.index < now.index {
+                has_changed |= size.bytes != now.bytes;
+                *size = now;
+                self.budgets.largest_bytes = self.budgets.largest_bytes.max(now.bytes);
+            }
+        }
+        (0..self.nodes.len()).filter(|_| has_changed).try_for_each(|node| self.check_budget(node))
+    }
+
+    fn check_budget(&mut self, node: usize) -> Result<(), String> {
+        let (Budgets { sizes, nodes, .. }, now) = (&self.budgets, self.now);
+        let (budget, size) = (&nodes[node], |id: &GroupId| sizes.get(id).copied().unwrap_or_default());
+        let bytes: u64 = budget.groups.iter().map(|id| size(id).bytes).sum();
+        let is_suspended = now < budget.unknown_until
+            || budget.unknown_entries.iter().any(|(id, last)| size(id).index < *last);
+        let excess = bytes.saturating_sub(budget.bytes);
+        let tolerated_bytes = match (excess, is_suspended) {
+            (0, _) => 0,
+            (_, true) => budget.tolerated_bytes.max(excess),
+            (_, false) => budget.tolerated_bytes,
+        };
+        let worker = |id: &GroupId| Some((self.leader_of(*id)?.0, worker_of(*id, self.options.workers)));
+        let workers = budget.groups.iter().filter_map(worker).collect::<BTreeSet<_>>().len() as u64;
+        laws::within_budget(bytes - tolerated_bytes, budget.bytes, workers * COMMAND_BYTES_MAX)
+            .map_err(|v| format!("n{}: {v}, beyond {tolerated_bytes} tolerated; {sizes:?}", node + 1))?;
+        if budget::is_full(bytes, budget.bytes) {
+            self.report.budget_checks += u64::from(!is_suspended);
+            self.report.budget_checks_suspended += u64::from(is_suspended);
+        }
+        self.budgets.nodes[node].tolerated_bytes = tolerated_bytes;
+        Ok(())
+    }
+
+    /// Reads the budgets from the newest map, and suspends the law for the nodes that are out of contact.
+    fn look_at_contact(&mut self) {
+        let maps = self.nodes.iter().filter_map(|node| node.map());
+        let Some(map) = maps.max_by_key(|map| map.epoch) else { return };
+        let leaders: Vec<_> = (0..=PARTITIONS).map(|g| self.leader_of(GroupId(g))).collect();
+        let mut budgets = Vec::new();
+        for (node, state) in self.nodes.iter().enumerate() {
+            let seated = map.all_groups().filter(|(_, group)| group.replica_on(&state.id).is_some());
+            let groups: Vec<_> = seated.map(|(id, _)| id).filter(|id| *id != GroupId::META).collect();
+            let leader = |id: &GroupId| leaders[usize::from(id.0)];
+            let is_known = groups.iter().all(|id| leader(id).is_some_and(|led| self.has_contact(node, led)));
+            let lasts: Vec<_> =
+                groups.iter().filter_map(|id| Some((*id, leader(id)?.1.raft().last_index()))).collect();
+            budgets.push((budget::of_node(&map, &state.id), groups, is_known, lasts));
+        }
+        self.budgets.nodes.resize_with(budgets.len(), NodeBudget::default);
+        for (budget, (bytes, groups, is_known, lasts)) in self.budgets.nodes.iter_mut().zip(budgets) {
+            if !is_known || budget.bytes != bytes {
+                budget.unknown_until = self.now + EXCHANGE_US;
+            }
+            if self.now < budget.unknown_until {
+                budget.unknown_entries = lasts.into_iter().collect();
+            }
+            (budget.bytes, budget.groups) = (bytes, groups);
+        }
+    }
+
+    fn replica_on(&self, node: usize, id: GroupId) -> Option<&Group> {
+        let worker = usize::from(worker_of(id, self.options.workers));
+        self.nodes[node].workers[worker].core.as_ref()?.group(id)
+    }
+
+    /// The running leader of a group with the highest term, and its node.
+    fn leader_of(&self, id: GroupId) -> Option<(usize, &Group)> {
+        let replicas = (0..self.nodes.len()).filter_map(|node| Some((node, self.replica_on(node, id)?)));
+        replicas.filter(|(_, group)| group.raft().is_leader()).max_by_key(|(_, group)| group.raft().term())
+    }
+
+    /// Whether `node` and a leader tell each other about memory without delay.
+    fn has_contact(&self, node: usize, (leader, group): (usize, &Group)) -> bool {
+        let takes_part = |node: usize| {
+            let state = &self.nodes[node];
+            // Responses wait for the disk.
+            let is_prompt = state.paused_until.max(state.slow_until) <= self.now && !state.is_full;
+            is_prompt && state.map().is_some_and(|map| level::BOUNDS <= map.feature_level)
+        };
+        let is_linked = || {
+            let between = [[node, leader], [leader, node]];
+            self.conns
+                .iter()
+                .any(|conn| conn.what == Use::Peers && between.contains(&conn.ends) && conn.is_up)
+                && !self.is_blocked(node, leader)
+                && !self.is_blocked(leader, node)
+        };
+        let follows = |replica: &Group| replica.raft().leader() == Some(group.raft().replica());
+        takes_part(node)
+            && takes_part(leader)
+            // A new leader does not know how much its predecessor's entries add.
+            && group.raft().is_own_term_applied()
+            && (node == leader || self.replica_on(node, group.id()).is_some_and(follows) && is_linked())
+    }
+
+    /// Fails if a node holds more than its budget although its policy may evict any key. The cluster must be idle.
+    pub(super) fn check_idle_budgets(&self) -> Result<(), String> {
+        if !self.options.memory.is_some_and(|(_, policy)| policy.evicts() && !policy.is_volatile()) {
+            return Ok(());
+        }
+        for (node, budget) in self.nodes.iter().zip(&self.budgets.nodes) {
+            let groups = node.workers.iter().flat_map(|worker| &worker.core).flat_map(|core| core.groups());
+            let bytes: u64 = groups.filter_map(Group::store).map(|store| store.logical_bytes()).sum();
+            if budget.bytes < bytes {
+                return Err(format!(
+                    "idle {} holds {bytes} bytes with a budget of {}",
+                    node.id, budget.bytes
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks at the end of a run that a partition with nearly all keys got most of a budget before memory ran out.
+    pub(super) fn check_hot_partition(&mut self) -> Result<(), String> {
+        let Some((share, _)) = self.options.memory else { return Ok(()) };
+        if !self.options.is_hot || self.options.is_upgrading || self.report.evicted + self.report.refused == 0
+        {
+            return Ok(());
+        }
+        let smallest = self.budgets.nodes.iter().map(|node| node.bytes).filter(|bytes| *bytes != 0).min();
+        let (bytes, least) = (self.budgets.largest_bytes, share.max(smallest.unwrap_or(0) * 3 / 4));
+        if bytes <= least {
+            return Err(format!("memory ran out, but no partition got beyond {bytes} of {least} bytes"));
+        }
+        self.report.shares_exceeded += 1;
+        Ok(())
+    }
+}
