@@ -12,7 +12,7 @@ impl<T: Default> ByGroup<T> {
         self.table.get(usize::from(group))?.as_deref()
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn get_or_default(&mut self, group: u16) -> &mut T {
         let at = usize::from(group);
         if self.table.len() <= at {

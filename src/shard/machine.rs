@@ -307,6 +307,7 @@ impl PartitionMachine {
     }
 
     /// Advances index, feature level and log time to those of an entry. Level and time never go back.
+    #[inline(always)]
     fn follow(&mut self, index: u64, entry: &Entry<'_>) {
         (self.index, self.level) = (index, self.level.max(entry.feature_level));
         self.full_node.clear();

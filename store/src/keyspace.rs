@@ -774,8 +774,15 @@ impl Store {
     }
 
     /// Must precede every change to a key: a running snapshot that has not reached the key's range yet serialises it now.
-    #[inline]
+    #[inline(always)]
     fn before_write(&mut self, place: KeyPlace) {
+        if self.snapshot.is_some() {
+            self.write_ahead(place);
+        }
+    }
+
+    #[cold]
+    fn write_ahead(&mut self, place: KeyPlace) {
         if let Some(snapshot) = &mut self.snapshot {
             let steps = snapshot.write_ahead(place.database, place.table(), place.hash, &self.databases);
             // Replicas take snapshots at different times, so these steps end the turn but are not part of a script's budget.

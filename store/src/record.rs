@@ -368,7 +368,7 @@ impl<'a> Record<'a> {
     }
 
     /// The key.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn key(self) -> &'a [u8] {
         let header = Header::of(self.body);
         &self.body[header.key_start..header.value_start]
@@ -479,7 +479,7 @@ impl<'a> Record<'a> {
     }
 
     /// Whether the key has expired at `now_ms`, or is a hash whose fields have all expired.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn is_expired(self, now_ms: u64) -> bool {
         self.body[0] & (FLAG_EXPIRY | FLAG_LARGE) != 0
             && (is_due(self.expires_at_ms(), now_ms)

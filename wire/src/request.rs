@@ -356,7 +356,7 @@ impl<'a> CommandBody<'a> {
     }
 
     /// The arguments, if there are exactly two.
-    #[inline]
+    #[inline(always)]
     pub fn two_args(&self) -> Option<[&'a [u8]; 2]> {
         let mut r = Reader::new(self.args, "command arguments");
         let args = [r.bytes().ok()?, r.bytes().ok()?];

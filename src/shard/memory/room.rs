@@ -183,7 +183,7 @@ impl Group {
             self.memory.reports.fresh_ticks = REPORT_TICKS;
         }
         let Reports { projected_bytes, fresh_ticks, .. } = self.memory.reports;
-        let bytes = projected_bytes.or(self.store().map(|store| store.logical_bytes())).unwrap_or(0);
+        let bytes = projected_bytes.or_else(|| self.store().map(|store| store.logical_bytes())).unwrap_or(0);
         // An entry leaves the window once the other nodes know of its growth.
         let is_unknown =
             |entry: &&Inflight| self.raft.commit_index() < entry.index || entry.change.is_uncertain;

@@ -242,6 +242,7 @@ impl Raft {
     }
 
     /// Lends the entries of the round that was just taken, as the two slices of a ring buffer.
+    #[inline(always)]
     pub(crate) fn entries_of(&self, round: &Round) -> [&[LogEntry]; 2] {
         self.engine.store().newest(round.entries_len)
     }

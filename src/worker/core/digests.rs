@@ -57,7 +57,7 @@ impl<D: Disk> WorkerCore<D> {
             let unfinished = self.digests.unfinished.take();
             if let Some(group) = self.groups.get(id).filter(|group| !group.is_busy()) {
                 let applied = group.raft().applied_index();
-                let (index, mut partial) = unfinished.unwrap_or((applied, PartialDigest::default()));
+                let (index, mut partial) = unfinished.unwrap_or_else(|| (applied, PartialDigest::default()));
                 if index == applied {
                     // Each group gets a whole slice, so that a small one is never interrupted by a write.
                     let mut steps = SLICE_STEPS;

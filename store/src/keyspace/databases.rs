@@ -162,7 +162,7 @@ impl Totals {
     }
 
     /// The totals of a single record.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn of(record: Record<'_>) -> Self {
         Self::of_key(record.logical_bytes(), record.expires_at_ms())
     }

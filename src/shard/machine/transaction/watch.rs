@@ -47,6 +47,7 @@ impl PartitionMachine {
     }
 
     /// Drops the watch versions that no WATCH has needed for a while.
+    #[inline(always)]
     pub(in crate::shard::machine) fn forget_idle_watch_versions(&mut self) {
         if (1..self.log_time_ms).contains(&self.tracked_until_ms) {
             self.tracked_until_ms = 0;
