@@ -312,7 +312,7 @@ impl Shared {
     }
 
     /// Publishes the sizes of the databases of a worker's replicas.
-    pub(super) fn publish_databases(&self, worker: u16, sizes: BTreeMap<GroupId, DatabaseSizes>) {
+    pub fn publish_databases(&self, worker: u16, sizes: BTreeMap<GroupId, DatabaseSizes>) {
         if let Some(place) = self.databases.get(usize::from(worker)) {
             *place.lock() = sizes;
         }

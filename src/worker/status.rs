@@ -71,7 +71,7 @@ pub struct WorkerStatus {
 
 /// The sizes of those databases of a replica that a node reports separately.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct DatabaseSizes {
+pub struct DatabaseSizes {
     /// The number of keys in database 0, the only one on a node's port, and how many of them expire.
     pub(super) first: [usize; 2],
     /// The number, keys and logical bytes of the partition's unsharded database, if it has one with keys.
@@ -79,7 +79,8 @@ pub(super) struct DatabaseSizes {
 }
 
 impl DatabaseSizes {
-    pub(super) fn of(store: &Store) -> Self {
+    /// Reads the sizes of a replica's store.
+    pub fn of(store: &Store) -> Self {
         let mut sizes = UNSHARDED_DATABASES.map(|n| (n, store.lens_in(n)[0], store.logical_bytes_in(n)));
         Self { first: store.lens_in(0), unsharded: sizes.find(|(_, keys, _)| *keys != 0) }
     }

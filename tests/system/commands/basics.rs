@@ -2,9 +2,11 @@
 
 use crate::support::client::{Client, encode, encode_line, moved_to};
 use crate::support::cluster::{Cluster, Options};
+use crate::support::wait::eventually;
 use ringfort_resp::reply::Value;
 use std::io::Write as _;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 /// Rows of command, RESP2 reply, and RESP3 reply (empty if it is the same). All keys share a hash tag, so one node
 /// leads them.
@@ -244,11 +246,12 @@ fn the_whole_cluster_is_counted_and_emptied(cluster: &Cluster) {
         (0..3).map(|n| cluster.node_client(n).value("DBSIZE").as_integer().expect("a number")).sum();
     assert_eq!(on_nodes, 500, "each node counts what it leads");
     cluster.wait_until_equal();
-    let status = cluster.status();
-    assert_eq!(status["keys"], 500, "{status}");
-    for node in status["nodes"].as_array().expect("nodes") {
-        assert_eq!((&node["state"], &node["keys"]), (&"up".into(), &500.into()), "{status}");
-    }
+    // Nodes publish their counts every 100 ms, so they may all still agree on those from before FLUSHALL.
+    eventually("the status counts every key", Duration::from_secs(30), || {
+        let status = cluster.status();
+        let has_all = |n: usize| status["nodes"][n]["state"] == "up" && status["nodes"][n]["keys"] == 500;
+        if status["keys"] == 500 && (0..3).all(has_all) { Ok(()) } else { Err(status.to_string()) }
+    });
     assert!(cluster.node_client(0).call("FLUSHALL").starts_with("+OK"), "a node empties what it leads");
     assert!(client.value("DBSIZE").as_integer().is_some_and(|n| 0 < n && n < 500));
     assert_eq!(client.call("FLUSHALL ASYNC"), "+OK\r\n");

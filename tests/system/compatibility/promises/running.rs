@@ -15,8 +15,8 @@ use std::net::SocketAddr;
 
 /// Metric labels whose values are an open set, and so are not promised.
 const OPEN_LABELS: [&str; 2] = ["command", "version"];
-/// Prefixes of INFO fields that end in the name of a command or an error.
-const OPEN_FIELDS: [&str; 3] = ["cmdstat_", "errorstat_", "latency_percentiles_usec_"];
+/// Prefixes of INFO fields that end in the name of a node, a command or an error.
+const OPEN_FIELDS: [&str; 4] = ["ringfort_memory_", "cmdstat_", "errorstat_", "latency_percentiles_usec_"];
 
 /// Starts one node and a proxy, and returns the lists for INFO, HTTP and exit codes. Their JSON fields are added to
 /// `json`.
