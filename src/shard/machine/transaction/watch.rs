@@ -22,7 +22,8 @@ pub(super) const WATCH_MS: u64 = 300_000;
 
 /// Most keys of one WATCH. If a new generation starts between its `Track` and its answer, the WATCH needs another
 /// `Track`. This limit leaves three quarters of that generation to other clients, so that the second attempt succeeds.
-pub(super) const WATCH_KEYS_MAX: usize = Store::TRACKED_NAMES_MAX / 4;
+pub(super) const WATCH_KEYS_MAX: usize = 16_384;
+const _: () = assert!(4 * WATCH_KEYS_MAX <= Store::TRACKED_NAMES_MAX);
 
 /// Steps charged to the turn for each name of a `Track`.
 const NAME_STEPS: usize = 16;
