@@ -27,7 +27,8 @@ const FORCE_TICKS: u64 = 300 / TICK_MS;
 /// Ticks without room or progress after which writes stop waiting for eviction (700 ms). By then a forced hand has
 /// passed every key.
 const EVICTION_WAIT_TICKS: u64 = 700 / TICK_MS;
-/// The same under `noeviction` (200 ms), which is enough for two rounds of heartbeats and of expiry.
+/// Ticks without room or progress after which writes are refused under `noeviction` (200 ms). That is enough for two
+/// rounds of heartbeats and of expiry.
 const REPORT_WAIT_TICKS: u64 = 200 / TICK_MS;
 
 /// How far a leader's clock hand is to move.

@@ -41,7 +41,7 @@ struct FollowerReport {
     replica: u64,
     /// The budget of the follower's node, less the other replicas there.
     capacity: i64,
-    /// The same on the leader's node when the report arrived.
+    /// The budget of the leader's node, less the other replicas there, when the report arrived.
     own_capacity: i64,
     fresh_ticks: u64,
 }

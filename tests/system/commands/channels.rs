@@ -50,7 +50,7 @@ fn subscribers_stay_and_miss_nothing_through_a_hand_over_and_a_kill() {
     cluster.wait_for_preferred_leaders();
     assert_eq!(ringfort_ring::slot_of(NEWS.as_bytes()).0, ringfort_ring::SLOTS - 1);
     let first = cluster.leader_of(NEWS);
-    let (heir, other) = ((first + 1) % 3, (first + 2) % 3);
+    let (transferee, other) = ((first + 1) % 3, (first + 2) % 3);
     let mut publishers = [cluster.client(), cluster.node_client(other)];
     let mut subscribers = [cluster.client(), cluster.node_client(first), cluster.node_client(other)];
     let (subscribe, ssubscribe) = (format!("SUBSCRIBE {NEWS}"), format!("SSUBSCRIBE {NEWS}"));
@@ -71,13 +71,13 @@ fn subscribers_stay_and_miss_nothing_through_a_hand_over_and_a_kill() {
     assert!(sharded.reply() == text(&["smessage", NEWS, &large]));
 
     let partition = cluster.options.partitions - 1;
-    assert_eq!(publishers[0].call(&format!("RINGFORT TRANSFER {partition} n{}", heir + 1)), "+OK\r\n");
+    assert_eq!(publishers[0].call(&format!("RINGFORT TRANSFER {partition} n{}", transferee + 1)), "+OK\r\n");
     eventually("the hand-over", START, || {
         publish_across(&mut publishers, &mut subscribers, "hand-over", || ());
-        if cluster.leader_of(NEWS) == heir { Ok(()) } else { Err("not yet".to_owned()) }
+        if cluster.leader_of(NEWS) == transferee { Ok(()) } else { Err("not yet".to_owned()) }
     });
     assert_eq!(sharded.reply(), format!("*3\r\n$12\r\nsunsubscribe\r\n$9\r\n{NEWS}\r\n:0\r\n"));
-    publish_across(&mut publishers, &mut subscribers, "kill", || cluster.kill(heir));
+    publish_across(&mut publishers, &mut subscribers, "kill", || cluster.kill(transferee));
 
     assert_eq!(publishers[0].call("CLIENT KILL TYPE pubsub"), ":1\r\n");
     assert_eq!(subscribers[0].rest(), "");

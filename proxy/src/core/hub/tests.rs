@@ -237,7 +237,7 @@ fn a_subscriber_that_may_have_missed_a_message_is_disconnected() {
     bench.serve(0);
     bench.send_events(0, &[HubEvent::Farewell { partition: LAST }]);
     bench.send_events(1, &[new_term(LAST, 2, 1, false)]);
-    assert_eq!([bench.received(), bench.read(newer)], ["", "cut"], "the office began without it");
+    assert_eq!([bench.received(), bench.read(newer)], ["", "cut"], "the term began without the subscriber");
 }
 
 #[test]
