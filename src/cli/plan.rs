@@ -16,6 +16,7 @@ use crate::config::{Config, ConfigError};
 use crate::meta::plan::{ObservedCluster, ObservedGroup, ObservedNode, Plan, Refusal, Wanted, plan};
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
+use ringfort_wire::settings::MAXMEMORY;
 
 /// Maximum number of attempts to plan while the refusals are transient.
 const ATTEMPTS: usize = 10;
@@ -120,6 +121,8 @@ impl Planned {
         for member in &map.nodes {
             map.former_nodes.remove(&member.id);
         }
+        // `RINGFORT MAP` shows no setting's value, but the warnings about memory budgets need this one.
+        map.settings.insert(MAXMEMORY.to_owned(), status.maxmemory_bytes.to_string());
         let plan = plan(&map, &wanted, &facts(&status))?;
         Ok(Self { config, map, wanted, plan, file: file.to_owned() })
     }

@@ -98,6 +98,9 @@ struct Group {
     term: u64,
     keys: u64,
     bytes: u64,
+    /// The partition's equal share of `maxmemory`; 0 if there is no limit.
+    #[serde(default)]
+    quota: u64,
     /// The progress of the other replicas, while this one leads.
     followers: Vec<Follower>,
     /// Replicas that do not vote yet.
@@ -145,6 +148,9 @@ pub(in crate::cli) struct Status {
     pub(in crate::cli) keys: u64,
     /// Logical bytes of the partitions that have a leader, as the leader counts them.
     pub(in crate::cli) bytes: u64,
+    /// The cluster's `maxmemory`, computed from the leaders' shares of it; 0 if there is no limit or no leader.
+    #[serde(skip)]
+    pub(in crate::cli) maxmemory_bytes: u64,
     pub(in crate::cli) nodes: Vec<NodeStatus>,
     pub(in crate::cli) partitions: Vec<PartitionStatus>,
     /// The unsharded databases that have keys and a leader.
@@ -382,7 +388,9 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
         let (size, partition) = leader.group.database.zip(leader.group.partition)?;
         Some(DatabaseStatus { size, partition, leader: leader.node.clone() })
     };
+    let share_bytes = leaders.iter().flatten().map(|leader| leader.group.quota).max().unwrap_or(0);
     Ok(Status {
+        maxmemory_bytes: share_bytes.saturating_mul(map.partitions.into()),
         name: map.name.clone(),
         epoch: map.epoch,
         feature_level: map.feature_level,
