@@ -2,6 +2,7 @@
 //!
 //! - [`check`] verifies that every acknowledged write took effect exactly once, and measures outages.
 //! - [`linear`] decides whether the history of one string key is linearizable.
+//! - [`serial`] decides whether a history of transactions on lists is strictly serializable.
 //! - [`nemesis`] injects faults during a check: it kills and pauses nodes, cuts links and fills disks.
 //! - [`load`] fills a server with keys, or sends a mix of commands and measures latency in a closed or an open loop.
 //! - [`compare`] sends the same load to several servers in turn.
@@ -22,5 +23,6 @@ pub mod reply;
 pub mod report;
 pub mod rng;
 pub mod routes;
+pub mod serial;
 mod server;
 pub mod terminal;
