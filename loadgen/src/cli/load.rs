@@ -88,6 +88,9 @@ pub(super) struct Load {
     /// Number of keys in one MGET or MSET
     #[arg(long, value_name = "N", default_value_t = 10)]
     multi_keys: usize,
+    /// Send N commands of the mix between MULTI and EXEC. Such a transaction counts as one operation
+    #[arg(long, value_name = "N", conflicts_with = "workload", value_parser = clap::value_parser!(u16).range(1..))]
+    transaction: Option<u16>,
     /// Write one row per interval to FILE: CSV if its name ends in .csv, otherwise JSON lines. Without FILE, print CSV
     /// after the summary
     #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = STDOUT)]
@@ -252,7 +255,9 @@ impl Load {
         options.is_cluster = self.cluster;
         options.workload.commands = match self.workload {
             Some(letter) => Commands::Ycsb(Ycsb { letter, form }),
-            None => Commands::Mix(self.mix.with_elements(elements)),
+            None => Commands::Mix(
+                self.mix.with_elements(elements).in_transactions_of(self.transaction.unwrap_or(0)),
+            ),
         };
         options.workload.distribution = self.distribution;
         options.workload.multi_keys = self.multi_keys;

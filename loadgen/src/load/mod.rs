@@ -164,7 +164,7 @@ impl Options {
         } else if self.interval < INTERVAL_MIN {
             "the timeline interval must be at least 10 ms"
         } else if self.is_cluster && !self.workload.commands.suits_a_cluster() {
-            "--cluster does not support mget, mset, ycsb-d or ycsb-e: use a proxy for those"
+            "--cluster does not support mget, mset, ycsb-d, ycsb-e or --transaction: use a proxy for those"
         } else {
             return Ok(());
         };

@@ -10,6 +10,7 @@ use ringfort_ring::slot::{Slot, slot_of};
 use super::keys::{Chooser, Records};
 use super::template::{ELEMENT_DIGITS, Template};
 use super::ycsb::{self, Ycsb};
+use crate::encode;
 use crate::rng::Rng;
 
 pub use super::keys::Distribution;
@@ -117,18 +118,26 @@ const VERBS: [(&str, Verb); 19] = [
 pub struct Mix {
     weights: Vec<(Verb, u64)>,
     elements: u32,
+    /// Number of commands between MULTI and EXEC; 0 sends single commands.
+    transaction_commands: u16,
 }
 
 impl Mix {
     /// Creates a mix that contains only `verb`.
     pub fn only(verb: Verb) -> Self {
-        Self { weights: vec![(verb, 1)], elements: ELEMENTS }
+        Self { weights: vec![(verb, 1)], elements: ELEMENTS, transaction_commands: 0 }
     }
 
     /// Sets the number of distinct elements per collection, clamped to `1..=ELEMENTS_MAX`.
     #[must_use]
     pub fn with_elements(self, elements: u32) -> Self {
         Self { elements: elements.clamp(1, ELEMENTS_MAX), ..self }
+    }
+
+    /// Makes each operation a transaction of `commands` commands; 0 sends single commands.
+    #[must_use]
+    pub(crate) fn in_transactions_of(self, commands: u16) -> Self {
+        Self { transaction_commands: commands, ..self }
     }
 
     /// The number of distinct elements per collection.
@@ -167,7 +176,7 @@ impl FromStr for Mix {
         if sum == 0 || sum > WEIGHTS_MAX {
             return Err(format!("the weights' sum must be from 1 to {WEIGHTS_MAX}"));
         }
-        Ok(Self { weights: parts, elements: ELEMENTS })
+        Ok(Self { weights: parts, elements: ELEMENTS, transaction_commands: 0 })
     }
 }
 
@@ -176,6 +185,9 @@ impl fmt::Display for Mix {
         for (n, (verb, weight)) in self.weights.iter().enumerate() {
             let name = VERBS.iter().find(|(_, known)| known == verb).map_or("", |(name, _)| name);
             write!(f, "{}{name}={weight}", if n > 0 { "," } else { "" })?;
+        }
+        if self.transaction_commands > 0 {
+            write!(f, " in transactions of {}", self.transaction_commands)?;
         }
         Ok(())
     }
@@ -211,6 +223,7 @@ impl Commands {
     /// Whether the workload can run directly against cluster nodes: each operation must involve only one node.
     pub fn suits_a_cluster(&self) -> bool {
         match self {
+            Self::Mix(mix) if mix.transaction_commands > 0 => false,
             Self::Mix(mix) => !mix.weights.iter().any(|(verb, _)| matches!(verb, Verb::Mget | Verb::Mset)),
             Self::Ycsb(ycsb) => !ycsb.letter.has_inserts(),
         }
@@ -278,6 +291,8 @@ pub(super) struct Generator {
     chooser: Chooser,
     records: Arc<Records>,
     source: Source,
+    /// Number of commands between MULTI and EXEC; 0 sends single commands.
+    transaction_commands: u16,
 }
 
 #[derive(Debug)]
@@ -306,11 +321,33 @@ impl Generator {
             }
             Commands::Ycsb(ycsb) => Source::Ycsb(Box::new(ycsb::Source::new(*ycsb, workload))),
         };
-        Self { rng: Rng::new(workload.seed, client), chooser, records: Arc::clone(records), source }
+        let transaction_commands = match &workload.commands {
+            Commands::Mix(mix) => mix.transaction_commands,
+            Commands::Ycsb(_) => 0,
+        };
+        Self {
+            rng: Rng::new(workload.seed, client),
+            chooser,
+            records: Arc::clone(records),
+            source,
+            transaction_commands,
+        }
     }
 
     /// Appends the next operation's commands.
     pub(super) fn next(&mut self, out: &mut Vec<u8>) -> Op {
+        if self.transaction_commands == 0 {
+            return self.next_plain(out);
+        }
+        encode::command(out, &[b"MULTI"]);
+        for _ in 0..self.transaction_commands {
+            self.next_plain(out);
+        }
+        encode::command(out, &[b"EXEC"]);
+        Op { more: 1 + u32::from(self.transaction_commands), last: Step::Last }
+    }
+
+    fn next_plain(&mut self, out: &mut Vec<u8>) -> Op {
         match &self.source {
             Source::Mix { templates, weights } => {
                 let ticket = if templates.len() > 1 { self.rng.below(*weights) } else { 0 };
@@ -526,6 +563,20 @@ mod tests {
             scores.insert(score.parse::<u32>().expect("a score"));
         }
         assert!(scores.len() > 90, "{scores:?}");
+    }
+
+    #[test]
+    fn a_transaction_is_one_operation() {
+        let commands = Commands::Mix(Mix::only(Verb::Get).in_transactions_of(2));
+        assert!(!commands.suits_a_cluster());
+        let mut generator = generator(&Workload { commands, keys: 2, ..workload("get", "sequential") });
+        let [first, second] = [0, 1].map(|n| format!("*2\r\n$3\r\nGET\r\n$16\r\nkey:{n:012}\r\n"));
+        let expected = format!("*1\r\n$5\r\nMULTI\r\n{first}{second}*1\r\n$4\r\nEXEC\r\n");
+        for _ in 0..2 {
+            let mut out = Vec::new();
+            assert_eq!(generator.next(&mut out), Op { more: 3, last: Step::Last });
+            assert_eq!(out, expected.as_bytes());
+        }
     }
 
     #[test]
