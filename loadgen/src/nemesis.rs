@@ -2,7 +2,7 @@
 //!
 //! It finds the nodes through the target, and their process IDs through INFO. Before each fault it waits until the
 //! cluster is healthy again: every node is up, every group has a leader, and every replica is in sync. So at most one
-//! node is faulty at a time, except with the kinds that end in `-all`.
+//! process is faulty at a time, except with the kinds that end in `-all`.
 //!
 //! No fault outlives this process for long. Network cuts and disk faults expire by themselves, and each paused process
 //! has a helper process that resumes it one second after the planned end.
@@ -25,12 +25,14 @@ use tokio::time::{sleep, timeout};
 use cluster::{Cluster, call, process_id};
 use schedule::{Action, Endpoint, Fault, Schedule};
 
-pub use schedule::Kind;
+pub use schedule::{Kind, ProxyFault};
 
 /// Extra time that each fsync takes on a slow disk, in milliseconds.
 const SYNC_LONGER_MS: &str = "2000";
 /// How long the cluster may take to become healthy after a fault.
 const RECOVERY_MAX: Duration = Duration::from_secs(60);
+/// How long a healthy cluster may keep what transactions have left behind. A decision is dropped after ten seconds.
+const LEFTOVERS_MAX: Duration = Duration::from_secs(15);
 /// Time between two health checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A fault expires this long after its planned end, in case the nemesis is no longer there to heal it.
@@ -45,6 +47,14 @@ pub struct Options {
     pub every: Duration,
 }
 
+/// What a nemesis does beyond its [`Options`].
+#[derive(Debug)]
+pub(crate) struct Scope {
+    pub(crate) proxy_faults: Vec<ProxyFault>,
+    /// Whether to verify at the end that transactions have left nothing behind.
+    pub(crate) has_transactions: bool,
+}
+
 /// A fault that was injected.
 #[derive(Debug, Clone, Serialize)]
 pub struct Done {
@@ -57,6 +67,12 @@ pub struct Done {
     /// The longest outage attributed to the fault, in milliseconds: one during which it started, or one that started
     /// between it and the next fault.
     pub outage_ms: f64,
+}
+
+impl Done {
+    fn is_of_proxy(&self) -> bool {
+        ProxyFault::ALL.iter().any(|fault| self.text.starts_with(&fault.text()))
+    }
 }
 
 /// Outage statistics for one kind of fault.
@@ -79,9 +95,10 @@ pub struct Row {
 pub struct Report {
     /// The faults, in order.
     pub faults: Vec<Done>,
-    /// Outage statistics for each kind of fault.
+    /// Outage statistics for each kind of fault, without the faults of the proxy.
     pub kinds: Vec<Row>,
-    /// Problems found: a cluster that did not recover, replicas that differ, or a fault that could not be injected.
+    /// Problems found: a cluster that did not recover, replicas that differ, slots that stay held, or a fault that
+    /// could not be injected.
     pub problems: Vec<String>,
 }
 
@@ -103,8 +120,17 @@ impl Report {
                 fault.outage_ms = fault.outage_ms.max((to - from) as f64 / 1e6);
             }
         }
+        self.kinds = Self::rows(self.faults.iter().filter(|fault| !fault.is_of_proxy()));
+    }
+
+    /// Outage statistics for each kind of fault of the proxy.
+    pub(crate) fn proxy_rows(&self) -> Vec<Row> {
+        Self::rows(self.faults.iter().filter(|fault| fault.is_of_proxy()))
+    }
+
+    fn rows<'a>(faults: impl Iterator<Item = &'a Done>) -> Vec<Row> {
         let mut by_kind: BTreeMap<Kind, Vec<f64>> = BTreeMap::new();
-        for fault in &self.faults {
+        for fault in faults {
             by_kind.entry(fault.kind).or_default().push(fault.outage_ms);
         }
         let rows = by_kind.into_iter().map(|(kind, mut outages)| {
@@ -115,7 +141,7 @@ impl Report {
             };
             Row { kind, count: outages.len(), p50_ms: at(0.5), p99_ms: at(0.99), longest_ms: at(1.0) }
         });
-        self.kinds = rows.collect();
+        rows.collect()
     }
 }
 
@@ -135,6 +161,7 @@ impl Nemesis {
     pub(crate) async fn start(
         target: &str,
         options: &Options,
+        scope: Scope,
         seed: u64,
         start: Instant,
         is_verbose: bool,
@@ -142,6 +169,11 @@ impl Nemesis {
         let cluster = Cluster::find(target)
             .await
             .map_err(|error| format!("cannot inject faults into the cluster at {target}: {error}"))?;
+        if cluster.proxy.is_none() && !scope.proxy_faults.is_empty() {
+            return Err(format!(
+                "{target} is a node: kill-proxy and pause-proxy need a proxy as the first target"
+            ));
+        }
         // Fail now, rather than at the first fault, if a process was started without `--faults`.
         if options.kinds.iter().any(|kind| kind.needs_faults()) {
             let endpoints = (0..cluster.nodes.len()).map(Endpoint::Node).chain([Endpoint::Proxy]);
@@ -155,11 +187,19 @@ impl Nemesis {
             }
         }
         let names = cluster.nodes.iter().map(|node| node.id.clone()).collect();
-        let schedule = Schedule::new(seed, &options.kinds, names, cluster.proxy.is_some(), options.every);
+        let schedule = Schedule::new(seed, &options.kinds, names, cluster.proxy.is_some(), options.every)
+            .with_proxy_faults(scope.proxy_faults);
         let (stop, stopped) = oneshot::channel();
         let (report_out, report) = oneshot::channel();
-        let run =
-            Run { cluster, schedule, every: options.every, start, is_verbose, report: Report::default() };
+        let run = Run {
+            cluster,
+            schedule,
+            every: options.every,
+            has_transactions: scope.has_transactions,
+            start,
+            is_verbose,
+            report: Report::default(),
+        };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| error.to_string())?;
         let thread = std::thread::Builder::new().name("nemesis".to_owned()).spawn(move || {
@@ -183,6 +223,7 @@ struct Run {
     cluster: Cluster,
     schedule: Schedule,
     every: Duration,
+    has_transactions: bool,
     start: Instant,
     is_verbose: bool,
     report: Report,
@@ -255,6 +296,13 @@ impl Run {
                 drop(paused);
                 return Ok(is_over);
             }
+            Action::Proxy(ProxyFault::Kill) => {
+                kill_process(self.process(Endpoint::Proxy).await?, Signal::KILL)?
+            }
+            Action::Proxy(ProxyFault::Pause) => {
+                let _paused = Paused::new(self.process(Endpoint::Proxy).await?, fault.length)?;
+                return Ok(timeout(fault.length, stopped).await.is_ok());
+            }
             Action::Cut(cuts) => {
                 for &(at, from) in cuts {
                     let Some(address) = self.cluster.address(at) else { continue };
@@ -294,14 +342,16 @@ impl Run {
 
     async fn processes(&self, nodes: &[usize]) -> io::Result<Vec<Pid>> {
         let mut pids = Vec::new();
-        for node in nodes.iter().filter_map(|n| self.cluster.nodes.get(*n)) {
-            let id = process_id(&node.client).await?;
-            pids.push(
-                Pid::from_raw(id)
-                    .ok_or_else(|| io::Error::other("the node reported an invalid process ID"))?,
-            );
+        for &node in nodes {
+            pids.push(self.process(Endpoint::Node(node)).await?);
         }
         Ok(pids)
+    }
+
+    async fn process(&self, endpoint: Endpoint) -> io::Result<Pid> {
+        let address = self.cluster.address(endpoint).ok_or_else(|| io::Error::other("no such process"))?;
+        let id = process_id(address).await?;
+        Pid::from_raw(id).ok_or_else(|| io::Error::other(format!("{address} reported an invalid process ID")))
     }
 
     /// Waits until the cluster is healthy. On timeout, returns the reason that the last health check gave.
@@ -317,11 +367,30 @@ impl Run {
         }
     }
 
+    /// Waits until no transaction has anything left on a node. On timeout, returns what the last check found.
+    async fn wait_until_nothing_held(&self) -> Result<(), String> {
+        let deadline = Instant::now() + LEFTOVERS_MAX;
+        loop {
+            match self.cluster.check_nothing_held().await {
+                Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+                result => return result,
+            }
+        }
+    }
+
     async fn conclude(&mut self) {
         if let Err(why) = self.wait_until_healthy().await {
             self.report_problem(format!(
                 "the cluster is not healthy {} s after the last fault: {why}",
                 RECOVERY_MAX.as_secs()
+            ));
+        }
+        if self.has_transactions
+            && let Err(why) = self.wait_until_nothing_held().await
+        {
+            self.report_problem(format!(
+                "transactions are not finished {} s after the cluster healed: {why}",
+                LEFTOVERS_MAX.as_secs()
             ));
         }
         let deadline = Instant::now() + RECOVERY_MAX;
@@ -424,6 +493,15 @@ mod tests {
         let rows: Vec<_> =
             report.kinds.iter().map(|row| (row.kind, row.count, row.p50_ms, row.p99_ms)).collect();
         assert_eq!(rows, [(Kind::Kill, 2, 700.0, 900.0), (Kind::Pause, 1, 400.0, 400.0)]);
+    }
+
+    #[test]
+    fn faults_of_the_proxy_have_their_own_statistics() {
+        let of_proxy = Done { text: ProxyFault::Kill.text(), ..fault(Kind::Kill, 2.0) };
+        let mut report = Report { faults: vec![fault(Kind::Kill, 1.0), of_proxy], ..Report::default() };
+        report.attribute(&[(1_000_000_000, 1_100_000_000), (2_000_000_000, 2_300_000_000)]);
+        let longest = |rows: &[Row]| rows.iter().map(|row| (row.count, row.longest_ms)).collect::<Vec<_>>();
+        assert_eq!([longest(&report.kinds), longest(&report.proxy_rows())], [[(1, 100.0)], [(1, 300.0)]]);
     }
 
     #[test]

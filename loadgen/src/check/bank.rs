@@ -1,13 +1,14 @@
 //! The bank workload, which checks that transactions are atomic and isolated. This module encodes the transactions and
 //! checks EXEC's replies; it does no I/O.
 //!
-//! A *bank* is five keys of one slot: four accounts that start at 0, and a counter that every transfer increments.
+//! A *bank* is five keys: four accounts that start at 0, and a counter that every transfer increments. They share a
+//! hash tag, or lie in any slots if the server allows that.
 //!
 //! | transaction | commands | what it detects |
 //! | --- | --- | --- |
 //! | transfer | DECRBY, INCRBY | lost and duplicated transfers, through the counter |
 //! | watched transfer | WATCH and GET of two accounts, then GET and SET of both in MULTI | also an EXEC that ignored a changed key |
-//! | audit | GET of every key | a partial transfer (the sum is not 0); a stale counter |
+//! | audit | GET of every key; over several slots, one MGET of the accounts | a partial transfer (the sum is not 0); a stale counter |
 
 use std::fmt;
 
@@ -18,7 +19,7 @@ use super::history::{History, Kind, ObjectId};
 use crate::encode::command;
 use crate::rng::Rng;
 
-/// Number of banks: enough that every node of a small cluster leads some of them.
+/// Number of banks of each layout: enough that every node of a small cluster leads some of them.
 const BANKS: usize = 16;
 pub(super) const ACCOUNTS: usize = 4;
 const AMOUNT_MAX: u64 = 1000;
@@ -35,23 +36,74 @@ pub struct Transactions {
     pub conflicts: u64,
     /// Committed transactions that read all accounts of a bank and checked their sum.
     pub audits: u64,
+    /// Transactions over several slots, which the other fields do not count. `None` if the server refuses them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cross_slot: Option<CrossSlot>,
+}
+
+/// Counts of completed transactions on keys without a hash tag.
+#[derive(Debug, Clone, Copy, Default, Serialize)]
+#[non_exhaustive]
+pub struct CrossSlot {
+    /// Transfers without WATCH that were committed.
+    pub transfers: u64,
+    /// Transfers with WATCH that were committed.
+    pub watched_transfers: u64,
+    /// Transfers with WATCH that were aborted: EXEC returned nil.
+    pub conflicts: u64,
+    /// Committed transactions that read all accounts of a bank and checked their sum.
+    pub audits: u64,
+    /// Committed transactions that appended to lists or read them.
+    pub list_transactions: u64,
+    /// Plain commands on the same lists that succeeded.
+    pub list_commands: u64,
 }
 
 impl Transactions {
     /// Whether each kind of transaction was committed at least once. Otherwise a clean report proves nothing, because a
     /// server that rejects every transaction has no violations either.
     pub fn is_conclusive(&self) -> bool {
-        self.transfers > 0 && self.watched_transfers > 0 && self.audits > 0
+        let has_each_kind = |counts: CrossSlot| {
+            ![counts.transfers, counts.watched_transfers, counts.audits, counts.list_transactions]
+                .contains(&0)
+        };
+        self.transfers > 0
+            && self.watched_transfers > 0
+            && self.audits > 0
+            && self.cross_slot.is_none_or(has_each_kind)
     }
 }
 
 impl fmt::Display for Transactions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { transfers, watched_transfers, conflicts, audits } = self;
+        let Self { transfers, watched_transfers, conflicts, audits, cross_slot: _ } = self;
         write!(
             f,
             "transfers {transfers}, with WATCH {watched_transfers}, conflicts {conflicts}, sums read {audits}"
         )
+    }
+}
+
+impl fmt::Display for CrossSlot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { transfers, watched_transfers, conflicts, audits, list_transactions, list_commands } =
+            *self;
+        let banks = Transactions { transfers, watched_transfers, conflicts, audits, cross_slot: None };
+        write!(f, "over several slots: {banks}, on lists {list_transactions}, plain commands {list_commands}")
+    }
+}
+
+/// Where the keys of a bank lie.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Layout {
+    OneSlot,
+    AnySlots,
+}
+
+impl Layout {
+    /// The layout of the bank whose counter key is `counter`.
+    pub(super) fn of(counter: &str) -> Self {
+        if counter.contains('{') { Self::OneSlot } else { Self::AnySlots }
     }
 }
 
@@ -65,9 +117,38 @@ pub(super) struct Banks {
 }
 
 impl Banks {
-    pub(super) fn new(run: &str, history: &mut History) -> Self {
-        let counters = (0..BANKS).map(|n| history.add(format!("rfcheck:{run}:{{bank{n}}}"), Kind::Counter));
-        Self { counters: counters.collect(), ..Self::default() }
+    /// Creates banks in one slot, and also banks in any slots if `widest` allows them.
+    pub(super) fn new(run: &str, widest: Layout, history: &mut History) -> Self {
+        let mut keys: Vec<_> = (0..BANKS).map(|n| format!("rfcheck:{run}:{{bank{n}}}")).collect();
+        let mut answered = Transactions::default();
+        if widest == Layout::AnySlots {
+            keys.extend((0..BANKS).map(|n| format!("rfcheck:{run}:bank{n}")));
+            answered.cross_slot = Some(CrossSlot::default());
+        }
+        let counters = keys.into_iter().map(|key| history.add(key, Kind::Counter)).collect();
+        Self { counters, answered, last: 0 }
+    }
+
+    /// Whether an audit has been committed, which shows that the server has MULTI.
+    pub(super) fn is_audited(&self) -> bool {
+        self.answered.audits > 0 || self.answered.cross_slot.is_some_and(|counts| counts.audits > 0)
+    }
+
+    /// Counts a committed transaction, or a conflict if `committed` is `None`.
+    pub(super) fn count(&mut self, layout: Layout, committed: Option<&Transaction>) {
+        let all = &mut self.answered;
+        let [transfers, watched_transfers, audits, conflicts] = match (layout, &mut all.cross_slot) {
+            (Layout::AnySlots, Some(any)) => {
+                [&mut any.transfers, &mut any.watched_transfers, &mut any.audits, &mut any.conflicts]
+            }
+            _ => [&mut all.transfers, &mut all.watched_transfers, &mut all.audits, &mut all.conflicts],
+        };
+        *match committed {
+            Some(Transaction::Transfer(_)) => transfers,
+            Some(Transaction::Watched(..)) => watched_transfers,
+            Some(Transaction::Audit) => audits,
+            None => conflicts,
+        } += 1;
     }
 
     /// Picks a bank. Half of the time it is the previous one again, so that clients contend.
@@ -130,6 +211,11 @@ impl Transaction {
                 command(out, &[b"SET", to, seen[1].saturating_add(*amount).to_string().as_bytes()]);
                 4
             }
+            Self::Audit if Layout::of(counter) == Layout::AnySlots => {
+                let [a, b, c, d] = accounts(counter);
+                command(out, &[b"MGET", &a, &b, &c, &d]);
+                1
+            }
             Self::Audit => {
                 for account in accounts(counter) {
                     command(out, &[b"GET", &account]);
@@ -141,6 +227,10 @@ impl Transaction {
 
     /// Checks the replies to the commands on the accounts. Returns a description of the violation, if there is one.
     pub(super) fn complaint(&self, replies: &[Value]) -> Option<String> {
+        let replies = match (self, replies) {
+            (Self::Audit, [Value::Array(of_mget)]) if of_mget.len() == ACCOUNTS => of_mget,
+            _ => replies,
+        };
         if let Some(error) = replies.iter().find_map(Value::as_error) {
             return Some(format!("a command inside a transaction failed: {error}"));
         }

@@ -1,13 +1,12 @@
 //! Sends the transactions of [`super::bank`], and records their outcomes.
 
 use std::cell::RefCell;
-use std::io;
 
 use ringfort_resp::reply::Value;
 use tokio::time::{Instant, sleep};
 
-use super::bank::{Transaction, Transfer, accounts, balance};
-use super::client::{BACK_OFF, CONNECT_MAX, Failure, classify};
+use super::bank::{Layout, Transaction, Transfer, accounts, balance};
+use super::client::{BACK_OFF, CONNECT_MAX, Failure, call, classify};
 use super::history::{ObjectId, Outcome, Phase, Sender};
 use super::{Shared, VERIFY_MAX};
 use crate::conn::Conn;
@@ -17,7 +16,7 @@ use crate::rng::Rng;
 
 /// Audits every bank a final time, and then deletes its accounts unless they are to be kept.
 pub(super) async fn close_banks(shared: &RefCell<Shared>) {
-    if shared.borrow().banks.answered.audits == 0 {
+    if !shared.borrow().banks.is_audited() {
         return; // Transfers start only after an audit, so none was sent.
     }
     let deadline = Instant::now() + VERIFY_MAX;
@@ -55,7 +54,7 @@ impl BankClient<'_> {
     pub(super) async fn transact(&mut self, rng: &mut Rng) -> bool {
         // Send only audits until one has succeeded: a server without MULTI would execute a transfer's commands one by
         // one.
-        let knows_multi = self.shared.borrow().banks.answered.audits > 0;
+        let knows_multi = self.shared.borrow().banks.is_audited();
         let transfer = Transfer::draw(self.shared.borrow().history.key(self.bank), rng);
         let transaction = match rng.below(3) {
             0 if knows_multi => Transaction::Transfer(transfer),
@@ -116,19 +115,15 @@ impl BankClient<'_> {
 
         let shared = &mut *self.shared.borrow_mut();
         let now = shared.now();
-        let answered = &mut shared.banks.answered;
+        let layout = Layout::of(shared.history.key(self.bank));
         let outcome = match (replies.last(), transaction) {
             (Some(Value::Null), Transaction::Watched(..)) => {
-                answered.conflicts += 1;
+                shared.banks.count(layout, None);
                 shared.history.end(&operation, &Outcome::Failed, now, Phase::Run);
                 return true;
             }
             (Some(Value::Array(replies)), _) if replies.len() == queued => {
-                *match transaction {
-                    Transaction::Transfer(_) => &mut answered.transfers,
-                    Transaction::Watched(..) => &mut answered.watched_transfers,
-                    Transaction::Audit => &mut answered.audits,
-                } += 1;
+                shared.banks.count(layout, Some(transaction));
                 if let Some(complaint) = transaction.complaint(&replies[1..]) {
                     shared.history.add_stale(self.bank, now, &complaint);
                 }
@@ -149,35 +144,9 @@ impl BankClient<'_> {
         matches!(outcome, Outcome::Done(_))
     }
 
-    /// Sends `count` commands and returns their replies, or none if the connection broke. Counts the first error reply.
     async fn call(&mut self, commands: &[u8], count: usize) -> Vec<Value> {
-        let deadline = Instant::now() + self.shared.borrow().options.timeout;
-        let result = exchange(self.conn, commands, count, deadline).await;
-        let mut shared = self.shared.borrow_mut();
-        let replies = result.unwrap_or_else(|error| {
-            shared.report.connections_broken += 1;
-            shared.count_error(&format!("connection: {error}"));
-            Vec::new()
-        });
-        if let Some(text) = replies.iter().find_map(Value::as_error) {
-            shared.take_error(text.as_bytes());
-        }
-        replies
+        call(self.shared, self.conn, commands, count).await
     }
-}
-
-async fn exchange(
-    conn: &mut Conn,
-    commands: &[u8],
-    count: usize,
-    deadline: Instant,
-) -> io::Result<Vec<Value>> {
-    conn.send(commands, deadline).await?;
-    let mut replies = Vec::with_capacity(count);
-    for _ in 0..count {
-        replies.push(conn.value(deadline).await?);
-    }
-    Ok(replies)
 }
 
 fn counter_reply(value: &Value) -> Reply<'_> {

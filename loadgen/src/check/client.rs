@@ -2,15 +2,17 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ringfort_resp::reply::Value;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::Shared;
 use super::bank_client::BankClient;
 use super::history::{Kind, ObjectId, Operation, Outcome, Sender};
 use super::plan::EntryId;
+use super::{Shared, appends};
 use crate::conn::Conn;
 use crate::reply::Reply;
 use crate::rng::Rng;
@@ -21,7 +23,8 @@ pub(super) const BACK_OFF: Duration = Duration::from_millis(5);
 pub(super) const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// A client that falls this far behind its target rate drops the backlog instead of catching up.
 const BEHIND_MAX: Duration = Duration::from_secs(1);
-/// With transactions enabled, one batch in this many is replaced by a transaction.
+/// With transactions enabled, one batch in this many is replaced by a transaction on a bank. Of the others, one in
+/// this many goes to the list-append workload, if that runs.
 const TRANSACTION_ONE_IN: u64 = 4;
 
 /// What an error reply says about a write.
@@ -114,6 +117,11 @@ impl Client {
             self.transact().await;
             return true;
         }
+        let has_lists = self.shared.borrow().round.as_ref().is_some_and(|round| round.borrow().has_room());
+        if has_lists && self.retrying.is_empty() && self.rng.below(TRANSACTION_ONE_IN) == 0 {
+            self.append_and_read().await;
+            return true;
+        }
         let (address, batch) = self.choose();
         self.pace(batch.len()).await;
         // Start the outage clock before connecting: time without a connection counts as outage too.
@@ -153,6 +161,21 @@ impl Client {
             self.target += 1;
         }
         super::refresh_routes(&self.shared).await;
+        sleep(BACK_OFF).await;
+    }
+
+    /// Sends a batch of the list-append workload, which never runs in cluster mode.
+    async fn append_and_read(&mut self) {
+        let count = 1 + self.rng.index(usize::from(self.shared.borrow().options.pipeline));
+        self.pace(count).await;
+        let address = self.shared.borrow().target(self.target).to_owned();
+        if let Some(mut conn) = self.connected(&address).await {
+            if appends::run_batch(&self.shared, &mut conn, count, &mut self.rng).await {
+                self.conns.insert(address, conn);
+                return;
+            }
+            self.target += 1;
+        }
         sleep(BACK_OFF).await;
     }
 
@@ -324,6 +347,42 @@ impl Client {
             shared.outages.release(bucket);
         }
     }
+}
+
+/// Sends `commands` and returns the next `count` replies, or none if the connection broke. Counts the first error reply.
+pub(super) async fn call(
+    shared: &RefCell<Shared>,
+    conn: &mut Conn,
+    commands: &[u8],
+    count: usize,
+) -> Vec<Value> {
+    let deadline = Instant::now() + shared.borrow().options.timeout;
+    let result = exchange(conn, commands, count, deadline).await;
+    let mut shared = shared.borrow_mut();
+    let replies = result.unwrap_or_else(|error| {
+        shared.report.connections_broken += 1;
+        shared.count_error(&format!("connection: {error}"));
+        Vec::new()
+    });
+    if let Some(text) = replies.iter().find_map(Value::as_error) {
+        shared.take_error(text.as_bytes());
+    }
+    replies
+}
+
+/// Sends `commands` and returns the next `count` replies.
+pub(super) async fn exchange(
+    conn: &mut Conn,
+    commands: &[u8],
+    count: usize,
+    deadline: Instant,
+) -> io::Result<Vec<Value>> {
+    conn.send(commands, deadline).await?;
+    let mut replies = Vec::with_capacity(count);
+    for _ in 0..count {
+        replies.push(conn.value(deadline).await?);
+    }
+    Ok(replies)
 }
 
 /// Derives the outcome of an operation from its reply, which is `None` if none arrived.

@@ -15,8 +15,8 @@
 //! | leaderboard | ZADD, ZREM, ZINCRBY; one writer per member | the anomalies of a hash, and ranks that contradict scores |
 //!
 //! Sets, hashes, lists and sorted sets are skipped if the server does not support them. [`run_with_transactions`] adds
-//! transfers between accounts (see `bank.rs`). [`run_with`] can also add queues, channels and streams with blocked or
-//! subscribed clients (see `delivery/`).
+//! transfers between accounts (see `bank.rs`), and transactions on lists in several slots (see `appends/`).
+//! [`run_with`] can also add queues, channels and streams with blocked or subscribed clients (see `delivery/`).
 //!
 //! Three quarters of the keys have a single writer, and the rest are written by all clients. Every client reads every
 //! key, and half of its reads go to a recently written one. Each client has one batch of up to `pipeline` commands in
@@ -47,6 +47,7 @@
 pub mod history;
 pub mod outage;
 
+mod appends;
 mod bank;
 mod bank_client;
 mod client;
@@ -77,14 +78,14 @@ use serde::Serialize;
 use tokio::task::{JoinHandle, LocalSet};
 
 use crate::conn::Conn;
-use crate::nemesis::{self, Nemesis};
+use crate::nemesis::{self, Nemesis, ProxyFault};
 use crate::routes::Routes;
-use bank::Banks;
+use bank::{Banks, Layout};
 use history::{History, Kind, ObjectId, Operation, Outcome, Phase, Violations};
 use outage::{BUCKETS, Outages};
 use plan::Plan;
 
-pub use bank::Transactions;
+pub use bank::{CrossSlot, Transactions};
 pub use client::{Failure, classify};
 pub use delivery::{Deliveries, Delivery};
 
@@ -152,7 +153,7 @@ impl Options {
         }
     }
 
-    fn validate(&self) -> Result<(), CheckError> {
+    fn validate(&self, extras: &Extras) -> Result<(), CheckError> {
         let least = u32::from(self.clients) + 4;
         let problem = if self.clients == 0 || self.pipeline == 0 || self.targets.is_empty() {
             "at least one target, one client and a pipeline of 1 are needed".to_owned()
@@ -164,8 +165,12 @@ impl Options {
             "the share of reads is above 100 %".to_owned()
         } else if self.rate.is_some_and(|rate| !rate.is_finite() || rate <= 0.0) {
             "the rate must be above 0".to_owned()
-        } else if self.nemesis.as_ref().is_some_and(|nemesis| nemesis.kinds.is_empty()) {
+        } else if self.nemesis.as_ref().is_some_and(|nemesis| nemesis.kinds.is_empty())
+            && extras.proxy_faults.is_empty()
+        {
             "a nemesis needs at least one kind of fault".to_owned()
+        } else if self.nemesis.is_none() && !extras.proxy_faults.is_empty() {
+            "faults of the proxy need a nemesis".to_owned()
         } else {
             return Ok(());
         };
@@ -243,7 +248,7 @@ pub struct Report {
     /// Descriptions of the first violations.
     pub violations: Vec<String>,
     /// Types that were skipped because the server does not support their commands, or did not answer the probe in time:
-    /// `sets`, `hashes`, `lists`, `sorted sets`.
+    /// `sets`, `hashes`, `lists`, `sorted sets`. Also `transactions over several slots`, if the server refuses them.
     pub left_out: Vec<String>,
     /// The faults that the nemesis injected, if there was one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -319,6 +324,8 @@ pub struct Extras {
     pub has_transactions: bool,
     /// The deliveries to check. They have their own clients and rate, and need targets that serve every key.
     pub deliveries: Vec<Delivery>,
+    /// Faults that the nemesis also injects into the first target, which must be a proxy that something restarts.
+    pub proxy_faults: Vec<ProxyFault>,
 }
 
 /// A report, together with how much work the [`Extras`] did.
@@ -334,6 +341,10 @@ pub struct Findings {
     /// Counts for the deliveries that were enabled.
     #[serde(skip_serializing_if = "Deliveries::is_empty")]
     pub deliveries: Deliveries,
+    /// Outage statistics for the faults of the proxy. The nemesis's report lists these faults, but leaves them out of
+    /// its own statistics.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub proxy_faults: Vec<nemesis::Row>,
 }
 
 /// Runs a check like [`run_until`], with the additional workloads in `extras`.
@@ -345,7 +356,7 @@ pub fn run_with(
     extras: &Extras,
     end: impl Future<Output = ()> + Send,
 ) -> Result<Findings, CheckError> {
-    options.validate()?;
+    options.validate(extras)?;
     if options.is_cluster && !extras.deliveries.is_empty() {
         let advice = "--deliveries blocks on keys in several slots: use a proxy as the target, and leave out --cluster";
         return Err(CheckError::Usage(advice.to_owned()));
@@ -371,6 +382,8 @@ struct Shared {
     outages: Outages,
     plan: Plan,
     banks: Banks,
+    /// The lists that the list-append workload uses now; `None` while it does not run.
+    round: Option<appends::SharedRound>,
     deliveries: Deliveries,
     /// The slot map, in cluster mode.
     routes: Option<Routes>,
@@ -402,8 +415,12 @@ impl Shared {
     /// no node does, the target with index `target`, modulo the number of targets.
     fn address(&self, object: ObjectId, target: usize) -> String {
         let node = self.routes.as_ref().and_then(|routes| routes.of_key(self.history.key(object).as_bytes()));
-        let targets = &self.options.targets;
-        node.unwrap_or(&targets[target % targets.len()]).to_owned()
+        node.unwrap_or_else(|| self.target(target)).to_owned()
+    }
+
+    /// The target with this index, modulo the number of targets.
+    fn target(&self, index: usize) -> &str {
+        &self.options.targets[index % self.options.targets.len()]
     }
 
     /// Records the outcome of a client's operation in the history and in the report.
@@ -445,10 +462,12 @@ async fn drive(
     let run = format!("{:016x}", run_id(options.seed));
     let newer = probe::supported_kinds(options, &run).await;
     let left_out = probe::OPTIONAL_KINDS.iter().filter(|(kind, ..)| !newer.contains(kind));
-    let left_out = left_out.map(|&(_, name, _)| name.to_owned()).collect();
+    let mut left_out: Vec<_> = left_out.map(|&(_, name, _)| name.to_owned()).collect();
+    let layout = if extras.has_transactions { Some(probe::widest_layout(options, &run).await) } else { None };
+    left_out.extend((layout == Some(Layout::OneSlot)).then(|| "transactions over several slots".to_owned()));
     let mut history = History::default();
     let plan = Plan::new(&run, options, &[&KINDS, newer.as_slice()].concat(), &mut history);
-    let banks = if extras.has_transactions { Banks::new(&run, &mut history) } else { Banks::default() };
+    let banks = layout.map(|widest| Banks::new(&run, widest, &mut history)).unwrap_or_default();
     let report = Report { run, seed: options.seed, left_out, ..Report::default() };
     let shared = Rc::new(RefCell::new(Shared {
         options: options.clone(),
@@ -457,6 +476,7 @@ async fn drive(
         outages: Outages::new(),
         plan,
         banks,
+        round: None,
         deliveries: Deliveries::default(),
         routes,
         routes_age: Instant::now(),
@@ -468,7 +488,11 @@ async fn drive(
         None => None,
         Some(nemesis) => {
             let (target, start) = (&options.targets[0], shared.borrow().start);
-            let started = Nemesis::start(target, nemesis, options.seed, start, options.progress).await;
+            let scope = nemesis::Scope {
+                proxy_faults: extras.proxy_faults.clone(),
+                has_transactions: extras.has_transactions,
+            };
+            let started = Nemesis::start(target, nemesis, scope, options.seed, start, options.progress).await;
             Some(started.map_err(CheckError::Nemesis)?)
         }
     };
@@ -476,7 +500,10 @@ async fn drive(
         .map(|id| tokio::task::spawn_local(client::run(Rc::clone(&shared), id)))
         .collect();
     let progress = options.progress.then(|| tokio::task::spawn_local(show_progress(Rc::clone(&shared))));
-    let deliveries = delivery::spawn(&shared, &extras.deliveries);
+    let mut rounds = delivery::spawn(&shared, &extras.deliveries);
+    if layout == Some(Layout::AnySlots) {
+        rounds.push(tokio::task::spawn_local(appends::run_rounds(Rc::clone(&shared))));
+    }
     let mut all = core::pin::pin!(join(clients));
     tokio::select! {
         () = &mut all => {}
@@ -491,7 +518,7 @@ async fn drive(
     }
     let seconds = shared.borrow().start.elapsed().as_secs_f64();
     // Wait for all writers before stopping the nemesis, which compares the replicas.
-    join(deliveries).await;
+    join(rounds).await;
     if let Some(nemesis) = nemesis {
         let report = nemesis.stop().await;
         shared.borrow_mut().report.nemesis = Some(report);
@@ -501,8 +528,10 @@ async fn drive(
     verify::run(&shared).await;
     let mut shared = shared.borrow_mut();
     shared.report.seconds = seconds;
+    let report = conclude(&mut shared);
     Ok(Findings {
-        report: conclude(&mut shared),
+        proxy_faults: report.nemesis.as_ref().map(nemesis::Report::proxy_rows).unwrap_or_default(),
+        report,
         transactions: extras.has_transactions.then_some(shared.banks.answered),
         deliveries: std::mem::take(&mut shared.deliveries),
     })

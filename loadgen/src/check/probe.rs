@@ -1,11 +1,14 @@
-//! Probes a server before a check: whether it requires a password, and which data types it supports.
+//! Probes a server before a check: whether it requires a password, and which data types and transactions it supports.
 
 use std::io;
 use std::time::Duration;
 
+use ringfort_resp::reply::Value;
 use tokio::time::{Instant, sleep};
 
-use super::client::BACK_OFF;
+use super::appends::DATABASE_MAX;
+use super::bank::Layout;
+use super::client::{BACK_OFF, exchange};
 use super::history::Kind;
 use super::{CheckError, FIRST_CONNECT_MAX, Options};
 use crate::conn::{Conn, PASSWORD};
@@ -69,6 +72,43 @@ async fn probe_kinds(options: &Options, target: &str, run: &str, deadline: Insta
         }
     }
     Ok(kinds)
+}
+
+/// Returns whether the server runs transactions over several slots and databases. Only a refusal counts against it: a
+/// server that is merely unavailable must not pass with those transactions unchecked.
+pub(super) async fn widest_layout(options: &Options, run: &str) -> Layout {
+    if options.is_cluster {
+        return Layout::OneSlot;
+    }
+    let deadline = Instant::now() + FIRST_CONNECT_MAX;
+    for target in options.targets.iter().cycle().take_while(|_| Instant::now() < deadline) {
+        let replies = probe_transaction(target, run, deadline).await.unwrap_or_default();
+        let is_refusal = |text: &str| {
+            ["CROSSSLOT", "MOVED ", "ERR "].iter().any(|code| text.starts_with(code))
+                && !text.starts_with("ERR outcome unknown")
+        };
+        let results = replies.last().and_then(Value::elements);
+        if replies.iter().chain(results.unwrap_or_default()).filter_map(Value::as_error).any(is_refusal) {
+            return Layout::OneSlot;
+        }
+        if results.is_some() {
+            break;
+        }
+        sleep(BACK_OFF).await;
+    }
+    Layout::AnySlots
+}
+
+/// Sends a transaction that changes nothing, on two slots and databases. Returns all its replies.
+async fn probe_transaction(target: &str, run: &str, deadline: Instant) -> io::Result<Vec<Value>> {
+    let lines =
+        format!("MULTI; LPOP rfcheck:{run}:{{a}}; SELECT {DATABASE_MAX}; LPOP rfcheck:{run}:{{b}}; EXEC");
+    let mut out = Vec::new();
+    for line in lines.split("; ") {
+        crate::encode::command(&mut out, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    }
+    let mut conn = Conn::connect(target, CONNECT_MAX).await?;
+    exchange(&mut conn, &out, lines.split("; ").count(), deadline).await
 }
 
 /// Sends one command; returns the text of its reply if that is an error.

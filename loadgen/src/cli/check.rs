@@ -3,10 +3,11 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::str::FromStr;
 use std::time::Duration;
 
 use crate::check::{self, Delivery, Extras, Findings, Options, Report, Transactions};
-use crate::nemesis::{self, Kind, Row};
+use crate::nemesis::{self, Kind, ProxyFault, Row};
 use crate::terminal::escape;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -62,8 +63,9 @@ pub(super) struct Args {
     /// Treat the target as a cluster node: fetch CLUSTER SLOTS, send each key to its node, and follow MOVED
     #[arg(long)]
     cluster: bool,
-    /// Also transfer amounts between keys of one slot with MULTI, EXEC and WATCH, and check that their sum never
-    /// changes. Exits with 1 unless transfers with and without WATCH were committed
+    /// Also run MULTI, EXEC and WATCH: transfers between accounts, whose sum must not change, and appends to lists, which
+    /// must be strictly serializable. Keys lie in any slots if the server allows it. Exits with 1 unless each kind of
+    /// transaction was committed
     #[arg(long)]
     transactions: bool,
     /// Also send numbered items to blocked or subscribed clients, and check that none is lost, duplicated or reordered
@@ -71,10 +73,10 @@ pub(super) struct Args {
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     deliveries: Vec<Delivery>,
     /// Inject faults into a cluster started with 'ringfort up' on this machine: kill, pause, stop, transfer, partition,
-    /// disk-full, disk-slow; on all nodes at once: kill-all, pause-all, disk-full-all. Partitions and disk faults need
-    /// 'up --faults'
+    /// disk-full, disk-slow; on all nodes at once: kill-all, pause-all, disk-full-all; on the proxy: kill-proxy,
+    /// pause-proxy. Partitions and disk faults need 'up --faults'
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
-    nemesis: Vec<Kind>,
+    nemesis: Vec<Fault>,
     /// Time between faults
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = super::duration, requires = "nemesis")]
     fault_every: Duration,
@@ -95,10 +97,35 @@ pub(super) struct Args {
     quiet: bool,
 }
 
+/// A value of `--nemesis`.
+#[derive(Debug, Clone, Copy)]
+enum Fault {
+    OfNodes(Kind),
+    OfProxy(ProxyFault),
+}
+
+impl FromStr for Fault {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let names = ProxyFault::ALL.map(|fault| proxy_fault_name(fault.kind()));
+        match names.iter().position(|name| name == text) {
+            Some(n) => Ok(Self::OfProxy(ProxyFault::ALL[n])),
+            None => text
+                .parse()
+                .map(Self::OfNodes)
+                .map_err(|expected| format!("{expected}, {}", names.join(", "))),
+        }
+    }
+}
+
+fn proxy_fault_name(kind: Kind) -> String {
+    format!("{kind}-proxy")
+}
+
 pub(super) fn main(args: Args) -> ExitCode {
     let (json, is_strict) = (args.json.clone(), args.strict);
-    let extras = Extras { has_transactions: args.transactions, deliveries: args.deliveries.clone() };
-    let options = args.into_options();
+    let (options, extras) = args.into_options();
     let mut out = std::io::stdout();
     let _ = writeln!(out, "checking {} with seed {}", options.targets.join(", "), options.seed);
     let findings = match check::run_with(&options, &extras, shutdown_signal()) {
@@ -108,11 +135,14 @@ pub(super) fn main(args: Args) -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let Findings { report, transactions, deliveries } = &findings;
+    let Findings { report, transactions, deliveries, proxy_faults } = &findings;
     // Ignore write errors: a closed standard output must not change the exit code.
-    let _ = out.write_all(describe(report, options.is_cluster).as_bytes());
+    let _ = out.write_all(describe(report, proxy_faults, options.is_cluster).as_bytes());
     if let Some(transactions) = transactions {
         let _ = writeln!(out, "{transactions}");
+        if let Some(cross_slot) = transactions.cross_slot {
+            let _ = writeln!(out, "{cross_slot}");
+        }
     }
     let is_conclusive = transactions.as_ref().is_none_or(Transactions::is_conclusive);
     if !is_conclusive {
@@ -155,8 +185,15 @@ async fn shutdown_signal() {
 }
 
 impl Args {
-    fn into_options(self) -> Options {
-        Options {
+    fn into_options(self) -> (Options, Extras) {
+        let (mut kinds, mut proxy_faults) = (Vec::new(), Vec::new());
+        for fault in &self.nemesis {
+            match *fault {
+                Fault::OfNodes(kind) => kinds.push(kind),
+                Fault::OfProxy(fault) => proxy_faults.push(fault),
+            }
+        }
+        let options = Options {
             targets: self.target,
             clients: self.clients,
             duration: self.duration,
@@ -170,8 +207,9 @@ impl Args {
             keep: self.keep,
             progress: !self.quiet,
             nemesis: (!self.nemesis.is_empty())
-                .then_some(nemesis::Options { kinds: self.nemesis, every: self.fault_every }),
-        }
+                .then_some(nemesis::Options { kinds, every: self.fault_every }),
+        };
+        (options, Extras { has_transactions: self.transactions, deliveries: self.deliveries, proxy_faults })
     }
 }
 
@@ -181,11 +219,13 @@ fn seed_from_clock() -> u64 {
 }
 
 /// Formats the details of a report, which precede its summary line.
-fn describe(report: &Report, was_cluster: bool) -> String {
+fn describe(report: &Report, proxy_faults: &[Row], was_cluster: bool) -> String {
     use std::fmt::Write as _;
     let mut text = String::new();
     for violation in &report.violations {
-        let _ = writeln!(text, "VIOLATION {}", escape(violation));
+        // The operations of a violation follow on indented lines. Any other line break is escaped.
+        let lines: Vec<_> = violation.split("\n  ").map(escape).collect();
+        let _ = writeln!(text, "VIOLATION {}", lines.join("\n  "));
     }
     for (error, n) in &report.errors {
         let _ = writeln!(text, "{n:8} x {}", escape(error));
@@ -225,7 +265,9 @@ fn describe(report: &Report, was_cluster: bool) -> String {
             "{:14} {:>5} {:>12} {:>9} {:>9}",
             "fault", "count", "outage p50", "p99", "longest"
         );
-        for Row { kind, count, p50_ms, p99_ms, longest_ms } in &nemesis.kinds {
+        let of_nodes = nemesis.kinds.iter().map(|row| (row.kind.to_string(), row));
+        let of_proxy = proxy_faults.iter().map(|row| (proxy_fault_name(row.kind), row));
+        for (kind, Row { count, p50_ms, p99_ms, longest_ms, .. }) in of_nodes.chain(of_proxy) {
             let _ =
                 writeln!(text, "{kind:14} {count:>5} {p50_ms:>9.0} ms {p99_ms:>6.0} ms {longest_ms:>6.0} ms");
         }

@@ -16,6 +16,9 @@ use crate::encode;
 const CALL_MAX: Duration = Duration::from_secs(2);
 /// The name of a Ringfort process in `/proc/PID/comm`.
 const PROGRAM: &str = "ringfort";
+/// The fields of a node's INFO that are 0 when no transaction has left anything behind.
+const LEFTOVER_FIELDS: [&str; 3] =
+    ["transaction_held_slots", "transaction_waiting_writes", "transaction_decisions"];
 
 /// The nodes in the cluster map, and the proxy under test.
 #[derive(Debug)]
@@ -134,8 +137,8 @@ impl Cluster {
         }
     }
 
-    /// Checks that every node is up, every group has a leader, and every replica is in sync. The error says what is
-    /// not.
+    /// Checks that the proxy and every node are up, every group has a leader, and every replica is in sync. The error
+    /// says what is not.
     ///
     /// `seen` accumulates the replicas found in sync over several calls, because a leader receives its followers'
     /// progress only at intervals.
@@ -143,6 +146,9 @@ impl Cluster {
         &self,
         seen: &mut BTreeSet<(Option<u16>, String)>,
     ) -> Result<(), String> {
+        if let Some(proxy) = &self.proxy {
+            call(proxy, &["PING"]).await.map_err(|error| format!("the proxy: {error}"))?;
+        }
         let result = self.poll(seen).await;
         match result {
             Ok(None) => Ok(()),
@@ -192,6 +198,18 @@ impl Cluster {
         }
     }
 
+    /// Checks that no node has a held slot, a waiting write or a decision of a transaction. The error names the first.
+    pub(super) async fn check_nothing_held(&self) -> Result<(), String> {
+        for node in &self.nodes {
+            let text = info(&node.client, "all").await.map_err(|error| format!("{}: {error}", node.id))?;
+            let leftovers = leftovers(&text);
+            if !leftovers.is_empty() {
+                return Err(format!("{} has {}", node.id, leftovers.join(", ")));
+            }
+        }
+        Ok(())
+    }
+
     /// Compares the digests of all replicas, and describes the partitions whose digests differ at the same log index.
     /// `Err` says why they cannot be compared yet, for example because a replica is behind or has not reported.
     pub(super) async fn compare_digests(&self) -> Result<Vec<String>, String> {
@@ -231,12 +249,22 @@ fn group_name(partition: Option<u16>) -> String {
     partition.map_or_else(|| "the meta group".to_owned(), |partition| format!("partition {partition}"))
 }
 
+/// The lines of INFO that show leftovers of transactions. A node of an older release has no such lines.
+fn leftovers(info: &str) -> Vec<&str> {
+    let is_leftover = |(name, value)| LEFTOVER_FIELDS.contains(&name) && value != "0";
+    info.lines().filter(|line| line.split_once(':').is_some_and(is_leftover)).collect()
+}
+
+async fn info(address: &str, section: &str) -> io::Result<String> {
+    match call(address, &["INFO", section]).await? {
+        Value::Bulk(text) => Ok(String::from_utf8_lossy(&text).into_owned()),
+        other => Err(io::Error::other(format!("{address} answered INFO with {other:?}"))),
+    }
+}
+
 /// Returns the ID of the process at `address`. Fails unless that ID belongs to a Ringfort process on this machine.
 pub(super) async fn process_id(address: &str) -> io::Result<i32> {
-    let text = match call(address, &["INFO", "server"]).await? {
-        Value::Bulk(text) => String::from_utf8_lossy(&text).into_owned(),
-        other => return Err(io::Error::other(format!("{address} answered INFO with {other:?}"))),
-    };
+    let text = info(address, "server").await?;
     let id = text.lines().find_map(|line| line.strip_prefix("process_id:")?.trim().parse().ok());
     let id: i32 = id.ok_or_else(|| io::Error::other(format!("{address} does not report its process ID")))?;
     // The ID will be sent signals. If the server is remote, it may belong to an unrelated local process.
@@ -288,6 +316,13 @@ mod tests {
         assert_eq!(check(&[None, Some(0)]), Err("has no digest of partition 1 yet".to_owned()));
         assert_eq!(check(&[Some(0), Some(1)]), Err("has no digest of the meta group yet".to_owned()));
         assert_eq!(check(&[None, Some(0), Some(1)]), Ok(()));
+    }
+
+    #[test]
+    fn only_fields_above_zero_are_leftovers() {
+        let info =
+            "# Stats\r\ntransaction_commits:7\r\ntransaction_held_slots:0\r\ntransaction_decisions:10\r\n";
+        assert_eq!(leftovers(info), ["transaction_decisions:10"]);
     }
 
     #[test]

@@ -94,6 +94,33 @@ impl FromStr for Kind {
     }
 }
 
+/// A fault of the proxy under test.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ProxyFault {
+    /// SIGKILL for the proxy. `ringfort up` restarts it.
+    Kill,
+    /// SIGSTOP for the proxy, SIGCONT some seconds later.
+    Pause,
+}
+
+impl ProxyFault {
+    pub(crate) const ALL: [Self; 2] = [Self::Kill, Self::Pause];
+
+    /// The kind under which a report lists the fault.
+    pub(crate) const fn kind(self) -> Kind {
+        match self {
+            Self::Kill => Kind::Kill,
+            Self::Pause => Kind::Pause,
+        }
+    }
+
+    /// The start of the fault's description.
+    pub(super) fn text(self) -> String {
+        format!("{} the proxy", self.kind())
+    }
+}
+
 /// One end of a network link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Endpoint {
@@ -108,6 +135,7 @@ pub(super) enum Endpoint {
 pub(super) enum Action {
     Kill(Vec<usize>),
     Pause(Vec<usize>),
+    Proxy(ProxyFault),
     /// One-way cuts: in each pair, the first endpoint receives nothing from the second.
     Cut(Vec<(Endpoint, Endpoint)>),
     DiskFull(Vec<usize>),
@@ -133,6 +161,7 @@ pub(super) struct Fault {
 pub(super) struct Schedule {
     rng: Rng,
     kinds: Vec<Kind>,
+    proxy_faults: Vec<ProxyFault>,
     names: Vec<String>,
     has_proxy: bool,
     length_max: Duration,
@@ -148,11 +177,25 @@ impl Schedule {
         every: Duration,
     ) -> Self {
         let length_max = every.mul_f64(0.8).max(LENGTH_MIN);
-        Self { rng: Rng::new(seed, u64::MAX - 1), kinds: kinds.to_vec(), names, has_proxy, length_max }
+        Self {
+            rng: Rng::new(seed, u64::MAX - 1),
+            kinds: kinds.to_vec(),
+            proxy_faults: Vec::new(),
+            names,
+            has_proxy,
+            length_max,
+        }
+    }
+
+    /// Adds faults of the proxy. Each is drawn as often as each other kind.
+    pub(super) fn with_proxy_faults(self, proxy_faults: Vec<ProxyFault>) -> Self {
+        Self { proxy_faults, ..self }
     }
 
     pub(super) fn next(&mut self) -> Fault {
-        let kind = self.kinds[self.rng.index(self.kinds.len())];
+        let drawn = self.rng.index(self.kinds.len() + self.proxy_faults.len());
+        let of_proxy = drawn.checked_sub(self.kinds.len()).map(|n| self.proxy_faults[n]);
+        let kind = of_proxy.map_or_else(|| self.kinds[drawn], ProxyFault::kind);
         let node = self.rng.index(self.names.len());
         let name = self.names[node].clone();
         let spread = self.length_max.saturating_sub(LENGTH_MIN);
@@ -170,8 +213,8 @@ impl Schedule {
             Kind::Transfer => self.transfers(),
             Kind::Partition => self.partition(node),
         };
-        let lasts =
-            matches!(action, Action::Pause(_) | Action::Cut(_) | Action::DiskFull(_) | Action::DiskSlow(_));
+        let (action, text) = of_proxy.map_or((action, text), |fault| (Action::Proxy(fault), fault.text()));
+        let lasts = !matches!(kind, Kind::Kill | Kind::KillAll | Kind::Stop | Kind::Transfer);
         let length = if lasts { length } else { Duration::ZERO };
         let text = if lasts { format!("{text} for {:.1} s", length.as_secs_f64()) } else { text };
         Fault { kind, text, action, length }
@@ -267,11 +310,22 @@ mod tests {
                     assert!(!cuts.is_empty() && (0..3).any(spares), "{cuts:?}");
                 }
                 Action::DiskSlow(_) | Action::Stop(_) => {}
-                Action::Transfer(_) => panic!("nobody asked for a transfer"),
+                Action::Transfer(_) | Action::Proxy(_) => panic!("nobody asked for {fault:?}"),
             }
         }
         // Each node has 5 simple faults and 5 shapes of partition, and there are 6 ordered pairs for bridges.
         assert_eq!(texts.len(), 3 * 5 + 3 * 5 + 6, "{texts:?}");
+    }
+
+    #[test]
+    fn faults_of_the_proxy_come_alone_or_among_the_others() {
+        for kinds in [&[][..], &[Kind::Stop]] {
+            let schedule = Schedule::new(1, kinds, vec!["n1".to_owned()], true, Duration::ZERO);
+            let mut schedule = schedule.with_proxy_faults(ProxyFault::ALL.into());
+            let texts: std::collections::BTreeSet<_> = (0..100).map(|_| schedule.next().text).collect();
+            let expected = ["kill the proxy", "pause the proxy for 0.5 s", "stop n1"];
+            assert_eq!(Vec::from_iter(texts), expected[..2 + kinds.len()]);
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 mod check;
 mod cli;
 mod compare;
+mod cross_slot;
 mod deliveries;
 mod load;
 mod manual;

@@ -1,4 +1,5 @@
-//! Runs `check --transactions` against a mock server whose transactions are correct or have one bug.
+//! Runs `check --transactions` against a mock server whose transactions take keys of one slot, and are correct or have
+//! one bug.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -56,6 +57,8 @@ impl Server {
         Answer::Reply(match (args[0].as_slice(), &mut session.queue) {
             (b"MULTI" | b"EXEC", _) if flaw == Flaw::LacksMulti => b"-ERR unknown command\r\n".to_vec(),
             (b"EXEC", _) => return self.exec(std::mem::take(session), flaw),
+            (b"SELECT", _) => b"-CROSSSLOT Keys in request don't hash to the same slot\r\n".to_vec(),
+            (b"LPOP", Some(_)) => b"+QUEUED\r\n".to_vec(),
             (_, Some(queue)) => {
                 queue.push(args.to_vec());
                 b"+QUEUED\r\n".to_vec()
@@ -155,6 +158,10 @@ fn correct_transactions_are_clean() {
     let (report, transactions) = check(Flaw::None);
     assert!(report.is_clean() && report.failed + report.unknown + report.reads_failed == 0, "{report:?}");
     assert!(transactions.is_conclusive() && transactions.conflicts >= ENOUGH_CONFLICTS, "{transactions}");
+    assert!(
+        transactions.cross_slot.is_none() && report.left_out == ["transactions over several slots"],
+        "{report:?}"
+    );
 }
 
 #[test]

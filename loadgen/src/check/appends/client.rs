@@ -1,0 +1,133 @@
+//! Sends the operations of the list-append workload, and replaces and checks its rounds.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::request::Request;
+use super::{LISTS, OPERATIONS_WANTED, Round, SharedRound};
+use crate::check::client::{CONNECT_MAX, call};
+use crate::check::history::Violations;
+use crate::check::{Shared, VERIFY_MAX};
+use crate::conn::Conn;
+use crate::rng::Rng;
+use crate::serial::Outcome;
+
+/// How often [`run_rounds`] checks whether a round is full, and whether its last operations have ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// Pause between two attempts at the final reads.
+const READ_AGAIN: Duration = Duration::from_millis(200);
+
+/// Sends `count` random operations as one pipeline. After `false` the connection must be closed: it is broken, or may
+/// have another database selected.
+pub(in crate::check) async fn run_batch(
+    shared: &RefCell<Shared>,
+    conn: &mut Conn,
+    count: usize,
+    rng: &mut Rng,
+) -> bool {
+    let Some(round) = shared.borrow().round.clone() else { return true };
+    let requests: Vec<_> = (0..count).map(|_| Request::draw(&mut round.borrow_mut(), rng)).collect();
+    let outcomes = exchange(shared, conn, &round, &requests).await;
+    let Shared { report, banks, .. } = &mut *shared.borrow_mut();
+    for (request, outcome) in requests.iter().zip(&outcomes) {
+        *match (request.is_write(), outcome) {
+            (true, Outcome::Done(_)) => &mut report.acknowledged,
+            (true, Outcome::NotExecuted) => &mut report.failed,
+            (true, Outcome::Unknown) => &mut report.unknown,
+            (false, Outcome::Done(_)) => &mut report.reads,
+            (false, _) => &mut report.reads_failed,
+        } += 1;
+        if let (Outcome::Done(_), Some(counts)) = (outcome, &mut banks.answered.cross_slot) {
+            counts.list_transactions += u64::from(request.is_transaction);
+            counts.list_commands += u64::from(!request.is_transaction);
+        }
+    }
+    are_done(&outcomes)
+}
+
+/// Starts and checks one round after the other, until the run is over.
+pub(in crate::check) async fn run_rounds(shared: Rc<RefCell<Shared>>) {
+    let run = shared.borrow().report.run.clone();
+    shared.borrow_mut().round = Some(Round::new(&run, 0));
+    for number in 1.. {
+        let Some(round) = shared.borrow().round.clone() else { return };
+        while round.borrow().history.len() < OPERATIONS_WANTED && !shared.borrow().is_over() {
+            sleep(POLL_INTERVAL).await;
+        }
+        let next = (!shared.borrow().is_over()).then(|| Round::new(&run, number));
+        shared.borrow_mut().round = next;
+        // Wait for the clients that still use the round. A read may show their appends, so the history needs them.
+        while Rc::strong_count(&round) > 1 {
+            sleep(POLL_INTERVAL).await;
+        }
+        close(&shared, &round).await;
+    }
+}
+
+/// Reads the lists of a round a final time, checks its history, and deletes the lists unless they are to be kept.
+async fn close(shared: &RefCell<Shared>, round: &SharedRound) {
+    let conn = read_all(shared, round).await;
+    let (violations, complaints) = round.borrow().check();
+    {
+        let shared = &mut *shared.borrow_mut();
+        shared.history.add_violations(&round.borrow().prefix, violations, &complaints);
+        shared.report.keys_unread += if conn.is_none() { LISTS.len() as u64 } else { 0 };
+    }
+    if let Some(mut conn) = conn.filter(|_| !shared.borrow().options.keep) {
+        // Cleanup is best effort.
+        let deletions: Vec<_> = (0..LISTS.len()).map(Request::delete).collect();
+        exchange(shared, &mut conn, round, &deletions).await;
+    }
+}
+
+/// Retries until all lists were read. Returns the connection that succeeded, or `None` after [`VERIFY_MAX`].
+async fn read_all(shared: &RefCell<Shared>, round: &SharedRound) -> Option<Conn> {
+    let reads: Vec<_> = (0..LISTS.len()).map(Request::read).collect();
+    let (targets, deadline) = (shared.borrow().options.targets.clone(), Instant::now() + VERIFY_MAX);
+    for target in targets.iter().cycle().take_while(|_| Instant::now() < deadline) {
+        if let Ok(mut conn) = Conn::connect(target, CONNECT_MAX).await
+            && are_done(&exchange(shared, &mut conn, round, &reads).await)
+        {
+            return Some(conn);
+        }
+        sleep(READ_AGAIN).await;
+    }
+    None
+}
+
+/// Sends requests as one pipeline, adds them to the round's history, and returns their outcomes.
+async fn exchange(
+    shared: &RefCell<Shared>,
+    conn: &mut Conn,
+    round: &SharedRound,
+    requests: &[Request],
+) -> Vec<Outcome> {
+    let mut out = Vec::new();
+    requests.iter().for_each(|request| request.encode(&round.borrow(), &mut out));
+    let now_us = || shared.borrow().now() / 1000;
+    // Real time orders the batches of a connection, so each batch can count as a connection of its own.
+    let batch = shared.borrow_mut().next_batch();
+    let (invoked, mut is_broken, mut outcomes) = (now_us(), false, Vec::new());
+    for request in requests {
+        // The first call sends the whole pipeline, and the others only read their replies.
+        let unsent = std::mem::take(&mut out);
+        let replies =
+            if is_broken { Vec::new() } else { call(shared, conn, &unsent, request.replies()).await };
+        is_broken = replies.is_empty();
+        let operation = request.decode(&replies, invoked, now_us()).unwrap_or_else(|complaint| {
+            let stale = Violations { stale: 1, ..Violations::default() };
+            shared.borrow_mut().history.add_violations(&round.borrow().prefix, stale, &[complaint]);
+            request.unanswered(invoked, Outcome::Unknown)
+        });
+        outcomes.push(operation.outcome);
+        round.borrow_mut().history.push(operation.on_connection(batch));
+    }
+    outcomes
+}
+
+fn are_done(outcomes: &[Outcome]) -> bool {
+    outcomes.iter().all(|outcome| matches!(outcome, Outcome::Done(_)))
+}
