@@ -11,14 +11,16 @@
 
 mod hub;
 mod scans;
+mod transactions;
 
 use crate::gather::{Gather, Join};
 use crate::lane::LastWrites;
 use crate::limits::Limits;
 use crate::scan::Scan;
+use crate::transaction::Coordinator;
 use crate::upstream::{Origin, Outcome, Upstream, WantedLink, is_of_bundle};
 use bytes::Bytes;
-use ringfort_resp::{Protocol, ReplyWriter};
+use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::clients::{Address, ConnectionPermit, WorkerClients};
 use ringfort_session::hub::{HUB_CLIENT, Hub};
@@ -26,7 +28,7 @@ use ringfort_session::link::{Failure, LinkId};
 use ringfort_session::meta_requests::{self, MetaRequests};
 use ringfort_session::slab::Slab;
 use ringfort_session::{
-    Answer, ClientCommand, Mode, PIPELINE_MAX, PendingReads, ProcessInfo, Session, Ticket,
+    Answer, ClientCommand, Mode, PIPELINE_MAX, PendingReads, ProcessInfo, Session, Slots, Ticket,
 };
 use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;
@@ -105,6 +107,7 @@ pub struct Proxy {
     gatherings: Slab<Gathering>,
     meta_requests: MetaRequests,
     upstream: Upstream,
+    coordinator: Coordinator,
     hub: Hub,
     /// The length of each link's output before clients were decoded. Set only while a client uses CLIENT TRACKING.
     output_ends: Option<Vec<(LinkId, usize)>>,
@@ -136,6 +139,7 @@ impl Proxy {
             gatherings: Slab::default(),
             meta_requests: MetaRequests::default(),
             upstream: Upstream::new(seed, deadline_us),
+            coordinator: Coordinator::new(seed, deadline_us),
             touched: Vec::new(),
             to_decode: Vec::new(),
             paused: Vec::new(),
@@ -427,6 +431,7 @@ impl Proxy {
             Origin::Part { gather, .. } => {
                 self.gatherings.get(gather).is_some_and(|g| self.clients.get(g.client).is_some())
             }
+            Origin::Step(_) => true,
         };
         if !self.upstream.is_waited_for(part, has_client) {
             self.upstream.refuse_part(link, part);
@@ -525,6 +530,9 @@ impl Proxy {
             for (p, origin, failure) in self.upstream.sweep() {
                 self.deliver_failure(p, origin, failure);
             }
+            if !self.coordinator.is_idle() {
+                self.sweep_transactions();
+            }
         }
         self.process_signalled_clients(now_us);
         let mut unblocked = Vec::new();
@@ -601,7 +609,7 @@ impl Proxy {
 
     /// The latest time for the next turn; `None` if none is needed until new input arrives.
     pub fn next_wakeup_us(&self) -> Option<u64> {
-        let sweep = (self.upstream.calls() > 0).then_some(self.next_sweep_us);
+        let sweep = (self.upstream.calls() > 0 || !self.coordinator.is_idle()).then_some(self.next_sweep_us);
         let pause_end = self.shared.pause_end_us().filter(|_| !self.paused.is_empty());
         let idle_check = (self.clients.len() > 0).then_some(self.next_idle_check_us);
         [sweep, pause_end, idle_check, self.upstream.next_wakeup_us(), self.hub.next_wakeup_us()]
@@ -628,9 +636,17 @@ impl Proxy {
         if client.session.unanswered() == 0 {
             client.last_writes.clear();
         }
+        let mut has_transaction = false;
         while !client.is_blocked
             && let Some(command) = client.session.next(&self.upstream)
         {
+            if command.slots == Slots::Many && command.spec.command == Command::Exec {
+                if let Some(map) = ringfort_session::Host::map(&self.upstream) {
+                    self.coordinator.begin(id, &command, map.partitions, self.upstream.now_us());
+                }
+                has_transaction = true;
+                continue;
+            }
             if !command.spec.is_write {
                 if Scan::is_for(&command)
                     && let Some(map) = ringfort_session::Host::map(&self.upstream)
@@ -666,6 +682,9 @@ impl Proxy {
         } else if client.session.is_paused() {
             self.paused.push(id);
         }
+        if has_transaction {
+            self.follow_coordinator();
+        }
         self.touch(id);
     }
 
@@ -684,6 +703,7 @@ impl Proxy {
             Origin::Part { gather, part } => {
                 self.deliver_part(gather, part as usize, &reply.bytes());
             }
+            Origin::Step(origin) => self.answer_step(origin, Some(&reply.bytes())),
         }
     }
 
@@ -704,6 +724,9 @@ impl Proxy {
     }
 
     fn deliver_failure(&mut self, p: u16, origin: Origin, failure: Failure) {
+        if let Origin::Step(origin) = origin {
+            return self.answer_step(origin, None);
+        }
         let mut reply = Vec::new();
         ReplyWriter::new(&mut reply, Protocol::Resp2).error(&failure.text(p));
         self.deliver(origin, Answer::Copied(&reply));

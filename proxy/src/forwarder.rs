@@ -4,28 +4,37 @@
 //! An ordinary write on a node's port fails when the node stops leading, perhaps with an unknown outcome, and a popped
 //! element would then be lost. These writes instead follow the leader and are executed exactly once, over links to
 //! their own node and to the others.
+//!
+//! The node's finishers use the same lanes, to end the transactions of a dead proxy.
 
 use crate::core::SWEEP_US;
+use crate::transaction::StepOrigin;
 use crate::upstream::{Origin, Outcome, Upstream};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::hub::{Hub, InternalCommand};
 use ringfort_session::link::{Failure, LinkId};
+use ringfort_wire::distributed::step_of;
 use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::working::Working;
 use ringfort_wire::{ClusterMap, Kind, Reply, Status, WireError, level};
 
-/// Executes the hub's internal commands that [have no deadline](InternalCommand::is_patient).
+/// How long a finisher's step is retried, in µs. Its finisher may have stopped leading, and sends it again otherwise.
+const STEP_DEADLINE_US: u64 = 10_000_000;
+
+/// Executes the hub's internal commands that [have no deadline](InternalCommand::is_patient), and the steps of finishers.
 #[derive(Debug)]
 pub struct Forwarder {
     upstream: Upstream,
     next_sweep_us: u64,
+    step_answers: Vec<(u64, Option<Vec<u8>>)>,
 }
 
 impl Forwarder {
     /// Creates a forwarder with no link up.
     pub fn new(seed: u64, map: &ClusterMap) -> Self {
-        let mut forwarder = Self { upstream: Upstream::new(seed, 0), next_sweep_us: 0 };
+        let mut forwarder =
+            Self { upstream: Upstream::new(seed, 0), next_sweep_us: 0, step_answers: Vec::new() };
         forwarder.follow_map(map);
         forwarder
     }
@@ -54,6 +63,20 @@ impl Forwarder {
     pub fn submit(&mut self, command: InternalCommand) {
         debug_assert!(command.is_patient, "nothing here has a deadline");
         self.upstream.submit_internal(command);
+    }
+
+    /// Queues an encoded step of a distributed transaction, which the next turn sends. `number` identifies its answer.
+    pub fn submit_step(&mut self, partition: PartitionId, step: Vec<u8>, number: u64, now_us: u64) {
+        self.upstream.set_now(now_us);
+        if let Some(command) = step_of(&step) {
+            let origin = StepOrigin { attempt: number, partition, step: command };
+            self.upstream.submit_step(origin, step, Some(STEP_DEADLINE_US));
+        }
+    }
+
+    /// Takes the number and the answer of each step that has ended. The answer is `None` if there was none in time.
+    pub fn take_step_answers(&mut self) -> Vec<(u64, Option<Vec<u8>>)> {
+        core::mem::take(&mut self.step_answers)
     }
 
     /// Whether any command is unanswered.
@@ -109,12 +132,15 @@ impl Forwarder {
             Outcome::DeliverAll(origins) | Outcome::Lost(origins) => origins,
         };
         for origin in origins {
-            let Origin::Whole { ticket, .. } = origin else { continue };
             let answer = match reply.status {
                 Status::Done(bytes) | Status::Refused(bytes) => bytes.to_vec(),
                 _ => format!("-{}\r\n", Failure::Unknown.text(partition)).into_bytes(),
             };
-            hub.internal_command_done(ticket, answer);
+            match origin {
+                Origin::Whole { ticket, .. } => hub.internal_command_done(ticket, answer),
+                Origin::Step(step) => self.step_answers.push((step.attempt, Some(answer))),
+                Origin::Part { .. } => {}
+            }
         }
     }
 
@@ -123,8 +149,12 @@ impl Forwarder {
         self.upstream.set_now(now_us);
         if self.next_sweep_us <= now_us {
             self.next_sweep_us = now_us + SWEEP_US;
-            let given_up = self.upstream.sweep();
-            debug_assert!(given_up.is_empty(), "nothing here has a deadline");
+            for (_, origin, _) in self.upstream.sweep() {
+                match origin {
+                    Origin::Step(step) => self.step_answers.push((step.attempt, None)),
+                    _ => debug_assert!(false, "only steps have a deadline here"),
+                }
+            }
         }
         self.upstream.send(&mut Vec::new());
         for link in self.upstream.links_with_output().collect::<Vec<_>>() {

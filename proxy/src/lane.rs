@@ -30,11 +30,12 @@
 //! - No copy of a write in `waiting` is in doubt.
 //! - A read is sent only when each write that it must see is answered or was sent in this round.
 //! - A read overtakes only earlier reads that wait for a write which it need not see, so each client's reads keep their
-//!   order. The exception is [`URGENT`] reads, which access no key.
+//!   order. The exception is [`URGENT`] requests, which belong to no client's order.
 
 mod backpressure;
 mod bundled;
 mod last_writes;
+mod urgent;
 
 pub(crate) use last_writes::LastWrites;
 
@@ -76,7 +77,7 @@ pub(crate) struct Call<O> {
 pub(crate) type WriteNumber = u64;
 /// A read's position in its lane, counted from 1.
 pub(crate) type ReadNumber = u64;
-/// The number of a read that overtakes all others, such as SCRIPT KILL.
+/// The number of a request that overtakes all others; see [`urgent`].
 const URGENT: ReadNumber = 0;
 
 /// What a lane needs to know to keep a read in order with the other commands of its client.
@@ -269,25 +270,14 @@ impl<O> Lane<O> {
         }
     }
 
-    /// Queues a read ahead of all ordinary reads, unless it must first see a write of its client.
-    pub(crate) fn push_urgent_read(&mut self, call: Call<O>, order: ReadOrder) {
-        if self.last_open(order.after).is_some() {
-            return self.push_read(call, order);
-        }
-        self.queued_bytes += call.body.len();
-        let position = self.reads.partition_point(|read| read.number == URGENT);
-        self.reads.insert(position, Read { call, number: URGENT, after: 0, connection: 0 });
-    }
-
     /// Whether the next request may exceed the lane's share of the link's credit.
     ///
-    /// This prevents deadlock. The requests that hold the share may be left over from earlier rounds, may wait for a
-    /// write that has to be resent, or may wait for the very script that an urgent read is meant to kill.
+    /// This prevents deadlock. The requests that hold the share may be left over from earlier rounds, or may wait for a
+    /// write that has to be resent.
     #[inline]
     pub(crate) fn must_send(&self) -> bool {
         self.in_flight == 0
             || self.cursor == 0 && !self.sent.is_empty() && self.write_resume_us <= self.received_us
-            || self.reads.front().is_some_and(|read| read.number == URGENT)
     }
 
     /// Whether the queues have reached their limit, so that clients should be blocked.
@@ -365,12 +355,17 @@ impl<O> Lane<O> {
             return None;
         }
         let what = self.choose(now_us, has_room)?;
+        self.count_sent(now_us);
+        Some(self.outgoing(what))
+    }
+
+    #[inline]
+    fn count_sent(&mut self, now_us: u64) {
         // Start the silence timer now, so that time spent idle does not count against the node.
         if self.in_flight == 0 {
             self.received_us = now_us;
         }
         self.in_flight += 1;
-        Some(self.outgoing(what))
     }
 
     /// Picks the next request and moves it from its queue to `sent` or `reads_sent`.

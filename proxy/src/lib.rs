@@ -30,6 +30,7 @@ pub mod limits;
 pub mod route;
 pub mod scan;
 pub mod server;
+mod transaction;
 mod upstream;
 
 pub use crate::core::{ClientId, Proxy};

@@ -10,6 +10,9 @@ use ringfort_wire::request::{CREDIT_BYTES, CREDIT_REQUESTS, SESSION_WINDOW};
 /// One lane may hold a quarter of a link's credit, so that a stalled partition leaves the rest to the others.
 const LANE_SHARE: usize = 4;
 
+/// Requests of a link's credit that only urgent requests may use.
+pub(crate) const URGENT_REQUESTS: usize = 256;
+
 /// The limits of one proxy worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
@@ -22,7 +25,7 @@ pub struct Limits {
     /// Maximum number of unanswered writes per partition. It is capped at the number of replies that a session
     /// remembers.
     pub write_window: u64,
-    /// Maximum number of unanswered requests on a link.
+    /// Maximum number of unanswered requests on a link. Urgent requests may exceed it by a fixed number.
     pub credit_requests: usize,
     /// Maximum bytes of unanswered requests on a link. A single request may be larger.
     pub credit_bytes: usize,
@@ -35,7 +38,7 @@ impl Default for Limits {
             lane_requests: LANE_REQUESTS_MAX,
             lane_bytes: LANE_BYTES_MAX,
             write_window: SESSION_WINDOW,
-            credit_requests: CREDIT_REQUESTS,
+            credit_requests: CREDIT_REQUESTS - URGENT_REQUESTS,
             credit_bytes: CREDIT_BYTES,
         }
     }
@@ -51,6 +54,13 @@ impl Limits {
         // With nothing in flight any size is allowed, or a request larger than the credit could never be sent.
         in_flight.requests < (self.credit_requests / share).max(1)
             && (in_flight.bytes + bytes <= self.credit_bytes / share || in_flight.requests == 0)
+    }
+
+    /// Whether a link has credit for an urgent request of `bytes` bytes. Of the credit in use, `urgent` is held by urgent
+    /// requests. The others may be waiting for this one, so their bytes do not count.
+    pub(crate) fn has_urgent_credit(&self, in_flight: Used, urgent: Used, bytes: usize) -> bool {
+        in_flight.requests < (self.credit_requests + URGENT_REQUESTS).min(CREDIT_REQUESTS)
+            && (urgent.bytes + bytes <= self.credit_bytes || urgent.requests == 0)
     }
 }
 

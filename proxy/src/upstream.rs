@@ -13,6 +13,7 @@
 
 mod announcements;
 mod bundles;
+mod steps;
 mod submit;
 mod working;
 
@@ -21,6 +22,7 @@ pub(crate) use bundles::is_of_bundle;
 use crate::lane::{Call, Lane, What};
 use crate::large_reply::LargeReply;
 use crate::limits::{Holder, Limits, Used};
+use crate::transaction::StepOrigin;
 use bundles::Bundle;
 use bytes::Bytes;
 use core::cell::Cell;
@@ -69,6 +71,8 @@ pub(crate) enum Origin {
     Whole { client: u64, ticket: Ticket },
     /// One part of a split command, whose replies are joined by `gather`.
     Part { gather: u64, part: u32 },
+    /// A step of a distributed transaction.
+    Step(StepOrigin),
 }
 
 /// What a node's reply means for the clients.
@@ -107,6 +111,8 @@ struct Link {
     used_by_lane: Vec<Used>,
     /// Credit held by bundles.
     used_by_bundles: Used,
+    /// Credit held by urgent requests.
+    used_by_urgent: Used,
     /// Since when at least one bundle has been in flight.
     bundled_since_us: u64,
     /// Lanes that are waiting for credit, in order of arrival.
@@ -152,6 +158,7 @@ struct Flight {
     what: What,
     /// Bytes of credit that the request holds.
     bytes: usize,
+    is_urgent: bool,
 }
 
 /// The key in `Upstream::flights` for a request id: the id without its connection number.
@@ -538,12 +545,24 @@ impl Upstream {
             let (used, limits) = (link.used, &self.limits);
             let used_by_lane = link.used_by_lane.get(usize::from(p)).copied().unwrap_or_default();
             let must_send = lane.must_send();
-            let request = lane.next_request(self.now_us, |command_bytes| {
-                let bytes = REQUEST_BYTES + command_bytes;
-                is_starved.set(!limits.has_credit(used, bytes, Holder::Link));
-                // A lane that has used up its own share is not starved: one of its own replies will wake it.
-                !is_starved.get() && (must_send || limits.has_credit(used_by_lane, bytes, Holder::Lane))
-            });
+            let is_urgent = lane.has_urgent();
+            let request = if is_urgent {
+                lane.next_urgent(self.now_us, |command_bytes| {
+                    is_starved.set(!limits.has_urgent_credit(
+                        used,
+                        link.used_by_urgent,
+                        REQUEST_BYTES + command_bytes,
+                    ));
+                    !is_starved.get()
+                })
+            } else {
+                lane.next_request(self.now_us, |command_bytes| {
+                    let bytes = REQUEST_BYTES + command_bytes;
+                    is_starved.set(!limits.has_credit(used, bytes, Holder::Link));
+                    // A lane that has used up its own share is not starved: one of its own replies will wake it.
+                    !is_starved.get() && (must_send || limits.has_credit(used_by_lane, bytes, Holder::Lane))
+                })
+            };
             let Some(request) = request else {
                 // Other lanes may hold all the credit, so ask to be woken by any reply on this link.
                 if is_starved.get() && !link.starved.contains(&p) {
@@ -553,8 +572,11 @@ impl Upstream {
             };
             let bytes = REQUEST_BYTES + request.command.len();
             link.sent(p, bytes, self.now_us);
+            if is_urgent {
+                link.used_by_urgent.add(bytes);
+            }
             // The round and the rewind count let `handle_reply` recognise a stale rejection.
-            let flight = Flight { link: id, lane: p, round, rewinds, what: request.what, bytes };
+            let flight = Flight { link: id, lane: p, round, rewinds, what: request.what, bytes, is_urgent };
             Request {
                 id: self.flights.insert_short(flight) | u64::from(request.connection) << CONNECTION_SHIFT,
                 partition: PartitionId(p),
@@ -658,6 +680,9 @@ impl Upstream {
         // Any reply returns its credit, even one from an earlier round.
         if let Some(link) = self.link_mut(link) {
             link.answered(flight.lane, flight.bytes);
+            if flight.is_urgent {
+                link.used_by_urgent.release(flight.bytes);
+            }
             if !link.starved.is_empty() {
                 core::mem::take(&mut link.starved).into_iter().for_each(|p| self.make_ready(p));
             }
@@ -853,7 +878,8 @@ impl Upstream {
                 }
                 assert_eq!(used, link.used, "credit is miscounted on {id:?}");
                 assert_eq!(used_by_lane, link.used_by_lane, "credit is miscounted on {id:?}");
-                assert!(used.requests <= self.limits.credit_requests, "too many requests are on {id:?}");
+                let ordinary = used.requests - link.used_by_urgent.requests;
+                assert!(ordinary <= self.limits.credit_requests, "too many requests are on {id:?}");
             }
         }
     }

@@ -243,11 +243,21 @@ pub enum Command {
     ScriptFlush = 233,
     ScriptKill = 234,
     ScriptBudget = 235,
+    ScriptTime = 236,
     FunctionKeep = 240,
     FunctionStats = 241,
     // Internal: puts back what a blocking pop took for a client that has disconnected. Its arguments are `lpush`,
     // `rpush` or `zadd`, followed by the arguments of that command.
     PutBack = 245,
+    // Internal: the steps of a distributed transaction, which `ringfort_wire::distributed` describes.
+    Hold = 250,
+    Try = 251,
+    Commit = 252,
+    Run = 253,
+    Release = 254,
+    Resolve = 255,
+    Forget = 256,
+    KeepAlive = 257,
     // Commands from 1000 on are answered by the client's session, and never enter a log.
     Ping = 1000,
     Echo = 1001,

@@ -73,6 +73,7 @@ pub use commands::auth::tool_login;
 pub use commands::cluster::map_json;
 pub use commands::info::{FollowerReads, Keyspace, ProcessInfo, Usage};
 pub use fast_path::{FastCommand, InFlight};
+pub use multi::QueuedCommands;
 pub use pending_reads::PendingReads;
 pub use replies::Answer;
 pub use session::{

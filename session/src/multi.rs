@@ -1,11 +1,14 @@
 //! MULTI, EXEC, DISCARD and UNWATCH in a session.
 //!
-//! Commands are queued in the session. EXEC sends all that have keys to their partition as one [`ClientCommand`]. The
-//! others (PING, PUBLISH, ...) run only after the partition has replied, because a changed watched key cancels them
-//! too. Until then the session decodes nothing.
+//! Commands are queued in the session. EXEC hands all that have keys to the host as one [`ClientCommand`]. If they span
+//! several slots, which only a proxy allows, it has [`Slots::Many`]. The other commands (PING, PUBLISH, ...) run only after
+//! the host has replied, because a changed watched key cancels them too. Until then the session decodes nothing.
 
+mod queued;
 pub(crate) mod transaction;
 pub(crate) mod watched;
+
+pub use queued::QueuedCommands;
 
 use crate::commands::pubsub;
 use crate::commands::script::Request;
@@ -43,7 +46,7 @@ impl Session {
             (Command::Discard, false) => b"-ERR DISCARD without MULTI\r\n",
             (Command::Multi, true) => b"-ERR MULTI calls can not be nested\r\n",
             (Command::Multi, false) => {
-                self.multi = Some(Box::new(Transaction::new(self.connection.database, Cure::of(host))));
+                self.multi = Some(Box::new(Transaction::new(self.connection.database, host)));
                 self.record_queued();
                 OK
             }
@@ -55,6 +58,13 @@ impl Session {
         };
         self.answer_at_once(spec, start, reply);
         None
+    }
+
+    /// Whether the command is an EXEC whose keys and watched keys may need the host to coordinate several slots.
+    #[inline]
+    pub(crate) fn is_distributed_exec(&self, spec: &CommandSpec) -> bool {
+        spec.command == Command::Exec
+            && self.multi.as_ref().is_some_and(|multi| multi.may_span_slots(&self.watched))
     }
 
     /// Drops the open transaction and the watched keys.
@@ -150,7 +160,7 @@ impl Session {
                 multi.push(spec, slots, protocol, Request::call(spec, slots, args, host).args())
             }
             Dispatch::Host(_, slots) => multi.push(spec, slots, protocol, args),
-            // Keys in several slots: `push` fails with an error that names two of them.
+            // Keys in several slots: `push` may fail, with an error that names two of them.
             _ => multi.push(spec, Slots::Many, protocol, args),
         };
         // The line counts towards the transaction's size.
@@ -193,7 +203,10 @@ impl Session {
             Ok(true) => {
                 // The connection's own commands run when the reply arrives, and later commands must see their effects.
                 // Held MONITOR lines are shown then too, and later lines must follow them.
-                self.awaited = (multi.is_mixed || multi.has_monitored_scripts).then_some(ticket);
+                // No later command may overtake a distributed transaction, which is not sent as one request.
+                let is_awaited =
+                    multi.is_mixed || multi.has_monitored_scripts || multi.slots() == Slots::Many;
+                self.awaited = is_awaited.then_some(ticket);
                 self.executing_bytes += multi.held_bytes;
                 self.pending.insert(ticket, Pending::Exec(multi));
                 return Some(ticket);

@@ -13,6 +13,9 @@ impl Group {
     /// Whether applying has paused in front of a write, or inside one, whose link still has no room for its reply.
     pub(crate) fn waits_for_link(&self, ports: &impl Ports) -> bool {
         let turns = &self.long.turns;
+        if let Some(id) = turns.waits_to_answer {
+            return self.transactions.waiting.get(&id).is_some_and(|origin| ports.is_congested(*origin));
+        }
         turns.waits_for_link.zip(self.inflight.front()).is_some_and(|(position, entry)| {
             entry.origins.get(position).is_some_and(|&origin| must_wait(turns, position, origin, ports))
         })

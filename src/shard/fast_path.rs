@@ -29,7 +29,7 @@ impl Group {
     /// Whether this replica holds the lease at `now`, and has fully applied all committed entries.
     #[inline]
     pub fn can_use_fast_path(&mut self, now: Now) -> bool {
-        self.raft.is_leader() && self.is_covered(now.boot_us)
+        self.raft.is_leader() && self.is_covered(now.boot_us) && !self.is_trying()
     }
 
     /// Whether the writes that `read` must see are applied, and no earlier read could still be re-executed and see a
@@ -56,6 +56,13 @@ impl Group {
         let (true, Machine::Partition(machine)) = (self.can_use_fast_path(now), &self.machine) else {
             return false;
         };
+        // The general path waits for a slot that has a queue. The location tells the slot only if it is that of a key.
+        if !machine.queues().is_empty()
+            && (command.spec().keys.first != 1
+                || machine.queues().has_queue(machine.store().slot_at(location)))
+        {
+            return false;
+        }
         let (store, now_ms, start) =
             (machine.store(), self.floor.time_ms(machine.log_time_ms(), now), reply.len());
         let lookups = store.lookups();

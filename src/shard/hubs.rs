@@ -54,7 +54,7 @@ impl Group {
 
     /// Index of the last entry that is at least partly applied.
     pub(crate) fn started_index(&self) -> u64 {
-        self.raft.applied_index() + u64::from(self.is_busy())
+        self.raft.applied_index() + u64::from(self.long.turns.is_stopped())
     }
 
     /// Index and origins of each of this leader's entries that is committed but not yet applied.

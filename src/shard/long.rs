@@ -7,6 +7,7 @@
 //! - A long **read** captures the values that it needs when it starts, so writes continue alongside it. A read that
 //!   looks keys up as it goes (KEYS, SORT_RO with patterns) blocks them instead. A group runs one long read at a
 //!   time, and a worker at most [`LONG_READS_MAX`].
+//! - A long **`Try`** of a distributed transaction makes the group busy like a write, between two entries.
 //!
 //! Entries that are committed meanwhile wait in the *backlog*.
 
@@ -67,11 +68,6 @@ impl Long {
         }
     }
 
-    /// Whether an entry that is committed now must wait.
-    pub(super) fn holds_entries(&self) -> bool {
-        !self.backlog.is_empty() || self.is_keyspace_read()
-    }
-
     fn is_keyspace_read(&self) -> bool {
         self.read.as_ref().is_some_and(|read| read.task.needs_keyspace())
     }
@@ -98,14 +94,19 @@ impl Long {
 }
 
 impl Group {
-    /// Whether an entry is partly applied. The state must not be observed until it is complete.
+    /// Whether an entry is partly applied, or a `Try` is not yet undone. The state must not be observed meanwhile.
     pub fn is_busy(&self) -> bool {
-        self.long.turns.is_stopped()
+        self.long.turns.is_stopped() || self.is_trying()
+    }
+
+    /// Whether an entry that is committed now must wait.
+    pub(super) fn holds_entries(&self) -> bool {
+        !self.long.backlog.is_empty() || self.long.is_keyspace_read() || self.is_trying()
     }
 
     /// Whether [`Group::resume`] has something to do.
     pub fn has_long_work(&self) -> bool {
-        !self.long.backlog.is_empty() || self.long.read.is_some()
+        !self.long.backlog.is_empty() || self.long.read.is_some() || self.is_trying()
     }
 
     /// Whether this replica has the log to lead but could not serve yet, because it is still applying what others may
@@ -139,9 +140,9 @@ impl Group {
     /// An entry cannot be applied, and the replica must stop.
     pub fn resume(&mut self, ports: &mut impl Ports) -> Result<bool, String> {
         let applied = self.raft.applied_index();
-        let is_read = self.resume_reading(ports);
+        let is_read = self.resume_reading(ports) | self.resume_try(ports);
         // An accepted snapshot supersedes the whole backlog, including its membership changes.
-        if !self.long.is_keyspace_read() && !self.raft.has_accepted_snapshot() {
+        if !self.long.is_keyspace_read() && !self.is_trying() && !self.raft.has_accepted_snapshot() {
             self.resume_applying(ports)?;
         }
         Ok(is_read || applied < self.raft.applied_index())
@@ -183,6 +184,7 @@ impl Group {
     pub fn give_up_long_work(&mut self, ports: &mut impl Ports) {
         let long = std::mem::replace(&mut self.long, Long::new(self.limits.turn_steps));
         self.lose_inflight(long.last_held() + 1, ports);
+        self.give_up_transactions(ports);
         // A read that is not validated yet is answered by `finish_read` instead.
         if let Some(read) = long.read.filter(|read| read.is_allowed) {
             ports.reply(read.origin, Status::NotLeader(self.leader_hint()));

@@ -1,4 +1,4 @@
-//! The replicated state machine of one partition: its keys, sessions and scripts.
+//! The replicated state machine of one partition: its keys, sessions, scripts and the slots that transactions hold.
 //!
 //! A *session* here is the numbered series of writes from one lane of a proxy (`proxy/src/lane.rs`), not a client's
 //! connection. *Log time* is the time that the leader wrote into the entry.
@@ -9,6 +9,7 @@
 //! - A session's commands run at most once each, in sequence-number order (RIFL, Lee et al. 2015).
 
 mod deferred;
+pub(crate) mod distributed;
 pub(super) mod out_of_memory;
 mod prefetch;
 mod put_back;
@@ -26,11 +27,14 @@ pub use sessions::SessionBytes;
 pub use snapshot::MachineRestorer;
 
 use super::backpressure::may_return_data;
+use bytes::Bytes;
 use deferred::DeferredRuns;
+use distributed::{Decisions, OpId, Queues, WaitingWrite};
 use out_of_memory::{COPYING_COMMANDS, OUT_OF_MEMORY, decode_limit};
 use prefetch::PrefetchedKeys;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_store::{ApplyContext, ExpiredKey, KeyLocation, LargeValue, Name, ReadContext, Store, Task};
+use ringfort_wire::distributed::{StepAnswer, step_of};
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::frame::WireError;
 use ringfort_wire::level;
@@ -38,6 +42,9 @@ use ringfort_wire::request::{Args, CommandBody, Status};
 use script::{Invocation, Scripts};
 use sessions::{KeptReply, OK, Purpose, Seq, Sessions};
 use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 /// Idle time after which a session is dropped. Far longer than any proxy's deadline.
 const SESSION_IDLE_MS: u64 = 10 * 60 * 1000;
@@ -71,7 +78,12 @@ pub struct PartitionMachine {
     tracked_until_ms: u64,
     scripts: Scripts,
     slots: (u16, u16),
-    snapshot_head: Option<Vec<u8>>,
+    queues: Queues,
+    decisions: Decisions,
+    /// See [`Self::differing_writes`]. It is shared with tasks, and not replicated.
+    differing_writes: Arc<AtomicU64>,
+    /// What a running snapshot has not written of its head.
+    snapshot_head: VecDeque<Bytes>,
     /// Keys evicted since this replica started. Not replicated.
     evicted_keys: u64,
     /// The node that the current entry's `OOM` replies name; empty if none. No snapshot starts within an entry, so none
@@ -103,6 +115,8 @@ pub struct Turns {
     pub(super) congested: Vec<usize>,
     /// Position of the operation at which applying has paused for that reason.
     pub(super) waits_for_link: Option<usize>,
+    /// The write that has waited for a slot, if applying has paused because its link has no room for a large reply.
+    pub(super) waits_to_answer: Option<OpId>,
     pub(super) deferred: DeferredRuns,
 }
 
@@ -113,8 +127,37 @@ struct Stopped {
     position: usize,
     /// The seed from which that operation's seed is derived.
     seed: u64,
-    /// Task, session and sequence number of the previous operation, if it is unfinished.
-    running: Option<(Task, u64, u64)>,
+    /// The command that is unfinished, if one is.
+    running: Option<(Task, Runner)>,
+}
+
+/// The write that an unfinished task executes.
+#[derive(Debug)]
+enum Runner {
+    /// The previous operation of the entry.
+    Op { session: u64, seq: u64 },
+    /// A write for which the previous operation has freed the way.
+    Waiting(WaitingWrite),
+}
+
+/// Receives the outcomes of an entry's operations.
+pub(super) trait Answers {
+    /// The operation at `position` has this outcome.
+    fn answer(&mut self, position: usize, status: Status<'_>);
+    /// The operation at `position` waits for a slot as the member `id`, or is a copy of that member.
+    fn postpone(&mut self, _position: usize, _id: OpId) {}
+    /// The member `id`, which may come from an earlier entry, has this reply.
+    fn answer_late(&mut self, _id: OpId, _reply: &[u8]) {}
+    /// Whether the recipient of the reply to member `id` can take a large one.
+    fn has_room(&self, _id: OpId) -> bool {
+        true
+    }
+}
+
+impl<F: FnMut(usize, Status<'_>)> Answers for F {
+    fn answer(&mut self, position: usize, status: Status<'_>) {
+        self(position, status);
+    }
 }
 
 impl Turns {
@@ -130,7 +173,16 @@ impl Turns {
 
     /// Position in its entry of the operation that has started and needs further slices.
     pub(super) fn running_position(&self) -> Option<usize> {
-        self.stopped.as_ref().filter(|stopped| stopped.running.is_some()).map(|stopped| stopped.position - 1)
+        let Stopped { position, running: Some((_, Runner::Op { .. })), .. } = self.stopped.as_ref()? else {
+            return None;
+        };
+        Some(position - 1)
+    }
+
+    /// Whether the turn's budget is spent.
+    #[inline]
+    fn is_spent(&self) -> bool {
+        self.steps < self.spent / SLICES_PER_TURN
     }
 
     /// Creates the state for slices of `steps` steps; see [`Store::apply_begin`].
@@ -144,6 +196,7 @@ impl Turns {
             waits_to_start_script: false,
             congested: Vec::new(),
             waits_for_link: None,
+            waits_to_answer: None,
             deferred: DeferredRuns::default(),
         }
     }
@@ -179,12 +232,14 @@ impl Turns {
     }
 }
 
-/// The inputs of one operation: its random seed, the steps per slice, and the location of its first key.
+/// The inputs of one operation: its random seed, the steps per slice, the location of its first key, and its position in
+/// its entry.
 #[derive(Clone, Copy)]
 struct OpContext {
     seed: u64,
     steps: usize,
     location: Option<KeyLocation>,
+    position: usize,
 }
 
 /// The result of executing a client's operation.
@@ -197,6 +252,8 @@ enum Outcome {
     Pending(Task),
     /// The operation was undone, and may [run again](deferred) with more memory.
     Deferred,
+    /// The operation waits for a slot, as this member of its queue.
+    Waiting(OpId),
 }
 
 /// The reply to a write that was skipped, or to a repeated one whose reply was acknowledged or dropped.
@@ -281,7 +338,10 @@ impl PartitionMachine {
             tracked_until_ms: 0,
             scripts: Scripts::default(),
             slots: (first, last),
-            snapshot_head: None,
+            queues: Queues::default(),
+            decisions: Decisions::default(),
+            differing_writes: Arc::default(),
+            snapshot_head: VecDeque::new(),
             evicted_keys: 0,
             full_node: String::new(),
             reserved_bytes: 0,
@@ -351,10 +411,13 @@ impl PartitionMachine {
         if level::QUIET_LEAPS <= self.level {
             self.clock_jumps_ms += passed_ms.saturating_sub(IDLE_CLOCK_STEP_MS);
         }
+        if !self.queues.is_empty() {
+            self.queues.dismiss_behind_stuck(self.log_time_ms);
+        }
     }
 
-    /// Applies one entry to completion. `answer` receives each operation's position in the entry and its outcome. A
-    /// running replica calls `apply_in_turns` instead.
+    /// Applies one entry to completion. `answer` receives each operation's position in the entry and its outcome, unless
+    /// the operation waits for a slot that a transaction holds.
     ///
     /// # Errors
     /// The entry is malformed. All replicas hold the same bytes, so all of them stop. Nothing is executed, because the
@@ -396,30 +459,23 @@ impl PartitionMachine {
         entry: &[u8],
         mut answer: impl FnMut(usize, Status<'_>),
     ) -> Result<(), WireError> {
+        self.apply_entry(turns, index, entry, &mut answer)
+    }
+
+    /// [`PartitionMachine::apply_in_turns`] for a running replica, which also answers the writes that have waited.
+    pub(super) fn apply_entry(
+        &mut self,
+        turns: &mut Turns,
+        index: u64,
+        entry: &[u8],
+        answers: &mut impl Answers,
+    ) -> Result<(), WireError> {
         if entry.is_empty() {
             return Ok(()); // a no-op, such as a new leader's first entry
         }
         // First finish the long command at which the entry paused, if there is one.
-        if let Some(Stopped { position, running: Some((task, session, seq)), .. }) = &mut turns.stopped {
-            // Any slice may be the last one and produce the reply, so a started write waits for the link too.
-            turns.waits_for_link = Some(*position - 1).filter(|running| turns.congested.contains(running));
-            if turns.waits_for_link.is_some() {
-                return Ok(());
-            }
-            super::skip::reach(*position - 1);
-            let Some(mut reply) = self.resume(task) else { return Ok(()) };
-            let (position, session, seq) = (*position - 1, *session, *seq);
-            if reply.is_empty() {
-                let op =
-                    Entry::decode(entry)?.ops().nth(position).ok_or(WireError::Malformed("log entry"))??;
-                answer(position, self.defer(&op, turns));
-            } else {
-                self.name_full_node(&mut reply);
-                answer(position, Status::Done(&reply));
-                if session != 0 {
-                    self.sessions.keep(session, seq, KeptReply::of(&reply), self.level);
-                }
-            }
+        if turns.is_stopped() && !self.resume_running(turns, entry, answers)? {
+            return Ok(());
         }
         // Validate the whole entry up front, so that a malformed one is never half applied.
         let entry = Entry::decode(entry)?;
@@ -440,13 +496,18 @@ impl PartitionMachine {
         ops.by_ref().take(first).for_each(drop);
         let may_wait = !turns.may_start_script || !turns.congested.is_empty();
         for position in first.. {
+            // Those for whom the previous operation has freed the way come before the next operation.
+            if self.queues.has_due()
+                && let Err(running) = self.serve_queues(turns, &mut seed, answers)
+            {
+                turns.stopped = Some(Stopped { position, seed, running });
+                return Ok(());
+            }
             let from_here = ops.clone();
             let Some(op) = ops.next() else { break };
             // Pause between operations if resources or the budget have run out. This affects only when the rest is
             // applied, not its result, so replicas may pause at different places.
-            if may_wait && turns.must_wait(position, op.kind, op.body)
-                || steps < turns.spent / SLICES_PER_TURN
-            {
+            if may_wait && turns.must_wait(position, op.kind, op.body) || turns.is_spent() {
                 turns.stopped = Some(Stopped { position, seed, running: None });
                 return Ok(());
             }
@@ -462,12 +523,16 @@ impl PartitionMachine {
                     // Snapshots of older levels cannot store a session's bound.
                     let bound = if level::BOUNDS <= self.level { op.body } else { &[] };
                     self.sessions.open(id, bound, self.idle_clock_ms());
-                    answer(position, Status::Opened(id));
+                    answers.answer(position, Status::Opened(id));
                 }
                 OpKind::Expire => {
                     if let Some((at, key)) = op.body.split_first_chunk::<8>() {
-                        self.store
-                            .expire(Name { key, database: self.database_of(&op) }, u64::from_le_bytes(*at));
+                        // A transaction sees its slots as they were at its grant, so only what had expired by then may go.
+                        let name = Name { key, database: self.database_of(&op) };
+                        self.store.expire(
+                            name,
+                            u64::from_le_bytes(*at).min(self.held_since_ms(name).unwrap_or(u64::MAX)),
+                        );
                         turns.spent += self.store.take_spent();
                     }
                 }
@@ -480,25 +545,28 @@ impl PartitionMachine {
                     }
                 }
                 OpKind::Evict => {
-                    // The key survives if a write has changed it since the leader chose it.
+                    // The key survives if a write has changed it since the leader chose it, or a transaction holds it.
                     if let Some((version, key)) = op.body.split_first_chunk::<8>() {
                         let name = Name { key, database: self.database_of(&op) };
-                        let is_evicted = self.store.evict(name, u64::from_le_bytes(*version));
+                        let is_evicted = self.held_since_ms(name).is_none()
+                            && self.store.evict(name, u64::from_le_bytes(*version));
                         self.evicted_keys += u64::from(is_evicted);
                         turns.spent += self.store.take_spent();
                     }
                 }
                 OpKind::Command | OpKind::Skip => {
+                    let op_context = OpContext { seed, steps, location, position };
                     let outcome = match op.session {
-                        0 => self.execute(&op, OpContext { seed, steps, location }, &mut reply),
-                        _ => self.apply_in_session(&op, OpContext { seed, steps, location }, &mut reply),
+                        0 => self.execute(&op, op_context, &mut reply),
+                        _ => self.apply_in_session(&op, op_context, &mut reply),
                     };
                     match outcome {
-                        Outcome::Replied => answer(position, Status::Done(&reply)),
-                        Outcome::Refused(status) => answer(position, status),
-                        Outcome::Deferred => answer(position, self.defer(&op, turns)),
+                        Outcome::Replied => answers.answer(position, Status::Done(&reply)),
+                        Outcome::Refused(status) => answers.answer(position, status),
+                        Outcome::Deferred => answers.answer(position, self.defer(&op, turns)),
+                        Outcome::Waiting(id) => answers.postpone(position, id),
                         Outcome::Pending(task) => {
-                            let running = Some((task, op.session, op.seq));
+                            let running = Some((task, Runner::Op { session: op.session, seq: op.seq }));
                             turns.stopped = Some(Stopped { position: position + 1, seed, running });
                             return Ok(());
                         }
@@ -514,6 +582,48 @@ impl PartitionMachine {
         self.sessions.forget_if_idle(self.idle_clock_ms().saturating_sub(SESSION_IDLE_MS));
         self.forget_idle_watch_versions();
         Ok(())
+    }
+
+    /// Runs one slice of the command at which `entry` has paused, and answers it if that was the last. Returns whether the
+    /// entry may go on.
+    #[inline(never)]
+    fn resume_running(
+        &mut self,
+        turns: &mut Turns,
+        entry: &[u8],
+        answers: &mut dyn Answers,
+    ) -> Result<bool, WireError> {
+        turns.waits_to_answer = None;
+        let Some(Stopped { position, running, .. }) = &mut turns.stopped else { return Ok(true) };
+        let Some((task, runner)) = running else { return Ok(true) };
+        let position = position.saturating_sub(1);
+        match runner {
+            Runner::Waiting(write) => write.reach(),
+            Runner::Op { .. } => {
+                // Any slice may be the last one and produce the reply, so a started write waits for the link too.
+                turns.waits_for_link = Some(position).filter(|running| turns.congested.contains(running));
+                if turns.waits_for_link.is_some() {
+                    return Ok(false);
+                }
+                super::skip::reach(position);
+            }
+        }
+        let Some(mut reply) = self.resume(task) else { return Ok(false) };
+        self.name_full_node(&mut reply);
+        match running.take() {
+            Some((_, Runner::Op { .. })) if reply.is_empty() => {
+                let op =
+                    Entry::decode(entry)?.ops().nth(position).ok_or(WireError::Malformed("log entry"))??;
+                answers.answer(position, self.defer(&op, turns));
+            }
+            Some((_, Runner::Op { session, seq })) => {
+                answers.answer(position, Status::Done(&reply));
+                self.sessions.keep(session, seq, KeptReply::of(&reply), self.level);
+            }
+            Some((_, Runner::Waiting(write))) => self.finish_waiting(&write, &reply, turns, answers),
+            None => {}
+        }
+        Ok(true)
     }
 
     /// The database of an `Expire` or `Evict`. Below [`level::BOUNDS`] its fifth bit means nothing.
@@ -562,6 +672,7 @@ impl PartitionMachine {
                 ReplyWriter::new(reply, Protocol::Resp2).error(REPLY_GONE);
                 return Outcome::Replied;
             }
+            Some(Seq::Waiting) => return self.repeat_waiting(op, reply),
             Some(Seq::Next | Seq::Full { .. }) => {}
         }
         let kept = if op.kind == OpKind::Skip {
@@ -569,21 +680,34 @@ impl PartitionMachine {
             ReplyWriter::new(reply, Protocol::Resp2).error(REPLY_GONE);
             KeptReply::Skipped
         } else {
-            // Neither outcome uses the seq yet.
-            if let unanswered @ (Outcome::Pending(_) | Outcome::Deferred) =
-                self.execute(op, op_context, reply)
-            {
-                return unanswered;
+            match self.execute(op, op_context, reply) {
+                Outcome::Replied => KeptReply::of(reply),
+                waiting @ Outcome::Waiting(_) => {
+                    self.sessions.keep(op.session, op.seq, KeptReply::Waiting, self.level);
+                    return waiting;
+                }
+                // No other outcome uses the seq yet.
+                unanswered => return unanswered,
             }
-            KeptReply::of(reply)
         };
         self.sessions.keep(op.session, op.seq, kept, self.level);
         Outcome::Replied
     }
 
-    /// Executes a command, or starts it if it is long.
+    /// Executes a command, unless it must wait for a slot that a transaction holds.
     #[inline(always)]
     fn execute(&mut self, op: &Op<'_>, op_context: OpContext, reply: &mut Vec<u8>) -> Outcome {
+        if !self.queues.is_empty()
+            && let Some(outcome) = self.wait_for_slots(op, op_context, reply)
+        {
+            return outcome;
+        }
+        self.execute_now(op, op_context, reply)
+    }
+
+    /// Executes a command, or starts it if it is long.
+    #[inline(always)]
+    fn execute_now(&mut self, op: &Op<'_>, op_context: OpContext, reply: &mut Vec<u8>) -> Outcome {
         let context = ApplyContext { log_time_ms: self.log_time_ms, seed: op_context.seed };
         if !self.store.is_full() && apply_fast_set(&mut self.store, op_context.location, &context, op.body) {
             reply.extend_from_slice(OK);
@@ -596,7 +720,7 @@ impl PartitionMachine {
 
     /// Decodes a command and passes it to the store, or to the code for transactions or scripts.
     fn execute_any(&mut self, op: &Op<'_>, op_context: OpContext, reply: &mut Vec<u8>) -> Outcome {
-        let OpContext { seed, steps, location } = op_context;
+        let OpContext { seed, steps, location, .. } = op_context;
         let context = ApplyContext { log_time_ms: self.log_time_ms, seed };
         let parsed = CommandBody::decode(op.body).and_then(|body| {
             let args = body.args()?;
@@ -635,7 +759,13 @@ impl PartitionMachine {
                                 self.apply_script(invocation, seed, growth, steps, &mut writer)
                             }
                             _ if command.is_about_scripts() => {
-                                self.execute_script_admin(command, &args, &mut writer);
+                                self.scripts.execute_admin(
+                                    command,
+                                    &args,
+                                    &self.store,
+                                    self.level,
+                                    &mut writer,
+                                );
                                 None
                             }
                             Command::PutBack => self.put_back(context, &args, steps, &mut writer),
@@ -659,6 +789,10 @@ impl PartitionMachine {
                     }
                     None => writer.error(LEVEL_TOO_LOW),
                 }
+            }
+            // A step has fields in place of arguments.
+            _ if level::BOUNDS <= self.level && step_of(op.body).is_some() => {
+                return self.apply_step(op, op_context, reply);
             }
             _ => ReplyWriter::new(reply, Protocol::Resp2).error(MALFORMED),
         }
@@ -728,18 +862,34 @@ impl PartitionMachine {
         command: &[u8],
         out: &mut Vec<u8>,
     ) -> (ReadOutcome, Option<Task>) {
+        self.read_begin_at(now_ms.max(self.log_time_ms), is_replica, steps, command, out)
+    }
+
+    /// Like [`PartitionMachine::read_begin`], at a time that may be before log time.
+    fn read_begin_at(
+        &self,
+        now_ms: u64,
+        is_replica: bool,
+        steps: usize,
+        command: &[u8],
+        out: &mut Vec<u8>,
+    ) -> (ReadOutcome, Option<Task>) {
         let Ok(body) = CommandBody::decode(command) else {
             ReplyWriter::new(out, Protocol::Resp2).error(MALFORMED);
             return (ReadOutcome::Refused, None);
         };
         let known = Command::from_u16(body.command).filter(|c| !c.spec().is_write);
-        let (Some(command), Ok(args)) = (known, body.args()) else {
+        let (Some(command), Ok(args)) = (known.filter(|c| *c != Command::KeepAlive), body.args()) else {
+            // The answer itself shows that the partition is serving.
+            if known == Some(Command::KeepAlive) {
+                StepAnswer::Done.encode(out);
+                return (ReadOutcome::Done, None);
+            }
             ReplyWriter::new(out, body.protocol)
                 .error("ERR this read is not supported by the version of this node");
             return (ReadOutcome::Refused, None);
         };
         let mut expired = Vec::new();
-        let now_ms = now_ms.max(self.log_time_ms);
         let reply = &mut ReplyWriter::new(out, body.protocol);
         let context = ReadContext { now_ms, is_use: !body.is_no_touch, is_replica, steps };
         let (large, task) = match command {
@@ -758,7 +908,7 @@ impl PartitionMachine {
                 );
             }
             _ if command.is_about_scripts() => {
-                self.execute_script_admin(command, &args, reply);
+                self.scripts.execute_admin(command, &args, &self.store, self.level, reply);
                 (None, None)
             }
             _ => self.store.read_begin_in(body.database(), &context, command, &args, reply, &mut expired),
@@ -779,9 +929,7 @@ impl PartitionMachine {
 
     /// Digest of keys and sessions: equal on all replicas at the same index.
     pub fn digest(&self) -> u64 {
-        let mut head = Vec::new();
-        self.encode_head(Purpose::Digest, &mut head);
-        self.store.digest() ^ twox_hash::XxHash3_64::oneshot(&head)
+        self.store.digest() ^ self.head_digest()
     }
 
     /// Spends up to `steps` steps on freeing memory. Has no observable effect on the state.

@@ -28,6 +28,7 @@ use equal_share::{VICTIMS_MAX, VICTIMS_PER_WRITE};
 use eviction::{Hand, Shortage};
 use ringfort_resp::Command;
 use ringfort_store::{Evictor, ExpiredKey, MemoryLimit, Policy, Store, Thresholds, Victim};
+use ringfort_wire::distributed::Step;
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::settings::{
     HASH_MAX_LISTPACK_ENTRIES, HASH_MAX_LISTPACK_VALUE, LFU_DECAY_TIME, LFU_LOG_FACTOR, MAXMEMORY_POLICY,
@@ -309,6 +310,10 @@ impl<'a> GrowthSum<'a> {
                 commands.for_each(|(body, command, args)| self.add_command(body.database(), command, &args));
             }
             Some((body, command, args)) => self.add_command(body.database(), command, &args),
+            // A transaction's growth counts from its hold on, because its `Run` cannot be refused.
+            None if let Ok(Step::Hold { growth, .. }) = Step::decode(op.body) => {
+                self.bytes += growth.min(1 << 40)
+            }
             None => {}
         }
     }

@@ -39,6 +39,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod time;
+pub(crate) mod transactions;
 mod writes;
 
 use crate::clock::Now;
@@ -282,6 +283,7 @@ pub struct Group {
     taken: Taken,
     long: long::Long,
     scripts: scripts::ScriptMonitor,
+    transactions: transactions::Transactions,
     /// Round number and log index of the snapshot that is being installed.
     installing: Option<(u64, u64)>,
     expiry: expiry::Expiry,
@@ -350,6 +352,7 @@ impl Group {
             taken: Taken::default(),
             long: long::Long::new(limits.turn_steps),
             scripts: scripts::ScriptMonitor::default(),
+            transactions: transactions::Transactions::default(),
             installing: None,
             expiry: expiry::Expiry::default(),
             memory: Memory::new(seed, start.id),
@@ -523,6 +526,9 @@ impl Group {
         self.age_long_read(ticks, ports);
         self.age_script(ticks);
         self.tick_memory(ticks);
+        if self.has_transactions() {
+            self.age_transactions(ticks, ports);
+        }
         self.send_heartbeats(ports);
         self.led_ticks = if self.raft.is_leader() { self.led_ticks + ticks } else { 0 };
         self.retry_ticks = self.retry_ticks.saturating_sub(ticks);
@@ -681,6 +687,7 @@ impl Group {
         self.raft.has_ready()
             || self.has_proposable()
             || self.reads.is_waiting()
+            || self.has_waiting_tries()
             || self.raft.is_snapshot_wanted()
     }
 
@@ -692,6 +699,7 @@ impl Group {
             && !self.reads.is_waiting()
             && self.installing.is_none()
             && !self.has_long_work()
+            && !self.has_transactions()
             && self.snapshot.is_none()
             && self.raft.is_quiescent()
     }

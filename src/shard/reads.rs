@@ -19,7 +19,9 @@ mod order;
 pub(crate) use many::PartRead;
 
 use super::long::{LONG_READS_MAX, LongRead};
-use super::{Group, Machine, Origin, Ports, Submission, machine::ReadOutcome};
+use super::machine::ReadOutcome;
+use super::machine::distributed::{QueuedRead, ReadTurn, SLOT_STUCK};
+use super::{Group, Machine, Origin, Ports, Submission};
 use crate::clock::Now;
 use order::{Connection, WaitingConnections};
 use ringfort_store::LargeValue;
@@ -109,6 +111,8 @@ struct ReadCommand<'a> {
     time_ms: Option<u64>,
     /// Whether a follower may answer it.
     may_follow: bool,
+    /// What it waits for in the queues of its slots, if it has met one.
+    queued: Option<&'a QueuedRead>,
 }
 
 #[derive(Debug)]
@@ -123,6 +127,7 @@ struct WaitingRead {
     after_batch: u64,
     time_ms: Option<u64>,
     may_follow: bool,
+    queued: Option<Box<QueuedRead>>,
     /// The read may run once this ReadIndex round, or a later one, has settled. 0 if none has been issued for it yet.
     round: u64,
     /// Size of the reply, if an earlier attempt found no room for it; otherwise 0.
@@ -232,6 +237,8 @@ enum Attempt {
     NoRoom(usize),
     /// Retry once another long read has finished.
     NoPermit,
+    /// Retry once the transactions and writes that are ahead in the queues of the read's slots have ended.
+    Queued(Box<QueuedRead>),
 }
 
 impl Reads {
@@ -245,12 +252,18 @@ impl Reads {
         !self.waiting.is_empty()
     }
 
+    /// The recipients of the reads that have met the queue of a slot.
+    pub(super) fn waiting_for_slots(&self) -> impl Iterator<Item = Origin> {
+        self.waiting.iter().filter(|read| read.queued.is_some()).map(|read| read.origin)
+    }
+
     /// Discards all rounds. After a change of term or membership they prove nothing.
     pub(super) fn forget_rounds(&mut self) {
         self.rounds.clear();
         self.confirmed = (0, 0);
         for read in &mut self.waiting {
-            read.round = 0;
+            // Another leader may have granted holds that are older than the read.
+            (read.round, read.queued) = (0, None);
         }
     }
 
@@ -346,7 +359,13 @@ impl Reads {
     }
 
     /// Inserts a read into the waiting queue at `position`, or at the end if that is out of range.
-    fn keep(&mut self, position: usize, read: ReadCommand<'_>, is_long: bool) {
+    fn keep(
+        &mut self,
+        position: usize,
+        read: ReadCommand<'_>,
+        is_long: bool,
+        queued: Option<Box<QueuedRead>>,
+    ) {
         self.waiting_bytes += read.body.len();
         self.connections.add(read.origin, true);
         self.waiting.insert(
@@ -361,6 +380,7 @@ impl Reads {
                 after_batch: read.after_batch,
                 time_ms: read.time_ms,
                 may_follow: read.may_follow,
+                queued,
                 round: 0,
                 reply_bytes: 0,
                 is_long,
@@ -380,6 +400,7 @@ impl WaitingRead {
             after_batch: self.after_batch,
             time_ms: self.time_ms,
             may_follow: self.may_follow,
+            queued: self.queued.as_deref(),
         }
     }
 }
@@ -448,8 +469,9 @@ impl Group {
             after_batch: if s.is_after_queued { self.last_batch } else { 0 },
             time_ms: None,
             may_follow,
+            queued: None,
         };
-        let mut is_long = false;
+        let (mut is_long, mut queued) = (false, None);
         // Reads of one connection run in order, or a later one could see an older state than an earlier one.
         let is_next = arrival == Arrival::Unparked || !self.follows_earlier_read(s.origin, ports);
         if is_next && is_covered && executed.has_room() {
@@ -459,12 +481,13 @@ impl Group {
                 Attempt::Expired(batch, ms) => (read.after_batch, read.time_ms) = (batch, Some(ms)),
                 Attempt::NoRoom(_) => {}
                 Attempt::NoPermit => is_long = true,
+                Attempt::Queued(noted) => queued = Some(noted),
             }
         }
         // The read must wait. An unparked read goes to the front, since it is the oldest of its connection.
         if self.reads.has_room(s.body.len()) {
             let position = if arrival == Arrival::Unparked { 0 } else { usize::MAX };
-            self.reads.keep(position, read, is_long);
+            self.reads.keep(position, read, is_long, queued);
         } else {
             self.answer_read(s.origin, Status::Busy, ports);
         }
@@ -541,7 +564,25 @@ impl Group {
         }
         let is_followers = !self.raft.is_leader();
         let (now_ms, lookups) = (self.floor.time_ms(machine.log_time_ms(), now), self.lookups());
-        let now_ms = read.time_ms.unwrap_or(now_ms);
+        let mut read_ms = read.time_ms.unwrap_or(now_ms).max(machine.log_time_ms());
+        // The read's place in the queues is behind its client's writes, so those must be applied first.
+        if !machine.queues().is_empty() && !is_followers && machine.is_applied(read.session, read.seq) {
+            let mut noted = None;
+            let queued = read.queued.unwrap_or_else(|| noted.insert(machine.queue_read(read.body)));
+            let after = (read.seq != 0 || read.after_batch != 0).then_some((read.session, read.seq));
+            match machine.read_turn(queued, after, now_ms) {
+                ReadTurn::Now => {}
+                ReadTurn::At(granted_ms) => read_ms = granted_ms,
+                ReadTurn::Wait => {
+                    return noted
+                        .map_or(Attempt::After(read.after_batch), |noted| Attempt::Queued(Box::new(noted)));
+                }
+                ReadTurn::Stuck => {
+                    self.answer_read(read.origin, Status::Refused(SLOT_STUCK), ports);
+                    return Attempt::Done;
+                }
+            }
+        }
         let scratch = &mut executed.bytes;
         let start = scratch.len();
         let (outcome, task) = match read.origin {
@@ -557,11 +598,11 @@ impl Group {
             }
             _ if !is_followers
                 && let Some(outcome) =
-                    machine.prepare_watch(self.seats.level, now_ms, read.time_ms.is_some(), read.body) =>
+                    machine.prepare_watch(self.seats.level, read_ms, read.time_ms.is_some(), read.body) =>
             {
                 (outcome, None)
             }
-            _ => machine.read_begin(now_ms, is_followers, self.limits.turn_steps, read.body, scratch),
+            _ => machine.read_beside_holds(read_ms, is_followers, self.limits.turn_steps, read.body, scratch),
         };
         executed.steps += machine.store().take_spent();
         let value = match outcome {
@@ -571,7 +612,7 @@ impl Group {
                 // own hits and misses.
                 self.restore_lookup_counts(lookups);
                 self.queue_deletions(keys);
-                return Attempt::Expired(self.last_batch, now_ms);
+                return Attempt::Expired(self.last_batch, read_ms);
             }
             ReadOutcome::Untracked => {
                 let body = &machine.track_body(self.seats.level, read.body);
@@ -723,6 +764,7 @@ impl Group {
                     Attempt::Expired(batch, ms) => (read.after_batch, read.time_ms) = (batch, Some(ms)),
                     Attempt::NoRoom(bytes) => (has_room, read.reply_bytes) = (false, bytes),
                     Attempt::NoPermit => (has_room, read.is_long) = (false, true),
+                    Attempt::Queued(noted) => read.queued = Some(noted),
                 }
             }
             // A follower that cannot catch up in time redirects the client to the leader.
@@ -800,9 +842,10 @@ impl Group {
                     after_batch: 0,
                     time_ms: None,
                     may_follow: read.may_follow,
+                    queued: None,
                 };
                 // Insert it ahead of the reads that were never executed, which arrived later.
-                self.reads.keep(self.reads.requeued, again, read.is_long);
+                self.reads.keep(self.reads.requeued, again, read.is_long, None);
                 self.reads.requeued += 1;
             } else {
                 self.answer_not_leader(read.origin, ports);

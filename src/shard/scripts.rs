@@ -113,7 +113,7 @@ impl Group {
 
     /// Whether applying is paused because there is no memory for another script.
     pub(crate) fn waits_to_start_script(&self) -> bool {
-        self.is_busy() && self.long.turns.waits_to_start_script
+        self.long.turns.is_stopped() && self.long.turns.waits_to_start_script
     }
 
     /// The suspended script, if any.

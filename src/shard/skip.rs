@@ -4,10 +4,13 @@
 //! has recorded a [`Skip`] is quarantined when it starts. If that leaves no majority, the group [is
 //! recovered](crate::meta::recover): one replica applies its log without the operation, and the others copy the result.
 
+use super::machine::PartitionMachine;
+use super::machine::distributed::OpId;
 use core::cell::Cell;
 use core::fmt;
 use core::str::FromStr;
 use ringfort_wire::GroupId;
+use ringfort_wire::distributed::{Step, Writes};
 use ringfort_wire::entry::{Entry, EntryBuilder, OPS_MAX, Op, OpKind};
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -55,6 +58,12 @@ pub(super) fn reach(position: usize) {
     POSITION.set(position);
 }
 
+/// Records the place of a write that is about to be executed after it has waited, perhaps since an earlier entry.
+pub(super) fn reach_in(index: u64, position: usize) {
+    ENTRY.set((ENTRY.get().0, index));
+    POSITION.set(position);
+}
+
 /// Instructions for skipping the entry that this thread is applying, if any. `flags` are the options that locate the
 /// node's files.
 #[cold]
@@ -83,7 +92,7 @@ pub(crate) fn without<'a>(skips: &[Skip], replica: u64, index: u64, bytes: &'a [
         return Cow::Borrowed(if is_skipped(None) { &[] } else { bytes });
     };
     let mut builder = EntryBuilder::default();
-    for (position, mut op) in entry.ops().map_while(Result::ok).enumerate() {
+    for (position, op) in entry.ops().map_while(Result::ok).enumerate() {
         if is_skipped(None) || is_skipped(Some(position)) {
             tracing::warn!(
                 replica,
@@ -91,11 +100,39 @@ pub(crate) fn without<'a>(skips: &[Skip], replica: u64, index: u64, bytes: &'a [
                 position,
                 "an operation is skipped, as `ringfort recover` has asked"
             );
-            op = Op { kind: OpKind::Skip, body: &[], ..op };
+            match without_writes(op.body) {
+                Some(step) => builder.push(&Op { body: &step, ..op }),
+                None => builder.push(&Op { kind: OpKind::Skip, body: &[], ..op }),
+            }
+        } else {
+            builder.push(&op);
         }
-        builder.push(&op);
     }
     builder.finish_at(entry.feature_level, entry.log_time_ms, entry.seed).into()
+}
+
+/// The `Commit` or `Run` of a transaction without this partition's writes; `None` for any other command. Such a step must
+/// still free its slots, or a finisher would send the same writes again.
+fn without_writes(command: &[u8]) -> Option<Vec<u8>> {
+    let writes = Writes::new(&[]);
+    match Step::decode(command).ok()? {
+        Step::Commit { id, index, decision, .. } => {
+            Some(Step::Commit { id, index, writes, decision }.encode())
+        }
+        Step::Run { id, .. } => Some(Step::Run { id, writes }.encode()),
+        _ => None,
+    }
+}
+
+/// Drops the replica's skipped operations that still wait for a slot in `machine`, which was just restored from a snapshot.
+pub(crate) fn drop_waiting(skips: &[Skip], replica: u64, machine: &mut PartitionMachine) {
+    for LogPosition { index, position } in
+        skips.iter().filter(|skip| skip.replica == replica).map(|skip| skip.place)
+    {
+        if let Some(position) = position.and_then(|position| u16::try_from(position).ok()) {
+            machine.skip_waiting(OpId { index, position });
+        }
+    }
 }
 
 impl fmt::Display for LogPosition {
@@ -121,7 +158,6 @@ impl FromStr for LogPosition {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard::machine::PartitionMachine;
     use ringfort_resp::{Command, Protocol};
     use ringfort_wire::request::{CommandBody, Status};
 

@@ -1,18 +1,22 @@
 //! The write path of a group. A write is queued, batched into one entry with the other writes of its turn, proposed,
 //! applied once committed, and answered.
 //!
-//! The worker drives these steps from `src/worker/core/rounds.rs`. `PartitionMachine::apply_in_turns` (`machine.rs`)
+//! The worker drives these steps from `src/worker/core/rounds.rs`. `PartitionMachine::apply_entry` (`machine.rs`)
 //! executes the entry, and each reply goes through `Ports::reply` to the write's `Origin`, such as a proxy's link.
 //!
 //! At most [`INFLIGHT_MAX`](super::INFLIGHT_MAX) entries are in flight. The queue is bounded in bytes, and a write that
 //! does not fit is answered `Busy`.
 
 use super::expiry::{Deletions, push_expire};
+use super::machine::Answers as _;
 use super::memory::Change;
+use super::transactions::Recipients;
 use super::{Group, Machine, Origin, Ports, Submission, raft};
 use crate::clock::Now;
 use crate::log::LogEntry;
+use ringfort_resp::Command;
 use ringfort_store::{ExpiredKey, Store};
+use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::{ENTRY_HEADER_BYTES, Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::level;
 use ringfort_wire::request::Status;
@@ -57,12 +61,16 @@ impl Group {
             ports.reply(s.origin, Status::NotLeader(self.leader_hint()));
             return;
         }
-        if let Some(busy) = self.busy_error().filter(|_| kind == OpKind::Command) {
+        // The steps that end a hold must not be turned away because of writes that may be waiting for that hold.
+        let ends_hold = || step_of(s.body).is_some_and(|step| step != Command::Hold);
+        if let Some(busy) = self.busy_error().filter(|_| kind == OpKind::Command && !ends_hold()) {
             ports.reply(s.origin, Status::Refused(busy));
             return;
         }
         // An empty queue accepts a write of any size; otherwise an oversized one could never succeed.
-        if self.queue_bytes + s.body.len() > self.limits.queue_bytes && self.queue_bytes > 0 {
+        if self.queue_bytes + s.body.len() > self.limits.queue_bytes
+            && self.queue_bytes > if ends_hold() { 2 * self.limits.queue_bytes } else { 0 }
+        {
             ports.reply(s.origin, Status::Busy);
             return;
         }
@@ -263,7 +271,7 @@ impl Group {
         self.long.turns.begin();
         for entry in entries {
             // Once one entry is held, all later ones must queue behind it.
-            match !self.long.holds_entries() && self.apply_entry(entry, ports)? {
+            match !self.holds_entries() && self.apply_entry(entry, ports)? {
                 true => applied = Some(entry.index),
                 false => self.long.hold(entry.clone()),
             }
@@ -290,17 +298,13 @@ impl Group {
             // The proposer's time may be behind this replica's extrapolated time, which would expire keys early here.
             self.floor = super::time::Floor::NONE;
         }
-        // Only the proposer has clients to answer. Each origin is cleared as it is used, so none is answered twice.
+        // Only the proposer has clients to answer.
         let origins =
             self.inflight.front_mut().filter(|_| is_own).map_or(&mut [][..], |own| &mut own.origins);
         if ports.has_congested_links() || !self.long.turns.congested.is_empty() {
             super::backpressure::find_congested(&mut self.long.turns, origins, ports);
         }
-        let mut answer = |position: usize, status: Status<'_>| {
-            if let Some(origin) = origins.get_mut(position) {
-                ports.reply(std::mem::replace(origin, Origin::None), status);
-            }
-        };
+        let mut recipients = Recipients { origins, waiting: &mut self.transactions.waiting, ports };
         let (id, known) = (self.id, self.limits.feature_level);
         let cannot =
             |e: &dyn core::fmt::Display| format!("group {id}: entry {} cannot be applied: {e}", entry.index);
@@ -314,9 +318,11 @@ impl Group {
         let evicted_before = self.machine.evicted_keys();
         match &mut self.machine {
             Machine::Partition(m) => super::skip::applying(id, entry.index, || {
-                m.apply_in_turns(&mut self.long.turns, entry.index, &entry.data, &mut answer)
+                m.apply_entry(&mut self.long.turns, entry.index, &entry.data, &mut recipients)
             }),
-            Machine::Meta(m) => m.apply(&entry.data, &mut answer).map_err(|e| e.to_string()),
+            Machine::Meta(m) => m
+                .apply(&entry.data, &mut |position, status: Status<'_>| recipients.answer(position, status))
+                .map_err(|e| e.to_string()),
         }
         .map_err(|e| cannot(&e))?;
         // Check again: an operation in the entry can raise the meta group's level.

@@ -63,6 +63,7 @@ mod script_memory;
 mod snapshots;
 mod start;
 mod time;
+mod transactions;
 
 use groups::Groups;
 pub use jobs::{Job, JobDone};
@@ -216,6 +217,7 @@ pub struct WorkerCore<D: Disk> {
     hub_service: Option<Box<HubService>>,
     /// The hub of this worker's own clients.
     local_hub: local_hub::LocalHub,
+    finisher_requests: transactions::FinisherRequests,
     scans: scans::Scans,
 
     // Reporting.
@@ -406,7 +408,10 @@ impl<D: Disk> WorkerCore<D> {
             self.serve_hubs(&driven, after);
         }
         // The local hub runs after the hub service, so that it gets this turn's events in this turn.
-        if self.local_hub.hub.is_awake() || !self.ports.carried_messages.is_empty() {
+        if self.local_hub.hub.is_awake()
+            || !self.ports.carried_messages.is_empty()
+            || !self.finisher_requests.is_empty()
+        {
             self.turn_hub(after);
         }
         self.end_turn(driven, had_room, clock, now);
@@ -457,6 +462,11 @@ impl<D: Disk> WorkerCore<D> {
         for &id in driven {
             if let Some(group) = self.groups.get_mut(id) {
                 group.serve_reads(now, &mut self.ports, &mut self.executed);
+                if group.has_waiting_tries() {
+                    group.admit_scripts(self.long.scripts.admits_new_runs());
+                    group.serve_tries(&mut self.ports, &mut self.executed);
+                    self.long.enqueue(group);
+                }
                 self.announcements.check_leadership(group);
                 self.expiry.enqueue(group);
                 if group.take_snapshot_wanted() {
@@ -486,7 +496,11 @@ impl<D: Disk> WorkerCore<D> {
     fn end_turn(&mut self, mut driven: Vec<u16>, had_room: bool, clock: &dyn Clock, started: Now) {
         if !had_room {
             // Some reads may wait only because of that limit, and no input would schedule their groups again.
-            driven.retain(|&id| self.groups.get(id).is_some_and(Group::has_waiting_reads));
+            driven.retain(|&id| {
+                self.groups
+                    .get(id)
+                    .is_some_and(|group| group.has_waiting_reads() || group.has_waiting_tries())
+            });
             driven.iter().for_each(|&id| self.schedule(id));
         }
         self.run_queue.end_turn(driven);
@@ -624,6 +638,7 @@ impl<D: Disk> WorkerCore<D> {
         if self.ticks.is_multiple_of(PUBLISH_TICKS) {
             self.process_quarantined()?;
             self.report_working();
+            self.finish_transactions(PUBLISH_TICKS * TICK_MS, now);
             self.ports.check_progress();
             self.start_digests();
         }

@@ -433,6 +433,15 @@ impl PortTable {
         }
     }
 
+    /// Reports to a proxy that its request `id` waits for a slot that a transaction holds.
+    pub(super) fn report_waiting(&mut self, link: u64, id: u64) {
+        if let Some(state) = self.links.get_mut(link).filter(|state| level::BOUNDS <= state.level)
+            && state.replies.put_working(Working::Request(id), &self.limits)
+        {
+            self.touched_links.push(link);
+        }
+    }
+
     /// Reports to the proxies which of their requests only wait for other replies to be sent.
     pub(super) fn report_sending(&mut self) {
         for link in self.links.keys() {

@@ -65,6 +65,11 @@ impl ExpiredKey {
 }
 
 impl Store {
+    /// Whether a command only reads, even when it is applied from the log.
+    pub fn is_read(command: Command) -> bool {
+        commands::is_read(command)
+    }
+
     /// Selects the database for the commands that are applied from now on. It must be below
     /// [`DATABASES`](crate::DATABASES), and is initially 0.
     #[inline]

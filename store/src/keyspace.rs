@@ -338,6 +338,12 @@ impl Store {
         self.garbage.step_when_idle(max) || self.databases.iter_mut().any(defrag)
     }
 
+    /// The slot of the key at `location`, which must be a location in this store.
+    #[inline]
+    pub fn slot_at(&self, KeyLocation(place): KeyLocation) -> u16 {
+        self.first + place.table
+    }
+
     /// Computes the location of a key; `None` if its slot belongs to another partition.
     #[inline]
     pub fn key_location<'a>(&self, name: impl Into<Name<'a>>) -> Option<KeyLocation> {

@@ -12,7 +12,8 @@
 //! - [`frame`]: splitting a buffer into frames, and the helpers that read and write their bodies.
 //! - [`hello`]: the handshake that opens every link, and the frames by which an empty cluster forms.
 //! - [`request`]: a command for one partition and its answer.
-//! - [`transaction`]: how WATCH and EXEC are encoded as requests.
+//! - [`transaction`]: how WATCH and EXEC are encoded as requests; [`distributed`]: the steps of a transaction over
+//!   several slots.
 //! - [`script`]: the commands about scripts; [`functions`]: libraries of functions; [`monitored`]: what MONITOR shows
 //!   of a script.
 //! - [`many`]: a read of several partitions in one request.
@@ -27,6 +28,7 @@
 pub mod budget;
 pub mod carried;
 mod compat;
+pub mod distributed;
 pub mod entry;
 pub mod frame;
 pub mod functions;

@@ -9,6 +9,7 @@
 //! | `ScriptFlush` | | OK |
 //! | `ScriptKill` | `script` or `function` | whether one was killed; whether one runs that cannot be |
 //! | `ScriptBudget` | units (8), bytes (8) | OK |
+//! | `ScriptTime` | the last answer of TIME to a script of a [distributed transaction](crate::distributed), in µs (8) | OK |
 //!
 //! "Whether" is 0 or 1 in an array, so that the replies of partitions can be added.
 
@@ -34,7 +35,22 @@ pub const ELSEWHERE: &str = "CROSSSLOT Pass the keys of this script in KEYS: it 
 
 /// The slot in an [`ELSEWHERE`] error; `None` for any other reply.
 pub fn elsewhere(reply: &[u8]) -> Option<Slot> {
-    let digits = reply.strip_prefix(b"-")?.strip_prefix(ELSEWHERE.as_bytes())?.strip_suffix(b"\r\n")?;
+    parse_slot(reply.strip_prefix(b"-")?.strip_prefix(ELSEWHERE.as_bytes())?.strip_suffix(b"\r\n")?)
+}
+
+/// The `numkeys` argument with which a script without KEYS is sent again, to name the slot of its first key. A partition in
+/// which transactions hold slots must know that slot before the script starts. No client can send such an argument.
+pub fn name_slot(slot: Slot) -> String {
+    format!("@{}", slot.0)
+}
+
+/// The slot in a `numkeys` argument from [`name_slot`]; `None` for any other argument.
+#[inline]
+pub fn named_slot(numkeys: &[u8]) -> Option<Slot> {
+    parse_slot(numkeys.strip_prefix(b"@")?)
+}
+
+fn parse_slot(digits: &[u8]) -> Option<Slot> {
     u16::try_from(parse_i64(digits)?).ok().filter(|slot| *slot < SLOTS).map(Slot)
 }
 

@@ -20,7 +20,8 @@ pub enum Working {
     Partition(PartitionId),
     /// The partition runs a script that has passed `busy-reply-threshold`, and refuses new writes.
     Overdue(PartitionId, Overdue),
-    /// The large reply to this request is being sent, or waits for its turn on the link.
+    /// The large reply to this request is being sent, or waits for its turn on the link. Or the request waits
+    /// for a slot that a transaction holds.
     Request(u64),
 }
 

@@ -163,8 +163,10 @@ impl Session {
     ) -> Option<Next> {
         let multi = self.multi.as_ref().filter(|multi| spec.command.is_script() && !multi.is_aborted)?;
         let args = Args::new(&self.decoder, &self.input[start..], multi.database);
-        classify_run(spec, args).executes()?;
-        let job = self.prepare(spec, multi.slots(), args, host).err()?;
+        let Dispatch::Host(_, slots) = classify_run(spec, args) else { return None };
+        // A script without keys runs in the slot of its transaction's first key.
+        let slots = if slots == Slots::None { multi.first_slot() } else { slots };
+        let job = self.prepare(spec, slots, args, host).err()?;
         Some(self.start_job(job, spec, start))
     }
 

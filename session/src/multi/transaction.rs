@@ -1,11 +1,12 @@
-//! What a client has queued since MULTI, and how it becomes one command for one partition.
+//! What a client has queued since MULTI, and how it becomes one command for the host.
 
 use super::watched::Watched;
 use crate::cross_slot::{self, Cure};
-use crate::{Args, Slots};
+use crate::{Args, Host, Slots};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec, Protocol};
-use ringfort_ring::{PartitionCount, Slot, slot_in, unsharded_slot};
+use ringfort_ring::{PartitionCount, Slot, slot_in, slot_of, unsharded_slot};
+use ringfort_wire::level;
 use ringfort_wire::transaction::{Commands, put_command};
 use std::sync::LazyLock;
 
@@ -42,6 +43,10 @@ pub(crate) struct Transaction {
     /// The database of the first command for the partition, or else of the first watched key.
     first_database: Option<u8>,
     cure: Cure,
+    /// The cluster's partitions, if the host can execute a transaction over several slots.
+    partitions: Option<PartitionCount>,
+    /// Whether the transaction spans several slots, so that the host must coordinate it.
+    is_distributed: bool,
     /// The database of the next queued command. A queued SELECT changes it.
     pub(crate) database: u8,
     /// The queued commands as MONITOR will show them at EXEC, each with the index of its step.
@@ -58,14 +63,17 @@ pub(crate) struct Transaction {
 }
 
 impl Transaction {
-    pub(crate) fn new(database: u8, cure: Cure) -> Self {
+    pub(crate) fn new(database: u8, host: &dyn Host) -> Self {
+        let map = host.map().filter(|map| host.my_node().is_none() && map.feature_level >= level::BOUNDS);
         Self {
             steps: Vec::with_capacity(8),
             bytes: Vec::with_capacity(1 << 10),
             args: Default::default(),
             home: None,
             first_database: None,
-            cure,
+            cure: Cure::of(host),
+            partitions: map.map(|map| map.partitions),
+            is_distributed: false,
             database,
             shown: Vec::new(),
             has_monitored_scripts: false,
@@ -95,7 +103,7 @@ impl Transaction {
     /// Adds a command for the partition.
     ///
     /// # Errors
-    /// One of its keys is in another slot than the first key, its database does not go with the earlier ones, or the
+    /// Its keys are in slots that the host cannot use together, its database does not go with the earlier ones, or the
     /// transaction would be too large.
     pub(crate) fn push(
         &mut self,
@@ -106,10 +114,8 @@ impl Transaction {
     ) -> Result<(), String> {
         self.join_database(self.database)?;
         // A command that is already known to be in the transaction's slot needs no check of each key.
-        if self.home.is_none() || slots != self.slots() {
-            for key in spec.keys_among(args.len(), |i| args.get(i)).map(|i| args.get(i)) {
-                self.join(self.database, key, |slot| slot.0)?;
-            }
+        if self.home.as_ref().is_none_or(|(slot, _)| slots != Slots::One(*slot)) {
+            self.join_keys(spec, slots, Args { database: self.database, ..args })?;
         }
         self.reserve(args.body_bytes())?;
         let args = Args { database: self.database, ..args };
@@ -146,30 +152,50 @@ impl Transaction {
         Ok(())
     }
 
-    /// Checks that `place_of` maps this key's slot to the same value as the first key's. The first key seen is
-    /// recorded.
+    fn join_keys(&mut self, spec: &CommandSpec, slots: Slots, args: Args<'_>) -> Result<(), String> {
+        let mut keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| args.get(i));
+        // Each command must run in one partition, or be split like MSET. A script can touch only one slot.
+        if let (Slots::Many, Some(partitions)) = (slots, self.partitions)
+            && !spec.can_split(args.len(), |i| args.get(i))
+        {
+            let mut places = keys.clone().map(|key| partitions.of(slot_of(key)));
+            let first = places.next();
+            if spec.command.is_script() || places.any(|place| Some(place) != first) {
+                return Err(cross_slot::of_command(spec, args, self.cure));
+            }
+        }
+        keys.try_for_each(|key| self.join(args.database, key, |slot| slot.0))
+    }
+
+    /// Checks that `place_of` maps this key's slot to the same value as the first key's. If it does not, the
+    /// transaction is distributed, provided that the host can do that. The first key seen is recorded.
     fn join(&mut self, database: u8, key: &[u8], place_of: impl Fn(Slot) -> u16) -> Result<(), String> {
         let slot = slot_in(database, key);
         let (home, first) = self.home.get_or_insert_with(|| (slot, key.to_vec()));
-        match place_of(*home) == place_of(slot) {
-            true => Ok(()),
-            false => Err(cross_slot::of_keys("a transaction", first, key, self.cure)),
+        if place_of(*home) != place_of(slot) {
+            if self.partitions.is_none() {
+                return Err(cross_slot::of_keys("a transaction", first, key, self.cure));
+            }
+            self.is_distributed = true;
         }
+        Ok(())
     }
 
     /// Appends the watched keys and completes the EXEC command. Returns whether a partition has anything to do.
     ///
     /// # Errors
-    /// A watched key is of another partition, or its database does not go with those of the commands.
+    /// A watched key is of another partition and the host cannot use both, or its database does not go with those of the commands.
     pub(crate) fn seal(
         &mut self,
         watched: &Watched,
         partitions: Option<PartitionCount>,
     ) -> Result<bool, String> {
         let commands_end = self.bytes.len();
+        // A watched key need only share the transaction's partition, not its slot. But a read of two slots would have to wait
+        // until no other transaction holds either, so it takes its turn with holds of its own.
+        let partitions = partitions.filter(|_| self.is_write || self.partitions.is_none());
         for watched_key in watched.watched_keys() {
             self.join_database(watched_key.database)?;
-            // A watched key need only share the transaction's partition, not its slot.
             self.join(watched_key.database, watched_key.key, |slot| {
                 partitions.map_or(slot.0, |all| all.of(slot).0)
             })?;
@@ -188,6 +214,20 @@ impl Transaction {
     }
 
     pub(crate) fn slots(&self) -> Slots {
+        if self.is_distributed { Slots::Many } else { self.first_slot() }
+    }
+
+    /// Whether the transaction may be distributed once it is [sealed](Self::seal) with `watched`.
+    #[inline]
+    pub(crate) fn may_span_slots(&self, watched: &Watched) -> bool {
+        let is_elsewhere = |slot| self.first_slot() != Slots::One(slot);
+        self.is_distributed
+            || self.partitions.is_some()
+                && watched.watched_keys().any(|key| is_elsewhere(slot_in(key.database, key.key)))
+    }
+
+    /// The slot of the first key, if there is one.
+    pub(crate) fn first_slot(&self) -> Slots {
         self.home.as_ref().map_or(Slots::None, |(slot, _)| Slots::One(*slot))
     }
 

@@ -160,7 +160,12 @@ impl Session {
         let dispatch = self.allow_slots(dispatch);
         // A change of the functions waits under any order: an FCALL in flight could otherwise run the changed library.
         let changes_functions = matches!(dispatch, Dispatch::MetaRequest(_, MetaWrite::Functions(_)));
-        if changes_functions && self.replies.unanswered() != 0 || self.waits_for_order(&dispatch, start) {
+        // So does a distributed transaction, whose steps are not ordered with other commands.
+        let is_distributed =
+            || matches!(dispatch, Dispatch::Transaction(spec) if self.is_distributed_exec(spec));
+        if self.replies.unanswered() != 0 && (changes_functions || is_distributed())
+            || self.waits_for_order(&dispatch, start)
+        {
             // Rewind before any side effect, and decode the command again when the earlier ones are answered.
             (self.start, self.awaited) = (start, Some(self.replies.last_unanswered()));
             return None;

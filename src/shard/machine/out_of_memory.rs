@@ -21,6 +21,8 @@ pub(in crate::shard) const OVERDRAFT_BYTES: u64 = VALUE_BYTES_MAX as u64;
 const SMALL_OVERDRAFT_BYTES: u64 = 8 << 20;
 /// What a run may add when its partition is past even that overdraft, so that the consumers of a queue can still drain it.
 const FULL_GROWTH_BYTES: u64 = 64 << 10;
+/// What the writes of a distributed transaction may add beyond the growth that their hold has announced.
+const UNANNOUNCED_BYTES: u64 = 64 << 10;
 /// The overdraft below [`level::BOUNDS`], where a run cannot be undone.
 const OLD_OVERDRAFT_BYTES: u64 = 256 << 20;
 /// Logical bytes above the quota at which eviction counts as too far behind.
@@ -61,8 +63,9 @@ pub(super) const COPYING_COMMANDS: [Command; 14] = [
 ];
 
 /// The other commands that can store much more than their own size.
-const EXPANDING: [Command; 7] = [
+const EXPANDING: [Command; 8] = [
     Command::Exec,
+    Command::Hold,
     Command::Eval,
     Command::EvalSha,
     Command::FCall,
@@ -147,6 +150,21 @@ impl PartitionMachine {
             reserved => (reserved.saturating_add(SMALL_OVERDRAFT_BYTES).max(bytes), true),
         };
         GrowthLimit { bytes_max, is_reservation }
+    }
+
+    /// The limit for the dry run of a transaction whose hold has announced that it adds `announced` logical bytes.
+    ///
+    /// Once committed, the writes cannot be refused. The leader counts what each hold announces, so that many transactions
+    /// do not take the same room. One that needs more starts again, and announces more.
+    pub(super) fn growth_limit_of_hold(&self, announced: u64) -> GrowthLimit {
+        let (quota, bytes) = (self.store.limit().quota_bytes, self.store.logical_bytes());
+        let most = match quota {
+            0 => return GrowthLimit::NONE,
+            _ if self.store.is_full() => return self.growth_limit(true),
+            _ => quota.max(bytes).saturating_add(OVERDRAFT_BYTES),
+        };
+        let reserved = (bytes + UNANNOUNCED_BYTES).saturating_add(announced);
+        GrowthLimit { bytes_max: reserved.min(most), is_reservation: reserved < most }
     }
 
     /// Adds the name of the full node to an `OOM` reply, if the entry's `Limit` operation has named one.

@@ -9,6 +9,7 @@
 
 mod bodies;
 mod calls;
+mod effects;
 mod exhausted;
 pub(crate) mod libraries;
 mod run;
@@ -22,6 +23,7 @@ use super::undo::{self, Abort, Limit};
 use super::{MALFORMED, OUT_OF_MEMORY, PartitionMachine, ReadOutcome, next_seed, parse};
 use bodies::{Bodies, Body};
 use calls::Calls;
+use effects::Effects;
 use exhausted::{BUDGET_DIVISOR, Exhausted, ScriptId};
 use libraries::Libraries;
 use parking_lot::Mutex;
@@ -33,7 +35,7 @@ use ringfort_wire::frame::{Reader, WireError};
 use ringfort_wire::level;
 use ringfort_wire::monitored::{LIST_BYTES_MAX, ListBuilder};
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::script::{LOADED, NO_SCRIPT, count_keys};
+use ringfort_wire::script::{LOADED, NO_SCRIPT, count_keys, named_slot};
 use ringfort_wire::transaction::Commands;
 use run::Run;
 use std::sync::{Arc, Weak};
@@ -119,9 +121,28 @@ struct ScriptContext {
     units_max: u64,
     /// Most bytes of the commands that MONITOR gets to see of this run.
     monitored_bytes_max: usize,
+    /// Where a script without a slot may find its first key.
+    first_slot: FirstSlot,
+    /// In a dry run, the last answer of TIME to an earlier script of the transaction, or 0. Otherwise `None`.
+    dry_time_us: Option<u64>,
+}
+
+/// The slots that a script without KEYS may adopt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FirstSlot {
+    /// Any slot of the partition.
+    Any,
+    /// Transactions hold slots, so only the slot for which the script has waited, if its command [names](named_slot) one.
+    Named(Option<u16>),
 }
 
 impl ScriptContext {
+    /// Whether every replica runs the script, so that it may change the partition's scripts.
+    #[inline]
+    fn is_logged(&self, keyspace: &Keyspace<'_>) -> bool {
+        keyspace.read_context().is_none() && self.dry_time_us.is_none()
+    }
+
     /// Sets the slot of a script that starts in `database` and declares `keys`. Fails if the database is unsharded and
     /// lives in another partition.
     #[inline]
@@ -171,6 +192,8 @@ pub(super) struct Ended {
     pub(super) units: u64,
     /// Set if a limit has ended the run, whose writes must then be undone. Never set below [`level::BOUNDS`].
     pub(super) abort: Option<Box<Abort>>,
+    /// What the script has done, if it has started in a dry run.
+    pub(super) effects: Option<Box<Effects>>,
 }
 
 /// Why a script has not started.
@@ -324,54 +347,8 @@ impl PartitionMachine {
             growth,
             units_max: u64::MAX,
             monitored_bytes_max: LIST_BYTES_MAX,
-        }
-    }
-
-    /// Executes a command [about scripts](Command::is_about_scripts). The ones that write are only ever applied from
-    /// the log.
-    #[cold]
-    pub(super) fn execute_script_admin(&self, command: Command, args: &[&[u8]], reply: &mut ReplyWriter<'_>) {
-        let state = &mut *self.scripts.0.lock();
-        match (command, args) {
-            (Command::ScriptKeep, [origin, text]) => {
-                let kept = compile(text, &self.store).and_then(|(body, _)| match *origin == LOADED {
-                    true => state.bodies.load(body, self.level).map_err(Vec::from),
-                    false => {
-                        state.bodies.record_evaluated(body);
-                        Ok(())
-                    }
-                });
-                match kept {
-                    Ok(()) => reply.ok(),
-                    Err(error) => reply.error_bytes(&error),
-                }
-            }
-            (Command::FunctionKeep, [libraries]) => {
-                state.libraries.keep(libraries);
-                reply.ok();
-            }
-            (Command::ScriptCount, names) => {
-                self.store.count_spent(names.len() * state.bodies.search_steps());
-                state.bodies.count(names, reply);
-            }
-            (Command::ScriptBody, [name]) => match state.bodies.find(name) {
-                Some((body, _)) => reply.bulk(&body.text),
-                None => reply.null(),
-            },
-            (Command::ScriptFlush, []) => {
-                state.bodies = Bodies::default();
-                reply.ok();
-            }
-            (Command::ScriptBudget, &[units, bytes])
-                if let (Ok(units), Ok(bytes)) = (units.try_into(), bytes.try_into()) =>
-            {
-                state.set_budget(Budget {
-                    units: u64::from_le_bytes(units),
-                    bytes: u64::from_le_bytes(bytes),
-                });
-                reply.ok();
-            }
-            _ => reply.error(MALFORMED),
+            first_slot: if self.queues.is_empty() { FirstSlot::Any } else { FirstSlot::Named(None) },
+            dry_time_us: None,
         }
     }
 
@@ -423,6 +400,17 @@ fn task_of(mut script: Box<Suspended>, steps: usize) -> Task {
 }
 
 impl InTransaction {
+    /// Lets the scripts collect their [effects](effects), and change nothing but keys.
+    pub(super) fn make_dry(&mut self) {
+        self.script_context.dry_time_us = Some(0);
+    }
+
+    /// Appends the effects of a script to the encoded `writes` of its dry run.
+    pub(super) fn keep_effects(&mut self, effects: Effects, writes: &mut Vec<u8>) {
+        writes.extend_from_slice(&effects.writes);
+        self.script_context.dry_time_us = self.script_context.dry_time_us.max(Some(effects.time_us));
+    }
+
     /// Starts `command` if it is a script, and otherwise returns `None`. The script may use at most `units_max`.
     pub(super) fn begin(
         &self,
@@ -460,12 +448,73 @@ impl<'a> Invocation<'a> {
     /// Splits the arguments into the script's body or name, KEYS and ARGV.
     fn split(self) -> Result<(&'a [u8], Words<'a>, Words<'a>), &'static str> {
         let [script, numkeys, rest @ ..] = self.as_sent() else { return Err(MALFORMED) };
-        let (keys, arguments) = rest.split_at(count_keys(numkeys, rest.len())?);
+        let count =
+            count_keys(numkeys, rest.len()).or_else(|error| named_slot(numkeys).map(|_| 0).ok_or(error))?;
+        let (keys, arguments) = rest.split_at(count);
         Ok((script, keys, arguments))
     }
 }
 
 impl Scripts {
+    /// Executes a command [about scripts](Command::is_about_scripts). The ones that write are only ever applied from
+    /// the log.
+    #[cold]
+    pub(super) fn execute_admin(
+        &self,
+        command: Command,
+        args: &[&[u8]],
+        store: &Store,
+        level: u16,
+        reply: &mut ReplyWriter<'_>,
+    ) {
+        let state = &mut *self.0.lock();
+        match (command, args) {
+            (Command::ScriptKeep, [origin, text]) => {
+                let kept = compile(text, store).and_then(|(body, _)| match *origin == LOADED {
+                    true => state.bodies.load(body, level).map_err(Vec::from),
+                    false => {
+                        state.bodies.record_evaluated(body);
+                        Ok(())
+                    }
+                });
+                match kept {
+                    Ok(()) => reply.ok(),
+                    Err(error) => reply.error_bytes(&error),
+                }
+            }
+            (Command::FunctionKeep, [libraries]) => {
+                state.libraries.keep(libraries);
+                reply.ok();
+            }
+            (Command::ScriptCount, names) => {
+                store.count_spent(names.len() * state.bodies.search_steps());
+                state.bodies.count(names, reply);
+            }
+            (Command::ScriptBody, [name]) => match state.bodies.find(name) {
+                Some((body, _)) => reply.bulk(&body.text),
+                None => reply.null(),
+            },
+            (Command::ScriptFlush, []) => {
+                state.bodies = Bodies::default();
+                reply.ok();
+            }
+            (Command::ScriptBudget, &[units, bytes])
+                if let (Ok(units), Ok(bytes)) = (units.try_into(), bytes.try_into()) =>
+            {
+                state.set_budget(Budget {
+                    units: u64::from_le_bytes(units),
+                    bytes: u64::from_le_bytes(bytes),
+                });
+                reply.ok();
+            }
+            (Command::ScriptTime, &[time_us]) if let Ok(time_us) = time_us.try_into() => {
+                state.time_us = state.time_us.max(u64::from_le_bytes(time_us));
+                reply.ok();
+            }
+            _ => reply.error(MALFORMED),
+        }
+    }
+
     /// Runs the first slices of a script.
     fn begin(
         &self,
@@ -477,11 +526,11 @@ impl Scripts {
         let mut run = match self.start(keyspace, script_context, invocation, reply.protocol()) {
             Ok(run) => run,
             Err(StartError { error, limit: Some(limit), units }) if script_context.level >= level::BOUNDS => {
-                return Begun::Ended(Ended { units, abort: Some(Abort::new(limit, &error)) });
+                return Begun::Ended(Ended { units, abort: Some(Abort::new(limit, &error)), effects: None });
             }
             Err(StartError { error, units, .. }) => {
                 reply.error_bytes(&error);
-                return Begun::Ended(Ended { units, abort: None });
+                return Begun::Ended(Ended { units, abort: None, effects: None });
             }
         };
         if run.run_first_slices(keyspace, reply.buffer()) {
@@ -500,9 +549,12 @@ impl Scripts {
     ) -> Result<Run, StartError> {
         let (script, keys, arguments) = invocation.split()?;
         script_context.confine(invocation.database, keys, keyspace.store())?;
-        let (state, is_logged) = (&mut *self.0.lock(), keyspace.read_context().is_none());
+        if let FirstSlot::Named(slot) = &mut script_context.first_slot {
+            *slot = named_slot(invocation.args[1]).map(|slot| slot.0);
+        }
+        let (state, is_read) = (&mut *self.0.lock(), keyspace.read_context().is_some());
         // A read has no log entry to supply a seed, so it uses a local sequence.
-        if !is_logged {
+        if is_read {
             state.read_seed = next_seed(state.read_seed ^ script_context.now_ms);
             script_context.seed = state.read_seed;
         }
@@ -526,15 +578,21 @@ impl Scripts {
             let error = if is_ro { NOT_READ_ONLY } else { OUT_OF_MEMORY };
             return Err(StartError { units, ..error.into() });
         }
-        let may_write = is_logged && !is_ro && !has(Flags::NO_WRITES);
+        let may_write = !is_read && !is_ro && !has(Flags::NO_WRITES);
         // Scripts of one millisecond get distinct times, because rate limiters name their requests by them.
-        let earliest_us =
-            if script_context.level >= level::BOUNDS { state.time_us.saturating_add(1) } else { 0 };
+        let last_us = state.time_us.max(script_context.dry_time_us.unwrap_or(0));
+        let earliest_us = if script_context.level >= level::BOUNDS { last_us.saturating_add(1) } else { 0 };
         let time_us = script_context.now_ms.saturating_mul(1000).max(earliest_us);
         let mut calls =
             Calls::new(script_context, grant, time_us, invocation.database, may_write, keyspace.store());
         if invocation.is_monitored {
             calls.monitored = Some(Box::new(ListBuilder::new(script_context.monitored_bytes_max)));
+        }
+        if script_context.dry_time_us.is_some() {
+            let effects = calls.effects.insert(Box::default());
+            if matches!(invocation.command, Command::Eval | Command::EvalRo) {
+                effects.add_evaluated(script);
+            }
         }
         Ok(Run::new(engine, calls))
     }
@@ -587,7 +645,7 @@ impl State {
         script_context: &ScriptContext,
     ) -> (Grant, Limits) {
         let exhausted =
-            if keyspace.read_context().is_none() { &self.exhausted } else { &self.exhausted_reads };
+            if script_context.is_logged(keyspace) { &self.exhausted } else { &self.exhausted_reads };
         let full = self.budget.limits(script_context.level);
         let is_reduced = exhausted.contains(script, script_context.now_ms);
         let (kind, units) = match script_context.units_max {
@@ -614,7 +672,7 @@ impl State {
         let (hash, start_steps, script) = match invocation.command {
             Command::EvalSha | Command::EvalShaRo => {
                 let body =
-                    self.bodies.find_for_run(script, keyspace.read_context().is_none()).ok_or(NO_SCRIPT)?;
+                    self.bodies.find_for_run(script, script_context.is_logged(keyspace)).ok_or(NO_SCRIPT)?;
                 keyspace.store().count_spent(body.start_steps());
                 (body.hash, body.start_steps(), body.compiled()?)
             }
@@ -622,7 +680,7 @@ impl State {
                 let (body, script) = compile(script, keyspace.store())?;
                 let hash = body.hash;
                 // The stored scripts are replicated state, so only a logged EVAL may add to them.
-                if keyspace.read_context().is_none() {
+                if script_context.is_logged(keyspace) {
                     self.bodies.record_evaluated(body);
                 }
                 // The size of the transaction bounds what its EVALs take to start.

@@ -21,6 +21,10 @@ const SESSION_BYTES: u32 = 2 << 20;
 /// Most bytes of replies that a replica holds for one partition, beyond those of the session that it has just answered.
 pub(crate) const PARTITION_REPLY_BYTES_MAX: usize = 64 << 20;
 
+/// Bytes of replies beyond its bound at which a session's writes that have waited for a slot may return no more data. They
+/// have used their seqs, so the session cannot hold them back, and an unanswered one keeps the proxy from acknowledging.
+pub(crate) const LATE_REPLY_BYTES_MAX: usize = 64 << 20;
+
 pub(super) const OK: &[u8] = b"+OK\r\n";
 
 /// All sessions of a partition.
@@ -43,6 +47,8 @@ struct Session {
     bytes: usize,
     /// The value of `bytes` at which the session is full.
     bytes_max: u32,
+    /// The value of `last` when a write that had waited was last answered. The replies up to there may exceed `bytes_max`.
+    late_until: u64,
 }
 
 #[derive(Debug)]
@@ -51,6 +57,8 @@ pub(super) enum KeptReply {
     Ok,
     /// The seq was given up before it was executed.
     Skipped,
+    /// The write waits for a slot that a transaction holds.
+    Waiting,
     Bytes(Box<[u8]>),
     /// This replica has freed the bytes.
     Dropped {
@@ -69,6 +77,8 @@ pub(super) enum Seq<'a> {
     Gap { last: u64 },
     /// The seq was already executed or skipped. Holds its reply, or `None` if that is not kept.
     Repeated(Option<&'a [u8]>),
+    /// The write of the seq waits for a slot.
+    Waiting,
 }
 
 /// Why the sessions are being encoded.
@@ -89,7 +99,7 @@ impl KeptReply {
     #[inline]
     fn sizes(&self) -> (usize, usize) {
         match self {
-            Self::Ok | Self::Skipped => (0, 0),
+            Self::Ok | Self::Skipped | Self::Waiting => (0, 0),
             Self::Bytes(bytes) => (bytes.len(), bytes.len()),
             Self::Dropped { len, .. } => (*len as usize, 0),
         }
@@ -99,7 +109,7 @@ impl KeptReply {
         match self {
             Self::Ok => Some(OK),
             Self::Bytes(bytes) => Some(bytes),
-            Self::Skipped | Self::Dropped { .. } => None,
+            Self::Skipped | Self::Waiting | Self::Dropped { .. } => None,
         }
     }
 
@@ -111,11 +121,12 @@ impl KeptReply {
     }
 
     /// Encodes a tag and its payload: 0 is OK; 1 is skipped; 2 has a length (4) and the bytes; 3, from
-    /// [`level::BOUNDS`] on, has a length (4) and a hash (8).
+    /// [`level::BOUNDS`] on, has a length (4) and a hash (8); 4, from that level on, is waiting.
     fn encode(&self, is_hashed: bool, out: &mut Vec<u8>) {
         match self {
             Self::Ok => out.push(0),
             Self::Skipped => out.push(1),
+            Self::Waiting => out.push(4),
             Self::Bytes(bytes) if !is_hashed => {
                 out.push(2);
                 put_bytes(out, bytes);
@@ -134,12 +145,18 @@ impl KeptReply {
             1 => Ok(Self::Skipped),
             2 => Ok(Self::Bytes(r.bytes()?.into())),
             3 if level::BOUNDS <= level => Ok(Self::Dropped { len: r.u32()?, hash: r.u64()? }),
+            4 if level::BOUNDS <= level => Ok(Self::Waiting),
             _ => Err(r.malformed()),
         }
     }
 }
 
 impl Session {
+    /// The index in `replies` of the reply to `seq`; `None` if it is not kept.
+    fn position(&self, seq: u64) -> Option<usize> {
+        self.replies.len().checked_sub(usize::try_from(self.last.checked_sub(seq)?).ok()?.checked_add(1)?)
+    }
+
     fn held_bytes(&self) -> usize {
         self.replies.iter().map(|reply| reply.sizes().1).sum()
     }
@@ -156,8 +173,9 @@ impl Sessions {
         // With a bound of 0 the session could never execute anything.
         let bytes_max = body.try_into().map_or(SESSION_BYTES, u32::from_le_bytes).max(1);
         self.remove(id);
+        let replies = VecDeque::new();
         self.by_id
-            .insert(id, Session { last: 0, used_ms: now_ms, replies: VecDeque::new(), bytes: 0, bytes_max });
+            .insert(id, Session { last: 0, used_ms: now_ms, replies, bytes: 0, bytes_max, late_until: 0 });
     }
 
     fn remove(&mut self, id: u64) {
@@ -193,8 +211,10 @@ impl Sessions {
         Some(if seq > last.saturating_add(1) {
             Seq::Gap { last }
         } else if seq <= last {
-            let position = session.replies.len().checked_sub((last - seq) as usize + 1);
-            Seq::Repeated(position.and_then(|position| session.replies[position].bytes()))
+            match session.position(seq).map(|position| &session.replies[position]) {
+                Some(KeptReply::Waiting) => Seq::Waiting,
+                kept => Seq::Repeated(kept.and_then(KeptReply::bytes)),
+            }
         } else if session.bytes >= session.bytes_max as usize {
             Seq::Full { last }
         } else {
@@ -210,6 +230,32 @@ impl Sessions {
         session.last = seq;
         session.replies.push_back(reply);
         session.bytes += bytes;
+        self.count_held(id, bytes, level);
+    }
+
+    /// Keeps the reply of a write that has waited for a slot. Later seqs may have been executed meanwhile.
+    pub(super) fn keep_late(&mut self, id: u64, seq: u64, reply: KeptReply, level: u16) {
+        if let Some(session) = self.by_id.get_mut(&id)
+            && let Some(position) = session.position(seq)
+            && let kept @ KeptReply::Waiting = &mut session.replies[position]
+        {
+            let (bytes, _) = reply.sizes();
+            *kept = reply;
+            (session.bytes, session.late_until) = (session.bytes + bytes, session.last);
+            self.count_held(id, bytes, level);
+        }
+    }
+
+    /// Whether a write of this session that has waited for a slot may still have a large reply.
+    pub(super) fn has_room_for_late_reply(&self, id: u64) -> bool {
+        self.by_id
+            .get(&id)
+            .is_none_or(|session| session.bytes < session.bytes_max as usize + LATE_REPLY_BYTES_MAX)
+    }
+
+    /// Counts a new reply of session `id`, and drops those of other sessions if there are too many.
+    #[inline]
+    fn count_held(&mut self, id: u64, bytes: usize, level: u16) {
         self.held_bytes += bytes;
         if self.held_bytes > PARTITION_REPLY_BYTES_MAX {
             // Drop well below the bound, so that the next replies do not trigger another scan of all sessions.
@@ -265,6 +311,7 @@ impl Sessions {
                 .iter()
                 .rev()
                 .zip(0..)
+                .filter(|(reply, _)| !matches!(reply, KeptReply::Waiting))
                 .map(move |(reply, back)| (id, session.last - back, reply.hash()))
         })
     }
@@ -272,7 +319,8 @@ impl Sessions {
     /// The sizes of every session's replies, recomputed from scratch.
     pub(super) fn sizes(&self) -> impl Iterator<Item = SessionBytes> {
         self.by_id.iter().map(|(&session, state)| {
-            let sizes = state.replies.iter().map(|reply| reply.sizes().0);
+            let first_bounded = state.position(state.late_until).map_or(0, |position| position + 1);
+            let sizes = state.replies.range(first_bounded..).map(|reply| reply.sizes().0);
             SessionBytes {
                 session,
                 before_newest: sizes.filter(|&bytes| bytes != 0).rev().skip(1).sum(),
@@ -282,7 +330,8 @@ impl Sessions {
         })
     }
 
-    /// Appends the count (4) and each session: id, last, used (8 each), from [`level::BOUNDS`] on its bound (4), the count of
+    /// Appends the count (4) and each session: id, last, used (8 each), from [`level::BOUNDS`] on its bound (4) and
+    /// `late_until` (8), the count of
     /// its replies (4), and [each reply](KeptReply::encode).
     pub(super) fn encode(&self, level: u16, purpose: Purpose, out: &mut Vec<u8>) {
         out.extend_from_slice(&(self.by_id.len() as u32).to_le_bytes());
@@ -292,6 +341,7 @@ impl Sessions {
             }
             if level::BOUNDS <= level {
                 out.extend_from_slice(&session.bytes_max.to_le_bytes());
+                out.extend_from_slice(&session.late_until.to_le_bytes());
             }
             out.extend_from_slice(&(session.replies.len() as u32).to_le_bytes());
             let is_hashed = level::BOUNDS <= level && purpose == Purpose::Digest;
@@ -303,13 +353,14 @@ impl Sessions {
         let mut by_id = BTreeMap::new();
         for _ in 0..r.u32()? {
             let (id, last, used_ms) = (r.u64()?, r.u64()?, r.u64()?);
-            let bytes_max = if level::BOUNDS <= level { r.u32()? } else { SESSION_BYTES };
+            let (bytes_max, late_until) =
+                if level::BOUNDS <= level { (r.u32()?, r.u64()?) } else { (SESSION_BYTES, 0) };
             let mut replies = VecDeque::new();
             for _ in 0..r.u32()? {
                 replies.push_back(KeptReply::decode(r, level)?);
             }
             let bytes = replies.iter().map(|reply| reply.sizes().0).sum();
-            by_id.insert(id, Session { last, used_ms, replies, bytes, bytes_max });
+            by_id.insert(id, Session { last, used_ms, replies, bytes, bytes_max, late_until });
         }
         Ok(Self { held_bytes: by_id.values().map(Session::held_bytes).sum(), by_id })
     }
@@ -321,7 +372,8 @@ impl Sessions {
 pub struct SessionBytes {
     /// The session's id.
     pub session: u64,
-    /// Bytes of the session's unacknowledged replies, excluding the newest.
+    /// Bytes of the session's unacknowledged replies, excluding the newest, and those that were kept before a write
+    /// that had waited for a slot was answered.
     pub before_newest: usize,
     /// Bytes of the session's replies in this replica's memory.
     pub held: usize,

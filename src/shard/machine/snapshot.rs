@@ -1,10 +1,14 @@
 //! A partition's snapshot format: a head with the machine's own state, followed by the store's keys.
 
-use super::{PartitionMachine, Purpose, Scripts, Sessions};
+use super::{Decisions, PartitionMachine, Purpose, Queues, Scripts, Sessions};
+use bytes::Bytes;
 use core::ops::Range;
 use ringfort_store::{MemoryLimit, PartialDigest, Restorer, Store};
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
 use ringfort_wire::level;
+
+/// Least bytes of the head that one call writes. Only large replies and transactions make a head longer.
+const HEAD_PIECE_BYTES_MIN: usize = 64 << 10;
 
 impl PartitionMachine {
     /// Starts a snapshot of the current state. Writes may continue while it is being produced.
@@ -12,51 +16,63 @@ impl PartitionMachine {
     /// Layout: length of the head (4 bytes, never 0), the head, the keys. Above the first feature level, a 0 (4) and
     /// the level (2) come first.
     pub fn snapshot_begin(&mut self) {
-        let mut head = Vec::new();
-        self.encode_head(Purpose::Snapshot, &mut head);
-        let mut framed = Vec::with_capacity(head.len() + 10);
+        let head = self.encode_head(Purpose::Snapshot);
+        let mut framing = Vec::new();
         if level::FIRST < self.level {
-            framed.extend_from_slice(&[0; 4]);
-            framed.extend_from_slice(&self.level.to_le_bytes());
+            framing.extend_from_slice(&[0; 4]);
+            framing.extend_from_slice(&self.level.to_le_bytes());
         }
-        put_bytes(&mut framed, &head);
-        self.snapshot_head = Some(framed);
+        framing.extend_from_slice(&(head.iter().map(Bytes::len).sum::<usize>() as u32).to_le_bytes());
+        self.snapshot_head = std::iter::once(framing.into()).chain(head).collect();
         self.store.snapshot_begin_at(self.level);
     }
 
     /// Appends roughly `bytes` bytes of the snapshot to `out`. Returns `true` when it is complete.
     pub fn snapshot_next(&mut self, bytes: usize, out: &mut Vec<u8>) -> bool {
-        if let Some(head) = self.snapshot_head.take() {
-            out.extend_from_slice(&head);
+        let mut room = bytes.max(HEAD_PIECE_BYTES_MIN);
+        while let Some(mut piece) = self.snapshot_head.pop_front() {
+            if piece.len() > room {
+                out.extend_from_slice(&piece.split_to(room));
+                self.snapshot_head.push_front(piece);
+                return false;
+            }
+            out.extend_from_slice(&piece);
+            room -= piece.len();
         }
         self.store.snapshot_next(bytes, out)
     }
 
     /// Aborts the snapshot.
     pub fn snapshot_abort(&mut self) {
-        self.snapshot_head = None;
+        self.snapshot_head.clear();
         self.store.snapshot_abort();
     }
 
     /// Computes [`PartitionMachine::digest`] in slices; see [`Store::digest_next`].
     pub(crate) fn digest_next(&self, partial: &mut PartialDigest, steps: &mut usize) -> Option<u64> {
-        let keys = self.store.digest_next(partial, steps)?;
-        let mut head = Vec::new();
-        self.encode_head(Purpose::Digest, &mut head);
-        Some(keys ^ twox_hash::XxHash3_64::oneshot(&head))
+        Some(self.store.digest_next(partial, steps)? ^ self.head_digest())
     }
 
-    /// Encodes the head, in this order:
+    pub(super) fn head_digest(&self) -> u64 {
+        let pieces = self.encode_head(Purpose::Digest);
+        pieces.iter().fold(0, |digest, piece| twox_hash::XxHash3_64::oneshot_with_seed(digest, piece))
+    }
+
+    /// Encodes the head in pieces, so that the commands of transactions are not copied. They hold, in this order:
     ///
+    /// - from [`level::BOUNDS`] on, the length (4) and the bytes of the waiting writes and of the decisions;
     /// - log time (8 bytes);
     /// - from [`level::QUIET_LEAPS`] on, the part of it that is due to clock jumps (8);
     /// - the sessions ([`Sessions::encode`]);
     /// - from [`level::TRANSACTIONS`] on, the last index (8), the time until which watch versions are kept (8),
     ///   their length (4) and the watch versions;
     /// - from [`level::SCRIPTS`] on, the scripts ([`Scripts::encode`]);
-    /// - from [`level::BOUNDS`] on, the size that is reserved for scripts and transactions (8);
+    /// - from [`level::BOUNDS`] on, the size that is reserved for scripts and transactions (8), the
+    ///   queues ([`Queues::encode`]) and the decisions ([`Decisions::encode`]);
     /// - the memory limit, unless it is the default.
-    pub(super) fn encode_head(&self, purpose: Purpose, out: &mut Vec<u8>) {
+    fn encode_head(&self, purpose: Purpose) -> Vec<Bytes> {
+        let (mut pieces, mut fields) = (Vec::new(), Vec::new());
+        let out = &mut fields;
         out.extend_from_slice(&self.log_time_ms.to_le_bytes());
         if level::QUIET_LEAPS <= self.level {
             out.extend_from_slice(&self.clock_jumps_ms.to_le_bytes());
@@ -74,15 +90,22 @@ impl PartitionMachine {
         }
         if level::BOUNDS <= self.level {
             out.extend_from_slice(&self.reserved_bytes.to_le_bytes());
+            self.queues.encode(out, &mut pieces);
+            self.decisions.encode(out, &mut pieces);
+            let bodies_len = pieces.iter().map(Bytes::len).sum::<usize>() as u32;
+            pieces.insert(0, Bytes::copy_from_slice(&bodies_len.to_le_bytes()));
         }
         if *self.store.limit() != MemoryLimit::default() {
             out.extend_from_slice(&self.store.limit().encode());
         }
+        pieces.push(fields.into());
+        pieces
     }
 
     /// Decodes the head. Returns the encoded watch versions, which must wait until the store is restored.
     fn decode_head<'a>(&mut self, head: &'a [u8]) -> Result<&'a [u8], WireError> {
         let mut r = Reader::new(head, "snapshot head");
+        let bodies = &mut if level::BOUNDS <= self.level { r.bytes()? } else { &[] };
         self.log_time_ms = r.u64()?;
         if level::QUIET_LEAPS <= self.level {
             self.clock_jumps_ms = r.u64()?;
@@ -100,6 +123,8 @@ impl PartitionMachine {
         }
         if level::BOUNDS <= self.level {
             self.reserved_bytes = r.u64()?;
+            (self.queues, self.decisions) =
+                (Queues::decode(&mut r, bodies)?, Decisions::decode(&mut r, bodies)?);
         }
         if !r.is_empty() {
             let error = r.malformed();

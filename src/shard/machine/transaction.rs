@@ -1,5 +1,6 @@
 //! EXEC in a partition. [`ringfort_wire::transaction`] defines its encoding, and [`watch`] checks its watched keys.
 
+mod dry_run;
 mod run;
 mod watch;
 
@@ -15,6 +16,7 @@ use ringfort_wire::level;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::script::NO_SCRIPT;
 use ringfort_wire::transaction::Commands;
+pub(super) use run::COMMAND_STEPS;
 use run::Run;
 
 /// Number of a transaction's first commands whose records are prefetched.
@@ -186,7 +188,8 @@ fn fetch(store: &Store, commands: &[u8]) -> [Option<KeyLocation>; FETCHED_COMMAN
     locations
 }
 
-fn apply_one(
+/// Applies one command of a transaction, or starts it if it is long.
+pub(super) fn apply_one(
     store: &mut Store,
     context: &ApplyContext,
     bytes_max: u64,

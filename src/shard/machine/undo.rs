@@ -34,6 +34,8 @@ pub(super) enum Limit {
     Messages,
     /// The replies of an EXEC, with the messages of its scripts.
     Replies,
+    /// The commands that a script issues in a distributed transaction.
+    Writes,
 }
 
 impl Limit {
@@ -52,6 +54,7 @@ impl Limit {
             Self::Engine(_) => "a fixed size in Lua",
             Self::Command(limit) => &limit.to_string(),
             Self::Overdraft | Self::Reservation => "the setting maxmemory",
+            Self::Writes => "48 MiB of writes",
             Self::Messages => "8 MiB of messages",
             Self::Replies => "48 MiB of replies, of which 24 MiB may be messages",
         };

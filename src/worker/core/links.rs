@@ -12,6 +12,7 @@ use crate::worker::replies::ParkedRead;
 use ringfort_resp::Command;
 use ringfort_session::Host as _;
 use ringfort_wire::GroupId;
+use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::frame::{self, Kind, WireError};
 use ringfort_wire::many::ReadMany;
@@ -117,6 +118,7 @@ impl<D: Disk> WorkerCore<D> {
         };
         self.clients.stats().asked_by_proxy();
         match request.kind {
+            RequestKind::Read if step_of(request.command).is_some() => self.read_step(id, submission, now)?,
             RequestKind::Read => self.queue_read(id, submission, false, now),
             RequestKind::Write => self.submit_write(id, OpKind::Command, submission),
             RequestKind::OpenSession => self.open_session(id, submission),
@@ -179,7 +181,12 @@ impl<D: Disk> WorkerCore<D> {
             Some(group) if group.raft().is_leader() && is_command && level < level_of(submission.body) => {
                 self.ports.reply(submission.origin, Status::Refused(LEVEL_TOO_LOW));
             }
-            Some(group) if group.raft().is_leader() && is_full => {
+            // A `Release` is small, and comes once for each hold. Refusing it would keep reads waiting too.
+            Some(group)
+                if group.raft().is_leader()
+                    && is_full
+                    && step_of(submission.body) != Some(Command::Release) =>
+            {
                 self.ports.reply(submission.origin, Status::Refused(DISK_FULL));
             }
             Some(group) => group.write(kind, submission, &mut self.ports),
@@ -191,7 +198,7 @@ impl<D: Disk> WorkerCore<D> {
     /// Makes sure that a group has the functions that a command calls. Returns whether they are among its queued
     /// writes, or `None` if the command was refused and has been answered.
     #[inline(never)]
-    fn provide_functions(&mut self, id: GroupId, origin: Origin, command: &[u8]) -> Option<bool> {
+    pub(super) fn provide_functions(&mut self, id: GroupId, origin: Origin, command: &[u8]) -> Option<bool> {
         // The command may come from another worker that already has a newer map.
         self.view.refresh();
         let (Some(group), Some(map)) = (self.groups.get_mut(id.0), self.view.map()) else {

@@ -35,7 +35,7 @@ pub(super) struct LocalHub {
     nodes: Vec<NodeId>,
     /// The links that are up, each with its node's number of workers.
     up: BTreeMap<LinkId, u16>,
-    /// Created at the first blocking pop.
+    /// Created at the first blocking pop, or when a finisher first acts.
     forwarder: Option<Box<Forwarder>>,
     /// Frames to send on the links in `up`.
     output: Vec<(LinkId, Vec<u8>)>,
@@ -66,7 +66,12 @@ impl LocalHub {
         self.forwarder.iter_mut().for_each(|forwarder| forwarder.follow_map(map));
     }
 
-    fn forwarder(&mut self, seed: u64, map: &ClusterMap) -> &mut Forwarder {
+    /// Takes the answers to the steps of finishers.
+    pub(super) fn take_step_answers(&mut self) -> Vec<(u64, Option<Vec<u8>>)> {
+        self.forwarder.as_mut().map_or_else(Vec::new, |forwarder| forwarder.take_step_answers())
+    }
+
+    pub(super) fn forwarder(&mut self, seed: u64, map: &ClusterMap) -> &mut Forwarder {
         self.forwarder.get_or_insert_with(|| {
             let mut forwarder = Forwarder::new(seed, map);
             for (link, workers) in &self.up {
@@ -220,6 +225,7 @@ impl<D: Disk> WorkerCore<D> {
         if self.local_hub.turn_forwarder(now) {
             self.mark_active();
         }
+        self.take_finisher_answers();
         // An internal command may have been answered at once, which the hub handles in the next turn.
         self.local_hub.is_due |= !self.ports.internal_replies.is_empty();
     }

@@ -113,6 +113,7 @@ impl<D: Disk> WorkerCore<D> {
     /// for a failure.
     pub(super) fn report_working(&mut self) {
         self.ports.report_sending();
+        self.report_waiting_for_slots();
         let is_working = |group: &&Group| {
             let waits_for_long_read =
                 || !self.long.groups.is_empty() && group.long_read_waits_since().is_some();

@@ -356,6 +356,7 @@ impl<D: Disk> WorkerCore<D> {
                          is damaged, and the node must not run with it",
                         old.mark.index
                     );
+                    skip::drop_waiting(&self.shared.skips, old.identity.replica, machine);
                     while next <= old.last_index {
                         let log = self.log.borrow();
                         for entry in log.read(id.0, next, old.last_index + 1, READ_BYTES)? {

@@ -73,6 +73,7 @@ impl<D: Disk> WorkerCore<D> {
             hub_service: None,
             scans: Default::default(),
             local_hub: super::local_hub::LocalHub::new(&options, &shared, map),
+            finisher_requests: Default::default(),
             ticks: 0,
             time: Time::default(),
             status: WorkerStatus::default(),

@@ -26,7 +26,7 @@ mod transactions;
 
 use super::spec::row;
 use super::{Command, CommandSpec, Scope, padded};
-use crate::level::{SCRIPTS, TRANSACTIONS};
+use crate::level::{BOUNDS, SCRIPTS, TRANSACTIONS};
 
 const GROUPS: &[&[CommandSpec]] = &[
     bitmap::ROWS,
@@ -51,7 +51,7 @@ const GROUPS: &[&[CommandSpec]] = &[
 
 /// Internal commands, which a partition executes on behalf of a session or its leader. `lookup` does not find them, so
 /// clients cannot call them.
-pub(super) static INTERNAL: [CommandSpec; 12] = [
+pub(super) static INTERNAL: [CommandSpec; 21] = [
     row(Command::PutBack, "lpush", -4, Scope::Slot).flags(&["write"]).level(SCRIPTS),
     row(Command::SlotCount, "cluster|countkeysinslot", 3, Scope::Slot).flags(&["stale"]),
     row(Command::SlotKeys, "cluster|getkeysinslot", 4, Scope::Slot).flags(&["stale"]),
@@ -62,8 +62,17 @@ pub(super) static INTERNAL: [CommandSpec; 12] = [
     row(Command::ScriptFlush, "script|flush", 1, Scope::AllPartitions).flags(&["write"]).level(SCRIPTS),
     row(Command::ScriptKill, "script|kill", 2, Scope::AllPartitions).level(SCRIPTS),
     row(Command::ScriptBudget, "script", 3, Scope::AllPartitions).flags(&["write"]).level(SCRIPTS),
+    row(Command::ScriptTime, "script", 2, Scope::AllPartitions).flags(&["write"]).level(BOUNDS),
     row(Command::FunctionKeep, "function|load", 2, Scope::AllPartitions).flags(&["write"]).level(SCRIPTS),
     row(Command::FunctionStats, "function|stats", 1, Scope::AllPartitions).level(SCRIPTS),
+    row(Command::Hold, "exec", 1, Scope::Slot).flags(&["write"]).level(BOUNDS),
+    row(Command::Try, "exec", 1, Scope::Slot).level(BOUNDS),
+    row(Command::Commit, "exec", 1, Scope::Slot).flags(&["write"]).level(BOUNDS),
+    row(Command::Run, "exec", 1, Scope::Slot).flags(&["write"]).level(BOUNDS),
+    row(Command::Release, "exec", 1, Scope::Slot).flags(&["write"]).level(BOUNDS),
+    row(Command::Resolve, "exec", 1, Scope::Slot).flags(&["write"]).level(BOUNDS),
+    row(Command::Forget, "exec", 1, Scope::Slot).flags(&["write"]).level(BOUNDS),
+    row(Command::KeepAlive, "exec", 1, Scope::Slot).level(BOUNDS),
 ];
 
 const LEN: usize = {

@@ -14,7 +14,7 @@ use crate::{Args, Host, Mode, Slots};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, reply};
 use ringfort_script::Sha;
-use ringfort_wire::script::{EVALUATED, LOADED, NO_SCRIPT, elsewhere};
+use ringfort_wire::script::{EVALUATED, LOADED, NO_SCRIPT, elsewhere, name_slot, named_slot};
 
 /// Most redirections of a script without KEYS to its first key. The script starts again each time, and may derive that
 /// key from the clock.
@@ -64,6 +64,11 @@ impl Request {
         call.bytes.extend_from_slice(&version.to_le_bytes());
         call.ranges.push(start..call.bytes.len());
         call
+    }
+
+    fn replace_arg(&mut self, i: usize, arg: &[u8]) {
+        self.ranges[i] = self.bytes.len()..self.bytes.len() + arg.len();
+        self.bytes.extend_from_slice(arg);
     }
 
     pub(crate) fn args(&self) -> Args<'_> {
@@ -222,13 +227,18 @@ impl Job {
                 self.run_last(script_key, traits, mode, clients)
             }
             Stage::Run(redirects) => {
-                let is_keyless = self.request.args().get(2) == b"0";
+                let numkeys = self.request.args().get(2);
+                let is_keyless = numkeys == b"0" || named_slot(numkeys).is_some();
                 let Some(slot) = elsewhere(answer).filter(|_| is_keyless && redirects < REDIRECTS_MAX) else {
                     if is_error && let Some(script_key) = self.doubted {
                         clients.scripts().forget(script_key);
                     }
                     return Progress::Passes;
                 };
+                // The partition has that slot, but transactions hold some of its slots.
+                if self.request.slots == Slots::One(slot) {
+                    self.request.replace_arg(2, name_slot(slot).as_bytes());
+                }
                 (self.stage, self.request.slots) = (Stage::Run(redirects + 1), Slots::One(slot));
                 Progress::Asks
             }

@@ -87,7 +87,7 @@ fn only_a_proxy_at_the_level_has_unsharded_databases() {
     assert_eq!(run("SELECT 31;SELECT 32").1, "+OK\r\n-ERR DB index is out of range\r\n");
     for (host, databases) in [(proxy(), 16), (upgraded(node()), 16), (upgraded(proxy()), 32)] {
         assert!(reply(&host, "CONFIG GET databases").ends_with(&format!("\r\n{databases}\r\n")));
-        for commands in ["RENAME a b", "MULTI\r\nGET a\r\nGET b", "MULTI\r\nDBSIZE"] {
+        for commands in ["RENAME a b", "MULTI\r\nRENAME a b", "MULTI\r\nDBSIZE"] {
             let output = reply(&host, commands);
             assert!(output.contains("-CROSSSLOT "), "{output}");
             assert_eq!(output.contains("or use database 16"), databases == 32, "{output}");

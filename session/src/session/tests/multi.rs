@@ -69,8 +69,8 @@ fn a_watch_that_failed_lets_no_transaction_through() {
 fn keys_of_two_slots_are_named_with_their_cure() {
     let or_database = "; or use database 16, which keeps all its keys in one slot";
     for (commands, cure, ending) in [
-        ("INCR a;INCR b", "'{tag}a' and '{tag}b'", or_database),
-        ("MSET {u}a 1 b 2", "'{u}a' and '{u}b'", or_database),
+        ("EVAL return 2 a b", "'{tag}a' and '{tag}b'", or_database),
+        ("MSETNX {u}a 1 b 2", "'{u}a' and '{u}b'", or_database),
         ("RENAME a \"x\\r\\ny\"", "'{tag}a' and '{tag}x  y'", or_database),
         ("FLUSHDB", "send it outside of MULTI", or_database),
         ("FLUSHALL", "send it outside of MULTI", ""),
@@ -81,8 +81,6 @@ fn keys_of_two_slots_are_named_with_their_cure() {
             "{output}"
         );
     }
-    let (_, output) = run("WATCH a;MULTI;INCR b;EXEC", &["*1\r\n:4\r\n"]);
-    assert!(output.contains("+QUEUED\r\n-CROSSSLOT "), "{output}");
 }
 
 #[test]

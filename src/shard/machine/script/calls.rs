@@ -3,7 +3,8 @@
 use super::super::transaction::is_usage;
 use super::super::undo::{self, Abort, Limit};
 use super::super::{COPYING_COMMANDS, OUT_OF_MEMORY, next_seed};
-use super::{Grant, STEPS_PER_UNIT, ScriptContext};
+use super::effects::Effects;
+use super::{FirstSlot, Grant, STEPS_PER_UNIT, ScriptContext};
 use ringfort_resp::scan::{CursorFormat, check_cursor};
 use ringfort_resp::{
     Command, CommandSpec, Cursor, Protocol, ReplyWriter, ScanArgs, Scope, commands, parse_i64, reply,
@@ -49,6 +50,7 @@ const UNSHARDED_SELECT: &str =
 const NO_FLUSHALL: &str =
     "ERR FLUSHALL concerns other partitions, and is not allowed from script; use FLUSHDB";
 const TOO_MANY_MESSAGES: &str = "ERR a script publishes at most 8 MiB; split it into several";
+const TOO_MANY_WRITES: &[u8] = b"ERR a script writes too much for a transaction over several slots";
 const NO_USAGE: &str = "ERR OBJECT FREQ and IDLETIME are not known in a script that may write; use EVAL_RO";
 
 /// A script's access to the store: mutable for a logged script, shared for a read.
@@ -80,7 +82,7 @@ pub(super) enum Wait {
     Task(Task),
     /// The command used up the slice. Holds its reply until the next one.
     Turn(Vec<u8>),
-    /// The script's first key is in this slot, which belongs to another partition. The run ends, even inside `pcall`.
+    /// The script's first key is in this slot, which belongs to another partition or may be held. The run ends, even inside `pcall`.
     Elsewhere(u16),
     /// The command has met a limit. The run ends, even inside `pcall`.
     Abort(Box<Abort>),
@@ -109,6 +111,8 @@ pub(super) struct Calls {
     published_bytes: usize,
     /// The commands so far, if MONITOR shows them. They are not charged, so that a monitor changes no outcome.
     pub(super) monitored: Option<Box<ListBuilder>>,
+    /// The writes so far, in a dry run.
+    pub(super) effects: Option<Box<Effects>>,
     pub(super) wait: Option<Wait>,
 }
 
@@ -150,6 +154,7 @@ impl Calls {
             published: Vec::new(),
             published_bytes: 0,
             monitored: None,
+            effects: None,
             wait: None,
         }
     }
@@ -192,9 +197,10 @@ impl Calls {
         undo::check_command(store, self.script_context.growth, self.grant.undo_bytes_max, reply)
     }
 
-    /// Bytes of a reply that waits for the script's next slice.
-    pub(super) fn waiting_bytes(&self) -> usize {
-        if let Some(Wait::Turn(reply)) = &self.wait { reply.len() } else { 0 }
+    /// Bytes of the effects so far, and of a reply that waits for the script's next slice.
+    pub(super) fn held_bytes(&self) -> usize {
+        let effects_bytes = self.effects.as_ref().map_or(0, |effects| effects.writes.len());
+        effects_bytes + if let Some(Wait::Turn(reply)) = &self.wait { reply.len() } else { 0 }
     }
 
     /// Takes the charge for a finished command's work. It is charged in one piece, so that every replica checks the
@@ -239,6 +245,12 @@ impl Calls {
             true if spec.may_need_memory() && is_full() => Err(OUT_OF_MEMORY),
             true => Ok(()),
         }
+    }
+
+    /// Whether a script that has no slot yet may take `slot`.
+    fn may_adopt(&self, slot: u16, store: &Store) -> bool {
+        (store.first_slot()..=store.last_slot()).contains(&slot)
+            && [FirstSlot::Any, FirstSlot::Named(Some(slot))].contains(&self.script_context.first_slot)
     }
 
     /// Whether the script runs in an unsharded database, and so sees all of it.
@@ -414,9 +426,7 @@ impl Slice<'_, '_> {
             match calls.script_context.slot {
                 Some(own) if own == slot => {}
                 Some(_) => return Err(OTHER_SLOT),
-                None if (store.first_slot()..=store.last_slot()).contains(&slot) => {
-                    calls.script_context.slot = Some(slot)
-                }
+                None if calls.may_adopt(slot, store) => calls.script_context.slot = Some(slot),
                 None => return Ok(Some(Wait::Elsewhere(slot))),
             }
         }
@@ -429,6 +439,12 @@ impl Slice<'_, '_> {
         };
         calls.has_written |= spec.is_write;
         calls.script_context.seed = next_seed(calls.script_context.seed);
+        if let Some(effects) = calls.effects.as_mut().filter(|_| spec.is_write) {
+            effects.add(calls.script_context.seed, calls.database, command, args);
+            if effects.is_too_large() {
+                return Ok(Some(Wait::Abort(Abort::new(Limit::Writes, TOO_MANY_WRITES))));
+            }
+        }
         if command == Command::Scan && !calls.is_unsharded() {
             self.scan(args, reply);
             return Ok(None);

@@ -41,7 +41,7 @@ pub(crate) struct Running {
     /// The first words of the command, truncated.
     pub(crate) command: Vec<Vec<u8>>,
     /// Whether other replicas run the script too. If so it cannot be killed, since each would stop at a different
-    /// instruction.
+    /// instruction. A script in a dry run counts as logged, because its transaction must not keep half of its writes.
     pub(crate) is_logged: bool,
     pub(crate) is_killed: AtomicBool,
     /// How long the script has run, counted in the replica's ticks.
@@ -99,7 +99,7 @@ impl Run {
         let spent =
             spent_before + slice.spent + self.engine.units_used().saturating_sub(units_before) as usize;
         keyspace.store().count_spent(RUN_STEPS + spent);
-        // The script's first key belongs to another partition. Nothing is written yet, so it can run again there.
+        // The script's first key belongs to another partition, or may be held. Nothing is written yet, so it can be sent again.
         if let Some(Wait::Elsewhere(slot)) = self.calls.wait {
             ReplyWriter::new(out, Protocol::Resp2).error(&format!("{ELSEWHERE}{slot}"));
             return true;
@@ -146,7 +146,13 @@ impl Run {
 
     /// Accounts for a run that has ended, and returns its engine to the pool.
     #[inline]
-    pub(super) fn end(self, scripts: &Scripts, is_logged: bool) -> Ended {
+    pub(super) fn end(mut self, scripts: &Scripts, is_logged: bool) -> Ended {
+        let mut effects = self.calls.effects.take();
+        if let Some(effects) = effects.as_mut().filter(|_| self.calls.has_read_time) {
+            effects.add_time(self.calls.time_us);
+        }
+        // Only the leader has a dry run, which must therefore leave the replicated state alone.
+        let is_logged = is_logged && effects.is_none();
         let (state, script_context) = (&mut *scripts.0.lock(), self.calls.script_context());
         let (units, grant) = (self.engine.units_used(), self.calls.grant);
         if is_logged {
@@ -168,7 +174,7 @@ impl Run {
             exhausted.insert(grant.script, script_context.now_ms);
         }
         Pool::local(|pool| pool.give_back(self.engine));
-        Ended { units: units + grant.start_steps as u64, abort: self.abort }
+        Ended { units: units + grant.start_steps as u64, abort: self.abort, effects }
     }
 
     /// Prepares the run for further turns. `read` is `None` for a logged script.
@@ -186,7 +192,7 @@ impl Run {
 
     /// Memory that the run holds between two slices, without its undo log.
     fn bytes(&self) -> usize {
-        self.engine.bytes_used() + self.calls.waiting_bytes()
+        self.engine.bytes_used() + self.calls.held_bytes()
     }
 
     fn resume_task(

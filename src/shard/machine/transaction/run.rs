@@ -4,6 +4,7 @@ use super::super::out_of_memory::GrowthLimit;
 use super::super::script::{Begun, Ended, InTransaction, Keyspace, Suspended, hiding_expired};
 use super::super::undo::{self, Abort, Limit};
 use super::super::{PartitionMachine, SLICES_PER_TURN, next_seed};
+use super::dry_run::TriedWrites;
 use super::{DISCARDED, FETCHED_COMMANDS, apply_one, read_one};
 use ringfort_resp::ReplyWriter;
 use ringfort_script::{Exceeded, Limits};
@@ -12,9 +13,11 @@ use ringfort_wire::transaction::Commands;
 use ringfort_wire::{carried, level};
 
 /// Steps charged to the turn for each command, in addition to those that the command counts itself.
-const COMMAND_STEPS: usize = 16;
+pub(in crate::shard::machine) const COMMAND_STEPS: usize = 16;
 /// Reply bytes that are charged as one more step.
 const REPLY_BYTES_PER_STEP: usize = 64;
+/// Bytes of the answer to a `Try` that are neither replies nor writes.
+const TRIED_FRAMING_BYTES: usize = 5;
 
 const OVER_BUDGET: &[u8] = b"ERR the transaction exceeded its budget";
 const REPLIES_TOO_LARGE: &[u8] = b"ERR the replies of the transaction are too large; ask for less at once";
@@ -47,6 +50,8 @@ pub(super) struct Run {
     is_too_large: bool,
     /// Messages published by the transaction's scripts.
     published: Vec<u8>,
+    /// The writes so far, if this is a [dry run](super::dry_run).
+    tried: Option<Box<TriedWrites>>,
 }
 
 /// A command of a transaction that needs more turns.
@@ -81,7 +86,26 @@ impl Run {
             spent: 0,
             is_too_large: false,
             published: Vec::new(),
+            tried: None,
         }
+    }
+
+    /// Makes this a dry run: it collects its writes, and its scripts change nothing but keys.
+    pub(super) fn make_dry(&mut self) {
+        self.tried = Some(Box::default());
+        self.scripts.iter_mut().for_each(InTransaction::make_dry);
+    }
+
+    /// Ends a dry run, and returns its encoded writes.
+    pub(super) fn end_dry(&mut self) -> Vec<u8> {
+        // An unfinished command may share values with the store, and must be gone before they are restored.
+        self.running = None;
+        self.tried.take().map_or_else(Vec::new, |tried| tried.bytes)
+    }
+
+    /// Copies the commands that have not started. From now on the run must be given that copy.
+    pub(super) fn take_rest(&mut self, commands: &[u8]) -> Vec<u8> {
+        commands[std::mem::take(&mut self.start_bytes)..].to_vec()
     }
 
     /// Runs the first slices. Returns whether the transaction has finished and written its reply.
@@ -104,7 +128,7 @@ impl Run {
         read: Option<ReadContext>,
         reply: &mut ReplyWriter<'_>,
     ) -> Task {
-        let commands = commands[std::mem::take(&mut self.start_bytes)..].to_vec();
+        let commands = self.take_rest(commands);
         let (mut out, protocol) = (reply.split_off(std::mem::take(&mut self.start)), reply.protocol());
         undo::task(self.steps, move |store| {
             match self.resume_task(store, read, &commands, &mut ReplyWriter::new(&mut out, protocol)) {
@@ -119,7 +143,7 @@ impl Run {
     }
 
     /// Runs one slice of the unfinished command, and then one of further commands. Returns whether all are done.
-    fn resume_task(
+    pub(super) fn resume_task(
         &mut self,
         store: &mut Store,
         read: Option<ReadContext>,
@@ -181,7 +205,10 @@ impl Run {
     ) -> Result<bool, Box<Abort>> {
         let mut left = Commands(&commands[self.start_bytes..]);
         while self.running.is_none() {
-            self.is_too_large |= REPLY_BYTES_MAX < reply.len() - self.start + self.published.len();
+            // The writes of a dry run travel with its replies.
+            let tried_bytes = self.tried.as_ref().map_or(0, |tried| TRIED_FRAMING_BYTES + tried.bytes.len());
+            self.is_too_large |=
+                REPLY_BYTES_MAX < reply.len() - self.start + self.published.len() + tried_bytes;
             if self.is_too_large {
                 if self.limits.is_some() {
                     return Err(Abort::new(Limit::Replies, REPLIES_TOO_LARGE));
@@ -218,6 +245,9 @@ impl Run {
     ) -> Result<(), Box<Abort>> {
         self.context.seed = next_seed(self.context.seed);
         let (location, before) = (self.locations.next().flatten(), reply.len());
+        if let Some(tried) = &mut self.tried {
+            tried.begin(command);
+        }
         if let Some(scripts) = &self.scripts {
             let units_left = self.limits.map_or(u64::MAX, |limits| limits.units.saturating_sub(self.work));
             match scripts.begin(keyspace, self.context.seed, units_left, command, reply) {
@@ -246,7 +276,10 @@ impl Run {
 
     /// Checks the limits after a command that has finished with `reply`.
     #[inline]
-    fn end_command(&self, store: &Store, reply: &[u8]) -> Result<(), Box<Abort>> {
+    fn end_command(&mut self, store: &Store, reply: &[u8]) -> Result<(), Box<Abort>> {
+        if let Some(tried) = &mut self.tried {
+            tried.end(self.context.seed, reply);
+        }
         let Some(limits) = self.limits else { return Ok(()) };
         // The budget comes first, because another replica may have stopped inside this command.
         self.check_budget(0)?;
@@ -259,7 +292,11 @@ impl Run {
             return Err(abort);
         }
         self.work += ended.units;
-        self.take_published(out, start);
+        match (&mut self.tried, &mut self.scripts, ended.effects) {
+            // The messages stay with the script's reply, so that the proxy can order them among those of other partitions.
+            (Some(tried), Some(scripts), Some(effects)) => scripts.keep_effects(*effects, &mut tried.bytes),
+            _ => self.take_published(out, start),
+        }
         self.check_budget(0)
     }
 

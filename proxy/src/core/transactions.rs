@@ -1,0 +1,30 @@
+//! Connects a proxy worker to the [coordinator](crate::transaction) of its distributed transactions.
+
+use super::Proxy;
+use crate::transaction::StepOrigin;
+use ringfort_session::Answer;
+
+impl Proxy {
+    /// Passes the answer to a step to the coordinator; `None` if there was none in time.
+    #[inline(never)]
+    pub(super) fn answer_step(&mut self, origin: StepOrigin, answer: Option<&[u8]>) {
+        self.coordinator.answer(origin, answer, self.upstream.now_us());
+        self.follow_coordinator();
+    }
+
+    #[inline(never)]
+    pub(super) fn sweep_transactions(&mut self) {
+        self.coordinator.sweep(self.upstream.now_us(), |p| self.upstream.is_reachable(p));
+        self.follow_coordinator();
+    }
+
+    /// Queues the coordinator's steps, and answers the transactions that have ended.
+    pub(super) fn follow_coordinator(&mut self) {
+        for (origin, step) in self.coordinator.output.requests.drain(..) {
+            self.upstream.submit_step(origin, step, None);
+        }
+        for (client, ticket, reply) in core::mem::take(&mut self.coordinator.output.replies) {
+            self.answer(client, ticket, Answer::Copied(&reply));
+        }
+    }
+}

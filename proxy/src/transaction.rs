@@ -1,0 +1,344 @@
+//! Coordinates a proxy worker's transactions over several slots (`docs/internals/distributed-transactions.md`).
+//!
+//! [`plan`] divides a transaction among its partitions, and an [`attempt`] takes it through hold, try, commit and run. This
+//! file starts attempts, starts them again, and keeps them away from partitions that are not serving. It has no I/O:
+//! requests and replies leave through [`Output`].
+//!
+//! # Invariants
+//! - Each transaction that is begun gets exactly one reply.
+//! - A transaction holds nothing while it waits for a partition to serve again.
+
+mod attempt;
+mod plan;
+#[cfg(test)]
+mod tests;
+
+use attempt::{Attempt, End};
+use plan::Plan;
+use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_ring::{PartitionCount, PartitionId};
+use ringfort_session::link::Failure;
+use ringfort_session::random::Random;
+use ringfort_session::{ClientCommand, Ticket};
+use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, StepAnswer};
+use std::collections::{BTreeMap, VecDeque};
+
+/// Most transactions of one worker that have an attempt under way. Further clients wait.
+pub(crate) const TRANSACTIONS_MAX: usize = 1024;
+/// Age from which an attempt gives up if one of its partitions cannot be reached, in µs. A redirection takes less.
+const UNREACHABLE_US: u64 = 50_000;
+/// Interval of an attempt's signs of life, in µs. A partition that does not answer one in this time is not serving.
+const KEEP_ALIVE_US: u64 = 250_000;
+/// Interval at which the homes are told to drop decisions, in µs. It is well below the second after which a home delivers a
+/// decision itself.
+const FORGET_US: u64 = 200_000;
+/// Bytes of a decision from which its home is told at once, because it has room for only a few of them.
+const LARGE_DECISION_BYTES: usize = 256 << 10;
+
+const TOO_SLOW: &str = "TRYAGAIN The transaction did not get its keys in time: it was not executed";
+
+/// Identifies the step that an answer belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct StepOrigin {
+    /// The number of the step's attempt; 0 for a step of no single attempt.
+    pub(crate) attempt: u64,
+    pub(crate) partition: PartitionId,
+    pub(crate) step: Command,
+}
+
+/// What the coordinator wants done.
+#[derive(Debug, Default)]
+pub(crate) struct Output {
+    /// Encoded steps to send.
+    pub(crate) requests: Vec<(StepOrigin, Vec<u8>)>,
+    /// The replies to EXEC, each with its client and ticket.
+    pub(crate) replies: Vec<(u64, Ticket, Vec<u8>)>,
+}
+
+impl Output {
+    fn send(&mut self, attempt: u64, partition: PartitionId, step: &Step<'_>) {
+        self.requests.push((StepOrigin { attempt, partition, step: step.command() }, step.encode()));
+    }
+}
+
+/// A client's EXEC that has no reply yet.
+#[derive(Debug)]
+struct Transaction {
+    client: u64,
+    ticket: Ticket,
+    /// The time after which it takes no more holds.
+    deadline_us: u64,
+    plan: Plan,
+}
+
+/// What the coordinator knows of one partition.
+#[derive(Debug, Default)]
+struct Partition {
+    /// The partition's fence, as far as it is known.
+    fence: u64,
+    /// Whether no attempt may start that needs the partition, until it answers a `KeepAlive`. Otherwise a stream of doomed
+    /// attempts would keep the slots of healthy partitions held.
+    is_suspect: bool,
+    /// When the oldest unanswered `KeepAlive` was sent.
+    asked_us: Option<u64>,
+    /// The attempts whose decisions the partition may drop.
+    finished: Vec<AttemptId>,
+}
+
+/// The distributed transactions of one proxy worker.
+#[derive(Debug)]
+pub(crate) struct Coordinator {
+    /// The random part of this worker's attempt ids.
+    worker: u64,
+    random: Random,
+    /// How long a transaction may take to get its holds, in µs.
+    deadline_us: u64,
+    now_us: u64,
+    last_attempt: u64,
+    /// The attempts under way, by number, and so the oldest first.
+    attempts: BTreeMap<u64, Box<(Transaction, Attempt)>>,
+    /// The transactions that wait for a place among the attempts.
+    queued: VecDeque<Transaction>,
+    /// The transactions that wait for a suspect partition.
+    suspended: Vec<Transaction>,
+    partitions: Vec<Partition>,
+    /// Whether some partition has `finished` attempts.
+    has_finished: bool,
+    next_keep_alive_us: u64,
+    next_forget_us: u64,
+    pub(crate) output: Output,
+}
+
+impl Coordinator {
+    pub(crate) fn new(seed: u64, deadline_us: u64) -> Self {
+        // The worker's hub and lanes draw from the same seed.
+        let mut random = Random::new(!seed);
+        Self {
+            worker: random.next(),
+            random,
+            deadline_us,
+            now_us: 0,
+            last_attempt: 0,
+            attempts: BTreeMap::new(),
+            queued: VecDeque::new(),
+            suspended: Vec::new(),
+            partitions: Vec::new(),
+            has_finished: false,
+            next_keep_alive_us: 0,
+            next_forget_us: 0,
+            output: Output::default(),
+        }
+    }
+
+    /// Whether [`Self::sweep`] has nothing to do.
+    #[inline]
+    pub(crate) fn is_idle(&self) -> bool {
+        self.attempts.is_empty() && self.suspended.is_empty() && !self.has_finished
+    }
+
+    /// The client whose transaction an attempt belongs to.
+    pub(crate) fn client_of(&self, attempt: u64) -> Option<u64> {
+        self.attempts.get(&attempt).map(|entry| entry.0.client)
+    }
+
+    /// Begins an EXEC whose keys span several slots. All earlier commands of its client must be answered.
+    pub(crate) fn begin(
+        &mut self,
+        client: u64,
+        exec: &ClientCommand<'_>,
+        partitions: PartitionCount,
+        now_us: u64,
+    ) {
+        self.now_us = now_us;
+        self.partitions.resize_with(usize::from(partitions.get()), Partition::default);
+        let (plan, deadline_us) = (Plan::of(exec, partitions), now_us + self.deadline_us);
+        self.queued.push_back(Transaction { client, ticket: exec.ticket, deadline_us, plan });
+        self.start_queued();
+    }
+
+    fn start_queued(&mut self) {
+        while self.attempts.len() < TRANSACTIONS_MAX
+            && let Some(transaction) = self.queued.pop_front()
+        {
+            self.start(transaction);
+        }
+    }
+
+    /// Starts a new attempt of a transaction, unless it must wait or is too late.
+    fn start(&mut self, transaction: Transaction) {
+        let suspect = transaction.plan.partitions().find(|p| self.partitions[usize::from(p.0)].is_suspect);
+        if transaction.deadline_us <= self.now_us {
+            let error = suspect.map_or_else(|| TOO_SLOW.to_owned(), |p| Failure::NotExecuted.text(p.0));
+            self.output.replies.push((transaction.client, transaction.ticket, error_reply(&error)));
+        } else if let Some(p) = suspect {
+            if self.partitions[usize::from(p.0)].asked_us.is_none() {
+                self.keep_alive(p, Vec::new());
+            }
+            self.suspended.push(transaction);
+        } else {
+            self.last_attempt += 1;
+            let (id, plan) = (AttemptId::new(self.worker, self.last_attempt), &transaction.plan);
+            let fence = self.partitions[usize::from(plan.home().0)].fence;
+            let attempt = Attempt::start(id, self.random.next(), fence, self.now_us, plan, &mut self.output);
+            self.attempts.insert(self.last_attempt, Box::new((transaction, attempt)));
+        }
+    }
+
+    /// Handles the answer to a step; `None` if there was none in time, or its outcome is unknown.
+    pub(crate) fn answer(&mut self, origin: StepOrigin, answer: Option<&[u8]>, now_us: u64) {
+        self.now_us = now_us;
+        let (StepOrigin { attempt: number, partition: p, step }, answer) =
+            (origin, answer.and_then(StepAnswer::decode));
+        let partition = &mut self.partitions[usize::from(p.0)];
+        match answer {
+            _ if step == Command::KeepAlive => return self.keep_alive_answered(p, answer.is_some()),
+            Some(StepAnswer::Fenced(fence)) => partition.fence = fence,
+            Some(StepAnswer::Delayed) => partition.is_suspect = true,
+            _ => {}
+        }
+        match self.attempts.get_mut(&number) {
+            Some(entry) => {
+                let (transaction, attempt) = &mut **entry;
+                if let Some(end) = attempt.answer(p, step, answer, &mut transaction.plan, &mut self.output) {
+                    self.end(number, end);
+                    self.start_queued();
+                }
+            }
+            // The attempt has ended, and its `Release` may have overtaken this hold.
+            None if matches!(answer, Some(StepAnswer::Granted(_))) => {
+                self.output.send(
+                    0,
+                    p,
+                    &Step::Release { id: AttemptId::new(self.worker, number), number: ALL_HOLDS },
+                );
+            }
+            None => {}
+        }
+    }
+
+    fn end(&mut self, number: u64, end: End) {
+        let Some((transaction, attempt)) = self.attempts.remove(&number).map(|entry| *entry) else { return };
+        let reply = match end {
+            End::Committed { reply, decision_bytes } => {
+                let home = transaction.plan.home();
+                self.partitions[usize::from(home.0)].finished.push(attempt.id());
+                self.has_finished = true;
+                if decision_bytes >= LARGE_DECISION_BYTES {
+                    self.forget(home);
+                }
+                reply
+            }
+            End::NotExecuted(reply) => {
+                attempt.release(&transaction.plan, &mut self.output);
+                reply
+            }
+            End::Again => {
+                attempt.release(&transaction.plan, &mut self.output);
+                return self.start(transaction);
+            }
+            // The attempt may be committed, so it must release nothing. Finishers end it once its signs of life stop.
+            End::Unknown(p) => error_reply(&Failure::Unknown.text(p.0)),
+        };
+        self.output.replies.push((transaction.client, transaction.ticket, reply));
+    }
+
+    fn keep_alive(&mut self, p: PartitionId, ids: Vec<AttemptId>) {
+        self.partitions[usize::from(p.0)].asked_us.get_or_insert(self.now_us);
+        self.output.send(0, p, &Step::KeepAlive { ids });
+    }
+
+    fn keep_alive_answered(&mut self, p: PartitionId, is_serving: bool) {
+        let partition = &mut self.partitions[usize::from(p.0)];
+        partition.asked_us = None;
+        if partition.is_suspect {
+            partition.is_suspect = !is_serving;
+            // Those that still cannot start ask again.
+            let waiting: Vec<_> = self
+                .suspended
+                .extract_if(.., |waiting| waiting.plan.partitions().any(|other| other == p))
+                .collect();
+            waiting.into_iter().rev().for_each(|transaction| self.queued.push_front(transaction));
+            self.start_queued();
+        }
+    }
+
+    fn forget(&mut self, home: PartitionId) {
+        let ids = core::mem::take(&mut self.partitions[usize::from(home.0)].finished);
+        if !ids.is_empty() {
+            self.output.send(0, home, &Step::Forget { ids, is_from_finisher: false });
+        }
+    }
+
+    /// Does what depends on time. `is_reachable` tells whether the lane of a partition is getting through to its leader.
+    pub(crate) fn sweep(&mut self, now_us: u64, is_reachable: impl Fn(PartitionId) -> bool) {
+        self.now_us = now_us;
+        self.give_up_stalled(is_reachable);
+        let late: Vec<_> = self.suspended.extract_if(.., |waiting| waiting.deadline_us <= now_us).collect();
+        late.into_iter().for_each(|transaction| self.start(transaction));
+        self.start_queued();
+        if self.next_keep_alive_us <= now_us {
+            self.next_keep_alive_us = now_us + KEEP_ALIVE_US;
+            self.send_signs_of_life();
+        }
+        if self.next_forget_us <= now_us {
+            (self.next_forget_us, self.has_finished) = (now_us + FORGET_US, false);
+            (0..self.partitions.len() as u16).for_each(|p| self.forget(PartitionId(p)));
+        }
+    }
+
+    /// The attempts that are old enough for timers to concern them. Most attempts end sooner, and cost a sweep nothing.
+    fn old_attempts(&self) -> impl Iterator<Item = &(Transaction, Attempt)> {
+        let all = self.attempts.values().map(|entry| &**entry);
+        all.take_while(|(_, attempt)| attempt.started_us() + UNREACHABLE_US <= self.now_us)
+    }
+
+    /// Ends the undecided attempts that are too late, or that need a partition which is not serving.
+    fn give_up_stalled(&mut self, is_reachable: impl Fn(PartitionId) -> bool) {
+        let mut stalled = Vec::new();
+        for (transaction, attempt) in self.old_attempts().filter(|(_, attempt)| !attempt.has_sent_commit()) {
+            // A partition is also silent during the attempt's own long `Try`, so silence counts only before that.
+            let is_silent = |p: PartitionId| {
+                let asked_us = self.partitions[usize::from(p.0)].asked_us;
+                attempt.is_taking_holds() && asked_us.is_some_and(|us| us + KEEP_ALIVE_US <= self.now_us)
+            };
+            let suspect = transaction.plan.partitions().find(|p| !is_reachable(*p) || is_silent(*p));
+            if suspect.is_some() || attempt.is_taking_holds() && transaction.deadline_us <= self.now_us {
+                stalled.push((attempt.id().number(), suspect));
+            }
+        }
+        for (number, suspect) in stalled {
+            suspect.into_iter().for_each(|p| self.partitions[usize::from(p.0)].is_suspect = true);
+            self.end(number, End::Again);
+        }
+    }
+
+    fn send_signs_of_life(&mut self) {
+        let (mut alive, mut refused) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        for (transaction, attempt) in self.old_attempts() {
+            attempt
+                .partitions_with_holds(&transaction.plan)
+                .for_each(|p| alive.entry(p).or_default().push(attempt.id()));
+            refused.extend(attempt.is_refused().then(|| (attempt.id().number(), transaction.deadline_us)));
+        }
+        alive.into_iter().for_each(|(p, ids)| self.keep_alive(p, ids));
+        // A `Commit` or `Run` that a full disk has refused is sent again, until the deadline.
+        for (number, deadline_us) in refused {
+            let Some((transaction, attempt)) = self.attempts.get_mut(&number).map(|entry| &mut **entry)
+            else {
+                continue;
+            };
+            if let Some(end) =
+                attempt.send_refused(deadline_us <= self.now_us, &transaction.plan, &mut self.output)
+            {
+                self.end(number, end);
+            }
+        }
+        self.start_queued();
+    }
+}
+
+fn error_reply(text: &str) -> Vec<u8> {
+    let mut reply = Vec::new();
+    ReplyWriter::new(&mut reply, Protocol::Resp2).error(text);
+    reply
+}

@@ -1,0 +1,340 @@
+//! One attempt of a transaction: hold, try, commit, run.
+//!
+//! **Taking holds.** An attempt asks all its partitions at once, without waiting. If some are busy, it keeps the holds below
+//! the lowest busy partition, releases those above, and waits there. Then it asks the rest at once again. If one is busy a
+//! second time, it goes on in ascending order, and waits at each.
+//!
+//! # Invariants
+//! - An attempt waits only in a partition above all in which it keeps a hold, so no two attempts wait for each other.
+//! - Once `Commit` is sent, only the answer "aborted" allows a release, a new attempt or an error that says "not executed".
+
+use super::plan::Plan;
+use super::{Output, error_reply};
+use ringfort_resp::Command;
+use ringfort_ring::PartitionId;
+use ringfort_wire::distributed::{
+    ALL_HOLDS, AttemptId, Decision, Step, StepAnswer, WRITES_BYTES_MAX, Writes,
+};
+
+/// Most bytes of the replies of one transaction, as in a single partition.
+const REPLIES_BYTES_MAX: usize = 48 << 20;
+
+const REPLIES_TOO_LARGE: &str = "EXECABORT Transaction discarded because of: ERR the replies of the transaction are too large; \
+    ask for less at once. Nothing was changed; the limit is 48 MiB of replies.";
+const WRITES_TOO_LARGE: &str = "EXECABORT Transaction discarded because of: ERR the transaction writes too much; split it \
+    into several. Nothing was changed; the limit is 48 MiB of writes.";
+const MALFORMED: &str =
+    "EXECABORT Transaction discarded because of: ERR the partitions' replies do not fit together";
+
+/// How an attempt ends.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum End {
+    /// Every partition has run its writes.
+    Committed { reply: Vec<u8>, decision_bytes: usize },
+    /// The transaction has changed nothing, and this is its reply.
+    NotExecuted(Vec<u8>),
+    /// The attempt has changed nothing, and another one may succeed.
+    Again,
+    /// The attempt may be committed, but this partition has not confirmed that.
+    Unknown(PartitionId),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Holding,
+    Trying,
+    Committing,
+    Running,
+}
+
+/// What an attempt knows of one partition.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum State {
+    /// The attempt has no hold there.
+    #[default]
+    Free,
+    /// The answer to the step of the present phase is awaited.
+    Asked,
+    /// The last `Hold` found a queue, and has left nothing there.
+    Busy,
+    Held,
+    /// The partition has refused `Commit` or `Run` for now.
+    Refused,
+}
+
+#[derive(Debug, Default)]
+struct PartProgress {
+    state: State,
+    /// The number of the last `Hold`.
+    number: u8,
+    /// The array that the `Try` has answered.
+    replies: Vec<u8>,
+    /// The encoded writes for the `Run`.
+    writes: Vec<u8>,
+}
+
+#[derive(Debug)]
+pub(super) struct Attempt {
+    id: AttemptId,
+    seed: u64,
+    /// The home's fence when the attempt began. A later one could let a hold in after the attempt was aborted.
+    known_fence: u64,
+    started_us: u64,
+    phase: Phase,
+    /// One for each part of the plan.
+    parts: Vec<PartProgress>,
+    /// The number of parts that are [`State::Asked`] or [`State::Refused`].
+    unanswered: usize,
+    /// How often the attempt has found partitions busy.
+    busy_rounds: u8,
+    /// The log index at which the home has granted its hold.
+    home_index: u64,
+    replies_bytes: usize,
+    writes_bytes: usize,
+    /// The reply to EXEC, once all parts are tried.
+    reply: Vec<u8>,
+}
+
+impl Attempt {
+    /// Starts an attempt, and asks for its first holds.
+    pub(super) fn start(
+        id: AttemptId,
+        seed: u64,
+        known_fence: u64,
+        now_us: u64,
+        plan: &Plan,
+        out: &mut Output,
+    ) -> Self {
+        let mut attempt = Self {
+            id,
+            seed,
+            known_fence,
+            started_us: now_us,
+            phase: Phase::Holding,
+            parts: plan.parts.iter().map(|_| PartProgress::default()).collect(),
+            unanswered: 0,
+            busy_rounds: 0,
+            home_index: 0,
+            replies_bytes: 0,
+            writes_bytes: 0,
+            reply: Vec::new(),
+        };
+        attempt.take_holds(plan, out);
+        attempt
+    }
+
+    pub(super) fn id(&self) -> AttemptId {
+        self.id
+    }
+
+    pub(super) fn started_us(&self) -> u64 {
+        self.started_us
+    }
+
+    pub(super) fn is_taking_holds(&self) -> bool {
+        self.phase == Phase::Holding
+    }
+
+    pub(super) fn has_sent_commit(&self) -> bool {
+        matches!(self.phase, Phase::Committing | Phase::Running)
+    }
+
+    /// Whether a `Commit` or `Run` must be [sent again](Self::send_refused).
+    pub(super) fn is_refused(&self) -> bool {
+        self.parts.iter().any(|part| part.state == State::Refused)
+    }
+
+    /// The partitions in which the attempt may have a hold, granted or waiting.
+    pub(super) fn partitions_with_holds(&self, plan: &Plan) -> impl Iterator<Item = PartitionId> {
+        let states = self.parts.iter().map(|part| part.state);
+        plan.partitions()
+            .zip(states)
+            .filter_map(|(p, state)| (!matches!(state, State::Free | State::Busy)).then_some(p))
+    }
+
+    /// Releases all holds of an attempt that is certainly not committed.
+    pub(super) fn release(&self, plan: &Plan, out: &mut Output) {
+        for partition in self.partitions_with_holds(plan) {
+            out.send(0, partition, &Step::Release { id: self.id, number: ALL_HOLDS });
+        }
+    }
+
+    /// Handles a partition's answer to a step; `None` if there was none in time. Returns the end of the attempt, if this
+    /// is it.
+    pub(super) fn answer(
+        &mut self,
+        partition: PartitionId,
+        step: Command,
+        answer: Option<StepAnswer<'_>>,
+        plan: &mut Plan,
+        out: &mut Output,
+    ) -> Option<End> {
+        let i = plan.position(partition)?;
+        debug_assert_eq!(self.parts[i].state, State::Asked, "a {step:?} is answered once");
+        let answered = match self.phase {
+            Phase::Holding => self.hold_answered(i, answer),
+            Phase::Trying => self.try_answered(i, answer, plan),
+            Phase::Committing | Phase::Running => match answer {
+                Some(StepAnswer::Committed | StepAnswer::Done) => Ok(State::Free),
+                Some(StepAnswer::Aborted) if self.phase == Phase::Committing => Err(End::Again),
+                // A refusal is about this copy only. An earlier one may have been executed.
+                Some(StepAnswer::Error(_)) => {
+                    self.parts[i].state = State::Refused;
+                    return None;
+                }
+                _ => Err(End::Unknown(partition)),
+            },
+        };
+        match answered {
+            Ok(state) => self.parts[i].state = state,
+            Err(end) => return Some(end),
+        }
+        self.unanswered -= 1;
+        if self.unanswered == 0 { self.advance(plan, out) } else { None }
+    }
+
+    fn hold_answered(&mut self, i: usize, answer: Option<StepAnswer<'_>>) -> Result<State, End> {
+        match answer {
+            Some(StepAnswer::Granted(index)) => {
+                self.home_index = if i == 0 { index } else { self.home_index };
+                Ok(State::Held)
+            }
+            Some(StepAnswer::Busy(_)) => Ok(State::Busy),
+            // Whatever became of the hold, the transaction has not been executed.
+            Some(StepAnswer::Error(error)) if !error.starts_with(b"-ERR outcome unknown") => {
+                Err(End::NotExecuted(error.to_vec()))
+            }
+            _ => Err(End::Again),
+        }
+    }
+
+    fn try_answered(
+        &mut self,
+        i: usize,
+        answer: Option<StepAnswer<'_>>,
+        plan: &mut Plan,
+    ) -> Result<State, End> {
+        let refuse = |text| End::NotExecuted(error_reply(text));
+        match answer {
+            Some(StepAnswer::Tried { reply, writes }) => {
+                let writes = plan.parts[i].writes(writes).ok_or_else(|| refuse(MALFORMED))?;
+                (self.replies_bytes, self.writes_bytes) =
+                    (self.replies_bytes + reply.len(), self.writes_bytes + writes.len());
+                if self.replies_bytes > REPLIES_BYTES_MAX {
+                    return Err(refuse(REPLIES_TOO_LARGE));
+                }
+                if self.writes_bytes > WRITES_BYTES_MAX {
+                    return Err(refuse(WRITES_TOO_LARGE));
+                }
+                (self.parts[i].replies, self.parts[i].writes) = (reply.to_vec(), writes);
+                Ok(State::Held)
+            }
+            Some(StepAnswer::WatchedKeyChanged) => Err(End::NotExecuted(plan.nil())),
+            Some(StepAnswer::Error(error)) => Err(End::NotExecuted(error.to_vec())),
+            Some(StepAnswer::NeedsRoom(bytes)) => {
+                plan.parts[i].needs_room(bytes);
+                Err(End::Again)
+            }
+            _ => Err(End::Again),
+        }
+    }
+
+    /// Goes on once every step that was sent is answered.
+    fn advance(&mut self, plan: &Plan, out: &mut Output) -> Option<End> {
+        match self.phase {
+            Phase::Holding if self.parts.iter().any(|part| part.state != State::Held) => {
+                self.take_holds(plan, out)
+            }
+            Phase::Holding => self.begin_phase(Phase::Trying, 0..self.parts.len(), plan, out),
+            Phase::Trying => {
+                let Some(reply) = plan.join(self.parts.iter().map(|part| &part.replies[..])) else {
+                    return Some(End::NotExecuted(error_reply(MALFORMED)));
+                };
+                self.reply = reply;
+                self.parts.iter_mut().for_each(|part| part.replies = Vec::new());
+                // Commit even without writes: only that shows that no finisher has taken a hold away meanwhile.
+                self.begin_phase(Phase::Committing, 0..1, plan, out);
+            }
+            // The home has run its own writes with the decision.
+            Phase::Committing if self.parts.len() > 1 => {
+                self.begin_phase(Phase::Running, 1..self.parts.len(), plan, out)
+            }
+            Phase::Committing | Phase::Running => {
+                let decision_bytes = self.writes_bytes - self.parts[0].writes.len();
+                return Some(End::Committed { reply: core::mem::take(&mut self.reply), decision_bytes });
+            }
+        }
+        None
+    }
+
+    /// Asks for the next holds. The parts below the first one that is not held are all held.
+    fn take_holds(&mut self, plan: &Plan, out: &mut Output) {
+        let Some(first) = self.parts.iter().position(|part| part.state != State::Held) else { return };
+        if self.parts[first].state == State::Busy {
+            self.busy_rounds += 1;
+            for (part, partition) in self.parts.iter_mut().zip(plan.partitions()).skip(first) {
+                if core::mem::take(&mut part.state) == State::Held {
+                    out.send(0, partition, &Step::Release { id: self.id, number: part.number });
+                }
+            }
+            self.hold(first, true, plan, out);
+        } else if self.busy_rounds > 1 || first + 1 == self.parts.len() {
+            self.hold(first, true, plan, out);
+        } else {
+            (first..self.parts.len()).for_each(|i| self.hold(i, false, plan, out));
+        }
+    }
+
+    fn hold(&mut self, i: usize, may_wait: bool, plan: &Plan, out: &mut Output) {
+        let part = &plan.parts[i];
+        self.parts[i].number += 1;
+        let step = Step::Hold {
+            id: self.id,
+            number: self.parts[i].number,
+            home: plan.home(),
+            may_wait,
+            known_fence: if i == 0 { self.known_fence } else { u64::MAX },
+            growth: part.growth,
+            slots: part.slots.clone(),
+        };
+        self.unanswered += 1;
+        self.parts[i].state = State::Asked;
+        out.send(self.id.number(), part.partition, &step);
+    }
+
+    fn begin_phase(&mut self, phase: Phase, parts: core::ops::Range<usize>, plan: &Plan, out: &mut Output) {
+        (self.phase, self.unanswered) = (phase, parts.len());
+        parts.for_each(|i| self.send_step(i, plan, out));
+    }
+
+    /// Sends the `Try`, `Commit` or `Run` of the present phase to one part.
+    fn send_step(&mut self, i: usize, plan: &Plan, out: &mut Output) {
+        self.parts[i].state = State::Asked;
+        let (id, part, writes) = (self.id, &plan.parts[i], Writes::new(&self.parts[i].writes));
+        let mut send = |step: Step<'_>| out.send(id.number(), part.partition, &step);
+        match self.phase {
+            Phase::Holding | Phase::Trying => {
+                send(Step::Try { id, seed: self.seed.wrapping_add(i as u64), exec: &plan.exec_of(part) });
+            }
+            Phase::Committing => {
+                let mut decision = Vec::with_capacity(self.writes_bytes + 8 * self.parts.len());
+                for (partition, other) in plan.partitions().zip(&self.parts).skip(1) {
+                    Decision::put(&mut decision, partition, Writes::new(&other.writes));
+                }
+                send(Step::Commit { id, index: self.home_index, writes, decision: Decision::new(&decision) });
+            }
+            Phase::Running => send(Step::Run { id, writes }),
+        }
+    }
+
+    /// Sends the refused steps again, or ends the attempt if it `is_late`.
+    pub(super) fn send_refused(&mut self, is_late: bool, plan: &Plan, out: &mut Output) -> Option<End> {
+        while let Some(i) = self.parts.iter().position(|part| part.state == State::Refused) {
+            if is_late {
+                return Some(End::Unknown(plan.parts[i].partition));
+            }
+            self.send_step(i, plan, out);
+        }
+        None
+    }
+}

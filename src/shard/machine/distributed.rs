@@ -1,0 +1,176 @@
+//! A partition's side of transactions over several slots (`docs/internals/distributed-transactions.md`).
+//!
+//! This file applies the logged [steps](ringfort_wire::distributed). [`queues`] holds the slots, [`decisions`] the outcomes,
+//! and [`waiting`] lets other commands wait for a held slot. `Try` is not logged, and is in `transaction/dry_run.rs`.
+//!
+//! # Invariants
+//! - While a hold is granted, only its own `Run` changes what its slots contain at the time of the grant.
+//! - The home commits an attempt only while that attempt has a granted hold there. Once the home has answered "aborted",
+//!   it never grants that attempt a hold again.
+
+mod conditions;
+mod decisions;
+mod queues;
+mod run;
+mod slots;
+#[cfg(test)]
+mod tests;
+mod waiting;
+
+pub(super) use conditions::Conditions;
+pub(super) use decisions::Decisions;
+pub(super) use queues::Sender;
+pub(crate) use queues::{OpId, Queues};
+pub(super) use waiting::WaitingWrite;
+pub(in crate::shard) use waiting::{QueuedRead, ReadTurn, SLOT_STUCK};
+
+use super::{MALFORMED, OpContext, Outcome, PartitionMachine};
+use queues::{Hold, Operation};
+use ringfort_resp::{Protocol, ReplyWriter};
+use ringfort_ring::Slot;
+use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Decision, Step, StepAnswer, Writes};
+use ringfort_wire::entry::Op;
+
+/// Steps charged to the turn for each slot of a hold.
+const SLOT_STEPS: usize = 8;
+
+impl PartitionMachine {
+    /// Applies a step of a transaction.
+    #[inline(never)]
+    pub(super) fn apply_step(&mut self, op: &Op<'_>, op_context: OpContext, reply: &mut Vec<u8>) -> Outcome {
+        let answer = match Step::decode(op.body) {
+            Ok(Step::Hold { id, number, home, may_wait, known_fence, growth, slots })
+                if self.has_slots(&slots) =>
+            {
+                // The hold may belong to an attempt that `Resolve` has aborted while the hold was on its way. Only the home
+                // is asked with a fence; other partitions get the highest one.
+                if known_fence < self.decisions.fence() {
+                    StepAnswer::Fenced(self.decisions.fence())
+                } else {
+                    let hold = Hold { attempt: id, number, home, growth, grant: None };
+                    return self.hold(op, op_context, hold, &slots, may_wait, reply);
+                }
+            }
+            Ok(Step::Commit { id, index, writes, decision }) => match self.commit(id, index, decision) {
+                // The home knows the decision first, so its own writes need no further entry.
+                StepAnswer::Committed => {
+                    return self.run(id, writes, StepAnswer::Committed, op_context, reply);
+                }
+                other => other,
+            },
+            Ok(Step::Run { id, writes }) => return self.run(id, writes, StepAnswer::Done, op_context, reply),
+            Ok(Step::Release { id, number }) => {
+                self.queues.release(id, number);
+                StepAnswer::Done
+            }
+            Ok(Step::Resolve { id }) if self.decisions.contains(id) => StepAnswer::Committed,
+            Ok(Step::Resolve { id }) => self.abort(id),
+            Ok(Step::Forget { ids, is_from_finisher }) => {
+                self.decisions.forget(&ids, is_from_finisher.then_some(self.index));
+                StepAnswer::Done
+            }
+            _ => {
+                ReplyWriter::new(reply, Protocol::Resp2).error(MALFORMED);
+                return Outcome::Replied;
+            }
+        };
+        answer.encode(reply);
+        Outcome::Replied
+    }
+
+    /// Whether `slots` are some of this partition's slots, in ascending order.
+    fn has_slots(&self, slots: &[Slot]) -> bool {
+        let is_own =
+            |slot: Option<&Slot>| slot.is_some_and(|slot| (self.slots.0..=self.slots.1).contains(&slot.0));
+        slots.is_sorted_by(|a, b| a < b) && is_own(slots.first()) && is_own(slots.last())
+    }
+
+    fn hold(
+        &mut self,
+        op: &Op<'_>,
+        op_context: OpContext,
+        mut hold: Hold,
+        slots: &[Slot],
+        may_wait: bool,
+        reply: &mut Vec<u8>,
+    ) -> Outcome {
+        self.store.count_spent(SLOT_STEPS * slots.len());
+        let (id, slots) = (self.op_id(op_context), slots.iter().map(|slot| slot.0).collect::<Vec<_>>());
+        match slots.iter().copied().find(|slot| self.queues.has_queue(*slot)) {
+            None => {
+                hold.grant = Some(self.conditions());
+                self.queues.join(id, Sender::of(op), slots, Operation::Hold(hold));
+                StepAnswer::Granted(self.index).encode(reply);
+            }
+            // A stuck slot is refused at once, so that the transaction does not wait elsewhere first.
+            Some(slot) if !may_wait && !self.queues.is_stuck(&slots, self.log_time_ms) => {
+                StepAnswer::Busy(Slot(slot)).encode(reply);
+            }
+            Some(_) => return self.join_queues(op, id, slots, || Operation::Hold(hold), reply),
+        }
+        Outcome::Replied
+    }
+
+    /// Decides an attempt of which this partition is the home. `index` is where it has granted the attempt's hold.
+    fn commit(&mut self, id: AttemptId, index: u64, decision: Decision<'_>) -> StepAnswer<'static> {
+        if self.decisions.contains(id) {
+            StepAnswer::Committed
+        } else if self.queues.grant_of(id).is_none() {
+            if self.decisions.may_have_forgotten(index) { StepAnswer::Unknown } else { StepAnswer::Aborted }
+        } else if self.decisions.insert(id, decision) {
+            StepAnswer::Committed
+        } else {
+            // There is no room for the decision. A mere refusal would let a later copy of this step commit.
+            self.abort(id)
+        }
+    }
+
+    /// Aborts an undecided attempt of which this partition is the home.
+    fn abort(&mut self, id: AttemptId) -> StepAnswer<'static> {
+        self.queues.release(id, ALL_HOLDS);
+        self.decisions.raise_fence(self.index);
+        StepAnswer::Aborted
+    }
+
+    /// Frees the slots of a committed attempt and executes its writes, then gives `answer`. Without a hold the writes have
+    /// run already.
+    fn run(
+        &mut self,
+        id: AttemptId,
+        writes: Writes<'_>,
+        answer: StepAnswer<'static>,
+        op_context: OpContext,
+        reply: &mut Vec<u8>,
+    ) -> Outcome {
+        if let Some((granted, _)) = self.queues.grant_of(id) {
+            // Those who waited for the slots go on only after this operation, even if it takes several turns.
+            self.queues.release(id, ALL_HOLDS);
+            if let Some(task) = self.execute_writes(granted, writes, answer, op_context.steps) {
+                return Outcome::Pending(task);
+            }
+        }
+        answer.encode(reply);
+        Outcome::Replied
+    }
+
+    fn op_id(&self, op_context: OpContext) -> OpId {
+        OpId { index: self.index, position: op_context.position as u16 }
+    }
+
+    /// The queues of the slots that are held or awaited.
+    #[inline]
+    pub(crate) fn queues(&self) -> &Queues {
+        &self.queues
+    }
+
+    /// The committed attempts that this partition keeps as their home, each with the writes of its other partitions.
+    pub(crate) fn decisions(&self) -> impl Iterator<Item = (AttemptId, Decision<'_>)> {
+        self.decisions.iter()
+    }
+
+    /// Whether a finisher has anything to watch: a hold, or a decision.
+    #[inline]
+    pub(crate) fn has_transactions(&self) -> bool {
+        !self.queues.is_empty() || !self.decisions.is_empty()
+    }
+}

@@ -1,0 +1,55 @@
+//! What a command's result depends on, besides its keys and its seed.
+
+use crate::shard::machine::PartitionMachine;
+use ringfort_store::{MemoryLimit, Store, Thresholds};
+use ringfort_wire::frame::{Reader, WireError, put_bytes};
+
+/// The conditions under which a hold was granted. Its `Try` and its `Run` both execute under them, and so do the same.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Conditions {
+    /// Log time, ms since 1970.
+    pub(in crate::shard::machine) time_ms: u64,
+    pub(in crate::shard::machine) level: u16,
+    thresholds: Thresholds,
+}
+
+impl PartitionMachine {
+    /// The conditions of a command that is applied now.
+    pub(in crate::shard::machine) fn conditions(&self) -> Conditions {
+        Conditions { time_ms: self.log_time_ms, level: self.level, thresholds: *self.store.thresholds() }
+    }
+}
+
+impl Conditions {
+    /// Calls `execute` with the store set to these conditions, and then sets it back to `present`.
+    pub(in crate::shard::machine) fn during<T>(
+        self,
+        store: &mut Store,
+        present: Self,
+        execute: impl FnOnce(&mut Store) -> T,
+    ) -> T {
+        self.set(store);
+        let result = execute(store);
+        present.set(store);
+        result
+    }
+
+    fn set(self, store: &mut Store) {
+        store.set_log_time(self.time_ms);
+        store.set_level(self.level);
+        store.set_limit(MemoryLimit { thresholds: self.thresholds, ..*store.limit() });
+    }
+
+    /// Appends the time (8), the level (2), and the length (4) and the bytes of a default limit with the thresholds.
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.time_ms.to_le_bytes());
+        out.extend_from_slice(&self.level.to_le_bytes());
+        put_bytes(out, &MemoryLimit { thresholds: self.thresholds, ..MemoryLimit::default() }.encode());
+    }
+
+    pub(super) fn decode(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        let (time_ms, level) = (r.u64()?, r.u16()?);
+        let limit = MemoryLimit::decode(r.bytes()?).ok_or_else(|| r.malformed())?;
+        Ok(Self { time_ms, level, thresholds: limit.thresholds })
+    }
+}

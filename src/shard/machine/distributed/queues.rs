@@ -1,0 +1,386 @@
+//! The queues of the slots that transactions hold or await.
+//!
+//! A *member* is a hold, or a write that has met a queue. It stands in the queues of all its slots at once, in the order of
+//! the log, so no member is overtaken and no two members wait for each other. When it is first in all of them, a write is
+//! executed and leaves, and a hold is granted and stays.
+//!
+//! # Invariants
+//! - Between two operations of the log, every member that is first in all its queues is a granted hold.
+//! - Between two entries, nothing waits behind a hold that has been granted for [`PATIENCE_MS`].
+
+use super::Conditions;
+use super::decisions::{put_body, take_body};
+use crate::shard::memory::rough_growth;
+use bytes::Bytes;
+use ringfort_ring::PartitionId;
+use ringfort_wire::distributed::AttemptId;
+use ringfort_wire::entry::Op;
+use ringfort_wire::frame::{Reader, WireError};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// Log time after which a granted hold is *stuck*, and commands are refused instead of waiting for it. A finisher ends the
+/// hold of a dead proxy much sooner, so a hold gets stuck only if its home has no majority.
+pub(crate) const PATIENCE_MS: u64 = 3000;
+/// Most waiting writes and holds in one partition.
+pub(crate) const WAITING_MAX: usize = 16_384;
+/// Bytes of waiting writes at which a partition lets no more wait. The write that crosses the limit is still accepted.
+pub(crate) const WAITING_BYTES_MAX: usize = 16 << 20;
+/// Bytes that a waiting member counts for each of its slots.
+const SLOT_BYTES: usize = 32;
+
+/// The place of an operation in the log. It names the member that the operation has become.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct OpId {
+    pub(crate) index: u64,
+    pub(crate) position: u16,
+}
+
+impl OpId {
+    const MIN: Self = Self { index: 0, position: 0 };
+    const MAX: Self = Self { index: u64::MAX, position: u16::MAX };
+}
+
+/// The session and the seq of an operation; both 0 if it has no session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::shard::machine) struct Sender {
+    pub(in crate::shard::machine) session: u64,
+    pub(in crate::shard::machine) seq: u64,
+}
+
+impl Sender {
+    pub(in crate::shard::machine) fn of(op: &Op<'_>) -> Self {
+        Self { session: op.session, seq: if op.session == 0 { 0 } else { op.seq } }
+    }
+}
+
+/// What a member does when it is first in all its queues.
+#[derive(Debug)]
+pub(super) enum Operation {
+    /// Executes this encoded command.
+    Write(Bytes),
+    Hold(Hold),
+}
+
+#[derive(Debug)]
+pub(super) struct Hold {
+    pub(super) attempt: AttemptId,
+    pub(super) number: u8,
+    pub(super) home: PartitionId,
+    /// The logical bytes that the attempt has announced for this partition.
+    pub(super) growth: u64,
+    /// `None` while the hold waits.
+    pub(super) grant: Option<Conditions>,
+}
+
+#[derive(Debug)]
+pub(super) struct Member {
+    pub(super) sender: Sender,
+    /// Ascending.
+    slots: Vec<u16>,
+    /// The number of queues in which the member is not first.
+    blocked: usize,
+    pub(super) operation: Operation,
+}
+
+impl Member {
+    fn hold(&self) -> Option<&Hold> {
+        match &self.operation {
+            Operation::Hold(hold) => Some(hold),
+            Operation::Write(_) => None,
+        }
+    }
+
+    fn grant(&self) -> Option<Conditions> {
+        self.hold()?.grant
+    }
+
+    /// What the member counts towards [`WAITING_BYTES_MAX`].
+    fn bytes(&self) -> usize {
+        SLOT_BYTES * self.slots.len()
+            + if let Operation::Write(command) = &self.operation { command.len() } else { 0 }
+    }
+
+    fn growth(&self) -> u64 {
+        match &self.operation {
+            Operation::Write(command) => rough_growth(command.len() as u64),
+            // The cap keeps the sum over all members from overflowing.
+            Operation::Hold(hold) => hold.growth.min(1 << 40),
+        }
+    }
+}
+
+/// Why a waiting member leaves its queues without its turn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dismissal {
+    /// One of its slots is stuck.
+    Stuck,
+    /// Its attempt has released it.
+    Released,
+    /// Its proxy or an operator has given it up.
+    Skipped,
+}
+
+/// What must happen before the next operation of the log.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Due {
+    /// The member is first in all its queues, unless it has left meanwhile.
+    Turn(OpId),
+    /// The member has left its queues, and must be answered.
+    Answer(OpId, Sender, Dismissal),
+}
+
+/// All queues of a partition.
+#[derive(Debug, Default)]
+pub(crate) struct Queues {
+    members: BTreeMap<OpId, Member>,
+    /// The queues, one after the other.
+    by_slot: BTreeSet<(u16, OpId)>,
+    /// The holds.
+    by_attempt: BTreeSet<(AttemptId, OpId)>,
+    /// The members that wait.
+    by_sender: BTreeSet<(Sender, OpId)>,
+    /// The granted holds that were not stuck at the last entry, by the time of their grant.
+    by_grant: BTreeSet<(u64, OpId)>,
+    waiting_bytes: usize,
+    /// The logical bytes that all members may still add.
+    growth: u64,
+    /// Empty between two entries.
+    pub(super) due: VecDeque<Due>,
+}
+
+impl Queues {
+    /// Whether no slot is held or awaited.
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    /// Whether a member must be executed, granted or answered before the next operation.
+    #[inline]
+    pub(in crate::shard::machine) fn has_due(&self) -> bool {
+        !self.due.is_empty()
+    }
+
+    pub(crate) fn has_queue(&self, slot: u16) -> bool {
+        self.first(slot).is_some()
+    }
+
+    /// The first member of a slot's queue.
+    pub(super) fn first(&self, slot: u16) -> Option<OpId> {
+        self.queue(slot).next()
+    }
+
+    fn queue(&self, slot: u16) -> impl Iterator<Item = OpId> {
+        self.by_slot.range((slot, OpId::MIN)..).map_while(move |(other, id)| (*other == slot).then_some(*id))
+    }
+
+    pub(super) fn member(&self, id: OpId) -> Option<&Member> {
+        self.members.get(&id)
+    }
+
+    /// The log time at which the present hold of a slot was granted; `None` if the slot is not held.
+    pub(crate) fn held_since_ms(&self, slot: u16) -> Option<u64> {
+        Some(self.members.get(&self.first(slot)?)?.grant()?.time_ms)
+    }
+
+    /// Whether one of `slots` has been held for too long at `now_ms`.
+    pub(super) fn is_stuck(&self, slots: &[u16], now_ms: u64) -> bool {
+        slots.iter().filter_map(|slot| self.held_since_ms(*slot)).any(|since_ms| is_overdue(since_ms, now_ms))
+    }
+
+    /// Whether an entry with the time `now_ms` would find a hold newly stuck.
+    pub(crate) fn gets_stuck_by(&self, now_ms: u64) -> bool {
+        self.by_grant.first().is_some_and(|(since_ms, _)| is_overdue(*since_ms, now_ms))
+    }
+
+    /// Whether one more member may wait.
+    pub(super) fn has_room(&self) -> bool {
+        self.by_sender.len() < WAITING_MAX && self.waiting_bytes < WAITING_BYTES_MAX
+    }
+
+    /// The logical bytes that the waiting writes and the attempts with holds may still add.
+    #[inline]
+    pub(crate) fn growth(&self) -> u64 {
+        self.growth
+    }
+
+    /// The attempt and the home of every hold, granted or waiting.
+    pub(crate) fn attempts(&self) -> impl Iterator<Item = (AttemptId, PartitionId)> {
+        self.members.values().filter_map(Member::hold).map(|hold| (hold.attempt, hold.home))
+    }
+
+    fn holds_of(&self, attempt: AttemptId) -> impl Iterator<Item = (OpId, &Hold)> {
+        let ids = self.by_attempt.range((attempt, OpId::MIN)..=(attempt, OpId::MAX));
+        ids.filter_map(|(_, id)| Some((*id, self.members.get(id)?.hold()?)))
+    }
+
+    /// The conditions and the announced growth of an attempt's granted hold.
+    pub(in crate::shard::machine) fn grant_of(&self, attempt: AttemptId) -> Option<(Conditions, u64)> {
+        self.holds_of(attempt).find_map(|(_, hold)| Some((hold.grant?, hold.growth)))
+    }
+
+    /// The first waiting member of a session whose seq is in `seqs`.
+    pub(in crate::shard::machine) fn waiting_of(
+        &self,
+        session: u64,
+        seqs: core::ops::RangeInclusive<u64>,
+    ) -> Option<OpId> {
+        let [from, to] = [*seqs.start(), *seqs.end()].map(|seq| Sender { session, seq });
+        self.by_sender.range((from, OpId::MIN)..=(to, OpId::MAX)).next().map(|(_, id)| *id)
+    }
+
+    /// Adds a member at the end of the queues of its slots. `id` must be above that of every member.
+    pub(super) fn join(&mut self, id: OpId, sender: Sender, slots: Vec<u16>, operation: Operation) {
+        let blocked = slots.iter().filter(|slot| self.has_queue(**slot)).count();
+        self.by_slot.extend(slots.iter().map(|slot| (*slot, id)));
+        let member = Member { sender, slots, blocked, operation };
+        self.growth += member.growth();
+        self.by_attempt.extend(member.hold().map(|hold| (hold.attempt, id)));
+        if let Some(grant) = member.grant() {
+            self.by_grant.insert((grant.time_ms, id));
+        } else {
+            self.by_sender.insert((sender, id));
+            self.waiting_bytes += member.bytes();
+            self.due.extend((blocked == 0).then_some(Due::Turn(id)));
+        }
+        self.members.insert(id, member);
+    }
+
+    /// Grants a waiting hold that is first in all its queues.
+    pub(super) fn grant(&mut self, id: OpId, conditions: Conditions) {
+        if let Some(member) = self.members.get_mut(&id)
+            && let Operation::Hold(hold) = &mut member.operation
+        {
+            hold.grant = Some(conditions);
+            self.by_sender.remove(&(member.sender, id));
+            self.waiting_bytes -= member.bytes();
+            self.by_grant.insert((conditions.time_ms, id));
+        }
+    }
+
+    /// Takes a member out of its queues. Those behind it may then be [due](Due::Turn).
+    pub(super) fn remove(&mut self, id: OpId) -> Option<Member> {
+        let member = self.members.remove(&id)?;
+        self.growth -= member.growth();
+        if let Some(hold) = member.hold() {
+            self.by_attempt.remove(&(hold.attempt, id));
+        }
+        if let Some(grant) = member.grant() {
+            self.by_grant.remove(&(grant.time_ms, id));
+        } else {
+            self.by_sender.remove(&(member.sender, id));
+            self.waiting_bytes -= member.bytes();
+        }
+        for &slot in &member.slots {
+            self.by_slot.remove(&(slot, id));
+            // Ids ascend along a queue, so a first member with a higher id has just become first.
+            if let Some(next_id) = self.first(slot).filter(|first| *first > id)
+                && let Some(next) = self.members.get_mut(&next_id)
+            {
+                next.blocked -= 1;
+                self.due.extend((next.blocked == 0).then_some(Due::Turn(next_id)));
+            }
+        }
+        Some(member)
+    }
+
+    /// Takes a member out of its queues if it is waiting, and makes its answer due.
+    pub(super) fn dismiss(&mut self, id: OpId, dismissal: Dismissal) {
+        if self.members.get(&id).is_some_and(|member| member.grant().is_none())
+            && let Some(member) = self.remove(id)
+        {
+            self.due.push_back(Due::Answer(id, member.sender, dismissal));
+        }
+    }
+
+    /// Removes an attempt's holds up to `number`, granted or waiting.
+    pub(super) fn release(&mut self, attempt: AttemptId, number: u8) {
+        loop {
+            let hold = self.holds_of(attempt).find(|(_, hold)| hold.number <= number);
+            match hold.map(|(id, hold)| (id, hold.grant.is_some())) {
+                Some((id, true)) => drop(self.remove(id)),
+                Some((id, false)) => self.dismiss(id, Dismissal::Released),
+                None => return,
+            }
+        }
+    }
+
+    /// Dismisses all that waits for the holds that are stuck from `now_ms` on.
+    #[inline(never)]
+    pub(in crate::shard::machine) fn dismiss_behind_stuck(&mut self, now_ms: u64) {
+        while self.gets_stuck_by(now_ms)
+            && let Some((_, stuck)) = self.by_grant.pop_first()
+        {
+            let slots = self.members.get(&stuck).map_or(&[][..], |member| &member.slots);
+            let waiting: BTreeSet<OpId> = slots.iter().flat_map(|slot| self.queue(*slot).skip(1)).collect();
+            waiting.into_iter().for_each(|id| self.dismiss(id, Dismissal::Stuck));
+        }
+    }
+
+    /// Appends the count (4) and each member: index (8), position (2), session and seq (8 each), the count of its slots (2),
+    /// the slots (2 each), and a kind (1) with its fields:
+    ///
+    /// - 0, a write: the length of its command (4). The command itself goes to `bodies`.
+    /// - 1, a waiting hold: attempt (16), number (1), home (2), growth (8).
+    /// - 2, a granted hold: the same, and its [conditions](Conditions::encode).
+    pub(in crate::shard::machine) fn encode(&self, out: &mut Vec<u8>, bodies: &mut Vec<Bytes>) {
+        out.extend_from_slice(&(self.members.len() as u32).to_le_bytes());
+        for (id, Member { sender, slots, operation, .. }) in &self.members {
+            out.extend_from_slice(&id.index.to_le_bytes());
+            out.extend_from_slice(&id.position.to_le_bytes());
+            out.extend([sender.session, sender.seq].into_iter().flat_map(u64::to_le_bytes));
+            out.extend([slots.len() as u16].iter().chain(slots).flat_map(|number| number.to_le_bytes()));
+            match operation {
+                Operation::Write(command) => {
+                    out.push(0);
+                    put_body(command, out, bodies);
+                }
+                Operation::Hold(Hold { attempt, number, home, growth, grant }) => {
+                    out.push(1 + u8::from(grant.is_some()));
+                    attempt.encode(out);
+                    out.push(*number);
+                    out.extend_from_slice(&home.0.to_le_bytes());
+                    out.extend_from_slice(&growth.to_le_bytes());
+                    grant.iter().for_each(|grant| grant.encode(out));
+                }
+            }
+        }
+    }
+
+    pub(in crate::shard::machine) fn decode(
+        r: &mut Reader<'_>,
+        bodies: &mut &[u8],
+    ) -> Result<Self, WireError> {
+        let mut queues = Self::default();
+        for _ in 0..r.u32()? {
+            let (id, sender) =
+                (OpId { index: r.u64()?, position: r.u16()? }, Sender { session: r.u64()?, seq: r.u64()? });
+            let slots = (0..r.u16()?).map(|_| r.u16()).collect::<Result<Vec<_>, _>>()?;
+            let operation = match r.u8()? {
+                0 => Operation::Write(Bytes::copy_from_slice(take_body(r, bodies)?)),
+                kind @ (1 | 2) => Operation::Hold(Hold {
+                    attempt: AttemptId::decode(r)?,
+                    number: r.u8()?,
+                    home: PartitionId(r.u16()?),
+                    growth: r.u64()?,
+                    grant: (kind == 2).then(|| Conditions::decode(r)).transpose()?,
+                }),
+                _ => return Err(r.malformed()),
+            };
+            let is_next = queues.members.last_key_value().is_none_or(|(last, _)| *last < id);
+            let is_granted = matches!(operation, Operation::Hold(Hold { grant: Some(_), .. }));
+            if !is_next
+                || !slots.is_sorted_by(|a, b| a < b)
+                || is_granted && slots.iter().any(|slot| queues.has_queue(*slot))
+            {
+                return Err(r.malformed());
+            }
+            queues.join(id, sender, slots, operation);
+        }
+        Ok(queues)
+    }
+}
+
+fn is_overdue(since_ms: u64, now_ms: u64) -> bool {
+    now_ms.saturating_sub(since_ms) >= PATIENCE_MS
+}

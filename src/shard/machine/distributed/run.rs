@@ -1,0 +1,124 @@
+//! Executes the writes of a committed transaction.
+//!
+//! Their `Try` has met no limit, and they now find the same keys under the same conditions. So nothing here can fail, and
+//! nothing is checked or undone.
+
+use super::Conditions;
+use crate::shard::machine::script::Scripts;
+use crate::shard::machine::transaction::{COMMAND_STEPS, apply_one};
+use crate::shard::machine::{PartitionMachine, SLICES_PER_TURN, locate_key, parse};
+use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_store::{ApplyContext, Store, Task};
+use ringfort_wire::distributed::{StepAnswer, Write, WriteSource, Writes};
+use ringfort_wire::request::CommandBody;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// The progress of a `Run` through its writes.
+struct Progress {
+    granted: Conditions,
+    present: Conditions,
+    scripts: Scripts,
+    differing_writes: Arc<AtomicU64>,
+    /// Steps per slice.
+    steps: usize,
+    /// Encoded size of the writes that are finished.
+    done_bytes: usize,
+    /// The next write, if it has started and needs more turns.
+    running: Option<Task>,
+    /// Reusable buffer for replies, which nobody receives.
+    reply: Vec<u8>,
+}
+
+impl PartitionMachine {
+    /// Executes `writes` under the conditions of their grant. If they need more turns, returns a task that ends with `answer`.
+    pub(super) fn execute_writes(
+        &mut self,
+        granted: Conditions,
+        writes: Writes<'_>,
+        answer: StepAnswer<'static>,
+        steps: usize,
+    ) -> Option<Task> {
+        let mut progress = Progress {
+            granted,
+            present: self.conditions(),
+            scripts: self.scripts.clone(),
+            differing_writes: Arc::clone(&self.differing_writes),
+            steps,
+            done_bytes: 0,
+            running: None,
+            reply: Vec::new(),
+        };
+        if progress.resume(&mut self.store, writes.as_bytes(), steps.saturating_mul(SLICES_PER_TURN)) {
+            return None;
+        }
+        let rest = writes.as_bytes()[std::mem::take(&mut progress.done_bytes)..].to_vec();
+        Some(Task::from_slices(steps, move |store| {
+            progress.resume(store, &rest, steps).then(|| answer.to_vec())
+        }))
+    }
+
+    /// The number of committed writes that have answered differently than in their `Try`, since this replica started. Any
+    /// such write shows a bug.
+    pub fn differing_writes(&self) -> u64 {
+        self.differing_writes.load(Relaxed)
+    }
+}
+
+impl Progress {
+    /// Executes writes for about `steps` steps. Returns whether all are done.
+    fn resume(&mut self, store: &mut Store, writes: &[u8], steps: usize) -> bool {
+        // The `Try` has counted the hits and misses.
+        let lookups = store.lookups();
+        let is_done =
+            self.granted.during(store, self.present, |store| self.execute_all(store, writes, steps));
+        store.set_lookups(lookups);
+        is_done
+    }
+
+    fn execute_all(&mut self, store: &mut Store, writes: &[u8], steps: usize) -> bool {
+        let (mut left, mut spent) = (Writes::new(&writes[self.done_bytes..]), 0);
+        let is_done = loop {
+            let Some(write) = left.next() else { break true };
+            if spent > steps || !self.execute(store, &write) {
+                break false;
+            }
+            if !write.has_replied(&self.reply) {
+                self.differing_writes.fetch_add(1, Relaxed);
+                tracing::error!("a write of a committed transaction has another reply than its client got");
+            }
+            spent += COMMAND_STEPS + store.take_spent();
+            self.done_bytes = writes.len() - left.as_bytes().len();
+        };
+        store.count_spent(spent);
+        is_done
+    }
+
+    /// Starts or resumes one write. Returns whether it is finished, and has left its reply.
+    fn execute(&mut self, store: &mut Store, write: &Write<'_>) -> bool {
+        if self.running.is_none() {
+            self.reply.clear();
+            self.running = self.begin(store, write);
+        }
+        let Some(task) = &mut self.running else { return true };
+        let Some(reply) = task.resume(store) else { return false };
+        (self.running, self.reply) = (None, reply);
+        true
+    }
+
+    fn begin(&mut self, store: &mut Store, write: &Write<'_>) -> Option<Task> {
+        let WriteSource::Command(command) = write.source else { return None };
+        let body = CommandBody::decode(command).ok()?;
+        // What a script has done to the partition's scripts travels among its writes.
+        if Command::from_u16(body.command)?.is_about_scripts() {
+            let (_, command, args) = parse(command)?;
+            let reply = &mut ReplyWriter::new(&mut self.reply, Protocol::Resp2);
+            self.scripts.execute_admin(command, &args, store, self.granted.level, reply);
+            return None;
+        }
+        let context = ApplyContext { log_time_ms: self.granted.time_ms, seed: write.seed };
+        let (location, reply) =
+            (locate_key(store, command), &mut ReplyWriter::new(&mut self.reply, body.protocol));
+        apply_one(store, &context, u64::MAX, (command, location), self.steps, reply)
+    }
+}

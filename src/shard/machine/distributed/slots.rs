@@ -1,0 +1,55 @@
+//! Finds the queues in which a command must stand.
+
+use crate::shard::machine::parse;
+use ringfort_resp::Command;
+use ringfort_ring::{SLOTS, UNSHARDED_DATABASES, slot_of};
+use ringfort_wire::frame::Reader;
+use ringfort_wire::script::named_slot;
+use ringfort_wire::transaction::{Commands, WatchedKey};
+
+/// The queue of a partition's unsharded databases. No transaction holds it, so their commands wait only for a FLUSHALL that
+/// is itself waiting.
+const UNSHARDED: u16 = SLOTS;
+
+/// The slots that an encoded command may read or change in the partition of the slots `first..=last`, ascending.
+///
+/// A command that only looks at all keys, such as KEYS, has none. A script can touch only the slot of its keys.
+pub(super) fn slots_of(command: &[u8], (first, last): (u16, u16)) -> Vec<u16> {
+    let mut slots = Vec::new();
+    match parse(command) {
+        Some((_, Command::FlushAll, _)) => return (first..=last).chain([UNSHARDED]).collect(),
+        Some((_, Command::SwapDb, _)) => return (first..=last).collect(),
+        Some((body, Command::FlushDb, _)) if !UNSHARDED_DATABASES.contains(&body.database()) => {
+            return (first..=last).collect();
+        }
+        Some((_, Command::Exec, args)) if let [watched_keys, commands] = args[..] => {
+            let mut reader = Reader::new(watched_keys, "watched keys");
+            while let Ok(WatchedKey { database, key, .. }) = WatchedKey::decode(&mut reader) {
+                slots.push(if UNSHARDED_DATABASES.contains(&database) { UNSHARDED } else { slot_of(key).0 });
+            }
+            Commands(commands).for_each(|command| add_slots(command, &mut slots));
+        }
+        _ => add_slots(command, &mut slots),
+    }
+    slots.sort_unstable();
+    slots.dedup();
+    slots
+}
+
+fn add_slots(command: &[u8], slots: &mut Vec<u16>) {
+    let Some((body, command, args)) = parse(command) else { return };
+    if UNSHARDED_DATABASES.contains(&body.database()) {
+        return slots.push(UNSHARDED);
+    }
+    let arg = |i: usize| i.checked_sub(1).and_then(|i| args.get(i)).copied().unwrap_or_default();
+    if command == Command::PutBack {
+        slots.push(slot_of(arg(2)).0);
+    } else if command.is_script()
+        && let Some(slot) = named_slot(arg(2))
+    {
+        slots.push(slot.0);
+    } else {
+        let spec = command.spec().subcommand(arg(1)).unwrap_or_else(|| command.spec());
+        slots.extend(spec.keys_among(args.len() + 1, arg).map(|key| slot_of(arg(key)).0));
+    }
+}

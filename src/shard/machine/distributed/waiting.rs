@@ -1,0 +1,307 @@
+//! Lets commands wait for slots that a transaction holds.
+//!
+//! A write joins the [queues](super::queues) of its slots, and is executed by the operation that frees the way. It has used
+//! its seq by then, so the later writes of its session go on. A read is not logged: its leader notes how far the log has
+//! come, and executes it once all members up to there have left.
+
+use super::queues::{Dismissal, Due, Operation};
+use super::slots::slots_of;
+use super::{OpId, Sender};
+use crate::shard::backpressure::may_return_data;
+use crate::shard::machine::sessions::KeptReply;
+use crate::shard::machine::{
+    Answers, OpContext, Outcome, PartitionMachine, REPLY_GONE, ReadOutcome, Runner, Turns, may_run_script,
+    next_seed,
+};
+use crate::shard::reads::BYTES_PER_STEP;
+use crate::shard::skip;
+use bytes::Bytes;
+use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_ring::{UNSHARDED_DATABASES, slot_of};
+use ringfort_store::{Name, Task};
+use ringfort_wire::distributed::StepAnswer;
+use ringfort_wire::entry::{OPS_MAX, Op, OpKind};
+use ringfort_wire::request::Status;
+
+/// The reply to a command whose slot is [stuck](super::queues::PATIENCE_MS).
+pub(in crate::shard) const SLOT_STUCK: &[u8] =
+    b"-TRYAGAIN A transaction holds the slot of a key and cannot finish yet: the command was not executed\r\n";
+const TOO_MANY_WAITING: &[u8] =
+    b"-TRYAGAIN Too many commands wait for slots that transactions hold: the command was not executed\r\n";
+const REPLIES_TOO_LARGE: &[u8] =
+    b"-TRYAGAIN The commands that waited for a transaction have too large replies: the command was not executed\r\n";
+
+/// Steps charged to the turn for each member that is executed, granted or dismissed.
+const MEMBER_STEPS: usize = 16;
+
+/// A write that has left its queues to be executed.
+#[derive(Debug)]
+pub(in crate::shard::machine) struct WaitingWrite {
+    id: OpId,
+    sender: Sender,
+    command: Bytes,
+}
+
+impl WaitingWrite {
+    /// The operation that executes the write. It has no session, because its seq is used up and it cannot be sent again.
+    fn op(&self) -> Op<'_> {
+        Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &self.command }
+    }
+
+    /// Records the write's own place in the log, so that a crash names the operation to skip.
+    pub(in crate::shard::machine) fn reach(&self) {
+        skip::reach_in(self.id.index, self.id.position.into());
+    }
+}
+
+/// What a leader has noted of a read in a partition with queues.
+#[derive(Debug)]
+pub(in crate::shard) struct QueuedRead {
+    /// The read waits for the members up to this log index.
+    last_index: u64,
+    slots: Vec<u16>,
+}
+
+/// Whether a [`QueuedRead`] may be executed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::shard) enum ReadTurn {
+    Now,
+    /// A later hold has been granted at this log time. The read comes just before that hold, and must not see a key expire
+    /// that the transaction still sees.
+    At(u64),
+    Wait,
+    /// The read must be answered with [`SLOT_STUCK`].
+    Stuck,
+}
+
+impl PartitionMachine {
+    /// Lets a write wait if one of its slots has a queue. Returns `None` if it may be executed now.
+    #[inline(never)]
+    pub(in crate::shard::machine) fn wait_for_slots(
+        &mut self,
+        op: &Op<'_>,
+        op_context: OpContext,
+        reply: &mut Vec<u8>,
+    ) -> Option<Outcome> {
+        let slots = slots_of(op.body, self.slots);
+        slots.iter().any(|slot| self.queues.has_queue(*slot)).then(|| {
+            let write = || Operation::Write(Bytes::copy_from_slice(op.body));
+            self.join_queues(op, self.op_id(op_context), slots, write, reply)
+        })
+    }
+
+    /// Puts an operation at the end of the queues of `slots`, or refuses it.
+    pub(super) fn join_queues(
+        &mut self,
+        op: &Op<'_>,
+        id: OpId,
+        slots: Vec<u16>,
+        operation: impl FnOnce() -> Operation,
+        reply: &mut Vec<u8>,
+    ) -> Outcome {
+        self.store.count_spent(super::SLOT_STEPS * slots.len());
+        if self.queues.is_stuck(&slots, self.log_time_ms) {
+            reply.extend_from_slice(SLOT_STUCK);
+        } else if !self.queues.has_room() {
+            reply.extend_from_slice(TOO_MANY_WAITING);
+        } else {
+            self.queues.join(id, Sender::of(op), slots, operation());
+            return Outcome::Waiting(id);
+        }
+        Outcome::Replied
+    }
+
+    /// Handles a copy or a skip of a write or hold that is waiting.
+    #[cold]
+    pub(in crate::shard::machine) fn repeat_waiting(&mut self, op: &Op<'_>, reply: &mut Vec<u8>) -> Outcome {
+        match self.queues.waiting_of(op.session, op.seq..=op.seq) {
+            Some(id) if op.kind == OpKind::Command => return Outcome::Waiting(id),
+            Some(id) => self.queues.dismiss(id, Dismissal::Skipped),
+            None => {}
+        }
+        ReplyWriter::new(reply, Protocol::Resp2).error(REPLY_GONE);
+        Outcome::Replied
+    }
+
+    /// Drops a write that waits in a snapshot, because `ringfort recover --skip` names it.
+    pub(crate) fn skip_waiting(&mut self, id: OpId) {
+        self.queues.dismiss(id, Dismissal::Skipped);
+    }
+
+    /// Executes, grants and answers the members that are due. `seed` is that of the previous operation.
+    ///
+    /// # Errors
+    /// Applying must pause. Holds the task of a write that has started and needs more turns, if that is the reason.
+    #[inline(never)]
+    pub(in crate::shard::machine) fn serve_queues(
+        &mut self,
+        turns: &mut Turns,
+        seed: &mut u64,
+        answers: &mut dyn Answers,
+    ) -> Result<(), Option<(Task, Runner)>> {
+        let mut reply = Vec::new();
+        while let Some(&due) = self.queues.due.front() {
+            if turns.is_spent() || self.must_pause_for(due, turns, answers) {
+                return Err(None);
+            }
+            self.queues.due.pop_front();
+            reply.clear();
+            match due {
+                Due::Turn(id) => self.take_turn(id, turns, seed, &mut reply, answers).map_err(Some)?,
+                Due::Answer(id, sender, dismissal) => {
+                    match dismissal {
+                        Dismissal::Stuck => reply.extend_from_slice(SLOT_STUCK),
+                        Dismissal::Released => StepAnswer::Lost.encode(&mut reply),
+                        Dismissal::Skipped => ReplyWriter::new(&mut reply, Protocol::Resp2).error(REPLY_GONE),
+                    }
+                    self.answer_late(id, sender, &reply, answers);
+                }
+            }
+            turns.spent += MEMBER_STEPS + self.store.take_spent() + reply.len() / BYTES_PER_STEP;
+        }
+        Ok(())
+    }
+
+    /// Whether a write that is due lacks memory for a script or room for its reply, like [`Turns::must_wait`].
+    fn must_pause_for(&self, due: Due, turns: &mut Turns, answers: &dyn Answers) -> bool {
+        let Due::Turn(id) = due else { return false };
+        let Some(Operation::Write(command)) = self.queues.member(id).map(|member| &member.operation) else {
+            return false;
+        };
+        turns.waits_to_start_script = !turns.may_start_script && may_run_script(command);
+        turns.waits_to_answer = (!answers.has_room(id) && may_return_data(command)).then_some(id);
+        turns.waits_to_start_script || turns.waits_to_answer.is_some()
+    }
+
+    /// Grants or executes a member that is first in all its queues.
+    ///
+    /// # Errors
+    /// The member is a write that needs more turns.
+    fn take_turn(
+        &mut self,
+        id: OpId,
+        turns: &mut Turns,
+        seed: &mut u64,
+        reply: &mut Vec<u8>,
+        answers: &mut dyn Answers,
+    ) -> Result<(), (Task, Runner)> {
+        let Some(member) = self.queues.member(id) else { return Ok(()) };
+        let sender = member.sender;
+        let Operation::Write(command) = &member.operation else {
+            self.queues.grant(id, self.conditions());
+            StepAnswer::Granted(self.index).encode(reply);
+            self.answer_late(id, sender, reply, answers);
+            return Ok(());
+        };
+        let write = WaitingWrite { id, sender, command: command.clone() };
+        self.queues.remove(id);
+        if !self.sessions.has_room_for_late_reply(sender.session) && may_return_data(&write.command) {
+            reply.extend_from_slice(REPLIES_TOO_LARGE);
+        } else {
+            write.reach();
+            // The changes must not be taken for those of the operation that has freed the way: its client may have asked
+            // not to be told of its own changes.
+            self.store.set_position(OPS_MAX);
+            *seed = next_seed(*seed);
+            let op_context = OpContext { seed: *seed, steps: turns.steps, location: None, position: OPS_MAX };
+            if let Outcome::Pending(task) = self.execute_now(&write.op(), op_context, reply) {
+                return Err((task, Runner::Waiting(write)));
+            }
+        }
+        self.finish_waiting(&write, reply, turns, answers);
+        Ok(())
+    }
+
+    /// Answers a write that has waited and is now executed. Its `reply` is empty if it was undone for lack of memory.
+    pub(in crate::shard::machine) fn finish_waiting(
+        &mut self,
+        write: &WaitingWrite,
+        reply: &[u8],
+        turns: &mut Turns,
+        answers: &mut dyn Answers,
+    ) {
+        skip::reach_in(self.index, OPS_MAX);
+        let reply = match reply {
+            [] if let Status::Done(try_again) = self.defer(&write.op(), turns) => try_again,
+            reply => reply,
+        };
+        self.answer_late(write.id, write.sender, reply, answers);
+    }
+
+    fn answer_late(&mut self, id: OpId, sender: Sender, reply: &[u8], answers: &mut dyn Answers) {
+        self.sessions.keep_late(sender.session, sender.seq, KeptReply::of(reply), self.level);
+        answers.answer_late(id, reply);
+    }
+
+    /// The log time since which a transaction holds the slot of a key; `None` if none does.
+    #[inline]
+    pub(in crate::shard) fn held_since_ms(&self, name: Name<'_>) -> Option<u64> {
+        let may_be_held = !self.queues.is_empty() && !UNSHARDED_DATABASES.contains(&name.database);
+        may_be_held.then(|| self.queues.held_since_ms(slot_of(name.key).0))?
+    }
+
+    /// Executes a read at `now_ms`, which may be before log time; see [`ReadTurn::At`].
+    ///
+    /// A read over all keys ignores the queues. It hides a key that has expired since its slot was held, because the log
+    /// would not delete that key.
+    #[inline]
+    pub(in crate::shard) fn read_beside_holds(
+        &self,
+        now_ms: u64,
+        is_replica: bool,
+        steps: usize,
+        command: &[u8],
+        out: &mut Vec<u8>,
+    ) -> (ReadOutcome, Option<Task>) {
+        let mut begun = self.read_begin_at(now_ms, is_replica, steps, command, out);
+        if let (ReadOutcome::Expired(keys), _) = &mut begun {
+            keys.retain(|key| {
+                self.held_since_ms(key.name()).is_none_or(|since_ms| key.expires_at_ms <= since_ms)
+            });
+            if keys.is_empty() {
+                return self.read_begin_at(now_ms, true, steps, command, out);
+            }
+        }
+        begun
+    }
+
+    /// Whether one of the slots of an encoded command has a queue.
+    #[inline]
+    pub(in crate::shard) fn meets_queue(&self, command: &[u8]) -> bool {
+        !self.queues.is_empty()
+            && slots_of(command, self.slots).iter().any(|slot| self.queues.has_queue(*slot))
+    }
+
+    /// Notes what a read must wait for. The leader must be able to execute it otherwise.
+    pub(in crate::shard) fn queue_read(&self, command: &[u8]) -> QueuedRead {
+        let slots = slots_of(command, self.slots);
+        // A read can come just before a hold in one slot. A transaction must be in one place of the serial order for all
+        // its slots, so it waits until they are all free.
+        let is_strict = slots.len() > 1 && command.starts_with(&(Command::Exec as u16).to_le_bytes());
+        QueuedRead { last_index: if is_strict { u64::MAX } else { self.index }, slots }
+    }
+
+    /// Whether a read may be executed at `now_ms`. `after` holds the session and the seq of the last write that it must see,
+    /// which are both 0 for a client without a session; it is `None` if there is no such write.
+    pub(in crate::shard) fn read_turn(
+        &self,
+        read: &QueuedRead,
+        after: Option<(u64, u64)>,
+        now_ms: u64,
+    ) -> ReadTurn {
+        let is_earlier = |id: OpId| id.index <= read.last_index;
+        // A read without slots stands in no queue, so it must look for the writes of its client itself.
+        if read.slots.is_empty() {
+            let write = after.and_then(|(session, seq)| self.queues.waiting_of(session, 0..=seq));
+            return if write.is_some_and(is_earlier) { ReadTurn::Wait } else { ReadTurn::Now };
+        }
+        if read.slots.iter().any(|slot| self.queues.first(*slot).is_some_and(is_earlier)) {
+            return if self.queues.is_stuck(&read.slots, now_ms) { ReadTurn::Stuck } else { ReadTurn::Wait };
+        }
+        read.slots
+            .iter()
+            .filter_map(|slot| self.queues.held_since_ms(*slot))
+            .min()
+            .map_or(ReadTurn::Now, ReadTurn::At)
+    }
+}

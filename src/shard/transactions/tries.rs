@@ -1,0 +1,178 @@
+//! Schedules the `Try` steps of distributed transactions.
+//!
+//! A `Try` writes to the leader's store and undoes that (`machine/transaction/dry_run.rs`). Most do so at once. A long one
+//! runs in slices, and makes its group [busy](Group::is_busy) like a long write. Others wait meanwhile, in the order of their
+//! arrival.
+
+use crate::shard::raft::TICK_MS;
+use crate::shard::reads::{BYTES_PER_STEP, ExecutedReads};
+use crate::shard::{Group, Machine, Origin, Ports};
+use ringfort_store::Task;
+use ringfort_wire::distributed::{AttemptId, Step, StepAnswer};
+use ringfort_wire::request::Status;
+use std::collections::VecDeque;
+
+/// Ticks for which a `Try` waits for a long write or for a new leader's first entry. Its transaction then starts again, so
+/// that it frees its slots in other partitions.
+const DELAY_TICKS_MAX: u64 = 250 / TICK_MS;
+/// Steps charged to the turn for each `Try`, besides the work of its commands.
+const TRY_STEPS: usize = 64;
+
+/// The `Try` steps of one group.
+#[derive(Debug, Default)]
+pub(super) struct Tries {
+    waiting: VecDeque<WaitingTry>,
+    waiting_bytes: usize,
+    running: Option<RunningTry>,
+}
+
+#[derive(Debug)]
+struct WaitingTry {
+    origin: Origin,
+    id: AttemptId,
+    seed: u64,
+    exec: Vec<u8>,
+    /// The batch that must be applied first, because it has the functions that the commands call.
+    after_batch: u64,
+    /// Ticks for which it has waited for something other than another `Try`.
+    delay_ticks: u64,
+}
+
+#[derive(Debug)]
+struct RunningTry {
+    origin: Origin,
+    id: AttemptId,
+    task: Task,
+}
+
+impl Group {
+    /// Queues a `Try`. `is_after_queued` says that it must see the writes that are queued now.
+    pub(crate) fn queue_try(
+        &mut self,
+        origin: Origin,
+        step: &Step<'_>,
+        is_after_queued: bool,
+        ports: &mut impl Ports,
+    ) {
+        let &Step::Try { id, seed, exec } = step else { return };
+        if !self.raft.is_leader() {
+            return ports.reply(origin, Status::NotLeader(self.leader_hint()));
+        }
+        self.hear_of(&[id]);
+        let tries = &mut self.transactions.tries;
+        // A lane resends its requests after any failure, and a long `Try` must not start again each time.
+        let running = tries.running.iter_mut().map(|running| (running.id, &mut running.origin));
+        let mut known =
+            running.chain(tries.waiting.iter_mut().map(|waiting| (waiting.id, &mut waiting.origin)));
+        if let Some((_, earlier)) = known.find(|(other, _)| *other == id) {
+            ports.reply(std::mem::replace(earlier, origin), Status::Retry);
+        } else if tries.waiting_bytes > self.limits.queue_bytes {
+            ports.reply(origin, Status::Busy);
+        } else {
+            let after_batch = if is_after_queued { self.last_batch } else { 0 };
+            tries.waiting_bytes += exec.len();
+            tries.waiting.push_back(WaitingTry {
+                origin,
+                id,
+                seed,
+                exec: exec.to_vec(),
+                after_batch,
+                delay_ticks: 0,
+            });
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_waiting_tries(&self) -> bool {
+        !self.transactions.tries.waiting.is_empty()
+    }
+
+    /// Whether a long `Try` has changed the store and not yet undone that.
+    #[inline]
+    pub(in crate::shard) fn is_trying(&self) -> bool {
+        self.transactions.tries.running.is_some()
+    }
+
+    /// Executes the waiting `Try` steps that can run now, and charges their work to `executed`.
+    #[inline(never)]
+    pub(crate) fn serve_tries(&mut self, ports: &mut impl Ports, executed: &mut ExecutedReads) {
+        let mut answer = Vec::new();
+        while executed.has_room() && self.can_try() {
+            let is_ready = |waiting: &WaitingTry| {
+                self.is_batch_done(waiting.after_batch) && !ports.is_congested(waiting.origin)
+            };
+            let Some(position) = self.transactions.tries.waiting.iter().position(is_ready) else { return };
+            let (tries, Machine::Partition(machine)) = (&mut self.transactions.tries, &mut self.machine)
+            else {
+                return;
+            };
+            let Some(WaitingTry { origin, id, seed, exec, .. }) = tries.waiting.remove(position) else {
+                return;
+            };
+            tries.waiting_bytes -= exec.len();
+            answer.clear();
+            match machine.dry_run(id, seed, &exec, self.limits.turn_steps, &mut answer) {
+                Some(task) => tries.running = Some(RunningTry { origin, id, task }),
+                None => ports.reply(origin, Status::Done(&answer)),
+            }
+            executed.count(TRY_STEPS + machine.store().take_spent() + answer.len() / BYTES_PER_STEP);
+        }
+    }
+
+    /// Whether a `Try` may start. A new leader may not have applied the hold yet, and a long read may depend on the layout
+    /// of the keys, which a rollback does not restore.
+    fn can_try(&mut self) -> bool {
+        self.is_lease_usable() && !self.holds_entries() && self.long.turns.may_start_script
+    }
+
+    /// Runs one slice of the long `Try`. Returns whether it has ended.
+    pub(in crate::shard) fn resume_try(&mut self, ports: &mut impl Ports) -> bool {
+        let (Some(running), Machine::Partition(machine)) =
+            (&mut self.transactions.tries.running, &mut self.machine)
+        else {
+            return false;
+        };
+        let Some(answer) = machine.resume(&mut running.task) else { return false };
+        ports.reply_owned(running.origin, answer);
+        self.transactions.tries.running = None;
+        true
+    }
+
+    /// Answers the waiting `Try` steps that this replica will not execute soon.
+    pub(super) fn age_tries(&mut self, ticks: u64, ports: &mut impl Ports) {
+        if !self.raft.is_leader() {
+            return self.redirect_tries(ports);
+        }
+        // Two large transactions would otherwise make each other start again for ever.
+        let ticks = if self.is_trying() { 0 } else { ticks };
+        let Tries { waiting, waiting_bytes, .. } = &mut self.transactions.tries;
+        waiting.retain_mut(|waiting| {
+            waiting.delay_ticks += if ports.is_congested(waiting.origin) { 0 } else { ticks };
+            let is_late = waiting.delay_ticks > DELAY_TICKS_MAX;
+            if is_late {
+                *waiting_bytes -= waiting.exec.len();
+                ports.reply(waiting.origin, Status::Done(&StepAnswer::Delayed.to_vec()));
+            }
+            !is_late
+        });
+    }
+
+    fn redirect_tries(&mut self, ports: &mut impl Ports) {
+        self.transactions.tries.waiting_bytes = 0;
+        for waiting in std::mem::take(&mut self.transactions.tries.waiting) {
+            ports.reply(waiting.origin, Status::NotLeader(self.leader_hint()));
+        }
+    }
+
+    pub(super) fn give_up_tries(&mut self, ports: &mut impl Ports) {
+        self.redirect_tries(ports);
+        if let Some(RunningTry { origin, task, .. }) = self.transactions.tries.running.take()
+            && let Machine::Partition(machine) = &mut self.machine
+        {
+            // The task may share values with the store, and must be gone before they are restored.
+            drop(task);
+            machine.abandon_dry_run();
+            ports.reply(origin, Status::NotLeader(self.leader_hint()));
+        }
+    }
+}

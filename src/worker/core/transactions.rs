@@ -1,0 +1,102 @@
+//! Passes the unlogged steps of distributed transactions to their groups, and connects the groups'
+//! [finishers](crate::shard::transactions::finisher) to other partitions through the worker's forwarder.
+
+use super::WorkerCore;
+use super::links::LEVEL_TOO_LOW;
+use crate::clock::Now;
+use crate::log::Disk;
+use crate::shard::transactions::finisher::FinisherRequest;
+use crate::shard::{Origin, Ports as _, Submission};
+use ringfort_session::Host as _;
+use ringfort_session::slab::Slab;
+use ringfort_wire::distributed::{Step, StepAnswer};
+use ringfort_wire::request::Status;
+use ringfort_wire::{GroupId, WireError, level};
+
+/// The finishers' steps that the forwarder has not answered, each with the group that has sent it.
+#[derive(Debug, Default)]
+pub(super) struct FinisherRequests(Slab<(GroupId, FinisherRequest)>);
+
+impl FinisherRequests {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.len() == 0
+    }
+}
+
+impl<D: Disk> WorkerCore<D> {
+    /// Handles a step that a proxy has sent as a read.
+    ///
+    /// # Errors
+    /// The step is malformed. The caller drops the link.
+    #[inline(never)]
+    pub(super) fn read_step(&mut self, id: GroupId, read: Submission<'_>, now: Now) -> Result<(), WireError> {
+        let (step, origin) = (Step::decode(read.body)?, read.origin);
+        if let Step::KeepAlive { ids } = &step {
+            // A sign of life counts on arrival, because no read is executed during a long write.
+            self.groups.get_mut(id.0).into_iter().for_each(|group| group.hear_of(ids));
+            self.queue_read(id, read, false, now);
+            return Ok(());
+        }
+        let Step::Try { exec, .. } = step else { return Err(WireError::Malformed("step of a transaction")) };
+        if self.view.map().is_none_or(|map| map.feature_level < level::BOUNDS) {
+            self.ports.reply(origin, Status::Refused(LEVEL_TOO_LOW));
+        } else if let Some(is_after_queued) = self.provide_functions(id, origin, exec) {
+            match self.groups.get_mut(id.0) {
+                Some(group) => group.queue_try(origin, &step, is_after_queued, &mut self.ports),
+                None => self.ports.reply(origin, Status::NotHere(self.shared.epoch())),
+            }
+            self.schedule(id.0);
+        }
+        Ok(())
+    }
+
+    /// Lets `passed_ms` pass for every finisher, and queues the steps that are due.
+    pub(super) fn finish_transactions(&mut self, passed_ms: u64, now: Now) {
+        let Some(map) = self.view.map() else { return };
+        for group in self.groups.iter_mut().filter(|group| group.needs_finisher()) {
+            let id = group.id();
+            group.finish_transactions(passed_ms, now, |request, step| {
+                let number = self.finisher_requests.0.insert((id, request));
+                self.local_hub.forwarder(self.options.seed, map).submit_step(
+                    request.to,
+                    step,
+                    number,
+                    now.boot_us,
+                );
+                self.local_hub.is_due = true;
+            });
+            if group.has_proposable() {
+                self.run_queue.push(id.0);
+            }
+        }
+    }
+
+    /// Passes the forwarder's answers to the finishers.
+    pub(super) fn take_finisher_answers(&mut self) {
+        for (number, answer) in self.local_hub.take_step_answers() {
+            if let Some((id, request)) = self.finisher_requests.0.remove(number)
+                && let Some(group) = self.groups.get_mut(id.0)
+            {
+                group.finisher_answered(request, answer.as_deref().and_then(StepAnswer::decode));
+                self.schedule(id.0);
+            }
+        }
+    }
+
+    /// Reports to the proxies that their requests wait for a slot. They would otherwise take the silence for a failure.
+    pub(super) fn report_waiting_for_slots(&mut self) {
+        for group in self.groups.iter().filter(|group| group.has_transactions() && group.raft().is_leader()) {
+            // One report keeps a whole lane waiting.
+            let mut links = Vec::new();
+            for origin in group.waiting_for_slots() {
+                if let Origin::Link { link, id } = origin
+                    && !links.contains(&link)
+                {
+                    links.push(link);
+                    self.ports.report_waiting(link, id);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! The steps of a transaction over several slots, and their answers (`docs/internals/distributed-transactions.md`).
+//!
+//! A step is an internal [command](crate::request::CommandBody), so lanes and the log carry it like any other. It has the
+//! header of a command without arguments, and then its own fields. Code that looks for a command's keys therefore finds
+//! none in a step.
+//!
+//! | step | travels as | fields after the header |
+//! | --- | --- | --- |
+//! | `Hold` | a write of a session | attempt (16), number (1), home (2), may wait (1), known fence (8), growth (8), slots (2 each) |
+//! | `Try` | a read | attempt (16), seed (8), an EXEC |
+//! | `Commit` | a write without a session | attempt (16), index (8), length (4) and [writes](Write) of the home, [`Decision`] |
+//! | `Run` | a write without a session | attempt (16), [writes](Write) |
+//! | `Release` | a write without a session | attempt (16), number (1) |
+//! | `Resolve` | a write without a session | attempt (16) |
+//! | `Forget` | a write without a session | whether a finisher sends it (1), attempts (16 each) |
+//! | `KeepAlive` | a read | attempts (16 each) |
+
+mod answer;
+mod writes;
+
+pub use answer::StepAnswer;
+pub use writes::{Decision, WRITES_BYTES_MAX, Write, WriteSource, Writes};
+
+use crate::frame::{Reader, WireError, put_bytes};
+use crate::request::CommandBody;
+use ringfort_resp::{Command, Protocol};
+use ringfort_ring::{PartitionId, Slot};
+
+/// The number in a `Release` that covers every hold of its attempt.
+pub const ALL_HOLDS: u8 = u8::MAX;
+
+/// Size of a step's header, in bytes.
+const HEADER_BYTES: usize = 7;
+
+/// Identifies one attempt of a transaction. A transaction that starts again gets a new id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct AttemptId(u128);
+
+impl AttemptId {
+    /// The id of attempt `number` of the proxy worker that has drawn the random number `worker`.
+    pub fn new(worker: u64, number: u64) -> Self {
+        Self(u128::from(worker) << 64 | u128::from(number))
+    }
+
+    /// The attempt's number within its proxy worker.
+    pub fn number(self) -> u64 {
+        self.0 as u64
+    }
+
+    /// Appends the id (16 bytes).
+    pub fn encode(self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.0.to_le_bytes());
+    }
+
+    /// Reads an id.
+    ///
+    /// # Errors
+    /// Too few bytes are left.
+    pub fn decode(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        r.u128().map(Self)
+    }
+}
+
+impl core::fmt::Display for AttemptId {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        write!(f, "{:016x}-{}", self.0 >> 64, self.number())
+    }
+}
+
+/// One step of a distributed transaction, for one partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Step<'a> {
+    /// Asks for slots, in databases 0 to 15 at once.
+    Hold {
+        /// The attempt.
+        id: AttemptId,
+        /// Counts the attempt's holds in this partition, so that a late `Release` cannot end a later hold.
+        number: u8,
+        /// The partition that logs the attempt's decision.
+        home: PartitionId,
+        /// Whether the hold may join a queue. Otherwise it is granted at once, or not at all.
+        may_wait: bool,
+        /// The home's fence, as the proxy knew it when the attempt began. `u64::MAX` for any other partition.
+        known_fence: u64,
+        /// The logical bytes that the attempt's writes may add to this partition.
+        growth: u64,
+        /// The slots, ascending.
+        slots: Vec<Slot>,
+    },
+    /// Executes commands on the held slots, and undoes them.
+    Try {
+        /// The attempt.
+        id: AttemptId,
+        /// The seed from which the commands' seeds are derived.
+        seed: u64,
+        /// The encoded [EXEC](crate::transaction) with this partition's watched keys and commands.
+        exec: &'a [u8],
+    },
+    /// Logs the decision in the home, and executes the home's writes.
+    Commit {
+        /// The attempt.
+        id: AttemptId,
+        /// The log index at which the home granted the attempt's hold.
+        index: u64,
+        /// The writes of the home.
+        writes: Writes<'a>,
+        /// The writes of all other partitions.
+        decision: Decision<'a>,
+    },
+    /// Executes the writes of a committed attempt, and frees its slots.
+    Run {
+        /// The attempt.
+        id: AttemptId,
+        /// The writes of this partition.
+        writes: Writes<'a>,
+    },
+    /// Removes the holds of an attempt, granted or waiting.
+    Release {
+        /// The attempt.
+        id: AttemptId,
+        /// The number of the last hold to remove, or [`ALL_HOLDS`].
+        number: u8,
+    },
+    /// Asks the home for the outcome of an attempt, and aborts it if it is undecided.
+    Resolve {
+        /// The attempt.
+        id: AttemptId,
+    },
+    /// Drops decisions whose writes have run everywhere.
+    Forget {
+        /// The attempts.
+        ids: Vec<AttemptId>,
+        /// Whether the home's finisher sends the step, so that the proxy may not know the outcome yet.
+        is_from_finisher: bool,
+    },
+    /// Shows that the proxy of some attempts is alive. The answer shows that the partition is serving.
+    KeepAlive {
+        /// The attempts.
+        ids: Vec<AttemptId>,
+    },
+}
+
+/// The step that an encoded command is; `None` for any other command.
+#[inline]
+pub fn step_of(command: &[u8]) -> Option<Command> {
+    let number = u16::from_le_bytes(*command.first_chunk()?);
+    (Command::Hold as u16..=Command::KeepAlive as u16).contains(&number).then(|| Command::from_u16(number))?
+}
+
+impl<'a> Step<'a> {
+    /// The internal command that the step is.
+    pub fn command(&self) -> Command {
+        match self {
+            Self::Hold { .. } => Command::Hold,
+            Self::Try { .. } => Command::Try,
+            Self::Commit { .. } => Command::Commit,
+            Self::Run { .. } => Command::Run,
+            Self::Release { .. } => Command::Release,
+            Self::Resolve { .. } => Command::Resolve,
+            Self::Forget { .. } => Command::Forget,
+            Self::KeepAlive { .. } => Command::KeepAlive,
+        }
+    }
+
+    /// Encodes the step as a command.
+    pub fn encode(&self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(128);
+        let out = &mut bytes;
+        CommandBody::encode(out, self.command() as u16, Protocol::Resp2, core::iter::empty::<&[u8]>());
+        match self {
+            Self::Hold { id, number, home, may_wait, known_fence, growth, slots } => {
+                id.encode(out);
+                out.push(*number);
+                out.extend_from_slice(&home.0.to_le_bytes());
+                out.push(u8::from(*may_wait));
+                out.extend_from_slice(&known_fence.to_le_bytes());
+                out.extend_from_slice(&growth.to_le_bytes());
+                out.extend(slots.iter().flat_map(|slot| slot.0.to_le_bytes()));
+            }
+            Self::Try { id, seed, exec } => {
+                id.encode(out);
+                out.extend_from_slice(&seed.to_le_bytes());
+                out.extend_from_slice(exec);
+            }
+            Self::Commit { id, index, writes, decision } => {
+                id.encode(out);
+                out.extend_from_slice(&index.to_le_bytes());
+                put_bytes(out, writes.as_bytes());
+                out.extend_from_slice(decision.as_bytes());
+            }
+            Self::Run { id, writes } => {
+                id.encode(out);
+                out.extend_from_slice(writes.as_bytes());
+            }
+            Self::Release { id, number } => {
+                id.encode(out);
+                out.push(*number);
+            }
+            Self::Resolve { id } => id.encode(out),
+            Self::Forget { ids, is_from_finisher } => {
+                out.push(u8::from(*is_from_finisher));
+                ids.iter().for_each(|id| id.encode(out));
+            }
+            Self::KeepAlive { ids } => ids.iter().for_each(|id| id.encode(out)),
+        }
+        bytes
+    }
+
+    /// Decodes a command that [is a step](step_of).
+    ///
+    /// # Errors
+    /// The command is no step, or is malformed.
+    pub fn decode(command: &'a [u8]) -> Result<Self, WireError> {
+        let r = &mut Reader::new(command, "step of a transaction");
+        r.array::<HEADER_BYTES>()?;
+        Ok(match step_of(command) {
+            Some(Command::Hold) => Self::Hold {
+                id: AttemptId::decode(r)?,
+                number: r.u8()?,
+                home: PartitionId(r.u16()?),
+                may_wait: r.u8()? != 0,
+                known_fence: r.u64()?,
+                growth: r.u64()?,
+                slots: decode_all(r, |r| r.u16().map(Slot))?,
+            },
+            Some(Command::Try) => Self::Try { id: AttemptId::decode(r)?, seed: r.u64()?, exec: r.rest() },
+            Some(Command::Commit) => Self::Commit {
+                id: AttemptId::decode(r)?,
+                index: r.u64()?,
+                writes: Writes::new(r.bytes()?),
+                decision: Decision::new(r.rest()),
+            },
+            Some(Command::Run) => Self::Run { id: AttemptId::decode(r)?, writes: Writes::new(r.rest()) },
+            Some(Command::Release) => Self::Release { id: AttemptId::decode(r)?, number: r.u8()? },
+            Some(Command::Resolve) => Self::Resolve { id: AttemptId::decode(r)? },
+            Some(Command::Forget) => {
+                Self::Forget { is_from_finisher: r.u8()? != 0, ids: decode_all(r, AttemptId::decode)? }
+            }
+            Some(Command::KeepAlive) => Self::KeepAlive { ids: decode_all(r, AttemptId::decode)? },
+            _ => return Err(r.malformed()),
+        })
+    }
+}
+
+/// Reads items until no byte is left.
+fn decode_all<'a, T>(
+    r: &mut Reader<'a>,
+    decode: impl Fn(&mut Reader<'a>) -> Result<T, WireError>,
+) -> Result<Vec<T>, WireError> {
+    core::iter::from_fn(|| (!r.is_empty()).then(|| decode(r))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_step_round_trips_and_has_no_key() {
+        let (id, mut writes, mut decision) = (AttemptId::new(7, 9), Vec::new(), Vec::new());
+        let write = Write::new(3, Some(b":1\r\n"), WriteSource::Command(b"command"));
+        write.encode(&mut writes);
+        Decision::put(&mut decision, PartitionId(5), Writes::new(&writes));
+        let (writes, decision) = (Writes::new(&writes), Decision::new(&decision));
+        assert!(writes.eq([write]) && decision.eq([(PartitionId(5), writes)]));
+        let slots = vec![Slot(1), Slot(16383)];
+        for step in [
+            Step::Hold {
+                id,
+                number: 2,
+                home: PartitionId(3),
+                may_wait: true,
+                known_fence: 4,
+                growth: 5,
+                slots,
+            },
+            Step::Try { id, seed: 1, exec: b"exec" },
+            Step::Commit { id, index: 6, writes, decision },
+            Step::Run { id, writes },
+            Step::Release { id, number: ALL_HOLDS },
+            Step::Resolve { id },
+            Step::Forget { ids: vec![id, id], is_from_finisher: true },
+            Step::KeepAlive { ids: Vec::new() },
+        ] {
+            let command = step.encode();
+            assert_eq!(CommandBody::decode(&command).unwrap().first_arg(), None);
+            assert_eq!(Step::decode(&command), Ok(step));
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn any_bytes_decode_without_panic(number in 250u16..258, bytes: Vec<u8>) {
+            let _ = Step::decode(&[&number.to_le_bytes()[..], &bytes].concat());
+            let _ = StepAnswer::decode(&bytes);
+            assert!(Writes::new(&bytes).count() + Decision::new(&bytes).count() <= bytes.len());
+        }
+    }
+}
