@@ -13,38 +13,40 @@ pub(crate) mod distributed;
 pub(super) mod out_of_memory;
 mod prefetch;
 mod put_back;
+mod read;
 pub(crate) mod script;
 mod sessions;
 mod snapshot;
 #[cfg(test)]
 mod testing;
 mod transaction;
+mod turns;
 mod undo;
 
 pub use prefetch::fetch_records;
+pub use read::ReadOutcome;
 pub(crate) use sessions::PARTITION_REPLY_BYTES_MAX;
 pub use sessions::SessionBytes;
 pub use snapshot::MachineRestorer;
+pub(super) use turns::Answers;
+pub use turns::Turns;
 
-use super::backpressure::may_return_data;
 use bytes::Bytes;
-use deferred::DeferredRuns;
-use distributed::{Decisions, OpId, Queues, WaitingWrite};
+use distributed::{Decisions, OpId, Queues};
 use out_of_memory::{COPYING_COMMANDS, OUT_OF_MEMORY, decode_limit};
-use prefetch::PrefetchedKeys;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_store::{ApplyContext, ExpiredKey, KeyLocation, LargeValue, Name, ReadContext, Store, Task};
-use ringfort_wire::distributed::{StepAnswer, step_of};
+use ringfort_store::{ApplyContext, KeyLocation, Name, Store, Task};
+use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::frame::WireError;
 use ringfort_wire::level;
 use ringfort_wire::request::{Args, CommandBody, Status};
 use script::{Invocation, Scripts};
 use sessions::{KeptReply, OK, Purpose, Seq, Sessions};
-use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use turns::{Runner, SLICES_PER_TURN, Stopped};
 
 /// Idle time after which a session is dropped. Far longer than any proxy's deadline.
 const SESSION_IDLE_MS: u64 = 10 * 60 * 1000;
@@ -55,10 +57,6 @@ const IDLE_CLOCK_STEP_MS: u64 = 60 * 1000;
 
 /// Capacity of the reply buffer that is retained between entries.
 const REPLY_KEPT_BYTES: usize = 1 << 10;
-
-/// Work budget of ordinary commands per turn, in slices of a long command. The rest of the entry waits for the next
-/// turn.
-const SLICES_PER_TURN: usize = 64;
 
 /// The state machine of a partition's Raft group.
 #[derive(Debug)]
@@ -98,140 +96,6 @@ pub struct PartitionMachine {
     reply: Vec<u8>,
 }
 
-/// Progress and budget of applying entries across turns. Not part of the replicated state.
-#[derive(Debug)]
-pub struct Turns {
-    /// Steps per slice.
-    steps: usize,
-    /// Steps spent in this turn so far.
-    spent: usize,
-    stopped: Option<Stopped>,
-    prefetched: RefCell<PrefetchedKeys>,
-    /// Whether the worker has memory for another run of a script.
-    pub(super) may_start_script: bool,
-    /// Whether applying last paused because there was no memory for a script.
-    pub(super) waits_to_start_script: bool,
-    /// Positions in the current entry, ascending, of the operations whose link has no room for a large reply.
-    pub(super) congested: Vec<usize>,
-    /// Position of the operation at which applying has paused for that reason.
-    pub(super) waits_for_link: Option<usize>,
-    /// The write that has waited for a slot, if applying has paused because its link has no room for a large reply.
-    pub(super) waits_to_answer: Option<OpId>,
-    pub(super) deferred: DeferredRuns,
-}
-
-/// The point at which a partly applied entry resumes.
-#[derive(Debug)]
-struct Stopped {
-    /// Position of the first operation that has not started.
-    position: usize,
-    /// The seed from which that operation's seed is derived.
-    seed: u64,
-    /// The command that is unfinished, if one is.
-    running: Option<(Task, Runner)>,
-}
-
-/// The write that an unfinished task executes.
-#[derive(Debug)]
-enum Runner {
-    /// The previous operation of the entry.
-    Op { session: u64, seq: u64 },
-    /// A write for which the previous operation has freed the way.
-    Waiting(WaitingWrite),
-}
-
-/// Receives the outcomes of an entry's operations.
-pub(super) trait Answers {
-    /// The operation at `position` has this outcome.
-    fn answer(&mut self, position: usize, status: Status<'_>);
-    /// The operation at `position` waits for a slot as the member `id`, or is a copy of that member.
-    fn postpone(&mut self, _position: usize, _id: OpId) {}
-    /// The member `id`, which may come from an earlier entry, has this reply.
-    fn answer_late(&mut self, _id: OpId, _reply: &[u8]) {}
-    /// Whether the recipient of the reply to member `id` can take a large one.
-    fn has_room(&self, _id: OpId) -> bool {
-        true
-    }
-}
-
-impl<F: FnMut(usize, Status<'_>)> Answers for F {
-    fn answer(&mut self, position: usize, status: Status<'_>) {
-        self(position, status);
-    }
-}
-
-impl Turns {
-    /// Whether the operation at `position` lacks memory for a script or room for its reply. Records which of the two.
-    #[cold]
-    fn must_wait(&mut self, position: usize, kind: OpKind, body: &[u8]) -> bool {
-        let is_congested = self.congested.binary_search(&position).is_ok();
-        let lacks_room = is_congested && kind == OpKind::Command && may_return_data(body);
-        self.waits_to_start_script = !self.may_start_script && may_run_script(body);
-        self.waits_for_link = lacks_room.then_some(position);
-        self.waits_to_start_script || lacks_room
-    }
-
-    /// Position in its entry of the operation that has started and needs further slices.
-    pub(super) fn running_position(&self) -> Option<usize> {
-        let Stopped { position, running: Some((_, Runner::Op { .. })), .. } = self.stopped.as_ref()? else {
-            return None;
-        };
-        Some(position - 1)
-    }
-
-    /// Whether the turn's budget is spent.
-    #[inline]
-    fn is_spent(&self) -> bool {
-        self.steps < self.spent / SLICES_PER_TURN
-    }
-
-    /// Creates the state for slices of `steps` steps; see [`Store::apply_begin`].
-    pub fn new(steps: usize) -> Self {
-        Self {
-            steps,
-            spent: 0,
-            stopped: None,
-            prefetched: RefCell::default(),
-            may_start_script: true,
-            waits_to_start_script: false,
-            congested: Vec::new(),
-            waits_for_link: None,
-            waits_to_answer: None,
-            deferred: DeferredRuns::default(),
-        }
-    }
-
-    /// Starts a new turn with a fresh budget.
-    pub fn begin(&mut self) {
-        self.spent = 0;
-    }
-
-    /// Like [`PartitionMachine::upcoming_locations`], for roughly `max` operations of the next committed `entries`,
-    /// each given with its index. The key locations are kept for when those entries are applied.
-    pub fn look_ahead<'a, 'e>(
-        &self,
-        store: &'a Store,
-        entries: impl Iterator<Item = (u64, &'e [u8])>,
-        mut max: usize,
-        visit: &mut impl FnMut(&'a Store, KeyLocation),
-    ) {
-        let mut prefetched = self.prefetched.borrow_mut();
-        prefetched.clear();
-        for (index, entry) in entries.take(max) {
-            let (1.., Ok(entry)) = (max, Entry::decode(entry)) else { continue };
-            prefetched.add(store, (index, 0), entry.ops().map_while(Result::ok), |location| {
-                max = max.saturating_sub(1);
-                visit(store, location);
-            });
-        }
-    }
-
-    /// Whether an entry is partly applied.
-    pub fn is_stopped(&self) -> bool {
-        self.stopped.is_some()
-    }
-}
-
 /// The inputs of one operation: its random seed, the steps per slice, the location of its first key, and its position in
 /// its entry.
 #[derive(Clone, Copy)]
@@ -261,25 +125,6 @@ const REPLY_GONE: &str = "ERR outcome unknown: the reply of this write is no lon
 
 const MALFORMED: &str = "ERR malformed command";
 const LEVEL_TOO_LOW: &str = "ERR this command is not supported by the feature level of the cluster";
-
-/// The result of executing a read.
-#[derive(Debug, PartialEq, Eq)]
-pub enum ReadOutcome {
-    /// The reply was appended.
-    Done,
-    /// The head of the reply was appended. This value and CRLF must follow.
-    Large(LargeValue),
-    /// Nothing was appended: these keys have expired, and must first be deleted through the log.
-    Expired(Vec<ExpiredKey>),
-    /// Nothing was appended: an earlier write of the same connection is not applied yet.
-    AwaitsWrite,
-    /// Nothing was appended: the read is a WATCH, which needs a `Track` operation in the log first. From feature level
-    /// 7 on, its body must be the watched keys as [`Store::encode_tracked_names`] encodes them; an empty body tracks
-    /// nothing. Below that level the body is empty.
-    Untracked,
-    /// The command is malformed or not a read that this version knows. An error was appended.
-    Refused,
-}
 
 /// The location in `store` of a command's first argument. `None` for EXEC and scripts, or if the argument is no key of
 /// this store.
@@ -584,48 +429,6 @@ impl PartitionMachine {
         Ok(())
     }
 
-    /// Runs one slice of the command at which `entry` has paused, and answers it if that was the last. Returns whether the
-    /// entry may go on.
-    #[inline(never)]
-    fn resume_running(
-        &mut self,
-        turns: &mut Turns,
-        entry: &[u8],
-        answers: &mut dyn Answers,
-    ) -> Result<bool, WireError> {
-        turns.waits_to_answer = None;
-        let Some(Stopped { position, running, .. }) = &mut turns.stopped else { return Ok(true) };
-        let Some((task, runner)) = running else { return Ok(true) };
-        let position = position.saturating_sub(1);
-        match runner {
-            Runner::Waiting(write) => write.reach(),
-            Runner::Op { .. } => {
-                // Any slice may be the last one and produce the reply, so a started write waits for the link too.
-                turns.waits_for_link = Some(position).filter(|running| turns.congested.contains(running));
-                if turns.waits_for_link.is_some() {
-                    return Ok(false);
-                }
-                super::skip::reach(position);
-            }
-        }
-        let Some(mut reply) = self.resume(task) else { return Ok(false) };
-        self.name_full_node(&mut reply);
-        match running.take() {
-            Some((_, Runner::Op { .. })) if reply.is_empty() => {
-                let op =
-                    Entry::decode(entry)?.ops().nth(position).ok_or(WireError::Malformed("log entry"))??;
-                answers.answer(position, self.defer(&op, turns));
-            }
-            Some((_, Runner::Op { session, seq })) => {
-                answers.answer(position, Status::Done(&reply));
-                self.sessions.keep(session, seq, KeptReply::of(&reply), self.level);
-            }
-            Some((_, Runner::Waiting(write))) => self.finish_waiting(&write, &reply, turns, answers),
-            None => {}
-        }
-        Ok(true)
-    }
-
     /// The database of an `Expire` or `Evict`. Below [`level::BOUNDS`] its fifth bit means nothing.
     fn database_of(&self, op: &Op<'_>) -> u8 {
         op.database % level::databases(self.level)
@@ -829,102 +632,6 @@ impl PartitionMachine {
     /// come.
     pub fn is_applied(&self, session: u64, seq: u64) -> bool {
         seq == 0 || self.sessions.last(session).is_none_or(|last| seq <= last)
-    }
-
-    /// Executes a read on the leader at `now_ms`, and appends the reply to `out`.
-    pub fn read(
-        &self,
-        now_ms: u64,
-        session: u64,
-        seq: u64,
-        command: &[u8],
-        out: &mut Vec<u8>,
-    ) -> ReadOutcome {
-        if !self.is_applied(session, seq) {
-            return ReadOutcome::AwaitsWrite;
-        }
-        self.read_begin(now_ms, false, usize::MAX, command, out).0
-    }
-
-    /// Executes a read on a follower at `now_ms`, and appends the reply to `out`. A follower cannot delete expired
-    /// keys, so it treats them as absent.
-    pub fn read_as_replica(&self, now_ms: u64, command: &[u8], out: &mut Vec<u8>) -> ReadOutcome {
-        self.read_begin(now_ms, true, usize::MAX, command, out).0
-    }
-
-    /// Executes a read without checking for earlier writes. A long read appends nothing, and returns a task that runs
-    /// in slices of `steps` steps.
-    pub fn read_begin(
-        &self,
-        now_ms: u64,
-        is_replica: bool,
-        steps: usize,
-        command: &[u8],
-        out: &mut Vec<u8>,
-    ) -> (ReadOutcome, Option<Task>) {
-        self.read_begin_at(now_ms.max(self.log_time_ms), is_replica, steps, command, out)
-    }
-
-    /// Like [`PartitionMachine::read_begin`], at a time that may be before log time.
-    fn read_begin_at(
-        &self,
-        now_ms: u64,
-        is_replica: bool,
-        steps: usize,
-        command: &[u8],
-        out: &mut Vec<u8>,
-    ) -> (ReadOutcome, Option<Task>) {
-        let Ok(body) = CommandBody::decode(command) else {
-            ReplyWriter::new(out, Protocol::Resp2).error(MALFORMED);
-            return (ReadOutcome::Refused, None);
-        };
-        let known = Command::from_u16(body.command).filter(|c| !c.spec().is_write);
-        let (Some(command), Ok(args)) = (known.filter(|c| *c != Command::KeepAlive), body.args()) else {
-            // The answer itself shows that the partition is serving.
-            if known == Some(Command::KeepAlive) {
-                StepAnswer::Done.encode(out);
-                return (ReadOutcome::Done, None);
-            }
-            ReplyWriter::new(out, body.protocol)
-                .error("ERR this read is not supported by the version of this node");
-            return (ReadOutcome::Refused, None);
-        };
-        let mut expired = Vec::new();
-        let reply = &mut ReplyWriter::new(out, body.protocol);
-        let context = ReadContext { now_ms, is_use: !body.is_no_touch, is_replica, steps };
-        let (large, task) = match command {
-            Command::Exec => return self.exec_reads(context, &args, reply),
-            Command::Watch => return (self.watch(now_ms, body.database(), &args, reply), None),
-            _ if command.is_script() => {
-                return self.read_script(
-                    Invocation {
-                        command,
-                        database: body.database(),
-                        args: &args,
-                        is_monitored: body.is_monitored(),
-                    },
-                    context,
-                    reply,
-                );
-            }
-            _ if command.is_about_scripts() => {
-                self.scripts.execute_admin(command, &args, &self.store, self.level, reply);
-                (None, None)
-            }
-            _ => self.store.read_begin_in(body.database(), &context, command, &args, reply, &mut expired),
-        };
-        let outcome = match large {
-            _ if !expired.is_empty() => ReadOutcome::Expired(expired),
-            Some(value) => ReadOutcome::Large(value),
-            None => ReadOutcome::Done,
-        };
-        (outcome, task)
-    }
-
-    /// Total size of the stored values that a read returns verbatim; 0 for other commands.
-    pub fn value_bytes(&self, command: &[u8]) -> usize {
-        parse(command)
-            .map_or(0, |(body, command, args)| self.store.value_bytes_in(body.database(), command, &args))
     }
 
     /// Digest of keys and sessions: equal on all replicas at the same index.

@@ -13,21 +13,25 @@
 //! While the age is below [`Group::set_read_age_max`] it answers at once. Otherwise a read waits for a round issued
 //! after its arrival.
 
+mod executed;
 mod many;
 mod order;
+mod rounds;
 
+pub(super) use executed::BYTES_PER_STEP;
+pub use executed::{ExecutedRead, ExecutedReads};
 pub(crate) use many::PartRead;
 
-use super::long::{LONG_READS_MAX, LongRead};
+use super::long::LongRead;
 use super::machine::ReadOutcome;
 use super::machine::distributed::{QueuedRead, ReadTurn, SLOT_STUCK};
 use super::{Group, Machine, Origin, Ports, Submission};
 use crate::clock::Now;
 use order::{Connection, WaitingConnections};
-use ringfort_store::LargeValue;
 use ringfort_wire::GroupId;
 use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::request::Status;
+use rounds::Round;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
@@ -35,30 +39,12 @@ use std::rc::Rc;
 pub const READS_MAX: usize = 16384;
 /// Most bytes that the commands of waiting reads may occupy. Further reads are answered `Busy`.
 pub const READS_BYTES_MAX: usize = 16 << 20;
-/// Bytes of executed reads at which further reads wait for the next turn.
-const EXECUTED_BYTES_MAX: usize = 16 << 20;
-/// Steps of work on collections at which further reads wait for the next turn: about 10 ms.
-const EXECUTED_STEPS_MAX: usize = 1 << 19;
-/// Reply bytes that count as one step, for replies that are not buffered in [`ExecutedReads`].
-pub(super) const BYTES_PER_STEP: usize = EXECUTED_BYTES_MAX / EXECUTED_STEPS_MAX;
-/// Capacity for the bytes of executed reads that is kept from turn to turn.
-const EXECUTED_KEPT_BYTES: usize = 1 << 20;
-/// Executed reads for which memory is kept from turn to turn.
-const EXECUTED_KEPT: usize = 1024;
 /// Time after which a waiting read is answered `Busy`. Time in which the replica makes progress towards the read does
 /// not count, and no other wait is this long in a healthy group.
 const READ_WAIT_US: u64 = 10_000_000;
 /// Time after which a follower redirects a waiting read to the leader, because no round was answered or it lags too
 /// far.
 const FOLLOWER_WAIT_US: u64 = 1_000_000;
-/// Most ReadIndex requests of followers that a leader queues between turns. A follower repeats a dropped request.
-const FOLLOWER_REQUESTS_MAX: usize = 64;
-/// Time after which an unconfirmed ReadIndex round is repeated, since the `raft` crate may have dropped it.
-const ROUND_RETRY_US: u64 = 100_000;
-/// Most unsettled rounds that are remembered. Keeping several lets a round count even if its confirmation, or applying
-/// its index, takes longer than the retry interval.
-const ROUNDS_MAX: usize = 16;
-
 /// The reads of one group.
 #[derive(Debug, Default)]
 pub(super) struct Reads {
@@ -85,15 +71,6 @@ pub(super) struct Reads {
     is_behind: bool,
     /// The last term in which this replica, as leader, applied an entry of its own term.
     applied_term: u64,
-}
-
-/// A ReadIndex round. A leader asks a quorum whether it still leads; a follower asks its leader how far it must apply.
-#[derive(Debug)]
-struct Round {
-    number: u64,
-    issued_us: u64,
-    /// The index that must be applied before reading; `None` until the round is confirmed.
-    index: Option<u64>,
 }
 
 /// A borrowed view of a read, for executing it.
@@ -134,84 +111,6 @@ struct WaitingRead {
     reply_bytes: usize,
     /// Whether the read turned out to be long, and waits for a permit.
     is_long: bool,
-}
-
-/// Reads that were executed in this turn and are not yet answered, across all groups of a worker.
-#[derive(Debug, Default)]
-pub struct ExecutedReads {
-    reads: Vec<ExecutedRead>,
-    /// The replies and commands of `reads`, back to back.
-    bytes: Vec<u8>,
-    steps: usize,
-    /// Each running long read holds a clone, so the reference count tracks how many there are.
-    long_read_permits: Option<Rc<()>>,
-}
-
-impl ExecutedReads {
-    /// Number of executed reads.
-    pub fn len(&self) -> usize {
-        self.reads.len()
-    }
-
-    /// Whether no executed read awaits its answer.
-    pub fn is_empty(&self) -> bool {
-        self.reads.is_empty()
-    }
-
-    /// Passes each read to `finish` in execution order. `finish` must call [`Group::finish_read`] on the read's group.
-    pub fn drain(&mut self, mut finish: impl FnMut(GroupId, ExecutedRead, &[u8])) {
-        for read in self.reads.drain(..) {
-            finish(read.group, read, &self.bytes);
-        }
-        self.reads.shrink_to(EXECUTED_KEPT);
-        self.steps = 0;
-        self.bytes.clear();
-        self.bytes.shrink_to(EXECUTED_KEPT_BYTES);
-    }
-
-    /// Counts the work of a read that was answered at once.
-    pub(super) fn count(&mut self, steps: usize) {
-        self.steps += steps;
-    }
-
-    /// Whether this turn's budget of bytes and steps allows another read.
-    pub fn has_room(&self) -> bool {
-        self.bytes.len() < EXECUTED_BYTES_MAX && self.steps < EXECUTED_STEPS_MAX
-    }
-
-    /// Whether another long read may start.
-    pub fn has_long_read_permit(&self) -> bool {
-        self.long_read_permits.as_ref().map_or(0, Rc::strong_count) <= LONG_READS_MAX
-    }
-}
-
-/// A read that was executed. Its command and reply are ranges in the buffer of [`ExecutedReads`].
-#[derive(Debug)]
-pub struct ExecutedRead {
-    group: GroupId,
-    origin: Origin,
-    session: u64,
-    seq: u64,
-    since_us: u64,
-    /// Whether a round issued after the read's arrival has settled. If so, neither lease nor age is checked.
-    is_confirmed: bool,
-    /// Whether a follower may answer the read.
-    may_follow: bool,
-    /// Whether this replica was a follower when it executed the read.
-    is_followers: bool,
-    /// Whether the read has only started, and continues as the group's [`LongRead`].
-    is_long: bool,
-    command: (usize, usize),
-    reply: (usize, usize),
-    /// A large value that is sent after `reply`, followed by CRLF.
-    value: Option<LargeValue>,
-}
-
-impl ExecutedRead {
-    /// The recipient of the reply.
-    pub fn origin(&self) -> Origin {
-        self.origin
-    }
 }
 
 /// How a read comes to its group.
@@ -257,16 +156,6 @@ impl Reads {
         self.waiting.iter().filter(|read| read.queued.is_some()).map(|read| read.origin)
     }
 
-    /// Discards all rounds. After a change of term or membership they prove nothing.
-    pub(super) fn forget_rounds(&mut self) {
-        self.rounds.clear();
-        self.confirmed = (0, 0);
-        for read in &mut self.waiting {
-            // Another leader may have granted holds that are older than the read.
-            (read.round, read.queued) = (0, None);
-        }
-    }
-
     /// Whether reads wait that only a leader may answer.
     pub(super) fn awaits_leader(&self) -> bool {
         self.waiting.iter().any(|r| !r.may_follow)
@@ -279,79 +168,6 @@ impl Reads {
         let leaders: VecDeque<WaitingRead> = leaders;
         self.waiting_bytes -= leaders.iter().map(|r| r.body.len()).sum::<usize>();
         leaders.into_iter().map(|r| r.origin)
-    }
-
-    /// Records that `round` was confirmed at `index`. Returns its issue time, or `None` if the round is unknown.
-    pub(super) fn confirm(&mut self, round: u64, index: u64) -> Option<u64> {
-        let at = self.rounds.iter().position(|r| r.number == round)?;
-        self.rounds[at].index = Some(index);
-        let issued_us = self.rounds[at].issued_us;
-        // Earlier rounds that are still unconfirmed are superseded by this one.
-        self.rounds.retain(|r| round <= r.number || r.index.is_some());
-        Some(issued_us)
-    }
-
-    /// Settles the confirmed rounds whose index is at most `applied`.
-    fn settle(&mut self, applied: u64) {
-        while let Some(round) = self.rounds.front()
-            && round.index.is_some_and(|index| index <= applied)
-        {
-            self.confirmed = (round.number, round.issued_us);
-            self.is_behind = false;
-            self.rounds.pop_front();
-        }
-    }
-
-    /// Registers a new round and returns its number. Returns `None` if a recent round is still in flight, or too many
-    /// are unsettled.
-    ///
-    /// Round numbers follow the clock, so a response addressed to an earlier run of this process matches none.
-    fn issue(&mut self, now_us: u64) -> Option<u64> {
-        if self
-            .rounds
-            .back()
-            .is_some_and(|r| r.index.is_none() && now_us.saturating_sub(r.issued_us) <= ROUND_RETRY_US)
-        {
-            return None;
-        }
-        if ROUNDS_MAX <= self.rounds.len() {
-            // Evict the oldest unconfirmed round. Confirmed ones only wait for their index to be applied.
-            let at = self.rounds.iter().position(|r| r.index.is_none())?;
-            self.rounds.remove(at);
-        }
-        self.last_round = now_us.max(self.last_round + 1);
-        self.rounds.push_back(Round { number: self.last_round, issued_us: now_us, index: None });
-        self.is_used = false;
-        // A read that already has a round keeps it: that round or any later one will do.
-        for read in self.waiting.iter_mut().filter(|r| r.round == 0) {
-            read.round = self.last_round;
-        }
-        Some(self.last_round)
-    }
-
-    /// Whether a read waits for a round that was not confirmed.
-    fn needs_round(&self) -> bool {
-        let confirmed = self.rounds.iter().rev().find(|r| r.index.is_some()).map(|r| r.number);
-        let confirmed = confirmed.unwrap_or(self.confirmed.0);
-        self.waiting.iter().any(|r| r.round == 0 || confirmed < r.round)
-    }
-
-    /// Whether this follower has every write that was acknowledged more than `age_us` before `now_us`.
-    fn is_younger(&self, age_us: u64, now_us: u64) -> bool {
-        self.confirmed.0 != 0 && now_us < self.confirmed.1 + age_us
-    }
-
-    /// Queues a follower's ReadIndex request for the next turn, replacing its previous one.
-    pub(super) fn add_follower_request(&mut self, replica: u64, round: u64) {
-        self.follower_requests.retain(|(other, _)| *other != replica);
-        if self.follower_requests.len() < FOLLOWER_REQUESTS_MAX {
-            self.follower_requests.push((replica, round));
-        }
-    }
-
-    /// Discards the unconfirmed rounds, because the leader has changed.
-    pub(super) fn forget_inflight_rounds(&mut self) {
-        self.rounds.retain(|r| r.index.is_some());
     }
 
     fn has_room(&self, bytes: usize) -> bool {
@@ -705,38 +521,6 @@ impl Group {
     /// Whether reads wait.
     pub fn has_waiting_reads(&self) -> bool {
         self.reads.is_waiting()
-    }
-
-    /// Whether the lease or age is in use and more than half spent.
-    #[inline]
-    pub fn must_renew(&self, now: Now) -> bool {
-        self.reads.is_used
-            && match self.raft.is_leader() {
-                true => self.lease.is_half_gone(self.raft.term(), now.boot_us),
-                false => !self.reads.is_younger(self.reads.age_max_us / 2, now.boot_us),
-            }
-    }
-
-    fn start_quorum_round(&mut self, now: Now) {
-        // A new leader does not know the true commit index until an entry of its own term commits (Raft §8).
-        if (self.must_renew(now) || self.reads.needs_round())
-            && self.raft.is_own_term_committed()
-            && let Some(round) = self.reads.issue(now.boot_us)
-        {
-            self.activity.read_rounds += 1;
-            self.raft.read_index(round);
-        }
-    }
-
-    fn start_follower_round(&mut self, now: Now, ports: &mut impl Ports) {
-        if (self.must_renew(now) || self.reads.needs_round())
-            && let Some(leader) = self.raft.leader()
-            && let Some(round) = self.reads.issue(now.boot_us)
-            && let Some(node) = self.node_of(leader)
-        {
-            ports.send(self.id, self.incarnation, node, &self.raft.request_read_index(leader, round));
-            self.activity.read_rounds += 1;
-        }
     }
 
     fn serve_waiting(&mut self, now: Now, ports: &mut impl Ports, executed: &mut ExecutedReads) {

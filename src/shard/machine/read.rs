@@ -1,0 +1,125 @@
+//! Executes reads on a partition's state. They are not logged, and change nothing that is replicated.
+
+use super::script::Invocation;
+use super::{MALFORMED, PartitionMachine, parse};
+use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_store::{ExpiredKey, LargeValue, ReadContext, Task};
+use ringfort_wire::distributed::StepAnswer;
+use ringfort_wire::request::CommandBody;
+
+/// The result of executing a read.
+#[derive(Debug, PartialEq, Eq)]
+pub enum ReadOutcome {
+    /// The reply was appended.
+    Done,
+    /// The head of the reply was appended. This value and CRLF must follow.
+    Large(LargeValue),
+    /// Nothing was appended: these keys have expired, and must first be deleted through the log.
+    Expired(Vec<ExpiredKey>),
+    /// Nothing was appended: an earlier write of the same connection is not applied yet.
+    AwaitsWrite,
+    /// Nothing was appended: the read is a WATCH, which needs a `Track` operation in the log first. From feature level
+    /// 7 on, its body must be the watched keys as [`ringfort_store::Store::encode_tracked_names`] encodes them; an empty body tracks
+    /// nothing. Below that level the body is empty.
+    Untracked,
+    /// The command is malformed or not a read that this version knows. An error was appended.
+    Refused,
+}
+
+impl PartitionMachine {
+    /// Executes a read on the leader at `now_ms`, and appends the reply to `out`.
+    pub fn read(
+        &self,
+        now_ms: u64,
+        session: u64,
+        seq: u64,
+        command: &[u8],
+        out: &mut Vec<u8>,
+    ) -> ReadOutcome {
+        if !self.is_applied(session, seq) {
+            return ReadOutcome::AwaitsWrite;
+        }
+        self.read_begin(now_ms, false, usize::MAX, command, out).0
+    }
+
+    /// Executes a read on a follower at `now_ms`, and appends the reply to `out`. A follower cannot delete expired
+    /// keys, so it treats them as absent.
+    pub fn read_as_replica(&self, now_ms: u64, command: &[u8], out: &mut Vec<u8>) -> ReadOutcome {
+        self.read_begin(now_ms, true, usize::MAX, command, out).0
+    }
+
+    /// Executes a read without checking for earlier writes. A long read appends nothing, and returns a task that runs
+    /// in slices of `steps` steps.
+    pub fn read_begin(
+        &self,
+        now_ms: u64,
+        is_replica: bool,
+        steps: usize,
+        command: &[u8],
+        out: &mut Vec<u8>,
+    ) -> (ReadOutcome, Option<Task>) {
+        self.read_begin_at(now_ms.max(self.log_time_ms), is_replica, steps, command, out)
+    }
+
+    /// Like [`PartitionMachine::read_begin`], at a time that may be before log time.
+    pub(super) fn read_begin_at(
+        &self,
+        now_ms: u64,
+        is_replica: bool,
+        steps: usize,
+        command: &[u8],
+        out: &mut Vec<u8>,
+    ) -> (ReadOutcome, Option<Task>) {
+        let Ok(body) = CommandBody::decode(command) else {
+            ReplyWriter::new(out, Protocol::Resp2).error(MALFORMED);
+            return (ReadOutcome::Refused, None);
+        };
+        let known = Command::from_u16(body.command).filter(|c| !c.spec().is_write);
+        let (Some(command), Ok(args)) = (known.filter(|c| *c != Command::KeepAlive), body.args()) else {
+            // The answer itself shows that the partition is serving.
+            if known == Some(Command::KeepAlive) {
+                StepAnswer::Done.encode(out);
+                return (ReadOutcome::Done, None);
+            }
+            ReplyWriter::new(out, body.protocol)
+                .error("ERR this read is not supported by the version of this node");
+            return (ReadOutcome::Refused, None);
+        };
+        let mut expired = Vec::new();
+        let reply = &mut ReplyWriter::new(out, body.protocol);
+        let context = ReadContext { now_ms, is_use: !body.is_no_touch, is_replica, steps };
+        let (large, task) = match command {
+            Command::Exec => return self.exec_reads(context, &args, reply),
+            Command::Watch => return (self.watch(now_ms, body.database(), &args, reply), None),
+            _ if command.is_script() => {
+                return self.read_script(
+                    Invocation {
+                        command,
+                        database: body.database(),
+                        args: &args,
+                        is_monitored: body.is_monitored(),
+                    },
+                    context,
+                    reply,
+                );
+            }
+            _ if command.is_about_scripts() => {
+                self.scripts.execute_admin(command, &args, &self.store, self.level, reply);
+                (None, None)
+            }
+            _ => self.store.read_begin_in(body.database(), &context, command, &args, reply, &mut expired),
+        };
+        let outcome = match large {
+            _ if !expired.is_empty() => ReadOutcome::Expired(expired),
+            Some(value) => ReadOutcome::Large(value),
+            None => ReadOutcome::Done,
+        };
+        (outcome, task)
+    }
+
+    /// Total size of the stored values that a read returns verbatim; 0 for other commands.
+    pub fn value_bytes(&self, command: &[u8]) -> usize {
+        parse(command)
+            .map_or(0, |(body, command, args)| self.store.value_bytes_in(body.database(), command, &args))
+    }
+}
