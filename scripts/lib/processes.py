@@ -1,4 +1,4 @@
-"""Three nodes and a proxy as separate processes on loopback ports. Nothing restarts a process that ends."""
+"""Nodes, by default three, and a proxy as separate processes on loopback ports. Nothing restarts a process that ends."""
 
 import contextlib
 import json
@@ -14,25 +14,25 @@ from typing import Any
 from lib.resp import Client
 
 NODES = ("n1", "n2", "n3")
-# The ports that a cluster needs, in a row: four for the proxy and for each node.
-PORTS = 16
 WAIT_SECONDS = 60
 
 
-def find_free_ports() -> int:
-    """The first of PORTS free ports in a row, below the range from which the system takes ports for connections."""
+def find_free_ports(nodes: Sequence[str] = NODES) -> int:
+    """The first of a cluster's free ports in a row, below the range from which the system takes ports for connections."""
+    # Four for the proxy and for each node.
+    count = 4 * (1 + len(nodes))
     for first in random.sample(range(10_000, 30_000), 50):
         with contextlib.suppress(OSError):
-            for port in range(first, first + PORTS):
+            for port in range(first, first + count):
                 socket.create_server(("127.0.0.1", port)).close()
             return first
-    raise SystemExit(f"no {PORTS} free ports in a row")
+    raise SystemExit(f"no {count} free ports in a row")
 
 
 class Cluster:
-    def __init__(self, binary: Path, folder: Path, host: str, first_port: int) -> None:
+    def __init__(self, binary: Path, folder: Path, host: str, first_port: int, nodes: Sequence[str] = NODES) -> None:
         self.binary, self.folder, self.host, self.first_port = binary, folder, host, first_port
-        self.config = folder / "cluster.toml"
+        self.nodes, self.config = nodes, folder / "cluster.toml"
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
 
     def write_config(self, cluster_section: str) -> None:
@@ -40,7 +40,7 @@ class Cluster:
             return f'"{self.host}:{self.first_port + offset}"'
 
         lines = ["[cluster]", cluster_section, "[proxy]", f"listen = {address(0)}", f"metrics = {address(1)}"]
-        for number, node in enumerate(NODES, 1):
+        for number, node in enumerate(self.nodes, 1):
             lines += ["[[node]]", f'id = "{node}"']
             lines += [f"{key} = {address(4 * number + i)}" for i, key in enumerate(["client", "peer", "proxy", "metrics"])]
         self.config.write_text("\n".join(lines) + "\n")
@@ -55,12 +55,17 @@ class Cluster:
 
     def stop(self, how: signal.Signals) -> None:
         """Ends all processes, the proxy first."""
-        for names in ["proxy"], NODES:
+        for names in ["proxy"], self.nodes:
             processes = [self.processes.pop(name) for name in names if name in self.processes]
             for process in processes:
                 process.send_signal(how)
             for process in processes:
                 process.wait(WAIT_SECONDS)
+
+    def kill(self, name: str) -> None:
+        process = self.processes.pop(name)
+        process.kill()
+        process.wait(WAIT_SECONDS)
 
     def ended(self) -> list[str]:
         """A sentence for each process that has ended."""
@@ -68,8 +73,12 @@ class Cluster:
         return [f"{name} has ended with code {code}" for name, code in codes.items() if code is not None]
 
     def connect(self, name: str, timeout: float = WAIT_SECONDS) -> Client:
-        offset = 0 if name == "proxy" else 4 * (NODES.index(name) + 1)
+        offset = 0 if name == "proxy" else 4 * (self.nodes.index(name) + 1)
         return Client(self.first_port + offset, self.host, timeout)
+
+    def connect_to_proxy_of(self, node: str) -> Client:
+        """Connects to the proxy that is embedded in a node."""
+        return Client(self.first_port + 4 * (self.nodes.index(node) + 1) + 2, self.host, WAIT_SECONDS)
 
     def ask(self, node: str, question: str) -> Any:
         """The JSON with which a node answers `RINGFORT question`."""
