@@ -7,7 +7,7 @@ use ringfort_store::Task;
 use std::collections::BTreeSet;
 
 /// Whether a command needs a case. A container command is covered by its subcommands. Commands that run other commands
-/// or manage scripts are executed by the partition, not by the store.
+/// or manage scripts, and the steps of distributed transactions, are executed by the partition, not by the store.
 fn reaches_store(spec: &CommandSpec) -> bool {
     let command = spec.command;
     spec.scope != Scope::Connection
@@ -15,6 +15,7 @@ fn reaches_store(spec: &CommandSpec) -> bool {
         && !command.is_script()
         && !command.is_about_scripts()
         && !matches!(command, Command::Exec | Command::Watch | Command::PutBack)
+        && !(Command::Hold..=Command::KeepAlive).contains(&command)
 }
 
 #[test]
