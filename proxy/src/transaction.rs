@@ -9,11 +9,13 @@
 //! - A transaction holds nothing while it waits for a partition to serve again.
 
 mod attempt;
+mod observe;
 mod plan;
 #[cfg(test)]
 mod tests;
 
 use attempt::{Attempt, End};
+use observe::Observer;
 use plan::Plan;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{PartitionCount, PartitionId};
@@ -107,6 +109,7 @@ pub(crate) struct Coordinator {
     next_keep_alive_us: u64,
     next_forget_us: u64,
     pub(crate) output: Output,
+    pub(crate) observer: Observer,
 }
 
 impl Coordinator {
@@ -127,6 +130,7 @@ impl Coordinator {
             next_keep_alive_us: 0,
             next_forget_us: 0,
             output: Output::default(),
+            observer: Observer::default(),
         }
     }
 
@@ -194,6 +198,10 @@ impl Coordinator {
             _ if step == Command::KeepAlive => return self.keep_alive_answered(p, answer.is_some()),
             Some(StepAnswer::Fenced(fence)) => partition.fence = fence,
             Some(StepAnswer::Delayed) => partition.is_suspect = true,
+            Some(StepAnswer::Busy(slot)) => self.observer.slot_busy(slot, now_us, || {
+                let plan = &self.attempts.get(&number)?.0.plan;
+                Some(plan.exec_of(&plan.parts[plan.position(p)?]))
+            }),
             _ => {}
         }
         match self.attempts.get_mut(&number) {
@@ -233,6 +241,7 @@ impl Coordinator {
                 reply
             }
             End::Again => {
+                self.observer.restarted();
                 attempt.release(&transaction.plan, &mut self.output);
                 return self.start(transaction);
             }

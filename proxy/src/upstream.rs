@@ -905,6 +905,10 @@ impl Host for Upstream {
         self.nodes.get(leader).map(|node| &node.id)
     }
 
+    fn transactions(&self) -> ringfort_session::transaction_stats::PartitionStats {
+        self.announcements.transactions()
+    }
+
     fn scripts(&self) -> [u64; 2] {
         self.announcements.scripts()
     }

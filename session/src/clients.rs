@@ -15,6 +15,7 @@ use crate::advertised::Advertised;
 use crate::data_stats::Shown;
 use crate::script_cache::ScriptCache;
 use crate::stats::{Snapshot, Stats};
+use crate::transaction_stats::TransactionCounts;
 use crate::{open_files, protected_mode};
 use admissions::Admissions;
 use core::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -68,6 +69,7 @@ pub struct Clients {
     /// The totals at the last CONFIG RESETSTAT.
     base: Mutex<Snapshot>,
     pub(crate) shown: Shown,
+    transactions: TransactionCounts,
     rate: Mutex<Rate>,
     admissions: Admissions,
     pause: Pause,
@@ -187,6 +189,7 @@ impl Clients {
             turned_away: AtomicU64::new(0),
             base: Mutex::default(),
             shown: Shown::default(),
+            transactions: TransactionCounts::default(),
             rate: Mutex::default(),
             admissions: Admissions::default(),
             pause: Pause::default(),
@@ -290,6 +293,11 @@ impl Clients {
         };
         self.workers.iter().for_each(|worker| totals.add(&worker.stats));
         totals
+    }
+
+    /// The counts of transactions over several slots.
+    pub fn transactions(&self) -> &TransactionCounts {
+        &self.transactions
     }
 
     /// Returns the number of commands answered for clients or requested by proxies since the process started.

@@ -30,7 +30,7 @@
 //! The whole process:
 //!
 //! - [`clients`], [`open_files`]: the list of connections, and their limits.
-//! - [`stats`], [`data_stats`], [`metrics`]: what INFO and Prometheus show.
+//! - [`stats`], [`data_stats`], [`transaction_stats`], [`metrics`]: what INFO and Prometheus show.
 //! - [`advertised`], [`protected_mode`]: the address that a proxy reports, and who is served without a password.
 //! - [`functions`]: checking a library before FUNCTION LOAD stores it.
 
@@ -66,6 +66,7 @@ pub mod script_cache;
 mod session;
 pub mod slab;
 pub mod stats;
+pub mod transaction_stats;
 mod unauthenticated;
 
 pub use client_command::{Args, ClientCommand, Slots, Ticket};

@@ -130,6 +130,7 @@ fn resident_bytes() -> Option<u64> {
 pub fn write_clients(ports: &[(&str, &Clients)], out: &mut Exposition) {
     use Kind::{Counter, Gauge};
     write_channels(ports, out);
+    write_transactions(ports, out);
     let ports: Vec<_> =
         ports.iter().map(|(port, clients)| (*port, clients.open(), clients.totals())).collect();
     out.family("ringfort_clients", Gauge, "Open connections of Redis clients.");
@@ -198,6 +199,43 @@ fn write_channels(ports: &[(&str, &Clients)], out: &mut Exposition) {
         for (reason, why) in [("slow", DisconnectReason::Slow), ("missed", DisconnectReason::Missed)] {
             out.sample(&[("port", port), ("reason", reason)], clients.pushes().disconnects(why));
         }
+    }
+}
+
+fn write_transactions(ports: &[(&str, &Clients)], out: &mut Exposition) {
+    use crate::transaction_stats::TransactionEvent as Event;
+    // A node's own port runs no transaction over several slots.
+    let proxies = || ports.iter().filter(|(port, _)| *port != "node");
+    out.family(
+        "ringfort_transactions_total",
+        Kind::Counter,
+        "Transactions over several slots: committed, aborted by a watched key or an error, or unknown.",
+    );
+    for (port, clients) in proxies() {
+        for (outcome, event) in [
+            ("committed", Event::Committed),
+            ("aborted_by_watch", Event::AbortedByWatch),
+            ("aborted_by_error", Event::AbortedByError),
+            ("unknown", Event::Unknown),
+        ] {
+            out.sample(&[("port", port), ("outcome", outcome)], clients.transactions().total(event));
+        }
+    }
+    for (name, help, event) in [
+        (
+            "ringfort_transaction_restarts_total",
+            "Attempts that were given up so that their transaction could start again.",
+            Event::Restarted,
+        ),
+        (
+            "ringfort_transaction_slot_waits_total",
+            "Times that a partition told a transaction that one of its slots was busy.",
+            Event::SlotBusy,
+        ),
+    ] {
+        out.family(name, Kind::Counter, help);
+        proxies()
+            .for_each(|(port, clients)| out.sample(&[("port", port)], clients.transactions().total(event)));
     }
 }
 

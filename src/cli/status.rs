@@ -5,6 +5,7 @@ mod lookups;
 mod memory;
 mod merge;
 pub(super) mod recovery;
+mod transactions;
 mod view;
 
 use std::io::{IsTerminal as _, Write as _};

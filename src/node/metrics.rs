@@ -9,6 +9,7 @@ use crate::worker::totals::Totals;
 use ringfort_net::http::{Response, health};
 use ringfort_session::clients::Clients;
 use ringfort_session::metrics::{CONTENT_TYPE, Exposition, Kind, write_clients, write_process};
+use ringfort_session::transaction_stats::PartitionStats;
 use ringfort_wire::GroupId;
 use std::sync::{Arc, OnceLock};
 
@@ -88,7 +89,9 @@ impl Metrics {
             "Commands, and parts of commands, that proxies asked this node for.",
             shared.clients.totals().proxy_requests,
         );
-        write_groups(&shared.statuses(), &shared.totals(None), &mut out);
+        let totals = shared.totals(None);
+        write_groups(&shared.statuses(), &totals, &mut out);
+        write_transactions(&totals.transactions, &mut out);
         out.single(
             "ringfort_budget_bytes",
             Kind::Gauge,
@@ -204,6 +207,41 @@ fn write_groups(groups: &[GroupStatus], totals: &Totals, out: &mut Exposition) {
         Kind::Gauge,
         "Highest Raft term of the groups here, the meta group included.",
         groups.iter().map(|group| group.term).max().unwrap_or(0),
+    );
+}
+
+fn write_transactions(stats: &PartitionStats, out: &mut Exposition) {
+    let mut gauge = |name, help, value| out.single(name, Kind::Gauge, help, value);
+    gauge(
+        "ringfort_transaction_held_slots",
+        "Slots that transactions hold in the partitions led here.",
+        stats.held_slots,
+    );
+    gauge(
+        "ringfort_transaction_waiting_writes",
+        "Writes and transactions that wait for a held slot in the partitions led here.",
+        stats.waiting_writes,
+    );
+    gauge(
+        "ringfort_transaction_decisions",
+        "Committed transactions that the partitions led here still keep as their home.",
+        stats.decisions,
+    );
+    let mut counter = |name, help, value| out.single(name, Kind::Counter, help, value);
+    counter(
+        "ringfort_transaction_commits_total",
+        "Transactions that this node committed as the leader of their home.",
+        stats.commits,
+    );
+    counter(
+        "ringfort_transaction_finisher_aborts_total",
+        "Attempts that finishers here aborted, once for each partition.",
+        stats.finisher_aborts,
+    );
+    counter(
+        "ringfort_transaction_finisher_deliveries_total",
+        "Committed transactions that finishers here delivered, once for each partition.",
+        stats.finisher_deliveries,
     );
 }
 

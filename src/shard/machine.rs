@@ -84,6 +84,8 @@ pub struct PartitionMachine {
     snapshot_head: VecDeque<Bytes>,
     /// Keys evicted since this replica started. Not replicated.
     evicted_keys: u64,
+    /// Decisions that the group has not counted yet. Not replicated state.
+    new_commits: u64,
     /// The node that the current entry's `OOM` replies name; empty if none. No snapshot starts within an entry, so none
     /// needs to hold this.
     full_node: String,
@@ -188,6 +190,7 @@ impl PartitionMachine {
             differing_writes: Arc::default(),
             snapshot_head: VecDeque::new(),
             evicted_keys: 0,
+            new_commits: 0,
             full_node: String::new(),
             reserved_bytes: 0,
             bytes_before_run: 0,

@@ -63,6 +63,7 @@ use rounds::{Taken, Unpersisted};
 pub use status::{Activity, FollowerStatus, GroupStatus};
 use std::collections::VecDeque;
 use std::rc::Rc;
+pub use transactions::stats::StuckSlots;
 use writes::{Batch, Inflight};
 
 /// Most entries that a leader has proposed and not yet seen committed.

@@ -2,6 +2,7 @@
 //! executes `Try` ([`tries`]), and ends what a dead proxy has begun ([`finisher`]). None of this is replicated.
 
 pub(crate) mod finisher;
+pub(super) mod stats;
 mod tries;
 
 use super::machine::Answers;
@@ -9,6 +10,7 @@ use super::machine::distributed::OpId;
 use super::raft::TICK_MS;
 use super::{Group, Machine, Origin, Ports};
 use finisher::Finisher;
+use ringfort_session::transaction_stats::PartitionStats;
 use ringfort_wire::request::Status;
 use std::collections::BTreeMap;
 use tries::Tries;
@@ -25,6 +27,8 @@ pub(super) struct Transactions {
     following_ticks: u64,
     tries: Tries,
     finisher: Finisher,
+    /// What this replica has counted as a leader.
+    pub(super) counts: PartitionStats,
 }
 
 /// Routes the outcomes of an entry's operations to their recipients.

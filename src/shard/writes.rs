@@ -327,8 +327,10 @@ impl Group {
         .map_err(|e| cannot(&e))?;
         // Check again: an operation in the entry can raise the meta group's level.
         check_level(self.machine.level())?;
-        // Only the proposer counts evictions, expiries and lookups, so that each is counted once per cluster.
+        let commits = if let Machine::Partition(m) = &mut self.machine { m.take_new_commits() } else { 0 };
+        // Only the proposer counts commits, evictions, expiries and lookups, so that each is counted once per cluster.
         if is_own {
+            self.transactions.counts.commits += commits;
             self.memory.evicted_keys += self.machine.evicted_keys() - evicted_before;
             let (keys, fields) = self.store().map_or((0, 0), expired);
             // The store's counts fall when it undoes what a script or transaction has done in an earlier turn.

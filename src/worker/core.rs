@@ -42,6 +42,7 @@ mod disk_health;
 mod expiry;
 mod failure_detector;
 mod fast_path;
+mod finisher_log;
 mod groups;
 mod hubs;
 mod jobs;
@@ -723,6 +724,10 @@ impl<D: Disk> WorkerCore<D> {
         self.shared.publish_databases(self.options.worker, sizes.collect());
         let scripts = self.groups.iter().filter_map(|group| Some((group.id(), group.script_status()?)));
         self.shared.publish_scripts(self.options.worker, scripts.collect());
+        self.shared.publish_stuck_slots(
+            self.options.worker,
+            self.groups.iter().filter_map(Group::stuck_slots).collect(),
+        );
         self.shared.publish(self.options.worker, self.groups.iter().map(Group::status).collect());
     }
 

@@ -6,6 +6,7 @@ use super::status::{DatabaseSizes, WorkerStatus};
 use super::totals::Totals;
 use super::worker_of;
 use crate::shard::GroupStatus;
+use crate::shard::StuckSlots;
 use crate::shard::memory::budget::NodeMemory;
 use crate::shard::scripts::ScriptStatus;
 use parking_lot::{Mutex, RwLock};
@@ -13,6 +14,7 @@ use ringfort_net::directory::Directory;
 use ringfort_ring::{NodeId, PartitionId, Slot};
 use ringfort_session::clients::Clients;
 use ringfort_session::data_stats::DataStats;
+use ringfort_session::transaction_stats::PartitionStats;
 use ringfort_session::{FollowerReads, Host, Keyspace, ProcessInfo, RingfortQuery, Usage, map_json};
 use ringfort_wire::leads::LeaderTerm;
 use ringfort_wire::map::WorkerPorts;
@@ -110,6 +112,7 @@ pub struct Shared {
     /// For each worker, the sizes of its replicas' databases.
     databases: Vec<Mutex<BTreeMap<GroupId, DatabaseSizes>>>,
     scripts: Vec<Mutex<BTreeMap<GroupId, ScriptStatus>>>,
+    stuck_slots: Vec<Mutex<Vec<StuckSlots>>>,
     worker_statuses: Vec<Mutex<WorkerStatus>>,
     /// The clients of the node's own port. It has one part per worker, and a last one for clients that connect before
     /// the node serves.
@@ -190,6 +193,7 @@ impl Shared {
             statuses: (0..workers).map(|_| Mutex::new(Vec::new())).collect(),
             databases: (0..workers).map(|_| Mutex::default()).collect(),
             scripts: (0..workers).map(|_| Mutex::default()).collect(),
+            stuck_slots: (0..workers).map(|_| Mutex::default()).collect(),
             worker_statuses: (0..workers).map(|_| Mutex::default()).collect(),
             clients: Clients::new(usize::from(workers) + 1),
             digests_asked: AtomicU64::new(0),
@@ -332,6 +336,13 @@ impl Shared {
     fn scripts(&self, group: GroupId) -> ScriptStatus {
         let of_worker = self.scripts.get(usize::from(worker_of(group, self.workers)));
         of_worker.and_then(|scripts| scripts.lock().get(&group).cloned()).unwrap_or_default()
+    }
+
+    /// Publishes the stuck slots of the partitions that a worker leads.
+    pub fn publish_stuck_slots(&self, worker: u16, stuck: Vec<StuckSlots>) {
+        if let Some(place) = self.stuck_slots.get(usize::from(worker)) {
+            *place.lock() = stuck;
+        }
     }
 
     /// Publishes the counters of a worker's replicas.
@@ -498,6 +509,10 @@ impl Host for View {
         self.shared.statuses().iter().map(|s| self.shared.scripts(s.id).kept).max().unwrap_or_default()
     }
 
+    fn transactions(&self) -> PartitionStats {
+        self.shared.totals(self.lone_worker()).transactions
+    }
+
     fn ringfort(&self, query: RingfortQuery) -> Result<String, String> {
         match query {
             RingfortQuery::Map => {
@@ -533,6 +548,16 @@ impl View {
             serde_json::json!({ "partition": partition, "applied": applied, "digest": format!("{digest:016x}") })
         };
         serde_json::json!({ "id": self.shared.node.0, "groups": all.into_iter().map(group).collect::<Vec<_>>() })
+    }
+
+    fn transactions_json(&self) -> serde_json::Value {
+        let stats = self.shared.totals(None).transactions;
+        let stuck: Vec<_> = self.shared.stuck_slots.iter().flat_map(|stuck| stuck.lock().clone()).collect();
+        serde_json::json!({
+            "held_slots": stats.held_slots, "waiting_writes": stats.waiting_writes, "decisions": stats.decisions,
+            "commits": stats.commits, "finisher_aborts": stats.finisher_aborts,
+            "finisher_deliveries": stats.finisher_deliveries, "stuck": stuck,
+        })
     }
 
     fn node_json(&self) -> serde_json::Value {
@@ -577,7 +602,7 @@ impl View {
             "budget_bytes": self.shared.budget_bytes(),
             "memory_bytes": memory_bytes, "is_disk_full": is_disk_full, "is_disk_slow": is_disk_slow,
             "commands_per_s": self.shared.commands_per_s.load(Ordering::Relaxed),
-            "io": ringfort_net::sockets::Io::in_use().as_str(),
+            "io": ringfort_net::sockets::Io::in_use().as_str(), "transactions": self.transactions_json(),
             "term_meta": term_meta, "epoch": self.shared.epoch(), "groups": groups,
         });
         for problem in ringfort_net::resolver().problems() {

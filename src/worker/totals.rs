@@ -2,6 +2,7 @@
 //! ever decreases.
 
 use crate::shard::Group;
+use ringfort_session::transaction_stats::PartitionStats;
 use ringfort_wire::worker_stats::KeyEvents;
 
 /// Sums of the counters of [`Activity`](crate::shard::Activity) and of key events.
@@ -17,6 +18,8 @@ pub(crate) struct Totals {
     pub(crate) follower_age_us_max: u64,
     /// The most logical bytes that the worker has led at a time.
     pub(crate) led_bytes_max: u64,
+    /// Its gauges are those of the partitions that the worker leads now, and do decrease.
+    pub(crate) transactions: PartitionStats,
 }
 
 impl Totals {
@@ -33,6 +36,7 @@ impl Totals {
             follower_reads: activity.follower_reads,
             follower_age_us_max: activity.follower_age_us_max,
             led_bytes_max: 0,
+            transactions: group.transaction_counts(),
         }
     }
 
@@ -46,5 +50,6 @@ impl Totals {
         self.follower_reads += other.follower_reads;
         self.follower_age_us_max = self.follower_age_us_max.max(other.follower_age_us_max);
         self.led_bytes_max += other.led_bytes_max;
+        self.transactions.add(other.transactions);
     }
 }

@@ -20,6 +20,8 @@ impl Proxy {
 
     /// Queues the coordinator's steps, and answers the transactions that have ended.
     pub(super) fn follow_coordinator(&mut self) {
+        let replies = self.coordinator.output.replies.iter().map(|(_, _, reply)| &reply[..]);
+        self.coordinator.observer.report(replies, self.shared.all().transactions());
         for (origin, step) in self.coordinator.output.requests.drain(..) {
             self.upstream.submit_step(origin, step, None);
         }

@@ -5,6 +5,7 @@ use super::{Next, Upstream};
 use ringfort_session::data_stats::DataStats;
 use ringfort_session::link::LinkId;
 use ringfort_session::script_cache::IN_WORKER_STATS;
+use ringfort_session::transaction_stats::{self, PartitionStats};
 use ringfort_wire::leads::{self, LeaderTerm, Leads};
 use ringfort_wire::worker_stats::{KeyEvents, WorkerStats};
 use std::collections::BTreeMap;
@@ -23,13 +24,14 @@ pub(super) struct Announcements {
 }
 
 impl Announcements {
-    /// Forgets the leader terms and memory figures announced on a lost link. Its counters are kept.
+    /// Forgets the leader terms, memory figures and transactions announced on a lost link. Its counters are kept.
     pub(super) fn lose(&mut self, link: LinkId) {
         for term in &mut self.terms {
             term.take_if(|(_, by)| *by == link);
         }
         if let Some(stats) = self.worker_stats.get_mut(&link) {
             (stats.resident_bytes, stats.replica_bytes) = (0, 0);
+            stats.led_bytes.retain(|(id, _)| !transaction_stats::IN_WORKER_STATS.contains(id));
         }
     }
 
@@ -58,6 +60,13 @@ impl Announcements {
     pub(super) fn scripts(&self) -> [u64; 2] {
         let told = || self.worker_stats.values().flat_map(|stats| &stats.led_bytes);
         IN_WORKER_STATS.map(|id| told().filter(|told| told.0 == id).map(|told| told.1).max().unwrap_or(0))
+    }
+
+    /// The gauges of transactions, summed over the workers whose links are up.
+    pub(super) fn transactions(&self) -> PartitionStats {
+        let told = || self.worker_stats.values().flat_map(|stats| &stats.led_bytes);
+        let sum = |id| told().filter(|told| told.0 == id).map(|told| told.1).fold(0, u64::saturating_add);
+        PartitionStats::of_gauges(transaction_stats::IN_WORKER_STATS.map(sum))
     }
 
     fn used_bytes(&self) -> u64 {
@@ -113,7 +122,9 @@ impl Upstream {
         for (partition, bytes) in core::mem::take(&mut stats.led_bytes) {
             if let Some(known) = announcements.bytes.get_mut(usize::from(partition.0)) {
                 *known = bytes;
-            } else if IN_WORKER_STATS.contains(&partition) {
+            } else if IN_WORKER_STATS.contains(&partition)
+                || transaction_stats::IN_WORKER_STATS.contains(&partition)
+            {
                 stats.led_bytes.push((partition, bytes));
             }
         }

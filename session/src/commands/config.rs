@@ -24,7 +24,9 @@ pub(crate) fn execute(
         "get" => get(args, host, out),
         "resetstat" => {
             clients.reset_stats();
-            clients.shown.reset(host.facts().tcp_port, host.figures().unwrap_or_default().events);
+            let port = host.facts().tcp_port;
+            clients.shown.reset(port, host.figures().unwrap_or_default().events);
+            clients.transactions().reset(host, port);
             out.ok();
         }
         "rewrite" => return Err(NO_REWRITE.to_owned()),

@@ -415,6 +415,9 @@ impl Info<'_> {
             ("keyspace_hits", &events.hits),
             ("keyspace_misses", &events.misses),
         ]);
+        for (name, value) in self.clients.all().transactions().fields(self.host, self.process_info.tcp_port) {
+            out.line(name, &value);
+        }
     }
 
     fn replication(&self, out: &mut Lines<'_>) {

@@ -37,6 +37,10 @@ pub trait Host {
     fn scripts(&self) -> [u64; 2] {
         [0; 2]
     }
+    /// Returns the transactions of the partitions behind this process's port. A proxy knows only the gauges.
+    fn transactions(&self) -> crate::transaction_stats::PartitionStats {
+        crate::transaction_stats::PartitionStats::default()
+    }
     /// Returns the JSON reply to a RINGFORT query.
     ///
     /// # Errors

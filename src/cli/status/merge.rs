@@ -9,6 +9,7 @@ use super::health::{self, Health};
 use super::lookups;
 use super::memory::{DatabaseSize, DatabaseStatus};
 use super::recovery::{self, Recovery, Waiting};
+use super::transactions::Transactions;
 use crate::meta::moves::{aim_of, received};
 use crate::shard::scripts::LongScript;
 use ringfort_wire::map::{MapChange, MapGroup, Moving};
@@ -78,6 +79,9 @@ pub(super) struct NodeAnswer {
     proxy_level: Option<u16>,
     #[serde(default)]
     lookup_problems: lookups::Problems,
+    /// An older node does not report its transactions.
+    #[serde(default)]
+    transactions: Transactions,
     groups: Vec<Group>,
 }
 
@@ -155,6 +159,8 @@ pub(in crate::cli) struct Status {
     pub(in crate::cli) partitions: Vec<PartitionStatus>,
     /// The unsharded databases that have keys and a leader.
     pub(in crate::cli) databases: Vec<DatabaseStatus>,
+    /// Transactions over several slots, summed over the nodes that answer.
+    pub(in crate::cli) transactions: Transactions,
     pub(in crate::cli) moves: Moves,
     /// Number of new replicas that are still copying their data and do not vote yet.
     pub(in crate::cli) learners: usize,
@@ -381,6 +387,8 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     problems.extend(
         led.filter_map(|group| health::long_script(group.partition?, group.running_script.as_ref()?)),
     );
+    let transactions = Transactions::sum(up.iter().map(|answer| &answer.transactions));
+    problems.extend(transactions.problems());
     problems
         .extend(up.iter().filter_map(|answer| lookups::of_node(map, &answer.id, &answer.lookup_problems)));
     let (health, summary) = health::summarize(&partitions, !problems.is_empty());
@@ -405,6 +413,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
         nodes,
         partitions,
         databases: leaders.iter().flatten().filter_map(database).collect(),
+        transactions,
         moves: moves(map, &leaders),
         learners: leaders.iter().flatten().map(|leader| leader.group.learners.len()).sum(),
         waiting,

@@ -65,16 +65,14 @@ pub(super) fn render(status: &Status, style: Style, width: usize) -> String {
             width,
         ),
     ];
-    let memory = memory::sentences(status);
-    if !memory.is_empty() {
+    let sections = [
+        ("memory", memory::sentences(status)),
+        ("transactions", status.transactions.sentences()),
+        ("recovered", recovery::sentences(&status.recoveries, status.at_ms)),
+    ];
+    for (title, sentences) in sections.iter().filter(|(_, sentences)| !sentences.is_empty()) {
         lines.push(String::new());
-        lines.push(style.paint(Paint::Bold, "memory"));
-        lines.extend(memory.iter().map(|sentence| format!("  {}", cut(sentence, width.saturating_sub(2)))));
-    }
-    if !status.recoveries.is_empty() {
-        lines.push(String::new());
-        lines.push(style.paint(Paint::Bold, "recovered"));
-        let sentences = recovery::sentences(&status.recoveries, status.at_ms);
+        lines.push(style.paint(Paint::Bold, title));
         lines
             .extend(sentences.iter().map(|sentence| format!("  {}", cut(sentence, width.saturating_sub(2)))));
     }

@@ -118,6 +118,7 @@ impl PartitionMachine {
         } else if self.queues.grant_of(id).is_none() {
             if self.decisions.may_have_forgotten(index) { StepAnswer::Unknown } else { StepAnswer::Aborted }
         } else if self.decisions.insert(id, decision) {
+            self.new_commits += 1;
             StepAnswer::Committed
         } else {
             // There is no room for the decision. A mere refusal would let a later copy of this step commit.
@@ -166,6 +167,12 @@ impl PartitionMachine {
     /// The committed attempts that this partition keeps as their home, each with the writes of its other partitions.
     pub(crate) fn decisions(&self) -> impl Iterator<Item = (AttemptId, Decision<'_>)> {
         self.decisions.iter()
+    }
+
+    /// Takes the number of attempts that this partition has committed as their home since the last call.
+    #[inline]
+    pub(crate) fn take_new_commits(&mut self) -> u64 {
+        std::mem::take(&mut self.new_commits)
     }
 
     /// Whether a finisher has anything to watch: a hold, or a decision.

@@ -4,12 +4,15 @@
 //! Both are sent when they change, and on each new link. Nodes also get a repeat with some of the heartbeats, so that
 //! they notice silence. An idle proxy gets nothing.
 
+use super::finisher_log::FinisherLog;
 use super::{PUBLISH_TICKS, WorkerCore};
 use crate::clock::Now;
 use crate::log::Disk;
 use crate::shard::Group;
+use crate::shard::raft::TICK_MS;
 use crate::worker::totals::Totals;
 use ringfort_session::script_cache::IN_WORKER_STATS;
+use ringfort_session::transaction_stats;
 use ringfort_wire::leads::{self, LeaderTerm, Leads};
 use ringfort_wire::worker_stats::WorkerStats;
 
@@ -33,6 +36,7 @@ pub(super) struct Announcements {
     stats: WorkerStats,
     /// The counters of replicas that have been removed.
     past: Totals,
+    finisher_log: FinisherLog,
 }
 
 impl Announcements {
@@ -145,17 +149,19 @@ impl<D: Disk> WorkerCore<D> {
         for group in self.groups.iter() {
             let (Some(partition), Some(store)) = (group.id().partition(), group.store()) else { continue };
             totals.add(&Totals::of(group));
+            totals.transactions.add(group.transaction_gauges());
             replica_bytes += store.logical_bytes();
             led_bytes.extend(group.raft().is_leader().then(|| (partition, store.logical_bytes())));
         }
         totals.led_bytes_max = totals.led_bytes_max.max(led_bytes.iter().map(|(_, bytes)| bytes).sum());
         self.announcements.past.led_bytes_max = totals.led_bytes_max;
         self.shared.publish_totals(self.options.worker, totals);
+        self.announcements.finisher_log.follow(&totals.transactions, self.ticks * TICK_MS);
         let resident_bytes = self.shared.usage.lock().rss_bytes.next_multiple_of(RESIDENT_STEP_BYTES);
         let scripts = self.groups.iter().filter_map(|group| Some(group.script_status()?.kept)).max();
-        led_bytes.extend(
-            IN_WORKER_STATS.into_iter().zip(scripts.unwrap_or_default()).filter(|entry| entry.1 != 0),
-        );
+        let scripts = IN_WORKER_STATS.into_iter().zip(scripts.unwrap_or_default());
+        let transactions = transaction_stats::IN_WORKER_STATS.into_iter().zip(totals.transactions.gauges());
+        led_bytes.extend(scripts.chain(transactions).filter(|entry| entry.1 != 0));
         let stats = WorkerStats {
             run: self.shared.run_id as u64,
             events: totals.events,

@@ -171,6 +171,38 @@ fn metrics_are_well_formed_documented_and_true() {
 }
 
 #[test]
+fn transactions_are_counted_once_by_their_proxy_and_once_by_the_nodes() {
+    let cluster = Cluster::start(Options::default());
+    cluster.wait_for_preferred_leaders();
+    let mut client = cluster.client();
+    let mut call = |lines: &str| lines.split(';').map(|line| client.call(line)).last().expect("a reply");
+    for _ in 0..3 {
+        assert!(call("MULTI; INCR a; INCR b; EXEC").starts_with("*2"));
+    }
+    assert_eq!(call("MULTI; INCR {a}1; INCR {a}2; EXEC"), "*2\r\n:1\r\n:1\r\n");
+    assert_eq!(call("WATCH a; INCR a; MULTI; INCR b; EXEC"), "*-1\r\n");
+
+    let info = call("INFO stats");
+    for line in ["commits:3", "aborts_by_watch:1", "aborts_by_error:0", "unknown_outcomes:0"] {
+        assert!(info.contains(&format!("\ntransaction_{line}\r")), "{line} in {info}");
+    }
+    assert!(call("CONFIG RESETSTAT; INFO stats").contains("\ntransaction_commits:0\r"));
+    let of = |address| parse(&ask(address, "GET /metrics").expect("an answer").1);
+    let committed = "ringfort_transactions_total{port=\"proxy\",outcome=\"committed\"}";
+    assert_eq!(value(&of(cluster.proxy_metrics), committed), 3.0);
+
+    eventually("three commits, and nothing left of them", START, || {
+        let seen = cluster.status()["transactions"].take();
+        let is_clean = ["held_slots", "waiting_writes", "decisions"].iter().all(|gauge| seen[gauge] == 0);
+        if is_clean && seen["commits"] == 3 { Ok(()) } else { Err(seen.to_string()) }
+    });
+    let commits =
+        cluster.addresses.iter().map(|node| value(&of(node.metrics), "ringfort_transaction_commits_total"));
+    assert_eq!(commits.sum::<f64>(), 3.0);
+    assert!(cluster.node_client(0).call("INFO stats").contains("\ntransaction_held_slots:0\r"));
+}
+
+#[test]
 fn health_is_what_the_node_can_do() {
     let mut cluster = Cluster::prepare(Options::default());
     cluster.start_node(0);

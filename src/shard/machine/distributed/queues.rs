@@ -209,6 +209,22 @@ impl Queues {
         self.members.values().filter_map(Member::hold).map(|hold| (hold.attempt, hold.home))
     }
 
+    /// The number of waiting writes and holds.
+    pub(crate) fn waiting_len(&self) -> usize {
+        self.by_sender.len()
+    }
+
+    /// The time of the grant, the home and the slots of every granted hold.
+    pub(crate) fn granted(&self) -> impl Iterator<Item = (u64, PartitionId, &[u16])> {
+        let members = self.members.values();
+        members.filter_map(|member| Some((member.grant()?.time_ms, member.hold()?.home, &member.slots[..])))
+    }
+
+    /// The [granted](Self::granted) holds that are stuck at `now_ms`.
+    pub(crate) fn stuck(&self, now_ms: u64) -> impl Iterator<Item = (u64, PartitionId, &[u16])> {
+        self.granted().filter(move |(since_ms, ..)| is_overdue(*since_ms, now_ms))
+    }
+
     fn holds_of(&self, attempt: AttemptId) -> impl Iterator<Item = (OpId, &Hold)> {
         let ids = self.by_attempt.range((attempt, OpId::MIN)..=(attempt, OpId::MAX));
         ids.filter_map(|(_, id)| Some((*id, self.members.get(id)?.hold()?)))

@@ -142,6 +142,8 @@ fn full_node(map: &ClusterMap) -> View {
     node.publish_digests(0, groups.iter().map(|group| (group.id, 1, 1)).collect());
     let running = Some(LongScript { name: "f".to_owned(), ms: 1, is_killable: true });
     node.publish_scripts(0, [(groups[1].id, ScriptStatus { kept: [1, 1], running })].into());
+    let stuck = serde_json::json!([{"partition": 0, "slots": 1, "slot": 1, "home": 0, "since_ms": 1}]);
+    node.publish_stuck_slots(0, serde_json::from_value(stuck).expect("the shape of stuck slots"));
     let mut store = Store::new(0, 1023);
     store.select(16);
     let (context, reply) = (ApplyContext { log_time_ms: 1, seed: 1 }, &mut Vec::new());

@@ -1,0 +1,50 @@
+//! What a replica shows operators of its partition's transactions.
+
+use crate::shard::{Group, Machine};
+use ringfort_ring::PartitionId;
+use ringfort_session::transaction_stats::PartitionStats;
+use serde::{Deserialize, Serialize};
+
+/// The stuck slots of one partition, whose commands are refused because a transaction has held them for too long.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StuckSlots {
+    pub(crate) partition: PartitionId,
+    /// The number of stuck slots in the partition.
+    pub(crate) slots: u64,
+    /// A slot of the oldest stuck hold.
+    pub(crate) slot: u16,
+    /// The home of that hold's transaction.
+    pub(crate) home: PartitionId,
+    /// The log time at which that hold was granted, ms since 1970.
+    pub(crate) since_ms: u64,
+}
+
+impl Group {
+    /// What this replica has counted as a leader. The gauges are 0.
+    pub(crate) fn transaction_counts(&self) -> PartitionStats {
+        self.transactions.counts
+    }
+
+    /// The gauges of the partition if this replica leads it, so that each partition is counted once. The counters are 0.
+    pub(crate) fn transaction_gauges(&self) -> PartitionStats {
+        match &self.machine {
+            Machine::Partition(machine) if self.raft.is_leader() => {
+                let queues = machine.queues();
+                let held_slots = queues.granted().map(|(_, _, slots)| slots.len()).sum();
+                let gauges = [held_slots, queues.waiting_len(), machine.decisions().count()];
+                PartitionStats::of_gauges(gauges.map(|gauge| gauge as u64))
+            }
+            _ => PartitionStats::default(),
+        }
+    }
+
+    /// The partition's stuck slots; `None` if there is none, or if this replica does not lead.
+    pub(crate) fn stuck_slots(&self) -> Option<StuckSlots> {
+        let Machine::Partition(machine) = &self.machine else { return None };
+        let partition = self.id.partition().filter(|_| self.raft.is_leader())?;
+        let stuck = || machine.queues().stuck(machine.log_time_ms());
+        let (since_ms, home, slots) = stuck().min_by_key(|(since_ms, ..)| *since_ms)?;
+        let count = stuck().map(|(_, _, slots)| slots.len() as u64).sum();
+        Some(StuckSlots { partition, slots: count, slot: *slots.first()?, home, since_ms })
+    }
+}
