@@ -1,0 +1,66 @@
+//! What a client's session may ask its proxy about the cluster and the process.
+
+use super::Upstream;
+use ringfort_ring::{NodeId, PartitionId};
+use ringfort_session::data_stats::DataStats;
+use ringfort_session::transaction_stats::PartitionStats;
+use ringfort_session::{Host, ProcessInfo, RingfortQuery, map_json};
+use ringfort_wire::ClusterMap;
+
+impl Host for Upstream {
+    fn map(&self) -> Option<&ClusterMap> {
+        self.map.as_ref()
+    }
+
+    fn leader_of(&self, partition: PartitionId) -> Option<&NodeId> {
+        let leader = self.known_leader(partition.0.into())?;
+        self.nodes.get(leader).map(|node| &node.id)
+    }
+
+    fn transactions(&self) -> PartitionStats {
+        self.announcements.transactions()
+    }
+
+    fn scripts(&self) -> [u64; 2] {
+        self.announcements.scripts()
+    }
+
+    fn my_node(&self) -> Option<&NodeId> {
+        None
+    }
+
+    fn facts(&self) -> ProcessInfo {
+        self.process_info.clone()
+    }
+
+    fn figures(&self) -> Option<DataStats> {
+        self.announcements.figures()
+    }
+
+    fn node_bytes(&self) -> Vec<(&NodeId, u64)> {
+        let members = self.nodes.iter().enumerate().filter(|(_, node)| node.is_member);
+        members.map(|(n, node)| (&node.id, self.announcements.replica_bytes(n))).collect()
+    }
+
+    fn ringfort(&self, query: RingfortQuery) -> Result<String, String> {
+        match query {
+            RingfortQuery::Map => {
+                let map = self.map.as_ref().ok_or_else(|| "no cluster map yet".to_owned())?;
+                Ok(map_json(map, |partition| self.leader_of(partition)))
+            }
+            RingfortQuery::Node | RingfortQuery::Digest => Err("this is a proxy; ask a node".to_owned()),
+        }
+    }
+
+    fn log_levels(&self) -> Option<String> {
+        ringfort_net::logging::levels()
+    }
+
+    fn set_log_levels(&self, levels: &str) -> Result<(), String> {
+        ringfort_net::logging::set_levels(levels)
+    }
+
+    fn fault(&self, args: &[&[u8]]) -> Result<String, String> {
+        ringfort_net::faults::command(args)
+    }
+}

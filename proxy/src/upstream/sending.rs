@@ -1,0 +1,197 @@
+//! Moves requests from the lanes to the links, and decides where and when a lane tries again after a failed round.
+
+use super::{Flight, Next, REQUEST_BYTES, Upstream};
+use crate::limits::Holder;
+use core::cell::Cell;
+use ringfort_ring::{NodeId, PartitionId};
+use ringfort_session::link::LinkId;
+use ringfort_wire::Request;
+use ringfort_wire::request::CONNECTION_SHIFT;
+
+/// A lane's backoff after its first failed round, in µs. It doubles with each further failure.
+const RETRY_BACKOFF_US: u64 = 10_000;
+/// Maximum backoff, in µs.
+pub(super) const RETRY_BACKOFF_MAX_US: u64 = 100_000;
+/// Number of requests that a lane may send before the next lane gets its turn.
+const LANE_QUANTUM: usize = 64;
+
+impl Upstream {
+    /// Records that a client is blocked until lane `p` has room.
+    pub(crate) fn block(&mut self, p: u16, client: u64) {
+        self.partitions[usize::from(p)].blocked.push(client);
+    }
+
+    /// Moves the clients that lane `p` has blocked to `unblocked`, if it has room again.
+    fn unblock(&mut self, p: u16, unblocked: &mut Vec<u64>) {
+        let partition = &mut self.partitions[usize::from(p)];
+        if !partition.blocked.is_empty() && !partition.lane.is_full() {
+            unblocked.append(&mut partition.blocked);
+        }
+    }
+
+    pub(super) fn make_ready(&mut self, p: u16) {
+        let partition = &mut self.partitions[usize::from(p)];
+        if !partition.is_ready {
+            partition.is_ready = true;
+            self.ready.push_back(p);
+        }
+    }
+
+    pub(super) fn ready_all(&mut self) {
+        (0..self.partitions.len() as u16).for_each(|p| self.make_ready(p));
+    }
+
+    /// Moves requests from the lanes to the links' outputs, round-robin. Appends the clients that may resume to
+    /// `unblocked`.
+    pub(crate) fn send(&mut self, unblocked: &mut Vec<u64>) {
+        while let Some((at, p)) = self.asleep.first().copied()
+            && at <= self.now_us
+        {
+            self.asleep.pop_first();
+            self.make_ready(p);
+        }
+        while let Some(p) = self.ready.pop_front() {
+            self.partitions[usize::from(p)].is_ready = false;
+            self.send_lane(p);
+            self.unblock(p, unblocked);
+        }
+    }
+
+    /// Sends up to [`LANE_QUANTUM`] requests of lane `p`.
+    pub(super) fn send_lane(&mut self, p: u16) {
+        // The lane is backing off, and its entry in `asleep` will wake it.
+        if self.now_us < self.partitions[usize::from(p)].resume_at_us {
+            return;
+        }
+        let Some(id) = self.link_of(p) else { return };
+        let lane = &mut self.partitions[usize::from(p)].lane;
+        let link = &mut self.nodes[id.node].links[usize::from(id.worker)];
+        for _ in 0..LANE_QUANTUM {
+            let is_starved = Cell::new(false);
+            let (round, rewinds) = (lane.round(), lane.rewinds());
+            let (used, limits) = (link.used, &self.limits);
+            let used_by_lane = link.used_by_lane.get(usize::from(p)).copied().unwrap_or_default();
+            let must_send = lane.must_send();
+            let is_urgent = lane.has_urgent();
+            let request = if is_urgent {
+                lane.next_urgent(self.now_us, |command_bytes| {
+                    is_starved.set(!limits.has_urgent_credit(
+                        used,
+                        link.used_by_urgent,
+                        REQUEST_BYTES + command_bytes,
+                    ));
+                    !is_starved.get()
+                })
+            } else {
+                lane.next_request(self.now_us, |command_bytes| {
+                    let bytes = REQUEST_BYTES + command_bytes;
+                    is_starved.set(!limits.has_credit(used, bytes, Holder::Link));
+                    // A lane that has used up its own share is not starved: one of its own replies will wake it.
+                    !is_starved.get() && (must_send || limits.has_credit(used_by_lane, bytes, Holder::Lane))
+                })
+            };
+            let Some(request) = request else {
+                // Other lanes may hold all the credit, so ask to be woken by any reply on this link.
+                if is_starved.get() && !link.starved.contains(&p) {
+                    link.starved.push(p);
+                }
+                return;
+            };
+            let bytes = REQUEST_BYTES + request.command.len();
+            link.sent(p, bytes, self.now_us);
+            if is_urgent {
+                link.used_by_urgent.add(bytes);
+            }
+            // The round and the rewind count let `handle_reply` recognise a stale rejection.
+            let flight = Flight { link: id, lane: p, round, rewinds, what: request.what, bytes, is_urgent };
+            Request {
+                id: self.flights.insert_short(flight) | u64::from(request.connection) << CONNECTION_SHIFT,
+                partition: PartitionId(p),
+                kind: request.kind,
+                session: request.session,
+                seq: request.seq,
+                acked: request.acked,
+                command: request.command,
+            }
+            .encode(&mut link.output);
+            if lane.is_drained() {
+                return;
+            }
+        }
+        // The quantum is used up. Continue after the other lanes.
+        self.make_ready(p);
+    }
+
+    /// The link to the believed leader or, if that is down, to another replica. Returns `None` if no replica is
+    /// reachable; the next link that comes up then wakes the lane.
+    fn link_of(&mut self, p: u16) -> Option<LinkId> {
+        if let Some(leader) = self.partitions[usize::from(p)].leader
+            && let Some(id) = self.up_link(p, leader)
+        {
+            return Some(id);
+        }
+        let other = self.other_replica(p)?;
+        self.partitions[usize::from(p)].leader = Some(other);
+        self.up_link(p, other)
+    }
+
+    /// The link to the worker of `node` that owns partition `p`, if it is up.
+    pub(super) fn up_link(&self, p: u16, node: usize) -> Option<LinkId> {
+        let links = &self.nodes.get(node)?.links;
+        let worker = usize::from(p) % links.len();
+        links[worker].is_up.then_some(LinkId { node, worker: worker as u16 })
+    }
+
+    /// The next reachable replica after the believed leader, in map order, with the leader itself last. Replicas that
+    /// are leaving count too, because one of them still leads until a new replica has joined.
+    fn other_replica(&self, p: u16) -> Option<usize> {
+        let leader = self.partitions[usize::from(p)].leader;
+        // Remove duplicates: a node may have both a replica that is leaving and its successor.
+        let mut nodes: Vec<usize> = Vec::new();
+        for seat in self.map.as_ref()?.groups.get(usize::from(p))?.peers() {
+            let node = self.node_index(&seat.node).filter(|node| !nodes.contains(node));
+            nodes.extend(node);
+        }
+        let first = nodes.iter().position(|n| Some(*n) == leader).map_or(0, |i| i + 1);
+        let mut in_turn = (0..nodes.len()).map(|i| nodes[(first + i) % nodes.len()]);
+        in_turn.find(|n| self.up_link(p, *n).is_some())
+    }
+
+    fn node_index(&self, id: &NodeId) -> Option<usize> {
+        self.nodes.iter().position(|node| node.id == *id)
+    }
+
+    /// Ends a lane's round as failed, and schedules the next one.
+    pub(super) fn fail(&mut self, p: u16, next: Next) {
+        // The lane may move to another link, so it stops waiting for this one's credit.
+        if let Some(link) = self.partitions[usize::from(p)].leader.and_then(|node| self.up_link(p, node))
+            && let Some(link) = self.link_mut(link)
+        {
+            link.starved.retain(|other| *other != p);
+        }
+        let other = if matches!(next, Next::Other) { self.other_replica(p) } else { None };
+        let random = self.random.next();
+        let partition = &mut self.partitions[usize::from(p)];
+        partition.lane.restart_round(true);
+        match next {
+            Next::Again | Next::Later => {}
+            Next::Node(n) => partition.leader = Some(n),
+            Next::Other => partition.leader = other.or(partition.leader),
+        }
+        // Retry a first failure at once if there is a likely remedy: following the redirect, or resending from the gap.
+        // Otherwise back off exponentially, with jitter so that lanes do not retry in step.
+        let failures = partition.lane.failures();
+        let pause = if failures <= 1 && matches!(next, Next::Again | Next::Node(_)) {
+            0
+        } else {
+            let most = (RETRY_BACKOFF_US << failures.saturating_sub(1).min(10)).min(RETRY_BACKOFF_MAX_US);
+            most / 2 + random % (most / 2)
+        };
+        partition.resume_at_us = self.now_us + pause;
+        if pause > 0 {
+            self.asleep.insert((self.now_us + pause, p));
+        } else {
+            self.make_ready(p);
+        }
+    }
+}

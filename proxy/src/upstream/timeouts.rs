@@ -1,0 +1,54 @@
+//! Notices silent nodes, and fails the calls that are past their deadline.
+
+use super::{Next, Origin, Upstream};
+use ringfort_session::link::{Failure, LANE_SILENCE_US};
+
+impl Upstream {
+    /// Checks for silent nodes and expired deadlines. Returns each failed call with its partition.
+    pub(crate) fn sweep(&mut self) -> Vec<(u16, Origin, Failure)> {
+        let mut given_up = Vec::new();
+        if self.calls == 0 {
+            return given_up;
+        }
+        // Bundles first: their parts return to the lanes, where an expired one fails in this same sweep.
+        self.sweep_bundles();
+        for p in 0..self.partitions.len() as u16 {
+            let partition = &mut self.partitions[usize::from(p)];
+            let expired = partition.lane.expire(self.now_us);
+            let is_silent = self.is_silent(p);
+            if is_silent || expired.has_skips {
+                // The new round sends skips for the writes that timed out.
+                self.fail(p, Next::Other);
+            }
+            // The lane may have room again, and `send` unblocks clients only for lanes that are ready.
+            if !expired.unknown.is_empty() || !expired.not_executed.is_empty() {
+                self.make_ready(p);
+            }
+            self.calls -= expired.unknown.len() + expired.not_executed.len();
+            given_up.extend(expired.unknown.into_iter().map(|call| (p, call.origin, Failure::Unknown)));
+            given_up
+                .extend(expired.not_executed.into_iter().map(|call| (p, call.origin, Failure::NotExecuted)));
+        }
+        given_up
+    }
+
+    /// Whether the node has left a lane without a reply for so long that another replica should be tried.
+    ///
+    /// Reads may be queued behind large replies to other lanes, so for them any bytes on the link show that the node is
+    /// alive. The same applies to a lane that is waiting for credit, which a silent node would never return.
+    fn is_silent(&self, p: u16) -> bool {
+        let partition = &self.partitions[usize::from(p)];
+        let is_long_ago = |since_us: u64| since_us + LANE_SILENCE_US <= self.now_us;
+        let link = partition.leader.and_then(|node| {
+            let links = &self.nodes.get(node)?.links;
+            links.get(usize::from(p) % links.len())
+        });
+        let is_link_silent = link.is_none_or(|link| is_long_ago(link.silent_since_us));
+        match partition.lane.silent_since_us() {
+            Some(since_us) => {
+                is_long_ago(since_us) && (partition.lane.has_writes_in_flight() || is_link_silent)
+            }
+            None => is_link_silent && link.is_some_and(|link| link.starved.contains(&p)),
+        }
+    }
+}
