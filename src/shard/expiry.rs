@@ -12,6 +12,8 @@
 //!   evict for them, or let them fail with `OOM`.
 //!
 //! Both waits end, because the deletions never wait for the writes, and a partition without writes runs out of expired keys.
+//! In a slot that a transaction holds, a search finds only what had expired at the grant. The rest could not be deleted, so it
+//! does not make expiry behind, and no write waits for it.
 //! None of this is replicated state: a new leader starts with no debt.
 
 use super::memory::{Change, evicting, growth_max, rough_growth};
@@ -67,6 +69,9 @@ impl Group {
         self.follow_time(now);
         if self.raft.is_leader() && self.expired_time_ms(now).is_some() {
             self.expiry.allowed = self.expiry.allowed.max(self.small_batch_len());
+        } else {
+            // Writes may wait for keys that only a `Try` had created. No entry would end that wait.
+            self.expiry.held_at = None;
         }
     }
 
@@ -158,7 +163,10 @@ impl Group {
             return builder;
         }
         let store = machine.store();
-        let batch = store.expired_batch(now_ms, len);
+        let batch = match machine.queues() {
+            queues if queues.is_empty() => store.expired_batch(now_ms, len),
+            queues => store.expired_batch_beside_holds(now_ms, len, &|slot| queues.held_since_ms(slot)),
+        };
         self.expiry.searched_ms = now_ms;
         self.expiry.behind_since =
             batch.has_more.then(|| self.expiry.behind_since.unwrap_or_else(|| balance(store)));

@@ -32,7 +32,7 @@ pub(super) use turns::Answers;
 pub use turns::Turns;
 
 use bytes::Bytes;
-use distributed::{Decisions, OpId, Queues};
+use distributed::{Decisions, LongClaim, OpId, Queues};
 use out_of_memory::{COPYING_COMMANDS, OUT_OF_MEMORY, decode_limit};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_store::{ApplyContext, KeyLocation, Name, Store, Task};
@@ -78,6 +78,7 @@ pub struct PartitionMachine {
     slots: (u16, u16),
     queues: Queues,
     decisions: Decisions,
+    long_claim: Option<LongClaim>,
     /// See [`Self::differing_writes`]. It is shared with tasks, and not replicated.
     differing_writes: Arc<AtomicU64>,
     /// What a running snapshot has not written of its head.
@@ -187,6 +188,7 @@ impl PartitionMachine {
             slots: (first, last),
             queues: Queues::default(),
             decisions: Decisions::default(),
+            long_claim: None,
             differing_writes: Arc::default(),
             snapshot_head: VecDeque::new(),
             evicted_keys: 0,

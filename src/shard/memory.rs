@@ -19,6 +19,7 @@ mod equal_share;
 mod eviction;
 mod room;
 
+use super::machine::distributed::GROWTH_BYTES_MAX;
 use super::machine::out_of_memory::has_loose_bound;
 use super::machine::{PartitionMachine, parse};
 use super::{Batch, ENTRY_BYTES, Group, Machine, OPS_MAX, Origin};
@@ -285,6 +286,12 @@ pub(super) fn growth_max<'a>(store: &'a Store, ops: impl Iterator<Item = Op<'a>>
     Growth { bytes: sum.bytes, has_scripts: sum.scripts != 0 }
 }
 
+/// How much one encoded command grows the keyspace.
+pub(super) fn growth_of_command(store: &Store, command: &[u8]) -> u64 {
+    let op = Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: command };
+    growth_max(store, [op].into_iter()).bytes
+}
+
 /// Adds up the growth of operations, one at a time.
 struct GrowthSum<'a> {
     store: &'a Store,
@@ -304,7 +311,10 @@ impl<'a> GrowthSum<'a> {
     }
 
     fn add(&mut self, op: &Op<'a>) {
-        match parse(op.body).filter(|_| op.kind == OpKind::Command) {
+        if op.kind != OpKind::Command {
+            return;
+        }
+        match parse(op.body) {
             Some((_, Command::Exec, args)) => {
                 let commands = Commands(args.last().copied().unwrap_or_default()).filter_map(parse);
                 commands.for_each(|(body, command, args)| self.add_command(body.database(), command, &args));
@@ -312,7 +322,7 @@ impl<'a> GrowthSum<'a> {
             Some((body, command, args)) => self.add_command(body.database(), command, &args),
             // A transaction's growth counts from its hold on, because its `Run` cannot be refused.
             None if let Ok(Step::Hold { growth, .. }) = Step::decode(op.body) => {
-                self.bytes += growth.min(1 << 40)
+                self.bytes += growth.min(GROWTH_BYTES_MAX)
             }
             None => {}
         }

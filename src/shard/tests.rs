@@ -25,10 +25,14 @@ use ringfort_store::{LargeValue, MemoryLimit, Policy};
 use ringfort_wire::entry::{EntryBuilder, OpKind};
 use ringfort_wire::request::CommandBody;
 
+/// The link whose replies are kept as bytes.
+const RAW_LINK: u64 = 9;
+
 /// What a replica has sent and answered.
 struct Captured {
     messages: Vec<(u64, Message)>,
     replies: Vec<(Origin, String)>,
+    raw_replies: Vec<(Origin, Vec<u8>)>,
     /// Bytes available for the reply to a read.
     room: usize,
     keeps_parked: bool,
@@ -40,6 +44,7 @@ impl Default for Captured {
         Self {
             messages: Vec::new(),
             replies: Vec::new(),
+            raw_replies: Vec::new(),
             room: usize::MAX,
             keeps_parked: true,
             parked: Vec::new(),
@@ -50,6 +55,9 @@ impl Default for Captured {
 impl Ports for Captured {
     fn reply(&mut self, origin: Origin, status: Status<'_>) {
         let text = match status {
+            Status::Done(bytes) if matches!(origin, Origin::Link { link: RAW_LINK, .. }) => {
+                return self.raw_replies.push((origin, bytes.to_vec()));
+            }
             Status::Done(bytes) => String::from_utf8_lossy(bytes).trim_end().to_owned(),
             other => format!("{other:?}"),
         };

@@ -2,6 +2,7 @@
 //! executes `Try` ([`tries`]), and ends what a dead proxy has begun ([`finisher`]). None of this is replicated.
 
 pub(crate) mod finisher;
+pub(super) mod overtaking;
 pub(super) mod stats;
 mod tries;
 
@@ -25,6 +26,8 @@ pub(super) struct Transactions {
     pub(super) waiting: BTreeMap<OpId, Origin>,
     /// Ticks for which this replica has had such recipients without leading.
     following_ticks: u64,
+    /// The number of the first queued batch that may have an [overtaking] step.
+    steps_from_batch: Option<u64>,
     tries: Tries,
     finisher: Finisher,
     /// What this replica has counted as a leader.

@@ -11,12 +11,11 @@ use super::expiry::{Deletions, push_expire};
 use super::machine::Answers as _;
 use super::memory::Change;
 use super::transactions::Recipients;
+use super::transactions::overtaking::ends_hold;
 use super::{Group, Machine, Origin, Ports, Submission, raft};
 use crate::clock::Now;
 use crate::log::LogEntry;
-use ringfort_resp::Command;
 use ringfort_store::{ExpiredKey, Store};
-use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::{ENTRY_HEADER_BYTES, Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::level;
 use ringfort_wire::request::Status;
@@ -62,14 +61,14 @@ impl Group {
             return;
         }
         // The steps that end a hold must not be turned away because of writes that may be waiting for that hold.
-        let ends_hold = || step_of(s.body).is_some_and(|step| step != Command::Hold);
-        if let Some(busy) = self.busy_error().filter(|_| kind == OpKind::Command && !ends_hold()) {
+        let ends_hold = ends_hold(kind, s.body);
+        if let Some(busy) = self.busy_error().filter(|_| kind == OpKind::Command && !ends_hold) {
             ports.reply(s.origin, Status::Refused(busy));
             return;
         }
         // An empty queue accepts a write of any size; otherwise an oversized one could never succeed.
         if self.queue_bytes + s.body.len() > self.limits.queue_bytes
-            && self.queue_bytes > if ends_hold() { 2 * self.limits.queue_bytes } else { 0 }
+            && self.queue_bytes > if ends_hold { 2 * self.limits.queue_bytes } else { 0 }
         {
             ports.reply(s.origin, Status::Busy);
             return;
@@ -78,6 +77,9 @@ impl Group {
             s.origin,
             &Op { kind, database: 0, session: s.session, seq: s.seq, acked: s.acked, body: s.body },
         );
+        if ends_hold {
+            self.note_overtaking_step();
+        }
     }
 
     /// Whether [`Group::write_with`] may be called.
@@ -144,7 +146,9 @@ impl Group {
 
     /// Whether queued writes, deletions of expired keys or evictions could be proposed now.
     pub fn has_proposable(&self) -> bool {
-        (!self.queue.is_empty() && !self.are_writes_held() && !self.memory.admission.is_held
+        (!self.queue.is_empty()
+            && (!self.are_writes_held() && !self.memory.admission.is_held
+                || self.may_have_overtaking_steps())
             || self.has_expiry_search_to_do()
             || self.has_keys_to_examine())
             && self.inflight.len() < self.limits.inflight_entries
@@ -158,7 +162,10 @@ impl Group {
         self.now_us = now.boot_us;
         self.check_role(ports);
         while self.has_proposable() {
-            let Some((mut batch, change)) = self.next_entry(now) else { return };
+            let Some((mut batch, change)) = self.next_entry(now).or_else(|| self.take_overtaking_steps())
+            else {
+                return;
+            };
             // The leader puts the time and a random seed into the entry, so that applying it is deterministic.
             let log_time = self.stamp(now);
             self.seed = self.seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(now.wall_ms | 1);

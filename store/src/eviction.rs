@@ -23,6 +23,8 @@ mod small_queue;
 
 use std::collections::HashSet;
 
+use ringfort_ring::{UNSHARDED_DATABASES, slot_of};
+
 use crate::{
     DATABASES, Policy, Store,
     eviction::memory::{SAMPLES_MAX, USES_MAX, examined_mark, is_new, next_random, uses},
@@ -86,6 +88,8 @@ pub struct Evictor {
     chosen: HashSet<u64>,
     /// For each database, the segment from which `volatile-random` last took a key with an expiry.
     cursors: [Option<u32>; DATABASES as usize],
+    /// The slots in which no key may be chosen, ascending.
+    spared: Vec<u16>,
     random: u64,
 }
 
@@ -100,6 +104,21 @@ impl Evictor {
         let hash = name.hash();
         self.chosen.insert(hash);
         hash
+    }
+
+    /// Sets the slots in which no key is chosen from now on, because transactions hold them. That does not concern the
+    /// unsharded databases.
+    pub fn spare_slots(&mut self, slots: impl Iterator<Item = u16>) {
+        self.spared.clear();
+        self.spared.extend(slots);
+        self.spared.sort_unstable();
+    }
+
+    #[inline]
+    fn spares(&self, name: Name<'_>) -> bool {
+        !self.spared.is_empty()
+            && !UNSHARDED_DATABASES.contains(&name.database)
+            && self.spared.binary_search(&slot_of(name.key).0).is_ok()
     }
 
     fn choose(&mut self, named @ NamedRecord { database, record }: NamedRecord<'_>) -> Victim {
@@ -132,11 +151,19 @@ impl Store {
             Policy::VolatileTtl => max.saturating_add(evictor.chosen.len()),
             _ => 0,
         };
-        let mut soonest = self.databases().soonest(u64::MAX, soonest_len).into_iter().map(|(_, next)| next);
+        let spared: Vec<u16> =
+            evictor.spared.iter().filter_map(|slot| slot.checked_sub(self.first_slot())).collect();
+        let soonest = self.databases().soonest(u64::MAX, soonest_len, &spared);
+        // The search gives up in a very large spared slot, and any key with an expiry is then better than none.
+        let policy = match self.limit().policy {
+            Policy::VolatileTtl if soonest.is_empty() && !spared.is_empty() => Policy::VolatileRandom,
+            policy => policy,
+        };
+        let mut soonest = soonest.into_iter().map(|(_, next)| next);
         let (mut victims, mut freed) = (Vec::new(), 0);
         while freed < bytes
             && victims.len() < max
-            && let Some(named) = self.victim(evictor, &mut soonest)
+            && let Some(named) = self.victim(policy, evictor, &mut soonest)
         {
             freed += named.record.logical_bytes();
             victims.push(evictor.choose(named));
@@ -172,15 +199,15 @@ impl Store {
 
     fn victim<'a>(
         &'a self,
+        policy: Policy,
         evictor: &mut Evictor,
         soonest: &mut impl Iterator<Item = NamedRecord<'a>>,
     ) -> Option<NamedRecord<'a>> {
-        match self.limit().policy {
+        match policy {
             Policy::NoEviction => None,
             Policy::VolatileTtl => soonest.find(|next| !evictor.chosen.contains(&next.name().hash())),
-            Policy::AllKeysRandom | Policy::VolatileRandom => (0..RANDOM_DRAWS_MAX).find_map(|_| {
-                self.draw(evictor).filter(|drawn| !evictor.chosen.contains(&drawn.name().hash()))
-            }),
+            Policy::AllKeysRandom | Policy::VolatileRandom => (0..RANDOM_DRAWS_MAX)
+                .find_map(|_| self.draw(evictor).filter(|drawn| self.candidate(evictor, *drawn).is_some())),
             Policy::AllKeysLru | Policy::AllKeysLfu | Policy::VolatileLru | Policy::VolatileLfu => {
                 self.unused(evictor)
             }
@@ -241,6 +268,11 @@ impl Store {
     /// evict. `None` if there is no evictable key at the hand.
     fn examine_at_hand(&self, evictor: &mut Evictor) -> Option<(u32, NamedRecord<'_>)> {
         let named @ NamedRecord { record, .. } = self.walk(evictor)?;
+        if evictor.spares(named.name()) {
+            // All keys of a segment are in one slot. They keep their uses, and a large slot is passed quickly.
+            evictor.hand.leave_segment();
+            return None;
+        }
         let uses = uses(record.mark());
         if is_new(record.mark()) {
             // The key is still in the small queue, or was dropped from it unexamined. Spare it in this round: it joins
@@ -252,11 +284,11 @@ impl Store {
         self.candidate(evictor, named).map(|_| (uses, named))
     }
 
-    /// The hash of a key, if the policy may evict it and it has not been chosen already.
+    /// The hash of a key, if the policy may evict it, its slot is not spared, and it has not been chosen already.
     fn candidate(&self, evictor: &Evictor, named: NamedRecord<'_>) -> Option<u64> {
         let hash = named.name().hash();
         let is_evictable = !self.limit().policy.is_volatile() || named.record.expires_at_ms().is_some();
-        (is_evictable && !evictor.chosen.contains(&hash)).then_some(hash)
+        (is_evictable && !evictor.chosen.contains(&hash) && !evictor.spares(named.name())).then_some(hash)
     }
 
     /// The next key at the clock hand. The hand finishes one database before the next, so it visits all keys equally
@@ -356,6 +388,26 @@ mod tests {
                 expected.len().min(1),
                 "one is enough"
             );
+        }
+    }
+
+    #[test]
+    fn no_policy_chooses_a_key_of_a_spared_slot_or_is_stopped_by_one() {
+        for (_, policy) in Policy::ALL.into_iter().filter(|(_, policy)| policy.evicts()) {
+            let mut session = session(policy);
+            let pairs: String = (0..600).map(|n| format!(" {{held}}{n} v")).collect();
+            assert_eq!(session.run(&format!("MSETEX 600{pairs} EX 100")), ":1");
+            session.run("SET free v EX 200");
+            session.store.select(16);
+            session.run("SET {held}unsharded v EX 200");
+            let mut evictor = Evictor::new(1);
+            evictor.spare_slots([slot_of(b"held").0].into_iter());
+            let mut victims: Vec<_> =
+                (0..20).flat_map(|_| session.store.victims(&mut evictor, 1, 1)).collect();
+            victims.sort_by(|a, b| a.key.cmp(&b.key));
+            assert_eq!(names(&victims), ["free", "{held}unsharded"], "{policy:?}");
+            evictor.spare_slots([].into_iter());
+            assert!(first(&session, &mut evictor).is_some(), "{policy:?}");
         }
     }
 
@@ -529,6 +581,9 @@ mod tests {
             assert_eq!(session.store.is_full(), is_full, "{policy:?}");
             session.run("EXPIRE k 10");
             assert_eq!(session.store.is_full(), is_full_with_expiry, "{policy:?}");
+            let quota_bytes = MemoryLimit::NO_ROOM;
+            session.store.set_limit(MemoryLimit { quota_bytes, policy, ..MemoryLimit::default() });
+            assert_eq!(session.store.is_full(), is_full, "{policy:?}");
             session.store.set_limit(MemoryLimit { policy, ..MemoryLimit::default() });
             assert!(!session.store.is_full(), "there is no limit");
         }

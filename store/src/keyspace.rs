@@ -322,8 +322,10 @@ impl Store {
         if self.totals.expires == 0 {
             return hashes;
         }
-        let due =
-            self.databases.soonest_within(now_ms, max - hashes.len().min(max / 2), usize::MAX).into_iter();
+        let due = self
+            .databases
+            .soonest_within(now_ms, max - hashes.len().min(max / 2), usize::MAX, &[])
+            .into_iter();
         due.map(|(expires_at_ms, key)| ExpiredKey::new(key.name(), expires_at_ms))
             .chain(hashes)
             .take(max)

@@ -89,6 +89,8 @@ pub(super) struct Attempt {
     busy_rounds: u8,
     /// The log index at which the home has granted its hold.
     home_index: u64,
+    /// Whether a `Try` has added more than its hold has announced.
+    needs_room: bool,
     replies_bytes: usize,
     writes_bytes: usize,
     /// The reply to EXEC, once all parts are tried.
@@ -115,6 +117,7 @@ impl Attempt {
             unanswered: 0,
             busy_rounds: 0,
             home_index: 0,
+            needs_room: false,
             replies_bytes: 0,
             writes_bytes: 0,
             reply: Vec::new(),
@@ -232,8 +235,10 @@ impl Attempt {
             Some(StepAnswer::WatchedKeyChanged) => Err(End::NotExecuted(plan.nil())),
             Some(StepAnswer::Error(error)) => Err(End::NotExecuted(error.to_vec())),
             Some(StepAnswer::NeedsRoom(bytes)) => {
+                // The other answers are awaited, or the transaction would start again once for each partition.
                 plan.parts[i].needs_room(bytes);
-                Err(End::Again)
+                self.needs_room = true;
+                Ok(State::Held)
             }
             _ => Err(End::Again),
         }
@@ -246,6 +251,7 @@ impl Attempt {
                 self.take_holds(plan, out)
             }
             Phase::Holding => self.begin_phase(Phase::Trying, 0..self.parts.len(), plan, out),
+            Phase::Trying if self.needs_room => return Some(End::Again),
             Phase::Trying => {
                 let Some(reply) = plan.join(self.parts.iter().map(|part| &part.replies[..])) else {
                     return Some(End::NotExecuted(error_reply(MALFORMED)));

@@ -14,8 +14,13 @@ use std::collections::BTreeMap;
 
 /// Logical bytes that a write is expected to add for each argument, besides the argument itself.
 const ARG_BYTES: usize = 32;
-/// Each attempt of a transaction that has needed more memory announces this many times more than the attempt before it.
-const GROWTH_FACTOR: u64 = 4;
+/// The most growth that a first attempt announces for one partition. Large writes often replace what is there, and nodes would
+/// evict or refuse other writes for all that is announced. A `Try` finds the real growth.
+const FIRST_GROWTH_BYTES_MAX: u64 = 16 << 10;
+/// A later attempt announces the growth that was found, and that divided by this, because keys change between attempts.
+const GROWTH_MARGIN_RATIO: u64 = 8;
+/// A `Try` may have stopped early, so the size of the commands is believed up to this many times the growth that it found.
+const UNSEEN_GROWTH_FACTOR: u64 = 8;
 
 /// A transaction, divided among its partitions.
 #[derive(Debug)]
@@ -33,8 +38,10 @@ pub(super) struct Part {
     pub(super) partition: PartitionId,
     /// The slots of its keys and watched keys, ascending.
     pub(super) slots: Vec<Slot>,
-    /// The logical bytes that its writes are expected to add.
+    /// The logical bytes that its hold announces.
     pub(super) growth: u64,
+    /// The logical bytes that its writes add if they store their arguments and replace nothing.
+    written_bytes: u64,
     watched_keys: Vec<u8>,
     commands: Vec<u8>,
 }
@@ -162,13 +169,15 @@ impl Part {
         put_bytes(&mut self.commands, encoded);
         if command.spec.may_need_memory() || command.spec.command.is_script() {
             let args = CommandBody::decode(encoded).and_then(|body| body.args()).map_or(0, |args| args.len());
-            self.growth += (encoded.len() + ARG_BYTES * args) as u64;
+            self.written_bytes += (encoded.len() + ARG_BYTES * args) as u64;
+            self.growth = self.written_bytes.min(FIRST_GROWTH_BYTES_MAX);
         }
     }
 
     /// Announces more memory, because the commands have added at least `bytes`.
     pub(super) fn needs_room(&mut self, bytes: u64) {
-        self.growth = self.growth.saturating_mul(GROWTH_FACTOR).max(bytes.saturating_add(bytes / 4));
+        let expected = self.written_bytes.min(bytes.saturating_mul(UNSEEN_GROWTH_FACTOR));
+        self.growth = expected.max(bytes.saturating_add(bytes / GROWTH_MARGIN_RATIO));
     }
 
     /// Encodes the writes for the part's `Run`, given those that its `Try` has answered; `None` if they are malformed.
@@ -200,6 +209,7 @@ impl Parts {
             partition,
             slots: Vec::new(),
             growth: 0,
+            written_bytes: 0,
             watched_keys: Vec::new(),
             commands: Vec::new(),
         })

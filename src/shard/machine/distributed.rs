@@ -8,6 +8,7 @@
 //! - The home commits an attempt only while that attempt has a granted hold there. Once the home has answered "aborted",
 //!   it never grants that attempt a hold again.
 
+mod claim;
 mod conditions;
 mod decisions;
 mod queues;
@@ -17,6 +18,8 @@ mod slots;
 mod tests;
 mod waiting;
 
+pub(in crate::shard) use claim::GROWTH_BYTES_MAX;
+pub(super) use claim::{LongClaim, TryLimit};
 pub(super) use conditions::Conditions;
 pub(super) use decisions::Decisions;
 pub(super) use queues::Sender;
@@ -99,7 +102,7 @@ impl PartitionMachine {
         match slots.iter().copied().find(|slot| self.queues.has_queue(*slot)) {
             None => {
                 hold.grant = Some(self.conditions());
-                self.queues.join(id, Sender::of(op), slots, Operation::Hold(hold));
+                self.join(op, id, slots, Operation::Hold(hold));
                 StepAnswer::Granted(self.index).encode(reply);
             }
             // A stuck slot is refused at once, so that the transaction does not wait elsewhere first.
@@ -144,14 +147,22 @@ impl PartitionMachine {
         reply: &mut Vec<u8>,
     ) -> Outcome {
         if let Some((granted, _)) = self.queues.grant_of(id) {
+            let bytes = self.store.logical_bytes() + self.queues.claim_of(id).map_or(0, |claim| claim.growth);
             // Those who waited for the slots go on only after this operation, even if it takes several turns.
             self.queues.release(id, ALL_HOLDS);
             if let Some(task) = self.execute_writes(granted, writes, answer, op_context.steps) {
+                self.long_claim = Some(LongClaim { index: self.index, bytes });
                 return Outcome::Pending(task);
             }
         }
         answer.encode(reply);
         Outcome::Replied
+    }
+
+    /// Adds an operation to the queues of `slots`, with its claim on memory.
+    fn join(&mut self, op: &Op<'_>, id: OpId, slots: Vec<u16>, operation: Operation) {
+        let claim = self.claim(&operation);
+        self.queues.join(id, Sender::of(op), slots, operation, claim);
     }
 
     fn op_id(&self, op_context: OpContext) -> OpId {

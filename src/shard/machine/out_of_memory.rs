@@ -18,11 +18,9 @@ const EXEC_OUT_OF_MEMORY: &str =
 pub(in crate::shard) const OVERDRAFT_BYTES: u64 = VALUE_BYTES_MAX as u64;
 /// The overdraft of a run that cannot be [deferred](super::deferred) unnoticed, because it has no session or memory is
 /// full. All partitions may take it at once.
-const SMALL_OVERDRAFT_BYTES: u64 = 8 << 20;
+pub(super) const SMALL_OVERDRAFT_BYTES: u64 = 8 << 20;
 /// What a run may add when its partition is past even that overdraft, so that the consumers of a queue can still drain it.
-const FULL_GROWTH_BYTES: u64 = 64 << 10;
-/// What the writes of a distributed transaction may add beyond the growth that their hold has announced.
-const UNANNOUNCED_BYTES: u64 = 64 << 10;
+pub(super) const FULL_GROWTH_BYTES: u64 = 64 << 10;
 /// The overdraft below [`level::BOUNDS`], where a run cannot be undone.
 const OLD_OVERDRAFT_BYTES: u64 = 256 << 20;
 /// Logical bytes above the quota at which eviction counts as too far behind.
@@ -62,10 +60,13 @@ pub(super) const COPYING_COMMANDS: [Command; 14] = [
     Command::GeoRadiusByMember,
 ];
 
-/// The other commands that can store much more than their own size.
-const EXPANDING: [Command; 8] = [
+/// The other commands that can store much more than their own size. `Commit` and `Run` are here because their size misleads
+/// too: their hold has already been counted.
+const EXPANDING: [Command; 10] = [
     Command::Exec,
     Command::Hold,
+    Command::Commit,
+    Command::Run,
     Command::Eval,
     Command::EvalSha,
     Command::FCall,
@@ -152,32 +153,24 @@ impl PartitionMachine {
         GrowthLimit { bytes_max, is_reservation }
     }
 
-    /// The limit for the dry run of a transaction whose hold has announced that it adds `announced` logical bytes.
-    ///
-    /// Once committed, the writes cannot be refused. The leader counts what each hold announces, so that many transactions
-    /// do not take the same room. One that needs more starts again, and announces more.
-    pub(super) fn growth_limit_of_hold(&self, announced: u64) -> GrowthLimit {
-        let (quota, bytes) = (self.store.limit().quota_bytes, self.store.logical_bytes());
-        let most = match quota {
-            0 => return GrowthLimit::NONE,
-            _ if self.store.is_full() => return self.growth_limit(true),
-            _ => quota.max(bytes).saturating_add(OVERDRAFT_BYTES),
-        };
-        let reserved = (bytes + UNANNOUNCED_BYTES).saturating_add(announced);
-        GrowthLimit { bytes_max: reserved.min(most), is_reservation: reserved < most }
-    }
-
     /// Adds the name of the full node to an `OOM` reply, if the entry's `Limit` operation has named one.
     #[inline]
     pub(super) fn name_full_node(&self, reply: &mut Vec<u8>) {
-        if self.full_node.is_empty() {
-            return;
+        if !self.full_node.is_empty() {
+            name_node(reply, &self.full_node);
         }
-        let is_error =
-            |text: &&str| reply.strip_prefix(b"-").is_some_and(|error| error.starts_with(text.as_bytes()));
-        if let Some(text) = [OUT_OF_MEMORY, EXEC_OUT_OF_MEMORY].into_iter().find(is_error) {
-            let end = 1 + text.len();
-            reply.splice(end..end, format!(" Node {} has used up its budget.", self.full_node).into_bytes());
-        }
+    }
+}
+
+/// Adds the name of a full node to a reply, if that is an `OOM` error and the name is not empty.
+#[cold]
+pub(super) fn name_node(reply: &mut Vec<u8>, node: &str) {
+    let is_error =
+        |text: &&str| reply.strip_prefix(b"-").is_some_and(|error| error.starts_with(text.as_bytes()));
+    if let Some(text) =
+        [OUT_OF_MEMORY, EXEC_OUT_OF_MEMORY].into_iter().find(is_error).filter(|_| !node.is_empty())
+    {
+        let end = 1 + text.len();
+        reply.splice(end..end, format!(" Node {node} has used up its budget.").into_bytes());
     }
 }

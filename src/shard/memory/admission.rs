@@ -14,9 +14,9 @@ use super::{Change, GrowthSum, rough_growth};
 use crate::shard::machine::out_of_memory::{OVERDRAFT_BYTES, may_amplify};
 use crate::shard::machine::parse;
 use crate::shard::writes::Batch;
-use crate::shard::{Group, Origin};
+use crate::shard::{Group, Machine, Origin};
 use ringfort_resp::Command;
-use ringfort_store::{MemoryLimit, VALUE_BYTES_MAX};
+use ringfort_store::{MemoryLimit, Policy, VALUE_BYTES_MAX};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 
 /// The logged quota leaves a partition at least its share, or the room divided by this, for unforeseen growth.
@@ -97,17 +97,10 @@ impl Group {
         }
         (self.memory.admission.credit, change.is_measured) = (0, true);
 
-        // An evicting policy refuses only if the partition has nothing to evict, and `apply` would decide the same.
-        let can_evict = self.store().is_some_and(|store| store.expires_len() != 0) || !policy.is_volatile();
-        if has_given_up && !(policy.evicts() && can_evict) {
+        if has_given_up && let Some(quota) = self.refusing_quota(policy, capacity) {
             self.stop_holding();
             change.growth = Some(0);
-            return Ok(self.behind_limit(
-                settings,
-                (capacity.bytes.max(1).cast_unsigned(), 0),
-                Some(capacity),
-                batch,
-            ));
+            return Ok(self.behind_limit(settings, (quota, 0), Some(capacity), batch));
         }
 
         // The window comes first, so that the partitions of a worker get scarce room in the order of their waiting.
@@ -142,6 +135,19 @@ impl Group {
             self.memory.admission.credit = settings.unwindowed();
         }
         Ok(self.behind_quota(settings, capacity, bytes, &fitting, batch))
+    }
+
+    /// The quota that makes `apply` refuse writes for which no room has come. `None` under an evicting policy, unless the
+    /// partition has nothing to evict.
+    fn refusing_quota(&self, policy: Policy, capacity: Capacity) -> Option<u64> {
+        let Machine::Partition(machine) = &self.machine else { return None };
+        let (queues, has_expiring_keys) = (machine.queues(), machine.store().expires_len() != 0);
+        if !policy.evicts() || policy.is_volatile() && !has_expiring_keys {
+            // `apply` compares the quota with the stored bytes, which do not include what holds have claimed.
+            return Some((capacity.bytes - queues.growth().cast_signed()).max(1).cast_unsigned());
+        }
+        // Eviction has passed every key in vain, so those with an expiry are all in held slots.
+        (policy.is_volatile() && !queues.is_empty()).then_some(MemoryLimit::NO_ROOM)
     }
 
     /// Chooses the writes of `batch` for the next entry; `None` if they must wait for the worker's window.
@@ -244,7 +250,14 @@ impl Group {
         let slack = settings.share().max(room / SLACK_RATIO).max(unapplied);
         let most = bytes + reachable_room(settings, capacity.bytes - bytes.cast_signed());
         let wanted = (after + slack).min(most).max(MemoryLimit::NO_ROOM + 1);
-        let may_refuse = !settings.limit.policy.evicts() && most < after + slack;
+        let may_refuse = match settings.limit.policy {
+            // Writes go on when eviction frees nothing, because their own keys can be evicted. What a hold claims cannot be,
+            // so naming the node refuses the holds.
+            policy if policy.evicts() => {
+                capacity.bytes < bytes.cast_signed() && self.memory.shortage.has_lasted(policy)
+            }
+            _ => most < after + slack,
+        };
         let margin = settings.share().div_ceil(RESERVATION_RATIO);
         let (reserved, tolerance) = match fitting.takes_all_room {
             true => (0, 0),

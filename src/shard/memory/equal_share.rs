@@ -68,6 +68,7 @@ impl Group {
         let writes = batch.origins.len();
         let earned = (VICTIMS_PER_WRITE * writes).max(batch.builder.bytes_len() / WRITTEN_BYTES_PER_VICTIM);
         let most = (VICTIMS_MAX + earned).min(OPS_MAX - writes - deletions);
+        self.memory.evictor.spare_slots(machine.queues().held_slots());
         let victims = store.victims(&mut self.memory.evictor, excess, most);
         let (mut builder, mut evicted) = (EntryBuilder::default(), Change::default());
         push_evictions(&victims, &mut self.memory.evictor, &mut builder, &mut evicted);

@@ -142,6 +142,7 @@ impl Group {
         let (memory, Machine::Partition(machine)) = (&mut self.memory, &self.machine) else { return None };
         let keys = if may_evict { memory.hand.due_keys.min(ENTRY_KEYS_MAX) } else { 0 };
         memory.hand.due_keys = if may_evict { memory.hand.due_keys - keys } else { 0 };
+        memory.evictor.spare_slots(machine.queues().held_slots());
         let victims = match memory.shortage.is_forced {
             true => machine.store().victims(&mut memory.evictor, u64::MAX, keys),
             false => machine.store().unused_keys(&mut memory.evictor, keys),

@@ -90,9 +90,8 @@ impl Group {
     /// The partition's logical bytes once this leader's entries in flight are applied, and the transactions
     /// and writes that hold or await its slots have run.
     pub(super) fn projected_bytes(&self) -> u64 {
-        let queued =
-            if let Machine::Partition(machine) = &self.machine { machine.queues().growth() } else { 0 };
-        let (mut bytes, mut freed) = (self.settled_bytes() + queued, 0);
+        let Machine::Partition(machine) = &self.machine else { return 0 };
+        let (mut bytes, mut freed) = (machine.claimed_bytes(self.long.turns.is_stopped()), 0);
         for change in self.inflight.iter().map(|entry| &entry.change) {
             bytes += change.growth.unwrap_or_else(|| rough_growth(change.written_bytes));
             freed += change.freed;

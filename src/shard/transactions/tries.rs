@@ -116,6 +116,8 @@ impl Group {
                 None => ports.reply(origin, Status::Done(&answer)),
             }
             executed.count(TRY_STEPS + machine.store().take_spent() + answer.len() / BYTES_PER_STEP);
+            // The hold now counts with the growth that its `Try` has found.
+            self.update_account();
         }
     }
 

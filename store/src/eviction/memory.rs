@@ -22,6 +22,9 @@ const LFU_NEW: u32 = 5;
 /// Maximum value of the LFU counter.
 pub(crate) const LFU_MAX: u32 = 255;
 const MINUTE_MS: u64 = 60_000;
+/// Minutes by which an LFU mark may be ahead of the time. A transaction executes at the time of its grant, and a read at the
+/// replica's clock, so a later use can have an earlier time.
+const LFU_AHEAD_MINUTES_MAX: u32 = 60;
 
 /// What happens when a partition is full: Redis's `maxmemory-policy`. The numbers are part of the log format.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -254,6 +257,7 @@ impl Usage {
     /// The LFU counter in a mark, after decay.
     pub(crate) fn lfu_count(&self, mark: u32, now_ms: u64) -> u32 {
         let minutes = minutes(now_ms).wrapping_sub(mark >> 8) & 0xffff;
+        let minutes = if minutes > 0xffff - LFU_AHEAD_MINUTES_MAX { 0 } else { minutes };
         let decay = minutes.checked_div(self.limit.lfu_decay_min).unwrap_or(0);
         (mark & LFU_MAX).saturating_sub(decay)
     }
@@ -308,11 +312,14 @@ impl crate::Store {
     }
 
     /// Whether commands that may need memory must be refused: the quota is exceeded and no key can be evicted.
+    ///
+    /// Under a volatile policy, [`MemoryLimit::NO_ROOM`] says that the leader has found no such key, as when transactions hold
+    /// all that have an expiry.
     pub fn is_full(&self) -> bool {
         let MemoryLimit { quota_bytes, policy, .. } = self.usage.limit;
         let has_no_room = || quota_bytes == MemoryLimit::NO_ROOM && level::BOUNDS <= self.level;
         let is_over = quota_bytes != 0 && (quota_bytes < self.logical_bytes() || has_no_room());
-        is_over && (!policy.evicts() || (policy.is_volatile() && self.expires_len() == 0))
+        is_over && (!policy.evicts() || policy.is_volatile() && (self.expires_len() == 0 || has_no_room()))
     }
 
     /// Whether the store holds more than twice its quota. Commands that store a copy of existing data must then be
@@ -400,6 +407,11 @@ mod tests {
         let count = usage.lfu_count(mark, NOW_MS);
         assert!((12..=25).contains(&count), "{count}");
         assert_eq!(usage.lfu_count(mark, NOW_MS + 3 * MINUTE_MS), count - 3);
+        assert_eq!(
+            usage.lfu_count(mark, NOW_MS - MINUTE_MS),
+            count,
+            "a use at an earlier time keeps the count"
+        );
         assert_eq!(usage.lfu_count(mark, NOW_MS + 300 * MINUTE_MS), 0);
     }
 }

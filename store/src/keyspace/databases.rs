@@ -94,8 +94,10 @@ impl Databases {
     /// Up to `max` keys of all databases that expire no later than `until_ms`, as pairs of expiry and record, soonest
     /// first. O(`max`): if very many keys expire in the same millisecond, or many bounds are outdated, the search may miss
     /// some. It corrects the bounds that it meets, so the next search gets further.
-    pub(crate) fn soonest(&self, until_ms: u64, max: usize) -> Vec<(u64, NamedRecord<'_>)> {
-        self.soonest_within(until_ms, max, max.saturating_add(SPARE_SEGMENTS))
+    ///
+    /// In the sharded databases it leaves out the `spared` slots, which are indexes into the tables, ascending.
+    pub(crate) fn soonest(&self, until_ms: u64, max: usize, spared: &[u16]) -> Vec<(u64, NamedRecord<'_>)> {
+        self.soonest_within(until_ms, max, max.saturating_add(SPARE_SEGMENTS), spared)
     }
 
     /// Like [`Databases::soonest`], but searches up to `segments_max` segments of each database.
@@ -104,10 +106,12 @@ impl Databases {
         until_ms: u64,
         max: usize,
         segments_max: usize,
+        spared: &[u16],
     ) -> Vec<(u64, NamedRecord<'_>)> {
         let mut found = Vec::new();
         for (database, Database { tables, .. }) in self.iter() {
-            let soonest = tables.soonest(until_ms, max, segments_max).into_iter();
+            let spared = if ringfort_ring::UNSHARDED_DATABASES.contains(&database) { &[] } else { spared };
+            let soonest = tables.soonest(until_ms, max, segments_max, spared).into_iter();
             found.extend(
                 soonest.map(|next| (next.expires_at_ms, NamedRecord { database, record: next.record })),
             );

@@ -25,6 +25,8 @@ pub(crate) const NEVER: u64 = u64::MAX;
 #[derive(Debug, Default)]
 pub(crate) struct Bounds {
     levels: Vec<Vec<Cell<u64>>>,
+    /// The segment at which the next [round](Bounds::in_turn) starts.
+    cursor: Cell<u32>,
 }
 
 impl Bounds {
@@ -91,19 +93,33 @@ impl Bounds {
         })
     }
 
-    /// The first segment at or after number `segment` that has a bound.
-    pub(crate) fn next_from(&self, segment: u32) -> Option<u32> {
-        self.next(0, segment as usize).map(|i| i as u32)
+    /// Iterates once over the segments whose bound is at most `until_ms`, as pairs of bound and segment. They come by
+    /// number, starting after the last one that was taken from such an iterator.
+    pub(crate) fn in_turn(&self, until_ms: u64) -> impl Iterator<Item = (u64, u32)> {
+        let (start, until_ms) = (self.cursor.get() as usize, until_ms.min(NEVER - 1));
+        [start..usize::MAX, 0..start].into_iter().flat_map(move |mut left| {
+            core::iter::from_fn(move || {
+                let segment = self.next(0, left.start, until_ms).filter(|segment| *segment < left.end)?;
+                left.start = segment + 1;
+                self.cursor.set(left.start as u32);
+                Some((self.get(segment as u32), segment as u32))
+            })
+        })
     }
 
-    /// The first index at or after `from` in `level` that has a bound. The levels above skip empty groups.
-    fn next(&self, level: usize, from: usize) -> Option<usize> {
+    /// The first segment at or after number `segment` that has a bound.
+    pub(crate) fn next_from(&self, segment: u32) -> Option<u32> {
+        self.next(0, segment as usize, NEVER - 1).map(|i| i as u32)
+    }
+
+    /// The first index at or after `from` in `level` whose bound is at most `until_ms`. The levels above skip groups.
+    fn next(&self, level: usize, from: usize, until_ms: u64) -> Option<usize> {
         let bounds = self.levels.get(level)?;
         let find =
-            |from: usize, end: usize| (from..end.min(bounds.len())).find(|i| bounds[*i].get() != NEVER);
+            |from: usize, end: usize| (from..end.min(bounds.len())).find(|i| bounds[*i].get() <= until_ms);
         let group_end = (from / FANOUT + 1) * FANOUT;
         find(from, group_end).or_else(|| {
-            let group = self.next(level + 1, from / FANOUT + 1)?;
+            let group = self.next(level + 1, from / FANOUT + 1, until_ms)?;
             find(group * FANOUT, (group + 1) * FANOUT)
         })
     }
@@ -187,7 +203,12 @@ mod tests {
                 walk.push(segment);
                 from = segment + 1;
             }
-            prop_assert_eq!(walk, by_number);
+            prop_assert_eq!(&walk, &by_number);
+
+            by_number.retain(|segment| model[segment] <= 30);
+            let taken = bounds.in_turn(30).take(3).count();
+            by_number.rotate_left(taken);
+            prop_assert!(bounds.in_turn(30).map(|(_, segment)| segment).eq(by_number));
         }
     }
 }

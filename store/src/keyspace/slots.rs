@@ -25,7 +25,7 @@
 //! prefix share a segment with more buckets instead, and a lookup among them takes linear time.
 
 mod directory;
-mod due;
+pub(crate) mod due;
 mod invariants;
 mod ranges;
 mod segments;
@@ -138,6 +138,13 @@ pub(crate) struct ClockHand {
     cell: u32,
     /// Set when the cursor wraps around to the first segment.
     pub(crate) has_wrapped: bool,
+}
+
+impl ClockHand {
+    /// Moves past the remaining records of the current segment.
+    pub(crate) fn leave_segment(&mut self) {
+        self.cell = u32::MAX;
+    }
 }
 
 /// The phase of a running defragmentation, which empties sparse pages of the arena.

@@ -151,3 +151,43 @@ fn one_database_fills_the_nodes_and_every_report_names_them() {
         if text.contains("would hold 9 MiB with a budget of 6 MiB") { Ok(()) } else { Err(text) }
     });
 }
+
+/// Sends `lines` between MULTI and EXEC, and returns the reply to EXEC.
+fn exec(client: &mut Client, lines: &[String]) -> String {
+    assert_eq!(client.call("MULTI"), "+OK\r\n");
+    lines.iter().for_each(|line| assert_eq!(client.call(line), "+QUEUED\r\n"));
+    client.call("EXEC")
+}
+
+#[test]
+fn transactions_over_several_slots_stay_within_maxmemory() {
+    let cluster = Cluster::start(Options { maxmemory: MAXMEMORY, ..Options::default() });
+    let mut client = cluster.client();
+    let used = || sum(&of_groups(&cluster, 0, "bytes").expect("the node answers"));
+    // The commands are short, so only their `Try` shows what they store.
+    let pad = |n: u64| [format!("SETRANGE a{n} 9999 v"), format!("SETRANGE b{n} 9999 v")];
+    const PADDED: &str = "*2\r\n:10000\r\n:10000\r\n";
+
+    set_policy(&cluster, Policy::NoEviction);
+    let replies: Vec<String> = (0..16).map(|n| exec(&mut client, &pad(n))).collect();
+    assert!(replies[..12].iter().all(|reply| reply == PADDED), "{replies:?}");
+    assert!(
+        replies[15].starts_with("-EXECABORT")
+            && replies[15].contains("OOM")
+            && replies[15].contains("Node n"),
+        "{replies:?}"
+    );
+    assert_eq!(
+        exec(&mut client, &["STRLEN a0".to_owned(), "DEL a1 b1 a2 b2".to_owned()]),
+        "*2\r\n:10000\r\n:4\r\n"
+    );
+    eventually("the room", SETTLE, || {
+        let reply = exec(&mut client, &pad(1));
+        if reply == PADDED { Ok(()) } else { Err(reply) }
+    });
+
+    set_policy(&cluster, Policy::AllKeysLru);
+    (16..36).for_each(|n| assert_eq!(exec(&mut client, &pad(n)), PADDED));
+    cluster.wait_until_digests_are_equal();
+    assert!((MAXMEMORY / 2..MAXMEMORY * 5 / 4).contains(&used()), "{}", used());
+}

@@ -9,8 +9,8 @@
 //! - Between two entries, nothing waits behind a hold that has been granted for [`PATIENCE_MS`].
 
 use super::Conditions;
+use super::claim::Claim;
 use super::decisions::{put_body, take_body};
-use crate::shard::memory::rough_growth;
 use bytes::Bytes;
 use ringfort_ring::PartitionId;
 use ringfort_wire::distributed::AttemptId;
@@ -80,6 +80,7 @@ pub(super) struct Member {
     /// The number of queues in which the member is not first.
     blocked: usize,
     pub(super) operation: Operation,
+    pub(super) claim: Claim,
 }
 
 impl Member {
@@ -98,14 +99,6 @@ impl Member {
     fn bytes(&self) -> usize {
         SLOT_BYTES * self.slots.len()
             + if let Operation::Write(command) = &self.operation { command.len() } else { 0 }
-    }
-
-    fn growth(&self) -> u64 {
-        match &self.operation {
-            Operation::Write(command) => rough_growth(command.len() as u64),
-            // The cap keeps the sum over all members from overflowing.
-            Operation::Hold(hold) => hold.growth.min(1 << 40),
-        }
     }
 }
 
@@ -235,6 +228,30 @@ impl Queues {
         self.holds_of(attempt).find_map(|(_, hold)| Some((hold.grant?, hold.growth)))
     }
 
+    /// The slots of all granted holds, in no particular order.
+    pub(crate) fn held_slots(&self) -> impl Iterator<Item = u16> {
+        self.members
+            .values()
+            .filter(|member| member.grant().is_some())
+            .flat_map(|member| member.slots.iter().copied())
+    }
+
+    fn granted_id(&self, attempt: AttemptId) -> Option<OpId> {
+        self.holds_of(attempt).find_map(|(id, hold)| hold.grant.map(|_| id))
+    }
+
+    /// The claim of an attempt's granted hold.
+    pub(in crate::shard::machine) fn claim_of(&self, attempt: AttemptId) -> Option<&Claim> {
+        Some(&self.members.get(&self.granted_id(attempt)?)?.claim)
+    }
+
+    /// Counts an attempt's granted hold with the `growth` that its `Try` has found.
+    pub(in crate::shard::machine) fn set_growth(&mut self, attempt: AttemptId, growth: u64) {
+        if let Some(member) = self.granted_id(attempt).and_then(|id| self.members.get_mut(&id)) {
+            self.growth = self.growth - std::mem::replace(&mut member.claim.growth, growth) + growth;
+        }
+    }
+
     /// The first waiting member of a session whose seq is in `seqs`.
     pub(in crate::shard::machine) fn waiting_of(
         &self,
@@ -246,11 +263,18 @@ impl Queues {
     }
 
     /// Adds a member at the end of the queues of its slots. `id` must be above that of every member.
-    pub(super) fn join(&mut self, id: OpId, sender: Sender, slots: Vec<u16>, operation: Operation) {
+    pub(super) fn join(
+        &mut self,
+        id: OpId,
+        sender: Sender,
+        slots: Vec<u16>,
+        operation: Operation,
+        claim: Claim,
+    ) {
         let blocked = slots.iter().filter(|slot| self.has_queue(**slot)).count();
         self.by_slot.extend(slots.iter().map(|slot| (*slot, id)));
-        let member = Member { sender, slots, blocked, operation };
-        self.growth += member.growth();
+        let member = Member { sender, slots, blocked, operation, claim };
+        self.growth += member.claim.growth;
         self.by_attempt.extend(member.hold().map(|hold| (hold.attempt, id)));
         if let Some(grant) = member.grant() {
             self.by_grant.insert((grant.time_ms, id));
@@ -277,7 +301,7 @@ impl Queues {
     /// Takes a member out of its queues. Those behind it may then be [due](Due::Turn).
     pub(super) fn remove(&mut self, id: OpId) -> Option<Member> {
         let member = self.members.remove(&id)?;
-        self.growth -= member.growth();
+        self.growth -= member.claim.growth;
         if let Some(hold) = member.hold() {
             self.by_attempt.remove(&(hold.attempt, id));
         }
@@ -334,14 +358,14 @@ impl Queues {
     }
 
     /// Appends the count (4) and each member: index (8), position (2), session and seq (8 each), the count of its slots (2),
-    /// the slots (2 each), and a kind (1) with its fields:
+    /// the slots (2 each), a kind (1) with its fields, and its [claim](Claim::encode). The kinds are:
     ///
     /// - 0, a write: the length of its command (4). The command itself goes to `bodies`.
     /// - 1, a waiting hold: attempt (16), number (1), home (2), growth (8).
     /// - 2, a granted hold: the same, and its [conditions](Conditions::encode).
     pub(in crate::shard::machine) fn encode(&self, out: &mut Vec<u8>, bodies: &mut Vec<Bytes>) {
         out.extend_from_slice(&(self.members.len() as u32).to_le_bytes());
-        for (id, Member { sender, slots, operation, .. }) in &self.members {
+        for (id, Member { sender, slots, operation, claim, .. }) in &self.members {
             out.extend_from_slice(&id.index.to_le_bytes());
             out.extend_from_slice(&id.position.to_le_bytes());
             out.extend([sender.session, sender.seq].into_iter().flat_map(u64::to_le_bytes));
@@ -360,6 +384,7 @@ impl Queues {
                     grant.iter().for_each(|grant| grant.encode(out));
                 }
             }
+            claim.encode(out);
         }
     }
 
@@ -391,7 +416,8 @@ impl Queues {
             {
                 return Err(r.malformed());
             }
-            queues.join(id, sender, slots, operation);
+            let claim = Claim::decode(r, &operation)?;
+            queues.join(id, sender, slots, operation, claim);
         }
         Ok(queues)
     }

@@ -6,7 +6,7 @@
 
 use super::queues::{Dismissal, Due, Operation};
 use super::slots::slots_of;
-use super::{OpId, Sender};
+use super::{LongClaim, OpId, Sender};
 use crate::shard::backpressure::may_return_data;
 use crate::shard::machine::sessions::KeptReply;
 use crate::shard::machine::{
@@ -105,7 +105,7 @@ impl PartitionMachine {
         } else if !self.queues.has_room() {
             reply.extend_from_slice(TOO_MANY_WAITING);
         } else {
-            self.queues.join(id, Sender::of(op), slots, operation());
+            self.join(op, id, slots, operation());
             return Outcome::Waiting(id);
         }
         Outcome::Replied
@@ -194,6 +194,8 @@ impl PartitionMachine {
             return Ok(());
         };
         let write = WaitingWrite { id, sender, command: command.clone() };
+        let (limit, bytes) =
+            (member.claim.limit(&self.store), self.store.logical_bytes() + member.claim.growth);
         self.queues.remove(id);
         if !self.sessions.has_room_for_late_reply(sender.session) && may_return_data(&write.command) {
             reply.extend_from_slice(REPLIES_TOO_LARGE);
@@ -204,7 +206,10 @@ impl PartitionMachine {
             self.store.set_position(OPS_MAX);
             *seed = next_seed(*seed);
             let op_context = OpContext { seed: *seed, steps: turns.steps, location: None, position: OPS_MAX };
-            if let Outcome::Pending(task) = self.execute_now(&write.op(), op_context, reply) {
+            let outcome =
+                self.under_limit(limit, |machine| machine.execute_now(&write.op(), op_context, reply));
+            if let Outcome::Pending(task) = outcome {
+                self.long_claim = Some(LongClaim { index: self.index, bytes });
                 return Err((task, Runner::Waiting(write)));
             }
         }

@@ -7,11 +7,13 @@
 
 use super::run::Run;
 use super::{DISCARDED, fetch};
+use crate::shard::machine::distributed::{Conditions, TryLimit};
+use crate::shard::machine::out_of_memory::name_node;
 use crate::shard::machine::script::Keyspace;
 use crate::shard::machine::undo::{self, Abort, Limit};
 use crate::shard::machine::{MALFORMED, PartitionMachine, SLICES_PER_TURN, parse};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_store::{ApplyContext, Store, Task};
+use ringfort_store::{ApplyContext, MemoryLimit, Store, Task};
 use ringfort_wire::distributed::{AttemptId, StepAnswer, Write, WriteSource, Writes};
 
 /// Collects the writes that the transaction's `Run` must repeat.
@@ -55,7 +57,9 @@ impl PartitionMachine {
         steps: usize,
         answer: &mut Vec<u8>,
     ) -> Option<Task> {
-        let Some((granted, announced)) = self.queues.grant_of(id) else {
+        let (Some((granted, announced)), Some(claim)) =
+            (self.queues.grant_of(id), self.queues.claim_of(id).cloned())
+        else {
             StepAnswer::Lost.encode(answer);
             return None;
         };
@@ -64,28 +68,39 @@ impl PartitionMachine {
             return None;
         };
         let (mut out, protocol) = (Vec::new(), body.protocol);
-        if self.begin_exec(&args, granted.time_ms, true, &mut ReplyWriter::new(&mut out, protocol)).is_none()
-        {
-            self.name_full_node(&mut out);
+        let (context, limit) =
+            (ApplyContext { log_time_ms: granted.time_ms, seed }, self.try_limit(&claim, announced));
+        // Whether memory is full was decided with the hold. The present quota may be low because of this very transaction.
+        let run = self.under_limit(claim.deciding_limit(&self.store), |machine| {
+            machine.begin_exec(&args, granted.time_ms, true, &mut ReplyWriter::new(&mut out, protocol))?;
+            Some(Run::new(machine, args[1], context, granted.level, limit.run, 0, steps))
+        });
+        let Some(mut run) = run else {
+            name_node(&mut out, claim.full_node.as_deref().unwrap_or_default());
             if out.starts_with(b"-") { StepAnswer::Error(&out) } else { StepAnswer::WatchedKeyChanged }
                 .encode(answer);
             return None;
-        }
+        };
         let (commands, present, bytes_before) = (args[1], self.conditions(), self.store.logical_bytes());
-        let context = ApplyContext { log_time_ms: granted.time_ms, seed };
-        let mut run =
-            Run::new(self, commands, context, granted.level, self.growth_limit_of_hold(announced), 0, steps);
         run.make_dry();
         run.locations = fetch(&self.store, commands).into_iter();
         self.begin_run();
-        let progress = granted.during(&mut self.store, present, |store| {
+        let progress = without_quota(&mut self.store, granted, present, |store| {
             run.run_first_slices(
                 &mut Keyspace::Logged(store),
                 commands,
                 &mut ReplyWriter::new(&mut out, protocol),
             )
         });
-        if let Some(ended) = answer_of(progress, &mut run, &out, self.store.logical_bytes(), bytes_before) {
+        let growth = self.store.logical_bytes().saturating_sub(bytes_before);
+        // From now on the hold counts with what it really adds, or as long as that is unknown with what it may add.
+        match progress {
+            Ok(true) if growth <= limit.growth_max => self.queues.set_growth(id, growth),
+            Ok(false) if limit.run.is_reservation => self.queues.set_growth(id, limit.growth_max),
+            Ok(false) => {}
+            Ok(true) | Err(_) => self.queues.set_growth(id, 0),
+        }
+        if let Some(ended) = answer_of(progress, &mut run, &out, growth, limit) {
             if self.store.undo_roll_back(steps.saturating_mul(SLICES_PER_TURN)) {
                 answer.extend_from_slice(&ended);
                 return None;
@@ -94,11 +109,12 @@ impl PartitionMachine {
         }
         let commands = run.take_rest(commands);
         Some(undo::task(steps, move |store| {
-            let progress = granted.during(store, present, |store| {
+            let progress = without_quota(store, granted, present, |store| {
                 run.resume_task(store, None, &commands, &mut ReplyWriter::new(&mut out, protocol))
             });
             // `Err` makes the task undo the writes, whatever the outcome.
-            answer_of(progress, &mut run, &out, store.logical_bytes(), bytes_before).map(Err)
+            answer_of(progress, &mut run, &out, store.logical_bytes().saturating_sub(bytes_before), limit)
+                .map(Err)
         }))
     }
 
@@ -108,23 +124,38 @@ impl PartitionMachine {
     }
 }
 
-/// The encoded answer of a run that has ended with the replies in `out`; `None` while it needs more turns.
+/// Calls `execute` under the conditions of a grant, and without a quota. New keys then stay out of eviction's small queue,
+/// which the `Run` would put them into a second time.
+fn without_quota<T>(
+    store: &mut Store,
+    granted: Conditions,
+    present: Conditions,
+    execute: impl FnOnce(&mut Store) -> T,
+) -> T {
+    let limit = *store.limit();
+    store.set_limit(MemoryLimit { quota_bytes: 0, ..limit });
+    let result = granted.during(store, present, execute);
+    store.set_limit(limit);
+    result
+}
+
+/// The encoded answer of a run that has added `growth` logical bytes, and has ended with the replies in `out`; `None` while
+/// it needs more turns.
 fn answer_of(
     progress: Result<bool, Box<Abort>>,
     run: &mut Run,
     out: &[u8],
-    bytes: u64,
-    bytes_before: u64,
+    growth: u64,
+    limit: TryLimit,
 ) -> Option<Vec<u8>> {
     if matches!(progress, Ok(false)) {
         return None;
     }
     let writes = run.end_dry();
     Some(match progress {
+        Ok(_) if growth > limit.growth_max => StepAnswer::NeedsRoom(growth).to_vec(),
         Ok(_) => StepAnswer::Tried { reply: out, writes: Writes::new(&writes) }.to_vec(),
-        Err(abort) if abort.limit == Limit::Reservation => {
-            StepAnswer::NeedsRoom(bytes.saturating_sub(bytes_before)).to_vec()
-        }
+        Err(abort) if abort.limit == Limit::Reservation => StepAnswer::NeedsRoom(growth).to_vec(),
         Err(abort) => abort.reply(DISCARDED),
     })
 }

@@ -1,5 +1,8 @@
 //! Several partitions that share the memory budgets of their nodes.
 
+mod driver;
+mod transactions;
+
 use super::*;
 use crate::shard::invariants::within_budget;
 use crate::shard::memory::budget::Budget;

@@ -117,6 +117,6 @@ fn a_search_for_the_soonest_keys_is_bounded_and_the_next_one_gets_further() {
         apply(&mut store, Command::Persist, &[key.as_bytes()]);
     }
     apply(&mut store, Command::Set, &[b"late", b"v", b"EX", b"100"]);
-    let searches = (1..10).find(|_| !store.databases().soonest(u64::MAX, 1).is_empty());
+    let searches = (1..10).find(|_| !store.databases().soonest(u64::MAX, 1, &[]).is_empty());
     assert!(searches > Some(2), "{searches:?}");
 }

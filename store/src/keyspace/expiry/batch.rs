@@ -5,7 +5,11 @@
 
 use core::ops::ControlFlow;
 
-use crate::{ExpiredKey, Name, Store, record::Record, types::large_hash::SWEPT_MAX};
+use ringfort_ring::UNSHARDED_DATABASES;
+
+use crate::{
+    ExpiredKey, Name, Store, keyspace::slots::due::SearchTime, record::Record, types::large_hash::SWEPT_MAX,
+};
 
 /// Maximum bytes of key names in one batch. The last name may exceed the limit.
 const NAME_BYTES_MAX: usize = 256 << 10;
@@ -25,6 +29,7 @@ pub struct ExpiredBatch {
 /// A batch that is being filled.
 struct Search {
     batch: ExpiredBatch,
+    /// The time of the slot that is being searched.
     now_ms: u64,
     /// Keys and fields for which the batch still has room.
     deletions_left: u64,
@@ -46,16 +51,37 @@ impl Store {
     /// An empty batch can have [more](ExpiredBatch::has_more): its search then corrected outdated bounds, and the next one gets
     /// further.
     pub fn expired_batch(&self, now_ms: u64, deletions_max: usize) -> ExpiredBatch {
+        self.search_expired(SearchTime { now_ms, held_since_ms: None }, deletions_max)
+    }
+
+    /// Like [`Store::expired_batch`], while transactions hold slots. `held_since_ms` gives the time at which a slot's hold
+    /// began, and the batch has only what had expired in that slot by then. Unsharded databases are never held.
+    ///
+    /// What has expired in a held slot since does not count as [more](ExpiredBatch::has_more). If that is very much, it takes
+    /// several searches to get past it.
+    pub fn expired_batch_beside_holds(
+        &self,
+        now_ms: u64,
+        deletions_max: usize,
+        held_since_ms: &dyn Fn(u16) -> Option<u64>,
+    ) -> ExpiredBatch {
+        let held_since_ms = |table: u16| held_since_ms(self.first_slot() + table);
+        self.search_expired(SearchTime { now_ms, held_since_ms: Some(&held_since_ms) }, deletions_max)
+    }
+
+    fn search_expired(&self, time: SearchTime<'_>, deletions_max: usize) -> ExpiredBatch {
         let mut search = Search {
             batch: ExpiredBatch::default(),
-            now_ms,
+            now_ms: time.now_ms,
             deletions_left: deletions_max as u64,
             segments_left: deletions_max.div_ceil(2),
             name_bytes: 0,
         };
         let outcome = self.databases().iter().try_for_each(|(database, keys)| {
-            search.visit(keys.tables.due_keys(now_ms), |search, key| search.add_key(database, key))?;
-            search.visit(keys.tables.due_fields(now_ms), |search, hash| search.add_fields(database, hash))
+            let held_since_ms = time.held_since_ms.filter(|_| !UNSHARDED_DATABASES.contains(&database));
+            let time = SearchTime { held_since_ms, ..time };
+            search.visit(keys.tables.due_keys(time), |search, key| search.add_key(database, key))?;
+            search.visit(keys.tables.due_fields(time), |search, hash| search.add_fields(database, hash))
         });
         let mut batch = search.batch;
         batch.has_more = outcome.is_break();
@@ -73,12 +99,12 @@ impl Store {
 impl Search {
     fn visit<'a>(
         &mut self,
-        segments: impl Iterator<Item = impl Iterator<Item = Record<'a>>>,
+        segments: impl Iterator<Item = (u64, impl Iterator<Item = Record<'a>>)>,
         add: impl Fn(&mut Self, Record<'a>) -> ControlFlow<()>,
     ) -> ControlFlow<()> {
-        for mut records in segments {
+        for (now_ms, mut records) in segments {
             let Some(left) = self.segments_left.checked_sub(1) else { return ControlFlow::Break(()) };
-            self.segments_left = left;
+            (self.segments_left, self.now_ms) = (left, now_ms);
             records.try_for_each(|record| add(self, record))?;
         }
         ControlFlow::Continue(())
@@ -172,6 +198,36 @@ mod tests {
         assert_eq!((store.len() as u64, store.expired_fields()), (3 * (KEYS + 1), 3 * 600));
         assert_eq!(store.due(now_ms, 9), []);
         store.check_invariants();
+    }
+
+    #[test]
+    fn a_held_slot_yields_only_what_had_expired_when_its_hold_began() {
+        let mut session = Session::new();
+        // The held keys fill more segments than one search passes, and expire before the free ones.
+        let pairs: String = (0..1000).map(|n| format!(" {{held}}{n} v")).collect();
+        assert_eq!(session.run(&format!("MSETEX 1000{pairs} PX 20")), ":1");
+        session.script("SET {held}early v PX 10 -> +OK\nSET free v PX 30 -> +OK");
+        session.script(
+            "HSETEX {held}hash PX 10 FIELDS 1 early v -> :1\nHSETEX {held}hash PX 20 FIELDS 1 late v -> :1",
+        );
+        session.store.select(16);
+        session.run("SET unsharded v PX 30");
+        let (store, free) = (&mut session.store, ringfort_ring::slot_of(b"free").0);
+        let held_since_ms = |slot| (slot != free).then_some(START_MS + 10);
+        let mut deleted = Vec::new();
+        for _ in 0..40 {
+            let batch = store.expired_batch_beside_holds(START_MS + 30, 100, &held_since_ms);
+            assert!(!batch.has_more);
+            for key in batch.keys {
+                assert!(store.expire(key.name(), key.expires_at_ms), "{key:?} has expired");
+                deleted.push(String::from_utf8(key.key).unwrap());
+            }
+        }
+        deleted.sort();
+        assert_eq!(deleted, ["free", "unsharded", "{held}early", "{held}hash"]);
+        assert_eq!((store.len(), store.expired_fields()), (1001, 1));
+        delete_batch(store, START_MS + 30, 4096);
+        assert!(store.is_empty());
     }
 
     #[test]

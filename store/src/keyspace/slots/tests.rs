@@ -122,7 +122,7 @@ impl World {
             expiring.sort_unstable();
             for (until_ms, max) in [(u64::MAX, usize::MAX), (1 << 62, 3), (1 << 60, 20), (1 << 63, 0)] {
                 let expected = expiring.iter().take_while(|(at, ..)| *at <= until_ms).take(max);
-                let found = self.tables.soonest(until_ms, max, usize::MAX);
+                let found = self.tables.soonest(until_ms, max, usize::MAX, &[]);
                 let found = found.iter().map(|e| (e.expires_at_ms, e.slot, e.hash, e.record.key()));
                 assert!(found.eq(expected.map(|(at, slot, hash, key)| (*at, *slot, *hash, &key[..]))));
             }

@@ -18,17 +18,27 @@ const WALK_CELLS: usize = 1024;
 const DUE_SEGMENTS_MAX: usize = 512;
 /// Maximum number of segments that one search for a key with an expiry examines.
 const EXPIRING_SEGMENTS_MAX: usize = 64;
+/// Maximum number of segments of spared slots that one search for the soonest expiries passes over.
+const SPARED_SEGMENTS_MAX: usize = 4096;
 /// Random cells that are tried in search of a record, before falling back to a scan of the segments.
 const DRAWS_MAX: usize = 64;
 
 impl SlotTables {
     /// The first `max` keys that expire no later than `until_ms`, ordered by expiry, slot, hash and key. Searches each
     /// segment whose bound has passed; O(1) if there is none. The search ends after `segments_max` segments, and may
-    /// then have missed earlier keys.
-    pub(crate) fn soonest(&self, until_ms: u64, max: usize, segments_max: usize) -> Vec<Expiring<'_>> {
+    /// then have missed earlier keys. It leaves out the `spared` slots, which are indexes into the tables, ascending.
+    pub(crate) fn soonest(
+        &self,
+        until_ms: u64,
+        max: usize,
+        segments_max: usize,
+        spared: &[u16],
+    ) -> Vec<Expiring<'_>> {
         let mut found: Vec<Expiring<'_>> = Vec::new();
         let mut until_ms = until_ms;
-        for (bound, id) in self.expiries.in_order().take(segments_max) {
+        let segments = self.expiries.in_order().take(segments_max.saturating_add(SPARED_SEGMENTS_MAX));
+        let is_spared = |id: u32| spared.binary_search(&self.segments[id as usize].slot).is_ok();
+        for (bound, id) in segments.filter(|(_, id)| !is_spared(*id)).take(segments_max) {
             if until_ms < bound || max == 0 {
                 break;
             }

@@ -1,0 +1,56 @@
+//! Lets the steps that end a hold overtake queued writes that wait for memory or for expiry.
+//!
+//! Those steps need no room, and the writes may be waiting for them: a `Release` gives back what its hold has claimed, and
+//! nothing in a held slot is evicted. The steps keep their order among each other. They have no session, and overtake other
+//! requests in a proxy's lane too.
+
+use crate::shard::Group;
+use crate::shard::memory::Change;
+use crate::shard::writes::Batch;
+use ringfort_resp::Command;
+use ringfort_wire::distributed::step_of;
+use ringfort_wire::entry::OpKind;
+
+/// Whether an operation is a logged step other than `Hold`.
+#[inline]
+pub(in crate::shard) fn ends_hold(kind: OpKind, body: &[u8]) -> bool {
+    step_of(body).is_some_and(|step| step != Command::Hold && kind == OpKind::Command)
+}
+
+impl Group {
+    /// Notes that the last queued batch has a step that may overtake.
+    pub(in crate::shard) fn note_overtaking_step(&mut self) {
+        self.transactions.steps_from_batch.get_or_insert(self.last_batch);
+    }
+
+    #[inline]
+    pub(in crate::shard) fn may_have_overtaking_steps(&self) -> bool {
+        self.transactions.steps_from_batch.is_some()
+    }
+
+    /// Takes the steps out of the first queued batch that has any, as an entry of their own.
+    #[cold]
+    pub(in crate::shard) fn take_overtaking_steps(&mut self) -> Option<(Batch, Change)> {
+        let from = self.transactions.steps_from_batch.take()?;
+        let has_steps = |batch: &Batch| batch.builder.ops().flatten().any(|op| ends_hold(op.kind, op.body));
+        let position = self.queue.iter().position(|batch| from <= batch.number && has_steps(batch))?;
+        let mut steps = Batch { number: self.next_batch_number(), ..Batch::default() };
+        let batch = self.queue.remove(position)?;
+        let mut rest = Batch { number: batch.number, ..Batch::default() };
+        for (op, origin) in batch.builder.ops().flatten().zip(&batch.origins) {
+            let part = if ends_hold(op.kind, op.body) { &mut steps } else { &mut rest };
+            part.builder.push(&op);
+            part.origins.push(*origin);
+        }
+        self.transactions.steps_from_batch = Some(batch.number);
+        self.queue_bytes -= batch.builder.bytes_len();
+        if !rest.builder.is_empty() {
+            self.queue_bytes += rest.builder.bytes_len();
+            self.queue.insert(position, rest);
+        }
+        let mut change = Change::default();
+        change.add_no_writes();
+        change.is_measured = true;
+        Some((steps, change))
+    }
+}
