@@ -25,6 +25,15 @@
 //! | [`undone_runs`] | a script or EXEC that meets a limit changes nothing |
 //! | [`connection_order`] | what Redis promises of a pipeline |
 //! | [`growing_map`], [`minted_once`] | our own: the meta group's map |
+//! | [`held_slots_rest`], [`one_outcome`], [`nothing_left`] | two-phase commit with strict two-phase locking (Bernstein et al. 1987, 3.5 and 7.3) |
+//! | [`run_as_tried`], [`ascending_waits`], [`client_order`], [`nothing_returns`] | our own: `docs/internals/distributed-transactions.md` |
+
+mod distributed;
+
+pub use distributed::{
+    HoldView, ascending_waits, client_order, held_slots_rest, nothing_left, nothing_returns, one_outcome,
+    run_as_tried,
+};
 
 use super::machine::{PARTITION_REPLY_BYTES_MAX, SessionBytes};
 use super::membership::{Change, Membership};
@@ -100,7 +109,7 @@ impl View {
                 Machine::Meta(_) => 0,
             },
             levels: (group.machine().level(), group.known_level()),
-            is_busy: group.is_busy(),
+            is_busy: group.long.turns.is_stopped(),
             snapshot: group.snapshot.map(|(index, _)| index),
         }
     }
@@ -550,7 +559,7 @@ mod tests {
     };
 
     /// Asserts that an invariant holds for `right`, and is violated in each case of `wrong`.
-    fn refuses(right: CheckResult, wrong: &[CheckResult]) {
+    pub(super) fn refuses(right: CheckResult, wrong: &[CheckResult]) {
         assert_eq!(right, Ok(()));
         for (n, result) in wrong.iter().enumerate() {
             assert!(result.is_err(), "case {n} passes");

@@ -3,6 +3,7 @@
 //!
 //! [`Invariants::check`] runs after every turn, on the replicas of the worker that took it.
 
+use crate::distributed::logs::Logs;
 use crate::options::Options;
 use crate::rng::Rng;
 use ringfort::log::{LastStop, Log, LogOptions, MemDisk, Recovered};
@@ -83,6 +84,8 @@ pub(crate) struct Invariants {
     told: BTreeMap<(GroupId, u64, u64), u64>,
     /// Number of outgoing batches of Raft messages so far.
     promising: u64,
+    /// Checks each committed entry, in runs with distributed transactions.
+    pub(crate) logs: Option<Logs>,
     /// Elections seen.
     pub(crate) elections: u64,
     /// Number of committed Raft configuration changes.
@@ -98,6 +101,10 @@ pub(crate) struct Invariants {
 }
 
 impl Invariants {
+    pub(crate) fn new(logs: Option<Logs>) -> Self {
+        Self { logs, ..Self::default() }
+    }
+
     /// Forgets a node's replicas when its process ends. Even a term may go back, if it was neither on disk nor sent to
     /// anyone.
     pub(crate) fn forget(&mut self, node: usize) {
@@ -168,6 +175,9 @@ impl Invariants {
             let is_news = !known.committed.contains_key(&seen.compared);
             let is_change = Self::check_committed(node, group, known, seen.compared)?;
             self.member_steps += u64::from(is_news && is_change);
+            if let Some(logs) = self.logs.as_mut().filter(|_| is_news) {
+                Self::follow_log(logs, group, known, seen.compared)?;
+            }
         }
         if now.applied != seen.view.applied && now.applied.is_multiple_of(DIGEST_EVERY) {
             Self::check_state(node, group, known, &mut seen)?;
@@ -202,6 +212,19 @@ impl Invariants {
         Ok(entry.kind == ENTRY_CHANGE)
     }
 
+    /// Passes a newly committed entry to `logs`. Their copy of the partition executes no `Try`, and must equal the replicas.
+    fn follow_log(logs: &mut Logs, group: &Group, known: &mut Known, index: u64) -> Result<(), String> {
+        let (Some(p), Some(entry)) = (group.id().partition(), group.raft().entry(index)) else {
+            return Ok(());
+        };
+        let told = |v: laws::Violation| format!("{v}, at entry {index} of {}", group.id());
+        logs.apply(p, index, if entry.kind == ENTRY_CHANGE { &[] } else { &entry.data }).map_err(told)?;
+        if index.is_multiple_of(DIGEST_EVERY) {
+            known.digests.insert(index, logs.machine(p).digest());
+        }
+        Ok(())
+    }
+
     /// Checks that replicas have equal state at equal indexes, and that stored replies never change.
     fn check_state(node: usize, group: &Group, known: &mut Known, seen: &mut Seen) -> Result<(), String> {
         if group.is_busy() {
@@ -215,6 +238,7 @@ impl Invariants {
         };
         told(laws::equal_states(applied, theirs, digest))?;
         let Machine::Partition(machine) = group.machine() else { return Ok(()) };
+        told(laws::run_as_tried(machine.differing_writes()))?;
         let sessions: BTreeMap<u64, u64> = machine.sessions().collect();
         for (session, last) in &sessions {
             let before = seen.sessions.get(session).copied().unwrap_or(0);

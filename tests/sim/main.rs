@@ -19,6 +19,7 @@
 mod check;
 mod client;
 mod damage;
+mod distributed;
 mod history;
 mod invariants;
 mod net;
@@ -219,6 +220,21 @@ fn channels() {
     run_until_seen(seeds_with(world::CHANNEL_SEEDS), 2, &[("a delivered message", |report| report.messages)]);
 }
 
+/// Runs only seeds with distributed transactions; see [`distributed`]. FIRST may name a seed of any mode.
+#[test]
+fn distributed_transactions() {
+    let events: [Event; 6] = [
+        ("a committed distributed transaction", |report| report.distributed.commits),
+        ("a transaction that started again", |report| report.distributed.restarts),
+        ("a write that waited for a slot", |report| report.distributed.waiting_writes),
+        ("an attempt that a finisher aborted", |report| report.distributed.finisher_aborts),
+        ("writes that a finisher delivered", |report| report.distributed.deliveries),
+        ("a snapshot with holds that was sent", |report| report.distributed.snapshots),
+    ];
+    let seeds = (variable("FIRST").unwrap_or(SEEDS)..).filter(|seed| distributed::is_in(*seed));
+    run_until_seen(seeds, 2, &events);
+}
+
 /// Under a memory limit, replicas stay equal whatever is evicted, and nodes stay near their budgets; see
 /// `world/memory.rs`. Under `noeviction`, nothing is lost.
 #[test]
@@ -273,7 +289,10 @@ fn every_queue_at_capacity_one() {
 /// Processes of two versions are mixed, and the feature level rises during the run.
 #[test]
 fn upgrades() {
-    let events: [Event; 3] = [
+    let events: [Event; 4] = [
+        ("a distributed transaction before and after its level", |report| {
+            report.distributed_too_early.min(report.distributed.commits)
+        }),
         ("a version that took the place of another", |report| report.installs),
         ("a rise of the level", |report| report.raises),
         ("a write to an unsharded database after the level rose", |report| report.unsharded_writes),

@@ -213,8 +213,8 @@ impl Options {
         if (CAPACITY_SEEDS..UPGRADE_SEEDS).contains(&seed) {
             options.set_capacities_to_one();
         }
-        if crate::world::has_pipelines(seed) {
-            // The pipelines replace a part of the usual load.
+        if crate::world::has_pipelines(seed) || crate::distributed::is_in(seed) {
+            // These workloads replace a part of the usual load.
             options.think_us *= 2;
         }
         options

@@ -87,6 +87,12 @@ pub(super) enum Event {
     Channels,
     /// Clients whose pipelines keep their order take a step.
     Pipelines,
+    /// The clients of distributed transactions take a step.
+    Transactions,
+    /// A proxy that has stopped in the middle of a transaction dies, and a new one takes its place.
+    ReplaceProxy {
+        proxy: usize,
+    },
     /// An operator requests a membership change.
     Change,
     /// The producer and the consumers of blocking queues take a step.

@@ -153,7 +153,7 @@ impl World {
                 self.leaders()
             ));
         }
-        if !self.are_channels_alive()? || !self.are_queues_done()? {
+        if !self.are_channels_alive()? || !self.are_queues_done()? || !self.are_transactions_finished()? {
             self.after(100_000, Event::FinalCheck);
             return Ok(());
         }

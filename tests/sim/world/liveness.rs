@@ -231,6 +231,10 @@ impl World {
             self.after(PROGRESS_US, Event::FinalCheck);
             return Ok(());
         }
+        if !self.transactions.is_done() {
+            self.after(SECOND, Event::FinalCheck);
+            return Ok(());
+        }
         if settings::is_in(self.options.seed) && !self.settings.is_alive() {
             return Err(format!("liveness: no change of the settings is made: {}", self.left()));
         }

@@ -3,6 +3,7 @@
 mod caches;
 mod channels;
 mod clients;
+mod distributed;
 mod event;
 mod faults;
 mod final_checks;
@@ -31,6 +32,7 @@ pub(crate) use queues::QUEUE_SEEDS;
 pub(crate) use report::Report;
 
 use crate::client::{Client, Via, Workload, has_collections};
+use crate::distributed::{self as workload, logs::Logs};
 use crate::history::{History, Request};
 use crate::invariants::Invariants;
 use crate::net::{Conn, Host, Use};
@@ -81,6 +83,7 @@ pub(crate) struct World {
     local_clients: local_clients::LocalClients,
     channels: channels::Channels,
     pipelines: pipelines::Pipelines,
+    transactions: distributed::Transactions,
     budgets: memory::Budgets,
     workload: Workload,
     pub(crate) scripts: scripts::Scripts,
@@ -145,6 +148,7 @@ impl World {
                 Node::new(n, &options, clocks, &map)
             })
             .collect();
+        let invariants = Invariants::new(workload::is_in(options.seed).then(|| Logs::new(map.partitions)));
         let hosts = options.nodes + options.proxies + options.direct_clients + 1;
         let mut world = Self {
             rng,
@@ -165,13 +169,14 @@ impl World {
             local_clients: Default::default(),
             channels: Default::default(),
             pipelines: Default::default(),
+            transactions: distributed::Transactions::of(&options),
             budgets: Default::default(),
             workload: Workload::of(options.seed),
             scripts: scripts::Scripts::default(),
             functions: Default::default(),
             history: History::default(),
             settings: Settings::default(),
-            invariants: Invariants::default(),
+            invariants,
             knowledge: leads::Knowledge::default(),
             transfers: BTreeMap::new(),
             next_transfer: 0,
@@ -253,7 +258,9 @@ impl World {
         let has_channels = channels::is_in(self.options.seed);
         let has_pipelines = pipelines::is_in(self.options.seed);
         let has_databases = transaction::is_in(self.options.seed) || unsharded::is_in(self.options.seed);
-        let awaits_level = self.options.is_upgrading && (has_channels || has_pipelines || has_databases);
+        let has_transactions = workload::is_in(self.options.seed);
+        let awaits_level =
+            self.options.is_upgrading && (has_transactions || has_channels || has_pipelines || has_databases);
         let has_queues = queues::is_in(self.options.seed);
         if has_queues {
             self.after(0, Event::Queues);
@@ -269,6 +276,9 @@ impl World {
         }
         if has_pipelines {
             self.after(0, Event::Pipelines);
+        }
+        if has_transactions {
+            self.after(0, Event::Transactions);
         }
         if settings::is_in(self.options.seed) {
             self.after(settings::EVERY_US, Event::Setting);
@@ -310,6 +320,8 @@ impl World {
         }
         self.report.undecided = self.history.check()?;
         self.report.ordered = self.pipelines.check()?;
+        self.transactions.history.check()?;
+        self.report.distributed = self.invariants.logs.as_ref().map(|logs| logs.counts).unwrap_or_default();
         self.report.hash = self.trace.hash();
         self.report.events = self.trace.events();
         self.report.virtual_us = self.now;
@@ -373,6 +385,8 @@ impl World {
             | Event::Caches
             | Event::Channels
             | Event::Pipelines
+            | Event::Transactions
+            | Event::ReplaceProxy { .. }
             | Event::Change
             | Event::ProxyMaps
             | Event::Upgrade
@@ -477,6 +491,8 @@ impl World {
             Event::Caches => self.use_caches(),
             Event::Channels => self.use_channels(),
             Event::Pipelines => self.use_pipelines(),
+            Event::Transactions => self.use_transactions(),
+            Event::ReplaceProxy { proxy } => self.replace_proxy(proxy),
             Event::Upgrade => self.upgrade(),
             Event::Queues => self.use_queues(),
             Event::Fault => self.fault(),

@@ -137,6 +137,9 @@ impl World {
                 if !is_late {
                     self.invariants.record_requests(conn, self.conns[conn].life, &packet.bytes);
                 }
+                if let (Use::Hub { .. }, Some(logs)) = (self.conns[conn].what, &mut self.invariants.logs) {
+                    logs.count_deliveries(&packet.bytes);
+                }
                 core.link_data(number, &packet.bytes, now).map_err(|e| format!("a proxy is refused: {e}"))?;
                 self.want_turn(to, worker);
                 self.want_flush(to, worker);

@@ -113,7 +113,7 @@ impl World {
             self.proxies[proxy].core.take_link_output(link, &mut bytes);
             let node = self.proxies[proxy].known[link.node];
             let conn = self.proxies[proxy].conns[&(node, link.worker)];
-            self.send(conn, self.nodes.len() + proxy, 0, bytes);
+            self.send_or_stop(proxy, conn, bytes);
         }
         for id in self.proxies[proxy].core.take_touched() {
             let core = &mut self.proxies[proxy].core;

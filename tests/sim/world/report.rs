@@ -1,5 +1,6 @@
 //! Counters of what happened in a run.
 
+use crate::distributed::logs::Counts;
 use crate::options::{Fault, SECOND};
 use std::collections::BTreeMap;
 
@@ -31,6 +32,10 @@ pub(crate) struct Report {
     pub(crate) commits: u64,
     pub(crate) watched_commits: u64,
     pub(crate) conflicts: u64,
+    /// What the logs show of distributed transactions.
+    pub(crate) distributed: Counts,
+    /// Transactions that were answered CROSSSLOT, because the feature level was too low.
+    pub(crate) distributed_too_early: u64,
     pub(crate) elections: u64,
     /// Faults drawn, by kind. Some have no effect, because there is nothing to break at that moment.
     pub(crate) faults: BTreeMap<Fault, u64>,
@@ -113,6 +118,13 @@ impl Report {
             ("exec_commits", self.commits),
             ("exec_watched_commits", self.watched_commits),
             ("exec_conflicts", self.conflicts),
+            ("distributed_commits", self.distributed.commits),
+            ("distributed_restarts", self.distributed.restarts),
+            ("distributed_waiting_writes", self.distributed.waiting_writes),
+            ("distributed_finisher_aborts", self.distributed.finisher_aborts),
+            ("distributed_deliveries", self.distributed.deliveries),
+            ("distributed_snapshots", self.distributed.snapshots),
+            ("distributed_too_early", self.distributed_too_early),
             ("elections", self.elections),
             ("restarts", self.restarts),
             ("snapshots_sent", self.snapshots),
@@ -168,6 +180,13 @@ impl Report {
         self.commits += other.commits;
         self.watched_commits += other.watched_commits;
         self.conflicts += other.conflicts;
+        self.distributed.commits += other.distributed.commits;
+        self.distributed.restarts += other.distributed.restarts;
+        self.distributed.waiting_writes += other.distributed.waiting_writes;
+        self.distributed.finisher_aborts += other.distributed.finisher_aborts;
+        self.distributed.deliveries += other.distributed.deliveries;
+        self.distributed.snapshots += other.distributed.snapshots;
+        self.distributed_too_early += other.distributed_too_early;
         self.elections += other.elections;
         for (&fault, count) in &other.faults {
             *self.faults.entry(fault).or_default() += count;
@@ -242,6 +261,12 @@ impl std::fmt::Display for Report {
             self.refused,
             self.follower_reads,
             self.rests
+        )?;
+        let Counts { commits, restarts, waiting_writes, finisher_aborts, deliveries, .. } = self.distributed;
+        write!(
+            f,
+            "; {commits} distributed transactions committed, {restarts} started again, {finisher_aborts} aborted by \
+             finishers, {deliveries} deliveries, {waiting_writes} writes waited"
         )
     }
 }

@@ -42,6 +42,11 @@ impl World {
         let number = self.next_transfer;
         self.next_transfer += 1;
         self.report.snapshots += 1;
+        if let (Some(logs), Some(p), Some(index)) =
+            (&mut self.invariants.logs, send.group.partition(), send.message.snapshot_index())
+        {
+            logs.count_snapshot(p, index);
+        }
         self.line(|| {
             format!(
                 "n{} sends a snapshot of {} to n{}: {} bytes",

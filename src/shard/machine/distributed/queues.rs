@@ -11,6 +11,7 @@
 use super::Conditions;
 use super::claim::Claim;
 use super::decisions::{put_body, take_body};
+use crate::shard::invariants::HoldView;
 use bytes::Bytes;
 use ringfort_ring::PartitionId;
 use ringfort_wire::distributed::AttemptId;
@@ -216,6 +217,19 @@ impl Queues {
     /// The [granted](Self::granted) holds that are stuck at `now_ms`.
     pub(crate) fn stuck(&self, now_ms: u64) -> impl Iterator<Item = (u64, PartitionId, &[u16])> {
         self.granted().filter(move |(since_ms, ..)| is_overdue(*since_ms, now_ms))
+    }
+
+    /// Every hold, as the invariants see it.
+    pub(in crate::shard) fn hold_views(&self) -> impl Iterator<Item = HoldView> {
+        self.members.values().filter_map(|member| {
+            let hold = member.hold()?;
+            Some(HoldView::new(
+                hold.attempt,
+                hold.number,
+                &member.slots,
+                hold.grant.map(|grant| grant.time_ms),
+            ))
+        })
     }
 
     fn holds_of(&self, attempt: AttemptId) -> impl Iterator<Item = (OpId, &Hold)> {

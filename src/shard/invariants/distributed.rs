@@ -1,0 +1,160 @@
+//! The invariants of distributed transactions, and the observations that they need.
+
+use super::{CheckResult, require};
+use crate::shard::machine::PartitionMachine;
+use crate::shard::{Group, Machine};
+use ringfort_ring::PartitionId;
+use ringfort_wire::distributed::AttemptId;
+
+/// A hold in the queues of a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HoldView {
+    /// The attempt that has asked for the hold.
+    pub attempt: AttemptId,
+    /// The hold's number among those of its attempt in this partition.
+    pub number: u8,
+    /// The slots, ascending.
+    pub slots: Vec<u16>,
+    /// The log time of the grant; `None` while the hold waits.
+    pub granted_ms: Option<u64>,
+}
+
+impl HoldView {
+    pub(in crate::shard) fn new(
+        attempt: AttemptId,
+        number: u8,
+        slots: &[u16],
+        granted_ms: Option<u64>,
+    ) -> Self {
+        Self { attempt, number, slots: slots.to_vec(), granted_ms }
+    }
+
+    /// All holds of a partition, in the order of its log.
+    pub fn all(machine: &PartitionMachine) -> Vec<Self> {
+        machine.queues().hold_views().collect()
+    }
+}
+
+/// While a hold is granted, only its `Run` changes its slots. `before` and `now` are digests of one such slot. The deletion
+/// of what had expired at the grant does not count.
+///
+/// # Errors
+/// The slot has changed.
+pub fn held_slots_rest(hold: &HoldView, before: u64, now: u64) -> CheckResult {
+    require("only its Run changes a held slot", before == now, || {
+        format!("digests {before:016x} and {now:016x} under {hold:?}")
+    })
+}
+
+/// A committed attempt runs exactly once in each of its partitions, and is held there until then. Any other attempt runs
+/// nowhere. `is_aborted` says whether the home has answered "aborted" while a partition had yet to run. `runs` and `is_held`
+/// describe one partition.
+///
+/// # Errors
+/// The attempt has both outcomes, or the partition has not followed its outcome.
+pub fn one_outcome(is_committed: bool, is_aborted: bool, runs: u32, is_held: bool) -> CheckResult {
+    let holds = if is_committed { !is_aborted && runs + u32::from(is_held) == 1 } else { runs == 0 };
+    require("an attempt runs once everywhere, or nowhere", holds, || {
+        format!("committed: {is_committed}, aborted: {is_aborted}, runs: {runs}, held: {is_held}")
+    })
+}
+
+/// Each write of a `Run` replies as it did in its `Try`. Pass [`PartitionMachine::differing_writes`].
+///
+/// # Errors
+/// A client got a reply that is not that of the executed write.
+pub fn run_as_tried(differing_writes: u64) -> CheckResult {
+    require("a Run does what its Try did", differing_writes == 0, || {
+        format!("{differing_writes} writes have replied differently")
+    })
+}
+
+/// An attempt waits only above all holds that it keeps, which excludes deadlock. Call this when a hold in `kept` runs, with
+/// the lowest partition in which its attempt has waited during that hold.
+///
+/// # Errors
+/// The attempt has waited below a hold that it did not release.
+pub fn ascending_waits(kept: PartitionId, waited: Option<PartitionId>) -> CheckResult {
+    require("an attempt waits only above its holds", waited.is_none_or(|waited| waited >= kept), || {
+        format!("it has waited in {waited:?} and kept {kept:?}")
+    })
+}
+
+/// Some time after the last fault and the last transaction, a replica has no queue, decision or unanswered step.
+///
+/// # Errors
+/// Something is left.
+pub fn nothing_left(group: &Group) -> CheckResult {
+    let Machine::Partition(machine) = group.machine() else { return Ok(()) };
+    require("every transaction ends", !group.has_transactions(), || {
+        let (holds, decisions) = (HoldView::all(machine), machine.decisions().count());
+        format!("{} has {decisions} decisions and the holds {holds:?}", group.id())
+    })
+}
+
+/// One connection's commands on one key take effect in the order sent, even if some wait for a slot. `earlier` is the length
+/// that a command has left a growing list with, and `later` the length that the connection's next command has found.
+///
+/// # Errors
+/// The later command has overtaken the earlier one.
+pub fn client_order(earlier: usize, later: usize) -> CheckResult {
+    require("a connection's commands on a key keep their order", earlier <= later, || {
+        format!("a list has {earlier} elements, and then {later}")
+    })
+}
+
+/// A key that any command has found expired is absent for every later one, also for a `Try` at the time of its grant.
+///
+/// # Errors
+/// The key `was_gone` and `is_there`, although nobody has written it again.
+pub fn nothing_returns(was_gone: bool, is_there: bool) -> CheckResult {
+    require("an expired key does not return", !(was_gone && is_there), || "it is there again".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::refuses;
+    use super::*;
+
+    #[test]
+    fn held_slots_rest_refuses_a_change() {
+        let hold = HoldView::new(AttemptId::new(1, 2), 1, &[3], Some(4));
+        refuses(held_slots_rest(&hold, 5, 5), &[held_slots_rest(&hold, 5, 6)]);
+    }
+
+    #[test]
+    fn one_outcome_refuses_a_lost_a_repeated_and_an_undecided_run() {
+        let wrong = [
+            one_outcome(true, false, 0, false),
+            one_outcome(true, false, 2, false),
+            one_outcome(true, false, 1, true),
+            one_outcome(true, true, 0, true),
+            one_outcome(false, false, 1, false),
+        ];
+        refuses(one_outcome(true, false, 0, true), &wrong);
+        refuses(one_outcome(true, false, 1, false), &[]);
+        refuses(one_outcome(false, true, 0, true), &[]);
+    }
+
+    #[test]
+    fn run_as_tried_refuses_another_reply() {
+        refuses(run_as_tried(0), &[run_as_tried(1)]);
+    }
+
+    #[test]
+    fn ascending_waits_refuses_a_wait_below_a_hold() {
+        let waits_in = |p| ascending_waits(PartitionId(5), Some(PartitionId(p)));
+        refuses(waits_in(6), &[waits_in(4)]);
+    }
+
+    #[test]
+    fn client_order_refuses_a_shorter_list() {
+        refuses(client_order(3, 3), &[client_order(3, 2)]);
+    }
+
+    #[test]
+    fn nothing_returns_refuses_a_key_that_was_gone() {
+        refuses(nothing_returns(false, true), &[nothing_returns(true, true)]);
+    }
+}

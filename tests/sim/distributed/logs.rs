@@ -1,0 +1,230 @@
+//! Checks what the partitions' logs do to transactions.
+//!
+//! A replica may apply several entries in one turn. So each entry, when it is first seen committed, is also applied to a
+//! further copy of its partition, which is observed after every entry. These copies execute no `Try`, and are never behind
+//! anything that a client or finisher has been told.
+
+use ringfort::shard::invariants::{self as laws, HoldView};
+use ringfort::shard::machine::{PartitionMachine, Turns};
+use ringfort_ring::{PartitionCount, PartitionId, slot_of};
+use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, StepAnswer, step_of};
+use ringfort_wire::entry::{Entry, Op, OpKind};
+use ringfort_wire::frame::{self, Kind};
+use ringfort_wire::request::{Request, Status};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How often the paths of the protocol were taken.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Counts {
+    pub(crate) commits: u64,
+    /// Attempts that a home has refused, so that their transactions started again.
+    pub(crate) restarts: u64,
+    pub(crate) waiting_writes: u64,
+    /// Undecided attempts that a finisher has aborted.
+    pub(crate) finisher_aborts: u64,
+    /// `Run` steps of finishers that reached a partition which had yet to run.
+    pub(crate) deliveries: u64,
+    /// Snapshots with holds that were sent to other replicas.
+    pub(crate) snapshots: u64,
+}
+
+#[derive(Debug)]
+struct Partition {
+    machine: PartitionMachine,
+    index: u64,
+    holds: Vec<HoldView>,
+    /// The indexes after which the partition had holds.
+    held_at: BTreeSet<u64>,
+}
+
+#[derive(Debug, Default)]
+struct Attempt {
+    is_committed: bool,
+    /// Whether the home has answered "aborted" while a partition had yet to run.
+    is_aborted: bool,
+    /// How often each partition has run the writes. Once committed, it lists all partitions of the attempt.
+    runs: BTreeMap<PartitionId, u32>,
+    /// For each hold, by partition and number, the lowest partition in which the attempt has waited meanwhile.
+    waited: BTreeMap<(PartitionId, u8), PartitionId>,
+}
+
+/// A copy of every partition, and what has become of each attempt.
+#[derive(Debug)]
+pub(crate) struct Logs {
+    partitions: Vec<Partition>,
+    attempts: BTreeMap<AttemptId, Attempt>,
+    pub(crate) counts: Counts,
+}
+
+impl Logs {
+    pub(crate) fn new(count: PartitionCount) -> Self {
+        let partitions = count.iter().map(|p| count.slots(p)).map(|(first, last)| Partition {
+            machine: PartitionMachine::new(first.0, last.0),
+            index: 0,
+            holds: Vec::new(),
+            held_at: BTreeSet::new(),
+        });
+        Self { partitions: partitions.collect(), attempts: BTreeMap::new(), counts: Counts::default() }
+    }
+
+    /// The copy of a partition.
+    pub(crate) fn machine(&self, p: PartitionId) -> &PartitionMachine {
+        &self.partitions[usize::from(p.0)].machine
+    }
+
+    /// Applies the next committed entry of a partition. `data` is empty for an entry that only concerns Raft.
+    pub(crate) fn apply(&mut self, p: PartitionId, index: u64, data: &[u8]) -> laws::CheckResult {
+        let partition = &mut self.partitions[usize::from(p.0)];
+        assert!(
+            partition.index == 0 || partition.index + 1 == index,
+            "entry {index} of {p:?} is out of order"
+        );
+        let ops: Vec<Op<'_>> = Entry::decode(data).iter().flat_map(Entry::ops).map(Result::unwrap).collect();
+        let before = partition.holds.clone();
+        let answers = partition.apply(index, data, &ops)?;
+        let mut granted: Vec<_> = before.iter().filter(|hold| hold.granted_ms.is_some()).collect();
+        let mut ids: BTreeSet<_> = before.iter().chain(&partition.holds).map(|hold| hold.attempt).collect();
+        for (op, answer) in ops.iter().zip(&answers).filter(|(op, _)| op.kind == OpKind::Command) {
+            match (step_of(op.body), answer) {
+                (None, None) => self.counts.waiting_writes += 1,
+                (Some(_), Some(answer)) => {
+                    let step = Step::decode(op.body).unwrap();
+                    ids.extend(self.follow_step(p, &step, StepAnswer::decode(answer), &mut granted)?);
+                }
+                _ => {}
+            }
+        }
+        ids.into_iter().try_for_each(|id| self.check_attempt(id))
+    }
+
+    /// Records what a step has done to its attempt, and returns that attempt. `granted` has the holds that were granted
+    /// before the step.
+    fn follow_step(
+        &mut self,
+        p: PartitionId,
+        step: &Step<'_>,
+        answer: Option<StepAnswer<'_>>,
+        granted: &mut Vec<&HoldView>,
+    ) -> Result<Option<AttemptId>, laws::Violation> {
+        let (Step::Hold { id, .. }
+        | Step::Commit { id, .. }
+        | Step::Run { id, .. }
+        | Step::Release { id, .. }
+        | Step::Resolve { id }) = *step
+        else {
+            return Ok(None);
+        };
+        let attempt = self.attempts.entry(id).or_default();
+        let mut end_hold =
+            |last| granted.extract_if(.., |hold| hold.attempt == id && hold.number <= last).next();
+        let ran = match (step, answer) {
+            (Step::Commit { decision, .. }, Some(StepAnswer::Committed)) => {
+                self.counts.commits += u64::from(!std::mem::replace(&mut attempt.is_committed, true));
+                for partition in decision.map(|(other, _)| other).chain([p]) {
+                    attempt.runs.entry(partition).or_default();
+                }
+                end_hold(ALL_HOLDS)
+            }
+            (Step::Run { .. }, _) => end_hold(ALL_HOLDS),
+            (Step::Release { number, .. }, _) => end_hold(*number).and(None),
+            (_, Some(StepAnswer::Aborted | StepAnswer::Fenced(_))) => {
+                let is_open = !attempt.is_committed || attempt.runs.values().any(|runs| *runs == 0);
+                let is_finishers = matches!(step, Step::Resolve { .. });
+                self.counts.finisher_aborts += u64::from(is_finishers && is_open && !attempt.is_aborted);
+                self.counts.restarts += u64::from(!is_finishers && is_open);
+                attempt.is_aborted |= is_open;
+                end_hold(ALL_HOLDS).and(None)
+            }
+            _ => None,
+        };
+        if let Some(hold) = ran {
+            *attempt.runs.entry(p).or_default() += 1;
+            laws::ascending_waits(p, attempt.waited.get(&(p, hold.number)).copied())?;
+        }
+        Ok(Some(id))
+    }
+
+    /// Checks an attempt's outcome in all its partitions, and notes where it waits.
+    fn check_attempt(&mut self, id: AttemptId) -> laws::CheckResult {
+        let partitions = (0..).map(PartitionId).zip(&self.partitions);
+        let holds = partitions.flat_map(|(p, partition)| partition.holds.iter().map(move |hold| (p, hold)));
+        let holds: Vec<_> = holds.filter(|(_, hold)| hold.attempt == id).collect();
+        let attempt = self.attempts.entry(id).or_default();
+        if let Some(&(lowest, _)) = holds.iter().find(|(_, hold)| hold.granted_ms.is_none()) {
+            for (p, hold) in &holds {
+                let waited = attempt.waited.entry((*p, hold.number)).or_insert(lowest);
+                *waited = lowest.min(*waited);
+            }
+        }
+        attempt.runs.iter().try_for_each(|(p, runs)| {
+            let is_held = holds.iter().any(|(other, hold)| other == p && hold.granted_ms.is_some());
+            laws::one_outcome(attempt.is_committed, attempt.is_aborted, *runs, is_held).map_err(|violation| {
+                laws::Violation { what: format!("{}: {id} in {p:?}", violation.what), ..violation }
+            })
+        })
+    }
+
+    /// Counts the deliveries among the requests that one node has sent to another.
+    pub(crate) fn count_deliveries(&mut self, mut bytes: &[u8]) {
+        while let Ok(Some(f)) = frame::next(bytes) {
+            bytes = &bytes[f.consumed..];
+            if f.kind == Kind::Request
+                && let Ok(request) = Request::decode(f.body)
+                && let Ok(Step::Run { id, .. }) = Step::decode(request.command)
+            {
+                let holds = &self.partitions[usize::from(request.partition.0)].holds;
+                self.counts.deliveries += u64::from(holds.iter().any(|hold| hold.attempt == id));
+            }
+        }
+    }
+
+    /// Counts a snapshot that is sent, if it has holds.
+    pub(crate) fn count_snapshot(&mut self, p: PartitionId, index: u64) {
+        self.counts.snapshots += u64::from(self.partitions[usize::from(p.0)].held_at.contains(&index));
+    }
+}
+
+impl Partition {
+    /// Applies an entry, and checks the slots that stay held. Returns the reply to each operation, or `None` if it waits.
+    fn apply(
+        &mut self,
+        index: u64,
+        data: &[u8],
+        ops: &[Op<'_>],
+    ) -> Result<Vec<Option<Vec<u8>>>, laws::Violation> {
+        let mut resting = Vec::new();
+        for hold in &self.holds {
+            let Some(granted_ms) = hold.granted_ms else { continue };
+            let slots = hold.slots.iter().filter(|slot| !self.may_expire(**slot, granted_ms, ops));
+            resting.extend(slots.map(|slot| (hold.clone(), *slot, self.machine.store().digest_slot(*slot))));
+        }
+        let (mut answers, mut turns) = (vec![None; ops.len()], Turns::new(usize::MAX));
+        loop {
+            let answer = |position: usize, status: Status<'_>| {
+                answers[position] =
+                    Some(if let Status::Done(reply) = status { reply.to_vec() } else { Vec::new() });
+            };
+            self.machine.apply_in_turns(&mut turns, index, data, answer).unwrap();
+            if !turns.is_stopped() {
+                break;
+            }
+        }
+        (self.index, self.holds) = (index, HoldView::all(&self.machine));
+        self.held_at.extend((!self.holds.is_empty()).then_some(index));
+        for (hold, slot, before) in resting.iter().filter(|(hold, ..)| self.holds.contains(hold)) {
+            laws::held_slots_rest(hold, *before, self.machine.store().digest_slot(*slot))?;
+        }
+        laws::run_as_tried(self.machine.differing_writes())?;
+        Ok(answers)
+    }
+
+    /// Whether one of `ops` deletes a key or field of `slot` that had expired at `granted_ms`.
+    fn may_expire(&self, slot: u16, granted_ms: u64, ops: &[Op<'_>]) -> bool {
+        let keys = ops
+            .iter()
+            .filter(|op| op.kind == OpKind::Expire)
+            .filter_map(|op| op.body.get(size_of::<u64>()..));
+        keys.filter(|key| slot_of(key).0 == slot)
+            .any(|key| self.machine.store().due(granted_ms, 1 << 10).iter().any(|due| due.name().key == key))
+    }
+}

@@ -1,0 +1,79 @@
+//! The workload of distributed transactions, and its checks. `world/distributed.rs` drives its clients.
+//!
+//! Transactions and plain commands work on four kinds of keys, in slots that the other workloads use too:
+//!
+//! | keys | check |
+//! | --- | --- |
+//! | lists of unique numbers | the history is strictly serializable ([`ringfort_loadgen::serial`]); `client_order` |
+//! | a bank: accounts, and stamps that are only set together | every audit finds a sum of 0, and equal stamps |
+//! | keys that are set once, and expire unless someone prolongs them | `nothing_returns` |
+//! | values that depend on time and chance | `run_as_tried`, and equal replicas |
+//!
+//! [`request`] draws what the clients send, [`history`] checks what they receive, and [`logs`] checks what the partitions do.
+
+pub(crate) mod history;
+pub(crate) mod logs;
+pub(crate) mod request;
+
+use crate::options::{Options, PARTITIONS};
+use crate::rng::Rng;
+use ringfort_ring::{PartitionCount, PartitionId, slot_of};
+
+/// Number of hash tags, and so of slots.
+const TAGS: usize = 6;
+/// Hash tags that put a key into a slot of another workload.
+const SHARED_TAGS: [&str; 12] = [
+    "register:0",
+    "counter:0",
+    "list:0",
+    "mixed:0",
+    "hash:0",
+    "churn",
+    "pair:0",
+    "ordered:a",
+    "q0",
+    "q3",
+    "cached:0",
+    "0",
+];
+
+/// Whether a seed has distributed transactions. Five in nineteen do.
+pub(crate) fn is_in(seed: u64) -> bool {
+    seed % (1 << 31) % 19 % 4 == 2
+}
+
+/// The hash tags of a run. The first two lie in one partition.
+#[derive(Debug)]
+pub(crate) struct Tags([String; TAGS]);
+
+impl Tags {
+    pub(crate) fn of(options: &Options) -> Self {
+        let mut rng = Rng::new(options.seed ^ 0x7461_6773);
+        let mut shared = SHARED_TAGS.to_vec();
+        let mut tags = Self(std::array::from_fn(|_| shared.swap_remove(rng.index(shared.len())).to_owned()));
+        if options.is_hot {
+            "hot".clone_into(&mut tags.0[0]);
+        }
+        let mut others = (0..).map(|n| format!("other:{n}"));
+        tags.0[1] = others.find(|tag| partition_of(tag) == tags.partition(0)).unwrap();
+        tags
+    }
+
+    /// Returns the name of a key. Keys whose `number`s differ by [`TAGS`] share a slot.
+    fn name(&self, kind: &str, number: usize) -> String {
+        format!("{{{}}}:{kind}:{number}", self.0[number % TAGS])
+    }
+
+    fn partition(&self, number: usize) -> PartitionId {
+        partition_of(&self.0[number % TAGS])
+    }
+
+    /// The number of each tag, with its partition.
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = (usize, PartitionId)> {
+        (0..TAGS).map(|number| (number, self.partition(number)))
+    }
+}
+
+fn partition_of(tag: &str) -> PartitionId {
+    PartitionCount::new(PARTITIONS).unwrap().of(slot_of(tag.as_bytes()))
+}
