@@ -29,6 +29,9 @@ use std::collections::{BTreeMap, VecDeque};
 pub(crate) const TRANSACTIONS_MAX: usize = 1024;
 /// Age from which an attempt gives up if one of its partitions cannot be reached, in µs. A redirection takes less.
 const UNREACHABLE_US: u64 = 50_000;
+/// How long an attempt keeps a hold above one that is unanswered, in µs. Even a `Hold` that may not wait in its partition
+/// can wait in its lane, behind writes that wait for other attempts. Those attempts may in turn wait for the higher hold.
+const OUT_OF_ORDER_US: u64 = 100_000;
 /// Interval of an attempt's signs of life, in µs. A partition that does not answer one in this time is not serving.
 const KEEP_ALIVE_US: u64 = 250_000;
 /// Interval at which the homes are told to drop decisions, in µs. It is well below the second after which a home delivers a
@@ -207,7 +210,8 @@ impl Coordinator {
         match self.attempts.get_mut(&number) {
             Some(entry) => {
                 let (transaction, attempt) = &mut **entry;
-                if let Some(end) = attempt.answer(p, step, answer, &mut transaction.plan, &mut self.output) {
+                if let Some(end) = attempt.answer(p, answer, now_us, &mut transaction.plan, &mut self.output)
+                {
                     self.end(number, end);
                     self.start_queued();
                 }
@@ -282,7 +286,11 @@ impl Coordinator {
     pub(crate) fn sweep(&mut self, now_us: u64, is_reachable: impl Fn(PartitionId) -> bool) {
         self.now_us = now_us;
         self.give_up_stalled(is_reachable);
-        let late: Vec<_> = self.suspended.extract_if(.., |waiting| waiting.deadline_us <= now_us).collect();
+        let mut late: Vec<_> =
+            self.suspended.extract_if(.., |waiting| waiting.deadline_us <= now_us).collect();
+        late.extend(core::iter::from_fn(|| {
+            self.queued.pop_front_if(|waiting| waiting.deadline_us <= now_us)
+        }));
         late.into_iter().for_each(|transaction| self.start(transaction));
         self.start_queued();
         if self.next_keep_alive_us <= now_us {
@@ -301,7 +309,8 @@ impl Coordinator {
         all.take_while(|(_, attempt)| attempt.started_us() + UNREACHABLE_US <= self.now_us)
     }
 
-    /// Ends the undecided attempts that are too late, or that need a partition which is not serving.
+    /// Ends the undecided attempts that are too late, that need a partition which is not serving, or that may be part of a
+    /// deadlock.
     fn give_up_stalled(&mut self, is_reachable: impl Fn(PartitionId) -> bool) {
         let mut stalled = Vec::new();
         for (transaction, attempt) in self.old_attempts().filter(|(_, attempt)| !attempt.has_sent_commit()) {
@@ -311,11 +320,15 @@ impl Coordinator {
                 attempt.is_taking_holds() && asked_us.is_some_and(|us| us + KEEP_ALIVE_US <= self.now_us)
             };
             let suspect = transaction.plan.partitions().find(|p| !is_reachable(*p) || is_silent(*p));
-            if suspect.is_some() || attempt.is_taking_holds() && transaction.deadline_us <= self.now_us {
-                stalled.push((attempt.id().number(), suspect));
+            let is_late = attempt.is_taking_holds() && transaction.deadline_us <= self.now_us;
+            let is_out_of_order =
+                attempt.holds_out_of_order_since_us().is_some_and(|us| us + OUT_OF_ORDER_US <= self.now_us);
+            if suspect.is_some() || is_late || is_out_of_order {
+                stalled.push((attempt.id().number(), suspect, is_out_of_order));
             }
         }
-        for (number, suspect) in stalled {
+        for (number, suspect, is_out_of_order) in stalled {
+            self.attempts.entry(number).and_modify(|entry| entry.0.plan.holds_one_by_one |= is_out_of_order);
             suspect.into_iter().for_each(|p| self.partitions[usize::from(p.0)].is_suspect = true);
             self.end(number, End::Again);
         }

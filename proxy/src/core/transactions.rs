@@ -5,6 +5,11 @@ use crate::transaction::StepOrigin;
 use ringfort_session::Answer;
 
 impl Proxy {
+    /// Whether a distributed transaction is unfinished, or its home has yet to be told that it is finished.
+    pub(crate) fn has_transactions(&self) -> bool {
+        !self.coordinator.is_idle()
+    }
+
     /// Passes the answer to a step to the coordinator; `None` if there was none in time.
     #[inline(never)]
     pub(super) fn answer_step(&mut self, origin: StepOrigin, answer: Option<&[u8]>) {

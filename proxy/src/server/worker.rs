@@ -145,8 +145,10 @@ impl Worker {
         if is_late && clients > 0 {
             tracing::warn!(clients, "some clients did not receive all their replies before the shutdown");
         }
-        // Also wait for pops in flight: exiting now would lose an element that has to be put back.
-        is_late || clients == 0 && !self.core.borrow().has_claims()
+        // Also wait for what outlives its client. Exiting now would lose a popped element that has to be put back, or leave
+        // the slots of a transaction held.
+        let core = self.core.borrow();
+        is_late || clients == 0 && !core.has_claims() && !core.has_transactions()
     }
 
     fn take_map(&self, map: &mut watch::Receiver<Option<Arc<ClusterMap>>>) {

@@ -10,7 +10,6 @@
 
 use super::plan::Plan;
 use super::{Output, error_reply};
-use ringfort_resp::Command;
 use ringfort_ring::PartitionId;
 use ringfort_wire::distributed::{
     ALL_HOLDS, AttemptId, Decision, Step, StepAnswer, WRITES_BYTES_MAX, Writes,
@@ -80,6 +79,8 @@ pub(super) struct Attempt {
     /// The home's fence when the attempt began. A later one could let a hold in after the attempt was aborted.
     known_fence: u64,
     started_us: u64,
+    /// When the attempt started, or a step of it was last answered.
+    answered_us: u64,
     phase: Phase,
     /// One for each part of the plan.
     parts: Vec<PartProgress>,
@@ -87,6 +88,8 @@ pub(super) struct Attempt {
     unanswered: usize,
     /// How often the attempt has found partitions busy.
     busy_rounds: u8,
+    /// Whether a `Try` has added more than its hold has announced.
+    needs_room: bool,
     /// The log index at which the home has granted its hold.
     home_index: u64,
     /// Whether a `Try` has added more than its hold has announced.
@@ -112,10 +115,12 @@ impl Attempt {
             seed,
             known_fence,
             started_us: now_us,
+            answered_us: now_us,
             phase: Phase::Holding,
             parts: plan.parts.iter().map(|_| PartProgress::default()).collect(),
             unanswered: 0,
             busy_rounds: 0,
+            needs_room: false,
             home_index: 0,
             needs_room: false,
             replies_bytes: 0,
@@ -136,6 +141,12 @@ impl Attempt {
 
     pub(super) fn is_taking_holds(&self) -> bool {
         self.phase == Phase::Holding
+    }
+
+    /// Since when the attempt has kept a hold above one that is unanswered; `None` if it keeps none.
+    pub(super) fn holds_out_of_order_since_us(&self) -> Option<u64> {
+        let mut above = self.parts.iter().skip_while(|part| part.state != State::Asked);
+        (self.is_taking_holds() && above.any(|part| part.state == State::Held)).then_some(self.answered_us)
     }
 
     pub(super) fn has_sent_commit(&self) -> bool {
@@ -167,18 +178,20 @@ impl Attempt {
     pub(super) fn answer(
         &mut self,
         partition: PartitionId,
-        step: Command,
         answer: Option<StepAnswer<'_>>,
+        now_us: u64,
         plan: &mut Plan,
         out: &mut Output,
     ) -> Option<End> {
         let i = plan.position(partition)?;
-        debug_assert_eq!(self.parts[i].state, State::Asked, "a {step:?} is answered once");
+        debug_assert_eq!(self.parts[i].state, State::Asked, "a step is answered once");
+        self.answered_us = now_us;
         let answered = match self.phase {
             Phase::Holding => self.hold_answered(i, answer),
             Phase::Trying => self.try_answered(i, answer, plan),
             Phase::Committing | Phase::Running => match answer {
-                Some(StepAnswer::Committed | StepAnswer::Done) => Ok(State::Free),
+                Some(StepAnswer::Done) if self.phase == Phase::Running => Ok(State::Free),
+                Some(StepAnswer::Committed) => Ok(State::Free),
                 Some(StepAnswer::Aborted) if self.phase == Phase::Committing => Err(End::Again),
                 // A refusal is about this copy only. An earlier one may have been executed.
                 Some(StepAnswer::Error(_)) => {
@@ -234,6 +247,7 @@ impl Attempt {
             }
             Some(StepAnswer::WatchedKeyChanged) => Err(End::NotExecuted(plan.nil())),
             Some(StepAnswer::Error(error)) => Err(End::NotExecuted(error.to_vec())),
+            // Wait for the other partitions, or each that needs room would cost an attempt of its own.
             Some(StepAnswer::NeedsRoom(bytes)) => {
                 // The other answers are awaited, or the transaction would start again once for each partition.
                 plan.parts[i].needs_room(bytes);
@@ -284,7 +298,7 @@ impl Attempt {
                 }
             }
             self.hold(first, true, plan, out);
-        } else if self.busy_rounds > 1 || first + 1 == self.parts.len() {
+        } else if self.busy_rounds > 1 || plan.holds_one_by_one || first + 1 == self.parts.len() {
             self.hold(first, true, plan, out);
         } else {
             (first..self.parts.len()).for_each(|i| self.hold(i, false, plan, out));

@@ -30,6 +30,8 @@ pub(super) struct Plan {
     pub(super) parts: Vec<Part>,
     /// Where the reply of each command comes from.
     sources: Vec<Source>,
+    /// Whether attempts take their holds one by one from the start.
+    pub(super) holds_one_by_one: bool,
 }
 
 /// What one partition does for a transaction.
@@ -95,7 +97,7 @@ impl Plan {
             part.slots.sort_unstable();
             part.slots.dedup();
         }
-        Self { protocol: exec.protocol, parts, sources }
+        Self { protocol: exec.protocol, parts, sources, holds_one_by_one: false }
     }
 
     pub(super) fn partitions(&self) -> impl Iterator<Item = PartitionId> {
