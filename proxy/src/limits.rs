@@ -12,6 +12,9 @@ const LANE_SHARE: usize = 4;
 
 /// Requests of a link's credit that only urgent requests may use.
 pub(crate) const URGENT_REQUESTS: usize = 256;
+/// Most bytes of an urgent request that needs no credit in bytes. That is enough for the signs of life of all attempts,
+/// whose holds would be taken away if they waited for a large `Try`.
+const SMALL_URGENT_BYTES: usize = 20 << 10;
 
 /// The limits of one proxy worker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,7 +63,9 @@ impl Limits {
     /// requests. The others may be waiting for this one, so their bytes do not count.
     pub(crate) fn has_urgent_credit(&self, in_flight: Used, urgent: Used, bytes: usize) -> bool {
         in_flight.requests < (self.credit_requests + URGENT_REQUESTS).min(CREDIT_REQUESTS)
-            && (urgent.bytes + bytes <= self.credit_bytes || urgent.requests == 0)
+            && (bytes <= SMALL_URGENT_BYTES
+                || urgent.bytes + bytes <= self.credit_bytes
+                || urgent.requests == 0)
     }
 }
 
@@ -87,5 +92,27 @@ impl Used {
     pub(crate) fn release(&mut self, bytes: usize) {
         self.requests -= 1;
         self.bytes -= bytes;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urgent_requests_have_credit_that_others_cannot_use() {
+        let (limits, none) = (Limits::default(), Used::default());
+        let full = Used { requests: limits.credit_requests, bytes: limits.credit_bytes };
+        assert!(!limits.has_credit(full, 1, Holder::Link));
+        assert!(limits.has_urgent_credit(full, none, 48 << 20));
+        // A node drops a link that has more requests.
+        assert!(!limits.has_urgent_credit(Used { requests: CREDIT_REQUESTS, bytes: 0 }, none, 1));
+    }
+
+    #[test]
+    fn large_urgent_requests_hold_up_only_each_other() {
+        let (limits, large) = (Limits::default(), Used { requests: 2, bytes: CREDIT_BYTES });
+        assert!(!limits.has_urgent_credit(large, large, 1 << 20));
+        assert!(limits.has_urgent_credit(large, large, 100 + 16 * crate::transaction::TRANSACTIONS_MAX));
     }
 }

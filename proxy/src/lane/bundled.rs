@@ -46,7 +46,8 @@ impl<O> Lane<O> {
     pub(super) fn recall_reads(&mut self, number: ReadNumber) {
         self.is_recalling = self.bundled != 0;
         let mut reads = self.reads_sent.take_if(|read| number <= read.number);
-        reads.sort_unstable_by_key(|read| read.number);
+        // Urgent requests all have one number, and must stay in the order of their deadlines.
+        reads.sort_unstable_by_key(|read| (read.number, read.call.deadline_us));
         reads.into_iter().rev().for_each(|read| self.queue_again(read));
     }
 

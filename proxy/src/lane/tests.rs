@@ -208,3 +208,16 @@ fn a_read_in_flight_keeps_only_its_own_client_out_of_bundles() {
     send(&mut lane);
     assert!(!lane.can_bundle(after(0)) && lane.can_bundle(ReadOrder { after: 0, connection: 2 }));
 }
+
+#[test]
+fn a_full_session_resumes_when_the_write_that_waits_for_a_slot_is_answered() {
+    let mut lane = open_lane(4);
+    assert_eq!(send(&mut lane).len(), 4);
+    // Seq 1 waits for a slot, so the replies behind it cannot be acknowledged.
+    assert!(lane.settle(SESSION, 2).is_some() && lane.settle(SESSION, 3).is_some());
+    lane.disown(SESSION, 4);
+    lane.session_full(4);
+    assert_eq!(send(&mut lane), []);
+    assert_eq!(lane.settle(SESSION, 1).map(|call| call.origin), Some(1));
+    assert_eq!(send(&mut lane), [(RequestKind::Write, 4, 3)]);
+}

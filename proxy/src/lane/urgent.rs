@@ -24,7 +24,7 @@ impl<O> Lane<O> {
         self.reads.front().is_some_and(|read| read.number == URGENT)
     }
 
-    /// Like [`Self::next_request`], for the oldest urgent request.
+    /// Like [`Self::next_request`], for the oldest urgent request that has room. Urgent requests may arrive in any order.
     pub(crate) fn next_urgent(
         &mut self,
         now_us: u64,
@@ -33,12 +33,79 @@ impl<O> Lane<O> {
         if self.failures >= PROBE_FAILURES && self.in_flight > 0 {
             return None;
         }
-        let read = self.reads.pop_front_if(|read| has_room(read.call.body.len()))?;
+        let mut urgent = self.reads.iter().take_while(|read| read.number == URGENT);
+        let position = urgent.position(|read| has_room(read.call.body.len()))?;
+        let read = self.reads.remove(position)?;
         self.queued_bytes -= read.call.body.len();
         let is_logged = step_of(&read.call.body).is_some_and(|step| step.spec().is_write);
         let what = What::Read(self.reads_sent.insert(read));
         self.count_sent(now_us);
         let kind = if is_logged { RequestKind::Write } else { RequestKind::Read };
         Some(Outgoing { kind, ..self.outgoing(what) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::Limits;
+    use ringfort_wire::distributed::{AttemptId, Step};
+
+    fn call(origin: u64, body: Vec<u8>) -> Call<u64> {
+        Call { origin, deadline_us: origin, body }
+    }
+
+    /// Sends the next urgent request of at most 100 bytes, and returns its key and its kind.
+    fn send(lane: &mut Lane<u64>) -> Option<(u64, RequestKind)> {
+        let Outgoing { what, kind, session, seq, .. } = lane.next_urgent(0, |bytes| bytes <= 100)?;
+        assert_eq!((session, seq), (0, 0));
+        let What::Read(key) = what else { panic!("{what:?} has a seq") };
+        Some((key, kind))
+    }
+
+    #[test]
+    fn a_step_passes_a_full_window_and_queued_reads() {
+        let mut lane = Lane::default();
+        lane.set_limits(&Limits { write_window: 1, ..Limits::default() });
+        lane.opened(1);
+        (1..=2).for_each(|origin| _ = lane.push_write(call(origin, vec![0])));
+        assert!(lane.next_request(0, |_| true).is_some() && lane.next_request(0, |_| true).is_none());
+        lane.push_read(call(3, vec![0]), ReadOrder::default());
+        let id = AttemptId::new(1, 1);
+        for (step, expected) in [
+            (Step::Release { id, number: 1 }, RequestKind::Write),
+            (Step::KeepAlive { ids: vec![id] }, RequestKind::Read),
+        ] {
+            lane.push_urgent_read(call(4, step.encode()), ReadOrder::default());
+            assert!(lane.has_urgent());
+            let (key, kind) = send(&mut lane).unwrap();
+            assert_eq!((kind, lane.reader(key)), (expected, Some(&4)));
+        }
+        assert!(!lane.has_urgent() && send(&mut lane).is_none());
+        lane.check_invariants();
+    }
+
+    #[test]
+    fn a_small_step_passes_a_large_one_that_lacks_credit() {
+        let mut lane = Lane::default();
+        lane.push_urgent_read(call(1, vec![0; 101]), ReadOrder::default());
+        lane.push_urgent_read(call(2, vec![0]), ReadOrder::default());
+        let (key, _) = send(&mut lane).unwrap();
+        assert_eq!(lane.reader(key), Some(&2));
+        assert!(lane.has_urgent() && send(&mut lane).is_none());
+        lane.check_invariants();
+    }
+
+    #[test]
+    fn a_step_that_is_sent_again_stays_urgent_and_keeps_its_deadline() {
+        let mut lane = Lane::default();
+        (1..=3).for_each(|origin| lane.push_urgent_read(call(origin, vec![0]), ReadOrder::default()));
+        let [(first, _), _] = [(); 2].map(|()| send(&mut lane).unwrap());
+        // The third request takes the place of the first among those in flight.
+        lane.settle_read(first);
+        send(&mut lane);
+        lane.restart_round(true);
+        assert_eq!(lane.expire(2).not_executed.iter().map(|call| call.origin).collect::<Vec<_>>(), [2]);
+        assert!(lane.has_urgent());
     }
 }
