@@ -209,7 +209,7 @@ impl Hub {
         };
         // Pops honour the order of the keys, so wait for an answer about each key before the chosen one. Streams are
         // read only once all are known to be free of errors.
-        let choice = waiter.choice();
+        let choice = waiter.choice(self.now_us);
         let ahead = choice.filter(|_| !waiter.wait.is_of_streams()).unwrap_or(waiter.entries.len());
         let until_us = waiter.entries[..ahead].iter().map(awaited_until_us).max().unwrap_or(0);
         // On a node's own port, a key that could not be registered is probably led by another node, and the client
@@ -242,7 +242,7 @@ impl Hub {
         waiter.is_settled = true;
         match waiter.end_us <= self.now_us || waiter.has_stream_entries() {
             true => Next::Reply(waiter.last_reply()),
-            false => Next::Until(waiter.end_us),
+            false => Next::Until(waiter.next_timer_us(self.now_us)),
         }
     }
 

@@ -21,7 +21,7 @@ pub const HUB_CLIENT: u64 = 0;
 
 /// Most claims and put-backs in flight, beyond one for each waiter.
 const ORPHANS_MAX: usize = 65_536;
-/// How many times a refused put-back is retried: once per sweep interval, for a minute.
+/// How many times a refused put-back is retried: once per sweep interval, for a minute. `TRYAGAIN` does not count.
 const PUT_BACK_TRIES: u64 = 60_000_000 / SWEEP_US;
 
 /// A command for a partition. Its reply goes to [`Hub::internal_command_done`].
@@ -87,7 +87,10 @@ impl Claims {
         let Some(error) = answer.strip_prefix(b"-") else { return };
         // Retrying cannot fix WRONGTYPE, and after an unknown outcome it could insert the element twice.
         let is_final = error.starts_with(b"WRONGTYPE") || error.starts_with(b"ERR outcome unknown");
-        if is_final || PUT_BACK_TRIES <= put_back.tries {
+        if error.starts_with(b"TRYAGAIN") {
+            // A transaction holds the slot for as long as its home is away, and then frees it for certain.
+            self.refused.push(put_back);
+        } else if is_final || PUT_BACK_TRIES <= put_back.tries {
             let (slot, error) = (put_back.slot.0, String::from_utf8_lossy(error.trim_ascii_end()));
             tracing::warn!(slot, %error, "could not put back an element that was popped for a disconnected client");
         } else {
@@ -170,7 +173,7 @@ impl Hub {
                             clients.session(waiter.caller.client).is_some_and(|session| !session.is_gone());
                         // Deliver only if the client is still connected and still waits for this very claim.
                         if is_there && waiter.claim.take_if(|claim| claim.0 == id).is_some() {
-                            waiter.claimed(keys, answer);
+                            waiter.claimed(keys, answer, self.now_us);
                             continue;
                         }
                         waiter.pass(keys);

@@ -14,6 +14,9 @@ const GRAIN_US: u64 = 10_000;
 /// Bytes of entries at which no further stream is read for the same reply.
 const ENTRIES_BYTES_MAX: usize = 48 << 20;
 
+/// Pause before a key is claimed again after `TRYAGAIN`, µs. A slot that is stuck refuses each claim at once.
+const RETRY_US: u64 = 100_000;
+
 /// Why a key is worth claiming. The smallest offer is claimed first; ties go to the earlier key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Offer {
@@ -36,6 +39,8 @@ pub(super) struct WaitEntry {
     /// Whether the entry's claim is over without a result, and the leader has yet to get the `Pass`.
     pub(super) passes: bool,
     offer: Option<Offer>,
+    /// The key is not claimed before this time, µs.
+    retry_us: u64,
     followers: u16,
 }
 
@@ -140,10 +145,16 @@ impl Waiter {
     }
 
     /// The position of the key to claim next.
-    pub(super) fn choice(&self) -> Option<usize> {
-        let offers =
-            self.entries.iter().enumerate().skip(self.next).filter_map(|(i, entry)| Some((entry.offer?, i)));
+    pub(super) fn choice(&self, now_us: u64) -> Option<usize> {
+        let due =
+            self.entries.iter().enumerate().skip(self.next).filter(|(_, entry)| entry.retry_us <= now_us);
+        let offers = due.filter_map(|(i, entry)| Some((entry.offer?, i)));
         offers.min().map(|(_, i)| i).filter(|_| self.stream_entries.len() < ENTRIES_BYTES_MAX)
+    }
+
+    /// The time at which the wait ends, or at which a refused claim is made again before that.
+    pub(super) fn next_timer_us(&self, now_us: u64) -> u64 {
+        self.entries.iter().map(|entry| entry.retry_us).filter(|us| now_us < *us).fold(self.end_us, u64::min)
     }
 
     /// Uses an offer, and returns the keys of its claim. Streams of one slot are read in one step.
@@ -160,7 +171,7 @@ impl Waiter {
     }
 
     /// Handles the reply to the claim of these keys.
-    pub(super) fn claimed(&mut self, keys: Range<usize>, answer: Vec<u8>) {
+    pub(super) fn claimed(&mut self, keys: Range<usize>, answer: Vec<u8>, now_us: u64) {
         let is_of_group = matches!(self.wait.goal, Goal::ReadGroup(_));
         let waits_for_leader = !is_of_group && self.wait.timeout != Timeout::AtOnce;
         match reply::item(&answer, 0).ok().flatten() {
@@ -168,6 +179,12 @@ impl Waiter {
             Some((Item::Scalar(Scalar::Null), _)) => self.pass(keys),
             // The partition has no leader at the moment, which a blocking command can wait out.
             _ if waits_for_leader && answer.starts_with(b"-CLUSTERDOWN") => self.pass(keys),
+            // The claim was not executed, because a transaction holds the slot, say. Other keys may be claimed meanwhile.
+            _ if self.wait.timeout != Timeout::AtOnce && answer.starts_with(b"-TRYAGAIN") => {
+                for entry in &mut self.entries[keys] {
+                    (entry.offer, entry.retry_us) = (Some(Offer::Found), now_us + RETRY_US);
+                }
+            }
             Some((Item::Array(count) | Item::Map(count), start)) if self.wait.is_of_streams() => {
                 self.stream_entries.extend_from_slice(&answer[start..]);
                 (self.streams, self.next) = (self.streams + count, keys.end);

@@ -8,6 +8,7 @@ use ringfort_wire::request::CommandBody;
 const PLACE: u64 = 1 << 16;
 const OFFER: HubEvent<'static> = HubEvent::Offer { partition: P, id: PLACE };
 const POPPED: &[u8] = b"*2\r\n$1\r\nc\r\n$1\r\nx\r\n";
+const HELD: &[u8] = b"-TRYAGAIN A transaction holds the slot\r\n";
 
 fn entered(id: u64, is_offered: bool, after: &[u8]) -> HubEvent<'_> {
     HubEvent::Entered { partition: P, id, is_offered, is_faulty: false, after }
@@ -164,4 +165,57 @@ fn nobody_waits_below_the_level() {
         bench.read(client),
         "-ERR this command is not supported by the feature level of the cluster :1"
     );
+}
+
+#[test]
+fn a_waiter_whose_slot_is_held_claims_again_after_a_pause() {
+    let entry = b"*1\r\n*2\r\n$1\r\nc\r\n*0\r\n";
+    for (line, reply) in [
+        ("BLPOP c 0", POPPED),
+        ("BLMOVE c {c}2 LEFT LEFT 0", b"$1\r\nx\r\n"),
+        ("XREAD BLOCK 0 STREAMS c 7-0", entry),
+        ("XREADGROUP GROUP g me BLOCK 0 STREAMS c >", entry),
+    ] {
+        let (mut bench, client) = Bench::with_waiter(line);
+        bench.send_events(0, &[OFFER]);
+        for _ in 0..3 {
+            assert!(bench.execute(HELD).is_some(), "{line}");
+            assert_eq!(bench.execute(HELD), None, "{line}");
+            bench.wait(100_000, &[0]);
+        }
+        bench.execute(reply);
+        assert_eq!(bench.proxy.client_output(client), reply, "{line}");
+    }
+}
+
+#[test]
+fn a_held_slot_delays_neither_the_other_keys_nor_the_timeout() {
+    let mut bench = Bench::new();
+    let client = bench.open("BLPOP {c}1 c 0");
+    bench.send_events(0, &[entered(PLACE, true, b""), entered(PLACE + 1, true, b"")]);
+    assert_eq!(bench.execute(HELD).unwrap(), "BLPop {c}1 0");
+    assert_eq!(bench.execute(POPPED).unwrap(), "BLPop c 0");
+    assert_eq!(bench.read(client), "c x");
+
+    let (mut bench, client) = Bench::with_waiter("BLPOP c 0.05");
+    bench.send_events(0, &[OFFER]);
+    bench.execute(HELD);
+    bench.now_us = 50_000;
+    bench.turn();
+    assert_eq!(bench.proxy.client_output(client), b"*-1\r\n");
+}
+
+#[test]
+fn an_element_is_put_back_however_long_its_slot_is_held() {
+    let (mut bench, client) = Bench::with_waiter("BLPOP c 0");
+    bench.send_events(0, &[OFFER]);
+    bench.proxy.client_end_input(client);
+    bench.execute(POPPED);
+    // Any other refusal is retried for 600 sweeps.
+    for _ in 0..700 {
+        assert_eq!(bench.execute(HELD).unwrap(), "PutBack lpush c x");
+        bench.wait(100_000, &[0]);
+    }
+    bench.execute(b":1\r\n");
+    assert!(!bench.proxy.has_claims());
 }
