@@ -33,6 +33,9 @@ const PROBE_US: u64 = 150_000;
 const SWEPT_KEYS: usize = 4096;
 /// Size of [`Caches::authors`] above which it is cleared at the end of a turn.
 const AUTHORS_KEPT: usize = 4096;
+/// How long change events are attributed to an answered request, µs. Its id recurs after 65,535 round trips, perhaps for
+/// another client, whose change NOLOOP must not hide.
+const AUTHOR_US: u64 = 250_000;
 
 /// How current the hub's knowledge of one partition's changes is.
 #[derive(Debug, Default)]
@@ -58,6 +61,13 @@ struct Start {
     deadline_us: u64,
 }
 
+/// The NOLOOP client of an answered request.
+#[derive(Debug)]
+struct Author {
+    client: u64,
+    until_us: u64,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Caches {
     clients: BTreeSet<u64>,
@@ -77,7 +87,7 @@ pub(super) struct Caches {
     /// Clients with invalidations to repeat after their replies.
     owed: BTreeSet<u64>,
     /// The NOLOOP client of each recently answered request, by link and request id.
-    authors: BTreeMap<(LinkId, u64), u64>,
+    authors: BTreeMap<(LinkId, u64), Author>,
 }
 
 impl Hub {
@@ -90,7 +100,9 @@ impl Hub {
     /// Records that a NOLOOP client's request was answered, so that the change events which follow can be attributed to
     /// it.
     pub fn record_author(&mut self, link: LinkId, request: u64, client: u64) {
-        self.caches.authors.insert((link, request), client);
+        self.caches
+            .authors
+            .insert((link, request), Author { client, until_us: self.shared.now_us() + AUTHOR_US });
     }
 
     /// Registers the keys that a session is about to read. The hub's [output](Hub::take_output) must reach each worker
@@ -246,7 +258,10 @@ impl Hub {
         match self.home {
             _ if author == 0 => None,
             Some(_) => Some(author),
-            None => self.caches.authors.get(&(self.leader(partition)?.0, author)).copied(),
+            None => {
+                let author = self.caches.authors.get(&(self.leader(partition)?.0, author))?;
+                (self.shared.now_us() < author.until_us).then_some(author.client)
+            }
         }
     }
 

@@ -17,7 +17,7 @@ fn event(index: u64, number: u64, payload: &[u8]) -> HubEvent<'_> {
 impl Bench {
     /// Sets up node 1 as the leader of all partitions in term 2, and a client that has sent `lines` and read the
     /// replies.
-    fn with(lines: &str) -> (Self, ClientId) {
+    pub(super) fn with(lines: &str) -> (Self, ClientId) {
         let mut bench = Self::new();
         bench.send_events(0, &[P, LAST].map(|partition| HubEvent::Farewell { partition }));
         for partition in 0..16 {
@@ -31,7 +31,7 @@ impl Bench {
         (bench, client)
     }
 
-    fn get(&mut self, client: ClientId) -> String {
+    pub(super) fn get(&mut self, client: ClientId) -> String {
         self.send(client, "GET c");
         self.commit(b"+v\r\n");
         self.read(client)
@@ -140,4 +140,15 @@ fn an_event_is_sent_once_and_a_gap_disconnects_its_subscribers() {
         bench.send_events(2, &[event(4, 0, b"a"), event(5, 0, b"b"), event(5, 1, b"c")]);
         assert_eq!([bench.read(client), bench.received()], [expected, ""]);
     }
+}
+
+#[test]
+fn a_request_id_that_recurs_is_not_taken_for_a_noloop_clients_write() {
+    let (mut bench, client) = Bench::with("CLIENT TRACKING ON NOLOOP");
+    bench.send(client, "GET c");
+    let author = Request::decode(&bench.take(1, Kind::Request)[0]).unwrap().id;
+    bench.proxy.link_reply(link(1), &Reply { id: author, status: Status::Done(b"+v\r\n") }, 0);
+    bench.vouch(300_000, 0);
+    bench.send_events(1, &[HubEvent::Changed { partition: P, hash: key_hash(b"c"), author }]);
+    assert_eq!(bench.read(client), "+v invalidate c");
 }
