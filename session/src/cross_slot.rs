@@ -81,7 +81,7 @@ pub(crate) fn of_all_slots(spec: &CommandSpec, cure: Cure) -> String {
     // FLUSHALL and SWAPDB concern other partitions in an unsharded database too.
     let ending = if crate::dispatch::is_of_one_database(spec) { cure.ending() } else { "" };
     format!(
-        "CROSSSLOT {} is about all slots, and a transaction about one; send it outside of MULTI{ending}",
+        "CROSSSLOT {} is about all slots, and a transaction only about those of its keys; send it outside of MULTI{ending}",
         spec.name.to_ascii_uppercase()
     )
 }

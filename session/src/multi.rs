@@ -4,6 +4,7 @@
 //! several slots, which only a proxy allows, it has [`Slots::Many`]. The other commands (PING, PUBLISH, ...) run only after
 //! the host has replied, because a changed watched key cancels them too. Until then the session decodes nothing.
 
+mod evaluated;
 mod queued;
 pub(crate) mod transaction;
 pub(crate) mod watched;
@@ -160,7 +161,7 @@ impl Session {
                 multi.push(spec, slots, protocol, Request::call(spec, slots, args, host).args())
             }
             Dispatch::Host(_, slots) => multi.push(spec, slots, protocol, args),
-            // Keys in several slots: `push` may fail, with an error that names two of them.
+            // Keys in several slots that the host cannot use together: `push` fails, with an error that names two of them.
             _ => multi.push(spec, Slots::Many, protocol, args),
         };
         // The line counts towards the transaction's size.

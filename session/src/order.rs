@@ -26,15 +26,23 @@ enum PipelineOrder {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Run {
     /// Writes of one slot.
-    Writes(Slot),
+    Writes(OrderedSlot),
     /// Reads of one slot, which may follow writes of that slot.
-    Reads(Slot),
+    Reads(OrderedSlot),
     /// PUBLISH commands, which all go through one partition.
     Publications,
     /// SPUBLISH commands of one slot.
     ShardPublications(Slot),
     /// One command that waits for all earlier ones, and that all later ones wait for.
     Alone,
+}
+
+/// A slot whose commands keep their order. A command of a sharded database may wait for a transaction, and one of an
+/// unsharded database with the same slot number would then overtake it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum OrderedSlot {
+    Sharded(Slot),
+    Unsharded(Slot),
 }
 
 impl Run {
@@ -124,9 +132,13 @@ impl Session {
     /// The run that the command at `start` belongs to; `None` if it is only queued, or if the session answers it itself.
     /// Subscriptions and WAIT have none either, because the hub starts them after all earlier commands in any case.
     fn run_of(&self, dispatch: &Dispatch, start: usize) -> Option<Run> {
+        let ordered = |slot| {
+            unsharded_slot(self.connection.database)
+                .map_or(OrderedSlot::Sharded(slot), OrderedSlot::Unsharded)
+        };
         let of_slots = |slots, is_write| match slots {
-            Slots::One(slot) if is_write => Run::Writes(slot),
-            Slots::One(slot) => Run::Reads(slot),
+            Slots::One(slot) if is_write => Run::Writes(ordered(slot)),
+            Slots::One(slot) => Run::Reads(ordered(slot)),
             Slots::None | Slots::Many => Run::Alone,
         };
         let spec = dispatch.executes()?;

@@ -131,6 +131,9 @@ impl Wait {
 impl Session {
     /// Allows a blocking command to have keys in several slots, on a proxy outside MULTI. A move still needs both keys
     /// in one slot.
+    ///
+    /// Inside a MULTI that may be distributed, any command but a script is passed on to the transaction, which checks that
+    /// it lies in one partition.
     pub(crate) fn allow_slots(&self, dispatch: Dispatch) -> Dispatch {
         match dispatch {
             Dispatch::CrossSlot(spec)
@@ -138,6 +141,12 @@ impl Session {
                     && !matches!(spec.command, Command::BLMove | Command::BRPopLPush)
                     && self.mode == Mode::Proxy
                     && self.multi.is_none() =>
+            {
+                Dispatch::Host(spec, Slots::Many)
+            }
+            Dispatch::CrossSlot(spec)
+                if !spec.command.is_script()
+                    && self.multi.as_ref().is_some_and(|multi| multi.can_be_distributed()) =>
             {
                 Dispatch::Host(spec, Slots::Many)
             }

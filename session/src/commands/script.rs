@@ -166,7 +166,12 @@ impl Session {
         let Dispatch::Host(_, slots) = classify_run(spec, args) else { return None };
         // A script without keys runs in the slot of its transaction's first key.
         let slots = if slots == Slots::None { multi.first_slot() } else { slots };
-        let job = self.prepare(spec, slots, args, host).err()?;
+        let mut job = self.prepare(spec, slots, args, host).err()?;
+        if matches!(spec.command, Command::EvalSha | Command::EvalShaRo)
+            && let Some(body) = self.multi.as_mut()?.evaluated_body(args.get(1))
+        {
+            *job = Job::keep(body, slots, loaded_key(args.get(1), slots, host), Traits::of(body));
+        }
         Some(self.start_job(job, spec, start))
     }
 

@@ -1,5 +1,6 @@
 //! What a client has queued since MULTI, and how it becomes one command for the host.
 
+use super::evaluated::Evaluated;
 use super::watched::Watched;
 use crate::cross_slot::{self, Cure};
 use crate::{Args, Host, Slots};
@@ -38,7 +39,8 @@ pub(crate) struct Transaction {
     bytes: Vec<u8>,
     /// Ranges in `bytes` of EXEC's three arguments: its name, the watched keys and the commands.
     args: [Range<usize>; 3],
-    /// The slot that the transaction is sent to, and its first key. The key is left empty in an unsharded database.
+    /// The transaction's first key and its slot, to which it is sent unless it is distributed. The key is left empty in an
+    /// unsharded database.
     home: Option<(Slot, Vec<u8>)>,
     /// The database of the first command for the partition, or else of the first watched key.
     first_database: Option<u8>,
@@ -60,6 +62,7 @@ pub(crate) struct Transaction {
     /// Whether some steps are answered by the session rather than the partition.
     pub(crate) is_mixed: bool,
     is_write: bool,
+    evaluated: Evaluated,
 }
 
 impl Transaction {
@@ -81,6 +84,7 @@ impl Transaction {
             is_aborted: false,
             is_mixed: false,
             is_write: false,
+            evaluated: Evaluated::default(),
         }
     }
 
@@ -217,6 +221,11 @@ impl Transaction {
         if self.is_distributed { Slots::Many } else { self.first_slot() }
     }
 
+    /// Whether the host can execute a transaction over several slots.
+    pub(crate) fn can_be_distributed(&self) -> bool {
+        self.partitions.is_some()
+    }
+
     /// Whether the transaction may be distributed once it is [sealed](Self::seal) with `watched`.
     #[inline]
     pub(crate) fn may_span_slots(&self, watched: &Watched) -> bool {
@@ -238,6 +247,11 @@ impl Transaction {
 
     pub(crate) fn has_watched_keys(&self) -> bool {
         !self.args[1].is_empty()
+    }
+
+    /// The body of the queued EVAL whose script has this SHA1. Valid only before [`Transaction::seal`].
+    pub(crate) fn evaluated_body(&mut self, name: &[u8]) -> Option<&[u8]> {
+        self.evaluated.body(&self.bytes, name)
     }
 
     /// Iterates over the commands for the partition.

@@ -122,3 +122,66 @@ fn nothing_is_queued_before_the_password_is_known() {
     let output = reply(&Fake { map: None, ..proxy() }, "MULTI\r\nPING\r\nEXEC");
     assert_eq!(output, format!("+OK\r\n-{NO_MAP}\r\n{ABORTED}"));
 }
+
+/// Two keys of different slots in one partition.
+fn neighbours() -> [String; 2] {
+    let partitions = testing::map(3, 16).partitions;
+    let is_first = |key: &String| partitions.of(ringfort_ring::slot_of(key.as_bytes())) == PartitionId(0);
+    let mut keys = (0..).map(|n| format!("k{n}")).filter(is_first);
+    [(); 2].map(|()| keys.next().unwrap())
+}
+
+/// Sends commands separated by `;`, and returns whether the host must coordinate their EXEC. `None` if it gets no EXEC.
+fn is_distributed(mode: Mode, host: &Fake, commands: &str) -> Option<bool> {
+    let mut session = session(mode);
+    session.push_input(format!("{commands};").replace(';', "\r\n").as_bytes());
+    loop {
+        let ClientCommand { spec, slots, ticket, .. } = session.next(host)?;
+        if spec.command == Command::Exec {
+            return Some(slots == Slots::Many);
+        }
+        session.answer(ticket, b"*1\r\n:4\r\n");
+    }
+}
+
+#[test]
+fn only_a_transaction_that_needs_it_is_distributed() {
+    let [x, y] = neighbours();
+    for (commands, expected) in [
+        ("MULTI;INCR {t}a;MGET {t}a {t}b;EXEC", Some(false)),
+        ("SELECT 16;WATCH c;MULTI;INCR a;RENAME a b;EXEC", Some(false)),
+        ("MULTI;INCR a;INCR b;EXEC", Some(true)),
+        ("MULTI;MSET a 1 b 2;EXEC", Some(true)),
+        ("WATCH a;MULTI;INCR b;EXEC", Some(true)),
+        (&format!("MULTI;RENAME {x} {y};EXEC"), Some(true)),
+        // A logged EXEC waits for the slots of its watched keys by itself.
+        (&format!("WATCH {x};MULTI;INCR {y};EXEC"), Some(false)),
+        (&format!("WATCH {x};MULTI;GET {y};EXEC"), Some(true)),
+        ("MULTI;RENAME a b;EXEC", None),
+        (&format!("MULTI;EVAL return 2 {x} {y};EXEC"), None),
+        ("MULTI;INCR a;SELECT 16;INCR b;EXEC", None),
+    ] {
+        assert_eq!(is_distributed(Mode::Proxy, &newest(), commands), expected, "{commands}");
+    }
+}
+
+#[test]
+fn neither_a_node_nor_an_older_cluster_distributes_a_transaction() {
+    let (mut older, [x, y]) = (newest(), neighbours());
+    older.map.as_mut().unwrap().feature_level = level::BOUNDS - 1;
+    for (mode, host) in [(Mode::Proxy, older), (Mode::Node, Fake { me: node().me, ..newest() })] {
+        for commands in ["INCR a;INCR b", "MSET a 1 b 2", &format!("RENAME {x} {y}")] {
+            assert_eq!(is_distributed(mode, &host, &format!("MULTI;{commands};EXEC")), None, "{commands}");
+        }
+    }
+}
+
+#[test]
+fn the_keys_of_a_read_over_two_slots_are_tracked() {
+    let (mut session, host, [x, y]) = (session(Mode::Proxy), newest(), neighbours());
+    session.start_tracking(Default::default());
+    session.push_input(format!("MULTI\r\nSUNION {x} {y}\r\nEXEC\r\n").as_bytes());
+    assert!(session.next(&host).is_some());
+    let keys = session.take_tracked().unwrap();
+    assert!(keys.with_slots().map(|(_, key)| key).eq([x.as_bytes(), y.as_bytes()]));
+}

@@ -152,3 +152,24 @@ fn client_order_overrides_the_setting() {
     assert_eq!(batches(&mut pair.sessions[0], "CLIENT ORDER KEY;GET a;GET b"), [2]);
     assert_eq!(batches(&mut pair.sessions[0], "CLIENT ORDER DEFAULT;GET a;GET b"), [1, 1]);
 }
+
+#[test]
+fn an_unsharded_database_does_not_overtake_the_sharded_keys_of_its_slot() {
+    let is_there =
+        |key: &String| Some(ringfort_ring::slot_of(key.as_bytes())) == ringfort_ring::unsharded_slot(16);
+    let key = (0..).map(|n| n.to_string()).find(is_there).unwrap();
+    for next in ["SET a 1", "GET a"] {
+        let commands = format!("CLIENT ORDER CONNECTION;SET {key} 1;SELECT 1;SET {key} 1;SELECT 16;{next}");
+        assert_eq!(batches(&mut session(Mode::Proxy), &commands), [2, 1], "{next}");
+    }
+}
+
+#[test]
+fn a_distributed_transaction_is_alone_under_any_order() {
+    for (commands, sizes) in [
+        ("SET a 1;GET c;MULTI;INCR a;INCR b;EXEC;GET a;GET c", &[2, 1, 2][..]),
+        ("SET a 1;GET c;MULTI;INCR {t}a;INCR {t}b;EXEC;GET a;GET c", &[5]),
+    ] {
+        assert_eq!(batches(&mut session(Mode::Proxy), commands), sizes, "{commands}");
+    }
+}

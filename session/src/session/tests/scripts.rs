@@ -124,3 +124,25 @@ fn a_script_without_keys_is_followed_a_few_times() {
     let steps = ["Eval!* Eval!*", "Eval!", "Eval!", "Eval!", "Get"].map(|asked| (asked, elsewhere));
     run(&mut session(Mode::Proxy), "EVAL return 0;EVAL redis.call() 0;GET k", &steps);
 }
+
+#[test]
+fn each_partition_of_a_transaction_gets_the_script_that_it_will_run() {
+    let steps = [
+        ("ScriptCount", READ_ONLY),
+        ("ScriptCount", ABSENT),
+        ("ScriptBody*", "$8\r\nreturn 1\r\n"),
+        ("ScriptKeep!*", "+OK\r\n"),
+        ("Exec!", "*2\r\n:1\r\n:1\r\n"),
+    ];
+    let output = run(&mut session(Mode::Proxy), "MULTI;EVALSHA # 1 a;EVALSHA # 1 b;EXEC", &steps);
+    assert_eq!(output, "+OK +QUEUED +QUEUED *2 :1 :1 ");
+}
+
+#[test]
+fn an_evalsha_finds_the_script_of_an_earlier_eval_in_its_transaction() {
+    let sha = ringfort_script::Sha::of(b"return");
+    let commands = format!("MULTI;SET a 1;EVAL return 1 a;EVALSHA {sha} 1 b;EVALSHA {sha} 1 b;EXEC");
+    let steps = [("ScriptKeep!", "+OK\r\n"), ("Exec!", "*4\r\n+OK\r\n:1\r\n:2\r\n:3\r\n")];
+    let output = run(&mut session(Mode::Proxy), &commands, &steps);
+    assert_eq!(output, "+OK +QUEUED +QUEUED +QUEUED +QUEUED *4 +OK :1 :2 :3 ");
+}
