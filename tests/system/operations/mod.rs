@@ -4,3 +4,4 @@ mod cli;
 mod first_hour;
 pub(crate) mod metrics;
 pub(crate) mod operator;
+mod transactions;
