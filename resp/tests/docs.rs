@@ -73,7 +73,10 @@ const PARTLY: &[(&str, &str)] = &[
     ("eval_ro", "as EVAL"),
     ("evalsha", "as EVAL"),
     ("evalsha_ro", "as EVAL"),
-    ("exec", "keys of one slot, in the whole transaction"),
+    (
+        "exec",
+        "any keys through a proxy, but [each command keeps its own rule](transactions.md#what-is-still-crossslot); on a node's port, keys of one slot",
+    ),
     (
         "fcall",
         "as EVAL; a library's variables keep nothing between calls, because they are not replicated; see [functions](scripts.md#functions)",
@@ -225,7 +228,7 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "watch",
-        "keys of the transaction's partition; it [holds for 5 minutes](transactions.md#watch), because the replicas keep its state",
+        "on a node's port, keys of the transaction's partition; it [holds for 5 minutes](transactions.md#watch), because the replicas keep its state",
     ),
     ("xadd", "an entry of up to 40 MiB, so that it fits in the largest reply; trims as XTRIM"),
     ("xautoclaim", "stops at 44 MiB, below the largest reply; its cursor leads to the rest"),
@@ -266,7 +269,10 @@ const SHARED_REASONS: &[(&str, &str)] = &[
         "keys of one slot",
         "Each partition has its own log, and only a hash tag ensures that keys share a partition.",
     ),
-    ("not atomic across partitions", "Each partition executes its part of the command on its own."),
+    (
+        "not atomic across partitions",
+        "Each partition executes its part of the command on its own, except in a [transaction](transactions.md).",
+    ),
     ("through a proxy only", "A node's port behaves like Redis Cluster, which has only database 0."),
     ("the same process", "Proxies and nodes do not know each other's connections."),
     (
