@@ -9,17 +9,16 @@ from steps import step, writes_while_killing
 PORT, PROTOCOL, VICTIM = int(sys.argv[2]), int(sys.argv[3]), int(sys.argv[4])
 
 
-def backend(database: int, prefix: str) -> dict[str, object]:
+def backend(database: int) -> dict[str, object]:
     return {
         "BACKEND": "django.core.cache.backends.redis.RedisCache",
         "LOCATION": f"redis://127.0.0.1:{PORT}/{database}",
-        "KEY_PREFIX": prefix,
         "OPTIONS": {"protocol": PROTOCOL},
     }
 
 
 settings.configure(
-    CACHES={"default": backend(0, "django"), "second": backend(1, "django"), "tagged": backend(1, "{django}")},
+    CACHES={"default": backend(0), "second": backend(1)},
     SESSION_CACHE_ALIAS="second",
 )
 both = [caches["default"], caches["second"]]
@@ -40,9 +39,10 @@ def clear() -> None:
 
 
 def set_many() -> None:
-    """It is one transaction, so it needs a hash tag in KEY_PREFIX."""
-    values = {f"m{i}": i for i in range(20)}
-    assert caches["tagged"].set_many(values) == [] and caches["tagged"].get_many(values) == values
+    """It is one transaction: an MSET, and an EXPIRE for each key."""
+    values = {f"m{i}": i for i in range(200)}
+    for cache in both:
+        assert cache.set_many(values) == [] and cache.get_many(values) == values
 
 
 def sessions() -> None:
@@ -61,6 +61,10 @@ def failover() -> None:
 
     def count(i: int) -> None:
         cache, key = counters[i % 30]
+        # The first write after the kill is a transaction.
+        if i % 10 == 0:
+            values = {f"many{n}": i for n in range(20)}
+            assert both[0].set_many(values) == [] and both[0].get_many(values) == values
         cache.incr(key)
 
     errors = writes_while_killing(VICTIM, count)

@@ -19,6 +19,13 @@ def counters() -> None:
     assert sorted(cache.iter_keys("n*")) == ["n", "new"]
 
 
+def many() -> None:
+    """Both are transactions over unrelated keys."""
+    values = {f"many{i}": i for i in range(50)}
+    cache.set_many(values, 600)
+    assert cache.get_many(values) == values and cache.delete_pattern("many*") == 50 and not cache.get_many(values)
+
+
 def locks() -> None:
     with cache.lock("lock", timeout=600):
         assert not cache.lock("lock").acquire(blocking=False)
@@ -31,5 +38,5 @@ def failover() -> None:
     assert min(counts) >= 30 and sum(counts) <= 900 + errors, counts
 
 
-for check in (counters, locks, failover):
+for check in (counters, many, locks, failover):
     step(check)

@@ -1,4 +1,4 @@
-"""What the job queues in database 16 share. Their scripts take MODE PORT PROTOCOL PID-TO-KILL, and print one line for each step.
+"""What the job queues share. Their scripts take MODE PORT PROTOCOL PID-TO-KILL, and print one line for each step.
 
 Each queue gets only a URL, and its own command line runs the workers, which import the script again.
 Jobs record their runs in a file, so the count does not depend on the server under test.
@@ -17,7 +17,7 @@ from steps import step, until, writes_while_killing
 
 # Workers have other arguments, so they inherit the URL.
 if "QUEUE_URL" not in os.environ:
-    os.environ["QUEUE_URL"] = f"redis://127.0.0.1:{sys.argv[2]}/16"
+    os.environ["QUEUE_URL"] = f"redis://127.0.0.1:{sys.argv[2]}/{16 if sys.argv[1] == 'db16' else 0}"
 URL = os.environ["QUEUE_URL"]
 # The number of calls that `writes_while_killing` makes.
 WRITES = 900

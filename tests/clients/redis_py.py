@@ -68,6 +68,13 @@ def transactions(r: Client) -> None:
     r.delete("{py}from", "{py}to")
     transfer(r, "{py}")
     assert r.pipeline(transaction=True).get("{py}from").get("{py}to").execute() == ["-2", "2"]
+    if MODE == "proxy":
+        # By default a pipeline is a transaction, here over unrelated keys.
+        keys = [f"py:t{i}" for i in range(100)]
+        pipe = r.pipeline().delete(*keys)
+        for key in keys:
+            pipe.incr(key).expire(key, 600)
+        assert pipe.mget(keys).execute()[1:] == [1, True] * 100 + [["1"] * 100]
 
 
 def many(r: Client) -> None:
@@ -249,7 +256,9 @@ def failover(r: Client) -> None:
     for key in keys:
         r.delete(key)
     databases = [redis.Redis(host="127.0.0.1", port=PORT, protocol=PROTOCOL, db=n) for n in (0, 1) if MODE == "proxy"]
-    banks = [(client, f"{{py{PROTOCOL}.{n}}}") for client in databases for n in range(10)]
+    # Half of the banks have a hash tag.
+    names = [f"{{py{PROTOCOL}.{n}}}" if n % 2 else f"py{PROTOCOL}.{n}:" for n in range(10)]
+    banks = [(client, name) for client in databases for name in names]
 
     def write(i: int) -> None:
         if banks and i % 3 == 0:

@@ -1,4 +1,4 @@
-# Sidekiq in database 16 of a proxy: MODE PORT PROTOCOL PID-TO-KILL. Sidekiq's own command runs the worker, which loads this file again.
+# Sidekiq in database 0 or 16 of a proxy: MODE PORT PROTOCOL PID-TO-KILL. Sidekiq's own command runs the worker, which loads this file again.
 # Jobs record their runs in a file, so the count does not depend on the server under test.
 require "sidekiq"
 require "sidekiq/api"
@@ -35,9 +35,11 @@ rescue StandardError => e
 end
 
 file = Tempfile.new
-ENV.update("REDIS_URL" => "redis://127.0.0.1:#{ARGV[1]}/16", "QUEUE_RUNS" => file.path)
+log = Tempfile.new
+database = ARGV[0] == "db16" ? 16 : 0
+ENV.update("REDIS_URL" => "redis://127.0.0.1:#{ARGV[1]}/#{database}", "QUEUE_RUNS" => file.path)
 # The worker must also end if this script is killed for taking too long.
-worker = spawn("timeout", "--signal=KILL", "130", "sidekiq", "--require", File.expand_path(__FILE__), out: :err, pgroup: true)
+worker = spawn("timeout", "--signal=KILL", "130", "sidekiq", "--require", File.expand_path(__FILE__), %i[out err] => log, pgroup: true)
 begin
   # The heartbeat and the statistics are transactions and pipelines over unrelated keys.
   step "heartbeat" do
@@ -53,6 +55,13 @@ begin
     end
     wait_until("all jobs") { runs.uniq.size > JOBS && Sidekiq::Queue.new.size.zero? }
     raise "a job ran twice" unless runs.sort == (0..JOBS).to_a
+  end
+
+  # Only a heartbeat stores the number of processed jobs, and Sidekiq merely logs its errors.
+  step "statistics" do
+    wait_until("a heartbeat after the last job") { Sidekiq::Stats.new.processed == JOBS + 1 }
+    errors = File.readlines(log.path).grep(/ERROR|CROSSSLOT/)
+    raise "the worker has logged #{errors.first.strip}" unless errors.empty?
   end
 ensure
   Process.kill("KILL", -worker)
