@@ -11,6 +11,7 @@
 //! | `NAME=eio`, `NAME=enospc`, `NAME=eacces` | the step fails with that error every time it is reached |
 //! | `limit.NAME=N` | overrides a constant ([`limit`]); read only at startup |
 //! | `limit.fatal_command=N` | applying the command with that number panics |
+//! | `limit.refuse.STEP=1` | a leader refuses that step of distributed transactions, such as `Commit`, as on a full disk |
 //! | `limit.journal=1` | every change to the data folder is recorded in `FILE.journal` ([`note`]) |
 //!
 //! The process writes these files beside the control file:
@@ -140,6 +141,9 @@ points! {
 
 #[cfg(debug_assertions)]
 pub use armed::{hit, limit, note, note_sync, note_write, torn, watch};
+
+#[cfg(debug_assertions)]
+pub(crate) use armed::refuses_step;
 
 /// The no-op versions for release builds.
 #[cfg(not(debug_assertions))]
@@ -367,6 +371,19 @@ mod armed {
             Some((action, watched)) => act(point, action, watched),
             None => Ok(()),
         }
+    }
+
+    /// Whether the control file says to refuse `command`, as a step of a distributed transaction. Every refusal adds
+    /// a line `refuse.STEP!` to the file of hits.
+    pub(crate) fn refuses_step(command: &[u8]) -> bool {
+        let Some(watched) = WATCHED.get() else { return false };
+        let Some(step) = ringfort_wire::distributed::step_of(command) else { return false };
+        let name = format!("refuse.{step:?}");
+        let is_refused = limit(&name, 0) != 0;
+        if is_refused {
+            let _ = watched.hits.lock().file.write_all(format!("{name}!\n").as_bytes());
+        }
+        is_refused
     }
 
     /// Writes `bytes`. If the control file sets an action for `point`, writes only the first half and then performs the

@@ -176,6 +176,8 @@ impl<D: Disk> WorkerCore<D> {
             return;
         }
         let is_full = self.log_writer.is_disk_full();
+        #[cfg(debug_assertions)]
+        let is_full = is_full || is_command && crate::failpoint::refuses_step(submission.body);
         // Only the leader refuses a write. Any other replica must redirect it, because the leader may well accept it.
         match self.groups.get_mut(id.0) {
             Some(group) if group.raft().is_leader() && is_command && level < level_of(submission.body) => {

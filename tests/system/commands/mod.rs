@@ -6,6 +6,7 @@ mod caches;
 mod channels;
 mod clients;
 mod databases;
+mod distributed;
 mod expiry;
 mod functions;
 mod long;

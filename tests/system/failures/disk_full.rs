@@ -57,6 +57,7 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
     assert!(value == "$6\r\nbefore\r\n" || value == "$5\r\nafter\r\n", "{value}");
     assert!(client.call("SET k never").starts_with("-MISCONF"));
     assert!(client.call("INCR n").starts_with("-MISCONF"));
+    assert!(client.exec("SET k never; INCR n").starts_with("-MISCONF"));
     assert_eq!(client.call("GET k"), value);
     assert_eq!(client.call("GET n"), "$-1\r\n");
     assert!(cluster.node_client(cluster.leader_of("k")).call("SET k never").starts_with("-MISCONF"));

@@ -14,4 +14,6 @@ mod recovery;
 #[cfg(debug_assertions)]
 mod skip;
 mod snapshot;
+#[cfg(debug_assertions)]
+mod transactions;
 mod volumes;

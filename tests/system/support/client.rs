@@ -89,6 +89,23 @@ impl Client {
         self.try_reply().map(|reply| String::from_utf8_lossy(&reply).into_owned())
     }
 
+    /// Sends MULTI, the commands, which are separated by `;`, and EXEC. Reads all replies but that to EXEC.
+    #[track_caller]
+    pub(crate) fn begin_exec(&mut self, lines: &str) {
+        let commands: Vec<_> = lines.split(';').flat_map(encode_line).collect();
+        self.send(&[encode_line("MULTI"), commands].concat()).expect("the commands are sent");
+        assert_eq!(self.reply(), "+OK\r\n");
+        lines.split(';').for_each(|line| assert_eq!(self.reply(), "+QUEUED\r\n", "{line:.100}"));
+        self.send(&encode_line("EXEC")).expect("EXEC is sent");
+    }
+
+    /// Runs commands, separated by `;`, in a transaction and returns the reply to EXEC.
+    #[track_caller]
+    pub(crate) fn exec(&mut self, lines: &str) -> String {
+        self.begin_exec(lines);
+        self.reply()
+    }
+
     /// Like [`Self::call`], but parses the reply.
     #[track_caller]
     pub(crate) fn value(&mut self, line: &str) -> Value {

@@ -397,6 +397,13 @@ impl Cluster {
         Client::connect(self.addresses[n].client)
     }
 
+    /// Returns a key without a hash tag that starts with `name` and lies in the given partition.
+    pub(crate) fn key_in(&self, partition: u16, name: &str) -> String {
+        let slots = ringfort_ring::SLOTS / self.options.partitions;
+        let is_there = |key: &String| ringfort_ring::slot_of(key.as_bytes()).0 / slots == partition;
+        (0..u32::MAX).map(|n| format!("{name}{n}")).find(is_there).expect("every partition has keys")
+    }
+
     /// Waits until a node serves `key` as its partition's leader, and returns that node's index.
     #[track_caller]
     pub(crate) fn leader_of(&self, key: &str) -> usize {

@@ -1,0 +1,168 @@
+//! What other clients see of a transaction over several partitions, and its limits. Its replies are compared with Redis's
+//! in `tests/differential`.
+
+use super::scripts::wait_for;
+use crate::support::client::{Client, encode_line};
+use crate::support::cluster::{Cluster, Options};
+use std::collections::BTreeSet;
+
+const OK: &str = "+OK\r\n";
+
+#[test]
+fn a_distributed_transaction_behaves_as_in_one_redis() {
+    let cluster = Cluster::start(Options { workers: 2, ..Options::default() });
+    cluster.wait_for_preferred_leaders();
+    only_executed_writes_are_announced(&cluster);
+    blocked_clients_see_its_result(&cluster);
+    caches_are_invalidated(&cluster);
+    keys_expire(&cluster);
+    a_limit_leaves_nothing(&cluster);
+    a_nodes_port_refuses_it(&cluster);
+    cluster.wait_until_digests_are_equal();
+}
+
+/// Returns keys in three partitions. The first is in the home of a transaction over them.
+fn keys(cluster: &Cluster, name: &str) -> [String; 3] {
+    [1, 6, 11].map(|partition| cluster.key_in(partition, name))
+}
+
+/// Reads `count` pushed messages, and returns the last string of each. Those of different partitions have no order.
+fn heard(client: &mut Client, count: usize) -> Vec<String> {
+    let mut all: Vec<_> =
+        (0..count).filter_map(|_| client.reply().lines().last().map(str::to_owned)).collect();
+    all.sort();
+    all
+}
+
+fn sorted<const N: usize>(mut keys: [&str; N]) -> [&str; N] {
+    keys.sort_unstable();
+    keys
+}
+
+/// Each write is executed twice, in the `Try` and in the `Run`, but must have one event.
+fn only_executed_writes_are_announced(cluster: &Cluster) {
+    let ([a, b, c], [mut client, mut subscriber]) =
+        (keys(cluster, "event"), [(); 2].map(|()| cluster.client()));
+    assert_eq!(client.call("CONFIG SET notify-keyspace-events E$x"), OK);
+    subscriber.call("PSUBSCRIBE __keyevent@*:set");
+    subscriber.call("SUBSCRIBE news");
+    let publish = "EVAL redis.call('publish','news','script') 1";
+    let lines =
+        format!("SET {a} 1; SET {a} 2 NX; {publish} {b}; SELECT 3; MSET {b} 1 {c} 1; PUBLISH news plain");
+    assert_eq!(client.exec(&lines), "*6\r\n+OK\r\n$-1\r\n$-1\r\n+OK\r\n+OK\r\n:1\r\n");
+    assert_eq!(heard(&mut subscriber, 5), sorted([&a, &b, &c, "plain", "script"]));
+
+    // The other partitions have tried their writes when one finds a changed key.
+    assert_eq!(client.call(&format!("WATCH {c}")), OK);
+    assert_eq!(client.call(&format!("DEL {c}")), ":1\r\n");
+    assert_eq!(client.exec(&lines), "*-1\r\n");
+    // A surplus event of a partition would come before these.
+    let [x, y, z] = keys(cluster, "last");
+    assert_eq!(client.call(&format!("MSET {x} 1 {y} 1 {z} 1")), OK);
+    assert_eq!(heard(&mut subscriber, 3), sorted([&x, &y, &z]));
+}
+
+fn blocked_clients_see_its_result(cluster: &Cluster) {
+    let ([list, set, stream], mut client) = (keys(cluster, "queue"), cluster.client());
+    let lines =
+        [format!("BLPOP {list} 0"), format!("BZPOPMIN {set} 0"), format!("XREAD BLOCK 0 STREAMS {stream} 0")];
+    let mut waiters = lines.map(|line| {
+        let mut waiter = cluster.client();
+        waiter.send(&encode_line(&line)).expect("it is open");
+        waiter
+    });
+    wait_for(&mut client, "INFO clients", "blocked_clients:3\r\n");
+    let lines = format!(
+        "RPUSH {list} early; ZADD {set} 2 early; XADD {stream} 1 f early; \
+         LPUSH {list} late; ZADD {set} 1 late; XADD {stream} MAXLEN 1 2 f late"
+    );
+    assert_eq!(client.exec(&lines), "*6\r\n:1\r\n:1\r\n$3\r\n1-0\r\n:2\r\n:1\r\n$3\r\n2-0\r\n");
+    for reply in waiters.each_mut().map(Client::reply) {
+        assert!(reply.contains("late") && !reply.contains("early"), "{reply}");
+    }
+    assert_eq!(client.exec(&format!("LLEN {list}; ZCARD {set}")), "*2\r\n:1\r\n:1\r\n");
+}
+
+fn caches_are_invalidated(cluster: &Cluster) {
+    let ([a, b, c], mut writer) = (keys(cluster, "cached"), cluster.client());
+    let [mut reader, mut broadcast] = ["", "BCAST PREFIX cached"].map(|mode| {
+        let mut client = cluster.client();
+        client.call("HELLO 3");
+        assert_eq!(client.call(&format!("CLIENT TRACKING ON {mode}")), OK);
+        client
+    });
+    // A transaction's reads are tracked too.
+    assert_eq!(reader.exec(&format!("GET {a}; MGET {b} {c}")), "*2\r\n_\r\n*2\r\n_\r\n_\r\n");
+    assert_eq!(writer.exec(&format!("INCR {a}; INCR {b}; INCR {c}")), "*3\r\n:1\r\n:1\r\n:1\r\n");
+    assert_eq!(heard(&mut reader, 3), sorted([&a, &b, &c]));
+    // One broadcast may name several keys.
+    let mut missing = BTreeSet::from([a, b, c]);
+    while !missing.is_empty() {
+        let push = broadcast.reply();
+        missing.retain(|key| !push.lines().any(|line| line == key));
+    }
+}
+
+fn keys_expire(cluster: &Cluster) {
+    let ([a, b, c], [mut client, mut subscriber]) =
+        (keys(cluster, "brief"), [(); 2].map(|()| cluster.client()));
+    subscriber.call("SUBSCRIBE __keyevent@0__:expired");
+    // Time stands still within a transaction.
+    let lines = format!("MSET {a} 5 {b} 5 {c} 5; PEXPIRE {a} 1; PEXPIRE {b} 1; INCR {b}; PTTL {b}");
+    let reply = client.exec(&format!("{lines}; EXPIRE {c} 1000; PEXPIRETIME {c}"));
+    let expires_at = reply.strip_prefix("*7\r\n+OK\r\n:1\r\n:1\r\n:6\r\n:1\r\n:1\r\n");
+    assert_eq!(expires_at, Some(&*client.call(&format!("PEXPIRETIME {c}"))), "{reply}");
+    assert_eq!(heard(&mut subscriber, 2), sorted([&a, &b]));
+    assert_eq!(client.exec(&format!("INCR {b}; TTL {b}; EXISTS {a} {c}")), "*3\r\n:1\r\n:-1\r\n:1\r\n");
+}
+
+fn a_limit_leaves_nothing(cluster: &Cluster) {
+    let ([a, b, c], mut client) = (keys(cluster, "limited"), cluster.client());
+    assert_eq!(client.call(&format!("SETRANGE {b} 999999 v")), ":1000000\r\n");
+    assert_eq!(client.call(&format!("SETRANGE {c} 999999 v")), ":1000000\r\n");
+    // The second limit is met by no single partition.
+    let too_much = [format!("SETRANGE {b} 40000000 v"), vec![format!("GET {b}; GET {c}"); 26].join(";")];
+    for lines in too_much {
+        let reply = client.exec(&format!("SET {a} 1; APPEND {c} v; {lines}"));
+        assert!(reply.starts_with("-EXECABORT ") && reply.contains("Nothing was changed"), "{reply:.200}");
+        let reply = client.exec(&format!("EXISTS {a}; STRLEN {b}; STRLEN {c}"));
+        assert_eq!(reply, "*3\r\n:0\r\n:1000000\r\n:1000000\r\n");
+    }
+    for line in [format!("RENAME {b} {a}"), format!("EVAL return(1) 2 {a} {b}"), "DBSIZE".to_owned()] {
+        assert_eq!([client.call("MULTI"), client.call(&format!("MSET {a} 1 {b} 1"))], [OK, "+QUEUED\r\n"]);
+        let replies = [client.call(&line), client.call("EXEC")];
+        assert!(
+            replies[0].starts_with("-CROSSSLOT ") && replies[1].starts_with("-EXECABORT "),
+            "{replies:?}"
+        );
+    }
+    assert_eq!(client.call(&format!("EXISTS {a}")), ":0\r\n");
+}
+
+/// The keys share a partition, so the node does lead both.
+fn a_nodes_port_refuses_it(cluster: &Cluster) {
+    let [a, b] = ["one", "other"].map(|name| cluster.key_in(1, name));
+    let leader = cluster.leader_of(&a);
+    let mut client = cluster.node_client(leader);
+    let replies = ["MULTI", &format!("INCR {a}"), &format!("INCR {b}"), "EXEC"].map(|line| client.call(line));
+    assert!(replies[2].starts_with("-CROSSSLOT ") && replies[3].starts_with("-EXECABORT "), "{replies:?}");
+    assert!(client.call(&format!("WATCH {a} {b}")).starts_with("-CROSSSLOT "));
+    let mut embedded = Client::connect(cluster.addresses[leader].proxy);
+    assert_eq!(embedded.exec(&format!("INCR {a}; INCR {b}")), "*2\r\n:1\r\n:1\r\n");
+}
+
+#[test]
+fn a_full_node_refuses_a_distributed_transaction_everywhere() {
+    let cluster =
+        Cluster::start(Options { nodes: 1, replicas: 1, maxmemory: 256 << 10, ..Options::default() });
+    let ([a, b, c], mut client) = (keys(&cluster, "key"), cluster.client());
+    assert_eq!(client.call("CONFIG SET maxmemory-policy noeviction"), OK);
+    assert_eq!(client.call(&format!("SET {a} 1")), OK);
+    wait_for(&mut client, &format!("APPEND {b} {}", "v".repeat(4096)), "-OOM ");
+    let refused = client.exec(&format!("DEL {a}; APPEND {b} v; SET {c} 1"));
+    assert!(refused.contains("OOM ") && refused.starts_with('-'), "{refused}");
+    // What needs no memory is executed, and makes room.
+    assert_eq!(client.exec(&format!("GET {a}; GET {c}; DEL {b}")), "*3\r\n$1\r\n1\r\n$-1\r\n:1\r\n");
+    wait_for(&mut client, &format!("SET {b} 1"), OK);
+    assert_eq!(client.exec(&format!("INCR {b}; INCR {c}")), "*2\r\n:2\r\n:1\r\n");
+}
