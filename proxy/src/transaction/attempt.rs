@@ -92,8 +92,6 @@ pub(super) struct Attempt {
     needs_room: bool,
     /// The log index at which the home has granted its hold.
     home_index: u64,
-    /// Whether a `Try` has added more than its hold has announced.
-    needs_room: bool,
     replies_bytes: usize,
     writes_bytes: usize,
     /// The reply to EXEC, once all parts are tried.
@@ -122,7 +120,6 @@ impl Attempt {
             busy_rounds: 0,
             needs_room: false,
             home_index: 0,
-            needs_room: false,
             replies_bytes: 0,
             writes_bytes: 0,
             reply: Vec::new(),
