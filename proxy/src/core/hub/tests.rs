@@ -3,6 +3,7 @@
 mod caches;
 mod routing;
 mod scans;
+mod transactions;
 mod waits;
 
 use crate::testing;

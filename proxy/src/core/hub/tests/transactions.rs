@@ -1,0 +1,122 @@
+//! Caches, messages and MONITOR around a distributed transaction over the keys `b` and `c`.
+
+use super::*;
+use ringfort_resp::Command;
+use ringfort_wire::distributed::{StepAnswer, Writes, step_of};
+use ringfort_wire::hub::key_hash;
+
+/// The partition of the slot of `b`, which is the transaction's home.
+const HOME: u16 = 3;
+
+fn changed(partition: u16, author: u64) -> HubEvent<'static> {
+    HubEvent::Changed { partition, hash: key_hash(if partition == P { b"c" } else { b"b" }), author }
+}
+
+impl Bench {
+    /// Sets up a client like [`Bench::with`], and lanes that send to node 1.
+    fn with_lanes(lines: &str) -> (Self, ClientId) {
+        let (mut bench, client) = Self::with(lines);
+        let other = bench.open("DEL c");
+        bench.commit(b":0\r\n");
+        bench.send(other, "DEL b");
+        let id = Request::decode(&bench.take(0, Kind::Request)[0]).unwrap().id;
+        bench.proxy.link_reply(link(0), &Reply { id, status: Status::NotLeader("n2") }, 0);
+        bench.turn();
+        bench.commit(b":0\r\n");
+        assert_eq!(bench.read(other), ":0 :0");
+        (bench, client)
+    }
+
+    /// Answers the requests that node 1 has, which must be such steps. Returns the id of the last.
+    fn answer_steps(&mut self, step: Command, answer: StepAnswer<'_>) -> u64 {
+        let mut last = None;
+        for body in self.take(1, Kind::Request) {
+            let Request { id, command, .. } = Request::decode(&body).unwrap();
+            assert_eq!(step_of(command), Some(step));
+            self.proxy.link_reply(
+                link(1),
+                &Reply { id, status: Status::Done(&answer.to_vec()) },
+                self.now_us,
+            );
+            last = Some(id);
+        }
+        self.turn();
+        last.unwrap()
+    }
+
+    /// Takes a transaction through all its steps, with `reply` from each `Try`. Returns the ids of `Commit` and `Run`.
+    fn transact(&mut self, reply: &[u8]) -> [u64; 2] {
+        self.answer_steps(Command::Hold, StepAnswer::Granted(1));
+        self.answer_steps(Command::Try, StepAnswer::Tried { reply, writes: Writes::new(&[]) });
+        [
+            self.answer_steps(Command::Commit, StepAnswer::Committed),
+            self.answer_steps(Command::Run, StepAnswer::Done),
+        ]
+    }
+}
+
+#[test]
+fn keys_are_tracked_before_their_try_and_a_change_is_repeated_behind_the_reply() {
+    let (mut bench, client) = Bench::with_lanes("CLIENT TRACKING ON");
+    bench.send(client, "MULTI\nGET c\nGET b\nEXEC");
+    let tracked = |body: &Vec<u8>| match HubRequest::decode(body).unwrap() {
+        HubRequest::Track { partition, .. } => Some(partition),
+        _ => None,
+    };
+    assert_eq!(bench.take(1, Kind::Watch).iter().filter_map(tracked).collect::<Vec<_>>(), [P, HOME]);
+    bench.send_events(1, &[changed(P, 0)]);
+    assert_eq!(bench.read(client), "+OK +QUEUED +QUEUED invalidate c");
+    bench.transact(b"*1\r\n+v\r\n");
+    assert_eq!(bench.read(client), "+v +v invalidate c");
+}
+
+#[test]
+fn noloop_hides_only_the_changes_of_the_clients_own_commit_and_run() {
+    let (mut bench, client) = Bench::with_lanes("CLIENT TRACKING ON NOLOOP");
+    bench.send(client, "MULTI\nGET b\nGET c\nINCR b\nINCR c\nEXEC");
+    let [commit, run] = bench.transact(b"*2\r\n+1\r\n:2\r\n");
+    bench.send_events(1, &[changed(HOME, commit), changed(P, run)]);
+    assert!(bench.read(client).ends_with("+QUEUED +1 +1 :2 :2"));
+    bench.open("MULTI\nINCR b\nINCR c\nEXEC");
+    let [commit, run] = bench.transact(b"*1\r\n:3\r\n");
+    bench.send_events(1, &[changed(HOME, commit), changed(P, run)]);
+    assert_eq!(bench.read(client), "invalidate b invalidate c");
+}
+
+#[test]
+fn a_transaction_is_finished_and_publishes_even_when_its_client_is_gone() {
+    let (mut list, mut tried) = (Vec::new(), b"*1\r\n:1\r\n".to_vec());
+    carried::put(&mut list, false, b"c", b"script");
+    carried::wrap(&list, &mut tried, 4);
+    let (mut bench, client) = Bench::with_lanes("PING");
+    bench.send(client, "MULTI\nEVAL x 1 b\nEVAL x 1 c\nPUBLISH c own\nEXEC");
+    bench.proxy.client_close(client);
+    assert!(bench.serve(1).is_empty() && bench.proxy.has_transactions());
+    bench.transact(&tried);
+    assert_eq!(bench.serve(1), ["1 script", "2 script"]);
+    bench.send_events(1, &[1, 2].map(published));
+    assert_eq!(bench.serve(1), ["3 own"]);
+    bench.wait(200_000, &[1]);
+    bench.answer_steps(Command::Forget, StepAnswer::Done);
+    assert!(!bench.proxy.has_transactions());
+}
+
+#[test]
+fn monitor_the_slow_log_and_the_statistics_show_each_command_once() {
+    let (mut bench, client) = Bench::with_lanes("PING");
+    let mut map = bench.proxy.map().unwrap().clone();
+    map.settings.insert("slowlog-log-slower-than".to_owned(), "0".to_owned());
+    bench.proxy.update_map(ClusterMap { epoch: map.epoch + 1, ..map });
+    let monitor = bench.open("MONITOR");
+    bench.send(client, "MULTI\nMSET b 1 c 2\nEXEC");
+    bench.answer_steps(Command::Hold, StepAnswer::Granted(1));
+    bench.answer_steps(Command::Try, StepAnswer::NeedsRoom(1000));
+    // The first attempt's releases need no answer.
+    bench.unread[1].retain(|(_, body)| Request::decode(body).is_ok_and(|request| request.session != 0));
+    bench.transact(b"*1\r\n+OK\r\n");
+    assert_eq!(bench.read(client), "+OK +QUEUED +OK");
+    assert_eq!(bench.read(monitor).matches(r#""MSET" "b" "1" "c" "2""#).count(), 1);
+    bench.send(client, "SLOWLOG GET\nINFO commandstats");
+    let shown = bench.read(client);
+    assert!(shown.matches("mset b 1 c 2").count() == 1 && shown.contains("cmdstat_mset:calls=1,"), "{shown}");
+}
