@@ -159,7 +159,7 @@ fn without_newer_classes(reply: &str) -> String {
 
 pub(crate) fn compare(target: Target, cluster: &Cluster, redis: SocketAddr) {
     let ours = [(); 3].map(|()| match target {
-        Target::Proxy | Target::Unsharded => cluster.client(),
+        Target::Proxy | Target::Unsharded | Target::Untagged => cluster.client(),
         Target::Nodes => cluster.node_client(cluster.leader_of("k")),
     });
     let [theirs, ours] = [[redis; 3].map(Client::connect), ours]

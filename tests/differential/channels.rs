@@ -44,7 +44,9 @@ const STEPS_OF_PROXY: &[(usize, &str, usize)] = &[
 
 pub(crate) fn compare(target: Target, cluster: &Cluster, redis: SocketAddr) {
     let (mut ours, more) = match target {
-        Target::Proxy | Target::Unsharded => ([cluster.client(), cluster.client()], STEPS_OF_PROXY),
+        Target::Proxy | Target::Unsharded | Target::Untagged => {
+            ([cluster.client(), cluster.client()], STEPS_OF_PROXY)
+        }
         // PUBSUB counts the subscribers of one node, and the Redis Cluster has only one.
         Target::Nodes => ([cluster.node_client(0), cluster.node_client(0)], &[(0, "SSUBSCRIBE a b", 1)][..]),
     };

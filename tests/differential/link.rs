@@ -53,11 +53,15 @@ pub(crate) struct Link {
 impl Link {
     pub(crate) fn new(target: Target, seed: u64, number: u64, cluster: &Cluster, redis: SocketAddr) -> Self {
         let is_unsharded = target == Target::Unsharded;
-        let prefix =
-            |tag| if is_unsharded { format!("{number}.{tag}:") } else { format!("{{{number}.{tag}}}") };
+        let prefix = |tag| match target {
+            Target::Proxy | Target::Nodes => format!("{{{number}.{tag}}}"),
+            // All connections share one slot, for which their commands must wait.
+            Target::Untagged if tag == 0 => format!("{{shared}}{number}:"),
+            Target::Unsharded | Target::Untagged => format!("{number}.{tag}:"),
+        };
         let tags = (0..TAGS).map(prefix).collect();
         let addresses: Vec<_> = match target {
-            Target::Proxy | Target::Unsharded => vec![cluster.proxy_address],
+            Target::Proxy | Target::Unsharded | Target::Untagged => vec![cluster.proxy_address],
             Target::Nodes => cluster.addresses.iter().map(|a| a.client).collect(),
         };
         let mut ours = Ours::connect(addresses);
@@ -101,7 +105,8 @@ impl Link {
                 _ => self.generator.step(),
             });
             // A proxy rejects most commands that span slots, whereas standalone Redis has no slots.
-            all.retain(|words| self.target != Target::Proxy || !spans_slots(words));
+            let is_sharded_proxy = matches!(self.target, Target::Proxy | Target::Untagged);
+            all.retain(|words| !is_sharded_proxy || !spans_slots(words));
         }
         self.compare(&all, None)
     }
@@ -349,10 +354,16 @@ fn slot(words: &Words) -> Option<u16> {
 }
 
 /// Whether a proxy rejects the command because its keys are in different slots.
-fn spans_slots(words: &Words) -> bool {
-    slots(words).is_some_and(|(spec, mut slots)| {
-        let first = slots.next();
-        !spec.can_split(words.len(), |n| &words[n]) && slots.any(|slot| Some(slot) != first)
+pub(crate) fn spans_slots(words: &Words) -> bool {
+    spans(words, |slot| slot)
+}
+
+/// Whether the command cannot be split, and `place_of` differs among the slots of its keys.
+pub(crate) fn spans(words: &Words, place_of: impl Fn(u16) -> u16) -> bool {
+    slots(words).is_some_and(|(spec, slots)| {
+        let mut places = slots.map(place_of);
+        let first = places.next();
+        !spec.can_split(words.len(), |n| &words[n]) && places.any(|place| Some(place) != first)
     })
 }
 

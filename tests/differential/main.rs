@@ -1,6 +1,6 @@
 //! Differential tests: sends random commands to a cluster and to a real `redis-server`, and requires byte-for-byte
 //! equal replies, except for what [`EXPLAINED`] lists. The cluster is tested through its proxy, directly on its
-//! nodes, and with untagged keys in an unsharded database.
+//! nodes, and with untagged keys, both in an unsharded database and in distributed transactions.
 //!
 //! Several RESP2 and RESP3 connections send pipelines concurrently, each on its own keys. Transactions and
 //! keyspace-wide commands run between the pipelines.
@@ -40,6 +40,7 @@ use link::{Counted, Disturbed, Link};
 use redis::Redis;
 use ringfort_resp::{Scope, commands};
 use std::collections::BTreeSet;
+use transactions::Others;
 use wait::eventually;
 
 /// Default number of commands in a run; `COMMANDS` overrides it.
@@ -133,6 +134,8 @@ enum Target {
     Nodes,
     /// Database 16 through the proxy, compared with standalone Redis.
     Unsharded,
+    /// Transactions over any keys through the proxy, compared with standalone Redis.
+    Untagged,
 }
 
 fn number(name: &str) -> Option<u64> {
@@ -148,27 +151,30 @@ fn compare(target: Target, seed: u64) {
     };
     let address = redis.address;
     let mut run = Run::start(target, number("SEED").unwrap_or(seed), redis);
-    if target != Target::Unsharded {
+    if matches!(target, Target::Proxy | Target::Nodes) {
         waits::compare(target, &run.cluster, address);
         channels::compare(target, &run.cluster, address);
         caches::compare(target, &run.cluster, address);
     }
-    let commands_len = number("COMMANDS").unwrap_or(if target == Target::Unsharded {
-        COMMANDS_LEN / 3
-    } else {
-        COMMANDS_LEN
+    let commands_len = number("COMMANDS").unwrap_or(match target {
+        Target::Proxy | Target::Nodes => COMMANDS_LEN,
+        Target::Unsharded => COMMANDS_LEN / 3,
+        Target::Untagged => COMMANDS_LEN / 4,
     });
     println!("SEED={} COMMANDS={commands_len} {target:?}", run.seed);
     while run.compared < commands_len {
-        if run.round().is_err() {
+        let round = if target == Target::Untagged { run.untagged_round() } else { run.round() };
+        if round.is_err() {
             run.settle();
         }
     }
     let Run { compared, errors, disturbed, .. } = run;
     println!("{compared} replies compared, {errors} of them errors; {disturbed} rounds disturbed");
     assert!((compared / 100..compared / 2).contains(&errors), "{errors} errors of {compared}: a poor mix");
-    if target != Target::Unsharded || commands_len >= COMMANDS_LEN {
-        run.assert_all_commands_were_sent();
+    match target {
+        Target::Untagged => run.assert_writes_ran_as_tried(),
+        Target::Unsharded if commands_len < COMMANDS_LEN => {}
+        _ => run.assert_all_commands_were_sent(),
     }
     run.cluster.stop_all();
 }
@@ -215,7 +221,7 @@ impl Run {
         // Rotate, so that every connection, and so each protocol, gets to run the following parts.
         self.links.rotate_left(1);
         if let [.., link, other] = &mut self.links[..] {
-            transactions::compare(link, other, self.target)?
+            transactions::compare(link, other, self.target, Others::Idle)?
                 .into_iter()
                 .for_each(|counted| self.count(counted));
         }
@@ -231,6 +237,40 @@ impl Run {
                 .for_each(|counted| self.count(counted));
         }
         Ok(())
+    }
+
+    /// Runs transactions and plain pipelines on two pairs of connections concurrently, so that they wait for each other's
+    /// slots. Then one pair runs alone, and may also change whole databases.
+    fn untagged_round(&mut self) -> Result<(), Disturbed> {
+        let target = self.target;
+        let run = |pair: &mut [Link], others| -> Result<Vec<Counted>, Disturbed> {
+            let [link, other] = pair else { unreachable!("the number of connections is even") };
+            let mut counted = transactions::compare(link, other, target, others)?;
+            counted.push(link.pipeline()?);
+            Ok(counted)
+        };
+        let mut counts: Vec<_> = std::thread::scope(|scope| {
+            let pairs = self.links.chunks_mut(2);
+            let threads: Vec<_> = pairs.map(|pair| scope.spawn(move || run(pair, Others::Busy))).collect();
+            threads.into_iter().map(|t| t.join().unwrap_or_else(|e| std::panic::resume_unwind(e))).collect()
+        });
+        self.links.rotate_left(1);
+        if counts.iter().all(Result::is_ok) {
+            counts.push(run(&mut self.links[..2], Others::Idle));
+        }
+        for counted in counts {
+            counted?.into_iter().for_each(|counted| self.count(counted));
+        }
+        Ok(())
+    }
+
+    /// A client gets the replies of a transaction's `Try`. If its `Run` differs, only the nodes can tell.
+    fn assert_writes_ran_as_tried(&mut self) {
+        self.cluster.wait_until_digests_are_equal();
+        for n in 0..self.cluster.options.nodes {
+            let output = self.cluster.node(n).output();
+            assert!(!output.contains("ERROR"), "SEED={}: {output}", self.seed);
+        }
     }
 
     fn count(&mut self, counted: Counted) {
@@ -271,4 +311,9 @@ fn the_nodes_answer_as_redis_cluster_does() {
 #[test]
 fn an_unsharded_database_answers_as_one_redis_does() {
     compare(Target::Unsharded, 20_261_003);
+}
+
+#[test]
+fn untagged_transactions_answer_as_in_one_redis() {
+    compare(Target::Untagged, 20_261_004);
 }

@@ -1,12 +1,11 @@
-//! Compares transactions on the keys of one slot, with errors at every stage and a second connection that writes to
-//! watched keys.
-//!
-//! The other connections are idle meanwhile, because their writes could make an EXEC abort spuriously.
+//! Compares transactions, with errors at every stage and a second connection that writes to watched keys. Their keys are
+//! in one slot, except for [`Target::Untagged`].
 
 use crate::Target;
+use crate::cluster::Options;
 use crate::generator::{Generator, Words};
-use crate::link::{Counted, Disturbed, Link, slots, words};
-use ringfort_ring::slot_of;
+use crate::link::{Counted, Disturbed, Link, slots, spans, spans_slots, words};
+use ringfort_ring::{SLOTS, slot_of};
 
 /// Commands sent before MULTI. In all lists, `@` stands for one of a few keys and `#` for a database.
 const BEFORE: &[&str] = &[
@@ -51,6 +50,18 @@ const WHOLE_DATABASES: &[&str] = &["FLUSHDB", "SWAPDB # #"];
 
 const READS: &[&str] = &["GET @", "MGET @ @", "EXISTS @ @", "SMEMBERS @", "TYPE @", "SELECT #"];
 
+/// Scripts for a distributed transaction, which logs their commands instead of them.
+const SCRIPTS: &[&str] = &[
+    "EVAL return(redis.pcall('incr',KEYS[1])) 1 @",
+    "EVAL return{redis.call('del',KEYS[1]),redis.call('sadd',KEYS[1],'a'),redis.call('smembers',KEYS[1])} 1 @",
+    "EVAL redis.call('set',KEYS[1],'a','ex',100000)return(redis.pcall('incr',KEYS[1])) 1 @",
+    "EVAL redis.call('set',KEYS[1],7)error('halfway') 1 @",
+    "EVAL redis.call('select',ARGV[1])return(redis.pcall('append',KEYS[1],'1')) 1 @ #",
+    "EVAL redis.setresp(3)return(redis.pcall('get',KEYS[1])) 1 @",
+    "EVAL return(ARGV) 0 a b",
+    "EVALSHA 0000000000000000000000000000000000000000 1 @",
+];
+
 /// Connection commands, and errors that do not abort the transaction.
 const HARMLESS: &[&str] = &[
     "PING",
@@ -87,17 +98,35 @@ const FATAL: &[&str] = &[
 /// Ways to end a transaction other than a valid EXEC.
 const ENDS: &[&str] = &["DISCARD", "DISCARD", "EXEC x", "RESET"];
 
+/// What the remaining connections do meanwhile.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Others {
+    Idle,
+    /// They use keys of their own, so no whole database may change.
+    Busy,
+}
+
 /// Runs a few random transactions on `link` while `other` interferes, and compares all replies.
-pub(crate) fn compare(link: &mut Link, other: &mut Link, target: Target) -> Result<Vec<Counted>, Disturbed> {
+pub(crate) fn compare(
+    link: &mut Link,
+    other: &mut Link,
+    target: Target,
+    others: Others,
+) -> Result<Vec<Counted>, Disturbed> {
     let tag = link.generator.random(link.tags().len() as u64) as usize;
     let tag = link.tags().swap_remove(tag);
     let endpoint = link.endpoint_of(&tag)?;
     link.reset();
     let mut counted = Vec::new();
     for _ in 0..3 {
-        let mut script =
-            Script { protocol: link.protocol, generator: &mut link.generator, tag: &tag, all: Vec::new() };
-        let mut interference = script.interference(target);
+        let mut script = Script {
+            protocol: link.protocol,
+            generator: &mut link.generator,
+            target,
+            tag: &tag,
+            all: Vec::new(),
+        };
+        let mut interference = script.interference(others);
         let mut first = script.transaction();
         if link.generator.random(4) != 0 {
             interference.insert(0, words("SELECT 0"));
@@ -112,20 +141,24 @@ pub(crate) fn compare(link: &mut Link, other: &mut Link, target: Target) -> Resu
     Ok(counted)
 }
 
-/// Builds commands on the keys of one hash tag.
+/// Builds commands on the keys of one hash tag, or for [`Target::Untagged`] on any keys of its generator.
 struct Script<'a> {
     generator: &'a mut Generator,
     protocol: &'static str,
+    target: Target,
     tag: &'a str,
     all: Vec<Words>,
 }
 
 impl Script<'_> {
-    fn interference(&mut self, target: Target) -> Vec<Words> {
+    fn interference(&mut self, others: Others) -> Vec<Words> {
         for _ in 0..self.generator.random(3) {
             self.line(WRITES);
         }
-        if target != Target::Nodes && self.generator.random(20) == 0 {
+        if self.target == Target::Untagged {
+            self.all.retain(|words| !spans_slots(words));
+        }
+        if self.target != Target::Nodes && others == Others::Idle && self.generator.random(20) == 0 {
             self.line(WHOLE_DATABASES);
         }
         core::mem::take(&mut self.all)
@@ -137,12 +170,17 @@ impl Script<'_> {
         }
         self.line(&["MULTI"]);
         let is_read = self.generator.random(4) == 0;
-        for _ in 0..self.generator.one_of(&[0, 1, 1, 2, 3, 5, 12]) {
-            match self.generator.random(30) {
+        let is_untagged = self.target == Target::Untagged;
+        let lens: &[u8] = if is_untagged { &[1, 2, 3, 5, 12, 30] } else { &[0, 1, 1, 2, 3, 5, 12] };
+        for _ in 0..self.generator.one_of(lens) {
+            // Long transactions need a lower share of fatal errors.
+            match self.generator.random(if is_untagged { 80 } else { 30 }) {
                 0 => self.line(FATAL),
                 1..8 => self.line(HARMLESS),
                 8..14 if !is_read => self.line(WRITES),
-                14..26 if !is_read => self.all.extend(step_of_slot(self.generator, self.tag, |_| true)),
+                36..44 if !is_read => self.step_over_slots(),
+                14..26 | 44.. if !is_read => self.step(),
+                30..36 if !is_read => self.line(SCRIPTS),
                 _ => self.line(READS),
             }
         }
@@ -152,18 +190,50 @@ impl Script<'_> {
         self.all
     }
 
+    /// Adds a random command of any kind.
+    fn step(&mut self) {
+        let target = self.target;
+        self.all.extend(match target {
+            Target::Untagged => step_with(self.generator, |_| true, |words| !is_refused(target, words)),
+            _ => step_of_slot(self.generator, self.tag, |_| true),
+        });
+    }
+
+    /// Adds a command such as RENAME whose keys are in several slots of one partition. Only a transaction accepts it.
+    fn step_over_slots(&mut self) {
+        let before = self.all.len();
+        while !self.all[before..].iter().any(spans_slots) {
+            self.all.truncate(before);
+            self.step();
+        }
+    }
+
     fn line(&mut self, lines: &[&str]) {
         let line = self.generator.one_of(lines);
         let word = |word| match word {
+            "@" if self.target == Target::Untagged => {
+                let tag = self.generator.random(self.generator.tags().len() as u64) as usize;
+                let n = self.generator.random(2);
+                format!("{}watched-key:{n}", self.generator.tags()[tag]).into_bytes()
+            }
             "@" => format!("{}watched-key:{}", self.tag, self.generator.random(3)).into_bytes(),
             "#" => self.generator.database().to_string().into_bytes(),
             word => word.into(),
         };
-        self.all.push(line.split(' ').map(word).collect());
+        let command: Words = line.split(' ').map(word).collect();
+        if !is_refused(self.target, &command) {
+            self.all.push(command);
+        }
         if line == "RESET" {
             self.all.push(words(&format!("HELLO {}", self.protocol)));
         }
     }
+}
+
+/// Whether a distributed transaction refuses the command, because it needs several partitions at once.
+fn is_refused(target: Target, words: &Words) -> bool {
+    let partition_of = |slot| slot / (SLOTS / Options::default().partitions);
+    target == Target::Untagged && words[0] != b"WATCH" && spans(words, partition_of)
 }
 
 /// Draws steps from the generator until all their commands are wanted and use only keys with `tag`. In an
@@ -175,7 +245,15 @@ pub(crate) fn step_of_slot(
 ) -> Vec<Words> {
     let slot = slot_of(tag.as_bytes()).0;
     let is_unsharded = generator.is_unsharded();
-    let is_own = |other| is_unsharded || other == slot;
+    step_with(generator, |other| is_unsharded || other == slot, is_wanted)
+}
+
+/// Draws steps from the generator until all their commands are wanted and have keys, whose slots `is_own` accepts.
+fn step_with(
+    generator: &mut Generator,
+    is_own: impl Fn(u16) -> bool + Copy,
+    is_wanted: impl Fn(&Words) -> bool,
+) -> Vec<Words> {
     let fits = |words: &Words| {
         is_wanted(words)
             && slots(words).is_some_and(|(spec, mut slots)| {

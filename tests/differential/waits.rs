@@ -84,7 +84,9 @@ const STEPS_OF_PROXY: &[Step] = &[
 
 pub(crate) fn compare(target: Target, cluster: &Cluster, redis: SocketAddr) {
     let (ours, tag, more) = match target {
-        Target::Proxy | Target::Unsharded => ([(); 3].map(|()| cluster.client()), "", STEPS_OF_PROXY),
+        Target::Proxy | Target::Unsharded | Target::Untagged => {
+            ([(); 3].map(|()| cluster.client()), "", STEPS_OF_PROXY)
+        }
         Target::Nodes => (
             [(); 3].map(|()| cluster.node_client(cluster.leader_of("a"))),
             "{a}",
