@@ -5,7 +5,6 @@
 //! recovered](crate::meta::recover): one replica applies its log without the operation, and the others copy the result.
 
 use super::machine::PartitionMachine;
-use super::machine::distributed::OpId;
 use core::cell::Cell;
 use core::fmt;
 use core::str::FromStr;
@@ -126,13 +125,7 @@ fn without_writes(command: &[u8]) -> Option<Vec<u8>> {
 
 /// Drops the replica's skipped operations that still wait for a slot in `machine`, which was just restored from a snapshot.
 pub(crate) fn drop_waiting(skips: &[Skip], replica: u64, machine: &mut PartitionMachine) {
-    for LogPosition { index, position } in
-        skips.iter().filter(|skip| skip.replica == replica).map(|skip| skip.place)
-    {
-        if let Some(position) = position.and_then(|position| u16::try_from(position).ok()) {
-            machine.skip_waiting(OpId { index, position });
-        }
-    }
+    skips.iter().filter(|skip| skip.replica == replica).for_each(|skip| machine.skip_waiting(skip.place));
 }
 
 impl fmt::Display for LogPosition {

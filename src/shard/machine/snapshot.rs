@@ -124,7 +124,7 @@ impl PartitionMachine {
         if level::BOUNDS <= self.level {
             self.reserved_bytes = r.u64()?;
             (self.queues, self.decisions) =
-                (Queues::decode(&mut r, bodies)?, Decisions::decode(&mut r, bodies)?);
+                (Queues::decode(&mut r, bodies, self.index)?, Decisions::decode(&mut r, bodies)?);
         }
         if !r.is_empty() {
             let error = r.malformed();

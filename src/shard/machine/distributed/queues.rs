@@ -347,6 +347,14 @@ impl Queues {
         }
     }
 
+    /// Dismisses the waiting member from `position` of the entry at `index`, or all from that entry.
+    pub(super) fn skip(&mut self, index: u64, position: Option<usize>) {
+        let of_entry = self.members.range(OpId { index, ..OpId::MIN }..=OpId { index, ..OpId::MAX });
+        let is_named = |id: &OpId| position.is_none_or(|position| position == usize::from(id.position));
+        let ids: Vec<OpId> = of_entry.map(|(id, _)| *id).filter(is_named).collect();
+        ids.into_iter().for_each(|id| self.dismiss(id, Dismissal::Skipped));
+    }
+
     /// Removes an attempt's holds up to `number`, granted or waiting.
     pub(super) fn release(&mut self, attempt: AttemptId, number: u8) {
         loop {
@@ -402,9 +410,11 @@ impl Queues {
         }
     }
 
+    /// Decodes the queues of a state that has applied the log up to `index`.
     pub(in crate::shard::machine) fn decode(
         r: &mut Reader<'_>,
         bodies: &mut &[u8],
+        index: u64,
     ) -> Result<Self, WireError> {
         let mut queues = Self::default();
         for _ in 0..r.u32()? {
@@ -425,6 +435,7 @@ impl Queues {
             let is_next = queues.members.last_key_value().is_none_or(|(last, _)| *last < id);
             let is_granted = matches!(operation, Operation::Hold(Hold { grant: Some(_), .. }));
             if !is_next
+                || id.index > index
                 || !slots.is_sorted_by(|a, b| a < b)
                 || is_granted && slots.iter().any(|slot| queues.has_queue(*slot))
             {

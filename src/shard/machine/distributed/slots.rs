@@ -16,30 +16,31 @@ const UNSHARDED: u16 = SLOTS;
 /// A command that only looks at all keys, such as KEYS, has none. A script can touch only the slot of its keys.
 pub(super) fn slots_of(command: &[u8], (first, last): (u16, u16)) -> Vec<u16> {
     let mut slots = Vec::new();
+    let mut is_in_all = false;
     match parse(command) {
-        Some((_, Command::FlushAll, _)) => return (first..=last).chain([UNSHARDED]).collect(),
-        Some((_, Command::SwapDb, _)) => return (first..=last).collect(),
-        Some((body, Command::FlushDb, _)) if !UNSHARDED_DATABASES.contains(&body.database()) => {
-            return (first..=last).collect();
-        }
         Some((_, Command::Exec, args)) if let [watched_keys, commands] = args[..] => {
             let mut reader = Reader::new(watched_keys, "watched keys");
             while let Ok(WatchedKey { database, key, .. }) = WatchedKey::decode(&mut reader) {
                 slots.push(if UNSHARDED_DATABASES.contains(&database) { UNSHARDED } else { slot_of(key).0 });
             }
-            Commands(commands).for_each(|command| add_slots(command, &mut slots));
+            Commands(commands).for_each(|command| is_in_all |= add_slots(command, &mut slots));
         }
-        _ => add_slots(command, &mut slots),
+        _ => is_in_all = add_slots(command, &mut slots),
+    }
+    if is_in_all {
+        slots.extend(first..=last);
     }
     slots.sort_unstable();
     slots.dedup();
     slots
 }
 
-fn add_slots(command: &[u8], slots: &mut Vec<u16>) {
-    let Some((body, command, args)) = parse(command) else { return };
-    if UNSHARDED_DATABASES.contains(&body.database()) {
-        return slots.push(UNSHARDED);
+/// Adds the slots of a command that is no EXEC. Returns whether the command also changes all slots of its partition.
+fn add_slots(command: &[u8], slots: &mut Vec<u16>) -> bool {
+    let Some((body, command, args)) = parse(command) else { return false };
+    if command == Command::FlushAll || UNSHARDED_DATABASES.contains(&body.database()) {
+        slots.push(UNSHARDED);
+        return matches!(command, Command::FlushAll | Command::SwapDb);
     }
     let arg = |i: usize| i.checked_sub(1).and_then(|i| args.get(i)).copied().unwrap_or_default();
     if command == Command::PutBack {
@@ -52,4 +53,5 @@ fn add_slots(command: &[u8], slots: &mut Vec<u16>) {
         let spec = command.spec().subcommand(arg(1)).unwrap_or_else(|| command.spec());
         slots.extend(spec.keys_among(args.len() + 1, arg).map(|key| slot_of(arg(key)).0));
     }
+    matches!(command, Command::FlushDb | Command::SwapDb)
 }

@@ -14,7 +14,7 @@ use crate::shard::machine::{
     next_seed,
 };
 use crate::shard::reads::BYTES_PER_STEP;
-use crate::shard::skip;
+use crate::shard::skip::{self, LogPosition};
 use bytes::Bytes;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{UNSHARDED_DATABASES, slot_of};
@@ -123,9 +123,9 @@ impl PartitionMachine {
         Outcome::Replied
     }
 
-    /// Drops a write that waits in a snapshot, because `ringfort recover --skip` names it.
-    pub(crate) fn skip_waiting(&mut self, id: OpId) {
-        self.queues.dismiss(id, Dismissal::Skipped);
+    /// Drops the writes that wait in a snapshot, and that `ringfort recover --skip` names.
+    pub(crate) fn skip_waiting(&mut self, place: LogPosition) {
+        self.queues.skip(place.index, place.position);
     }
 
     /// Executes, grants and answers the members that are due. `seed` is that of the previous operation.
