@@ -11,6 +11,7 @@ mod long;
 mod membership;
 mod reads;
 mod scripts;
+mod transactions;
 mod watch;
 mod writes;
 

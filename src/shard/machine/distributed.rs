@@ -15,6 +15,8 @@ mod queues;
 mod run;
 mod slots;
 #[cfg(test)]
+pub(in crate::shard) mod testing;
+#[cfg(test)]
 mod tests;
 mod waiting;
 

@@ -1,0 +1,74 @@
+//! When a leader may execute a read in a partition with queues.
+
+use super::*;
+use crate::shard::machine::ReadOutcome;
+
+impl Partition {
+    fn turn_of(&self, read: &QueuedRead) -> ReadTurn {
+        self.leader.read_turn(read, None, self.now_ms)
+    }
+
+    fn read_at(&self, now_ms: u64, text: &str) -> (ReadOutcome, String) {
+        let mut out = Vec::new();
+        let (outcome, _) = self.leader.read_beside_holds(now_ms, false, usize::MAX, &command(text), &mut out);
+        (outcome, shown(&out))
+    }
+}
+
+#[test]
+fn a_read_waits_for_earlier_members_and_comes_just_before_a_later_hold() {
+    let mut p = Partition::new();
+    for text in ["SET b 1 PX 50", "HSET {b}h x 1 y 1", "HPEXPIRE {b}h 50 FIELDS 1 x"] {
+        p.write(text);
+    }
+    p.send(&hold(1, "b"));
+    p.send(&hold(2, "b"));
+    let [held, free] = ["MGET f b", "GET f"].map(|text| p.leader.queue_read(&command(text)));
+    p.send(&hold(3, "b"));
+    assert_eq!([p.turn_of(&held), p.turn_of(&free)], [ReadTurn::Wait, ReadTurn::Now]);
+    p.send(&run(1, &[]));
+    assert_eq!(p.turn_of(&held), ReadTurn::Wait);
+    p.now_ms += 10;
+    p.send(&run(2, &[]));
+    let granted_ms = p.now_ms;
+    p.now_ms += 100;
+    p.log(&[]);
+    assert_eq!(p.turn_of(&held), ReadTurn::At(granted_ms));
+    for (text, reply) in [("PTTL b", ":40"), ("HGET {b}h x", "$1|1"), ("HLEN {b}h", ":2")] {
+        assert_eq!(p.read_at(granted_ms, text), (ReadOutcome::Done, reply.to_owned()));
+    }
+}
+
+#[test]
+fn a_transaction_that_reads_several_slots_waits_until_all_are_free() {
+    let mut p = Partition::new();
+    p.send(&hold(1, "b"));
+    let read = p.leader.queue_read(&exec(&[], &["GET f", "GET b"]));
+    p.send(&hold(2, "f"));
+    p.send(&run(1, &[]));
+    assert_eq!(p.turn_of(&read), ReadTurn::Wait);
+    p.now_ms += PATIENCE_MS;
+    assert_eq!(p.turn_of(&read), ReadTurn::Stuck);
+    p.send(&run(2, &[]));
+    assert_eq!(p.turn_of(&read), ReadTurn::Now);
+}
+
+#[test]
+fn a_read_over_all_keys_waits_only_for_the_writes_of_its_session() {
+    let mut p = Partition::new();
+    p.send(&hold(1, "b"));
+    p.send_in_session(OpKind::Command, 1, &command("SET f 1"));
+    p.send_in_session(OpKind::Command, 2, &command("SET b 1"));
+    let read = p.leader.queue_read(&command("DBSIZE"));
+    let turns = [None, Some((SESSION, 1)), Some((SESSION + 1, 2)), Some((SESSION, 2))]
+        .map(|after| p.leader.read_turn(&read, after, p.now_ms));
+    assert_eq!(turns, [ReadTurn::Now, ReadTurn::Now, ReadTurn::Now, ReadTurn::Wait]);
+}
+
+#[test]
+fn a_read_over_all_keys_does_not_wait_for_a_deletion_that_the_log_would_not_make() {
+    let mut p = Partition::new();
+    p.write("SET b 1 PX 50");
+    p.send(&hold(1, "b"));
+    assert_eq!(p.read_at(p.now_ms + 100, "KEYS *"), (ReadOutcome::Done, "*0".to_owned()));
+}
