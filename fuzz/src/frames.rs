@@ -9,6 +9,7 @@ use ringfort::meta::{Change as MapChange, MetaMachine};
 use ringfort::shard::membership::{Change, Membership};
 use ringfort::shard::raft::Message;
 use ringfort_ring::{NodeId, PartitionCount};
+use ringfort_wire::distributed::Step;
 use ringfort_wire::entry::{Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::frame::{self, FRAME_BYTES_MAX, Kind, Reader, WireError};
 use ringfort_wire::hello::{Channel, Hello, HelloAck, Initiator, ProbeAck, Responder};
@@ -208,6 +209,9 @@ fn entry(bytes: &[u8]) {
 }
 
 fn command(bytes: &[u8]) {
+    if let Ok(step) = Step::decode(bytes) {
+        assert_eq!(Step::decode(&step.encode()), Ok(step));
+    }
     if let Ok(body) = CommandBody::decode(bytes)
         && let Ok(args) = body.args()
     {

@@ -9,7 +9,9 @@
 use ringfort::meta::MetaMachine;
 use ringfort::shard::machine::{PartitionMachine, ReadOutcome};
 use ringfort_resp::{Command, Keys, Protocol};
+use ringfort_ring::{PartitionId, slot_of};
 use ringfort_store::{Evictor, MemoryLimit, Name, Policy, Store};
+use ringfort_wire::distributed::{AttemptId, Decision, Step, Write, WriteSource, Writes, step_of};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion, put_command};
@@ -149,6 +151,10 @@ fn entry(machine: &PartitionMachine, evictor: &mut Evictor, input: &mut Input<'_
                 (session, seq, acked, body) = (0, 0, 0, exec(input));
                 OpKind::Command
             }
+            56..80 if level::BOUNDS <= machine.level() => {
+                (session, seq, acked, body) = (0, 0, 0, step(input));
+                OpKind::Command
+            }
             choice @ 0..160 => {
                 (session, seq, acked) = (0, 0, 0);
                 body = in_database(
@@ -231,6 +237,35 @@ fn exec(input: &mut Input<'_>) -> Vec<u8> {
     }
     CommandBody::encode(&mut body, Command::Exec as u16, Protocol::Resp2, [looks, commands].iter());
     body
+}
+
+/// Builds a step of a distributed transaction. Layout: kind (1), attempt (1), a flag and a hold's number (1), then
+/// either two keys (1 each), or the number of writes (1) and the writes.
+fn step(input: &mut Input<'_>) -> Vec<u8> {
+    let (kind, id, flags) = (input.u8() % 8, AttemptId::new(0, (input.u8() % 4).into()), input.u8());
+    let (flag, number) = (flags & 1 == 0, flags >> 6);
+    let mut writes = Vec::new();
+    if matches!(kind, 3 | 4) {
+        for _ in 0..input.u8() % 4 {
+            Write::new(0, None, WriteSource::Command(&command(input))).encode(&mut writes);
+        }
+    }
+    let writes = Writes::new(&writes);
+    match kind {
+        0..3 => {
+            let mut slots = vec![slot_of(key(input.u8())), slot_of(key(input.u8()))];
+            slots.sort_unstable();
+            slots.dedup();
+            let known_fence = if kind == 0 { 0 } else { u64::MAX };
+            Step::Hold { id, number, home: PartitionId(0), may_wait: flag, known_fence, growth: 0, slots }
+        }
+        3 => Step::Commit { id, index: number.into(), writes, decision: Decision::new(writes.as_bytes()) },
+        4 => Step::Run { id, writes },
+        5 => Step::Release { id, number },
+        6 => Step::Resolve { id },
+        _ => Step::Forget { ids: vec![id], is_from_finisher: flag },
+    }
+    .encode()
 }
 
 /// Maps a byte to one of a few databases.
@@ -399,7 +434,7 @@ pub fn key(n: u8) -> &'static [u8] {
     static KEYS: OnceLock<Vec<Vec<u8>>> = OnceLock::new();
     let keys = KEYS.get_or_init(|| {
         let tags = (0_u32..).map(|n| format!("{n}"));
-        let tags = tags.filter(|tag| ringfort_ring::slot_of(tag.as_bytes()).0 <= LAST_SLOT).take(6);
+        let tags = tags.filter(|tag| slot_of(tag.as_bytes()).0 <= LAST_SLOT).take(6);
         tags.flat_map(|tag| (0..4).map(move |n| format!("{{{tag}}}{n}").into_bytes())).collect()
     });
     &keys[usize::from(n) % keys.len()]
@@ -420,6 +455,8 @@ fn read(machine: &PartitionMachine, command: fn(&mut Input<'_>) -> Vec<u8>, inpu
     let outcome = machine.read(now_ms, 0, 0, &body, &mut out);
     assert_eq!(machine.digest(), before, "a read changes nothing");
     match outcome {
+        // The answer to a step is not in RESP.
+        ReadOutcome::Done if step_of(&body).is_some() => assert!(!out.is_empty()),
         ReadOutcome::Expired(keys) => assert!(out.is_empty() && !keys.is_empty()),
         outcome @ (ReadOutcome::Done | ReadOutcome::Refused | ReadOutcome::Large(_)) => {
             if let ReadOutcome::Large(value) = outcome {

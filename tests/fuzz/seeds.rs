@@ -207,6 +207,19 @@ fn transactions() -> Vec<u8> {
     script
 }
 
+/// Builds the steps of two distributed transactions, with a snapshot while a hold and a write wait.
+fn distributed() -> Vec<u8> {
+    // Raise the feature level to the newest. Attempts 0 and 1 ask for the same slots, and a SET waits behind them.
+    let mut script = vec![7, 7, 0, 201, 1];
+    script.extend([7, 1, 2, 60, 1, 0, 0, 0, 4, 60, 1, 1, 0, 0, 4, 0, 1, 2, 0, 0, 200, 5, 1]);
+    // Commit attempt 0 with one write, and run attempt 1.
+    script.extend([0, 1, 0, 60, 3, 0, 0, 1, 1, 2, 0, 4, 200, 6, 1]);
+    script.extend([7, 1, 0, 60, 4, 1, 0, 1, 4, 1, 0, 4, 1]);
+    // Release, Resolve and Forget.
+    script.extend([7, 1, 2, 60, 5, 1, 0, 60, 6, 2, 0, 60, 7, 0, 0, 1]);
+    script
+}
+
 /// Builds a raw entry with a transaction, so that the fuzzer can mutate every byte of it.
 fn exec_entry() -> Vec<u8> {
     let (mut looks, mut commands, mut exec) = (Vec::new(), Vec::new(), Vec::new());
@@ -248,6 +261,7 @@ fn machine() -> Vec<(&'static str, Vec<u8>)> {
         ("entry-stream", with(&[0xff], &stream_entry())),
         ("entry-exec", with(&[0xff], &exec_entry())),
         ("transactions", with(&[0], &transactions())),
+        ("distributed", with(&[0], &distributed())),
         ("meta", with(&[0xff], &meta.finish_at(1, 1, 2))),
         ("script", with(&[0], &script())),
     ]
