@@ -40,6 +40,12 @@ const FORGET_US: u64 = 200_000;
 /// Bytes of a decision from which its home is told at once, because it has room for only a few of them.
 const LARGE_DECISION_BYTES: usize = 256 << 10;
 
+/// How long a transaction holds nothing after eviction has first found no room for it, in µs. Its slots can be evicted
+/// meanwhile. Each further pause is twice as long.
+const NO_ROOM_PAUSE_US: u64 = 100_000;
+/// How often a transaction pauses for that reason before its client gets `OOM`.
+const NO_ROOM_PAUSES_MAX: u8 = 3;
+
 const TOO_SLOW: &str = "TRYAGAIN The transaction did not get its keys in time: it was not executed";
 
 /// Identifies the step that an answer belongs to.
@@ -73,7 +79,17 @@ struct Transaction {
     ticket: Ticket,
     /// The time after which it takes no more holds.
     deadline_us: u64,
+    /// How often it has paused because eviction found no room.
+    pauses: u8,
     plan: Plan,
+}
+
+impl Transaction {
+    /// The end of a pause that begins now; `None` if the transaction may not pause again.
+    fn pause_until_us(&self, now_us: u64) -> Option<u64> {
+        let until_us = now_us + (NO_ROOM_PAUSE_US << self.pauses);
+        (self.pauses < NO_ROOM_PAUSES_MAX && until_us < self.deadline_us).then_some(until_us)
+    }
 }
 
 /// What the coordinator knows of one partition.
@@ -106,6 +122,8 @@ pub(crate) struct Coordinator {
     queued: VecDeque<Transaction>,
     /// The transactions that wait for a suspect partition.
     suspended: Vec<Transaction>,
+    /// The transactions that wait for eviction, each after the time at which it starts again.
+    paused: Vec<(u64, Transaction)>,
     partitions: Vec<Partition>,
     /// Whether some partition has `finished` attempts.
     has_finished: bool,
@@ -128,6 +146,7 @@ impl Coordinator {
             attempts: BTreeMap::new(),
             queued: VecDeque::new(),
             suspended: Vec::new(),
+            paused: Vec::new(),
             partitions: Vec::new(),
             has_finished: false,
             next_keep_alive_us: 0,
@@ -140,7 +159,7 @@ impl Coordinator {
     /// Whether [`Self::sweep`] has nothing to do.
     #[inline]
     pub(crate) fn is_idle(&self) -> bool {
-        self.attempts.is_empty() && self.suspended.is_empty() && !self.has_finished
+        self.attempts.is_empty() && self.suspended.is_empty() && self.paused.is_empty() && !self.has_finished
     }
 
     /// The client whose transaction an attempt belongs to.
@@ -159,7 +178,7 @@ impl Coordinator {
         self.now_us = now_us;
         self.partitions.resize_with(usize::from(partitions.get()), Partition::default);
         let (plan, deadline_us) = (Plan::of(exec, partitions), now_us + self.deadline_us);
-        self.queued.push_back(Transaction { client, ticket: exec.ticket, deadline_us, plan });
+        self.queued.push_back(Transaction { client, ticket: exec.ticket, deadline_us, pauses: 0, plan });
         self.start_queued();
     }
 
@@ -240,7 +259,13 @@ impl Coordinator {
                 }
                 reply
             }
-            End::NotExecuted(reply) => {
+            End::NoRoom(_) if let Some(until_us) = transaction.pause_until_us(self.now_us) => {
+                attempt.release(&transaction.plan, &mut self.output);
+                return self
+                    .paused
+                    .push((until_us, Transaction { pauses: transaction.pauses + 1, ..transaction }));
+            }
+            End::NotExecuted(reply) | End::NoRoom(reply) => {
                 attempt.release(&transaction.plan, &mut self.output);
                 reply
             }
@@ -292,6 +317,8 @@ impl Coordinator {
             self.queued.pop_front_if(|waiting| waiting.deadline_us <= now_us)
         }));
         late.into_iter().for_each(|transaction| self.start(transaction));
+        let resumed = self.paused.extract_if(.., |(until_us, _)| *until_us <= now_us);
+        self.queued.extend(resumed.map(|(_, transaction)| transaction));
         self.start_queued();
         if self.next_keep_alive_us <= now_us {
             self.next_keep_alive_us = now_us + KEEP_ALIVE_US;

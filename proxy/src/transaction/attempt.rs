@@ -25,6 +25,9 @@ const WRITES_TOO_LARGE: &str = "EXECABORT Transaction discarded because of: ERR 
 const MALFORMED: &str =
     "EXECABORT Transaction discarded because of: ERR the partitions' replies do not fit together";
 
+/// The start of the answer to a `Hold` for which nothing could be evicted.
+const HOLD_OUT_OF_MEMORY: &[u8] = b"-EXECABORT Transaction discarded because of: OOM";
+
 /// How an attempt ends.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum End {
@@ -34,6 +37,8 @@ pub(super) enum End {
     NotExecuted(Vec<u8>),
     /// The attempt has changed nothing, and another one may succeed.
     Again,
+    /// The attempt has changed nothing, because eviction has not freed the memory for a hold. Holds that refusal.
+    NoRoom(Vec<u8>),
     /// The attempt may be committed, but this partition has not confirmed that.
     Unknown(PartitionId),
 }
@@ -213,6 +218,9 @@ impl Attempt {
                 Ok(State::Held)
             }
             Some(StepAnswer::Busy(_)) => Ok(State::Busy),
+            Some(StepAnswer::Error(error)) if error.starts_with(HOLD_OUT_OF_MEMORY) => {
+                Err(End::NoRoom(error.to_vec()))
+            }
             // Whatever became of the hold, the transaction has not been executed.
             Some(StepAnswer::Error(error)) if !error.starts_with(b"-ERR outcome unknown") => {
                 Err(End::NotExecuted(error.to_vec()))

@@ -29,6 +29,7 @@ pub(crate) use queues::{OpId, Queues};
 pub(super) use waiting::WaitingWrite;
 pub(in crate::shard) use waiting::{QueuedRead, ReadTurn, SLOT_STUCK};
 
+use super::out_of_memory::EXEC_OUT_OF_MEMORY;
 use super::{MALFORMED, OpContext, Outcome, PartitionMachine};
 use queues::{Hold, Operation};
 use ringfort_resp::{Protocol, ReplyWriter};
@@ -51,6 +52,9 @@ impl PartitionMachine {
                 // is asked with a fence; other partitions get the highest one.
                 if known_fence < self.decisions.fence() {
                     StepAnswer::Fenced(self.decisions.fence())
+                } else if growth != 0 && self.is_eviction_stalled() {
+                    ReplyWriter::new(reply, Protocol::Resp2).error(EXEC_OUT_OF_MEMORY);
+                    return Outcome::Replied;
                 } else {
                     let hold = Hold { attempt: id, number, home, growth, grant: None };
                     return self.hold(op, op_context, hold, &slots, may_wait, reply);

@@ -10,7 +10,7 @@ use ringfort_wire::request::CommandBody;
 /// The answer to a command that may need memory when there is none left; the text is Redis's.
 pub(super) const OUT_OF_MEMORY: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 /// The start of the answer to a transaction that is refused for lack of memory.
-const EXEC_OUT_OF_MEMORY: &str =
+pub(super) const EXEC_OUT_OF_MEMORY: &str =
     "EXECABORT Transaction discarded because of: OOM command not allowed when used memory > 'maxmemory'.";
 
 /// Logical bytes by which a script or transaction that has all the room to itself may exceed the quota. Any single write

@@ -99,6 +99,17 @@ impl PartitionMachine {
         Claim::new(limit.quota_bytes, full_node, operation, |command| growth_of_command(&self.store, command))
     }
 
+    /// Whether the leader has found nothing to evict for this entry, although the policy may evict the partition's keys.
+    ///
+    /// A hold that needs memory must then not join a queue. The keys may all be in slots that waiting holds keep from ever
+    /// being free.
+    pub(super) fn is_eviction_stalled(&self) -> bool {
+        let policy = self.store.limit().policy;
+        !self.full_node.is_empty()
+            && policy.evicts()
+            && (!policy.is_volatile() || self.store.expires_len() != 0)
+    }
+
     /// The limit for the `Try` of a hold that has announced `announced` logical bytes.
     ///
     /// Once committed, the writes cannot be refused. So a transaction that adds much more than the leader has admitted starts

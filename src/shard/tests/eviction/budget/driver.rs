@@ -70,7 +70,7 @@ impl Nodes {
         trio.groups[0].write(OpKind::Command, write, &mut trio.ports[0]);
     }
 
-    fn take_answer(&mut self, part: &Part) -> Option<Vec<u8>> {
+    pub(super) fn take_answer(&mut self, part: &Part) -> Option<Vec<u8>> {
         let answers = &mut self.partitions[part.partition].ports[0].raw_replies;
         let position = answers.iter().position(|(origin, _)| *origin == part.origin())?;
         Some(answers.remove(position).1)

@@ -110,6 +110,24 @@ fn a_volatile_policy_refuses_writes_while_all_its_victims_are_held() {
 }
 
 #[test]
+fn holds_do_not_queue_for_a_slot_that_has_all_the_victims() {
+    let mut nodes = Nodes::new(Policy::AllKeysLru);
+    nodes.fill_one_slot(210, &[]);
+    let [first, second] =
+        [1, 2].map(|attempt| Part::storing(attempt, 0, &format!("{{held}}new{attempt}"), 30_000));
+    nodes.hold(&first);
+    nodes.ask_for_hold(&second);
+    nodes.tick(80);
+    let answer = String::from_utf8(nodes.take_answer(&second).expect("the hold is refused")).unwrap();
+    assert!(answer.starts_with(&format!("{EXEC_OOM} Node n")), "{answer}");
+
+    let tried = nodes.try_part(&first);
+    nodes.end(&first, Some(&tried));
+    nodes.tick(10);
+    assert_eq!(nodes.transact(vec![vec![second]]), [Ok(1)]);
+}
+
+#[test]
 fn the_room_that_a_hold_claims_is_taken_on_all_nodes_until_it_ends() {
     for is_committed in [false, true] {
         let mut nodes = Nodes::new(Policy::NoEviction);
