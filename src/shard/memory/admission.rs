@@ -17,6 +17,7 @@ use crate::shard::writes::Batch;
 use crate::shard::{Group, Machine, Origin};
 use ringfort_resp::Command;
 use ringfort_store::{MemoryLimit, Policy, VALUE_BYTES_MAX};
+use ringfort_wire::distributed::Step;
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 
 /// The logged quota leaves a partition at least its share, or the room divided by this, for unforeseen growth.
@@ -27,6 +28,8 @@ const RESERVATION_RATIO: u64 = 4;
 const TOLERANCE_RATIO: u64 = 4;
 /// Each applied entry with scripts divides the growth expected of a script by this, unless the scripts added more.
 const SCRIPT_DECAY: u64 = 4;
+/// Under an evicting policy, the holds outside a transaction's home may exceed the budget by the budget divided by this.
+const LATER_HOLDS_RATIO: u64 = 16;
 /// Ticks after which writes that wait for the window go on in entries that are too small to need it.
 const WINDOW_WAIT_TICKS: u64 = 2;
 
@@ -63,6 +66,8 @@ struct Fitting {
     scripts: u32,
     /// Whether the only operation is a script or transaction that gets all the room and the overdraft.
     takes_all_room: bool,
+    /// Whether the only operation is a [later hold](is_later_hold) that passes although there is no room.
+    is_later_hold: bool,
 }
 
 impl Admission {
@@ -105,7 +110,10 @@ impl Group {
 
         // The window comes first, so that the partitions of a worker get scarce room in the order of their waiting.
         let may_start = |group: &mut Self, fitting: &Fitting| {
-            0 <= room || has_given_up || group.may_pass_shortage(settings, room, fitting)
+            0 <= room
+                || has_given_up
+                || fitting.is_later_hold
+                || group.may_pass_shortage(settings, room, fitting)
         };
         let Some(fitting) =
             self.fit_window(settings, &batch, room).filter(|fitting| may_start(self, fitting))
@@ -156,6 +164,10 @@ impl Group {
         // A write that passes the room has an entry to itself.
         let growth_max = if room < 0 { small } else { window.max(small).min(room.cast_unsigned()) };
         let fitting = self.fitting(settings, batch, room, growth_max, settings.is_plenty(room));
+        // Such a hold needs no place in the window, where it would stand behind the groups that wait for room.
+        if room < 0 && is_later_hold(settings, batch, room.unsigned_abs() + fitting.growth) {
+            return Some(Fitting { ops: 1, is_later_hold: true, ..fitting });
+        }
         if fitting.growth <= small {
             return Some(fitting);
         }
@@ -221,6 +233,7 @@ impl Group {
                     loose_growth: growth,
                     scripts: sum.scripts,
                     takes_all_room,
+                    is_later_hold: false,
                 };
             }
             fitting = Fitting {
@@ -228,7 +241,7 @@ impl Group {
                 growth: sum.bytes,
                 loose_growth: sum.loose_bytes,
                 scripts: sum.scripts,
-                takes_all_room: false,
+                ..Fitting::default()
             };
         }
         fitting
@@ -254,7 +267,9 @@ impl Group {
             // Writes go on when eviction frees nothing, because their own keys can be evicted. What a hold claims cannot be,
             // so naming the node refuses the holds.
             policy if policy.evicts() => {
-                capacity.bytes < bytes.cast_signed() && self.memory.shortage.has_lasted(policy)
+                capacity.bytes < bytes.cast_signed()
+                    && !fitting.is_later_hold
+                    && self.memory.shortage.has_lasted(policy)
             }
             _ => most < after + slack,
         };
@@ -376,6 +391,18 @@ fn reachable_room(settings: &Settings, room: i64) -> u64 {
     let freed_soon =
         if settings.limit.policy.evicts() { settings.share().max(2 * settings.headroom()) } else { 0 };
     room.max(0).cast_unsigned() + freed_soon
+}
+
+/// Whether `batch` starts with a hold outside its transaction's home, and may exceed the budget by `excess` bytes.
+///
+/// The victims may all be in a slot that the transaction holds already. The homes admit no more transactions meanwhile, so that
+/// slot becomes free once those in its queue have ended.
+fn is_later_hold(settings: &Settings, batch: &Batch, excess: u64) -> bool {
+    let first = batch.builder.ops().flatten().next().filter(|op| op.kind == OpKind::Command);
+    settings.limit.policy.evicts()
+        && excess <= settings.bytes / LATER_HOLDS_RATIO
+        && first
+            .is_some_and(|op| matches!(Step::decode(op.body), Ok(Step::Hold { known_fence: u64::MAX, .. })))
 }
 
 /// Whether no operation of `batch` can store much more than its own size.

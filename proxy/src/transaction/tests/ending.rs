@@ -127,6 +127,24 @@ fn one_new_attempt_announces_what_all_partitions_need() {
 }
 
 #[test]
+fn a_transaction_for_which_nothing_is_evicted_pauses_without_holds_and_then_fails() {
+    const OOM: &str = "-EXECABORT Transaction discarded because of: OOM command not allowed";
+    let mut bench = Bench::new();
+    bench.begin(PAIR);
+    let refuse = |bench: &mut Bench| {
+        bench.answer(Hold, 1, GRANTED);
+        bench.answer(Hold, 2, StepAnswer::Error(OOM.as_bytes()))
+    };
+    for pause_us in [100_000, 200_000, 400_000] {
+        assert_eq!(refuse(&mut bench), "Release 1, Release 2");
+        assert!(!bench.coordinator.is_idle());
+        assert_eq!(bench.wait(pause_us - 1), "");
+        assert_eq!(bench.wait(1), "Hold 1 #1, Hold 2 #1");
+    }
+    assert_eq!(refuse(&mut bench), format!("Release 1, Release 2, {OOM}"));
+}
+
+#[test]
 fn replies_and_writes_are_bounded_over_all_partitions() {
     let (large, mut large_writes) = (vec![b'x'; 25 << 20], Vec::new());
     Write::new(0, None, WriteSource::Command(&large)).encode(&mut large_writes);

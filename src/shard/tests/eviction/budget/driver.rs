@@ -14,6 +14,7 @@ pub(super) struct Part {
     pub(super) attempt: u64,
     pub(super) partition: usize,
     pub(super) growth: u64,
+    pub(super) is_home: bool,
     slots: Vec<Slot>,
     commands: Vec<u8>,
 }
@@ -28,7 +29,7 @@ impl Part {
         }
         slots.sort_unstable();
         slots.dedup();
-        Self { attempt, partition, growth, slots, commands }
+        Self { attempt, partition, growth, is_home: true, slots, commands }
     }
 
     /// A part that stores `bytes` under `key`, and announces that.
@@ -77,11 +78,9 @@ impl Nodes {
     }
 
     pub(super) fn ask_for_hold(&mut self, part: &Part) {
+        let known_fence = if part.is_home { 0 } else { u64::MAX };
         let (id, growth, slots, home) = (part.id(), part.growth, part.slots.clone(), PartitionId(0));
-        self.send(
-            part,
-            &Step::Hold { id, number: 1, home, may_wait: true, known_fence: u64::MAX, growth, slots },
-        );
+        self.send(part, &Step::Hold { id, number: 1, home, may_wait: true, known_fence, growth, slots });
     }
 
     pub(super) fn is_granted(&mut self, part: &Part) -> bool {
@@ -155,6 +154,7 @@ impl Nodes {
     /// Runs transactions side by side, each of which starts again while it needs room. Returns for each the number of its
     /// attempts, or its error.
     pub(super) fn transact(&mut self, mut transactions: Vec<Vec<Part>>) -> Vec<Result<usize, String>> {
+        transactions.iter_mut().flat_map(|parts| &mut parts[1..]).for_each(|part| part.is_home = false);
         transactions.iter().flatten().for_each(|part| self.ask_for_hold(part));
         // The attempts, the granted holds and the outcome of each transaction.
         let mut states = vec![(1, 0, None); transactions.len()];

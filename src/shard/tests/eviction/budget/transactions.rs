@@ -110,6 +110,20 @@ fn a_volatile_policy_refuses_writes_while_all_its_victims_are_held() {
 }
 
 #[test]
+fn a_transaction_that_holds_all_the_victims_gets_its_other_holds() {
+    let mut nodes = Nodes::new(Policy::AllKeysLru);
+    nodes.fill_one_slot(215, &[]);
+    nodes.hold(&Part::storing(1, 0, "{held}new", 22_000));
+    nodes.tick(HEARTBEAT_TICKS);
+    let [home, mut later] =
+        [(2, 1), (1, 4)].map(|(attempt, partition)| Part::storing(attempt, partition, "k", 1000));
+    later.is_home = false;
+    [&home, &later].into_iter().for_each(|part| nodes.ask_for_hold(part));
+    nodes.settle();
+    assert!(nodes.is_granted(&later) && !nodes.is_granted(&home));
+}
+
+#[test]
 fn holds_do_not_queue_for_a_slot_that_has_all_the_victims() {
     let mut nodes = Nodes::new(Policy::AllKeysLru);
     nodes.fill_one_slot(210, &[]);
