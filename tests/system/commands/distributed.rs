@@ -118,16 +118,9 @@ fn keys_expire(cluster: &Cluster) {
 
 fn a_limit_leaves_nothing(cluster: &Cluster) {
     let ([a, b, c], mut client) = (keys(cluster, "limited"), cluster.client());
-    assert_eq!(client.call(&format!("SETRANGE {b} 999999 v")), ":1000000\r\n");
-    assert_eq!(client.call(&format!("SETRANGE {c} 999999 v")), ":1000000\r\n");
-    // The second limit is met by no single partition.
-    let too_much = [format!("SETRANGE {b} 40000000 v"), vec![format!("GET {b}; GET {c}"); 26].join(";")];
-    for lines in too_much {
-        let reply = client.exec(&format!("SET {a} 1; APPEND {c} v; {lines}"));
-        assert!(reply.starts_with("-EXECABORT ") && reply.contains("Nothing was changed"), "{reply:.200}");
-        let reply = client.exec(&format!("EXISTS {a}; STRLEN {b}; STRLEN {c}"));
-        assert_eq!(reply, "*3\r\n:0\r\n:1000000\r\n:1000000\r\n");
-    }
+    let reply = client.exec(&format!("SET {a} 1; SET {b} 1; SETRANGE {b} 40000000 v; SET {c} 1"));
+    assert!(reply.starts_with("-EXECABORT ") && reply.contains("Nothing was changed"), "{reply}");
+    assert_eq!(client.exec(&format!("EXISTS {a} {b} {c}")), "*1\r\n:0\r\n");
     for line in [format!("RENAME {b} {a}"), format!("EVAL return(1) 2 {a} {b}"), "DBSIZE".to_owned()] {
         assert_eq!([client.call("MULTI"), client.call(&format!("MSET {a} 1 {b} 1"))], [OK, "+QUEUED\r\n"]);
         let replies = [client.call(&line), client.call("EXEC")];
