@@ -32,9 +32,11 @@ fn memory(group: &Group, options: &Options) -> Option<(u64, u64)> {
     let (quota, policy) = options.memory?;
     let Machine::Partition(machine) = group.machine() else { return None };
     let store = machine.store();
+    // A transaction of the distributed workload may lie in one slot, and then needs no newer level.
+    let commands = if crate::distributed::is_in(options.seed) { 4 } else { 1 };
     // Allow for one entry's growth, and for eviction candidates that changed after they were chosen. Both last one more
     // entry.
-    let slack = COMMAND_BYTES_MAX + if policy.evicts() { quota } else { 0 };
+    let slack = commands * COMMAND_BYTES_MAX + if policy.evicts() { quota } else { 0 };
     (store.limit().quota_bytes != 0).then(|| (store.logical_bytes(), quota + slack))
 }
 

@@ -71,11 +71,15 @@ impl Claim {
         Self { quota_bytes, full_node, growth: growth.min(GROWTH_BYTES_MAX) }
     }
 
-    /// The present limit, but with at least the quota under which the member was admitted.
+    /// The present limit, but with at least the quota under which the member was admitted. A member that had no room
+    /// keeps the quota of its own entry, because nobody has counted its growth.
     pub(in crate::shard::machine) fn limit(&self, store: &Store) -> MemoryLimit {
         let present = *store.limit();
-        let quota_bytes =
-            if present.quota_bytes == 0 { 0 } else { present.quota_bytes.max(self.quota_bytes) };
+        let quota_bytes = match present.quota_bytes {
+            0 => 0,
+            _ if self.full_node.is_some() => self.quota_bytes.max(MemoryLimit::NO_ROOM),
+            quota_bytes => quota_bytes.max(self.quota_bytes),
+        };
         MemoryLimit { quota_bytes, ..present }
     }
 

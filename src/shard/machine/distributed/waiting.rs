@@ -196,6 +196,7 @@ impl PartitionMachine {
         let write = WaitingWrite { id, sender, command: command.clone() };
         let (limit, bytes) =
             (member.claim.limit(&self.store), self.store.logical_bytes() + member.claim.growth);
+        let full_node = member.claim.full_node.clone();
         self.queues.remove(id);
         if !self.sessions.has_room_for_late_reply(sender.session) && may_return_data(&write.command) {
             reply.extend_from_slice(REPLIES_TOO_LARGE);
@@ -206,8 +207,12 @@ impl PartitionMachine {
             self.store.set_position(OPS_MAX);
             *seed = next_seed(*seed);
             let op_context = OpContext { seed: *seed, steps: turns.steps, location: None, position: OPS_MAX };
+            let present_node = full_node.map(|node| std::mem::replace(&mut self.full_node, node));
             let outcome =
                 self.under_limit(limit, |machine| machine.execute_now(&write.op(), op_context, reply));
+            if let Some(node) = present_node {
+                self.full_node = node;
+            }
             if let Outcome::Pending(task) = outcome {
                 self.long_claim = Some(LongClaim { index: self.index, bytes });
                 return Err((task, Runner::Waiting(write)));

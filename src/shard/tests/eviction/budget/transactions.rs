@@ -209,6 +209,24 @@ fn writes_that_wait_for_a_slot_keep_their_room() {
 }
 
 #[test]
+fn writes_that_found_no_room_get_none_by_waiting_for_a_slot() {
+    let mut nodes = Nodes::new(Policy::NoEviction);
+    let part = Part::reading(1, 0, "held");
+    nodes.hold(&part);
+    assert!(refused(&nodes.fill(1..2, 300, 1000)) > 0);
+    for n in 0..20 {
+        nodes.write(0, Command::SetRange, &[format!("{{held}}{n}").as_bytes(), b"19999", b"v"]);
+    }
+    assert_eq!(nodes.answers(), [""; 0]);
+    nodes.write(1, Command::FlushAll, &[]);
+    nodes.answers();
+    nodes.tick(30);
+    assert_eq!(refused(&nodes.fill(0..1, 1, 1)), 0, "the room is back");
+    nodes.end(&part, None);
+    assert_eq!(nodes.answers(), vec![format!("{OOM} Node n1 has used up its budget."); 20]);
+}
+
+#[test]
 fn many_transactions_at_once_stay_within_the_budget() {
     for policy in [Policy::NoEviction, Policy::AllKeysLru] {
         for is_announced in [true, false] {
