@@ -40,6 +40,17 @@ fn a_read_waits_for_earlier_members_and_comes_just_before_a_later_hold() {
 }
 
 #[test]
+fn a_read_waits_for_a_write_that_waits_for_another_slot() {
+    let mut p = Partition::new();
+    p.send(&hold(1, "b"));
+    p.send_in_session(OpKind::Command, 1, &command("MSET b 1 f 1"));
+    let read = p.leader.queue_read(&command("GET f"));
+    assert_eq!(p.turn_of(&read), ReadTurn::Wait);
+    p.send(&run(1, &[]));
+    assert_eq!(p.turn_of(&read), ReadTurn::Now);
+}
+
+#[test]
 fn a_transaction_that_reads_several_slots_waits_until_all_are_free() {
     let mut p = Partition::new();
     p.send(&hold(1, "b"));
