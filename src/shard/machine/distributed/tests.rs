@@ -157,7 +157,8 @@ impl Partition {
     /// Logs the deletion of all that has expired.
     fn expire(&mut self) {
         for key in self.leader.store().due(self.now_ms, 100) {
-            self.log(&[op(OpKind::Expire, &[&key.expires_at_ms.to_le_bytes(), &key.key[..]].concat())]);
+            let body = [&key.expires_at_ms.to_le_bytes(), &key.key[..]].concat();
+            self.log(&[Op { database: key.database, ..op(OpKind::Expire, &body) }]);
         }
     }
 

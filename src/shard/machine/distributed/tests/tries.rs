@@ -57,7 +57,7 @@ fn events_come_from_the_run_and_not_from_the_try() {
 fn a_watched_key_is_changed_by_a_run_and_not_by_a_try() {
     let mut p = Partition::new();
     p.write("SET b 1");
-    p.log(&[op(OpKind::Track, &Store::encode_tracked_names([Name { key: b"b", database: 0 }].into_iter()))]);
+    p.log(&[op(OpKind::Track, &Store::encode_tracked_names([Name { key: b"b", database: 0 }]))]);
     let (mut watched_key, seen) = (Vec::new(), WatchedVersion { index: p.index, exists: true });
     WatchedKey { seen, database: 0, key: b"b" }.encode(&mut watched_key);
     let watching = exec(&watched_key, &["INCR b"]);
