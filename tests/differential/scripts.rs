@@ -153,7 +153,6 @@ fn script_lifecycle(generator: &mut Generator, tag: &str) -> Vec<Words> {
     }
     let is_queued = shebang.is_empty() && generator.random(3) == 0;
     all.extend(is_queued.then(|| words("MULTI")));
-    let first_call = all.len();
     for _ in 0..4 {
         // No EVAL_RO in a transaction: Ringfort caches the script when the command is queued, not when it is executed.
         let name =
@@ -161,11 +160,7 @@ fn script_lifecycle(generator: &mut Generator, tag: &str) -> Vec<Words> {
         let script = if name.contains("SHA") { generator.cased(&sha) } else { body.clone().into() };
         all.push(vec![name.into(), script, "1".into(), key.clone().into(), generator.value()]);
     }
-    if is_queued {
-        // An EVALSHA behind an EVAL also caches the script when it is queued, so one before the EVAL would find it too.
-        all[first_call..].sort_by_key(|call| call[0] != b"EVAL");
-        all.push(words("EXEC"));
-    }
+    all.extend(is_queued.then(|| words("EXEC")));
     all.push(words(&format!("SCRIPT EXISTS {sha}")));
     all
 }

@@ -254,7 +254,6 @@ impl Attempt {
             Some(StepAnswer::Error(error)) => Err(End::NotExecuted(error.to_vec())),
             // Wait for the other partitions, or each that needs room would cost an attempt of its own.
             Some(StepAnswer::NeedsRoom(bytes)) => {
-                // The other answers are awaited, or the transaction would start again once for each partition.
                 plan.parts[i].needs_room(bytes);
                 self.needs_room = true;
                 Ok(State::Held)

@@ -167,7 +167,9 @@ impl Session {
         // A script without keys runs in the slot of its transaction's first key.
         let slots = if slots == Slots::None { multi.first_slot() } else { slots };
         let mut job = self.prepare(spec, slots, args, host).err()?;
+        // The EVAL that brings the script may run in another partition.
         if matches!(spec.command, Command::EvalSha | Command::EvalShaRo)
+            && multi.slots() == Slots::Many
             && let Some(body) = self.multi.as_mut()?.evaluated_body(args.get(1))
         {
             *job = Job::keep(body, slots, loaded_key(args.get(1), slots, host), Traits::of(body));

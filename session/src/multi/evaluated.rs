@@ -1,6 +1,6 @@
 //! Finds the script of an EVAL that a transaction has queued, for an EVALSHA later in the same transaction.
 //!
-//! The EVAL stores its script only in its own partition, and in a distributed transaction only after all commands are tried.
+//! The EVAL stores its script only in its own partition, so a distributed transaction may need it in another.
 
 use ringfort_resp::Command;
 use ringfort_script::Sha;

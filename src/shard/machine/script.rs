@@ -96,6 +96,8 @@ struct State {
     time_us: u64,
     /// Not replicated: read-only scripts that have a reduced budget on this replica.
     exhausted_reads: Exhausted,
+    /// Not replicated: the scripts that EVAL has brought in the present dry run, for a later EVALSHA in it.
+    tried_bodies: Bodies,
     /// Not replicated: see [`PartitionMachine::script_work`].
     work: u64,
     /// Not replicated: the seed of the last read-only run.
@@ -403,6 +405,7 @@ impl InTransaction {
     /// Lets the scripts collect their [effects](effects), and change nothing but keys.
     pub(super) fn make_dry(&mut self) {
         self.script_context.dry_time_us = Some(0);
+        self.scripts.0.lock().tried_bodies = Bodies::default();
     }
 
     /// Appends the effects of a script to the encoded `writes` of its dry run.
@@ -671,8 +674,13 @@ impl State {
     ) -> Result<Started, StartError> {
         let (hash, start_steps, script) = match invocation.command {
             Command::EvalSha | Command::EvalShaRo => {
-                let body =
-                    self.bodies.find_for_run(script, script_context.is_logged(keyspace)).ok_or(NO_SCRIPT)?;
+                let body = match self.bodies.find_for_run(script, script_context.is_logged(keyspace)) {
+                    None if script_context.dry_time_us.is_some() => {
+                        self.tried_bodies.find_for_run(script, false)
+                    }
+                    found => found,
+                };
+                let body = body.ok_or(NO_SCRIPT)?;
                 keyspace.store().count_spent(body.start_steps());
                 (body.hash, body.start_steps(), body.compiled()?)
             }
@@ -682,6 +690,8 @@ impl State {
                 // The stored scripts are replicated state, so only a logged EVAL may add to them.
                 if script_context.is_logged(keyspace) {
                     self.bodies.record_evaluated(body);
+                } else if script_context.dry_time_us.is_some() {
+                    self.tried_bodies.record_evaluated(body);
                 }
                 // The size of the transaction bounds what its EVALs take to start.
                 (hash, 0, script)

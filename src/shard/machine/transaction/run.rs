@@ -6,7 +6,7 @@ use super::super::undo::{self, Abort, Limit};
 use super::super::{PartitionMachine, SLICES_PER_TURN, next_seed};
 use super::dry_run::TriedWrites;
 use super::{DISCARDED, FETCHED_COMMANDS, apply_one, read_one};
-use ringfort_resp::ReplyWriter;
+use ringfort_resp::{Command, ReplyWriter};
 use ringfort_script::{Exceeded, Limits};
 use ringfort_store::{ApplyContext, KeyLocation, REPLY_BYTES_MAX, ReadContext, Store, Task};
 use ringfort_wire::transaction::Commands;
@@ -261,6 +261,18 @@ impl Run {
         }
         let work_before = keyspace.store().work();
         let task = match keyspace {
+            // The replies of a dry run are not replicated, so OBJECT may show this replica's access statistics.
+            Keyspace::Logged(store)
+                if self.tried.is_some() && command.starts_with(&(Command::Object as u16).to_le_bytes()) =>
+            {
+                let context = ReadContext {
+                    now_ms: self.context.log_time_ms,
+                    is_use: false,
+                    is_replica: true,
+                    steps: self.steps,
+                };
+                read_one(store, &context, command, reply)
+            }
             Keyspace::Logged(store) => {
                 apply_one(store, &self.context, self.growth.bytes_max, (command, location), self.steps, reply)
             }

@@ -141,11 +141,21 @@ fn eval_stores_its_script_in_the_run_and_not_in_the_try() {
     let mut p = Partition::new();
     let eval = format!("EVAL {} 1 b", INCR.replace(' ', "~"));
     p.send(&hold(1, "f b"));
-    let (replies, writes) = p.try_commands(1, &[&eval]);
-    assert_eq!(replies, "*1|:1");
+    let (replies, writes) = p.try_commands(1, &[&eval, &evalsha(INCR, "f")]);
+    assert_eq!(replies, "*2|:1|:1");
+    assert!(p.try_commands(1, &[&evalsha(INCR, "f")]).0.contains("-NOSCRIPT"));
     assert!(p.write(&evalsha(INCR, "n")).starts_with("-NOSCRIPT"));
     p.send(&run(1, &writes));
     assert_eq!(p.write(&evalsha(INCR, "b")), ":2");
+}
+
+#[test]
+fn a_try_knows_the_idle_time_of_a_key() {
+    let mut p = Partition::new();
+    p.write("SET b 1");
+    p.now_ms += 5000;
+    p.send(&hold(1, "b"));
+    assert_eq!(p.try_commands(1, &["OBJECT IDLETIME b"]).0, "*1|:5");
 }
 
 #[test]
