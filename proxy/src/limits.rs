@@ -67,6 +67,15 @@ impl Limits {
                 || urgent.bytes + bytes <= self.credit_bytes
                 || urgent.requests == 0)
     }
+
+    /// Whether a lane that uses `by_lane` of its link may send an ordinary request of `bytes` bytes on the credit of urgent
+    /// ones. Such a request may wait for a slot, so half of that credit stays with the steps that free slots.
+    pub(crate) fn can_borrow(&self, in_flight: Used, by_lane: Used, bytes: usize) -> bool {
+        by_lane.requests == 0
+            && bytes <= SMALL_URGENT_BYTES
+            && in_flight.requests + URGENT_REQUESTS / 2
+                < (self.credit_requests + URGENT_REQUESTS).min(CREDIT_REQUESTS)
+    }
 }
 
 /// Whose credit is checked: the whole link's, or one lane's share of it.

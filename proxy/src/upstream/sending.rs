@@ -64,6 +64,7 @@ impl Upstream {
             return;
         }
         let Some(id) = self.link_of(p) else { return };
+        let may_have_hold = self.now_us < self.partitions[usize::from(p)].holds_until_us;
         let lane = &mut self.partitions[usize::from(p)].lane;
         let link = &mut self.nodes[id.node].links[usize::from(id.worker)];
         for _ in 0..LANE_QUANTUM {
@@ -72,8 +73,8 @@ impl Upstream {
             let (used, limits) = (link.used, &self.limits);
             let used_by_lane = link.used_by_lane.get(usize::from(p)).copied().unwrap_or_default();
             let must_send = lane.must_send();
-            let is_urgent = lane.has_urgent();
-            let request = if is_urgent {
+            let is_urgent = Cell::new(lane.has_urgent());
+            let request = if is_urgent.get() {
                 lane.next_urgent(self.now_us, |command_bytes| {
                     is_starved.set(!limits.has_urgent_credit(
                         used,
@@ -85,7 +86,12 @@ impl Upstream {
             } else {
                 lane.next_request(self.now_us, |command_bytes| {
                     let bytes = REQUEST_BYTES + command_bytes;
-                    is_starved.set(!limits.has_credit(used, bytes, Holder::Link));
+                    let is_link_full = !limits.has_credit(used, bytes, Holder::Link);
+                    // The requests that fill the link may all be waiting for a slot, whose transaction needs a hold in this
+                    // partition to go on.
+                    is_urgent
+                        .set(is_link_full && may_have_hold && limits.can_borrow(used, used_by_lane, bytes));
+                    is_starved.set(is_link_full && !is_urgent.get());
                     // A lane that has used up its own share is not starved: one of its own replies will wake it.
                     !is_starved.get() && (must_send || limits.has_credit(used_by_lane, bytes, Holder::Lane))
                 })
@@ -97,7 +103,7 @@ impl Upstream {
                 }
                 return;
             };
-            let bytes = REQUEST_BYTES + request.command.len();
+            let (bytes, is_urgent) = (REQUEST_BYTES + request.command.len(), is_urgent.get());
             link.sent(p, bytes, self.now_us);
             if is_urgent {
                 link.used_by_urgent.add(bytes);

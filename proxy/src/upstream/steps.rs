@@ -17,6 +17,7 @@ impl Upstream {
         let Some(partition) = self.partitions.get_mut(usize::from(p)) else { return };
         let call = Call { origin: Origin::Step(origin), deadline_us, body };
         if origin.step == Command::Hold {
+            partition.holds_until_us = deadline_us;
             partition.lane.push_write(call);
         } else {
             partition.lane.push_urgent_read(call, ReadOrder::default());

@@ -71,6 +71,22 @@ fn keys_are_tracked_before_their_try_and_a_change_is_repeated_behind_the_reply()
 }
 
 #[test]
+fn a_hold_is_sent_although_another_lane_has_used_up_the_link() {
+    let (mut bench, client) = Bench::with_lanes("PING");
+    bench.proxy.set_limits(crate::limits::Limits { credit_requests: 1, ..Default::default() });
+    let steps = |bench: &mut Bench| -> Vec<_> {
+        let bodies = bench.take(1, Kind::Request);
+        let requests = bodies.iter().map(|body| Request::decode(body).unwrap());
+        requests.map(|request| (request.partition.0, step_of(request.command))).collect()
+    };
+    bench.open("DEL b");
+    assert_eq!(steps(&mut bench), [(HOME, None)]);
+    bench.send(client, "MULTI\nGET c\nGET b\nEXEC");
+    assert_eq!(steps(&mut bench), [(P, Some(Command::Hold))]);
+    bench.proxy.check_invariants();
+}
+
+#[test]
 fn noloop_hides_only_the_changes_of_the_clients_own_commit_and_run() {
     let (mut bench, client) = Bench::with_lanes("CLIENT TRACKING ON NOLOOP");
     bench.send(client, "MULTI\nGET b\nGET c\nINCR b\nINCR c\nEXEC");
