@@ -57,12 +57,12 @@ const LIVENESS_SEEDS_LEN: u64 = 6;
 const MOVING_SEEDS_LEN: u64 = 10;
 /// The first default seed with membership changes. It is chosen so that a node is soon silent for 10 s and is declared
 /// down.
-const MOVING_FIRST: u64 = 24;
+const MOVING_FIRST: u64 = 28;
 /// Default number of seeds that mix two versions.
 const UPGRADE_SEEDS_LEN: u64 = 6;
 /// The first default seed that mixes two versions. The range includes a run with subscribers at level 6 while the level
 /// rises.
-const UPGRADE_FIRST: u64 = 13;
+const UPGRADE_FIRST: u64 = 18;
 /// Default number of seeds with every queue at capacity 1.
 const CAPACITY_SEEDS_LEN: u64 = 3;
 /// Default number of seeds with membership changes in liveness mode.
@@ -165,7 +165,7 @@ fn run_until_seen(mut seeds: impl Iterator<Item = u64>, len: u64, events: &[Even
 
 #[test]
 fn seeds() {
-    let events: [Event; 11] = [
+    let events: [Event; 12] = [
         ("a read that a follower answered", |report| report.follower_reads),
         ("a worker that came to rest", |report| report.rests),
         ("an answered part of a bundle", |report| report.parts_answered),
@@ -177,6 +177,7 @@ fn seeds() {
         ("a write to an unsharded database", |report| report.unsharded_writes),
         ("a pipeline that kept its order", |report| report.ordered),
         ("a script or transaction that a limit ended", |report| report.undone_runs),
+        ("a snapshot with holds that was sent", |report| report.distributed.snapshots),
     ];
     run_until_seen(variable("FIRST").unwrap_or(0).., SEEDS, &events);
 }
@@ -223,13 +224,12 @@ fn channels() {
 /// Runs only seeds with distributed transactions; see [`distributed`]. FIRST may name a seed of any mode.
 #[test]
 fn distributed_transactions() {
-    let events: [Event; 6] = [
+    let events: [Event; 5] = [
         ("a committed distributed transaction", |report| report.distributed.commits),
         ("a transaction that started again", |report| report.distributed.restarts),
         ("a write that waited for a slot", |report| report.distributed.waiting_writes),
         ("an attempt that a finisher aborted", |report| report.distributed.finisher_aborts),
         ("writes that a finisher delivered", |report| report.distributed.deliveries),
-        ("a snapshot with holds that was sent", |report| report.distributed.snapshots),
     ];
     let seeds = (variable("FIRST").unwrap_or(SEEDS)..).filter(|seed| distributed::is_in(*seed));
     run_until_seen(seeds, 2, &events);
