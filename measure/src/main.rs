@@ -180,13 +180,18 @@ fn collections() {
 
 const SPREADS: [(Spread, &str); 2] = [(Spread::Many, "many partitions"), (Spread::One, "one partition")];
 
+/// The path of a transaction in one slot; `None` if the keys are spread over several.
+fn transactions(spread: Spread, len: usize) -> Option<(&'static str, Pipelines)> {
+    matches!(spread, Spread::One).then(|| ("a SET in EXEC", Pipelines::transactions_of(len)))
+}
+
 fn node(clients: usize, len: usize) {
     for (nodes, replicas) in [("node", 1), ("three nodes", 3)] {
         for (spread, partitions) in SPREADS {
             let mut direct = Direct::with_clients(replicas, clients);
-            for (command, pipelines) in
-                [("SET", Pipelines::sets_of(spread, len)), ("GET", Pipelines::gets_of(spread, len))]
-            {
+            let commands =
+                [("SET", Pipelines::sets_of(spread, len)), ("GET", Pipelines::gets_of(spread, len))];
+            for (command, pipelines) in commands.into_iter().chain(transactions(spread, len)) {
                 path(&format!("{nodes}, {command}, {len} keys of {partitions}"), || {
                     for turn in pipelines.requests.chunks(clients) {
                         direct.ask_together(turn, pipelines.reply_bytes);
@@ -200,11 +205,13 @@ fn node(clients: usize, len: usize) {
 fn proxy(clients: usize, len: usize) {
     for (spread, partitions) in SPREADS {
         let mut proxied = Proxied::with_clients(1, clients);
-        for (command, pipelines) in [
+        let commands = [
             ("SET", Pipelines::sets_of(spread, len)),
             ("GET", Pipelines::gets_of(spread, len)),
             ("a key of MGET", Pipelines::mgets_of(spread, len)),
-        ] {
+            ("a key of MSET", Pipelines::msets_of(spread, len)),
+        ];
+        for (command, pipelines) in commands.into_iter().chain(transactions(spread, len)) {
             path(&format!("proxy, {command}, {len} keys of {partitions}"), || {
                 for turn in pipelines.requests.chunks(clients) {
                     proxied.ask_together(turn, pipelines.reply_bytes, |node| uncounted(node));

@@ -58,6 +58,27 @@ impl Pipelines {
         let requests = keys.iter().map(|keys| [head.as_bytes(), keys].concat()).collect();
         Self { requests, reply_bytes: format!("*{len}\r\n").len() + len * VALUE_REPLY_BYTES }
     }
+
+    /// MSETs of all keys. Each pipeline is one MSET of `len` keys.
+    pub fn msets_of(spread: Spread, len: usize) -> Self {
+        let head = format!("*{}\r\n$4\r\nMSET\r\n", 2 * len + 1);
+        let pairs = pipelines(spread, len, |key, out| {
+            [key, &VALUE].into_iter().for_each(|arg| ReplyWriter::new(out, Protocol::Resp2).bulk(arg));
+        });
+        let requests = pairs.iter().map(|pairs| [head.as_bytes(), pairs].concat()).collect();
+        Self { requests, reply_bytes: b"+OK\r\n".len() }
+    }
+
+    /// SETs of all keys of one slot. Each pipeline is one transaction of `len` SETs.
+    pub fn transactions_of(len: usize) -> Self {
+        let sets = Self::sets_of(Spread::One, len);
+        let wrap = |sets: &Vec<u8>| [b"*1\r\n$5\r\nMULTI\r\n", &sets[..], b"*1\r\n$4\r\nEXEC\r\n"].concat();
+        let queued_bytes = format!("+OK\r\n*{len}\r\n").len() + len * b"+QUEUED\r\n".len();
+        Self {
+            requests: sets.requests.iter().map(wrap).collect(),
+            reply_bytes: queued_bytes + sets.reply_bytes,
+        }
+    }
 }
 
 fn pipelines(spread: Spread, len: usize, write: impl Fn(&[u8], &mut Vec<u8>)) -> Vec<Vec<u8>> {

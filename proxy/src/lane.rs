@@ -350,13 +350,18 @@ impl<O> Lane<O> {
         now_us: u64,
         has_room: impl Fn(usize) -> bool,
     ) -> Option<Outgoing<'_>> {
-        // After repeated failures, probe with a single request instead of resending the whole window.
-        if self.failures >= PROBE_FAILURES && self.in_flight > 0 {
+        if self.is_probing() {
             return None;
         }
         let what = self.choose(now_us, has_room)?;
         self.count_sent(now_us);
         Some(self.outgoing(what))
+    }
+
+    /// Whether a single request is in flight after repeated failures, and the rest must wait for its reply.
+    #[inline]
+    pub(crate) fn is_probing(&self) -> bool {
+        self.failures >= PROBE_FAILURES && self.in_flight > 0
     }
 
     #[inline]

@@ -215,6 +215,7 @@ impl<'a> Entry<'a> {
     ///
     /// # Errors
     /// The header is malformed, or the entry is of another draft of its feature level.
+    #[inline(always)]
     pub fn decode(bytes: &'a [u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(bytes, "log entry");
         Ok(Self {

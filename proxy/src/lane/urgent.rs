@@ -3,7 +3,7 @@
 //!
 //! They may be repeated freely and need no session, so the lane keeps them with its reads, even those that are logged.
 
-use super::{Call, Lane, Outgoing, PROBE_FAILURES, Read, ReadOrder, URGENT, What};
+use super::{Call, Lane, Outgoing, Read, ReadOrder, URGENT, What};
 use ringfort_wire::RequestKind;
 use ringfort_wire::distributed::step_of;
 
@@ -30,7 +30,7 @@ impl<O> Lane<O> {
         now_us: u64,
         has_room: impl Fn(usize) -> bool,
     ) -> Option<Outgoing<'_>> {
-        if self.failures >= PROBE_FAILURES && self.in_flight > 0 {
+        if self.is_probing() {
             return None;
         }
         let mut urgent = self.reads.iter().take_while(|read| read.number == URGENT);

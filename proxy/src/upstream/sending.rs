@@ -1,10 +1,12 @@
 //! Moves requests from the lanes to the links, and decides where and when a lane tries again after a failed round.
 
-use super::{Flight, Next, REQUEST_BYTES, Upstream};
+use super::{Flight, Link, Next, Partition, REQUEST_BYTES, Upstream};
+use crate::lane::Outgoing;
 use crate::limits::Holder;
 use core::cell::Cell;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::link::LinkId;
+use ringfort_session::slab::Slab;
 use ringfort_wire::Request;
 use ringfort_wire::request::CONNECTION_SHIFT;
 
@@ -64,68 +66,69 @@ impl Upstream {
             return;
         }
         let Some(id) = self.link_of(p) else { return };
-        let may_have_hold = self.now_us < self.partitions[usize::from(p)].holds_until_us;
-        let lane = &mut self.partitions[usize::from(p)].lane;
+        if self.partitions[usize::from(p)].lane.has_urgent() && !self.send_urgent(p, id) {
+            return;
+        }
+        let Partition { lane, holds_until_us, .. } = &mut self.partitions[usize::from(p)];
         let link = &mut self.nodes[id.node].links[usize::from(id.worker)];
         for _ in 0..LANE_QUANTUM {
-            let is_starved = Cell::new(false);
+            let (is_starved, is_urgent) = (Cell::new(false), Cell::new(false));
             let (round, rewinds) = (lane.round(), lane.rewinds());
             let (used, limits) = (link.used, &self.limits);
             let used_by_lane = link.used_by_lane.get(usize::from(p)).copied().unwrap_or_default();
             let must_send = lane.must_send();
-            let is_urgent = Cell::new(lane.has_urgent());
-            let request = if is_urgent.get() {
-                lane.next_urgent(self.now_us, |command_bytes| {
-                    is_starved.set(!limits.has_urgent_credit(
-                        used,
-                        link.used_by_urgent,
-                        REQUEST_BYTES + command_bytes,
-                    ));
-                    !is_starved.get()
-                })
-            } else {
-                lane.next_request(self.now_us, |command_bytes| {
-                    let bytes = REQUEST_BYTES + command_bytes;
-                    let is_link_full = !limits.has_credit(used, bytes, Holder::Link);
-                    // The requests that fill the link may all be waiting for a slot, whose transaction needs a hold in this
-                    // partition to go on.
-                    is_urgent
-                        .set(is_link_full && may_have_hold && limits.can_borrow(used, used_by_lane, bytes));
-                    is_starved.set(is_link_full && !is_urgent.get());
+            let request = lane.next_request(self.now_us, |command_bytes| {
+                let bytes = REQUEST_BYTES + command_bytes;
+                if limits.has_credit(used, bytes, Holder::Link) {
                     // A lane that has used up its own share is not starved: one of its own replies will wake it.
-                    !is_starved.get() && (must_send || limits.has_credit(used_by_lane, bytes, Holder::Lane))
-                })
-            };
+                    is_urgent.set(false);
+                    return must_send || limits.has_credit(used_by_lane, bytes, Holder::Lane);
+                }
+                // The requests that fill the link may all be waiting for a slot, whose transaction needs a hold in this
+                // partition to go on.
+                is_urgent.set(self.now_us < *holds_until_us && limits.can_borrow(used, used_by_lane, bytes));
+                is_starved.set(!is_urgent.get());
+                is_urgent.get()
+            });
             let Some(request) = request else {
-                // Other lanes may hold all the credit, so ask to be woken by any reply on this link.
-                if is_starved.get() && !link.starved.contains(&p) {
-                    link.starved.push(p);
+                if is_starved.get() {
+                    link.wake_for_credit(p);
                 }
                 return;
             };
-            let (bytes, is_urgent) = (REQUEST_BYTES + request.command.len(), is_urgent.get());
-            link.sent(p, bytes, self.now_us);
-            if is_urgent {
-                link.used_by_urgent.add(bytes);
-            }
+            let (what, bytes) = (request.what, REQUEST_BYTES + request.command.len());
             // The round and the rewind count let `handle_reply` recognise a stale rejection.
-            let flight = Flight { link: id, lane: p, round, rewinds, what: request.what, bytes, is_urgent };
-            Request {
-                id: self.flights.insert_short(flight) | u64::from(request.connection) << CONNECTION_SHIFT,
-                partition: PartitionId(p),
-                kind: request.kind,
-                session: request.session,
-                seq: request.seq,
-                acked: request.acked,
-                command: request.command,
-            }
-            .encode(&mut link.output);
+            let flight =
+                Flight { link: id, lane: p, round, rewinds, what, bytes, is_urgent: is_urgent.get() };
+            link.send(flight, &request, &mut self.flights, self.now_us);
             if lane.is_drained() {
                 return;
             }
         }
         // The quantum is used up. Continue after the other lanes.
         self.make_ready(p);
+    }
+
+    /// Sends the urgent requests of lane `p` on link `id`. Returns whether all have left, so that others may follow.
+    #[inline(never)]
+    fn send_urgent(&mut self, p: u16, id: LinkId) -> bool {
+        let lane = &mut self.partitions[usize::from(p)].lane;
+        let link = &mut self.nodes[id.node].links[usize::from(id.worker)];
+        let (round, rewinds) = (lane.round(), lane.rewinds());
+        while lane.has_urgent() {
+            let has_credit =
+                |bytes| self.limits.has_urgent_credit(link.used, link.used_by_urgent, REQUEST_BYTES + bytes);
+            let Some(request) = lane.next_urgent(self.now_us, has_credit) else {
+                if !lane.is_probing() {
+                    link.wake_for_credit(p);
+                }
+                return false;
+            };
+            let (what, bytes) = (request.what, REQUEST_BYTES + request.command.len());
+            let flight = Flight { link: id, lane: p, round, rewinds, what, bytes, is_urgent: true };
+            link.send(flight, &request, &mut self.flights, self.now_us);
+        }
+        true
     }
 
     /// The link to the believed leader or, if that is down, to another replica. Returns `None` if no replica is
@@ -199,5 +202,27 @@ impl Upstream {
         } else {
             self.make_ready(p);
         }
+    }
+}
+
+impl Link {
+    /// Lets any reply on this link wake lane `p`, because other lanes may hold all the credit.
+    fn wake_for_credit(&mut self, p: u16) {
+        if !self.starved.contains(&p) {
+            self.starved.push(p);
+        }
+    }
+
+    /// Takes the credit for a request, records its flight and appends its frame.
+    #[inline(always)]
+    fn send(&mut self, flight: Flight, request: &Outgoing<'_>, flights: &mut Slab<Flight>, now_us: u64) {
+        self.sent(flight.lane, flight.bytes, now_us);
+        if flight.is_urgent {
+            self.used_by_urgent.add(flight.bytes);
+        }
+        let Outgoing { kind, session, seq, acked, connection, command, .. } = *request;
+        let partition = PartitionId(flight.lane);
+        let id = flights.insert_short(flight) | u64::from(connection) << CONNECTION_SHIFT;
+        Request { id, partition, kind, session, seq, acked, command }.encode(&mut self.output);
     }
 }

@@ -57,7 +57,7 @@ impl Output {
     }
 
     /// Returns the buffer to append to, and the length counter, which the caller must increase by what it appends.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn buffer(&mut self) -> (&mut Vec<u8>, &mut usize) {
         if !matches!(self.parts.back(), Some(Part::Written(last)) if last.len() <= BUFFER_BYTES) {
             self.parts.push_back(Part::Written(Vec::new()));

@@ -56,6 +56,7 @@ impl RecentArgs {
     }
 
     /// Keeps a command as received. It must be at most [`WHOLE_BYTES_MAX`] long.
+    #[inline]
     pub(crate) fn push_whole(&mut self, command: &[u8]) -> ArgsRange {
         let range = self.next_range();
         if !self.has_room() {

@@ -9,6 +9,7 @@ const QUIESCENT_TICKS_MAX: usize = 5 * HEARTBEAT_TICKS;
 impl Raft {
     /// Overrides the crate's random election timeout. Call it after anything that may have made the crate draw a new
     /// one.
+    #[inline]
     pub(super) fn set_timeout(&mut self) {
         let (timeout, term) = self.timeout;
         if term == self.engine.term {
