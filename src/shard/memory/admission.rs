@@ -96,6 +96,7 @@ impl Group {
         let (capacity, bytes) = (self.capacity(), self.projected_bytes().saturating_sub(change.freed));
         let room = capacity.bytes - bytes.cast_signed();
         let policy = settings.limit.policy;
+        self.memory.shortage.follow_victims(self.has_no_victims(policy));
         let has_given_up = room < 0 && self.memory.shortage.has_lasted(policy);
         if self.inflight.is_empty() {
             self.memory.admission.applied_bytes = self.settled_bytes();
@@ -145,17 +146,21 @@ impl Group {
         Ok(self.behind_quota(settings, capacity, bytes, &fitting, batch))
     }
 
-    /// The quota that makes `apply` refuse writes for which no room has come. `None` under an evicting policy, unless the
-    /// partition has nothing to evict.
+    /// Whether `policy` lets no key of the partition be evicted.
+    fn has_no_victims(&self, policy: Policy) -> bool {
+        !policy.evicts() || policy.is_volatile() && self.store().is_none_or(|store| store.expires_len() == 0)
+    }
+
+    /// The quota that makes `apply` refuse writes for which no room has come. `None` if any key may be evicted, which includes
+    /// what those writes store.
     fn refusing_quota(&self, policy: Policy, capacity: Capacity) -> Option<u64> {
         let Machine::Partition(machine) = &self.machine else { return None };
-        let (queues, has_expiring_keys) = (machine.queues(), machine.store().expires_len() != 0);
-        if !policy.evicts() || policy.is_volatile() && !has_expiring_keys {
+        if self.has_no_victims(policy) {
             // `apply` compares the quota with the stored bytes, which do not include what holds have claimed.
-            return Some((capacity.bytes - queues.growth().cast_signed()).max(1).cast_unsigned());
+            return Some((capacity.bytes - machine.queues().growth().cast_signed()).max(1).cast_unsigned());
         }
-        // Eviction has passed every key in vain, so those with an expiry are all in held slots.
-        (policy.is_volatile() && !queues.is_empty()).then_some(MemoryLimit::NO_ROOM)
+        // The keys with an expiry are in held slots, or are so few that eviction cannot keep up with any write.
+        policy.is_volatile().then_some(MemoryLimit::NO_ROOM)
     }
 
     /// Chooses the writes of `batch` for the next entry; `None` if they must wait for the worker's window.

@@ -68,9 +68,19 @@ pub(super) struct Shortage {
     evicted_keys: u64,
     /// Whether keys in use are evicted too.
     is_forced: bool,
+    /// Whether the last writes found that eviction had nothing to choose from.
+    had_no_victims: bool,
 }
 
 impl Shortage {
+    /// Records whether the partition has nothing to evict. The time without victims says nothing about eviction, so writes
+    /// wait again as soon as there are some.
+    pub(super) fn follow_victims(&mut self, has_none: bool) {
+        if std::mem::replace(&mut self.had_no_victims, has_none) && !has_none {
+            self.ticks = 0;
+        }
+    }
+
     /// Whether writes should stop waiting for room.
     pub(super) fn has_lasted(&self, policy: Policy) -> bool {
         self.ticks >= if policy.evicts() { EVICTION_WAIT_TICKS } else { REPORT_WAIT_TICKS }

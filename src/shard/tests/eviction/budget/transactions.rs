@@ -110,6 +110,17 @@ fn a_volatile_policy_refuses_writes_while_all_its_victims_are_held() {
 }
 
 #[test]
+fn writes_wait_for_eviction_again_when_a_full_partition_gets_a_victim() {
+    let mut nodes = Nodes::new(Policy::VolatileLru);
+    nodes.fill_one_slot(1, &[]);
+    assert!(refused(&nodes.fill(0..1, 300, 1000)) > 0);
+    nodes.write(0, Command::Expire, &[b"{held}0", b"1000"]);
+    nodes.settle();
+    nodes.fill(0..1, 100, 3000);
+    within_budget(nodes.peak_bytes, BUDGET, 3100).unwrap();
+}
+
+#[test]
 fn a_transaction_that_holds_all_the_victims_gets_its_other_holds() {
     let mut nodes = Nodes::new(Policy::AllKeysLru);
     nodes.fill_one_slot(215, &[]);
