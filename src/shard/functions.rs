@@ -24,8 +24,8 @@ impl Default for Allowance {
 /// Whether an encoded command is FCALL, FCALL_RO or EXEC.
 #[inline]
 pub(crate) fn may_call(command: &[u8]) -> bool {
-    let callers = [Command::FCall as u16, Command::FCallRo as u16, Command::Exec as u16];
-    command.first_chunk().is_some_and(|number| callers.contains(&u16::from_le_bytes(*number)))
+    let is = |caller: Command| command.starts_with(&(caller as u16).to_le_bytes());
+    is(Command::FCall) || is(Command::FCallRo) || is(Command::Exec)
 }
 
 /// The library version that an encoded command needs; `None` if it calls no function.

@@ -223,7 +223,7 @@ impl Sessions {
     }
 
     /// Records `seq` as executed and keeps its reply. Does nothing for an unknown session id, such as 0.
-    #[inline]
+    #[inline(always)]
     pub(super) fn keep(&mut self, id: u64, seq: u64, reply: KeptReply, level: u16) {
         let Some(session) = self.by_id.get_mut(&id) else { return };
         let (bytes, _) = reply.sizes();

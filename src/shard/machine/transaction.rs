@@ -178,6 +178,7 @@ impl PartitionMachine {
 }
 
 /// Prefetches the records of a transaction's first commands, and returns their key locations.
+#[inline(always)]
 fn fetch(store: &Store, commands: &[u8]) -> [Option<KeyLocation>; FETCHED_COMMANDS] {
     let mut locations = [None; FETCHED_COMMANDS];
     locations
@@ -189,6 +190,7 @@ fn fetch(store: &Store, commands: &[u8]) -> [Option<KeyLocation>; FETCHED_COMMAN
 }
 
 /// Applies one command of a transaction, or starts it if it is long.
+#[inline(always)]
 pub(super) fn apply_one(
     store: &mut Store,
     context: &ApplyContext,

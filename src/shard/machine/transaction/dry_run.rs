@@ -29,6 +29,7 @@ pub(super) struct TriedWrites {
 
 impl TriedWrites {
     /// Notes that the next command starts.
+    #[inline(never)]
     pub(super) fn begin(&mut self, command: &[u8]) {
         let known = command.first_chunk().and_then(|number| Command::from_u16(u16::from_le_bytes(*number)));
         self.write_offset = known.is_some_and(|command| !Store::is_read(command)).then_some(self.next_offset);
@@ -36,6 +37,7 @@ impl TriedWrites {
     }
 
     /// Notes that the last started command, which is no script, has answered `reply`.
+    #[inline(never)]
     pub(super) fn end(&mut self, seed: u64, reply: &[u8]) {
         // A command that fails changes nothing.
         if let Some(offset) = self.write_offset.filter(|_| !reply.starts_with(b"-")) {

@@ -287,7 +287,7 @@ impl Run {
     }
 
     /// Checks the limits after a command that has finished with `reply`.
-    #[inline]
+    #[inline(always)]
     fn end_command(&mut self, store: &Store, reply: &[u8]) -> Result<(), Box<Abort>> {
         if let Some(tried) = &mut self.tried {
             tried.end(self.context.seed, reply);
