@@ -96,7 +96,7 @@ impl Group {
         let (capacity, bytes) = (self.capacity(), self.projected_bytes().saturating_sub(change.freed));
         let room = capacity.bytes - bytes.cast_signed();
         let policy = settings.limit.policy;
-        self.memory.shortage.follow_victims(self.has_no_victims(policy));
+        self.memory.shortage.follow_victims(self.has_no_victims(policy) || self.has_queues());
         let has_given_up = room < 0 && self.memory.shortage.has_lasted(policy);
         if self.inflight.is_empty() {
             self.memory.admission.applied_bytes = self.settled_bytes();
@@ -151,16 +151,20 @@ impl Group {
         !policy.evicts() || policy.is_volatile() && self.store().is_none_or(|store| store.expires_len() == 0)
     }
 
-    /// The quota that makes `apply` refuse writes for which no room has come. `None` if any key may be evicted, which includes
-    /// what those writes store.
+    /// The quota that makes `apply` refuse writes for which no room has come. `None` if eviction will get all that those
+    /// writes store.
     fn refusing_quota(&self, policy: Policy, capacity: Capacity) -> Option<u64> {
         let Machine::Partition(machine) = &self.machine else { return None };
         if self.has_no_victims(policy) {
             // `apply` compares the quota with the stored bytes, which do not include what holds have claimed.
             return Some((capacity.bytes - machine.queues().growth().cast_signed()).max(1).cast_unsigned());
         }
-        // The keys with an expiry are in held slots, or are so few that eviction cannot keep up with any write.
-        policy.is_volatile().then_some(MemoryLimit::NO_ROOM)
+        // The victims are in held slots, where the writes may add more, or are too few for eviction to keep up.
+        (policy.is_volatile() || self.has_queues()).then_some(MemoryLimit::NO_ROOM)
+    }
+
+    fn has_queues(&self) -> bool {
+        matches!(&self.machine, Machine::Partition(machine) if !machine.queues().is_empty())
     }
 
     /// Chooses the writes of `batch` for the next entry; `None` if they must wait for the worker's window.

@@ -68,12 +68,12 @@ pub(super) struct Shortage {
     evicted_keys: u64,
     /// Whether keys in use are evicted too.
     is_forced: bool,
-    /// Whether the last writes found that eviction had nothing to choose from.
+    /// Whether the last writes found that eviction may have had nothing to choose from.
     had_no_victims: bool,
 }
 
 impl Shortage {
-    /// Records whether the partition has nothing to evict. The time without victims says nothing about eviction, so writes
+    /// Records whether the partition may have nothing to evict. The time without victims says nothing about eviction, so writes
     /// wait again as soon as there are some.
     pub(super) fn follow_victims(&mut self, has_none: bool) {
         if std::mem::replace(&mut self.had_no_victims, has_none) && !has_none {

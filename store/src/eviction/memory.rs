@@ -313,13 +313,13 @@ impl crate::Store {
 
     /// Whether commands that may need memory must be refused: the quota is exceeded and no key can be evicted.
     ///
-    /// Under a volatile policy, [`MemoryLimit::NO_ROOM`] says that the leader has found no such key, as when transactions hold
-    /// all that have an expiry.
+    /// Under an evicting policy, [`MemoryLimit::NO_ROOM`] says that the leader has found no such key, as when transactions hold
+    /// all of them.
     pub fn is_full(&self) -> bool {
         let MemoryLimit { quota_bytes, policy, .. } = self.usage.limit;
         let has_no_room = || quota_bytes == MemoryLimit::NO_ROOM && level::BOUNDS <= self.level;
         let is_over = quota_bytes != 0 && (quota_bytes < self.logical_bytes() || has_no_room());
-        is_over && (!policy.evicts() || policy.is_volatile() && (self.expires_len() == 0 || has_no_room()))
+        is_over && (!policy.evicts() || policy.is_volatile() && self.expires_len() == 0 || has_no_room())
     }
 
     /// Whether the store holds more than twice its quota. Commands that store a copy of existing data must then be

@@ -110,6 +110,24 @@ fn a_volatile_policy_refuses_writes_while_all_its_victims_are_held() {
 }
 
 #[test]
+fn writes_into_a_slot_that_is_never_free_stay_within_the_budget() {
+    let mut nodes = Nodes::new(Policy::AllKeysLru);
+    nodes.fill_one_slot(200, &[]);
+    let mut holder = Part::reading(1, 0, "held");
+    nodes.hold(&holder);
+    for attempt in 2..8 {
+        for n in 0..30 {
+            nodes.write(0, Command::Set, &[format!("{{held}}{attempt}-{n}").as_bytes(), &[b'v'; 1000]]);
+        }
+        let next = Part::reading(attempt, 0, "held");
+        nodes.ask_for_hold(&next);
+        nodes.tick(90);
+        nodes.end(&std::mem::replace(&mut holder, next), None);
+    }
+    within_budget(nodes.peak_bytes, BUDGET, 1100).unwrap();
+}
+
+#[test]
 fn writes_wait_for_eviction_again_when_a_full_partition_gets_a_victim() {
     let mut nodes = Nodes::new(Policy::VolatileLru);
     nodes.fill_one_slot(1, &[]);
