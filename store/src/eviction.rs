@@ -583,7 +583,7 @@ mod tests {
             assert_eq!(session.store.is_full(), is_full_with_expiry, "{policy:?}");
             let quota_bytes = MemoryLimit::NO_ROOM;
             session.store.set_limit(MemoryLimit { quota_bytes, policy, ..MemoryLimit::default() });
-            assert_eq!(session.store.is_full(), is_full, "{policy:?}");
+            assert!(session.store.is_full(), "{policy:?}");
             session.store.set_limit(MemoryLimit { policy, ..MemoryLimit::default() });
             assert!(!session.store.is_full(), "there is no limit");
         }
