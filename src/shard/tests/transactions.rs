@@ -275,16 +275,28 @@ fn the_finisher_asks_the_home_after_a_second_of_silence_and_releases_only_what_i
     trio.groups[0].hear_of(&[attempt(1)]);
     assert!(trio.finish(1, 900).is_empty());
     assert!(trio.finish(2, 0).is_empty() && trio.finish(2, 5000).is_empty(), "a follower has finished");
-    for answer in [None, Some(StepAnswer::Committed), Some(StepAnswer::Aborted)] {
+    for answer in [StepAnswer::Error(b"-MISCONF\r\n"), StepAnswer::Committed, StepAnswer::Aborted] {
         assert!(trio.answers(1).is_empty());
         let [(request, step)] = trio.finish(1, 1000).try_into().unwrap();
         assert_eq!((request.to, step), (HOME, Step::Resolve { id: attempt(1) }.encode()));
         assert!(trio.finish(1, 5000).is_empty(), "it awaits the answer");
-        trio.answer_finisher(request, answer);
+        trio.answer_finisher(request, Some(answer));
     }
     assert_eq!(trio.answers(1), [":1"]);
     trio.finish(1, 0);
     assert!(!trio.groups[0].needs_finisher());
+}
+
+#[test]
+fn a_leader_whose_finisher_cannot_reach_the_home_hands_over() {
+    let mut trio = Trio::with_a_hold();
+    // The leader learns from the answers to a heartbeat which followers could lead.
+    trio.tick(HEARTBEAT_TICKS);
+    trio.finish(1, 0);
+    let [(request, _)] = trio.finish(1, 1000).try_into().unwrap();
+    trio.answer_finisher(request, None);
+    assert!(!trio.groups[0].raft().is_leader());
+    assert!(trio.groups.iter().any(|group| group.raft().is_leader() && group.has_transactions()));
 }
 
 #[test]
@@ -309,8 +321,8 @@ fn a_home_delivers_an_old_decision_and_keeps_it_until_every_partition_has_run() 
     let [(first, sent), (second, _)] = trio.finish(1, 1).try_into().unwrap();
     assert_eq!((first.to.0, second.to.0, sent), (8, 9, run(1, &writes)));
     trio.answer_finisher(first, Some(StepAnswer::Done));
-    for answer in [None, Some(StepAnswer::Error(b"-MISCONF\r\n"))] {
-        trio.answer_finisher(second, answer);
+    for _ in 0..2 {
+        trio.answer_finisher(second, Some(StepAnswer::Error(b"-MISCONF\r\n")));
         assert!(trio.finish(1, 20_000).into_iter().map(|(request, _)| request).eq([second]));
         assert!(trio.groups[0].has_transactions());
     }

@@ -152,6 +152,11 @@ impl Group {
 
     /// Handles the answer to a finisher's step; `None` if there was none in time.
     pub(crate) fn finisher_answered(&mut self, request: FinisherRequest, answer: Option<StepAnswer<'_>>) {
+        // The other partition may have a leader that only this node cannot reach, so let another replica try.
+        if answer.is_none() && self.retry_ticks == 0 && self.has_transactions() && self.transfer_to_healthy()
+        {
+            self.retry_ticks = self.limits.return_ticks;
+        }
         let (FinisherRequest { to, id, kind }, finisher) = (request, &mut self.transactions.finisher);
         let retry = Retry::after_silence(finisher.now_ms);
         match kind {

@@ -360,7 +360,11 @@ fn a_change_outlives_up_and_an_edit_while_it_is_down_is_found() {
     up.start_again();
     up.says("- n4  ");
     up.says("[up] n4 stopped");
-    assert_eq!(up.members(), ["n1", "n2", "n3"]);
+    // Each node learns of the change at its own pace.
+    eventually("three members", CHANGE, || match up.members() {
+        members if members == ["n1", "n2", "n3"] => Ok(()),
+        members => Err(format!("{members:?}")),
+    });
     assert_eq!(up.cluster.client().call("GET k"), "$1\r\nv\r\n");
     up.process.stop();
 }
