@@ -290,7 +290,7 @@ impl Coordinator {
         partition.asked_us = None;
         if partition.is_suspect {
             partition.is_suspect = !is_serving;
-            // Those that still cannot start ask again.
+            // A suspended transaction that still cannot start asks again whether its partitions are serving.
             let waiting: Vec<_> = self
                 .suspended
                 .extract_if(.., |waiting| waiting.plan.partitions().any(|other| other == p))

@@ -346,7 +346,7 @@ impl PartitionMachine {
         ops.by_ref().take(first).for_each(drop);
         let may_wait = !turns.may_start_script || !turns.congested.is_empty();
         for position in first.. {
-            // Those for whom the previous operation has freed the way come before the next operation.
+            // Waiting writes and holds whose slots the previous operation has freed come before the next operation.
             if self.queues.has_due()
                 && let Err(running) = self.serve_queues(turns, &mut seed, answers)
             {

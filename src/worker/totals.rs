@@ -18,7 +18,7 @@ pub(crate) struct Totals {
     pub(crate) follower_age_us_max: u64,
     /// The most logical bytes that the worker has led at a time.
     pub(crate) led_bytes_max: u64,
-    /// Its gauges are those of the partitions that the worker leads now, and do decrease.
+    /// The transaction gauges cover the partitions that the worker leads now, so they can decrease.
     pub(crate) transactions: PartitionStats,
 }
 

@@ -102,7 +102,7 @@ const ENDS: &[&str] = &["DISCARD", "DISCARD", "EXEC x", "RESET"];
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Others {
     Idle,
-    /// They use keys of their own, so no whole database may change.
+    /// The other clients use keys of their own, so no whole database may change.
     Busy,
 }
 

@@ -1,7 +1,7 @@
 //! Requests that overtake everything else in a lane, because the other requests may be waiting for them: SCRIPT KILL, and the
 //! steps that end the holds of a transaction.
 //!
-//! They may be repeated freely and need no session, so the lane keeps them with its reads, even those that are logged.
+//! Urgent requests may be repeated freely and need no session, so the lane keeps them with its reads, even those that are logged.
 
 use super::{Call, Lane, Outgoing, Read, ReadOrder, URGENT, What};
 use ringfort_wire::RequestKind;

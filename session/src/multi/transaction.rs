@@ -107,8 +107,8 @@ impl Transaction {
     /// Adds a command for the partition.
     ///
     /// # Errors
-    /// Its keys are in slots that the host cannot use together, its database does not go with the earlier ones, or the
-    /// transaction would be too large.
+    /// The command's keys are in slots that the host cannot use together, the command's database does not go with the
+    /// databases of the earlier commands, or the transaction would be too large.
     pub(crate) fn push(
         &mut self,
         spec: &'static CommandSpec,

@@ -154,7 +154,7 @@ impl PartitionMachine {
     ) -> Outcome {
         if let Some((granted, _)) = self.queues.grant_of(id) {
             let bytes = self.store.logical_bytes() + self.queues.claim_of(id).map_or(0, |claim| claim.growth);
-            // Those who waited for the slots go on only after this operation, even if it takes several turns.
+            // The slots' waiting writes and holds go on only after this operation, even if it takes several turns.
             self.queues.release(id, ALL_HOLDS);
             if let Some(task) = self.execute_writes(granted, writes, answer, op_context.steps) {
                 self.long_claim = Some(LongClaim { index: self.index, bytes });

@@ -50,7 +50,7 @@ pub(super) struct Finisher {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Retry {
     At(u64),
-    /// Its answer is awaited.
+    /// The step has been sent, and the finisher awaits the answer.
     Sent,
 }
 

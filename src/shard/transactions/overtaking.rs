@@ -1,8 +1,8 @@
 //! Lets the steps that end a hold overtake queued writes that wait for memory or for expiry.
 //!
-//! Those steps need no room, and the writes may be waiting for them: a `Release` gives back what its hold has claimed, and
-//! nothing in a held slot is evicted. The steps keep their order among each other. They have no session, and overtake other
-//! requests in a proxy's lane too.
+//! A step that ends a hold needs no memory, and the queued writes may be waiting for that step: a `Release` gives back what
+//! its hold has claimed, and nothing in a held slot is evicted. The steps keep their order among each other. They have no
+//! session, and overtake other requests in a proxy's lane too.
 
 use crate::shard::Group;
 use crate::shard::memory::Change;

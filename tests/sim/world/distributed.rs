@@ -247,7 +247,7 @@ impl World {
         let length = match self.rng.below(16) {
             // What the proxy has sent before still arrives.
             _ if dies => self.options.latency_us.1,
-            // Its home forgets a decision meanwhile.
+            // The home of the transaction forgets a decision meanwhile.
             0 => 13 * SECOND,
             _ => self.rng.range(SECOND / 2, 2 * SECOND),
         };

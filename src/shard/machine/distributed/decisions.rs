@@ -1,6 +1,6 @@
 //! What a partition remembers as the home of transactions.
 //!
-//! It keeps a committed attempt until every partition has run its writes. It keeps nothing of an aborted one: an attempt
+//! A home keeps a committed attempt until every partition has run its writes, and nothing of an aborted one: an attempt
 //! without a decision and without a hold is aborted. Two log indexes cover the cases in which that would be wrong.
 
 use bytes::Bytes;

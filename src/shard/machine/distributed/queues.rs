@@ -106,11 +106,11 @@ impl Member {
 /// Why a waiting member leaves its queues without its turn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dismissal {
-    /// One of its slots is stuck.
+    /// One of the member's slots is stuck.
     Stuck,
-    /// Its attempt has released it.
+    /// The member is a hold, and its attempt has sent `Release`.
     Released,
-    /// Its proxy or an operator has given it up.
+    /// The proxy that sent the member, or an operator, has given the member up.
     Skipped,
 }
 
