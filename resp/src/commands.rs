@@ -258,6 +258,10 @@ pub enum Command {
     Resolve = 255,
     Forget = 256,
     KeepAlive = 257,
+    // Internal: move keys between the partitions of a transaction; see `ringfort_wire::distributed::guests`.
+    Export = 258,
+    WithGuests = 259,
+    Put = 260,
     // Commands from 1000 on are answered by the client's session, and never enter a log.
     Ping = 1000,
     Echo = 1001,

@@ -7,7 +7,7 @@
 //! | step | travels as | fields after the header |
 //! | --- | --- | --- |
 //! | `Hold` | a write of a session | attempt (16), number (1), home (2), may wait (1), known fence (8), growth (8), slots (2 each) |
-//! | `Try` | a read | attempt (16), seed (8), an EXEC |
+//! | `Try` | a read | attempt (16), seed (8), [`TryOptions`] (10), an EXEC |
 //! | `Commit` | a write without a session | attempt (16), index (8), length (4) and [writes](Write) of the home, [`Decision`] |
 //! | `Run` | a write without a session | attempt (16), [writes](Write) |
 //! | `Release` | a write without a session | attempt (16), number (1) |
@@ -16,9 +16,12 @@
 //! | `KeepAlive` | a read | attempts (16 each) |
 
 mod answer;
+pub mod guests;
+mod try_options;
 mod writes;
 
 pub use answer::StepAnswer;
+pub use try_options::TryOptions;
 pub use writes::{Decision, WRITES_BYTES_MAX, Write, WriteSource, Writes};
 
 use crate::frame::{Reader, WireError, put_bytes};
@@ -94,6 +97,8 @@ pub enum Step<'a> {
         id: AttemptId,
         /// The seed from which the commands' seeds are derived.
         seed: u64,
+        /// The hold, and how this `Try` relates to the attempt's earlier ones.
+        options: TryOptions,
         /// The encoded [EXEC](crate::transaction) with this partition's watched keys and commands.
         exec: &'a [u8],
     },
@@ -178,9 +183,10 @@ impl<'a> Step<'a> {
                 out.extend_from_slice(&growth.to_le_bytes());
                 out.extend(slots.iter().flat_map(|slot| slot.0.to_le_bytes()));
             }
-            Self::Try { id, seed, exec } => {
+            Self::Try { id, seed, options, exec } => {
                 id.encode(out);
                 out.extend_from_slice(&seed.to_le_bytes());
+                options.encode(out);
                 out.extend_from_slice(exec);
             }
             Self::Commit { id, index, writes, decision } => {
@@ -224,7 +230,12 @@ impl<'a> Step<'a> {
                 growth: r.u64()?,
                 slots: decode_all(r, |r| r.u16().map(Slot))?,
             },
-            Some(Command::Try) => Self::Try { id: AttemptId::decode(r)?, seed: r.u64()?, exec: r.rest() },
+            Some(Command::Try) => Self::Try {
+                id: AttemptId::decode(r)?,
+                seed: r.u64()?,
+                options: TryOptions::decode(r)?,
+                exec: r.rest(),
+            },
             Some(Command::Commit) => Self::Commit {
                 id: AttemptId::decode(r)?,
                 index: r.u64()?,
@@ -258,7 +269,7 @@ mod tests {
     #[test]
     fn every_step_round_trips_and_has_no_key() {
         let (id, mut writes, mut decision) = (AttemptId::new(7, 9), Vec::new(), Vec::new());
-        let write = Write::new(3, Some(b":1\r\n"), WriteSource::Command(b"command"));
+        let write = Write::new(3, Some(b":1\r\n"), WriteSource::Command(b"command")).under_hold(2);
         write.encode(&mut writes);
         Decision::put(&mut decision, PartitionId(5), Writes::new(&writes));
         let (writes, decision) = (Writes::new(&writes), Decision::new(&decision));
@@ -274,7 +285,7 @@ mod tests {
                 growth: 5,
                 slots,
             },
-            Step::Try { id, seed: 1, exec: b"exec" },
+            Step::Try { id, seed: 1, options: TryOptions::new(5, 2, 3).keeping_writes(true), exec: b"exec" },
             Step::Commit { id, index: 6, writes, decision },
             Step::Run { id, writes },
             Step::Release { id, number: ALL_HOLDS },

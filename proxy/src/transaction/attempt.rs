@@ -338,7 +338,12 @@ impl Attempt {
         let mut send = |step: Step<'_>| out.send(id.number(), part.partition, &step);
         match self.phase {
             Phase::Holding | Phase::Trying => {
-                send(Step::Try { id, seed: self.seed.wrapping_add(i as u64), exec: &plan.exec_of(part) });
+                send(Step::Try {
+                    id,
+                    seed: self.seed.wrapping_add(i as u64),
+                    options: Default::default(),
+                    exec: &plan.exec_of(part),
+                });
             }
             Phase::Committing => {
                 let mut decision = Vec::with_capacity(self.writes_bytes + 8 * self.parts.len());

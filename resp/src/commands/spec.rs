@@ -341,7 +341,7 @@ impl CommandSpec {
             Command::Keyspace => Command::Info,
             Command::FunctionKeep | Command::FunctionStats => Command::Function,
             command if command.is_about_scripts() => Command::Script,
-            command if (Command::Hold..=Command::KeepAlive).contains(&command) => Command::Exec,
+            command if (Command::Hold..=Command::Put).contains(&command) => Command::Exec,
             command => command,
         };
         let container = usize::from(super::ROWS[listed as usize]);

@@ -45,7 +45,8 @@ impl Trio {
 
     /// Sends a `Try` of the attempt `number`.
     fn send_try(&mut self, replica: usize, id: u64, number: u64, texts: &[&str]) {
-        let step = Step::Try { id: attempt(number), seed: 0, exec: &exec(&[], texts) };
+        let step =
+            Step::Try { id: attempt(number), seed: 0, options: Default::default(), exec: &exec(&[], texts) };
         self.groups[replica - 1].queue_try(
             Origin::Link { link: 1, id },
             &step,

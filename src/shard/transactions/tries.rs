@@ -54,7 +54,7 @@ impl Group {
         is_after_queued: bool,
         ports: &mut impl Ports,
     ) {
-        let &Step::Try { id, seed, exec } = step else { return };
+        let &Step::Try { id, seed, exec, .. } = step else { return };
         if !self.raft.is_leader() {
             return ports.reply(origin, Status::NotLeader(self.leader_hint()));
         }

@@ -25,6 +25,8 @@ pub enum StepAnswer<'a> {
     },
     /// `W`: a watched key has changed.
     WatchedKeyChanged,
+    /// `E`: a script among the commands needs more than its slot. Nothing is kept.
+    Elsewhere,
     /// `R`, bytes (8): the commands add at least these logical bytes, which is more than their hold has announced.
     NeedsRoom(u64),
     /// `D`: the `Try` was not executed, because the partition is applying a long write.
@@ -59,6 +61,7 @@ impl<'a> StepAnswer<'a> {
                 out.extend_from_slice(&(writes.as_bytes().len() as u32).to_le_bytes());
             }
             Self::WatchedKeyChanged => put(b'W', &[]),
+            Self::Elsewhere => put(b'E', &[]),
             Self::NeedsRoom(bytes) => put(b'R', &bytes.to_le_bytes()),
             Self::Delayed => put(b'D', &[]),
             Self::Committed => put(b'C', &[]),
@@ -92,6 +95,7 @@ impl<'a> StepAnswer<'a> {
                 Self::Tried { reply, writes: Writes::new(writes) }
             }
             b'W' => Self::WatchedKeyChanged,
+            b'E' => Self::Elsewhere,
             b'R' => Self::NeedsRoom(r.u64().ok()?),
             b'D' => Self::Delayed,
             b'C' => Self::Committed,
@@ -116,6 +120,7 @@ mod tests {
         for answer in with_fields.into_iter().chain([
             Lost,
             WatchedKeyChanged,
+            Elsewhere,
             Delayed,
             Committed,
             Aborted,

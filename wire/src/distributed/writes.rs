@@ -7,7 +7,7 @@ use twox_hash::XxHash3_64;
 /// Most bytes of the encoded writes of one transaction, over all its partitions. They fit one frame.
 pub const WRITES_BYTES_MAX: usize = 48 << 20;
 
-/// One write: seed (8), checksum of its reply (4), and then either the length (4) and the bytes of a command, or a length
+/// One write: seed (8), checksum of its reply (4), hold (1), and then either the length (4) and the bytes of a command, or a length
 /// of 0 and an offset (4).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -16,6 +16,8 @@ pub struct Write<'a> {
     pub seed: u64,
     /// 0 if the reply is not known.
     checksum: u32,
+    /// The number of the hold under whose conditions the command was tried; 0 for the attempt's first granted hold.
+    pub hold: u8,
     /// The command.
     pub source: WriteSource<'a>,
 }
@@ -34,12 +36,18 @@ pub enum WriteSource<'a> {
 impl<'a> Write<'a> {
     /// Describes a write that has answered `reply` in its `Try`, if that is known.
     pub fn new(seed: u64, reply: Option<&[u8]>, source: WriteSource<'a>) -> Self {
-        Self { seed, checksum: reply.map_or(0, checksum), source }
+        Self { seed, checksum: reply.map_or(0, checksum), hold: 0, source }
     }
 
     /// The same write, with its command taken from `source`.
     pub fn with_source(self, source: WriteSource<'_>) -> Write<'_> {
-        Write { seed: self.seed, checksum: self.checksum, source }
+        Write { seed: self.seed, checksum: self.checksum, hold: self.hold, source }
+    }
+
+    /// The same write, as one of the hold with this number.
+    #[must_use]
+    pub fn under_hold(self, hold: u8) -> Self {
+        Self { hold, ..self }
     }
 
     /// Whether `reply` may be what the write answered in its `Try`.
@@ -51,6 +59,7 @@ impl<'a> Write<'a> {
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.seed.to_le_bytes());
         out.extend_from_slice(&self.checksum.to_le_bytes());
+        out.push(self.hold);
         match self.source {
             WriteSource::Command(command) => put_bytes(out, command),
             WriteSource::Offset(offset) => out.extend([0, offset].into_iter().flat_map(u32::to_le_bytes)),
@@ -83,13 +92,13 @@ impl<'a> Iterator for Writes<'a> {
 
     fn next(&mut self) -> Option<Write<'a>> {
         let mut r = Reader::new(self.0, "writes of a transaction");
-        let (seed, checksum) = (r.u64().ok()?, r.u32().ok()?);
+        let (seed, checksum, hold) = (r.u64().ok()?, r.u32().ok()?, r.u8().ok()?);
         let source = match r.bytes().ok()? {
             [] => WriteSource::Offset(r.u32().ok()?),
             command => WriteSource::Command(command),
         };
         self.0 = r.rest();
-        Some(Write { seed, checksum, source })
+        Some(Write { seed, checksum, hold, source })
     }
 }
 

@@ -51,7 +51,7 @@ const GROUPS: &[&[CommandSpec]] = &[
 
 /// Internal commands, which a partition executes on behalf of a session or its leader. `lookup` does not find them, so
 /// clients cannot call them.
-pub(super) static INTERNAL: [CommandSpec; 21] = [
+pub(super) static INTERNAL: [CommandSpec; 24] = [
     row(Command::PutBack, "lpush", -4, Scope::Slot).flags(&["write"]).level(SCRIPTS),
     row(Command::SlotCount, "cluster|countkeysinslot", 3, Scope::Slot).flags(&["stale"]),
     row(Command::SlotKeys, "cluster|getkeysinslot", 4, Scope::Slot).flags(&["stale"]),
@@ -73,6 +73,9 @@ pub(super) static INTERNAL: [CommandSpec; 21] = [
     row(Command::Resolve, "exec", 1, Scope::Slot).flags(&["write"]).level(BOUNDS),
     row(Command::Forget, "exec", 1, Scope::Slot).flags(&["write"]).level(BOUNDS),
     row(Command::KeepAlive, "exec", 1, Scope::Slot).level(BOUNDS),
+    row(Command::Export, "exec", 2, Scope::Slot).level(BOUNDS),
+    row(Command::WithGuests, "exec", -2, Scope::Slot).level(BOUNDS),
+    row(Command::Put, "exec", 3, Scope::Slot).flags(&["write", "denyoom"]).level(BOUNDS),
 ];
 
 const LEN: usize = {

@@ -188,7 +188,10 @@ fn a_malformed_step_gets_an_error_and_changes_nothing() {
             .concat()
     };
     let mut steps = [&[][..], &[0], &[3300, 9000], &[3300, 3200], &[3300, 3300]].map(slots_of_hold).to_vec();
-    steps.push(Step::Try { id: attempt(1), seed: 0, exec: &exec(&[], &["INCR b"]) }.encode());
+    steps.push(
+        Step::Try { id: attempt(1), seed: 0, options: Default::default(), exec: &exec(&[], &["INCR b"]) }
+            .encode(),
+    );
     steps.push(Step::KeepAlive { ids: vec![attempt(1)] }.encode());
     for step in [hold(1, "b"), commit(1, 1, &[], &[]), run(1, &[]), release(1, 1), resolve(1)] {
         steps.extend((0..step.len()).map(|len| step[..len].to_vec()));

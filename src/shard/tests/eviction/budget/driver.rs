@@ -104,7 +104,7 @@ impl Nodes {
     pub(super) fn try_part(&mut self, part: &Part) -> Tried {
         let (trio, exec) =
             (&mut self.partitions[part.partition], body(Command::Exec, &[b"", &part.commands]));
-        let step = Step::Try { id: part.id(), seed: 1, exec: &exec };
+        let step = Step::Try { id: part.id(), seed: 1, options: Default::default(), exec: &exec };
         trio.groups[0].queue_try(part.origin(), &step, false, &mut trio.ports[0]);
         trio.groups[0].serve_tries(&mut trio.ports[0], &mut ExecutedReads::default());
         trio.work_off();

@@ -1,0 +1,16 @@
+//! The internal commands with which a transaction executes a command whose keys lie in several holds.
+//!
+//! The command runs where one of its keys is, and copies of the other keys travel there as *guests*. All three commands
+//! are sent in a `Try`, and only `Put` becomes a write of the `Run`.
+//!
+//! | command | arguments | reply |
+//! | --- | --- | --- |
+//! | `Export` | key | the key's record as a bulk string, or nil. An error that starts with `CROSSSLOT` if it is too large |
+//! | `WithGuests` | the encoded command; then for each guest its database (1 byte), its key, and its record, which is empty if the key does not exist | an array: the command's reply as a bulk string; then for each key that the command would change, guest or not, its database as an integer, its key and its change. An error that starts with `CROSSSLOT` if the changes are too large |
+//! | `Put` | key, change | OK |
+//!
+//! `Export` and `WithGuests` change nothing. A *change* has the key's new record or its deletion, and the events to report.
+//! Only the store looks into records and changes.
+
+/// Most bytes of the records of one command's guests, and of its changes.
+pub const GUESTS_BYTES_MAX: usize = 32 << 20;

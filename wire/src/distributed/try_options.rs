@@ -1,0 +1,56 @@
+//! How a `Try` relates to the earlier ones of its attempt.
+
+use crate::frame::{Reader, WireError};
+
+const KEEPS_WRITES: u8 = 1;
+const IS_ADMITTED: u8 = 2;
+
+/// The options of a `Try`: number (4), hold (1), draft (4), flags (1).
+///
+/// A transaction whose commands depend on earlier replies sends several `Try` steps for one hold. The leader keeps the keys
+/// that they have changed in the hold's *draft*. The default describes the only `Try` of an attempt's only hold.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TryOptions {
+    /// Distinguishes the `Try` from all others of its attempt. Numbers ascend, and start at 1 if there are several.
+    pub number: u32,
+    /// The number of the hold whose slots contain all keys of the commands; 0 for the attempt's first granted hold.
+    pub hold: u8,
+    /// The number of the last `Try` whose writes the hold's draft must have; 0 if the hold must have no draft.
+    pub draft: u32,
+    /// Whether later `Try` steps see the writes of this one. A `Try` that answers no writes leaves the draft as it is.
+    pub keeps_writes: bool,
+    /// Whether the commands are executed although memory is full, as those of a script that has already written are.
+    pub is_admitted: bool,
+}
+
+impl TryOptions {
+    /// The options of a `Try` that keeps nothing, and that full memory can refuse.
+    pub fn new(number: u32, hold: u8, draft: u32) -> Self {
+        Self { number, hold, draft, ..Self::default() }
+    }
+
+    /// Sets [`Self::keeps_writes`].
+    #[must_use]
+    pub fn keeping_writes(self, keeps_writes: bool) -> Self {
+        Self { keeps_writes, ..self }
+    }
+
+    /// Sets [`Self::is_admitted`].
+    #[must_use]
+    pub fn admitted(self, is_admitted: bool) -> Self {
+        Self { is_admitted, ..self }
+    }
+
+    pub(super) fn encode(self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&self.number.to_le_bytes());
+        out.push(self.hold);
+        out.extend_from_slice(&self.draft.to_le_bytes());
+        out.push((u8::from(self.keeps_writes) * KEEPS_WRITES) | (u8::from(self.is_admitted) * IS_ADMITTED));
+    }
+
+    pub(super) fn decode(r: &mut Reader<'_>) -> Result<Self, WireError> {
+        let (options, flags) = (Self::new(r.u32()?, r.u8()?, r.u32()?), r.u8()?);
+        Ok(options.keeping_writes(flags & KEEPS_WRITES != 0).admitted(flags & IS_ADMITTED != 0))
+    }
+}
