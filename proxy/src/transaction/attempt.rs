@@ -237,7 +237,7 @@ impl Attempt {
     ) -> Result<State, End> {
         let refuse = |text| End::NotExecuted(error_reply(text));
         match answer {
-            Some(StepAnswer::Tried { reply, writes }) => {
+            Some(StepAnswer::Tried { reply, writes, .. }) => {
                 let writes = plan.parts[i].writes(writes).ok_or_else(|| refuse(MALFORMED))?;
                 (self.replies_bytes, self.writes_bytes) =
                     (self.replies_bytes + reply.len(), self.writes_bytes + writes.len());

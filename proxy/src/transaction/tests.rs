@@ -152,7 +152,7 @@ impl Bench {
         offsets
             .iter()
             .for_each(|offset| Write::new(5, None, WriteSource::Offset(*offset)).encode(&mut writes));
-        let tried = StepAnswer::Tried { reply: reply.as_bytes(), writes: Writes::new(&writes) };
+        let tried = StepAnswer::Tried { reply: reply.as_bytes(), writes: Writes::new(&writes), work: 0 };
         self.answer(Command::Try, partition, tried)
     }
 

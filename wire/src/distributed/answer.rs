@@ -16,12 +16,14 @@ pub enum StepAnswer<'a> {
     Fenced(u64),
     /// `L`: the attempt has no such hold any more.
     Lost,
-    /// `T`, reply, writes, length of the writes (4): the commands of a `Try` were executed and undone.
+    /// `T`, reply, writes, length of the writes (4), work (8): the commands of a `Try` were executed and undone.
     Tried {
         /// The array of their replies. A script's element may [carry messages](crate::carried).
         reply: &'a [u8],
         /// The commands that `Run` must execute.
         writes: Writes<'a>,
+        /// The work of the commands, in the steps that count towards the setting `script-units`.
+        work: u64,
     },
     /// `W`: a watched key has changed.
     WatchedKeyChanged,
@@ -55,10 +57,11 @@ impl<'a> StepAnswer<'a> {
             Self::Busy(slot) => put(b'B', &slot.0.to_le_bytes()),
             Self::Fenced(fence) => put(b'F', &fence.to_le_bytes()),
             Self::Lost => put(b'L', &[]),
-            Self::Tried { reply, writes } => {
+            Self::Tried { reply, writes, work } => {
                 put(b'T', reply);
                 out.extend_from_slice(writes.as_bytes());
                 out.extend_from_slice(&(writes.as_bytes().len() as u32).to_le_bytes());
+                out.extend_from_slice(&work.to_le_bytes());
             }
             Self::WatchedKeyChanged => put(b'W', &[]),
             Self::Elsewhere => put(b'E', &[]),
@@ -89,10 +92,11 @@ impl<'a> StepAnswer<'a> {
             b'F' => Self::Fenced(r.u64().ok()?),
             b'L' => Self::Lost,
             b'T' => {
+                let (fields, work) = fields.split_last_chunk()?;
                 let (fields, len) = fields.split_last_chunk()?;
                 let (reply, writes) =
                     fields.split_at(fields.len().checked_sub(u32::from_le_bytes(*len) as usize)?);
-                Self::Tried { reply, writes: Writes::new(writes) }
+                Self::Tried { reply, writes: Writes::new(writes), work: u64::from_le_bytes(*work) }
             }
             b'W' => Self::WatchedKeyChanged,
             b'E' => Self::Elsewhere,
@@ -115,7 +119,7 @@ mod tests {
 
     #[test]
     fn every_answer_round_trips_and_carries_no_messages() {
-        let tried = Tried { reply: b"*0\r\n", writes: Writes::new(b"writes") };
+        let tried = Tried { reply: b"*0\r\n", writes: Writes::new(b"writes"), work: 5 };
         let with_fields = [Granted(1), Busy(Slot(2)), Fenced(3), tried, NeedsRoom(4), Error(b"-ERR no\r\n")];
         for answer in with_fields.into_iter().chain([
             Lost,

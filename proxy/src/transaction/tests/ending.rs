@@ -152,7 +152,8 @@ fn replies_and_writes_are_bounded_over_all_partitions() {
         [(&large[..], &[][..], "replies"), (b"*1\r\n:1\r\n", &large_writes, "writes")]
     {
         let mut bench = Bench::trying(PAIR, &[1, 2]);
-        let output = bench.answer_all(Try, &[1, 2], StepAnswer::Tried { reply, writes: Writes::new(writes) });
+        let output =
+            bench.answer_all(Try, &[1, 2], StepAnswer::Tried { reply, writes: Writes::new(writes), work: 0 });
         assert!(output.starts_with("Release 1, Release 2, -EXECABORT"), "{output}");
         assert!(output.ends_with(&format!("48 MiB of {limit}.")), "{output}");
     }
@@ -165,7 +166,7 @@ fn a_large_decision_is_forgotten_at_once() {
     bench.answer_all(
         Try,
         &[1, 2],
-        StepAnswer::Tried { reply: b"*1\r\n:1\r\n", writes: Writes::new(&writes) },
+        StepAnswer::Tried { reply: b"*1\r\n:1\r\n", writes: Writes::new(&writes), work: 0 },
     );
     bench.answer(Commit, 1, Committed);
     assert_eq!(bench.answer(Run, 2, Done), "Forget 1, *2 :1 :1");

@@ -127,7 +127,7 @@ fn what_scripts_publish_and_show_keeps_the_order_of_the_commands() {
     let [a, b, c] = [&b"a"[..], b"b", b"c"].map(script);
     let mut bench = Bench::trying("MULTI;EVAL a 1 @2a;EVAL b 1 @1a;EVAL c 1 @2a;EXEC", &[1, 2]);
     for (p, reply) in [(1, array(b"*1\r\n", &[&b])), (2, array(b"*2\r\n", &[&a, &c]))] {
-        bench.answer(Command::Try, p, StepAnswer::Tried { reply: &reply, writes: Writes::new(&[]) });
+        bench.answer(Command::Try, p, StepAnswer::Tried { reply: &reply, writes: Writes::new(&[]), work: 0 });
     }
     let mut expected = [&b"*3\r\n"[..], &a.1, &b.1, &c.1].concat();
     carried::wrap(&[a.0, b.0, c.0].concat(), &mut expected, 0);

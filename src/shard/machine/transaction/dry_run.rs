@@ -156,7 +156,7 @@ fn answer_of(
     let writes = run.end_dry();
     Some(match progress {
         Ok(_) if growth > limit.growth_max => StepAnswer::NeedsRoom(growth).to_vec(),
-        Ok(_) => StepAnswer::Tried { reply: out, writes: Writes::new(&writes) }.to_vec(),
+        Ok(_) => StepAnswer::Tried { reply: out, writes: Writes::new(&writes), work: run.work }.to_vec(),
         Err(abort) if abort.limit == Limit::Reservation => StepAnswer::NeedsRoom(growth).to_vec(),
         Err(abort) => abort.reply(DISCARDED),
     })

@@ -17,7 +17,7 @@ pub(in crate::shard::machine) const COMMAND_STEPS: usize = 16;
 /// Reply bytes that are charged as one more step.
 const REPLY_BYTES_PER_STEP: usize = 64;
 /// Bytes of the answer to a `Try` that are neither replies nor writes.
-const TRIED_FRAMING_BYTES: usize = 5;
+const TRIED_FRAMING_BYTES: usize = 13;
 
 const OVER_BUDGET: &[u8] = b"ERR the transaction exceeded its budget";
 const REPLIES_TOO_LARGE: &[u8] = b"ERR the replies of the transaction are too large; ask for less at once";
@@ -36,7 +36,7 @@ pub(super) struct Run {
     /// The budget, which the transaction's scripts share. `None` below [`level::BOUNDS`], where no limit aborts it.
     limits: Option<Limits>,
     /// The work that counts towards the budget so far, in steps.
-    work: u64,
+    pub(super) work: u64,
     /// Offset of the transaction's reply in the output buffer.
     start: usize,
     /// Encoded size of the commands that have been started.

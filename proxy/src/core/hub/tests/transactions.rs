@@ -47,7 +47,7 @@ impl Bench {
     /// Takes a transaction through all its steps, with `reply` from each `Try`. Returns the ids of `Commit` and `Run`.
     fn transact(&mut self, reply: &[u8]) -> [u64; 2] {
         self.answer_steps(Command::Hold, StepAnswer::Granted(1));
-        self.answer_steps(Command::Try, StepAnswer::Tried { reply, writes: Writes::new(&[]) });
+        self.answer_steps(Command::Try, StepAnswer::Tried { reply, writes: Writes::new(&[]), work: 0 });
         [
             self.answer_steps(Command::Commit, StepAnswer::Committed),
             self.answer_steps(Command::Run, StepAnswer::Done),
