@@ -169,6 +169,12 @@ impl Engine {
         }
     }
 
+    /// Whether the script can see the reply to the command that it waits for after [`Step::Waiting`]. If not, any reply
+    /// that is no error has the same effect. The result does not depend on where the run has paused.
+    pub fn is_reply_used(&self) -> bool {
+        self.machine.is_reply_used()
+    }
+
     /// Charges units for a command that is answered later, in addition to those of
     /// [`Host::take_units`](crate::Host::take_units). The run behaves as if the host had reported them there.
     pub fn charge(&mut self, units: u32) {

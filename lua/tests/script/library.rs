@@ -69,14 +69,48 @@ fn a_truncated_error_says_so() {
     );
 }
 
+struct Deferring;
+
+impl Host for Deferring {
+    fn call(&mut self, _: &[&[u8]], _: bool, _: &mut Vec<u8>) -> Answered {
+        Answered::Later
+    }
+}
+
+#[test]
+fn the_host_learns_whether_a_reply_is_used() {
+    let cases = [
+        ("redis.call('PING')", false),
+        ("redis.pcall('PING') return 1", false),
+        ("pcall(redis.call, 'PING')", false),
+        ("local ok = pcall(redis.call, 'PING') return ok", false),
+        ("xpcall(function() return redis.call('PING') end, tostring)", false),
+        ("local function f(...) return redis.call(...) end f('PING')", false),
+        ("local function f() return 1, redis.call('PING') end local one = f()", false),
+        ("local function f() return 1, redis.call('PING') end local one, n = f()", true),
+        ("local function f(...) return redis.call(...) end return f('PING')", true),
+        ("local ok, n = pcall(redis.call, 'PING')", true),
+        ("local n = redis.call('PING')", true),
+        ("if redis.call('PING') then end", true),
+        ("local t = {redis.call('PING')}", true),
+        ("tostring(redis.call('PING'))", true),
+        ("return redis.call('PING')", true),
+        ("return pcall(redis.call, 'PING')", true),
+        ("local n = coroutine.wrap(function() return redis.call('PING') end)()", true),
+        ("('PING'):gsub('.+', redis.call)", true),
+    ];
+    for ((source, is_used), units) in cases.into_iter().flat_map(|case| [(case, 1), (case, 1000)]) {
+        let (mut engine, mut out) = (newest(), Vec::new());
+        start(&mut engine, source, LIMITS);
+        let stop = (0..1000)
+            .map(|_| engine.step(&mut Deferring, units, &mut out))
+            .find(|step| *step != Step::Paused);
+        assert_eq!((stop, engine.is_reply_used()), (Some(Step::Waiting), is_used), "{source}");
+    }
+}
+
 #[test]
 fn the_host_can_end_a_run_past_any_pcall() {
-    struct Deferring;
-    impl Host for Deferring {
-        fn call(&mut self, _: &[&[u8]], _: bool, _: &mut Vec<u8>) -> Answered {
-            Answered::Later
-        }
-    }
     let end = |units, end: &dyn Fn(&mut Engine)| {
         let (mut engine, mut out) = (newest(), Vec::new());
         start(&mut engine, "pcall(redis.call, 'PING')\nreturn 1", Limits { units: 1000, ..LIMITS });
