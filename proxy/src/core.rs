@@ -20,7 +20,7 @@ use crate::scan::Scan;
 use crate::transaction::Coordinator;
 use crate::upstream::{Origin, Outcome, Upstream, WantedLink, is_of_bundle};
 use bytes::Bytes;
-use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::clients::{Address, ConnectionPermit, WorkerClients};
 use ringfort_session::hub::{HUB_CLIENT, Hub};
@@ -28,7 +28,7 @@ use ringfort_session::link::{Failure, LinkId};
 use ringfort_session::meta_requests::{self, MetaRequests};
 use ringfort_session::slab::Slab;
 use ringfort_session::{
-    Answer, ClientCommand, Mode, PIPELINE_MAX, PendingReads, ProcessInfo, Session, Slots, Ticket,
+    Answer, ClientCommand, Mode, PIPELINE_MAX, PendingReads, ProcessInfo, Session, Ticket,
 };
 use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;
@@ -640,7 +640,7 @@ impl Proxy {
         while !client.is_blocked
             && let Some(command) = client.session.next(&self.upstream)
         {
-            if command.slots == Slots::Many && command.spec.command == Command::Exec {
+            if command.is_distributed(&self.upstream) {
                 if let Some(map) = ringfort_session::Host::map(&self.upstream) {
                     self.coordinator.begin(id, &command, map.partitions, self.upstream.now_us());
                 }

@@ -198,6 +198,8 @@ pub(crate) struct Upstream {
     process_info: ProcessInfo,
     announcements: announcements::Announcements,
     map: Option<ClusterMap>,
+    /// The setting `atomic-multikey` of `map`.
+    is_multikey_atomic: bool,
     nodes: Vec<Node>,
     partitions: Vec<Partition>,
     limits: Limits,
@@ -233,6 +235,7 @@ impl Upstream {
             process_info: ProcessInfo::default(),
             announcements: announcements::Announcements::default(),
             map: None,
+            is_multikey_atomic: false,
             nodes: Vec::new(),
             partitions: Vec::new(),
             limits: Limits::default(),
@@ -317,6 +320,7 @@ impl Upstream {
                 partition.leader = self.nodes.iter().position(|node| node.id == *group.wanted_leader());
             }
         }
+        self.is_multikey_atomic = map.setting_is_on(ringfort_wire::settings::ATOMIC_MULTIKEY);
         self.map = Some(map);
         self.links_changed = true;
         self.ready_all();

@@ -17,8 +17,8 @@ pub enum Slots {
     /// All keys are in this slot. For SCAN, it is the slot of the cursor. In an unsharded database, it is the slot of
     /// the database, also for commands without keys.
     One(Slot),
-    /// The keys are in several slots (only in [`Mode::Proxy`](crate::Mode::Proxy), for EXEC and for
-    /// [`Scope::Split`](ringfort_resp::Scope::Split)).
+    /// The keys are in several slots (only in [`Mode::Proxy`](crate::Mode::Proxy)). The host splits the command, unless
+    /// it [is distributed](ClientCommand::is_distributed).
     Many,
 }
 

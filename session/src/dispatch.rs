@@ -4,6 +4,7 @@
 
 use crate::commands::{cluster, config, function, info, script, transfer};
 use crate::connection::{Connection, NO_UNSHARDED_DATABASES, integer};
+use crate::distributed::can_distribute;
 use crate::session::NO_MAP;
 use crate::{Args, Host, Mode, Slots};
 use ringfort_resp::commands::unknown_command_error;
@@ -30,7 +31,8 @@ pub(crate) enum Dispatch {
     MetaRequest(&'static CommandSpec, MetaWrite),
     /// The reply is this constant.
     Reply(&'static CommandSpec, &'static [u8]),
-    /// Rejected, because its keys are in several slots.
+    /// The keys are in several slots, and the command cannot be split. It is rejected unless `Session::allow_slots`
+    /// accepts it.
     CrossSlot(&'static CommandSpec),
     /// Fails with an error that Redis finds only during execution, so it does not abort a transaction.
     Fails(&'static CommandSpec, String),
@@ -137,6 +139,8 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
         let args: Vec<_> = args.rest().collect();
         return match check_cursor(&args).and_then(|()| ScanArgs::parse(&args)) {
             Ok(scan) => Dispatch::Host(spec, Slots::One(scan.cursor.map_or(LAST_SLOT, |at| Slot(at.slot())))),
+            // Where SCAN can be queued, a wrong option must not abort the transaction.
+            Err(error) if can_distribute(host) => Dispatch::Fails(spec, error.to_string()),
             Err(error) => Dispatch::Error(Some(spec), error.to_string()),
         };
     }

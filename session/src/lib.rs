@@ -18,6 +18,7 @@
 //! - `session`, `dispatch`, `fast_path`, `replies`: decoding, choosing a handler, and ordering the replies.
 //! - `connection`, `commands`: the connection's settings, and the commands that are not simply sent to a partition.
 //! - `multi`: MULTI, EXEC and WATCH.
+//! - `distributed`: which commands a proxy executes as transactions over several slots.
 //! - `monitoring`, `paused`: when MONITOR shows a command, and which commands CLIENT PAUSE holds back.
 //! - `order`, `pending_reads`: which commands of a pipeline wait for earlier ones.
 //!
@@ -46,6 +47,7 @@ mod cross_slot;
 pub mod data_stats;
 mod departed;
 mod dispatch;
+mod distributed;
 mod fast_path;
 pub mod functions;
 pub mod hub;

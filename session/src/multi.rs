@@ -61,13 +61,6 @@ impl Session {
         None
     }
 
-    /// Whether the command is an EXEC whose keys and watched keys may need the host to coordinate several slots.
-    #[inline]
-    pub(crate) fn is_distributed_exec(&self, spec: &CommandSpec) -> bool {
-        spec.command == Command::Exec
-            && self.multi.as_ref().is_some_and(|multi| multi.may_span_slots(&self.watched))
-    }
-
     /// Drops the open transaction and the watched keys.
     pub(crate) fn discard(&mut self) {
         (self.multi, self.watched) = Default::default();
@@ -155,7 +148,10 @@ impl Session {
             _ if matches!(spec.scope, Scope::AllPartitions | Scope::Cursor)
                 && slots_of(spec, args) == Slots::None =>
             {
-                Err(cross_slot::of_all_slots(spec, Cure::of(host)))
+                match multi.can_be_distributed() && !spec.is_write {
+                    true => multi.push_for_all_slots(spec, protocol, args),
+                    false => Err(cross_slot::of_all_slots(spec, Cure::of(host))),
+                }
             }
             Dispatch::Host(_, slots) if spec.command.is_function_call() => {
                 multi.push(spec, slots, protocol, Request::call(spec, slots, args, host).args())

@@ -58,7 +58,7 @@ pub(crate) const NO_MAP: &str = "LOADING Ringfort is starting: no cluster map ye
 /// Which port the session belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// A proxy: commands of [`Scope::Split`](ringfort_resp::Scope::Split) may have keys in several slots.
+    /// A proxy: commands may have keys in several slots.
     Proxy,
     /// A node's client port, as in Redis Cluster: all keys of a command lie in one slot.
     Node,
@@ -103,6 +103,8 @@ pub(crate) enum Due {
 pub(crate) enum Next {
     /// A command just decoded, which starts at `Session::last_start` in the input.
     Decoded(&'static CommandSpec, Slots),
+    /// Like `Decoded`, for a command that the host executes as a [distributed](crate::distributed) transaction.
+    Distributed(&'static CommandSpec),
     /// An EXEC or a script job, stored in `Session::pending` under this ticket.
     Exec(Ticket),
 }

@@ -29,6 +29,10 @@ impl Host for Upstream {
         None
     }
 
+    fn is_multikey_atomic(&self) -> bool {
+        self.is_multikey_atomic
+    }
+
     fn facts(&self) -> ProcessInfo {
         self.process_info.clone()
     }

@@ -1,12 +1,12 @@
 //! Parses blocking commands into a [`Wait`] for the [hub](crate::hub).
 //!
-//! A malformed command is sent to a partition unchanged, because the store knows Redis's error for it.
+//! A malformed command is handed to the host unchanged, because the store knows Redis's error for it.
 
 use crate::connection::integer;
-use crate::dispatch::Dispatch;
+use crate::distributed::is_distributed;
 use crate::hub_ops::HubOp;
 use crate::session::Next;
-use crate::{Args, Host, Mode, Session, Slots};
+use crate::{Args, Host, Session, Slots};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec, Protocol, parse_i64, timeout};
 use ringfort_ring::{PartitionId, Slot, slot_in};
@@ -60,6 +60,8 @@ pub(crate) struct Wait {
     pub(crate) database: u8,
     pub(crate) is_tls: bool,
     is_no_touch: bool,
+    /// Whether a claim of all the command's keys is a distributed transaction.
+    pub(crate) is_distributed: bool,
     /// The slot of each key. For WAIT, one slot of each partition.
     pub(crate) slots: Vec<Slot>,
     /// The arguments, without the command's name.
@@ -129,31 +131,6 @@ impl Wait {
 }
 
 impl Session {
-    /// Allows a blocking command to have keys in several slots, on a proxy outside MULTI. A move still needs both keys
-    /// in one slot.
-    ///
-    /// Inside a MULTI that may be distributed, any command but a script is passed on to the transaction, which checks that
-    /// it lies in one partition.
-    pub(crate) fn allow_slots(&self, dispatch: Dispatch) -> Dispatch {
-        match dispatch {
-            Dispatch::CrossSlot(spec)
-                if spec.is_blocking
-                    && !matches!(spec.command, Command::BLMove | Command::BRPopLPush)
-                    && self.mode == Mode::Proxy
-                    && self.multi.is_none() =>
-            {
-                Dispatch::Host(spec, Slots::Many)
-            }
-            Dispatch::CrossSlot(spec)
-                if !spec.command.is_script()
-                    && self.multi.as_ref().is_some_and(|multi| multi.can_be_distributed()) =>
-            {
-                Dispatch::Host(spec, Slots::Many)
-            }
-            other => other,
-        }
-    }
-
     /// Hands the blocking command at `start` to the hub, or returns it for the host if a partition can answer it at
     /// once.
     pub(crate) fn wait_for_keys(
@@ -167,6 +144,10 @@ impl Session {
         let args = Args::new(&self.decoder, &self.input[start..], database);
         let rest: Vec<&[u8]> = args.rest().collect();
         let shape = shape(spec.command, &rest, self.connection.clients.wall_us() / 1000);
+        let is_distributed = is_distributed(spec, slots, args, host);
+        if is_distributed && shape.as_ref().is_none_or(|(.., timeout)| *timeout == Timeout::AtOnce) {
+            return Some(Next::Distributed(spec));
+        }
         let Some(shape) = shape.filter(|(.., timeout)| *timeout != Timeout::AtOnce || slots == Slots::Many)
         else {
             // The command is malformed, or is a plain read of one slot. The first key's partition answers it.
@@ -185,7 +166,8 @@ impl Session {
             self.refuse(Some(spec), &error);
         } else {
             let slots = keys.iter().map(|key| slot_in(database, key)).collect();
-            self.start_wait(spec, start, shape, slots);
+            let wait = Wait { is_distributed, ..self.new_wait(spec, start, shape, slots) };
+            self.start_wait(spec, start, wait);
         }
         None
     }
@@ -193,19 +175,19 @@ impl Session {
     /// Executes WAIT. A majority already holds every acknowledged write, so only a request for more replicas blocks.
     pub(crate) fn wait_for_followers(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) {
         match followers(Args::new(&self.decoder, &self.input[start..], 0), host) {
-            Some((shape, slots)) => self.start_wait(spec, start, shape, slots),
+            Some((shape, slots)) => self.start_wait(spec, start, self.new_wait(spec, start, shape, slots)),
             None => self.execute(spec, start, host),
         }
     }
 
-    fn start_wait(
-        &mut self,
-        spec: &'static CommandSpec,
+    fn new_wait(
+        &self,
+        spec: &CommandSpec,
         start: usize,
         (goal, keys, timeout): Shape,
         slots: Vec<Slot>,
-    ) {
-        let wait = Wait {
+    ) -> Wait {
+        Wait {
             command: spec.command,
             goal,
             timeout,
@@ -213,11 +195,15 @@ impl Session {
             database: self.connection.database,
             is_tls: self.is_tls(),
             is_no_touch: self.connection.is_no_touch(),
+            is_distributed: false,
             slots,
             args: Args::new(&self.decoder, &self.input[start..], 0).rest().map(Box::from).collect(),
             keys,
-        };
-        let ticket = self.expect(spec, start);
+        }
+    }
+
+    fn start_wait(&mut self, spec: &'static CommandSpec, start: usize, wait: Wait) {
+        let (ticket, timeout) = (self.expect(spec, start), wait.timeout);
         self.add_hub_op(ticket, HubOp::Wait(Box::new(wait)));
         if timeout != Timeout::AtOnce {
             self.block(ticket);

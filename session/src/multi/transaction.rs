@@ -3,11 +3,11 @@
 use super::evaluated::Evaluated;
 use super::watched::Watched;
 use crate::cross_slot::{self, Cure};
+use crate::distributed::can_distribute;
 use crate::{Args, Host, Slots};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec, Protocol};
-use ringfort_ring::{PartitionCount, Slot, slot_in, slot_of, unsharded_slot};
-use ringfort_wire::level;
+use ringfort_ring::{PartitionCount, Slot, slot_in, unsharded_slot};
 use ringfort_wire::transaction::{Commands, put_command};
 use std::sync::LazyLock;
 
@@ -45,8 +45,8 @@ pub(crate) struct Transaction {
     /// The database of the first command for the partition, or else of the first watched key.
     first_database: Option<u8>,
     cure: Cure,
-    /// The cluster's partitions, if the host can execute a transaction over several slots.
-    partitions: Option<PartitionCount>,
+    /// Whether the host can execute a transaction over several slots.
+    can_be_distributed: bool,
     /// Whether the transaction spans several slots, so that the host must coordinate it.
     is_distributed: bool,
     /// The database of the next queued command. A queued SELECT changes it.
@@ -67,7 +67,6 @@ pub(crate) struct Transaction {
 
 impl Transaction {
     pub(crate) fn new(database: u8, host: &dyn Host) -> Self {
-        let map = host.map().filter(|map| host.my_node().is_none() && map.feature_level >= level::BOUNDS);
         Self {
             steps: Vec::with_capacity(8),
             bytes: Vec::with_capacity(1 << 10),
@@ -75,7 +74,7 @@ impl Transaction {
             home: None,
             first_database: None,
             cure: Cure::of(host),
-            partitions: map.map(|map| map.partitions),
+            can_be_distributed: can_distribute(host),
             is_distributed: false,
             database,
             shown: Vec::new(),
@@ -119,7 +118,7 @@ impl Transaction {
         self.join_database(self.database)?;
         // A command that is already known to be in the transaction's slot needs no check of each key.
         if self.home.as_ref().is_none_or(|(slot, _)| slots != Slots::One(*slot)) {
-            self.join_keys(spec, slots, Args { database: self.database, ..args })?;
+            self.join_keys(spec, Args { database: self.database, ..args })?;
         }
         self.reserve(args.body_bytes())?;
         let args = Args { database: self.database, ..args };
@@ -127,6 +126,19 @@ impl Transaction {
         self.steps.push((spec, Step::Partition));
         self.is_write |= spec.is_write;
         self.has_monitored_scripts |= args.is_monitored;
+        Ok(())
+    }
+
+    /// Adds KEYS, SCAN, DBSIZE or RANDOMKEY of a sharded database. The transaction must be one that
+    /// [can be distributed](Self::can_be_distributed).
+    pub(crate) fn push_for_all_slots(
+        &mut self,
+        spec: &'static CommandSpec,
+        protocol: Protocol,
+        args: Args<'_>,
+    ) -> Result<(), String> {
+        self.push(spec, Slots::None, protocol, args)?;
+        self.is_distributed = true;
         Ok(())
     }
 
@@ -156,18 +168,8 @@ impl Transaction {
         Ok(())
     }
 
-    fn join_keys(&mut self, spec: &CommandSpec, slots: Slots, args: Args<'_>) -> Result<(), String> {
+    fn join_keys(&mut self, spec: &CommandSpec, args: Args<'_>) -> Result<(), String> {
         let mut keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| args.get(i));
-        // Each command must run in one partition, or be split like MSET. A script can touch only one slot.
-        if let (Slots::Many, Some(partitions)) = (slots, self.partitions)
-            && !spec.can_split(args.len(), |i| args.get(i))
-        {
-            let mut places = keys.clone().map(|key| partitions.of(slot_of(key)));
-            let first = places.next();
-            if spec.command.is_script() || places.any(|place| Some(place) != first) {
-                return Err(cross_slot::of_command(spec, args, self.cure));
-            }
-        }
         keys.try_for_each(|key| self.join(args.database, key, |slot| slot.0))
     }
 
@@ -177,7 +179,7 @@ impl Transaction {
         let slot = slot_in(database, key);
         let (home, first) = self.home.get_or_insert_with(|| (slot, key.to_vec()));
         if place_of(*home) != place_of(slot) {
-            if self.partitions.is_none() {
+            if !self.can_be_distributed {
                 return Err(cross_slot::of_keys("a transaction", first, key, self.cure));
             }
             self.is_distributed = true;
@@ -197,7 +199,7 @@ impl Transaction {
         let commands_end = self.bytes.len();
         // A watched key need only share the transaction's partition, not its slot. But a read of two slots would have to wait
         // until no other transaction holds either, so it takes its turn with holds of its own.
-        let partitions = partitions.filter(|_| self.is_write || self.partitions.is_none());
+        let partitions = partitions.filter(|_| self.is_write || !self.can_be_distributed);
         for watched_key in watched.watched_keys() {
             self.join_database(watched_key.database)?;
             self.join(watched_key.database, watched_key.key, |slot| {
@@ -223,7 +225,7 @@ impl Transaction {
 
     /// Whether the host can execute a transaction over several slots.
     pub(crate) fn can_be_distributed(&self) -> bool {
-        self.partitions.is_some()
+        self.can_be_distributed
     }
 
     /// Whether the transaction may be distributed once it is [sealed](Self::seal) with `watched`.
@@ -231,7 +233,7 @@ impl Transaction {
     pub(crate) fn may_span_slots(&self, watched: &Watched) -> bool {
         let is_elsewhere = |slot| self.first_slot() != Slots::One(slot);
         self.is_distributed
-            || self.partitions.is_some()
+            || self.can_be_distributed
                 && watched.watched_keys().any(|key| is_elsewhere(slot_in(key.database, key.key)))
     }
 

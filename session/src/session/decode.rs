@@ -19,6 +19,7 @@ impl Session {
     pub fn next(&mut self, host: &dyn Host) -> Option<ClientCommand<'_>> {
         let (mut spec, slots) = match self.next_for_host(host) {
             Some(Next::Decoded(spec, slots)) => (spec, slots),
+            Some(Next::Distributed(spec)) => return Some(self.distributed_command(spec)),
             Some(Next::Exec(ticket)) => {
                 return self.exec_command(ticket).or_else(|| self.job_command(ticket));
             }
@@ -52,6 +53,15 @@ impl Session {
             _ => {}
         }
         Some(self.client_command(ticket, spec, slots, args))
+    }
+
+    /// Builds the host's command for the distributed transaction just decoded, and stops decoding until it is answered.
+    #[inline(never)]
+    fn distributed_command(&mut self, spec: &'static CommandSpec) -> ClientCommand<'_> {
+        let ticket = self.expect(spec, self.last_start);
+        self.awaited = Some(ticket);
+        let args = Args::new(&self.decoder, &self.input[self.last_start..], self.connection.database);
+        self.client_command(ticket, spec, Slots::Many, args)
     }
 
     #[inline]
@@ -157,13 +167,12 @@ impl Session {
         let database = self.database();
         let args = Args::new(&self.decoder, &self.input[start..], database);
         let dispatch = classify(self.mode, args, &mut self.connection, host);
-        let dispatch = self.allow_slots(dispatch);
+        let dispatch = self.allow_slots(dispatch, host);
         // A change of the functions waits under any order: an FCALL in flight could otherwise run the changed library.
         let changes_functions = matches!(dispatch, Dispatch::MetaRequest(_, MetaWrite::Functions(_)));
         // So does a distributed transaction, whose steps are not ordered with other commands.
-        let is_distributed =
-            || matches!(dispatch, Dispatch::Transaction(spec) if self.is_distributed_exec(spec));
-        if self.replies.unanswered() != 0 && (changes_functions || is_distributed())
+        let is_distributed = self.begins_distributed(&dispatch, args, host);
+        if self.replies.unanswered() != 0 && (changes_functions || is_distributed)
             || self.waits_for_order(&dispatch, start)
         {
             // Rewind before any side effect, and decode the command again when the earlier ones are answered.
@@ -218,6 +227,7 @@ impl Session {
             Dispatch::Host(spec, slots) if spec.is_blocking => {
                 return self.wait_for_keys(spec, slots, start, host);
             }
+            Dispatch::Host(spec, _) if is_distributed => return Some(Next::Distributed(spec)),
             Dispatch::Host(spec, slots) if spec.command != Command::Watch => {
                 return Some(Next::Decoded(spec, slots));
             }

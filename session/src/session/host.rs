@@ -2,7 +2,7 @@
 
 use crate::ProcessInfo;
 use ringfort_ring::{NodeId, PartitionId};
-use ringfort_wire::ClusterMap;
+use ringfort_wire::{ClusterMap, settings};
 
 /// The subcommands of RINGFORT that the host answers with JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,6 +23,10 @@ pub trait Host {
     fn leader_of(&self, partition: PartitionId) -> Option<&NodeId>;
     /// The node whose client port this is; `None` for a proxy.
     fn my_node(&self) -> Option<&NodeId>;
+    /// Whether the setting `atomic-multikey` is on. A host that serves many such commands should keep the answer at hand.
+    fn is_multikey_atomic(&self) -> bool {
+        self.map().is_some_and(|map| map.setting_is_on(settings::ATOMIC_MULTIKEY))
+    }
     /// Returns the process info that INFO shows.
     fn facts(&self) -> ProcessInfo;
     /// Returns the data stats that INFO shows; `None` if they are not known.

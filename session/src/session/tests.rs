@@ -4,6 +4,7 @@ mod admissions;
 mod clients;
 mod commands;
 mod databases;
+mod distributed;
 mod flow;
 mod guards;
 mod monitoring;

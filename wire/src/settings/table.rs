@@ -77,6 +77,15 @@ pub static ALL: &[Setting] = &[
     fixed("appendfilename", "appendonly.aof", LOG),
     fixed("appendfsync", "everysec", LOG),
     fixed("appendonly", "no", LOG),
+    Setting {
+        level: level::BOUNDS,
+        ..own(
+            "atomic-multikey",
+            Kind::Bool,
+            "no",
+            "Whether MSET, MSETEX, MGET, DEL, UNLINK, EXISTS and TOUCH over several slots are transactions.",
+        )
+    },
     fixed("auto-aof-rewrite-min-size", "67108864", LOG),
     fixed("auto-aof-rewrite-percentage", "100", LOG),
     fixed("bind", "", FILE),

@@ -2,7 +2,7 @@
 //! *put-back* returns an element that was popped for a client which no longer waits.
 //!
 //! A pop has no deadline, so the hub learns its outcome however long the partition is unavailable. Its waiter may stop
-//! waiting for it earlier.
+//! waiting for it earlier. A claim that needs keys of several slots together is a distributed transaction.
 
 use super::waiter::Waiter;
 use super::{NO_LEADER, Next, PATIENCE_US, TOO_MANY};
@@ -59,6 +59,8 @@ enum Purpose {
 pub(super) struct Claims {
     in_flight: Slab<Purpose>,
     commands: Vec<InternalCommand>,
+    /// The tickets and encoded commands of the claims that are distributed transactions.
+    transactions: Vec<(Ticket, Vec<u8>)>,
     answers: Vec<(u64, Vec<u8>)>,
     refused: Vec<PutBack>,
     retry_us: u64,
@@ -74,6 +76,12 @@ impl Claims {
         let is_patient = matches!(purpose, Purpose::Claim { goal: Goal::Pop(_), .. } | Purpose::PutBack(_));
         let id = self.in_flight.insert(purpose);
         self.commands.push(InternalCommand { ticket: Ticket(id), slot, is_write, is_patient, is_tls, body });
+        id
+    }
+
+    fn submit_distributed(&mut self, purpose: Purpose, body: Vec<u8>) -> u64 {
+        let id = self.in_flight.insert(purpose);
+        self.transactions.push((Ticket(id), body));
         id
     }
 
@@ -105,6 +113,12 @@ impl Hub {
         take(&mut self.waits.claims.commands)
     }
 
+    /// Takes the encoded commands that the host must execute as distributed transactions, each with its ticket for
+    /// [`Hub::internal_command_done`]. Only a proxy's hub has any.
+    pub fn take_internal_transactions(&mut self) -> Vec<(Ticket, Vec<u8>)> {
+        take(&mut self.waits.claims.transactions)
+    }
+
     /// Stores the reply to an internal command. It is handled in the next turn, when it is known which clients have
     /// hung up.
     pub fn internal_command_done(&mut self, ticket: Ticket, reply: Vec<u8>) {
@@ -126,7 +140,10 @@ impl Hub {
         let (keys, wait) = (waiter.use_offer(position), &waiter.wait);
         let (goal, slot, body) = (wait.goal, wait.slots[position], wait.claim(keys.clone()));
         let purpose = Purpose::Claim { waiter: waiter.number, keys, goal, slot, database: wait.database };
-        let id = self.waits.claims.submit(purpose, slot, wait.is_tls, body);
+        let id = match waiter.is_claim_distributed() {
+            true => self.waits.claims.submit_distributed(purpose, body),
+            false => self.waits.claims.submit(purpose, slot, wait.is_tls, body),
+        };
         // Only a pop can be abandoned. Any other claim cannot be undone, and the host answers it by its own deadline.
         let until_us = match goal {
             Goal::Pop(_) => {

@@ -57,6 +57,8 @@ pub(super) struct Waiter {
     pub(super) timer_us: u64,
     /// Whether the first attempt found nothing, so that the client shows as blocked.
     pub(super) is_settled: bool,
+    /// Whether a claim has been answered with nil.
+    has_found_nothing: bool,
     /// The id of the claim in flight, and the time until which the waiter waits for it, µs.
     pub(super) claim: Option<(u64, u64)>,
     /// Number of consecutive probes for a redirection. The next may be sent at `probe_us`.
@@ -99,6 +101,7 @@ impl Waiter {
             end_us: end_us.unwrap_or(u64::MAX),
             timer_us: 0,
             is_settled: false,
+            has_found_nothing: false,
             claim: None,
             probes: 0,
             probe_us: 0,
@@ -157,10 +160,17 @@ impl Waiter {
         self.entries.iter().map(|entry| entry.retry_us).filter(|us| now_us < *us).fold(self.end_us, u64::min)
     }
 
+    /// Whether the next claim is a distributed transaction: that of a move between slots, or the first of an XREADGROUP
+    /// over several slots, which must check all its streams before it delivers from any.
+    pub(super) fn is_claim_distributed(&self) -> bool {
+        self.wait.is_distributed && (self.wait.goal == Goal::Move || !self.has_found_nothing)
+    }
+
     /// Uses an offer, and returns the keys of its claim. Streams of one slot are read in one step.
     pub(super) fn use_offer(&mut self, position: usize) -> Range<usize> {
         let slots = &self.wait.slots;
-        let is_whole = self.wait.is_of_streams() && slots.iter().all(|slot| *slot == slots[0]);
+        let is_whole = self.is_claim_distributed()
+            || self.wait.is_of_streams() && slots.iter().all(|slot| *slot == slots[0]);
         let keys = if is_whole { 0..slots.len() } else { position..position + 1 };
         self.entries[keys.clone()].iter_mut().for_each(|entry| entry.offer = None);
         keys
@@ -176,7 +186,10 @@ impl Waiter {
         let waits_for_leader = !is_of_group && self.wait.timeout != Timeout::AtOnce;
         match reply::item(&answer, 0).ok().flatten() {
             // Another client was faster. Keep waiting.
-            Some((Item::Scalar(Scalar::Null), _)) => self.pass(keys),
+            Some((Item::Scalar(Scalar::Null), _)) => {
+                self.has_found_nothing = true;
+                self.pass(keys);
+            }
             // The partition has no leader at the moment, which a blocking command can wait out.
             _ if waits_for_leader && answer.starts_with(b"-CLUSTERDOWN") => self.pass(keys),
             // The claim was not executed, because a transaction holds the slot, say. Other keys may be claimed meanwhile.

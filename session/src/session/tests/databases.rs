@@ -89,8 +89,8 @@ fn only_a_proxy_at_the_level_has_unsharded_databases() {
         assert!(reply(&host, "CONFIG GET databases").ends_with(&format!("\r\n{databases}\r\n")));
         for commands in ["RENAME a b", "MULTI\r\nRENAME a b", "MULTI\r\nDBSIZE"] {
             let output = reply(&host, commands);
-            assert!(output.contains("-CROSSSLOT "), "{output}");
-            assert_eq!(output.contains("or use database 16"), databases == 32, "{output}");
+            assert_eq!(output.contains("-CROSSSLOT "), databases == 16, "{output}");
+            assert!(!output.contains("database 16"), "{output}");
         }
     }
 }
@@ -122,4 +122,14 @@ fn a_queued_select_stays_refused_when_the_level_rises() {
 fn a_long_key_is_shortened_in_crossslot() {
     let output = reply(&proxy(), &format!("RENAME {} b", "a".repeat(5000)));
     assert!(output.len() < 400 && output.contains("aaa...' and 'b'"), "{output}");
+}
+
+#[test]
+fn keys_of_two_slots_are_named_with_their_cure() {
+    for (command, cure) in
+        [("MSETNX {u}a 1 b 2", "'{u}a' and '{u}b'"), ("RENAME a \"x\\r\\ny\"", "'{tag}a' and '{tag}x  y'")]
+    {
+        let output = reply(&proxy(), command);
+        assert!(output.starts_with("-CROSSSLOT ") && output.ends_with(&format!("{cure}\r\n")), "{output}");
+    }
 }

@@ -66,21 +66,19 @@ fn a_watch_that_failed_lets_no_transaction_through() {
 }
 
 #[test]
-fn keys_of_two_slots_are_named_with_their_cure() {
+fn a_write_to_all_slots_is_refused_with_its_cure() {
     let or_database = "; or use database 16, which keeps all its keys in one slot";
-    for (commands, cure, ending) in [
-        ("EVAL return 2 a b", "'{tag}a' and '{tag}b'", or_database),
-        ("MSETNX {u}a 1 b 2", "'{u}a' and '{u}b'", or_database),
-        ("RENAME a \"x\\r\\ny\"", "'{tag}a' and '{tag}x  y'", or_database),
-        ("FLUSHDB", "send it outside of MULTI", or_database),
-        ("FLUSHALL", "send it outside of MULTI", ""),
-    ] {
-        let (_, output) = run(&format!("MULTI;{commands};EXEC"), &[]);
-        assert!(
-            output.contains("-CROSSSLOT ") && output.ends_with(&format!("{cure}{ending}\r\n{ABORTED}")),
-            "{output}"
-        );
+    for (command, ending) in [("FLUSHDB", or_database), ("FLUSHALL", ""), ("SWAPDB 0 1", "")] {
+        let (_, output) = run(&format!("MULTI;{command};EXEC"), &[]);
+        let end = format!("send it outside of MULTI{ending}\r\n{ABORTED}");
+        assert!(output.contains("-CROSSSLOT ") && output.ends_with(&end), "{output}");
     }
+}
+
+#[test]
+fn a_malformed_scan_fails_only_when_it_is_executed() {
+    let (_, output) = run("MULTI;SCAN x;EXEC", &[]);
+    assert_eq!(output, "+OK\r\n+QUEUED\r\n*1\r\n-ERR invalid cursor\r\n");
 }
 
 #[test]
@@ -157,8 +155,13 @@ fn only_a_transaction_that_needs_it_is_distributed() {
         // A logged EXEC waits for the slots of its watched keys by itself.
         (&format!("WATCH {x};MULTI;INCR {y};EXEC"), Some(false)),
         (&format!("WATCH {x};MULTI;GET {y};EXEC"), Some(true)),
-        ("MULTI;RENAME a b;EXEC", None),
-        (&format!("MULTI;EVAL return 2 {x} {y};EXEC"), None),
+        ("MULTI;RENAME a b;EXEC", Some(true)),
+        ("MULTI;BLMOVE a b LEFT LEFT 0;EXEC", Some(true)),
+        ("MULTI;EVAL return 2 a b;EXEC", Some(true)),
+        ("MULTI;KEYS *;EXEC", Some(true)),
+        ("MULTI;SCAN 0;EXEC", Some(true)),
+        ("MULTI;RANDOMKEY;EXEC", Some(true)),
+        ("MULTI;INCR a;DBSIZE;INCR a;EXEC", Some(true)),
         ("MULTI;INCR a;SELECT 16;INCR b;EXEC", None),
     ] {
         assert_eq!(is_distributed(Mode::Proxy, &newest(), commands), expected, "{commands}");
@@ -170,7 +173,7 @@ fn neither_a_node_nor_an_older_cluster_distributes_a_transaction() {
     let (mut older, [x, y]) = (newest(), neighbours());
     older.map.as_mut().unwrap().feature_level = level::BOUNDS - 1;
     for (mode, host) in [(Mode::Proxy, older), (Mode::Node, Fake { me: node().me, ..newest() })] {
-        for commands in ["INCR a;INCR b", "MSET a 1 b 2", &format!("RENAME {x} {y}")] {
+        for commands in ["INCR a;INCR b", "MSET a 1 b 2", "DBSIZE", &format!("RENAME {x} {y}")] {
             assert_eq!(is_distributed(mode, &host, &format!("MULTI;{commands};EXEC")), None, "{commands}");
         }
     }
