@@ -2,7 +2,7 @@
 //!
 //! - `within_budget`: the committed sizes of the partitions on a node stay near its budget.
 //! - An idle cluster that may evict any key ends within its budgets.
-//! - A partition that gets nearly all writes is not limited to its equal share.
+//! - A partition that gets most writes is not limited to its equal share, but gets what the others leave free.
 //!
 //! A leader can respect a node's budget only while the two exchange sizes and quotas. So the first law is suspended for a
 //! node that is out of contact with a leader of its partitions, until the entries of that time are applied. What the node
@@ -50,6 +50,8 @@ pub(super) struct Budgets {
     looks_at: u64,
     /// The most bytes that any partition has held.
     largest_bytes: u64,
+    /// The most bytes that the partitions of any node have held together.
+    fullest_bytes: u64,
 }
 
 impl World {
@@ -97,6 +99,7 @@ impl World {
             self.report.budget_checks_suspended += u64::from(is_suspended);
         }
         self.budgets.nodes[node].tolerated_bytes = tolerated_bytes;
+        self.budgets.fullest_bytes = self.budgets.fullest_bytes.max(bytes);
         Ok(())
     }
 
@@ -180,7 +183,8 @@ impl World {
         Ok(())
     }
 
-    /// Checks at the end of a run that a partition with nearly all keys got most of a budget before memory ran out.
+    /// Checks at the end of a run in which memory ran out that the hot partition has passed its equal share, and has filled
+    /// most of a budget. The other partitions count towards that: with distributed transactions they can hold a quarter of it.
     pub(super) fn check_hot_partition(&mut self) -> Result<(), String> {
         let Some((share, _)) = self.options.memory else { return Ok(()) };
         if !self.options.is_hot || self.options.is_upgrading || self.report.evicted + self.report.refused == 0
@@ -188,9 +192,15 @@ impl World {
             return Ok(());
         }
         let smallest = self.budgets.nodes.iter().map(|node| node.bytes).filter(|bytes| *bytes != 0).min();
-        let (bytes, least) = (self.budgets.largest_bytes, share.max(smallest.unwrap_or(0) * 3 / 4));
-        if bytes <= least {
-            return Err(format!("memory ran out, but no partition got beyond {bytes} of {least} bytes"));
+        let Budgets { largest_bytes, fullest_bytes, .. } = self.budgets;
+        if largest_bytes <= share {
+            return Err(format!(
+                "memory ran out, but no partition got beyond {largest_bytes} of {share} bytes"
+            ));
+        }
+        let least = smallest.unwrap_or(0) * 3 / 4;
+        if fullest_bytes <= least {
+            return Err(format!("memory ran out, but no node got beyond {fullest_bytes} of {least} bytes"));
         }
         self.report.shares_exceeded += 1;
         Ok(())
