@@ -29,7 +29,6 @@ fn all_see(addresses: &[SocketAddr], name: &str, value: &str) {
 #[test]
 fn a_setting_holds_for_every_process_and_is_kept() {
     let mut cluster = Cluster::start(Options { nodes: 5, workers: 2, ..Options::default() });
-    cluster.wait_until_all_serve();
     let mut everywhere = vec![cluster.proxy_address];
     everywhere.extend(cluster.addresses.iter().flat_map(|a| [a.client, a.proxy]));
 
@@ -64,14 +63,12 @@ fn a_setting_holds_for_every_process_and_is_kept() {
         cluster.kill(n);
     }
     cluster.start_all();
-    cluster.wait_until_all_serve();
     all_see(&everywhere, "maxmemory", &(64u64 << 20).to_string());
 }
 
 #[test]
 fn a_setting_is_changed_without_the_node_that_led_and_not_without_a_majority() {
     let mut cluster = Cluster::start(Options::default());
-    cluster.wait_until_all_serve();
     // The node with the lowest id is the preferred leader of the meta group.
     cluster.kill(0);
     let mut client = cluster.client();
@@ -81,7 +78,6 @@ fn a_setting_is_changed_without_the_node_that_led_and_not_without_a_majority() {
     let refused = client.call("CONFIG SET timeout 8");
     assert!(refused.starts_with("-CLUSTERDOWN ") || refused.starts_with("-ERR outcome unknown"), "{refused}");
     cluster.start_all();
-    cluster.wait_until_all_serve();
     assert_eq!(cluster.node_client(0).call("CONFIG SET timeout 9"), "+OK\r\n");
     let addresses: Vec<SocketAddr> = cluster.addresses.iter().map(|a| a.client).collect();
     all_see(&addresses, "timeout", "9");

@@ -30,7 +30,6 @@ fn first_verdict(address: SocketAddr, command: &str) -> String {
 #[test]
 fn a_restarted_node_never_admits_by_the_password_that_it_has_stored() {
     let mut cluster = Cluster::start(Options::default());
-    cluster.wait_until_all_serve();
     let (mut admin, node) = (cluster.client(), cluster.addresses[2]);
     for (password, command, refusal) in
         [("first", "CONFIG GET timeout", "-NOAUTH "), ("second", "AUTH first", "-WRONGPASS ")]
@@ -50,7 +49,6 @@ fn a_restarted_node_never_admits_by_the_password_that_it_has_stored() {
 #[test]
 fn a_node_that_was_cut_off_revokes_whom_it_admitted_after_the_change() {
     let mut cluster = prepared(Options { workers: 2, ..Options::default() });
-    cluster.wait_until_all_serve();
     let (mut admin, mut operator) = (cluster.client(), [0, 1, 2].map(|n| cluster.node_client(n)));
     (1..3).for_each(|other| cut_between(&cluster, 0, other));
     // This client connects before the change but sends no command until after it.
@@ -88,7 +86,6 @@ fn a_node_that_was_cut_off_revokes_whom_it_admitted_after_the_change() {
 #[test]
 fn a_proxy_that_was_cut_off_revokes_whom_it_admitted_after_the_change() {
     let mut cluster = Cluster::start(Options::default());
-    cluster.wait_until_all_serve();
     cluster.stop_proxy();
     let config = cluster.config_path().display().to_string();
     let args = ["proxy", "--parent-pipe", "--faults", "--workers", "2", "--config", &config];

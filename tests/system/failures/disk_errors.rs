@@ -2,6 +2,7 @@
 
 use crate::failures::failpoints::{
     Load, arm, arm_running, control, disarm, finish, prepare, restart, wait_for_snapshots,
+    wait_until_control_is_read,
 };
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
 use crate::support::wait::eventually;
@@ -109,6 +110,7 @@ fn a_follower_gets_a_snapshot_when_the_entries_that_it_needs_cannot_be_read() {
     for n in 0..2 {
         eventually("all is applied", START, || cluster.keys_on(n));
         control(&cluster, n, "log.read=eio\n");
+        wait_until_control_is_read(&cluster, n);
     }
     cluster.start_node(2);
     eventually("a read that fails", EFFECT, || {
@@ -283,22 +285,16 @@ fn an_error_at_a_file_of_the_folder_is_one_clear_line_and_the_next_start_works()
 fn a_map_that_cannot_be_kept_is_kept_as_soon_as_it_can() {
     let mut cluster = prepare(Options::default());
     cluster.start_all();
-    arm(&cluster, 1, Point::MapFileTorn, "enospc");
-    // Change the setting repeatedly: the first changes may arrive before the node has read its control file.
-    let mut timeout = 1000;
-    eventually("a warning", START, || {
-        timeout += 1;
-        assert_eq!(cluster.client().call(&format!("CONFIG SET timeout {timeout}")), "+OK\r\n");
-        match cluster.node(1).output().contains("cluster.json: No space left on device") {
-            true => Ok(()),
-            false => Err("nothing was said".to_owned()),
-        }
-    });
+    arm_running(&cluster, 1, Point::MapFileTorn, "enospc");
+    // The value is too large to be mistaken for a port in the map.
+    assert_eq!(cluster.client().call("CONFIG SET timeout 7654321"), "+OK\r\n");
+    cluster.node(1).wait_until_it_says("the cluster map could not be kept; it is tried again");
+    assert!(cluster.node(1).output().contains("cluster.json: No space left on device"));
     disarm(&cluster, 1);
     eventually("the map on disk", START, || {
         let path = cluster.node_folder(1).join("cluster.json");
         let map = fs::read_to_string(path).map_err(|error| error.to_string())?;
-        if map.contains(&timeout.to_string()) { Ok(()) } else { Err(map) }
+        if map.contains("7654321") { Ok(()) } else { Err(map) }
     });
     cluster.kill(1);
     restart(&mut cluster, 1);

@@ -165,6 +165,11 @@ pub(crate) fn arm(cluster: &Cluster, n: usize, point: Point, action: &str) {
 /// Like [`arm`], but also waits until the running node has read its control file.
 pub(crate) fn arm_running(cluster: &Cluster, n: usize, point: Point, action: &str) {
     arm(cluster, n, point, action);
+    wait_until_control_is_read(cluster, n);
+}
+
+/// Waits until the running node `n` has read its control file, which must not be empty.
+pub(crate) fn wait_until_control_is_read(cluster: &Cluster, n: usize) {
     let wish = fs::read_to_string(cluster.control_path(n)).expect("it was just written");
     let mut heard = cluster.control_path(n).into_os_string();
     heard.push(".heard");

@@ -56,7 +56,6 @@ fn start(options: Options) -> Cluster {
     let mut cluster = Cluster::prepare(Options { failpoints: true, ..options });
     (0..3).for_each(|n| fs::write(cluster.control_path(n), "").expect("the control file is written"));
     cluster.start_all();
-    cluster.wait_until_all_serve();
     cluster.wait_for_preferred_leaders();
     cluster
 }

@@ -20,7 +20,6 @@ fn wait_for<T: PartialEq + core::fmt::Debug>(what: &str, expected: &T, mut probe
 #[test]
 fn with_more_nodes_than_replicas_all_agree_on_leaders_that_live() {
     let mut cluster = Cluster::start(Options { nodes: 5, workers: 2, ..Options::default() });
-    cluster.wait_until_all_serve();
     cluster.kill(0);
     wait_for("nodes that agree", &true, || {
         let slots = cluster.node_client(1).call("CLUSTER SLOTS");

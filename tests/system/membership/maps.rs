@@ -9,8 +9,7 @@ const META: [usize; 3] = [0, 1, 2];
 const LAST: usize = 4;
 
 fn cluster() -> Cluster {
-    let mut cluster = prepared(Options { nodes: 5, ..Options::default() });
-    cluster.wait_until_all_serve();
+    let cluster = prepared(Options { nodes: 5, ..Options::default() });
     let meta = cluster.map_json()["meta"].to_string();
     assert!(META.iter().all(|n| meta.contains(&format!("\"n{}\"", n + 1))), "{meta}");
     cluster

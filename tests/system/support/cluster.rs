@@ -177,7 +177,10 @@ impl Cluster {
         cluster
     }
 
-    /// Starts the processes that are not running, and waits until all partitions can be read through the proxy.
+    /// Starts the processes that are not running, and waits until all partitions can be read through every proxy.
+    ///
+    /// A majority is enough for the standalone proxy, while a slow node may still be starting. Such a node refuses
+    /// clients, and exits on a disk error that a running node survives. A node starts its embedded proxy last.
     #[track_caller]
     pub(crate) fn start_all(&mut self) {
         for n in 0..self.nodes.len() {
@@ -189,6 +192,7 @@ impl Cluster {
             self.start_proxy();
         }
         self.wait_until_serving();
+        self.wait_until_all_serve();
     }
 
     /// Kills the proxy, starts a new one and waits until it serves.
