@@ -28,6 +28,7 @@ pub use read::ReadOutcome;
 pub(crate) use sessions::PARTITION_REPLY_BYTES_MAX;
 pub use sessions::SessionBytes;
 pub use snapshot::MachineRestorer;
+pub(super) use transaction::{LongTry, TryRequest};
 pub(super) use turns::Answers;
 pub use turns::Turns;
 

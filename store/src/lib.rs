@@ -9,6 +9,7 @@
 //! - [`Store::apply_begin`] and [`Store::read_begin_in`] return a [`Task`] if a command must be spread over several
 //!   turns.
 //! - [`Store::undo_begin`] opens an undo log, with which several commands are kept or taken back together.
+//! - [`Store::draft_capture`] keeps what is about to be taken back in a [`Draft`], for later commands of its transaction.
 //! - [`Store::due`] finds expired keys for the leader to propose, and [`Store::expire`] applies their deletion.
 //! - [`Store::victims`] chooses keys to evict for the leader to propose, and [`Store::evict`] applies their deletion.
 //! - [`Store::track`] and [`Store::has_changed`] report whether a key has changed since a log index, for WATCH.
@@ -53,6 +54,7 @@ pub use keyspace::digest::PartialDigest;
 pub use keyspace::expiry::ExpiredBatch;
 pub use keyspace::lookups::Lookups;
 pub use keyspace::poppable::Poppable;
+pub use keyspace::undo::{Draft, DraftCursor};
 pub use keyspace::{KeyLocation, PrefetchStage, Store};
 pub use record::{DATABASES, LargeValue, Name};
 pub use snapshot::restore::{RestoreError, Restorer};

@@ -2,6 +2,9 @@
 //!
 //! This file applies the logged [steps](ringfort_wire::distributed). [`queues`] holds the slots, [`decisions`] the outcomes,
 //! and [`waiting`] lets other commands wait for a held slot. `Try` is not logged, and is in `transaction/dry_run.rs`.
+//! What it keeps between two steps is in [`drafts`].
+//!
+//! An attempt may have several granted holds in one partition, each with its own conditions. Its `Run` frees them all.
 //!
 //! # Invariants
 //! - While a hold is granted, only its own `Run` changes what its slots contain at the time of the grant.
@@ -11,6 +14,7 @@
 mod claim;
 mod conditions;
 mod decisions;
+mod drafts;
 mod queues;
 mod run;
 mod slots;
@@ -21,9 +25,11 @@ mod tests;
 mod waiting;
 
 pub(in crate::shard) use claim::GROWTH_BYTES_MAX;
-pub(super) use claim::{LongClaim, TryLimit};
+pub(super) use claim::LongClaim;
 pub(super) use conditions::Conditions;
 pub(super) use decisions::Decisions;
+pub(in crate::shard) use drafts::DraftAccount;
+pub(super) use drafts::{DRAFT_BYTES_MAX, HoldDraft};
 pub(super) use queues::Sender;
 pub(crate) use queues::{OpId, Queues};
 pub(super) use waiting::WaitingWrite;
@@ -31,11 +37,12 @@ pub(in crate::shard) use waiting::{QueuedRead, ReadTurn, SLOT_STUCK};
 
 use super::out_of_memory::EXEC_OUT_OF_MEMORY;
 use super::{MALFORMED, OpContext, Outcome, PartitionMachine};
-use queues::{Hold, Operation};
+use queues::{FIRST_HOLD, Hold, Operation};
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::Slot;
 use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Decision, Step, StepAnswer, Writes};
 use ringfort_wire::entry::Op;
+use run::Grants;
 
 /// Steps charged to the turn for each slot of a hold.
 const SLOT_STEPS: usize = 8;
@@ -69,7 +76,7 @@ impl PartitionMachine {
             },
             Ok(Step::Run { id, writes }) => return self.run(id, writes, StepAnswer::Done, op_context, reply),
             Ok(Step::Release { id, number }) => {
-                self.queues.release(id, number);
+                self.release(id, number);
                 StepAnswer::Done
             }
             Ok(Step::Resolve { id }) if self.decisions.contains(id) => StepAnswer::Committed,
@@ -124,7 +131,7 @@ impl PartitionMachine {
     fn commit(&mut self, id: AttemptId, index: u64, decision: Decision<'_>) -> StepAnswer<'static> {
         if self.decisions.contains(id) {
             StepAnswer::Committed
-        } else if self.queues.grant_of(id).is_none() {
+        } else if self.queues.grant_of(id, FIRST_HOLD).is_none() {
             if self.decisions.may_have_forgotten(index) { StepAnswer::Unknown } else { StepAnswer::Aborted }
         } else if self.decisions.insert(id, decision) {
             self.new_commits += 1;
@@ -137,7 +144,7 @@ impl PartitionMachine {
 
     /// Aborts an undecided attempt of which this partition is the home.
     fn abort(&mut self, id: AttemptId) -> StepAnswer<'static> {
-        self.queues.release(id, ALL_HOLDS);
+        self.release(id, ALL_HOLDS);
         self.decisions.raise_fence(self.index);
         StepAnswer::Aborted
     }
@@ -152,10 +159,11 @@ impl PartitionMachine {
         op_context: OpContext,
         reply: &mut Vec<u8>,
     ) -> Outcome {
-        if let Some((granted, _)) = self.queues.grant_of(id) {
-            let bytes = self.store.logical_bytes() + self.queues.claim_of(id).map_or(0, |claim| claim.growth);
+        if let Some(granted) = Grants::of(self.queues.grants_of(id)) {
+            let claimed: u64 = self.queues.grants_of(id).map(|grant| grant.claim.growth).sum();
+            let bytes = self.store.logical_bytes() + claimed;
             // The slots' waiting writes and holds go on only after this operation, even if it takes several turns.
-            self.queues.release(id, ALL_HOLDS);
+            self.release(id, ALL_HOLDS);
             if let Some(task) = self.execute_writes(granted, writes, answer, op_context.steps) {
                 self.long_claim = Some(LongClaim { index: self.index, bytes });
                 return Outcome::Pending(task);

@@ -408,6 +408,11 @@ impl InTransaction {
         self.scripts.0.lock().tried_bodies = Bodies::default();
     }
 
+    /// Replaces the limit on growth, before the first script starts.
+    pub(super) fn limit_growth(&mut self, growth: GrowthLimit) {
+        self.script_context.growth = growth;
+    }
+
     /// Appends the effects of a script to the encoded `writes` of its dry run.
     pub(super) fn keep_effects(&mut self, effects: Effects, writes: &mut Vec<u8>) {
         writes.extend_from_slice(&effects.writes);

@@ -1,7 +1,9 @@
 //! EXEC in a partition. [`ringfort_wire::transaction`] defines its encoding, and [`watch`] checks its watched keys.
 
 mod dry_run;
+mod install;
 mod run;
+mod tried_writes;
 mod watch;
 
 use super::out_of_memory::GrowthLimit;
@@ -10,6 +12,7 @@ use super::{
     LEVEL_TOO_LOW, MALFORMED, OUT_OF_MEMORY, PartitionMachine, ReadOutcome, apply_fast_set, fetch_records,
     locate_key, parse,
 };
+pub(in crate::shard) use dry_run::{LongTry, TryRequest};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_store::{ApplyContext, ExpiredKey, KeyLocation, ReadContext, Store, Task};
 use ringfort_wire::level;

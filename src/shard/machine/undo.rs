@@ -36,6 +36,8 @@ pub(super) enum Limit {
     Replies,
     /// The commands that a script issues in a distributed transaction.
     Writes,
+    /// The changed values that a distributed transaction keeps for one hold.
+    Draft,
 }
 
 impl Limit {
@@ -55,6 +57,7 @@ impl Limit {
             Self::Command(limit) => &limit.to_string(),
             Self::Overdraft | Self::Reservation => "the setting maxmemory",
             Self::Writes => "48 MiB of writes",
+            Self::Draft => "64 MiB of changed values in one partition",
             Self::Messages => "8 MiB of messages",
             Self::Replies => "48 MiB of replies, of which 24 MiB may be messages",
         };

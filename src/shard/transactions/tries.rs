@@ -4,11 +4,11 @@
 //! runs in slices, and makes its group [busy](Group::is_busy) like a long write. Others wait meanwhile, in the order of their
 //! arrival.
 
+use crate::shard::machine::{LongTry, TryRequest};
 use crate::shard::raft::TICK_MS;
 use crate::shard::reads::{BYTES_PER_STEP, ExecutedReads};
 use crate::shard::{Group, Machine, Origin, Ports};
-use ringfort_store::Task;
-use ringfort_wire::distributed::{AttemptId, Step, StepAnswer};
+use ringfort_wire::distributed::{AttemptId, Step, StepAnswer, TryOptions};
 use ringfort_wire::request::Status;
 use std::collections::VecDeque;
 
@@ -31,6 +31,7 @@ struct WaitingTry {
     origin: Origin,
     id: AttemptId,
     seed: u64,
+    options: TryOptions,
     exec: Vec<u8>,
     /// The batch that must be applied first, because it has the functions that the commands call.
     after_batch: u64,
@@ -42,7 +43,9 @@ struct WaitingTry {
 struct RunningTry {
     origin: Origin,
     id: AttemptId,
-    task: Task,
+    /// The `Try`'s number within its attempt.
+    number: u32,
+    long: Box<LongTry>,
 }
 
 impl Group {
@@ -54,17 +57,22 @@ impl Group {
         is_after_queued: bool,
         ports: &mut impl Ports,
     ) {
-        let &Step::Try { id, seed, exec, .. } = step else { return };
+        let &Step::Try { id, seed, options, exec } = step else { return };
         if !self.raft.is_leader() {
             return ports.reply(origin, Status::NotLeader(self.leader_hint()));
         }
         self.hear_of(&[id]);
         let tries = &mut self.transactions.tries;
         // A lane resends its requests after any failure, and a long `Try` must not start again each time.
-        let running = tries.running.iter_mut().map(|running| (running.id, &mut running.origin));
-        let mut known =
-            running.chain(tries.waiting.iter_mut().map(|waiting| (waiting.id, &mut waiting.origin)));
-        if let Some((_, earlier)) = known.find(|(other, _)| *other == id) {
+        let running =
+            tries.running.iter_mut().map(|running| ((running.id, running.number), &mut running.origin));
+        let mut known = running.chain(
+            tries
+                .waiting
+                .iter_mut()
+                .map(|waiting| ((waiting.id, waiting.options.number), &mut waiting.origin)),
+        );
+        if let Some((_, earlier)) = known.find(|(other, _)| *other == (id, options.number)) {
             ports.reply(std::mem::replace(earlier, origin), Status::Retry);
         } else if tries.waiting_bytes > self.limits.queue_bytes {
             ports.reply(origin, Status::Busy);
@@ -75,6 +83,7 @@ impl Group {
                 origin,
                 id,
                 seed,
+                options,
                 exec: exec.to_vec(),
                 after_batch,
                 delay_ticks: 0,
@@ -106,13 +115,16 @@ impl Group {
             else {
                 return;
             };
-            let Some(WaitingTry { origin, id, seed, exec, .. }) = tries.waiting.remove(position) else {
+            let Some(WaitingTry { origin, id, seed, options, exec, .. }) = tries.waiting.remove(position)
+            else {
                 return;
             };
             tries.waiting_bytes -= exec.len();
             answer.clear();
-            match machine.dry_run(id, seed, &exec, self.limits.turn_steps, &mut answer) {
-                Some(task) => tries.running = Some(RunningTry { origin, id, task }),
+            let (request, drafts) =
+                (TryRequest { id, seed, options, exec: &exec }, executed.drafts.get_or_insert_default());
+            match machine.dry_run(request, drafts, self.limits.turn_steps, &mut answer) {
+                Some(long) => tries.running = Some(RunningTry { origin, id, number: options.number, long }),
                 None => ports.reply(origin, Status::Done(&answer)),
             }
             executed.count(TRY_STEPS + machine.store().take_spent() + answer.len() / BYTES_PER_STEP);
@@ -134,9 +146,10 @@ impl Group {
         else {
             return false;
         };
-        let Some(answer) = machine.resume(&mut running.task) else { return false };
+        let Some(answer) = machine.resume_dry_run(&mut running.long) else { return false };
         ports.reply_owned(running.origin, answer);
         self.transactions.tries.running = None;
+        self.update_account();
         true
     }
 
@@ -168,12 +181,10 @@ impl Group {
 
     pub(super) fn give_up_tries(&mut self, ports: &mut impl Ports) {
         self.redirect_tries(ports);
-        if let Some(RunningTry { origin, task, .. }) = self.transactions.tries.running.take()
+        if let Some(RunningTry { origin, long, .. }) = self.transactions.tries.running.take()
             && let Machine::Partition(machine) = &mut self.machine
         {
-            // The task may share values with the store, and must be gone before they are restored.
-            drop(task);
-            machine.abandon_dry_run();
+            machine.abandon_dry_run(long);
             ports.reply(origin, Status::NotLeader(self.leader_hint()));
         }
     }

@@ -1,4 +1,4 @@
-//! Frees flushed tables, deleted large collections, undo logs and the output of aborted snapshots incrementally.
+//! Frees flushed tables, deleted large collections, undo logs, drafts and the output of aborted snapshots incrementally.
 //!
 //! FLUSHALL of a million keys must not free a hundred megabytes inside one `apply`, and neither must DEL of a set with
 //! a million members. Such garbage is moved here. Each later `apply` frees a little of it, and an idle worker frees
@@ -10,7 +10,7 @@ use crate::{
     Store,
     keyspace::{
         slots::{RecordPosition, SlotTables},
-        undo::DiscardedLog,
+        undo::{DiscardedDraft, DiscardedLog},
     },
     snapshot::Pending,
     types::large::{Body, LargeGarbage},
@@ -35,6 +35,7 @@ enum Garbage {
     Tables(Box<SlotTables>),
     Output(Pending),
     Log(DiscardedLog),
+    Draft(DiscardedDraft),
 }
 
 impl Store {
@@ -63,6 +64,11 @@ impl Reclaim {
     /// that it replaced, so logs would pile up while a flushed database is freed.
     pub(crate) fn push_log(&mut self, log: DiscardedLog) {
         self.queue.push_front(Garbage::Log(log));
+    }
+
+    /// Takes a long draft, which is freed as early as an [undo log](Reclaim::push_log).
+    pub(crate) fn push_draft(&mut self, draft: DiscardedDraft) {
+        self.queue.push_front(Garbage::Draft(draft));
     }
 
     /// Takes a large collection to be freed later.
@@ -98,10 +104,13 @@ impl Reclaim {
         self.step_queue(left.div_ceil(IDLE_LEAVES))
     }
 
-    /// Frees up to `max` pieces of the newest undo log, if there is one. Returns whether some of it remains.
+    /// Frees up to `max` pieces of the newest undo log or draft, if there is one. Returns whether some of it remains.
     fn step_log(&mut self, max: usize) -> bool {
-        let Some(Garbage::Log(log)) = self.queue.front_mut() else { return false };
-        let is_left = log.free_step(max, &mut self.larges);
+        let is_left = match self.queue.front_mut() {
+            Some(Garbage::Log(log)) => log.free_step(max, &mut self.larges),
+            Some(Garbage::Draft(draft)) => draft.free_step(max, &mut self.larges),
+            _ => return false,
+        };
         if !is_left {
             self.queue.pop_front();
         }
@@ -122,6 +131,7 @@ impl Reclaim {
             Some(Garbage::Tables(tables)) => !tables.free_step(max),
             Some(Garbage::Output(output)) => !output.free_step(max, &mut self.larges),
             Some(Garbage::Log(log)) => !log.free_step(max, &mut self.larges),
+            Some(Garbage::Draft(draft)) => !draft.free_step(max, &mut self.larges),
             None => false,
         };
         if is_freed {

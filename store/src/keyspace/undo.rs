@@ -16,6 +16,7 @@
 //! - [`Store::undo_bytes`] depends only on the finished commands and the replicated state.
 
 mod databases;
+mod draft;
 mod log;
 mod save;
 #[cfg(test)]
@@ -27,6 +28,8 @@ use crate::{
     task::LOOKUP,
 };
 use databases::MovedDatabases;
+pub(crate) use draft::DiscardedDraft;
+pub use draft::{Draft, DraftCursor};
 pub(crate) use log::DiscardedLog;
 use log::{Entry, Log, Old};
 

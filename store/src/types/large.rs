@@ -66,6 +66,11 @@ impl Default for Body {
 }
 
 impl Large {
+    /// Copies the collection with its stamp, in O(1); see [`Body::share`].
+    pub(crate) fn share(&self) -> Self {
+        Self { stamp: self.stamp, body: self.body.share() }
+    }
+
     /// The logical size in bytes, not counting the record.
     pub(crate) fn logical_bytes(&self) -> u64 {
         if let Body::Stream(stream) = &self.body {

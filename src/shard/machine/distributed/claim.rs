@@ -28,10 +28,10 @@ pub(in crate::shard::machine) struct Claim {
     /// Set if there was no room. The name of the full node is empty if the leader has given none.
     pub(in crate::shard::machine) full_node: Option<String>,
     /// The logical bytes that the member is expected to add. Only a leader's account uses the figure, which is not replicated.
-    pub(super) growth: u64,
+    pub(in crate::shard::machine) growth: u64,
 }
 
-/// How much the `Try` of a hold may add.
+/// How much the `Try` of a hold may add, together with the writes in the hold's draft.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::shard::machine) struct TryLimit {
     /// The size at which the run is stopped.

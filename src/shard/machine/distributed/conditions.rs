@@ -34,7 +34,7 @@ impl Conditions {
         result
     }
 
-    fn set(self, store: &mut Store) {
+    pub(super) fn set(self, store: &mut Store) {
         store.set_log_time(self.time_ms);
         store.set_level(self.level);
         store.set_limit(MemoryLimit { thresholds: self.thresholds, ..*store.limit() });

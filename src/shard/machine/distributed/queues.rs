@@ -8,9 +8,9 @@
 //! - Between two operations of the log, every member that is first in all its queues is a granted hold.
 //! - Between two entries, nothing waits behind a hold that has been granted for [`PATIENCE_MS`].
 
-use super::Conditions;
 use super::claim::Claim;
 use super::decisions::{put_body, take_body};
+use super::{Conditions, HoldDraft};
 use crate::shard::invariants::HoldView;
 use bytes::Bytes;
 use ringfort_ring::PartitionId;
@@ -28,6 +28,8 @@ pub(crate) const WAITING_MAX: usize = 16_384;
 pub(crate) const WAITING_BYTES_MAX: usize = 16 << 20;
 /// Bytes that a waiting member counts for each of its slots.
 const SLOT_BYTES: usize = 32;
+/// The number with which a `Try` or a write names the first granted hold of its attempt.
+pub(super) const FIRST_HOLD: u8 = 0;
 
 /// The place of an operation in the log. It names the member that the operation has become.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,7 +69,7 @@ pub(super) struct Hold {
     pub(super) attempt: AttemptId,
     pub(super) number: u8,
     pub(super) home: PartitionId,
-    /// The logical bytes that the attempt has announced for this partition.
+    /// The logical bytes that the attempt has announced for these slots.
     pub(super) growth: u64,
     /// `None` while the hold waits.
     pub(super) grant: Option<Conditions>,
@@ -82,6 +84,21 @@ pub(super) struct Member {
     blocked: usize,
     pub(super) operation: Operation,
     pub(super) claim: Claim,
+    /// Not replicated.
+    draft: Option<Box<HoldDraft>>,
+}
+
+/// A view of a granted hold.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::shard::machine) struct Grant<'a> {
+    pub(in crate::shard::machine) id: OpId,
+    pub(super) number: u8,
+    pub(in crate::shard::machine) conditions: Conditions,
+    /// The logical bytes that the hold has announced.
+    pub(in crate::shard::machine) announced: u64,
+    pub(in crate::shard::machine) slots_len: usize,
+    pub(in crate::shard::machine) claim: &'a Claim,
+    pub(in crate::shard::machine) draft: Option<&'a HoldDraft>,
 }
 
 impl Member {
@@ -237,9 +254,25 @@ impl Queues {
         ids.filter_map(|(_, id)| Some((*id, self.members.get(id)?.hold()?)))
     }
 
-    /// The conditions and the announced growth of an attempt's granted hold.
-    pub(in crate::shard::machine) fn grant_of(&self, attempt: AttemptId) -> Option<(Conditions, u64)> {
-        self.holds_of(attempt).find_map(|(_, hold)| Some((hold.grant?, hold.growth)))
+    /// The granted holds of an attempt, in the order of the log.
+    pub(in crate::shard::machine) fn grants_of(&self, attempt: AttemptId) -> impl Iterator<Item = Grant<'_>> {
+        self.holds_of(attempt).filter_map(|(id, hold)| {
+            let member = self.members.get(&id)?;
+            Some(Grant {
+                id,
+                number: hold.number,
+                conditions: hold.grant?,
+                announced: hold.growth,
+                slots_len: member.slots.len(),
+                claim: &member.claim,
+                draft: member.draft.as_deref(),
+            })
+        })
+    }
+
+    /// An attempt's granted hold with this number, which may be [`FIRST_HOLD`].
+    pub(in crate::shard::machine) fn grant_of(&self, attempt: AttemptId, number: u8) -> Option<Grant<'_>> {
+        self.grants_of(attempt).find(|grant| number == FIRST_HOLD || grant.number == number)
     }
 
     /// The slots of all granted holds, in no particular order.
@@ -250,20 +283,23 @@ impl Queues {
             .flat_map(|member| member.slots.iter().copied())
     }
 
-    fn granted_id(&self, attempt: AttemptId) -> Option<OpId> {
-        self.holds_of(attempt).find_map(|(id, hold)| hold.grant.map(|_| id))
-    }
-
-    /// The claim of an attempt's granted hold.
-    pub(in crate::shard::machine) fn claim_of(&self, attempt: AttemptId) -> Option<&Claim> {
-        Some(&self.members.get(&self.granted_id(attempt)?)?.claim)
-    }
-
-    /// Counts an attempt's granted hold with the `growth` that its `Try` has found.
-    pub(in crate::shard::machine) fn set_growth(&mut self, attempt: AttemptId, growth: u64) {
-        if let Some(member) = self.granted_id(attempt).and_then(|id| self.members.get_mut(&id)) {
+    /// Counts a granted hold with the `growth` that its `Try` steps have found.
+    pub(in crate::shard::machine) fn set_growth(&mut self, hold: OpId, growth: u64) {
+        if let Some(member) = self.members.get_mut(&hold) {
             self.growth = self.growth - std::mem::replace(&mut member.claim.growth, growth) + growth;
         }
+    }
+
+    /// The place of a granted hold's draft.
+    pub(in crate::shard::machine) fn draft_mut(&mut self, hold: OpId) -> Option<&mut Option<Box<HoldDraft>>> {
+        self.members.get_mut(&hold).map(|member| &mut member.draft)
+    }
+
+    /// Takes the drafts of an attempt's holds up to `number`.
+    pub(super) fn take_drafts(&mut self, attempt: AttemptId, number: u8) -> Vec<HoldDraft> {
+        let drafted = self.grants_of(attempt).filter(|grant| grant.number <= number && grant.draft.is_some());
+        let ids: Vec<OpId> = drafted.map(|grant| grant.id).collect();
+        ids.into_iter().filter_map(|id| Some(*self.draft_mut(id)?.take()?)).collect()
     }
 
     /// The first waiting member of a session whose seq is in `seqs`.
@@ -287,7 +323,7 @@ impl Queues {
     ) {
         let blocked = slots.iter().filter(|slot| self.has_queue(**slot)).count();
         self.by_slot.extend(slots.iter().map(|slot| (*slot, id)));
-        let member = Member { sender, slots, blocked, operation, claim };
+        let member = Member { sender, slots, blocked, operation, claim, draft: None };
         self.growth += member.claim.growth;
         self.by_attempt.extend(member.hold().map(|hold| (hold.attempt, id)));
         if let Some(grant) = member.grant() {

@@ -4,6 +4,7 @@
 //! nothing is checked or undone.
 
 use super::Conditions;
+use super::queues::Grant;
 use crate::shard::machine::script::Scripts;
 use crate::shard::machine::transaction::{COMMAND_STEPS, apply_one};
 use crate::shard::machine::{PartitionMachine, SLICES_PER_TURN, locate_key, parse};
@@ -14,9 +15,30 @@ use ringfort_wire::request::CommandBody;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+/// The conditions of an attempt's granted holds.
+pub(super) struct Grants {
+    first: Conditions,
+    /// The further holds, with their numbers.
+    further: Vec<(u8, Conditions)>,
+}
+
+impl Grants {
+    /// Collects the conditions of `grants`; `None` if there is no grant.
+    pub(super) fn of<'a>(mut grants: impl Iterator<Item = Grant<'a>>) -> Option<Self> {
+        let first = grants.next()?.conditions;
+        Some(Self { first, further: grants.map(|grant| (grant.number, grant.conditions)).collect() })
+    }
+
+    /// The conditions under which `write` was tried.
+    fn of_write(&self, write: &Write<'_>) -> Conditions {
+        let further = self.further.iter().find(|(number, _)| *number == write.hold);
+        further.map_or(self.first, |(_, conditions)| *conditions)
+    }
+}
+
 /// The progress of a `Run` through its writes.
 struct Progress {
-    granted: Conditions,
+    granted: Grants,
     present: Conditions,
     scripts: Scripts,
     differing_writes: Arc<AtomicU64>,
@@ -31,10 +53,10 @@ struct Progress {
 }
 
 impl PartitionMachine {
-    /// Executes `writes` under the conditions of their grant. If they need more turns, returns a task that ends with `answer`.
+    /// Executes `writes` under the conditions of their holds. If they need more turns, returns a task that ends with `answer`.
     pub(super) fn execute_writes(
         &mut self,
-        granted: Conditions,
+        granted: Grants,
         writes: Writes<'_>,
         answer: StepAnswer<'static>,
         steps: usize,
@@ -70,17 +92,22 @@ impl Progress {
     fn resume(&mut self, store: &mut Store, writes: &[u8], steps: usize) -> bool {
         // The `Try` has counted the hits and misses.
         let lookups = store.lookups();
-        let is_done =
-            self.granted.during(store, self.present, |store| self.execute_all(store, writes, steps));
+        let is_done = self.execute_all(store, writes, steps);
+        self.present.set(store);
         store.set_lookups(lookups);
         is_done
     }
 
     fn execute_all(&mut self, store: &mut Store, writes: &[u8], steps: usize) -> bool {
         let (mut left, mut spent) = (Writes::new(&writes[self.done_bytes..]), 0);
+        let mut conditions = None;
         let is_done = loop {
             let Some(write) = left.next() else { break true };
-            if spent > steps || !self.execute(store, &write) {
+            let granted = self.granted.of_write(&write);
+            if conditions.replace(granted) != Some(granted) {
+                granted.set(store);
+            }
+            if spent > steps || !self.execute(store, granted, &write) {
                 break false;
             }
             if !write.has_replied(&self.reply) {
@@ -95,10 +122,10 @@ impl Progress {
     }
 
     /// Starts or resumes one write. Returns whether it is finished, and has left its reply.
-    fn execute(&mut self, store: &mut Store, write: &Write<'_>) -> bool {
+    fn execute(&mut self, store: &mut Store, granted: Conditions, write: &Write<'_>) -> bool {
         if self.running.is_none() {
             self.reply.clear();
-            self.running = self.begin(store, write);
+            self.running = self.begin(store, granted, write);
         }
         let Some(task) = &mut self.running else { return true };
         let Some(reply) = task.resume(store) else { return false };
@@ -106,17 +133,17 @@ impl Progress {
         true
     }
 
-    fn begin(&mut self, store: &mut Store, write: &Write<'_>) -> Option<Task> {
+    fn begin(&mut self, store: &mut Store, granted: Conditions, write: &Write<'_>) -> Option<Task> {
         let WriteSource::Command(command) = write.source else { return None };
         let body = CommandBody::decode(command).ok()?;
         // What a script has done to the partition's scripts travels among its writes.
         if Command::from_u16(body.command)?.is_about_scripts() {
             let (_, command, args) = parse(command)?;
             let reply = &mut ReplyWriter::new(&mut self.reply, Protocol::Resp2);
-            self.scripts.execute_admin(command, &args, store, self.granted.level, reply);
+            self.scripts.execute_admin(command, &args, store, granted.level, reply);
             return None;
         }
-        let context = ApplyContext { log_time_ms: self.granted.time_ms, seed: write.seed };
+        let context = ApplyContext { log_time_ms: granted.time_ms, seed: write.seed };
         let (location, reply) =
             (locate_key(store, command), &mut ReplyWriter::new(&mut self.reply, body.protocol));
         apply_one(store, &context, u64::MAX, (command, location), self.steps, reply)

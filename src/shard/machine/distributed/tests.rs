@@ -1,6 +1,8 @@
 //! Test harness: a leader that applies in slices and executes `Try`, and a follower that applies each entry at once and is
 //! restored from a snapshot after it. They must give the same answers and have the same digest.
 
+mod drafts;
+mod holds;
 mod random;
 mod reads;
 mod steps;
@@ -10,9 +12,10 @@ mod waiting;
 use super::queues::PATIENCE_MS;
 use super::testing::*;
 use super::*;
-use crate::shard::machine::{Answers, Turns};
+use crate::shard::machine::{Answers, TryRequest, Turns};
 use ringfort_resp::Command;
 use ringfort_store::MemoryLimit;
+use ringfort_wire::distributed::TryOptions;
 use ringfort_wire::entry::{EntryBuilder, OpKind};
 use ringfort_wire::level;
 use ringfort_wire::request::{CommandBody, Status};
@@ -37,6 +40,7 @@ struct Partition {
     /// How often the leader has paused.
     pauses: usize,
     late: Vec<String>,
+    drafts: DraftAccount,
 }
 
 /// The answers to one entry.
@@ -93,6 +97,7 @@ impl Partition {
             steps,
             pauses: 0,
             late: Vec::new(),
+            drafts: DraftAccount::default(),
         };
         partition.log(&[op(OpKind::OpenSession, &[])]);
         partition
@@ -176,13 +181,23 @@ impl Partition {
 
     /// Executes a `Try`, checks that it leaves nothing behind, and returns its answer.
     fn try_exec(&mut self, id: u64, seed: u64, exec: &[u8]) -> Vec<u8> {
-        let (digest, mut answer) = (self.leader.digest(), Vec::new());
-        if let Some(mut task) = self.leader.dry_run(attempt(id), seed, exec, self.steps, &mut answer) {
+        self.try_checked(TryRequest { id: attempt(id), seed, options: TryOptions::default(), exec })
+    }
+
+    fn try_checked(&mut self, request: TryRequest<'_>) -> Vec<u8> {
+        let digest = self.leader.digest();
+        let answer = self.try_unchecked(request);
+        assert_eq!(self.leader.digest(), digest, "a Try has changed the state");
+        answer
+    }
+
+    fn try_unchecked(&mut self, request: TryRequest<'_>) -> Vec<u8> {
+        let mut answer = Vec::new();
+        if let Some(mut long) = self.leader.dry_run(request, &self.drafts, self.steps, &mut answer) {
             self.pauses += 1;
-            answer = std::iter::repeat(()).find_map(|()| self.leader.resume(&mut task)).unwrap();
+            answer = std::iter::repeat(()).find_map(|()| self.leader.resume_dry_run(&mut long)).unwrap();
         }
         self.leader.store().take_spent();
-        assert_eq!(self.leader.digest(), digest, "a Try has changed the state");
         answer
     }
 

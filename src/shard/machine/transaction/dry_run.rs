@@ -1,80 +1,194 @@
-//! `Try`: executes a partition's share of a [distributed transaction](super::super::distributed), and undoes it.
+//! `Try`: executes some commands of a [distributed transaction](super::super::distributed) under one hold, and undoes them.
 //!
 //! The proxy needs the replies before it commits, and must know that no limit will stop the writes. Only the leader does
 //! this, outside the log, on its own store: the undo log brings the store back to the state that all replicas share.
 //!
-//! Nothing changes a held slot, so a `Try` needs no lease and keeps no state. Any leader can repeat it.
+//! Nothing changes a held slot, so a `Try` needs no lease. It has four phases, each of which can take several turns:
+//!
+//! 1. [Install](super::install) the keys that earlier `Try` steps have left in the hold's draft.
+//! 2. Execute the commands.
+//! 3. Capture the changed keys in the draft, if the `Try` keeps its writes.
+//! 4. Roll back.
+//!
+//! # Invariants
+//! - A draft has the writes of exactly the kept `Try` steps up to its number. One that cannot take all writes of a `Try` is
+//!   dropped, so that later steps are `Lost`.
 
+use super::install::{Install, is_over_all_keys};
 use super::run::Run;
+use super::tried_writes::under_hold;
 use super::{DISCARDED, fetch};
-use crate::shard::machine::distributed::{Conditions, TryLimit};
-use crate::shard::machine::out_of_memory::name_node;
+use crate::shard::machine::distributed::{Conditions, DRAFT_BYTES_MAX, DraftAccount, HoldDraft, OpId};
+use crate::shard::machine::out_of_memory::{GrowthLimit, name_node};
 use crate::shard::machine::script::Keyspace;
-use crate::shard::machine::undo::{self, Abort, Limit};
+use crate::shard::machine::undo::{Abort, Limit};
 use crate::shard::machine::{MALFORMED, PartitionMachine, SLICES_PER_TURN, parse};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_store::{ApplyContext, MemoryLimit, Store, Task};
-use ringfort_wire::distributed::{AttemptId, StepAnswer, Write, WriteSource, Writes};
+use ringfort_store::{ApplyContext, DraftCursor, MemoryLimit, Store};
+use ringfort_wire::distributed::{AttemptId, StepAnswer, TryOptions, Writes};
+use ringfort_wire::transaction::Commands;
 
-/// Collects the writes that the transaction's `Run` must repeat.
-#[derive(Debug, Default)]
-pub(super) struct TriedWrites {
-    /// The encoded writes.
-    pub(super) bytes: Vec<u8>,
-    /// The offset of the next command among the transaction's commands.
-    next_offset: usize,
-    /// The offset of the last started command, if it may write.
-    write_offset: Option<usize>,
+const DRAFT_TOO_LARGE: &[u8] = b"ERR the transaction changes too much for one over several slots";
+const NO_ROOM_FOR_DRAFT: &[u8] =
+    b"-TRYAGAIN Too many large transactions over several slots are running: this one was not executed\r\n";
+
+/// The fields of a `Try` step.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::shard) struct TryRequest<'a> {
+    pub(in crate::shard) id: AttemptId,
+    pub(in crate::shard) seed: u64,
+    pub(in crate::shard) options: TryOptions,
+    /// The encoded EXEC.
+    pub(in crate::shard) exec: &'a [u8],
 }
 
-impl TriedWrites {
-    /// Notes that the next command starts.
-    #[inline(never)]
-    pub(super) fn begin(&mut self, command: &[u8]) {
-        let known = command.first_chunk().and_then(|number| Command::from_u16(u16::from_le_bytes(*number)));
-        self.write_offset = known.is_some_and(|command| !Store::is_read(command)).then_some(self.next_offset);
-        self.next_offset += size_of::<u32>() + command.len();
-    }
+/// A `Try` that needs more turns. Until it has ended, its owner must neither read the state nor apply an entry nor start a
+/// snapshot.
+pub(in crate::shard) struct LongTry {
+    dry_run: DryRun,
+    commands: Vec<u8>,
+    account: DraftAccount,
+}
 
-    /// Notes that the last started command, which is no script, has answered `reply`.
-    #[inline(never)]
-    pub(super) fn end(&mut self, seed: u64, reply: &[u8]) {
-        // A command that fails changes nothing.
-        if let Some(offset) = self.write_offset.filter(|_| !reply.starts_with(b"-")) {
-            Write::new(seed, Some(reply), WriteSource::Offset(offset as u32)).encode(&mut self.bytes);
-        }
+impl core::fmt::Debug for LongTry {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.write_str("LongTry")
     }
+}
+
+/// The progress of a `Try`.
+struct DryRun {
+    hold: OpId,
+    options: TryOptions,
+    granted: Conditions,
+    /// Steps per slice.
+    steps: usize,
+    phase: Phase,
+    run: Run,
+    growth: Growth,
+    protocol: Protocol,
+    /// The replies so far.
+    out: Vec<u8>,
+    /// The steps that installing has taken.
+    install_work: u64,
+}
+
+enum Phase {
+    Installing(Install),
+    Executing,
+    Capturing { cursor: DraftCursor, writes: Vec<u8>, work: u64 },
+    RollingBack { answer: Vec<u8> },
+}
+
+/// The logical bytes that the writes of a hold add to the partition, and their limits. All count from the store without
+/// the draft.
+struct Growth {
+    /// The growth of the draft, and once the commands have succeeded also theirs.
+    bytes: i64,
+    /// The growth at which the run is stopped.
+    stopped_at: u64,
+    /// Whether the transaction may start again with a larger announcement if the run is stopped.
+    is_reservation: bool,
+    /// The most growth that a finished run may have.
+    bytes_max: u64,
+    /// The least that the hold claims after this `Try`.
+    claim_min: u64,
+    /// The size of the store when the commands started.
+    start_bytes: u64,
 }
 
 impl PartitionMachine {
-    /// Tries the commands of the encoded `exec` for an attempt, and appends the answer.
-    ///
-    /// If that needs more turns, returns a task instead. Until the task has ended, the caller must neither read the state
-    /// nor apply an entry nor start a snapshot.
+    /// Executes a `Try`, and appends its answer. If that needs more turns, returns what [`Self::resume_dry_run`] needs.
     pub(in crate::shard) fn dry_run(
         &mut self,
-        id: AttemptId,
-        seed: u64,
-        exec: &[u8],
+        request: TryRequest<'_>,
+        account: &DraftAccount,
         steps: usize,
         answer: &mut Vec<u8>,
-    ) -> Option<Task> {
-        let (Some((granted, announced)), Some(claim)) =
-            (self.queues.grant_of(id), self.queues.claim_of(id).cloned())
+    ) -> Option<Box<LongTry>> {
+        let (mut dry_run, commands) = self.begin_dry_run(request, steps, answer)?;
+        self.begin_run();
+        let Some(ended) =
+            self.advance(&mut dry_run, commands, account, steps.saturating_mul(SLICES_PER_TURN))
+        else {
+            // As long as its growth is unknown, the hold counts with what it may add.
+            if dry_run.growth.is_reservation
+                && matches!(dry_run.phase, Phase::Installing(_) | Phase::Executing)
+            {
+                self.queues.set_growth(dry_run.hold, dry_run.growth.bytes_max);
+            }
+            return Some(Box::new(LongTry {
+                dry_run,
+                commands: commands.to_vec(),
+                account: account.clone(),
+            }));
+        };
+        answer.extend_from_slice(&ended);
+        None
+    }
+
+    /// Runs one slice of a long `Try`. Returns its answer once it has ended.
+    pub(in crate::shard) fn resume_dry_run(&mut self, long: &mut LongTry) -> Option<Vec<u8>> {
+        let steps = long.dry_run.steps;
+        let answer = self.advance(&mut long.dry_run, &long.commands, &long.account, steps);
+        self.store.take_spent();
+        answer
+    }
+
+    /// Undoes a long `Try` that will not be resumed.
+    pub(in crate::shard) fn abandon_dry_run(&mut self, long: Box<LongTry>) {
+        if let Phase::Capturing { .. } = long.dry_run.phase {
+            self.drop_draft(long.dry_run.hold);
+        }
+        // An unfinished command may share values with the store, and must be gone before they are restored.
+        drop(long);
+        while !self.store.undo_roll_back(usize::MAX) {}
+    }
+
+    /// Checks a `Try`, and returns its start and its commands. Appends the answer instead if no command may be executed.
+    fn begin_dry_run<'a>(
+        &mut self,
+        TryRequest { id, seed, options, exec }: TryRequest<'a>,
+        steps: usize,
+        answer: &mut Vec<u8>,
+    ) -> Option<(DryRun, &'a [u8])> {
+        let grant = self.queues.grant_of(id, options.hold);
+        let Some(grant) = grant.filter(|grant| grant.draft.map_or(0, |draft| draft.number) == options.draft)
         else {
             StepAnswer::Lost.encode(answer);
             return None;
         };
-        let Some((body, Command::Exec, args)) = parse(exec) else {
+        // A draft's number must rise with each change, or a copy of this `Try` would change the draft again.
+        let is_numbered = !options.keeps_writes || options.number > options.draft;
+        let Some((body, Command::Exec, args)) = parse(exec).filter(|_| is_numbered) else {
             ReplyWriter::new(answer, Protocol::Resp2).error(MALFORMED);
             return None;
         };
-        let (mut out, protocol) = (Vec::new(), body.protocol);
-        let (context, limit) =
-            (ApplyContext { log_time_ms: granted.time_ms, seed }, self.try_limit(&claim, announced));
+        if args.get(1).is_some_and(|commands| self.needs_other_drafts(id, commands)) {
+            StepAnswer::Lost.encode(answer);
+            return None;
+        }
+        let (hold, granted, claim) = (grant.id, grant.conditions, grant.claim.clone());
+        let limit = self.try_limit(&claim, grant.announced);
+        // One of several `Try` steps gives no room back, because the next one may need what the hold has announced.
+        let claim_min = if options.number == 0 { 0 } else { claim.growth };
+        let growth = Growth {
+            bytes: grant.draft.map_or(0, |draft| draft.growth),
+            stopped_at: limit.run.bytes_max.saturating_sub(self.store.logical_bytes()),
+            is_reservation: limit.run.is_reservation,
+            bytes_max: limit.growth_max.max(claim_min),
+            claim_min,
+            start_bytes: 0,
+        };
         // Whether memory is full was decided with the hold. The present quota may be low because of this very transaction.
-        let run = self.under_limit(claim.deciding_limit(&self.store), |machine| {
+        let mut deciding = claim.deciding_limit(&self.store);
+        if options.is_admitted {
+            deciding.quota_bytes = 0;
+        }
+        let (mut out, protocol) = (Vec::new(), body.protocol);
+        let run = self.under_limit(deciding, |machine| {
             machine.begin_exec(&args, granted.time_ms, true, &mut ReplyWriter::new(&mut out, protocol))?;
+            let context = ApplyContext { log_time_ms: granted.time_ms, seed };
             Some(Run::new(machine, args[1], context, granted.level, limit.run, 0, steps))
         });
         let Some(mut run) = run else {
@@ -83,51 +197,165 @@ impl PartitionMachine {
                 .encode(answer);
             return None;
         };
-        let (commands, present, bytes_before) = (args[1], self.conditions(), self.store.logical_bytes());
         run.make_dry();
-        run.locations = fetch(&self.store, commands).into_iter();
-        self.begin_run();
-        let progress = without_quota(&mut self.store, granted, present, |store| {
-            run.run_first_slices(
-                &mut Keyspace::Logged(store),
-                commands,
-                &mut ReplyWriter::new(&mut out, protocol),
-            )
-        });
-        let growth = self.store.logical_bytes().saturating_sub(bytes_before);
-        // From now on the hold counts with what it really adds, or as long as that is unknown with what it may add.
-        match progress {
-            Ok(true) if growth <= limit.growth_max => self.queues.set_growth(id, growth),
-            Ok(false) if limit.run.is_reservation => self.queues.set_growth(id, limit.growth_max),
-            Ok(false) => {}
-            Ok(true) | Err(_) => self.queues.set_growth(id, 0),
-        }
-        if let Some(ended) = answer_of(progress, &mut run, &out, growth, limit) {
-            if self.store.undo_roll_back(steps.saturating_mul(SLICES_PER_TURN)) {
-                answer.extend_from_slice(&ended);
-                return None;
-            }
-            return self.undo_run(ended, steps, &mut ReplyWriter::new(answer, protocol));
-        }
-        let commands = run.take_rest(commands);
-        Some(undo::task(steps, move |store| {
-            let progress = without_quota(store, granted, present, |store| {
-                run.resume_task(store, None, &commands, &mut ReplyWriter::new(&mut out, protocol))
-            });
-            // `Err` makes the task undo the writes, whatever the outcome.
-            answer_of(progress, &mut run, &out, store.logical_bytes().saturating_sub(bytes_before), limit)
-                .map(Err)
-        }))
+        run.locations = fetch(&self.store, args[1]).into_iter();
+        let phase = Phase::Installing(Install::Named(0));
+        Some((
+            DryRun { hold, options, granted, steps, phase, run, growth, protocol, out, install_work: 0 },
+            args[1],
+        ))
     }
 
-    /// Undoes a [dry run](Self::dry_run) whose task was dropped.
-    pub(in crate::shard) fn abandon_dry_run(&mut self) {
-        while self.store.is_undo_open() && !self.store.undo_roll_back(usize::MAX) {}
+    /// Whether one of `commands` looks at all keys of the partition, which the attempt holds in several parts. The `Try`
+    /// names the draft of one hold only, so nothing would show that this replica lacks the draft of another.
+    fn needs_other_drafts(&self, id: AttemptId, commands: &[u8]) -> bool {
+        let grants = || self.queues.grants_of(id);
+        grants().nth(1).is_some()
+            && grants().map(|grant| grant.slots_len).sum::<usize>() > usize::from(self.slots.1 - self.slots.0)
+            && Commands(commands).filter_map(parse).any(|(_, command, _)| is_over_all_keys(command))
+    }
+
+    /// Takes a `Try` through its phases, with about `steps` steps for each. Returns its answer once the store is restored.
+    fn advance(
+        &mut self,
+        dry_run: &mut DryRun,
+        commands: &[u8],
+        account: &DraftAccount,
+        steps: usize,
+    ) -> Option<Vec<u8>> {
+        let (present, hold) = (self.conditions(), dry_run.hold);
+        let mut none = None;
+        let draft = self.queues.draft_mut(hold).unwrap_or(&mut none);
+        let answer = without_quota(&mut self.store, dry_run.granted, present, |store| {
+            dry_run.advance(store, draft, commands, account, steps)
+        });
+        // From now on the hold counts with what it really adds.
+        if let Phase::Capturing { .. } | Phase::RollingBack { .. } = dry_run.phase {
+            self.queues.set_growth(hold, at_least_zero(dry_run.growth.bytes).max(dry_run.growth.claim_min));
+        }
+        answer
+    }
+
+    fn drop_draft(&mut self, hold: OpId) {
+        if let Some(draft) = self.queues.draft_mut(hold).and_then(Option::take) {
+            self.store.draft_discard(draft.keys);
+        }
     }
 }
 
+impl DryRun {
+    fn advance(
+        &mut self,
+        store: &mut Store,
+        draft: &mut Option<Box<HoldDraft>>,
+        commands: &[u8],
+        account: &DraftAccount,
+        steps: usize,
+    ) -> Option<Vec<u8>> {
+        loop {
+            let work_before = store.work();
+            self.phase = match &mut self.phase {
+                Phase::Installing(install) => {
+                    let is_done = draft
+                        .as_ref()
+                        .is_none_or(|draft| install.resume(store, &draft.keys, commands, steps));
+                    self.install_work += store.work().wrapping_sub(work_before) as u64;
+                    is_done.then(|| self.begin_commands(store, commands))?
+                }
+                Phase::Executing => {
+                    let reply = &mut ReplyWriter::new(&mut self.out, self.protocol);
+                    match self.run.resume_task(store, None, commands, reply) {
+                        Ok(false) => return None,
+                        ended => self.end_commands(store, ended.err()),
+                    }
+                }
+                Phase::Capturing { cursor, writes, work } => {
+                    let kept = draft.get_or_insert_default();
+                    let is_done = store.draft_capture(&mut kept.keys, cursor, steps);
+                    *work += store.work().wrapping_sub(work_before) as u64;
+                    // The keys that are not captured yet can free no more than the draft had before.
+                    if !is_done && kept.keys.copied_bytes() <= 2 * DRAFT_BYTES_MAX {
+                        return None;
+                    }
+                    (kept.number, kept.growth, kept.charge) = (self.options.number, self.growth.bytes, None);
+                    let answer = match charge(kept, account) {
+                        Ok(()) => tried(&self.out, writes, *work),
+                        Err(error) => {
+                            draft.take().into_iter().for_each(|draft| store.draft_discard(draft.keys));
+                            self.growth.bytes = 0;
+                            error
+                        }
+                    };
+                    Phase::RollingBack { answer }
+                }
+                Phase::RollingBack { answer } => {
+                    return store.undo_roll_back(steps).then(|| std::mem::take(answer));
+                }
+            };
+            // The first slices of the commands have used up the turn.
+            if let Phase::Executing = self.phase {
+                return None;
+            }
+        }
+    }
+
+    /// Runs the first slices of the commands, and returns the next phase.
+    fn begin_commands(&mut self, store: &mut Store, commands: &[u8]) -> Phase {
+        // The store has only a part of the draft, so the limit is what the whole draft leaves.
+        let Growth { bytes, stopped_at, is_reservation, .. } = self.growth;
+        self.growth.start_bytes = store.logical_bytes();
+        let bytes_max = store.logical_bytes().saturating_add(stopped_at.saturating_add_signed(-bytes));
+        self.run.limit_growth(GrowthLimit { bytes_max, is_reservation });
+        let reply = &mut ReplyWriter::new(&mut self.out, self.protocol);
+        match self.run.run_first_slices(&mut Keyspace::Logged(store), commands, reply) {
+            Ok(false) => Phase::Executing,
+            ended => self.end_commands(store, ended.err()),
+        }
+    }
+
+    /// Returns the phase that follows the last command, or the `abort` of one.
+    fn end_commands(&mut self, store: &Store, abort: Option<Box<Abort>>) -> Phase {
+        let (writes, work) = (self.run.end_dry(), self.run.work + self.install_work);
+        let growth =
+            self.growth.bytes + store.logical_bytes().wrapping_sub(self.growth.start_bytes).cast_signed();
+        let answer = match abort {
+            Some(abort) if abort.limit != Limit::Reservation => abort.reply(DISCARDED),
+            None if at_least_zero(growth) <= self.growth.bytes_max => {
+                self.growth.bytes = growth;
+                let writes = under_hold(writes, self.options.hold);
+                if self.options.keeps_writes && !writes.is_empty() {
+                    return Phase::Capturing { cursor: DraftCursor::default(), writes, work };
+                }
+                tried(&self.out, &writes, work)
+            }
+            _ => StepAnswer::NeedsRoom(at_least_zero(growth)).to_vec(),
+        };
+        Phase::RollingBack { answer }
+    }
+}
+
+/// Counts a draft in its worker's account.
+///
+/// # Errors
+/// The draft is too large, or the worker has too many others. Holds the answer to the `Try`.
+fn charge(draft: &mut HoldDraft, account: &DraftAccount) -> Result<(), Vec<u8>> {
+    if draft.keys.bytes() > DRAFT_BYTES_MAX {
+        return Err(Abort::new(Limit::Draft, DRAFT_TOO_LARGE).reply(DISCARDED));
+    }
+    draft.charge = Some(account.charge(draft.keys.bytes()).ok_or_else(|| NO_ROOM_FOR_DRAFT.to_vec())?);
+    Ok(())
+}
+
+fn tried(reply: &[u8], writes: &[u8], work: u64) -> Vec<u8> {
+    StepAnswer::Tried { reply, writes: Writes::new(writes), work }.to_vec()
+}
+
+fn at_least_zero(growth: i64) -> u64 {
+    growth.max(0).cast_unsigned()
+}
+
 /// Calls `execute` under the conditions of a grant, and without a quota. New keys then stay out of eviction's small queue,
-/// which the `Run` would put them into a second time.
+/// which each `Try`, its rollback and the `Run` would otherwise put them into again.
 fn without_quota<T>(
     store: &mut Store,
     granted: Conditions,
@@ -139,25 +367,4 @@ fn without_quota<T>(
     let result = granted.during(store, present, execute);
     store.set_limit(limit);
     result
-}
-
-/// The encoded answer of a run that has added `growth` logical bytes, and has ended with the replies in `out`; `None` while
-/// it needs more turns.
-fn answer_of(
-    progress: Result<bool, Box<Abort>>,
-    run: &mut Run,
-    out: &[u8],
-    growth: u64,
-    limit: TryLimit,
-) -> Option<Vec<u8>> {
-    if matches!(progress, Ok(false)) {
-        return None;
-    }
-    let writes = run.end_dry();
-    Some(match progress {
-        Ok(_) if growth > limit.growth_max => StepAnswer::NeedsRoom(growth).to_vec(),
-        Ok(_) => StepAnswer::Tried { reply: out, writes: Writes::new(&writes), work: run.work }.to_vec(),
-        Err(abort) if abort.limit == Limit::Reservation => StepAnswer::NeedsRoom(growth).to_vec(),
-        Err(abort) => abort.reply(DISCARDED),
-    })
 }

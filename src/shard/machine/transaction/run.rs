@@ -4,7 +4,7 @@ use super::super::out_of_memory::GrowthLimit;
 use super::super::script::{Begun, Ended, InTransaction, Keyspace, Suspended, hiding_expired};
 use super::super::undo::{self, Abort, Limit};
 use super::super::{PartitionMachine, SLICES_PER_TURN, next_seed};
-use super::dry_run::TriedWrites;
+use super::tried_writes::TriedWrites;
 use super::{DISCARDED, FETCHED_COMMANDS, apply_one, read_one};
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_script::{Exceeded, Limits};
@@ -96,6 +96,12 @@ impl Run {
         self.scripts.iter_mut().for_each(InTransaction::make_dry);
     }
 
+    /// Replaces the limit on growth, before the first command starts.
+    pub(super) fn limit_growth(&mut self, growth: GrowthLimit) {
+        self.growth = growth;
+        self.scripts.iter_mut().for_each(|scripts| scripts.limit_growth(growth));
+    }
+
     /// Ends a dry run, and returns its encoded writes.
     pub(super) fn end_dry(&mut self) -> Vec<u8> {
         // An unfinished command may share values with the store, and must be gone before they are restored.
@@ -104,7 +110,7 @@ impl Run {
     }
 
     /// Copies the commands that have not started. From now on the run must be given that copy.
-    pub(super) fn take_rest(&mut self, commands: &[u8]) -> Vec<u8> {
+    fn take_rest(&mut self, commands: &[u8]) -> Vec<u8> {
         commands[std::mem::take(&mut self.start_bytes)..].to_vec()
     }
 

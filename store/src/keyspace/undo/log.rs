@@ -115,6 +115,19 @@ impl Log {
         &self.chunk(position).entries[position.entry as usize]
     }
 
+    pub(super) fn key_at(&self, position: Position) -> &[u8] {
+        self.chunk(position).key_of(self.get(position))
+    }
+
+    /// The position of the entry after `previous`, or of the first entry; `None` at the end of the log.
+    pub(super) fn after(&self, previous: Option<Position>) -> Option<Position> {
+        let mut next = previous.map_or_else(Position::default, |at| Position { entry: at.entry + 1, ..at });
+        if self.full.get(next.chunk as usize).is_some_and(|full| full.entries.len() == next.entry as usize) {
+            next = Position { chunk: next.chunk + 1, entry: 0 };
+        }
+        ((next.entry as usize) < self.chunk(next).entries.len()).then_some(next)
+    }
+
     fn chunk(&self, position: Position) -> &Chunk {
         self.full.get(position.chunk as usize).unwrap_or(&self.last)
     }

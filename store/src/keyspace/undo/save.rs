@@ -11,7 +11,6 @@ use crate::{
     keyspace::{KeyPlace, databases::Totals, slots::RecordPosition},
     record::{Kind, arena::BODY_BYTES_MAX, packed::SHARED_BYTES_MIN},
     task::BYTES_PER_STEP,
-    types::large::Large,
 };
 
 /// About the memory of an entry of the log, besides its key and its saved bytes. It decides where a script ends, so
@@ -100,9 +99,7 @@ impl Store {
             Some(_) => return,
         };
         let (old, bytes) = match (large, write) {
-            (Some(large), _) => {
-                (Old::Large(Box::new(Large { stamp: large.stamp, body: large.body.share() })), &[][..])
-            }
+            (Some(large), _) => (Old::Large(Box::new(large.share())), &[][..]),
             (None, Write::Record) if value.len() > BODY_BYTES_MAX => {
                 self.undo.bytes += value.len() - first_len;
                 return self.save_by_moving(place, at, home, last);

@@ -1,5 +1,6 @@
 //! Random transactions have the same replies and leave the same keys whether they are tried and run, or are one plain EXEC.
 
+use super::drafts::{Series, joined, scan_all};
 use super::*;
 use crate::shard::machine::next_seed;
 use ringfort_store::Thresholds;
@@ -38,24 +39,26 @@ impl Random {
     }
 }
 
+/// A partition whose small thresholds let collections change their encoding.
+fn with_small_thresholds(steps: usize) -> Partition {
+    let thresholds = Thresholds {
+        hash_entries: 3,
+        set_integers: 3,
+        set_entries: 3,
+        sorted_set_entries: 3,
+        ..Thresholds::default()
+    };
+    let mut p = Partition::in_slices(steps).without_follower();
+    p.set_limit(MemoryLimit { thresholds, ..MemoryLimit::default() });
+    p
+}
+
 #[test]
 fn trying_and_running_equals_one_exec() {
     let templates: Vec<_> = COMMANDS.split("; ").collect();
     for (seed, steps) in (0..9).zip([1, 5, 2048].into_iter().cycle()) {
         let random = &mut Random(seed);
-        let [mut plain, mut tried] =
-            [2048, steps].map(|steps| Partition::in_slices(steps).without_follower());
-        // Small thresholds let collections change their encoding.
-        let thresholds = Thresholds {
-            hash_entries: 3,
-            set_integers: 3,
-            set_entries: 3,
-            sorted_set_entries: 3,
-            ..Thresholds::default()
-        };
-        for p in [&mut plain, &mut tried] {
-            p.set_limit(MemoryLimit { thresholds, ..MemoryLimit::default() });
-        }
+        let [mut plain, mut tried] = [2048, steps].map(with_small_thresholds);
         for id in 0..40 {
             let texts: Vec<_> = (0..1 + random.below(8)).map(|_| random.command(&templates)).collect();
             let exec = exec(&[], &texts);
@@ -84,6 +87,58 @@ fn trying_and_running_equals_one_exec() {
                     "seed {seed}: {texts:?}"
                 );
             }
+        }
+        tried.leader.store().check_invariants();
+    }
+}
+
+#[test]
+fn trying_one_by_one_on_a_draft_equals_executing_one_by_one() {
+    let scan = scan_all();
+    // TIME differs between two executions, and only a `Run` moves it on.
+    let mut templates: Vec<_> =
+        COMMANDS.split("; ").filter(|template| !template.contains("'time'")).collect();
+    templates.extend([
+        "KEYS *",
+        &scan,
+        "MOVE K 0",
+        "COPY K K DB 1",
+        "SETRANGE S 70000 N",
+        "STRLEN S",
+        "OBJECT ENCODING K",
+    ]);
+    templates.extend(["SORT E BY {f}* GET {f}* ALPHA", "HPTTL H FIELDS 2 N N", "XPENDING X g"]);
+    for (seed, steps) in (0..9).zip([1, 5, 2048].into_iter().cycle()) {
+        let random = &mut Random(seed);
+        let [mut plain, mut tried] = [2048, steps].map(with_small_thresholds);
+        for id in 0..8 {
+            plain.now_ms = tried.now_ms;
+            let mut series = Series::begin(&mut tried, id, "f b");
+            for _ in 0..random.below(60) {
+                let texts: Vec<_> = (0..1 + random.below(2))
+                    .map(|_| (u8::from(random.below(5) == 0), random.command(&templates)))
+                    .collect();
+                let commands = joined(texts.iter().map(|(database, text)| in_database(*database, text)));
+                let expected = plain.send(&encode(Command::Exec, &[&[], &commands[..]]));
+                let (exec_seed, digest) = (next_seed(plain.index).swap_bytes(), tried.leader.digest());
+                assert_eq!(
+                    series.keep_encoded(&mut tried, exec_seed, &commands),
+                    expected,
+                    "seed {seed}: {texts:?}"
+                );
+                assert_eq!(tried.leader.digest(), digest, "seed {seed}: {texts:?}");
+                if random.below(10) == 0 {
+                    tried.now_ms += 1;
+                    tried.expire();
+                }
+            }
+            tried.send(&run(id, &series.writes));
+            assert_eq!(tried.leader.differing_writes(), 0, "seed {seed}");
+            plain.now_ms = tried.now_ms;
+            plain.expire();
+            tried.expire();
+            assert_eq!(tried.leader.store().digest(), plain.leader.store().digest(), "seed {seed}");
+            tried.now_ms += random.below(4) as u64;
         }
         tried.leader.store().check_invariants();
     }

@@ -189,13 +189,14 @@ fn a_running_snapshot_sees_nothing_of_a_try() {
     let (digest, mut bytes, mut restorer) = (p.leader.digest(), Vec::new(), p.leader.restorer());
     p.leader.snapshot_begin();
     let texts: Vec<_> = (0..40).map(|n| format!("MSET {{f}}{n} x {{j}}{n} x")).collect();
-    let mut task = p.leader.dry_run(attempt(1), 0, &exec(&[], &texts), 1, &mut Vec::new()).unwrap();
+    let request =
+        TryRequest { id: attempt(1), seed: 0, options: TryOptions::default(), exec: &exec(&[], &texts) };
+    let mut long = p.leader.dry_run(request, &p.drafts, 1, &mut Vec::new()).unwrap();
     while !p.leader.snapshot_next(1, &mut bytes) {
-        assert_eq!(p.leader.resume(&mut task), None);
+        assert_eq!(p.leader.resume_dry_run(&mut long), None);
     }
     restorer.push(&bytes).unwrap();
     assert_eq!(restorer.finish().unwrap().digest(), digest);
-    drop(task);
-    p.leader.abandon_dry_run();
+    p.leader.abandon_dry_run(long);
     assert_eq!(p.leader.digest(), digest);
 }

@@ -1,0 +1,62 @@
+//! What a hold remembers of its `Try` steps, if its transaction sends its commands one after the other.
+//!
+//! A draft lives with its hold, in the memory of the replica that has executed those steps. It is not replicated, so a new
+//! leader may have none, or one that lacks the last steps. Each `Try` therefore names the draft that it expects.
+
+use crate::shard::machine::PartitionMachine;
+use ringfort_store::Draft;
+use ringfort_wire::distributed::AttemptId;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+/// Most [bytes](Draft::bytes) of one draft. Two strings of the largest size exceed it only by their names.
+pub(in crate::shard::machine) const DRAFT_BYTES_MAX: u64 = 64 << 20;
+/// Most bytes of all drafts of a worker.
+pub(in crate::shard::machine) const WORKER_DRAFT_BYTES_MAX: u64 = 256 << 20;
+
+/// The draft of one hold.
+#[derive(Debug, Default)]
+pub(in crate::shard::machine) struct HoldDraft {
+    pub(in crate::shard::machine) keys: Draft,
+    /// The number of the last `Try` whose writes the draft has; 0 if it has none.
+    pub(in crate::shard::machine) number: u32,
+    /// The logical bytes that all those writes add to the partition.
+    pub(in crate::shard::machine) growth: i64,
+    pub(in crate::shard::machine) charge: Option<Charge>,
+}
+
+/// Counts the bytes of a worker's drafts. Clones share the count.
+#[derive(Debug, Clone, Default)]
+pub(in crate::shard) struct DraftAccount(Arc<AtomicU64>);
+
+/// Bytes that count in a [`DraftAccount`] until this is dropped, which may happen with a whole replica.
+#[derive(Debug)]
+pub(in crate::shard::machine) struct Charge {
+    account: DraftAccount,
+    bytes: u64,
+}
+
+impl DraftAccount {
+    /// Counts `bytes`; `None` if the worker has no room for them.
+    pub(in crate::shard::machine) fn charge(&self, bytes: u64) -> Option<Charge> {
+        let total = self.0.fetch_add(bytes, Relaxed) + bytes;
+        let charge = Charge { account: self.clone(), bytes };
+        (total <= WORKER_DRAFT_BYTES_MAX).then_some(charge)
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.account.0.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+impl PartitionMachine {
+    /// Removes an attempt's holds up to `number`, granted or waiting, and frees their drafts.
+    pub(super) fn release(&mut self, id: AttemptId, number: u8) {
+        for draft in self.queues.take_drafts(id, number) {
+            self.store.draft_discard(draft.keys);
+        }
+        self.queues.release(id, number);
+    }
+}

@@ -1,0 +1,61 @@
+//! Finds the keys of a hold's draft that the commands of a `Try` may touch, and installs those in the store.
+
+use crate::shard::machine::parse;
+use ringfort_resp::Command;
+use ringfort_store::{Draft, DraftCursor, Store};
+use ringfort_wire::transaction::Commands;
+
+/// The part of a draft that is still to be installed.
+#[derive(Debug)]
+pub(super) enum Install {
+    /// The keys of the commands from this offset on.
+    Named(usize),
+    All(DraftCursor),
+}
+
+impl Install {
+    /// Installs for about `steps` steps. Returns whether the commands can start.
+    pub(super) fn resume(&mut self, store: &mut Store, draft: &Draft, commands: &[u8], steps: usize) -> bool {
+        let work_before = store.work();
+        loop {
+            let offset = match self {
+                Self::Named(offset) => offset,
+                Self::All(cursor) => return store.draft_install_all(draft, cursor, steps),
+            };
+            let mut left = Commands(&commands[*offset..]);
+            let Some(command) = left.next() else { return true };
+            if store.work().wrapping_sub(work_before) >= steps {
+                return false;
+            }
+            *offset = commands.len() - left.0.len();
+            if !install_named(store, draft, command) {
+                *self = Self::All(DraftCursor::default());
+            }
+        }
+    }
+}
+
+/// Whether a command looks at all keys of its database.
+pub(super) fn is_over_all_keys(command: Command) -> bool {
+    matches!(command, Command::Keys | Command::Scan | Command::DbSize | Command::RandomKey)
+}
+
+/// Installs the keys that an encoded command names. Returns `false` instead if it may touch others too.
+fn install_named(store: &mut Store, draft: &Draft, command: &[u8]) -> bool {
+    let (command, args) = match parse(command) {
+        Some((_, Command::WithGuests, args)) => match args.first().and_then(|command| parse(command)) {
+            Some((_, command, args)) => (command, args),
+            None => return true,
+        },
+        Some((_, command, args)) => (command, args),
+        None => return true,
+    };
+    let has_pattern = matches!(command, Command::Sort | Command::SortRo)
+        && args.iter().skip(1).any(|option| option.contains(&b'*'));
+    if has_pattern || command.is_script() || is_over_all_keys(command) {
+        return false;
+    }
+    // Every argument is taken for a key. One key too many is harmless, whereas one too few would lose a write.
+    args.iter().for_each(|arg| store.draft_install(draft, arg));
+    true
+}

@@ -1,0 +1,254 @@
+//! Drafts, which carry the changes of one rolled back run into the next (`docs/internals/undo.md`).
+//!
+//! A transaction over several slots may execute its commands one by one, and nobody else may see their writes before it
+//! commits. So each of its runs *installs* drafted keys under the undo log, executes, *captures* the keys of the log in the
+//! draft, and rolls back. A large collection is shared between the draft and the store, and copied node by node on write.
+//!
+//! # Invariants
+//! - An installed key is exactly what was captured: its encoding, its stamp and its expiries.
+//! - A run must install a drafted key before it touches that key, and must neither flush nor swap a database.
+
+use core::ops::Bound;
+use std::collections::{BTreeMap, btree_map};
+
+use super::log::{Old, Position};
+use crate::{
+    Name, Store,
+    keyspace::{KeyPlace, reclaim::Reclaim},
+    record::{Content, Kind, Record},
+    task::{SEARCH, WRITE},
+    types::large::{Large, LargeGarbage},
+};
+
+/// About the memory of a drafted key, besides its name and its value.
+const KEY_OVERHEAD_BYTES: u64 = 128;
+/// Pieces of garbage that are freed for each large collection that is installed. Installing, capturing and rolling back
+/// each discard a version of it, which no command would otherwise make up for.
+const RECLAIM_PER_LARGE: usize = 16;
+/// A discarded draft of up to this many bytes is freed at once.
+const FREED_AT_ONCE_BYTES: u64 = 16 << 10;
+/// Bytes of a discarded draft that count as one piece of garbage.
+const BYTES_PER_PIECE: u64 = 2 << 10;
+
+/// The keys that some runs have changed, as the last of those runs has left them. Pass a draft that is no longer needed to
+/// [`Store::draft_discard`].
+#[derive(Debug, Default)]
+pub struct Draft {
+    /// For each key, its versions in the databases in which it has changed.
+    keys: BTreeMap<Box<[u8]>, Vec<Drafted>>,
+    copied_bytes: u64,
+    /// The sum over all [`Drafted::large_growth`].
+    large_growth: i64,
+}
+
+/// How far [`Store::draft_install_all`] or [`Store::draft_capture`] has got. The default is the start.
+#[derive(Debug, Default)]
+pub struct DraftCursor {
+    installed: Option<Box<[u8]>>,
+    captured: Option<Position>,
+}
+
+/// One key in one database.
+#[derive(Debug)]
+struct Drafted {
+    database: u8,
+    value: Value,
+    expires_at_ms: Option<u64>,
+    /// The logical bytes of the key's large collection in the draft, less those of its large collection in the store.
+    large_growth: i64,
+}
+
+#[derive(Debug)]
+enum Value {
+    Deleted,
+    /// A string or a compact collection.
+    Copied(Kind, Box<[u8]>),
+    Large(Box<Large>),
+}
+
+/// A long draft that is no longer needed, and is freed incrementally.
+#[derive(Debug)]
+pub(crate) struct DiscardedDraft(btree_map::IntoIter<Box<[u8]>, Vec<Drafted>>);
+
+impl Draft {
+    /// Whether no key has changed.
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    /// An estimate of the draft's own memory: the [copied bytes](Draft::copied_bytes), and what the large collections have
+    /// grown in sum. Nodes that merely replace nodes of the store do not count, as in [`Store::undo_bytes`].
+    pub fn bytes(&self) -> u64 {
+        self.copied_bytes + self.large_growth.max(0).cast_unsigned()
+    }
+
+    /// The bytes of the draft's keys, strings and compact collections.
+    pub fn copied_bytes(&self) -> u64 {
+        self.copied_bytes
+    }
+
+    /// Adds a version of `key`, and returns the one that it replaces.
+    fn insert(&mut self, key: &[u8], new: Drafted) -> Option<Drafted> {
+        self.copied_bytes += new.copied_bytes(key);
+        self.large_growth += new.large_growth;
+        let Some(versions) = self.keys.get_mut(key) else {
+            self.keys.insert(key.into(), vec![new]);
+            return None;
+        };
+        let same = versions.iter().position(|old| old.database == new.database);
+        versions.push(new);
+        let old = versions.swap_remove(same?);
+        self.copied_bytes -= old.copied_bytes(key);
+        self.large_growth -= old.large_growth;
+        Some(old)
+    }
+}
+
+impl Store {
+    /// Gives `key` its drafted state, in every database in which it has one. Does nothing if the key is installed already.
+    ///
+    /// # Panics
+    /// If the undo log does not record.
+    pub fn draft_install(&mut self, draft: &Draft, key: &[u8]) {
+        self.count_work(SEARCH);
+        if let Some(versions) = draft.keys.get(key) {
+            self.install_versions(key, versions);
+        }
+    }
+
+    /// Installs keys for about `steps` steps. Returns `true` once all are installed.
+    ///
+    /// # Panics
+    /// If the undo log does not record.
+    #[must_use]
+    pub fn draft_install_all(&mut self, draft: &Draft, cursor: &mut DraftCursor, steps: usize) -> bool {
+        let (work_before, installed) = (self.work(), cursor.installed.take());
+        let from = installed.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        for (key, versions) in draft.keys.range::<[u8], _>((from, Bound::Unbounded)) {
+            self.install_versions(key, versions);
+            if self.work().wrapping_sub(work_before) >= steps {
+                cursor.installed = Some(key.clone());
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Copies the keys that have changed since [`Store::undo_begin`] into `draft`, for about `steps` steps. Returns `true`
+    /// once the draft has all of them. Until then the draft is of no use, and the store must not change.
+    #[must_use]
+    pub fn draft_capture(&mut self, draft: &mut Draft, cursor: &mut DraftCursor, steps: usize) -> bool {
+        let work_before = self.work();
+        while let Some(position) = self.undo.log.after(cursor.captured) {
+            if self.work().wrapping_sub(work_before) >= steps {
+                return false;
+            }
+            cursor.captured = Some(position);
+            let (entry, key) = (self.undo.log.get(position), self.undo.log.key_at(position));
+            self.count_key(key);
+            // A patched string has several entries, and is copied once.
+            if self.undo.log.last_of(entry.place, key) == Some(position) {
+                let new = Drafted::of(entry.place, self.find(entry.place, key), &entry.old);
+                self.count_work(SEARCH + WRITE);
+                self.count_bytes(new.copied_bytes(key) as usize);
+                if let Some(Drafted { value: Value::Large(large), .. }) = draft.insert(key, new) {
+                    self.garbage.push_large(large.body);
+                }
+            }
+        }
+        true
+    }
+
+    /// Frees a draft, incrementally if that could take long.
+    pub fn draft_discard(&mut self, draft: Draft) {
+        let discarded = DiscardedDraft(draft.keys.into_iter());
+        if draft.copied_bytes <= FREED_AT_ONCE_BYTES {
+            discarded.free(&mut self.garbage);
+        } else {
+            self.garbage.push_draft(discarded);
+        }
+    }
+
+    fn install_versions(&mut self, key: &[u8], versions: &[Drafted]) {
+        assert!(self.undo.is_recording(), "a draft is installed only under the undo log");
+        // The names of new keys have counted in the runs that created them.
+        let undo_bytes = self.undo.bytes;
+        self.changes.mute();
+        for drafted in versions {
+            self.count_key(key);
+            if let Ok(place) = self.locate(Name { key, database: drafted.database })
+                && self.undo.log.last_of(place, key).is_none()
+            {
+                self.install(place, key, drafted);
+            }
+        }
+        self.changes.unmute();
+        self.undo.bytes = undo_bytes;
+    }
+
+    fn install(&mut self, place: KeyPlace, key: &[u8], drafted: &Drafted) {
+        let (name, at, expires_at_ms) = (place.name(key), self.find_at(place, key), drafted.expires_at_ms);
+        match &drafted.value {
+            Value::Deleted => {
+                self.remove_record(place, key);
+            }
+            Value::Copied(kind, value) => {
+                self.put_at(place, at, Content { name, kind: *kind, is_large: false, value, expires_at_ms });
+            }
+            Value::Large(large) => {
+                self.put_large(place, at, key, large.share(), expires_at_ms);
+                self.reclaim_for_command(RECLAIM_PER_LARGE);
+            }
+        }
+    }
+}
+
+impl Drafted {
+    /// The version of a key that was `old` when the undo log was opened, and now has `record`.
+    fn of(place: KeyPlace, record: Option<Record<'_>>, old: &Old) -> Self {
+        let large = record.and_then(Record::large);
+        let value = match (record, large) {
+            (None, _) => Value::Deleted,
+            (_, Some(large)) => Value::Large(Box::new(large.share())),
+            (Some(record), None) => Value::Copied(record.kind(), record.stored().into()),
+        };
+        let old_bytes = if let Old::Large(old) = old { old.logical_bytes() } else { 0 };
+        Self {
+            database: place.database,
+            value,
+            expires_at_ms: record.and_then(Record::expires_at_ms),
+            large_growth: large.map_or(0, Large::logical_bytes).wrapping_sub(old_bytes).cast_signed(),
+        }
+    }
+
+    fn copied_bytes(&self, key: &[u8]) -> u64 {
+        let value_len = if let Value::Copied(_, value) = &self.value { value.len() } else { 0 };
+        KEY_OVERHEAD_BYTES + (key.len() + value_len) as u64
+    }
+}
+
+impl DiscardedDraft {
+    /// Frees up to `max` pieces, and returns whether any remain. Collections go to `garbage`.
+    pub(crate) fn free_step(&mut self, max: usize, garbage: &mut LargeGarbage) -> bool {
+        let mut left = (max as u64).saturating_mul(BYTES_PER_PIECE);
+        while left != 0
+            && let Some((key, versions)) = self.0.next()
+        {
+            for drafted in versions {
+                left = left.saturating_sub(drafted.copied_bytes(&key));
+                if let Value::Large(large) = drafted.value {
+                    garbage.push(large.body);
+                }
+            }
+        }
+        self.0.len() != 0
+    }
+
+    fn free(self, garbage: &mut Reclaim) {
+        for drafted in self.0.flat_map(|(_, versions)| versions) {
+            if let Value::Large(large) = drafted.value {
+                garbage.push_large(large.body);
+            }
+        }
+    }
+}
