@@ -134,12 +134,12 @@ impl Proxy {
         Self {
             clients: Slab::default(),
             hub: Hub::new(seed, None, deadline_us, shared.clone()),
+            coordinator: Coordinator::new(seed, deadline_us, shared.clone()),
             shared,
             output_ends: None,
             gatherings: Slab::default(),
             meta_requests: MetaRequests::default(),
             upstream: Upstream::new(seed, deadline_us),
-            coordinator: Coordinator::new(seed, deadline_us),
             touched: Vec::new(),
             to_decode: Vec::new(),
             paused: Vec::new(),
@@ -534,6 +534,9 @@ impl Proxy {
                 self.sweep_transactions();
             }
         }
+        if self.coordinator.has_paused() {
+            self.resume_scripts();
+        }
         self.process_signalled_clients(now_us);
         let mut unblocked = Vec::new();
         // Sending makes room in the lanes, which unblocks clients that have more to decode. Repeat until none is left.
@@ -604,7 +607,7 @@ impl Proxy {
 
     /// Whether another turn should run at once.
     pub fn has_work(&self) -> bool {
-        !self.to_decode.is_empty()
+        !self.to_decode.is_empty() || self.coordinator.has_paused()
     }
 
     /// The latest time for the next turn; `None` if none is needed until new input arrives.
@@ -642,7 +645,7 @@ impl Proxy {
         {
             if command.is_distributed(&self.upstream) {
                 if let Some(map) = ringfort_session::Host::map(&self.upstream) {
-                    self.coordinator.begin(id, &command, map.partitions, self.upstream.now_us());
+                    self.coordinator.begin(id, &command, map, self.upstream.now_us());
                 }
                 has_transaction = true;
                 continue;

@@ -27,7 +27,7 @@ impl Key {
         PartitionId((self.0 >> 32) as u16)
     }
 
-    fn arg(self) -> usize {
+    pub(crate) fn arg(self) -> usize {
         self.0 as u32 as usize
     }
 }
@@ -44,16 +44,26 @@ pub(crate) fn route(command: &ClientCommand<'_>, partitions: PartitionCount) -> 
 }
 
 fn split(command: &ClientCommand<'_>, partitions: PartitionCount) -> Route {
-    let mut keys = Vec::with_capacity(command.args.len());
-    for arg in command.spec.keys_among(command.args.len(), |i| command.args.get(i)) {
-        keys.push(Key(u64::from(partitions.of(slot_of(command.args.get(arg))).0) << 32 | arg as u64));
-    }
-    keys.sort_unstable();
+    let keys = sort_keys(command, |key| partitions.of(slot_of(key)));
     match keys[..] {
         // Keys in different slots may still share a partition, and then need no split.
         [first, .., last] if first.partition() == last.partition() => Route::One(first.partition()),
         _ => Route::Split(keys),
     }
+}
+
+/// Returns a command's keys, sorted by the partition that `partition_of` names for each.
+#[inline(always)]
+pub(crate) fn sort_keys(
+    command: &ClientCommand<'_>,
+    mut partition_of: impl FnMut(&[u8]) -> PartitionId,
+) -> Vec<Key> {
+    let mut keys = Vec::with_capacity(command.args.len());
+    for arg in command.spec.keys_among(command.args.len(), |i| command.args.get(i)) {
+        keys.push(Key(u64::from(partition_of(command.args.get(arg)).0) << 32 | arg as u64));
+    }
+    keys.sort_unstable();
+    keys
 }
 
 /// Groups sorted keys by partition. No group is empty.

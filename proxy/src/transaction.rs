@@ -9,24 +9,31 @@
 //! - A transaction holds nothing while it waits for a partition to serve again.
 
 mod attempt;
+mod interactive;
 mod observe;
 mod plan;
 #[cfg(test)]
 mod tests;
 
 use attempt::{Attempt, End};
+use interactive::Shared;
 use observe::Observer;
 use plan::Plan;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_ring::{PartitionCount, PartitionId};
+use ringfort_ring::PartitionId;
+use ringfort_session::clients::WorkerClients;
 use ringfort_session::link::Failure;
 use ringfort_session::random::Random;
 use ringfort_session::{ClientCommand, Ticket};
+use ringfort_wire::ClusterMap;
 use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, StepAnswer};
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 /// Most transactions of one worker that have an attempt under way. Further clients wait.
 pub(crate) const TRANSACTIONS_MAX: usize = 1024;
+/// Most slices of long scripts in one turn of the worker.
+const SLICES_PER_TURN: usize = 2;
 /// Age from which an attempt gives up if one of its partitions cannot be reached, in µs. A redirection takes less.
 const UNREACHABLE_US: u64 = 50_000;
 /// How long an attempt keeps a hold above one that is unanswered, in µs. Even a `Hold` that may not wait in its partition
@@ -57,13 +64,29 @@ pub(crate) struct StepOrigin {
     pub(crate) step: Command,
 }
 
+/// Something that a script asks, and that no partition knows: INFO, PUBSUB, or how many would receive a message.
+#[derive(Debug)]
+pub(crate) struct Question {
+    /// The number with which to call [`Coordinator::answer_question`].
+    pub(crate) attempt: u64,
+    pub(crate) client: u64,
+    /// The encoded command. PUBLISH and SPUBLISH have only their channel.
+    pub(crate) command: Vec<u8>,
+}
+
 /// What the coordinator wants done.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
     /// Encoded steps to send.
     pub(crate) requests: Vec<(StepOrigin, Vec<u8>)>,
-    /// The replies to EXEC, each with its client and ticket.
+    /// The replies of transactions, each with its client and ticket.
     pub(crate) replies: Vec<(u64, Ticket, Vec<u8>)>,
+    /// Each must be answered once.
+    pub(crate) questions: Vec<Question>,
+    /// The command of the question that an attempt has just asked. The coordinator adds the client.
+    asked: Option<Vec<u8>>,
+    /// The attempts that go on in a later turn without any answer.
+    paused: VecDeque<u64>,
 }
 
 impl Output {
@@ -72,7 +95,16 @@ impl Output {
     }
 }
 
-/// A client's EXEC that has no reply yet.
+/// What attempts need to know of their worker.
+#[derive(Debug)]
+struct Environment {
+    now_us: u64,
+    /// `None` until the first transaction begins.
+    map: Option<Arc<ClusterMap>>,
+    shared: Arc<Shared>,
+}
+
+/// A client's EXEC, script or command that has no reply yet.
 #[derive(Debug)]
 struct Transaction {
     client: u64,
@@ -114,7 +146,7 @@ pub(crate) struct Coordinator {
     random: Random,
     /// How long a transaction may take to get its holds, in µs.
     deadline_us: u64,
-    now_us: u64,
+    environment: Environment,
     last_attempt: u64,
     /// The attempts under way, by number, and so the oldest first.
     attempts: BTreeMap<u64, Box<(Transaction, Attempt)>>,
@@ -134,14 +166,18 @@ pub(crate) struct Coordinator {
 }
 
 impl Coordinator {
-    pub(crate) fn new(seed: u64, deadline_us: u64) -> Self {
+    pub(crate) fn new(seed: u64, deadline_us: u64, clients: WorkerClients) -> Self {
         // The worker's hub and lanes draw from the same seed.
         let mut random = Random::new(!seed);
         Self {
             worker: random.next(),
             random,
             deadline_us,
-            now_us: 0,
+            environment: Environment {
+                now_us: 0,
+                map: None,
+                shared: Arc::new(Shared::new(clients, deadline_us)),
+            },
             last_attempt: 0,
             attempts: BTreeMap::new(),
             queued: VecDeque::new(),
@@ -167,18 +203,15 @@ impl Coordinator {
         self.attempts.get(&attempt).map(|entry| entry.0.client)
     }
 
-    /// Begins an EXEC whose keys span several slots. All earlier commands of its client must be answered.
-    pub(crate) fn begin(
-        &mut self,
-        client: u64,
-        exec: &ClientCommand<'_>,
-        partitions: PartitionCount,
-        now_us: u64,
-    ) {
-        self.now_us = now_us;
-        self.partitions.resize_with(usize::from(partitions.get()), Partition::default);
-        let (plan, deadline_us) = (Plan::of(exec, partitions), now_us + self.deadline_us);
-        self.queued.push_back(Transaction { client, ticket: exec.ticket, deadline_us, pauses: 0, plan });
+    /// Begins an EXEC, a script or a command that needs several slots. All earlier commands of its client must be answered.
+    pub(crate) fn begin(&mut self, client: u64, command: &ClientCommand<'_>, map: &ClusterMap, now_us: u64) {
+        self.environment.now_us = now_us;
+        if self.environment.map.as_ref().is_none_or(|known| known.epoch != map.epoch) {
+            self.environment.map = Some(Arc::new(map.clone()));
+            self.partitions.resize_with(usize::from(map.partitions.get()), Partition::default);
+        }
+        let (plan, deadline_us) = (Plan::of(command, map.partitions), now_us + self.deadline_us);
+        self.queued.push_back(Transaction { client, ticket: command.ticket, deadline_us, pauses: 0, plan });
         self.start_queued();
     }
 
@@ -191,11 +224,12 @@ impl Coordinator {
     }
 
     /// Starts a new attempt of a transaction, unless it must wait or is too late.
-    fn start(&mut self, transaction: Transaction) {
+    fn start(&mut self, mut transaction: Transaction) {
+        transaction.plan.adopt_met_slots();
         let suspect = transaction.plan.partitions().find(|p| self.partitions[usize::from(p.0)].is_suspect);
-        if transaction.deadline_us <= self.now_us {
+        if transaction.deadline_us <= self.environment.now_us {
             let error = suspect.map_or_else(|| TOO_SLOW.to_owned(), |p| Failure::NotExecuted.text(p.0));
-            self.output.replies.push((transaction.client, transaction.ticket, error_reply(&error)));
+            self.refuse(&transaction, error_reply(&error));
         } else if let Some(p) = suspect {
             if self.partitions[usize::from(p.0)].asked_us.is_none() {
                 self.keep_alive(p, Vec::new());
@@ -204,36 +238,45 @@ impl Coordinator {
         } else {
             self.last_attempt += 1;
             let (id, plan) = (AttemptId::new(self.worker, self.last_attempt), &transaction.plan);
-            let fence = self.partitions[usize::from(plan.home().0)].fence;
-            let attempt = Attempt::start(id, self.random.next(), fence, self.now_us, plan, &mut self.output);
+            let fence = plan.partitions().next().map_or(0, |home| self.partitions[usize::from(home.0)].fence);
+            let attempt = Attempt::start(
+                id,
+                self.random.next(),
+                fence,
+                self.environment.now_us,
+                plan,
+                &mut self.output,
+            );
+            self.output.paused.extend(attempt.home().is_none().then_some(self.last_attempt));
             self.attempts.insert(self.last_attempt, Box::new((transaction, attempt)));
         }
     }
 
     /// Handles the answer to a step; `None` if there was none in time, or its outcome is unknown.
-    pub(crate) fn answer(&mut self, origin: StepOrigin, answer: Option<&[u8]>, now_us: u64) {
-        self.now_us = now_us;
-        let (StepOrigin { attempt: number, partition: p, step }, answer) =
-            (origin, answer.and_then(StepAnswer::decode));
+    pub(crate) fn answer(&mut self, origin: StepOrigin, bytes: Option<&[u8]>, now_us: u64) {
+        self.environment.now_us = now_us;
+        let StepOrigin { attempt: number, partition: p, step } = origin;
+        if step == Command::ScriptBody {
+            let failure = || error_reply(&Failure::NotExecuted.text(p.0));
+            return self.resume(number, vec![bytes.map_or_else(failure, <[u8]>::to_vec)]);
+        }
+        let answer = bytes.and_then(StepAnswer::decode);
         let partition = &mut self.partitions[usize::from(p.0)];
         match answer {
             _ if step == Command::KeepAlive => return self.keep_alive_answered(p, answer.is_some()),
             Some(StepAnswer::Fenced(fence)) => partition.fence = fence,
             Some(StepAnswer::Delayed) => partition.is_suspect = true,
-            Some(StepAnswer::Busy(slot)) => self.observer.slot_busy(slot, now_us, || {
-                let plan = &self.attempts.get(&number)?.0.plan;
-                Some(plan.exec_of(&plan.parts[plan.position(p)?]))
-            }),
+            Some(StepAnswer::Busy(slot)) => self
+                .observer
+                .slot_busy(slot, now_us, || self.attempts.get(&number)?.0.plan.exec_with_keys_of(p)),
             _ => {}
         }
         match self.attempts.get_mut(&number) {
             Some(entry) => {
                 let (transaction, attempt) = &mut **entry;
-                if let Some(end) = attempt.answer(p, answer, now_us, &mut transaction.plan, &mut self.output)
-                {
-                    self.end(number, end);
-                    self.start_queued();
-                }
+                let end =
+                    attempt.answer(p, bytes, &self.environment, &mut transaction.plan, &mut self.output);
+                self.follow(number, end);
             }
             // The attempt has ended, and its `Release` may have overtaken this hold.
             None if matches!(answer, Some(StepAnswer::Granted(_))) => {
@@ -247,41 +290,87 @@ impl Coordinator {
         }
     }
 
+    /// Handles the RESP reply to a [`Question`].
+    pub(crate) fn answer_question(&mut self, attempt: u64, reply: &[u8], now_us: u64) {
+        self.environment.now_us = now_us;
+        self.resume(attempt, vec![reply.to_vec()]);
+    }
+
+    /// Whether [`Self::resume_paused`] has anything to do.
+    #[inline]
+    pub(crate) fn has_paused(&self) -> bool {
+        !self.output.paused.is_empty()
+    }
+
+    /// Runs a slice of the scripts that have waited longest for one.
+    pub(crate) fn resume_paused(&mut self, now_us: u64) {
+        self.environment.now_us = now_us;
+        for _ in 0..SLICES_PER_TURN {
+            let Some(number) = self.output.paused.pop_front() else { return };
+            self.resume(number, Vec::new());
+        }
+    }
+
+    /// Lets an attempt's execution go on, unless the attempt has ended meanwhile.
+    fn resume(&mut self, number: u64, answers: Vec<Vec<u8>>) {
+        if let Some((transaction, attempt)) = self.attempts.get_mut(&number).map(|entry| &mut **entry) {
+            let end = attempt.resume(answers, &self.environment, &mut transaction.plan, &mut self.output);
+            self.follow(number, end);
+        }
+    }
+
+    /// Acts on what an attempt has just done.
+    fn follow(&mut self, number: u64, end: Option<End>) {
+        if let Some(end) = end {
+            self.end(number, end);
+            self.start_queued();
+        } else if let Some(command) = self.output.asked.take()
+            && let Some(client) = self.client_of(number)
+        {
+            self.output.questions.push(Question { attempt: number, client, command });
+        }
+    }
+
     fn end(&mut self, number: u64, end: End) {
         let Some((transaction, attempt)) = self.attempts.remove(&number).map(|entry| *entry) else { return };
-        let reply = match end {
+        match end {
             End::Committed { reply, decision_bytes } => {
-                let home = transaction.plan.home();
-                self.partitions[usize::from(home.0)].finished.push(attempt.id());
-                self.has_finished = true;
-                if decision_bytes >= LARGE_DECISION_BYTES {
-                    self.forget(home);
+                if let Some(home) = attempt.home() {
+                    self.partitions[usize::from(home.0)].finished.push(attempt.id());
+                    self.has_finished = true;
+                    if decision_bytes >= LARGE_DECISION_BYTES {
+                        self.forget(home);
+                    }
                 }
-                reply
+                self.observer.committed();
+                self.output.replies.push((transaction.client, transaction.ticket, reply));
             }
-            End::NoRoom(_) if let Some(until_us) = transaction.pause_until_us(self.now_us) => {
-                attempt.release(&transaction.plan, &mut self.output);
-                return self
-                    .paused
-                    .push((until_us, Transaction { pauses: transaction.pauses + 1, ..transaction }));
+            End::NoRoom(_) if let Some(until_us) = transaction.pause_until_us(self.environment.now_us) => {
+                attempt.release(&mut self.output);
+                self.paused.push((until_us, Transaction { pauses: transaction.pauses + 1, ..transaction }));
             }
             End::NotExecuted(reply) | End::NoRoom(reply) => {
-                attempt.release(&transaction.plan, &mut self.output);
-                reply
+                attempt.release(&mut self.output);
+                self.refuse(&transaction, transaction.plan.refusal(reply));
             }
             End::Again => {
                 self.observer.restarted();
-                attempt.release(&transaction.plan, &mut self.output);
-                return self.start(transaction);
+                attempt.release(&mut self.output);
+                self.start(transaction);
             }
             // The attempt may be committed, so it must release nothing. Finishers end it once its signs of life stop.
-            End::Unknown(p) => error_reply(&Failure::Unknown.text(p.0)),
-        };
+            End::Unknown(p) => self.refuse(&transaction, error_reply(&Failure::Unknown.text(p.0))),
+        }
+    }
+
+    /// Answers a transaction that is not known to be committed.
+    fn refuse(&mut self, transaction: &Transaction, reply: Vec<u8>) {
+        self.observer.refused(&reply);
         self.output.replies.push((transaction.client, transaction.ticket, reply));
     }
 
     fn keep_alive(&mut self, p: PartitionId, ids: Vec<AttemptId>) {
-        self.partitions[usize::from(p.0)].asked_us.get_or_insert(self.now_us);
+        self.partitions[usize::from(p.0)].asked_us.get_or_insert(self.environment.now_us);
         self.output.send(0, p, &Step::KeepAlive { ids });
     }
 
@@ -309,7 +398,7 @@ impl Coordinator {
 
     /// Does what depends on time. `is_reachable` tells whether the lane of a partition is getting through to its leader.
     pub(crate) fn sweep(&mut self, now_us: u64, is_reachable: impl Fn(PartitionId) -> bool) {
-        self.now_us = now_us;
+        self.environment.now_us = now_us;
         self.give_up_stalled(is_reachable);
         let mut late: Vec<_> =
             self.suspended.extract_if(.., |waiting| waiting.deadline_us <= now_us).collect();
@@ -333,7 +422,7 @@ impl Coordinator {
     /// The attempts that are old enough for timers to concern them. Most attempts end sooner, and cost a sweep nothing.
     fn old_attempts(&self) -> impl Iterator<Item = &(Transaction, Attempt)> {
         let all = self.attempts.values().map(|entry| &**entry);
-        all.take_while(|(_, attempt)| attempt.started_us() + UNREACHABLE_US <= self.now_us)
+        all.take_while(|(_, attempt)| attempt.started_us() + UNREACHABLE_US <= self.environment.now_us)
     }
 
     /// Ends the undecided attempts that are too late, that need a partition which is not serving, or that may be part of a
@@ -344,12 +433,14 @@ impl Coordinator {
             // A partition is also silent during the attempt's own long `Try`, so silence counts only before that.
             let is_silent = |p: PartitionId| {
                 let asked_us = self.partitions[usize::from(p.0)].asked_us;
-                attempt.is_taking_holds() && asked_us.is_some_and(|us| us + KEEP_ALIVE_US <= self.now_us)
+                attempt.is_taking_holds()
+                    && asked_us.is_some_and(|us| us + KEEP_ALIVE_US <= self.environment.now_us)
             };
-            let suspect = transaction.plan.partitions().find(|p| !is_reachable(*p) || is_silent(*p));
-            let is_late = attempt.is_taking_holds() && transaction.deadline_us <= self.now_us;
-            let is_out_of_order =
-                attempt.holds_out_of_order_since_us().is_some_and(|us| us + OUT_OF_ORDER_US <= self.now_us);
+            let suspect = attempt.partitions().find(|p| !is_reachable(*p) || is_silent(*p));
+            let is_late = attempt.is_taking_holds() && transaction.deadline_us <= self.environment.now_us;
+            let is_out_of_order = attempt
+                .holds_out_of_order_since_us()
+                .is_some_and(|us| us + OUT_OF_ORDER_US <= self.environment.now_us);
             if suspect.is_some() || is_late || is_out_of_order {
                 stalled.push((attempt.id().number(), suspect, is_out_of_order));
             }
@@ -364,9 +455,7 @@ impl Coordinator {
     fn send_signs_of_life(&mut self) {
         let (mut alive, mut refused) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         for (transaction, attempt) in self.old_attempts() {
-            attempt
-                .partitions_with_holds(&transaction.plan)
-                .for_each(|p| alive.entry(p).or_default().push(attempt.id()));
+            attempt.partitions_with_holds().for_each(|p| alive.entry(p).or_default().push(attempt.id()));
             refused.extend(attempt.is_refused().then(|| (attempt.id().number(), transaction.deadline_us)));
         }
         alive.into_iter().for_each(|(p, ids)| self.keep_alive(p, ids));
@@ -376,9 +465,11 @@ impl Coordinator {
             else {
                 continue;
             };
-            if let Some(end) =
-                attempt.send_refused(deadline_us <= self.now_us, &transaction.plan, &mut self.output)
-            {
+            if let Some(end) = attempt.send_refused(
+                deadline_us <= self.environment.now_us,
+                &transaction.plan,
+                &mut self.output,
+            ) {
                 self.end(number, end);
             }
         }

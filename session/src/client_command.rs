@@ -110,6 +110,11 @@ impl ClientCommand<'_> {
         self.args.database
     }
 
+    /// Whether the command is a script whose reply must [list its commands](ringfort_wire::monitored) for MONITOR.
+    pub fn is_monitored(&self) -> bool {
+        self.args.is_monitored
+    }
+
     /// Appends the command in the format of requests and log entries, which takes [`Args::body_bytes`] bytes.
     #[inline]
     pub fn encode(&self, out: &mut Vec<u8>) {

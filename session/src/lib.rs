@@ -19,6 +19,7 @@
 //! - `connection`, `commands`: the connection's settings, and the commands that are not simply sent to a partition.
 //! - `multi`: MULTI, EXEC and WATCH.
 //! - `distributed`: which commands a proxy executes as transactions over several slots.
+//! - [`script_client`]: the state that the commands of a running script have in place of a connection.
 //! - `monitoring`, `paused`: when MONITOR shows a command, and which commands CLIENT PAUSE holds back.
 //! - `order`, `pending_reads`: which commands of a pipeline wait for earlier ones.
 //!
@@ -65,6 +66,7 @@ pub mod protected_mode;
 pub mod random;
 mod replies;
 pub mod script_cache;
+pub mod script_client;
 mod session;
 pub mod slab;
 pub mod stats;
@@ -76,7 +78,7 @@ pub use commands::auth::tool_login;
 pub use commands::cluster::map_json;
 pub use commands::info::{FollowerReads, Keyspace, ProcessInfo, Usage};
 pub use fast_path::{FastCommand, InFlight};
-pub use multi::QueuedCommands;
+pub use multi::{OwnedCommand, QueuedCommands};
 pub use pending_reads::PendingReads;
 pub use replies::Answer;
 pub use session::{

@@ -9,7 +9,7 @@ mod queued;
 pub(crate) mod transaction;
 pub(crate) mod watched;
 
-pub use queued::QueuedCommands;
+pub use queued::{OwnedCommand, QueuedCommands};
 
 use crate::commands::pubsub;
 use crate::commands::script::Request;

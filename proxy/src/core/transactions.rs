@@ -23,10 +23,15 @@ impl Proxy {
         self.follow_coordinator();
     }
 
+    #[inline(never)]
+    pub(super) fn resume_scripts(&mut self) {
+        self.coordinator.resume_paused(self.upstream.now_us());
+        self.follow_coordinator();
+    }
+
     /// Queues the coordinator's steps, and answers the transactions that have ended.
     pub(super) fn follow_coordinator(&mut self) {
-        let replies = self.coordinator.output.replies.iter().map(|(_, _, reply)| &reply[..]);
-        self.coordinator.observer.report(replies, self.shared.all().transactions());
+        self.coordinator.observer.report(self.shared.all().transactions());
         for (origin, step) in self.coordinator.output.requests.drain(..) {
             self.upstream.submit_step(origin, step, None);
         }

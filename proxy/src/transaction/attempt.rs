@@ -4,19 +4,26 @@
 //! the lowest busy partition, releases those above, and waits there. Then it asks the rest at once again. If one is busy a
 //! second time, it goes on in ascending order, and waits at each.
 //!
+//! **Further holds.** An [interactive](super::interactive) transaction may meet more slots while it executes. It waits for
+//! those only if they are in one partition above all others. Otherwise a busy slot makes it start again.
+//!
 //! # Invariants
 //! - An attempt waits only in a partition above all in which it keeps a hold, so no two attempts wait for each other.
 //! - Once `Commit` is sent, only the answer "aborted" allows a release, a new attempt or an error that says "not executed".
 
+mod execution;
+
+use super::interactive::Execution;
 use super::plan::Plan;
-use super::{Output, error_reply};
-use ringfort_ring::PartitionId;
+use super::{Environment, Output, error_reply};
+use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::distributed::{
-    ALL_HOLDS, AttemptId, Decision, Step, StepAnswer, WRITES_BYTES_MAX, Writes,
+    ALL_HOLDS, AttemptId, Decision, Step, StepAnswer, TryOptions, WRITES_BYTES_MAX, Writes,
 };
+use std::collections::BTreeMap;
 
 /// Most bytes of the replies of one transaction, as in a single partition.
-const REPLIES_BYTES_MAX: usize = 48 << 20;
+pub(super) const REPLIES_BYTES_MAX: usize = 48 << 20;
 
 const REPLIES_TOO_LARGE: &str = "EXECABORT Transaction discarded because of: ERR the replies of the transaction are too large; \
     ask for less at once. Nothing was changed; the limit is 48 MiB of replies.";
@@ -37,7 +44,7 @@ pub(super) enum End {
     NotExecuted(Vec<u8>),
     /// The attempt has changed nothing, and another one may succeed.
     Again,
-    /// The attempt has changed nothing, because eviction has not freed the memory for a hold. Holds that refusal.
+    /// The attempt has changed nothing, because a node or this worker has no memory for it now. Holds that refusal.
     NoRoom(Vec<u8>),
     /// The attempt may be committed, but this partition has not confirmed that.
     Unknown(PartitionId),
@@ -45,8 +52,14 @@ pub(super) enum End {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
+    /// Takes the holds of the plan.
     Holding,
+    /// Tries a batch.
     Trying,
+    /// Takes further holds for an execution.
+    HoldingFurther,
+    /// Waits for any other request of an execution.
+    Executing,
     Committing,
     Running,
 }
@@ -66,15 +79,22 @@ enum State {
     Refused,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct PartProgress {
+    partition: PartitionId,
     state: State,
     /// The number of the last `Hold`.
     number: u8,
-    /// The array that the `Try` has answered.
+    /// The array that the `Try` of a batch has answered, or the whole answer to the last `Try` of an execution.
     replies: Vec<u8>,
     /// The encoded writes for the `Run`.
     writes: Vec<u8>,
+}
+
+impl PartProgress {
+    fn new(partition: PartitionId) -> Self {
+        Self { partition, state: State::Free, number: 0, replies: Vec::new(), writes: Vec::new() }
+    }
 }
 
 #[derive(Debug)]
@@ -87,8 +107,18 @@ pub(super) struct Attempt {
     /// When the attempt started, or a step of it was last answered.
     answered_us: u64,
     phase: Phase,
-    /// One for each part of the plan.
+    /// One for each part of the plan, and then one for each partition that only a further hold is in. The first is the
+    /// *home*, whose hold an attempt never releases to wait elsewhere.
     parts: Vec<PartProgress>,
+    /// The number of parts that the plan had at the start.
+    planned: usize,
+    /// The indexes of the other parts.
+    further: BTreeMap<PartitionId, usize>,
+    execution: Option<Execution>,
+    /// The indexes of the parts that the execution's last request has gone to.
+    requested: Vec<usize>,
+    /// Whether the present further holds may not wait.
+    is_out_of_order: bool,
     /// The number of parts that are [`State::Asked`] or [`State::Refused`].
     unanswered: usize,
     /// How often the attempt has found partitions busy.
@@ -99,12 +129,12 @@ pub(super) struct Attempt {
     home_index: u64,
     replies_bytes: usize,
     writes_bytes: usize,
-    /// The reply to EXEC, once all parts are tried.
+    /// The transaction's reply, once it is known.
     reply: Vec<u8>,
 }
 
 impl Attempt {
-    /// Starts an attempt, and asks for its first holds.
+    /// Starts an attempt, and asks for its first holds. An attempt that needs none must be [resumed](Self::resume).
     pub(super) fn start(
         id: AttemptId,
         seed: u64,
@@ -120,7 +150,12 @@ impl Attempt {
             started_us: now_us,
             answered_us: now_us,
             phase: Phase::Holding,
-            parts: plan.parts.iter().map(|_| PartProgress::default()).collect(),
+            parts: plan.partitions().map(PartProgress::new).collect(),
+            planned: plan.parts.len(),
+            further: BTreeMap::new(),
+            execution: None,
+            requested: Vec::new(),
+            is_out_of_order: false,
             unanswered: 0,
             busy_rounds: 0,
             needs_room: false,
@@ -141,14 +176,33 @@ impl Attempt {
         self.started_us
     }
 
+    /// The partition that logs the decision; `None` if the attempt holds nothing.
+    pub(super) fn home(&self) -> Option<PartitionId> {
+        self.partitions().next()
+    }
+
+    pub(super) fn partitions(&self) -> impl Iterator<Item = PartitionId> {
+        self.parts.iter().map(|part| part.partition)
+    }
+
+    fn position(&self, partition: PartitionId) -> Option<usize> {
+        let planned = self.parts[..self.planned].binary_search_by_key(&partition, |part| part.partition);
+        planned.ok().or_else(|| self.further.get(&partition).copied())
+    }
+
     pub(super) fn is_taking_holds(&self) -> bool {
-        self.phase == Phase::Holding
+        matches!(self.phase, Phase::Holding | Phase::HoldingFurther)
     }
 
     /// Since when the attempt has kept a hold above one that is unanswered; `None` if it keeps none.
     pub(super) fn holds_out_of_order_since_us(&self) -> Option<u64> {
         let mut above = self.parts.iter().skip_while(|part| part.state != State::Asked);
-        (self.is_taking_holds() && above.any(|part| part.state == State::Held)).then_some(self.answered_us)
+        let is_out_of_order = match self.phase {
+            Phase::Holding => above.any(|part| part.state == State::Held),
+            Phase::HoldingFurther => self.is_out_of_order,
+            _ => false,
+        };
+        is_out_of_order.then_some(self.answered_us)
     }
 
     pub(super) fn has_sent_commit(&self) -> bool {
@@ -161,16 +215,16 @@ impl Attempt {
     }
 
     /// The partitions in which the attempt may have a hold, granted or waiting.
-    pub(super) fn partitions_with_holds(&self, plan: &Plan) -> impl Iterator<Item = PartitionId> {
-        let states = self.parts.iter().map(|part| part.state);
-        plan.partitions()
-            .zip(states)
-            .filter_map(|(p, state)| (!matches!(state, State::Free | State::Busy)).then_some(p))
+    pub(super) fn partitions_with_holds(&self) -> impl Iterator<Item = PartitionId> {
+        self.parts
+            .iter()
+            .filter(|part| !matches!(part.state, State::Free | State::Busy))
+            .map(|part| part.partition)
     }
 
     /// Releases all holds of an attempt that is certainly not committed.
-    pub(super) fn release(&self, plan: &Plan, out: &mut Output) {
-        for partition in self.partitions_with_holds(plan) {
+    pub(super) fn release(&self, out: &mut Output) {
+        for partition in self.partitions_with_holds() {
             out.send(0, partition, &Step::Release { id: self.id, number: ALL_HOLDS });
         }
     }
@@ -180,17 +234,21 @@ impl Attempt {
     pub(super) fn answer(
         &mut self,
         partition: PartitionId,
-        answer: Option<StepAnswer<'_>>,
-        now_us: u64,
+        bytes: Option<&[u8]>,
+        environment: &Environment,
         plan: &mut Plan,
         out: &mut Output,
     ) -> Option<End> {
-        let i = plan.position(partition)?;
+        let (i, answer) = (self.position(partition)?, bytes.and_then(StepAnswer::decode));
         debug_assert_eq!(self.parts[i].state, State::Asked, "a step is answered once");
-        self.answered_us = now_us;
+        self.answered_us = environment.now_us;
         let answered = match self.phase {
             Phase::Holding => self.hold_answered(i, answer),
+            // A busy part stays `Asked`, so that an earlier hold in its partition is released.
+            Phase::HoldingFurther if matches!(answer, Some(StepAnswer::Busy(_))) => Err(End::Again),
+            Phase::HoldingFurther => self.hold_answered(i, answer),
             Phase::Trying => self.try_answered(i, answer, plan),
+            Phase::Executing => self.keep_answer(i, bytes),
             Phase::Committing | Phase::Running => match answer {
                 Some(StepAnswer::Done) if self.phase == Phase::Running => Ok(State::Free),
                 Some(StepAnswer::Committed) => Ok(State::Free),
@@ -208,13 +266,15 @@ impl Attempt {
             Err(end) => return Some(end),
         }
         self.unanswered -= 1;
-        if self.unanswered == 0 { self.advance(plan, out) } else { None }
+        if self.unanswered == 0 { self.advance(environment, plan, out) } else { None }
     }
 
     fn hold_answered(&mut self, i: usize, answer: Option<StepAnswer<'_>>) -> Result<State, End> {
         match answer {
             Some(StepAnswer::Granted(index)) => {
-                self.home_index = if i == 0 { index } else { self.home_index };
+                if i == 0 && self.phase == Phase::Holding {
+                    self.home_index = index;
+                }
                 Ok(State::Held)
             }
             Some(StepAnswer::Busy(_)) => Ok(State::Busy),
@@ -252,6 +312,7 @@ impl Attempt {
             }
             Some(StepAnswer::WatchedKeyChanged) => Err(End::NotExecuted(plan.nil())),
             Some(StepAnswer::Error(error)) => Err(End::NotExecuted(error.to_vec())),
+            Some(StepAnswer::Elsewhere) if !plan.make_interactive() => Err(refuse(MALFORMED)),
             // Wait for the other partitions, or each that needs room would cost an attempt of its own.
             Some(StepAnswer::NeedsRoom(bytes)) => {
                 plan.parts[i].needs_room(bytes);
@@ -263,12 +324,18 @@ impl Attempt {
     }
 
     /// Goes on once every step that was sent is answered.
-    fn advance(&mut self, plan: &Plan, out: &mut Output) -> Option<End> {
+    fn advance(&mut self, environment: &Environment, plan: &mut Plan, out: &mut Output) -> Option<End> {
         match self.phase {
             Phase::Holding if self.parts.iter().any(|part| part.state != State::Held) => {
                 self.take_holds(plan, out)
             }
-            Phase::Holding => self.begin_phase(Phase::Trying, 0..self.parts.len(), plan, out),
+            Phase::Holding if plan.interactive_command().is_none() => {
+                self.begin_phase(Phase::Trying, 0..self.parts.len(), plan, out)
+            }
+            Phase::Holding | Phase::HoldingFurther | Phase::Executing => {
+                let answers = self.take_answers();
+                return self.resume(answers, environment, plan, out);
+            }
             Phase::Trying if self.needs_room => return Some(End::Again),
             Phase::Trying => {
                 let Some(reply) = plan.join(self.parts.iter().map(|part| &part.replies[..])) else {
@@ -311,19 +378,23 @@ impl Attempt {
 
     fn hold(&mut self, i: usize, may_wait: bool, plan: &Plan, out: &mut Output) {
         let part = &plan.parts[i];
+        self.send_hold(i, may_wait, part.growth.max(plan.growth_min), part.slots.clone(), out);
+    }
+
+    fn send_hold(&mut self, i: usize, may_wait: bool, growth: u64, slots: Vec<Slot>, out: &mut Output) {
         self.parts[i].number += 1;
         let step = Step::Hold {
             id: self.id,
             number: self.parts[i].number,
-            home: plan.home(),
+            home: self.parts[0].partition,
             may_wait,
             known_fence: if i == 0 { self.known_fence } else { u64::MAX },
-            growth: part.growth,
-            slots: part.slots.clone(),
+            growth,
+            slots,
         };
         self.unanswered += 1;
         self.parts[i].state = State::Asked;
-        out.send(self.id.number(), part.partition, &step);
+        out.send(self.id.number(), self.parts[i].partition, &step);
     }
 
     fn begin_phase(&mut self, phase: Phase, parts: core::ops::Range<usize>, plan: &Plan, out: &mut Output) {
@@ -334,21 +405,17 @@ impl Attempt {
     /// Sends the `Try`, `Commit` or `Run` of the present phase to one part.
     fn send_step(&mut self, i: usize, plan: &Plan, out: &mut Output) {
         self.parts[i].state = State::Asked;
-        let (id, part, writes) = (self.id, &plan.parts[i], Writes::new(&self.parts[i].writes));
+        let (id, part, writes) = (self.id, &self.parts[i], Writes::new(&self.parts[i].writes));
         let mut send = |step: Step<'_>| out.send(id.number(), part.partition, &step);
         match self.phase {
-            Phase::Holding | Phase::Trying => {
-                send(Step::Try {
-                    id,
-                    seed: self.seed.wrapping_add(i as u64),
-                    options: Default::default(),
-                    exec: &plan.exec_of(part),
-                });
+            Phase::Holding | Phase::HoldingFurther | Phase::Trying | Phase::Executing => {
+                let (seed, exec) = (self.seed.wrapping_add(i as u64), &plan.exec_of(&plan.parts[i]));
+                send(Step::Try { id, seed, options: TryOptions::default(), exec });
             }
             Phase::Committing => {
                 let mut decision = Vec::with_capacity(self.writes_bytes + 8 * self.parts.len());
-                for (partition, other) in plan.partitions().zip(&self.parts).skip(1) {
-                    Decision::put(&mut decision, partition, Writes::new(&other.writes));
+                for other in &self.parts[1..] {
+                    Decision::put(&mut decision, other.partition, Writes::new(&other.writes));
                 }
                 send(Step::Commit { id, index: self.home_index, writes, decision: Decision::new(&decision) });
             }
@@ -360,7 +427,7 @@ impl Attempt {
     pub(super) fn send_refused(&mut self, is_late: bool, plan: &Plan, out: &mut Output) -> Option<End> {
         while let Some(i) = self.parts.iter().position(|part| part.state == State::Refused) {
             if is_late {
-                return Some(End::Unknown(plan.parts[i].partition));
+                return Some(End::Unknown(self.parts[i].partition));
             }
             self.send_step(i, plan, out);
         }

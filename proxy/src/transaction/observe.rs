@@ -43,6 +43,15 @@ impl Observer {
         self.events.push(TransactionEvent::Restarted);
     }
 
+    pub(super) fn committed(&mut self) {
+        self.events.push(TransactionEvent::Committed);
+    }
+
+    /// Records that a transaction gets `reply` in place of a commit.
+    pub(super) fn refused(&mut self, reply: &[u8]) {
+        self.events.push(outcome_of(reply));
+    }
+
     /// Records that a slot was busy. `exec` encodes the part of the transaction that needs the slot.
     pub(super) fn slot_busy(&mut self, slot: Slot, now_us: u64, exec: impl FnOnce() -> Option<Vec<u8>>) {
         self.events.push(TransactionEvent::SlotBusy);
@@ -55,9 +64,9 @@ impl Observer {
         }
     }
 
-    /// Adds what was recorded, and the outcomes of the transactions that get `replies`, to the counts of the process.
-    pub(crate) fn report<'a>(&mut self, replies: impl Iterator<Item = &'a [u8]>, counts: &TransactionCounts) {
-        self.events.drain(..).chain(replies.map(outcome_of)).for_each(|event| counts.count(event));
+    /// Adds what was recorded to the counts of the process.
+    pub(crate) fn report(&mut self, counts: &TransactionCounts) {
+        self.events.drain(..).for_each(|event| counts.count(event));
         if let Some((Slot(slot), key)) = self.contended.take()
             && counts.takes_contention_warning()
         {
@@ -84,13 +93,12 @@ impl Waits {
     }
 }
 
-/// What a reply to EXEC tells its client.
+/// What the reply to a transaction that is not known to be committed tells its client.
 fn outcome_of(reply: &[u8]) -> TransactionEvent {
     match reply {
         b"*-1\r\n" | b"_\r\n" => TransactionEvent::AbortedByWatch,
         _ if reply.starts_with(b"-ERR outcome unknown") => TransactionEvent::Unknown,
-        [b'-', ..] => TransactionEvent::AbortedByError,
-        _ => TransactionEvent::Committed,
+        _ => TransactionEvent::AbortedByError,
     }
 }
 
@@ -161,13 +169,13 @@ mod tests {
 
     #[test]
     fn each_reply_counts_as_one_outcome() {
-        use TransactionEvent::{AbortedByError, AbortedByWatch, Committed, Unknown};
+        use TransactionEvent::{AbortedByError, AbortedByWatch, Unknown};
         let [unknown, not_executed] =
             [Failure::Unknown, Failure::NotExecuted].map(|failure| format!("-{}\r\n", failure.text(3)));
-        let replies = ["*1\r\n-WRONGTYPE\r\n", "*-1\r\n", "_\r\n", &not_executed, &unknown];
+        let replies = ["*-1\r\n", "_\r\n", &not_executed, &unknown];
         assert_eq!(
             replies.map(|reply| outcome_of(reply.as_bytes())),
-            [Committed, AbortedByWatch, AbortedByWatch, AbortedByError, Unknown]
+            [AbortedByWatch, AbortedByWatch, AbortedByError, Unknown]
         );
     }
 }

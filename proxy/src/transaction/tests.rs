@@ -11,7 +11,7 @@ use super::*;
 use crate::testing;
 use crate::upstream::Upstream;
 use StepAnswer::{Aborted, Committed, Done};
-use ringfort_ring::{Slot, slot_of};
+use ringfort_ring::{PartitionCount, Slot, slot_of};
 use ringfort_session::clients::{Address, Clients};
 use ringfort_session::{Host as _, Mode, Session};
 use ringfort_wire::distributed::{Write, WriteSource, Writes};
@@ -60,7 +60,7 @@ impl Bench {
     fn new() -> Self {
         let mut host = Upstream::new(1, DEADLINE_US);
         host.update_map(ClusterMap { feature_level: FEATURE_LEVEL, ..testing::map(3, PARTITIONS) });
-        let coordinator = Coordinator::new(1, DEADLINE_US);
+        let coordinator = Coordinator::new(1, DEADLINE_US, Clients::new(1).worker(0));
         Self { coordinator, host, now_us: 0, unreachable: Vec::new(), unanswered: Vec::new() }
     }
 
@@ -96,8 +96,8 @@ impl Bench {
         loop {
             let command = session.next(&self.host).expect("the commands end with a distributed EXEC");
             if command.spec.command == Command::Exec {
-                let partitions = self.host.map().unwrap().partitions;
-                (0..times).for_each(|_| self.coordinator.begin(1, &command, partitions, self.now_us));
+                let map = self.host.map().unwrap();
+                (0..times).for_each(|_| self.coordinator.begin(1, &command, map, self.now_us));
                 return self.output();
             }
             let (ticket, keys) = (command.ticket, command.args.len() - 1);

@@ -39,7 +39,7 @@ impl Keyword {
 }
 
 /// Whether `arg` is the option `name`, ignoring case. As in Redis, the comparison ends at the first NUL.
-pub(super) fn is_option(arg: &[u8], name: &str) -> bool {
+pub fn is_option(arg: &[u8], name: &str) -> bool {
     arg.split(|byte| *byte == 0).next().is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()))
 }
 

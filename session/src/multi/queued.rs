@@ -1,9 +1,10 @@
-//! Gives a proxy the commands of an EXEC one by one, so that it can route each as it would outside of MULTI.
+//! Turns encoded commands back into [`ClientCommand`]s, so that a proxy can route each command of a transaction or a script
+//! as it would route a client's.
 
 use crate::dispatch::slots_of;
-use crate::{Args, ClientCommand};
+use crate::{Args, ClientCommand, Ticket};
 use core::ops::Range;
-use ringfort_resp::Command;
+use ringfort_resp::{Command, CommandSpec};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
 
@@ -25,17 +26,63 @@ impl<'a> QueuedCommands<'a> {
     /// Returns the next command, and its encoding. The command's name, argument 0, is left empty.
     pub fn take(&mut self) -> Option<(ClientCommand<'_>, &'a [u8])> {
         let buf = self.commands.next()?;
-        let body = CommandBody::decode(buf).ok()?;
-        self.ranges.clear();
-        self.ranges.push(0..0);
-        for arg in body.args().ok()? {
-            let start = arg.as_ptr().addr() - buf.as_ptr().addr();
-            self.ranges.push(start..start + arg.len());
-        }
+        let (body, spec) = decode(buf, &mut self.ranges)?;
         let args =
             Args { buf, ranges: &self.ranges, database: body.database(), is_monitored: body.is_monitored() };
-        let spec = Command::from_u16(body.command)?.spec();
-        let spec = args.rest().next().and_then(|name| spec.subcommand(name)).unwrap_or(spec);
         Some((ClientCommand { spec, slots: slots_of(spec, args), args, ..self.exec }, buf))
     }
+}
+
+/// A command that owns its encoding.
+#[derive(Debug)]
+pub struct OwnedCommand {
+    bytes: Vec<u8>,
+    /// The command without its arguments.
+    head: ClientCommand<'static>,
+    /// The arguments, as ranges in `bytes`.
+    ranges: Vec<Range<usize>>,
+}
+
+impl OwnedCommand {
+    /// Decodes a [`CommandBody`]; `None` if it is malformed. Its arity must be right.
+    pub fn decode(bytes: Vec<u8>, ticket: Ticket) -> Option<Self> {
+        let mut ranges = Vec::new();
+        let (body, spec) = decode(&bytes, &mut ranges)?;
+        let args =
+            Args { buf: &[], ranges: &[], database: body.database(), is_monitored: body.is_monitored() };
+        let slots = slots_of(spec, Args { buf: &bytes, ranges: &ranges, ..args });
+        let CommandBody { protocol, is_no_touch, .. } = body;
+        let head = ClientCommand { ticket, spec, protocol, slots, is_readonly: false, is_no_touch, args };
+        Some(Self { bytes, head, ranges })
+    }
+
+    /// Copies a command.
+    pub fn copy(command: &ClientCommand<'_>) -> Self {
+        let (mut bytes, mut ranges) = (Vec::with_capacity(command.args.body_bytes()), Vec::new());
+        command.encode(&mut bytes);
+        decode(&bytes, &mut ranges);
+        let head = ClientCommand { args: Args { buf: &[], ranges: &[], ..command.args }, ..*command };
+        Self { bytes, head, ranges }
+    }
+
+    /// The command. Its name, argument 0, is left empty.
+    pub fn command(&self) -> ClientCommand<'_> {
+        ClientCommand { args: Args { buf: &self.bytes, ranges: &self.ranges, ..self.head.args }, ..self.head }
+    }
+}
+
+/// Finds the spec of an encoded command, and replaces `ranges` by those of an empty name and of the arguments.
+fn decode<'a>(
+    buf: &'a [u8],
+    ranges: &mut Vec<Range<usize>>,
+) -> Option<(CommandBody<'a>, &'static CommandSpec)> {
+    let body = CommandBody::decode(buf).ok()?;
+    ranges.clear();
+    ranges.push(0..0);
+    for arg in body.args().ok()? {
+        let start = arg.as_ptr().addr() - buf.as_ptr().addr();
+        ranges.push(start..start + arg.len());
+    }
+    let spec = Command::from_u16(body.command)?.spec();
+    Some((body, body.first_arg().and_then(|name| spec.subcommand(name)).unwrap_or(spec)))
 }

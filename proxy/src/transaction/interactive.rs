@@ -1,0 +1,184 @@
+//! Executes a transaction whose steps depend on earlier replies: a script, a command with keys in several slots, or an
+//! EXEC that contains one of those.
+//!
+//! The work is an `async` function, which reads like the command in a single store. No runtime is involved. Whenever the
+//! function needs something from outside, it leaves a [`Request`] and returns to its [`Execution`]. The
+//! [attempt](super::attempt) sends the request, and resumes the function with the answers.
+//!
+//! Nothing is written before the function has ended, because each `Try` changes only a leader's draft. So an execution can
+//! be dropped at any point.
+
+mod all_keys;
+mod bodies;
+mod commands;
+mod context;
+mod exec;
+mod guests;
+mod moves;
+mod script;
+
+use bodies::Bodies;
+use context::Context;
+use core::pin::Pin;
+use core::sync::atomic::{AtomicU64, AtomicUsize};
+use core::task::{Poll, Waker};
+use parking_lot::Mutex;
+use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_ring::{PartitionId, Slot};
+use ringfort_session::clients::WorkerClients;
+use ringfort_session::{OwnedCommand, script_client};
+use ringfort_wire::distributed::TryOptions;
+use ringfort_wire::{ClusterMap, carried};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// What an execution waits for. Each element of a list gets one answer, and no partition is listed twice.
+#[derive(Debug)]
+pub(super) enum Request {
+    /// Further holds, by ascending partition. Each answer is one byte, the number of the hold.
+    Hold(Vec<(PartitionId, Vec<Slot>)>),
+    /// `Try` steps, each with its encoded EXEC. Each answer is an encoded `StepAnswer`.
+    Try(Vec<(PartitionId, TryOptions, Vec<u8>)>),
+    /// The reply to an encoded `ScriptBody`.
+    ScriptBody(PartitionId, Vec<u8>),
+    /// The reply to a [question](super::Question).
+    Ask(Vec<u8>),
+    /// A later turn, so that a long script does not delay the worker's other clients. There is no answer.
+    Pause,
+}
+
+/// Why an execution ends without a commit.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Stop {
+    /// The client gets this error reply.
+    Refused(Vec<u8>),
+    WatchedKeyChanged,
+    /// A hold or its draft is lost, or a partition is not serving. Another attempt may succeed.
+    Again,
+    /// The next attempt must hold these slots from its start.
+    NeedsSlots(Vec<Slot>),
+    /// The writes add at least these logical bytes to these partitions, which is more than their holds have announced.
+    NeedsRoom(Vec<(PartitionId, u64)>),
+    /// The worker's other executions hold too much memory.
+    WorkerFull,
+}
+
+impl Stop {
+    fn refused(error: impl AsRef<[u8]>) -> Self {
+        let mut reply = Vec::new();
+        ReplyWriter::new(&mut reply, Protocol::Resp2).error_bytes(error.as_ref());
+        Self::Refused(reply)
+    }
+
+    fn at_limit(error: impl AsRef<[u8]>, limit: &str) -> Self {
+        Self::refused(script_client::nothing_changed(error.as_ref(), Some(limit)))
+    }
+
+    fn malformed() -> Self {
+        Self::refused("ERR the partitions' replies do not fit together")
+    }
+}
+
+/// What an execution has found, and its attempt must commit.
+#[derive(Debug)]
+pub(super) struct Outcome {
+    pub(super) reply: Vec<u8>,
+    /// The encoded writes for each partition's `Run`.
+    pub(super) writes: BTreeMap<PartitionId, Vec<u8>>,
+}
+
+/// The state of an execution after it was resumed.
+#[derive(Debug)]
+pub(super) enum Progress {
+    Waiting(Request),
+    Ended(Result<Outcome, Stop>),
+}
+
+/// A hold that an attempt has been granted.
+#[derive(Debug)]
+pub(super) struct Granted {
+    pub(super) partition: PartitionId,
+    pub(super) number: u8,
+    /// Ascending.
+    pub(super) slots: Vec<Slot>,
+}
+
+/// What the executions of one worker share.
+#[derive(Debug)]
+pub(super) struct Shared {
+    clients: WorkerClients,
+    /// How long an execution may go on with further commands, in µs.
+    duration_max_us: u64,
+    bodies: Mutex<Bodies>,
+    /// The last answer of TIME to a script, in µs since 1970.
+    time_us: AtomicU64,
+    /// The memory of all executions.
+    bytes: AtomicUsize,
+}
+
+impl Shared {
+    pub(super) fn new(clients: WorkerClients, duration_max_us: u64) -> Self {
+        Self { clients, duration_max_us, bodies: Mutex::default(), time_us: 0.into(), bytes: 0.into() }
+    }
+}
+
+/// What an execution starts with.
+#[derive(Debug)]
+pub(super) struct Start {
+    pub(super) shared: Arc<Shared>,
+    pub(super) map: Arc<ClusterMap>,
+    pub(super) command: Arc<OwnedCommand>,
+    /// At most one for each partition, the home's first.
+    pub(super) holds: Vec<Granted>,
+    pub(super) seed: u64,
+}
+
+/// Where the function leaves its request, and finds the answers.
+#[derive(Debug, Default)]
+struct Exchange {
+    request: Option<Request>,
+    answers: Option<Vec<Vec<u8>>>,
+}
+
+type Function = Pin<Box<dyn Future<Output = Result<Outcome, Stop>> + Send>>;
+
+/// One attempt's execution of its transaction. Its locks are never contended; they let a worker move to another thread.
+pub(super) struct Execution {
+    function: Mutex<Function>,
+    exchange: Arc<Mutex<Exchange>>,
+}
+
+impl Execution {
+    /// Prepares an execution, which begins when it is first [resumed](Self::resume).
+    pub(super) fn new(start: Start) -> Self {
+        let exchange = Arc::<Mutex<Exchange>>::default();
+        Self { function: Mutex::new(Box::pin(execute(start, Arc::clone(&exchange)))), exchange }
+    }
+
+    /// Goes on with the answers to the last request. It must not be called once the execution has ended.
+    pub(super) fn resume(&mut self, answers: Vec<Vec<u8>>) -> Progress {
+        self.exchange.lock().answers = Some(answers);
+        match self.function.get_mut().as_mut().poll(&mut core::task::Context::from_waker(Waker::noop())) {
+            Poll::Ready(result) => Progress::Ended(result),
+            Poll::Pending => Progress::Waiting(self.exchange.lock().request.take().unwrap_or(Request::Pause)),
+        }
+    }
+}
+
+impl core::fmt::Debug for Execution {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Execution").finish_non_exhaustive()
+    }
+}
+
+async fn execute(start: Start, exchange: Arc<Mutex<Exchange>>) -> Result<Outcome, Stop> {
+    let owned = Arc::clone(&start.command);
+    let (command, mut context) = (owned.command(), Context::new(start, exchange));
+    let mut reply = match command.spec.command {
+        Command::Exec => exec::execute(&mut context, &command).await?,
+        name if name.is_script() => script::execute(&mut context, &command).await?,
+        _ => commands::execute(&mut context, &command).await?,
+    };
+    carried::wrap(&context.published, &mut reply, 0);
+    Ok(Outcome { reply, writes: context.take_writes() })
+}

@@ -1,0 +1,367 @@
+//! What an execution can do: hold further slots, try commands on the held ones, and ask questions. The [`Context`] collects
+//! the writes of those commands, and checks the limits of the whole execution.
+//!
+//! # Invariants
+//! - A slot is in at most one hold, and so has one time and one draft throughout the execution.
+//! - All keys of a tried command lie in one hold.
+
+use super::{Exchange, Granted, Request, Shared, Start, Stop};
+use crate::transaction::plan::resolve_writes;
+use core::sync::atomic::Ordering::Relaxed;
+use core::task::Poll;
+use parking_lot::Mutex;
+use ringfort_resp::{Command, Protocol, reply};
+use ringfort_ring::{PartitionId, Slot};
+use ringfort_script::Limits;
+use ringfort_session::random::Random;
+use ringfort_session::script_client;
+use ringfort_wire::distributed::{StepAnswer, TryOptions, WRITES_BYTES_MAX, Write, WriteSource};
+use ringfort_wire::frame::put_bytes;
+use ringfort_wire::monitored::LIST_BYTES_MAX;
+use ringfort_wire::request::CommandBody;
+use ringfort_wire::{ClusterMap, settings};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Holds in one partition after which the next one takes all its other slots. That bounds the round trips of a script that
+/// walks through many keys.
+const HOLDS_MAX: usize = 32;
+/// Bytes of a worker's other executions from which a large one must start again later.
+const WORKER_BYTES_MAX: usize = 256 << 20;
+/// Bytes up to which an execution goes on however much the others hold.
+const SMALL_BYTES: usize = 512 << 10;
+
+/// Names one hold of the attempt: its partition, and its place among that partition's holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct HoldId {
+    partition: PartitionId,
+    index: usize,
+}
+
+#[derive(Debug)]
+struct Hold {
+    number: u8,
+    /// Ascending.
+    slots: Vec<Slot>,
+    /// The number of the last `Try` that has changed the hold's draft; 0 if none has.
+    draft: u32,
+}
+
+/// An encoded command, and the hold of its keys.
+pub(super) type Call = (HoldId, Vec<u8>);
+
+/// Whether the writes of tried commands become part of the transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effect {
+    Keep,
+    Discard,
+}
+
+/// What one `Try` carries.
+#[derive(Debug, Default)]
+struct Batch {
+    watched_keys: Vec<u8>,
+    commands: Vec<u8>,
+    /// The index of each command among the caller's.
+    positions: Vec<usize>,
+}
+
+/// The state of one execution.
+#[derive(Debug)]
+pub(super) struct Context {
+    pub(super) shared: Arc<Shared>,
+    pub(super) map: Arc<ClusterMap>,
+    pub(super) random: Random,
+    /// The protocol of the replies to the commands that are tried next.
+    pub(super) protocol: Protocol,
+    /// Whether the commands that are tried next are executed although memory is full.
+    pub(super) is_admitted: bool,
+    /// The messages that scripts have published, encoded to travel in front of the reply.
+    pub(super) published: Vec<u8>,
+    /// The budget, which all scripts and commands of the transaction share.
+    pub(super) limits: Limits,
+    /// The work that counts towards the budget so far, in steps.
+    pub(super) work: u64,
+    /// The memory of the running script.
+    pub(super) script_bytes: usize,
+    /// The replies that wait for the end of an EXEC, in bytes.
+    pub(super) reply_bytes: usize,
+    /// Most bytes of the commands that MONITOR gets to see of one script.
+    pub(super) monitored_bytes_max: usize,
+    pub(super) started_us: u64,
+    exchange: Arc<Mutex<Exchange>>,
+    holds: BTreeMap<PartitionId, Vec<Hold>>,
+    /// `None` if the attempt holds nothing.
+    home: Option<PartitionId>,
+    last_try: u32,
+    writes: BTreeMap<PartitionId, Vec<u8>>,
+    writes_bytes: usize,
+    /// What this execution has added to [`Shared::bytes`].
+    counted_bytes: usize,
+}
+
+impl Context {
+    pub(super) fn new(start: Start, exchange: Arc<Mutex<Exchange>>) -> Self {
+        let Start { shared, map, command, holds, seed } = start;
+        let setting = |name| map.setting_integer(name).cast_unsigned();
+        let (units, bytes) = (setting(settings::SCRIPT_UNITS), setting(settings::SCRIPT_BYTES));
+        let first_hold =
+            |Granted { partition, number, slots }| (partition, vec![Hold { number, slots, draft: 0 }]);
+        Self {
+            random: Random::new(seed),
+            protocol: command.command().protocol,
+            is_admitted: false,
+            published: Vec::new(),
+            limits: script_client::limits(map.feature_level, units, bytes),
+            work: 0,
+            script_bytes: 0,
+            reply_bytes: 0,
+            monitored_bytes_max: LIST_BYTES_MAX,
+            started_us: shared.clients.now_us(),
+            exchange,
+            home: holds.first().map(|hold| hold.partition),
+            holds: holds.into_iter().map(first_hold).collect(),
+            last_try: 0,
+            writes: BTreeMap::new(),
+            writes_bytes: 0,
+            counted_bytes: 0,
+            shared,
+            map,
+        }
+    }
+
+    /// Suspends the execution until `request` is answered.
+    pub(super) async fn request(&mut self, request: Request) -> Result<Vec<Vec<u8>>, Stop> {
+        *self.exchange.lock() = Exchange { request: Some(request), answers: None };
+        let take = || self.exchange.lock().answers.take().map_or(Poll::Pending, Poll::Ready);
+        let answers = core::future::poll_fn(|_| take()).await;
+        self.count_bytes(answers.iter().map(Vec::len).sum())?;
+        Ok(answers)
+    }
+
+    /// Reports the execution's memory to its worker. A short command can make a transaction fetch or write many megabytes,
+    /// so the size of the clients' input is no bound on it.
+    fn count_bytes(&mut self, answers_bytes: usize) -> Result<(), Stop> {
+        let bytes =
+            answers_bytes + self.writes_bytes + self.script_bytes + self.reply_bytes + self.published.len();
+        let before = core::mem::replace(&mut self.counted_bytes, bytes);
+        let others = self.shared.bytes.fetch_add(bytes.wrapping_sub(before), Relaxed) - before;
+        if bytes > SMALL_BYTES && others > WORKER_BYTES_MAX { Err(Stop::WorkerFull) } else { Ok(()) }
+    }
+
+    /// Checks that the execution may go on with another command. Other clients are waiting for its slots.
+    pub(super) fn check_duration(&self) -> Result<(), Stop> {
+        if self.shared.clients.now_us() < self.started_us + self.shared.duration_max_us {
+            return Ok(());
+        }
+        Err(Stop::at_limit(
+            "ERR a script or transaction over several slots took too long; do less at once, give its keys one hash \
+             tag, or use database 16",
+            &format!("{} ms", self.shared.duration_max_us / 1000),
+        ))
+    }
+
+    /// The hold that has a slot; `None` if the slot is not held.
+    pub(super) fn hold_of(&self, slot: Slot) -> Option<HoldId> {
+        let partition = self.map.partitions.of(slot);
+        let index =
+            self.holds.get(&partition)?.iter().position(|hold| hold.slots.binary_search(&slot).is_ok())?;
+        Some(HoldId { partition, index })
+    }
+
+    /// The first hold of a partition, which is its only one after [`Self::hold_everything`].
+    pub(super) fn first_hold(partition: PartitionId) -> HoldId {
+        HoldId { partition, index: 0 }
+    }
+
+    pub(super) fn home(&self) -> Option<PartitionId> {
+        self.home
+    }
+
+    /// Takes further holds for those of `slots` that are not held yet. Returns the hold of each slot.
+    pub(super) async fn hold(&mut self, slots: &[Slot]) -> Result<Vec<HoldId>, Stop> {
+        let mut missing: Vec<Slot> =
+            slots.iter().copied().filter(|slot| self.hold_of(*slot).is_none()).collect();
+        missing.sort_unstable();
+        missing.dedup();
+        if !missing.is_empty() {
+            // The first holds decide the home, so an attempt takes them before it executes anything.
+            if self.home.is_none() {
+                return Err(Stop::NeedsSlots(missing));
+            }
+            let partitions = self.map.partitions;
+            let by_partition = missing.chunk_by(|a, b| partitions.of(*a) == partitions.of(*b));
+            let wanted: Vec<_> = by_partition.map(|slots| self.next_hold(slots)).collect();
+            let numbers = self.request(Request::Hold(wanted.clone())).await?;
+            for ((partition, slots), number) in wanted.into_iter().zip(numbers.concat()) {
+                self.holds.entry(partition).or_default().push(Hold { number, slots, draft: 0 });
+            }
+        }
+        slots.iter().map(|slot| self.hold_of(*slot).ok_or_else(Stop::malformed)).collect()
+    }
+
+    /// The partition and the slots of the hold that gets `slots`, which are some of one partition.
+    fn next_hold(&self, slots: &[Slot]) -> (PartitionId, Vec<Slot>) {
+        let partition = self.map.partitions.of(slots[0]);
+        if self.holds.get(&partition).is_none_or(|holds| holds.len() < HOLDS_MAX) {
+            return (partition, slots.to_vec());
+        }
+        let (first, last) = self.map.partitions.slots(partition);
+        (partition, (first.0..=last.0).map(Slot).filter(|slot| self.hold_of(*slot).is_none()).collect())
+    }
+
+    /// A hold in which to try a command that has no keys.
+    pub(super) fn any_hold(&self) -> Result<HoldId, Stop> {
+        self.home.map(Self::first_hold).ok_or_else(|| Stop::NeedsSlots(vec![Slot(0)]))
+    }
+
+    /// Checks that each partition has all its slots in one hold, whose draft then has all writes to that partition.
+    pub(super) fn hold_everything(&self) -> Result<(), Stop> {
+        let held: usize =
+            self.holds.values().flat_map(|holds| holds.first()).map(|hold| hold.slots.len()).sum();
+        let all = 0..ringfort_ring::SLOTS;
+        if held == all.len() { Ok(()) } else { Err(Stop::NeedsSlots(all.map(Slot).collect())) }
+    }
+
+    /// Compares watched keys, each given in its encoding and with its hold.
+    pub(super) async fn compare(&mut self, watched_keys: Vec<Call>) -> Result<(), Stop> {
+        let mut batches = BTreeMap::<_, Batch>::new();
+        for (hold, watched_key) in watched_keys {
+            batches.entry(hold).or_default().watched_keys.extend(watched_key);
+        }
+        self.try_batches(batches, Effect::Discard, &mut []).await
+    }
+
+    /// Tries one command and keeps its writes. Returns its reply.
+    pub(super) async fn call(&mut self, hold: HoldId, command: Vec<u8>) -> Result<Vec<u8>, Stop> {
+        Ok(self.call_all(vec![(hold, command)], Effect::Keep).await?.pop().unwrap_or_default())
+    }
+
+    /// Tries commands, and returns their replies. Commands of one hold run in their order, and the holds at the same time.
+    pub(super) async fn call_all(&mut self, calls: Vec<Call>, effect: Effect) -> Result<Vec<Vec<u8>>, Stop> {
+        let (mut batches, mut replies) = (BTreeMap::<_, Batch>::new(), vec![Vec::new(); calls.len()]);
+        for (position, (hold, command)) in calls.into_iter().enumerate() {
+            let batch = batches.entry(hold).or_default();
+            put_bytes(&mut batch.commands, &command);
+            batch.positions.push(position);
+        }
+        self.try_batches(batches, effect, &mut replies).await?;
+        Ok(replies)
+    }
+
+    /// Tries writes that belong together, and ends the transaction if one of them fails.
+    pub(super) async fn write_all(&mut self, calls: Vec<Call>) -> Result<(), Stop> {
+        let replies = self.call_all(calls, Effect::Keep).await?;
+        replies
+            .into_iter()
+            .find(|reply| reply.starts_with(b"-"))
+            .map_or(Ok(()), |error| Err(Stop::Refused(error)))
+    }
+
+    async fn try_batches(
+        &mut self,
+        mut batches: BTreeMap<HoldId, Batch>,
+        effect: Effect,
+        replies: &mut [Vec<u8>],
+    ) -> Result<(), Stop> {
+        if batches.values().any(|batch| batch.commands.len() > WRITES_BYTES_MAX + (1 << 20)) {
+            return Err(too_many_writes());
+        }
+        while !batches.is_empty() {
+            // A partition gets one `Try` of an attempt at a time.
+            let mut last = None;
+            let is_next = |id: &HoldId, _: &mut Batch| last.replace(id.partition) != Some(id.partition);
+            let round: Vec<_> = batches.extract_if(.., is_next).collect();
+            self.last_try += 1;
+            let tries = round.iter().map(|(id, batch)| self.encode_try(*id, batch, effect)).collect();
+            let (answers, mut needs) = (self.request(Request::Try(tries)).await?, Vec::new());
+            for ((id, batch), answer) in round.into_iter().zip(answers) {
+                match StepAnswer::decode(&answer) {
+                    Some(StepAnswer::Tried { reply, writes, work }) => {
+                        let elements = reply::array_elements(reply).ok_or_else(Stop::malformed)?;
+                        batch
+                            .positions
+                            .iter()
+                            .zip(elements)
+                            .for_each(|(at, reply)| replies[*at] = reply.to_vec());
+                        self.work = self.work.saturating_add(work);
+                        if effect == Effect::Keep && !writes.as_bytes().is_empty() {
+                            self.keep(
+                                id,
+                                &resolve_writes(writes, &batch.commands).ok_or_else(Stop::malformed)?,
+                            )?;
+                        }
+                    }
+                    // Look at the other partitions too, or each that needs room would cost an attempt of its own.
+                    Some(StepAnswer::NeedsRoom(bytes)) => needs.push((id.partition, bytes)),
+                    Some(StepAnswer::WatchedKeyChanged) => return Err(Stop::WatchedKeyChanged),
+                    Some(StepAnswer::Error(error)) => return Err(Stop::Refused(error.to_vec())),
+                    _ => return Err(Stop::Again),
+                }
+            }
+            if !needs.is_empty() {
+                return Err(Stop::NeedsRoom(needs));
+            }
+        }
+        // A `Run` checks no limit, so the budget must bound the work of all `Try` steps together.
+        if self.work > self.limits.units {
+            return Err(Stop::at_limit(
+                "ERR the transaction exceeded its budget",
+                "the setting script-units",
+            ));
+        }
+        Ok(())
+    }
+
+    fn encode_try(&self, id: HoldId, batch: &Batch, effect: Effect) -> (PartitionId, TryOptions, Vec<u8>) {
+        let (hold, args) = (&self.holds[&id.partition][id.index], [&batch.watched_keys, &batch.commands]);
+        let mut exec = Vec::with_capacity(batch.watched_keys.len() + batch.commands.len() + 16);
+        CommandBody::encode(&mut exec, Command::Exec as u16, self.protocol, args.iter());
+        let options = TryOptions::new(self.last_try, hold.number, hold.draft);
+        (id.partition, options.keeping_writes(effect == Effect::Keep).admitted(self.is_admitted), exec)
+    }
+
+    /// Adds the encoded writes with which the last `Try` has changed the draft of a hold.
+    fn keep(&mut self, id: HoldId, writes: &[u8]) -> Result<(), Stop> {
+        self.holds.entry(id.partition).and_modify(|holds| holds[id.index].draft = self.last_try);
+        self.add_writes(id.partition, writes)
+    }
+
+    /// Adds a command that needs no `Try` to the writes of the home, if there is one.
+    pub(super) fn write_in_home(&mut self, command: &[u8]) -> Result<(), Stop> {
+        let mut write = Vec::new();
+        Write::new(0, None, WriteSource::Command(command)).encode(&mut write);
+        self.home.map_or(Ok(()), |home| self.add_writes(home, &write))
+    }
+
+    fn add_writes(&mut self, partition: PartitionId, writes: &[u8]) -> Result<(), Stop> {
+        self.writes_bytes += writes.len();
+        if self.writes_bytes > WRITES_BYTES_MAX {
+            return Err(too_many_writes());
+        }
+        self.writes.entry(partition).or_default().extend_from_slice(writes);
+        Ok(())
+    }
+
+    pub(super) fn take_writes(&mut self) -> BTreeMap<PartitionId, Vec<u8>> {
+        core::mem::take(&mut self.writes)
+    }
+
+    /// Encodes a command in `database`, with the protocol of the next `Try`.
+    pub(super) fn encode(&self, command: Command, database: u8, args: &[&[u8]]) -> Vec<u8> {
+        let mut body = Vec::with_capacity(7 + args.iter().map(|arg| 4 + arg.len()).sum::<usize>());
+        CommandBody::encode(&mut body, command as u16, self.protocol, args.iter());
+        CommandBody::mark_database(&mut body, database);
+        body
+    }
+}
+
+impl Drop for Context {
+    fn drop(&mut self) {
+        self.shared.bytes.fetch_sub(self.counted_bytes, Relaxed);
+    }
+}
+
+pub(super) fn too_many_writes() -> Stop {
+    Stop::at_limit("ERR the transaction writes too much; split it into several", "48 MiB of writes")
+}

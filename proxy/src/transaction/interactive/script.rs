@@ -1,0 +1,330 @@
+//! Runs a script or a function in the proxy. The engine is suspended at each `redis.call` that needs a partition.
+//!
+//! As in a partition, a script's own error keeps the writes before it, and a limit undoes them. Nothing here is replicated:
+//! the partitions log only the script's writes.
+
+use super::commands::{self, bulk};
+use super::context::Context;
+use super::{Request, Stop};
+use crate::transaction::error_reply;
+use core::sync::atomic::Ordering::Relaxed;
+use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, Scope};
+use ringfort_ring::PartitionId;
+use ringfort_script::{Answered, Engine, Flags, Host, Input, Limits, LogLevel, Pool, Sha, Step};
+use ringfort_session::script_client::{self, ScriptClient};
+use ringfort_session::{ClientCommand, OwnedCommand, Ticket};
+use ringfort_wire::functions::NOT_FOUND;
+use ringfort_wire::monitored::ListBuilder;
+use ringfort_wire::request::CommandBody;
+use ringfort_wire::script::{EVALUATED, NO_SCRIPT, count_keys, named_slot};
+use std::sync::Arc;
+
+/// Units of the engine after which a script lets the worker serve others: about half a millisecond.
+const SLICE_UNITS: u32 = 16_384;
+/// Most bytes of a script's error that precede the name of a limit.
+const ERROR_BYTES_MAX: usize = 1024;
+
+/// The engine's [`Host`]. It answers what it can at once, and keeps any other command for [`Run::answer`].
+struct Calls {
+    client: ScriptClient,
+    /// The commands so far, if MONITOR shows them.
+    monitored: Option<ListBuilder>,
+    waiting: Option<Waiting>,
+}
+
+/// What a suspended script waits for.
+enum Waiting {
+    /// The reply to this encoded command, which needs partitions.
+    Command(Vec<u8>),
+    /// The reply to this encoded [question](crate::transaction::Question).
+    Question(Vec<u8>),
+    /// The number of a channel's receivers, which this encoded question asks for.
+    Receivers(Vec<u8>),
+    /// The script has published too much.
+    TooManyMessages,
+}
+
+struct Run {
+    engine: Box<Engine>,
+    calls: Calls,
+    ticket: Ticket,
+    /// Whether full memory no longer refuses commands. As in Redis, a script must not stop halfway for that reason.
+    is_admitted: bool,
+}
+
+/// Executes EVAL, EVALSHA, FCALL or one of their read-only forms, and returns its reply.
+pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) -> Result<Vec<u8>, Stop> {
+    let work_before = context.work;
+    let mut run = match start(context, command).await? {
+        Ok(run) => run,
+        Err(error) => {
+            let mut reply = Vec::new();
+            ReplyWriter::new(&mut reply, Protocol::Resp2).error_bytes(&error);
+            return Ok(reply);
+        }
+    };
+    let mut reply = run.finish(context).await?;
+    (context.protocol, context.is_admitted) = (command.protocol, false);
+    (context.work, context.script_bytes) = (work_before + run.engine.units_used(), 0);
+    check_limits(&run.engine, &reply)?;
+    Pool::local(|pool| pool.give_back(run.engine));
+    run.calls.monitored.iter().for_each(|list| list.append_to(&mut reply));
+    context.published.extend(run.calls.client.published);
+    Ok(reply)
+}
+
+/// Sets up the engine. The inner error is the script's reply, and ends no EXEC.
+async fn start(context: &mut Context, command: &ClientCommand<'_>) -> Result<Result<Run, Vec<u8>>, Stop> {
+    let (name, level) = (command.spec.command, context.map.feature_level);
+    let mut args: Vec<_> = command.args.rest().collect();
+    // The last argument of a function call is the version of the libraries that this proxy knew.
+    args.truncate(args.len().saturating_sub(name.is_function_call().into()));
+    let [script, numkeys, rest @ ..] = &args[..] else { return Err(Stop::malformed()) };
+    let count = count_keys(numkeys, rest.len()).or_else(|error| named_slot(numkeys).map(|_| 0).ok_or(error));
+    let (keys, arguments) = rest.split_at(count.map_err(Stop::refused)?);
+    let input =
+        Input { keys, arguments, seed: context.random.next(), is_resp3: command.protocol == Protocol::Resp3 };
+    let limits = Limits { units: context.limits.units.saturating_sub(context.work), ..context.limits };
+    let started = match name {
+        _ if name.is_function_call() => start_function(context, script, &input, limits)?,
+        Command::Eval | Command::EvalRo => {
+            let sha = Sha::of(script);
+            let started = start_script(level, &sha, script, &input, limits);
+            if started.is_ok() {
+                context.shared.bodies.lock().keep(sha, script, context.started_us);
+                context.write_in_home(&context.encode(Command::ScriptKeep, 0, &[EVALUATED, script]))?;
+            }
+            started
+        }
+        _ => match find_body(context, script).await? {
+            Some((sha, body)) => start_script(level, &sha, &body, &input, limits),
+            None => Err(NO_SCRIPT.into()),
+        },
+    };
+    Ok(started.and_then(|(engine, flags)| Run::new(context, command, engine, flags)))
+}
+
+/// An engine that is ready to run and the declared flags, or the error that the client gets.
+type Started = Result<(Box<Engine>, Option<Flags>), Vec<u8>>;
+
+fn start_script(level: u16, sha: &Sha, body: &[u8], input: &Input<'_>, limits: Limits) -> Started {
+    let script = Pool::local(|pool| pool.script(sha, body))?;
+    let mut engine = Pool::local(|pool| pool.take_at(level));
+    engine.start(&script, input, limits);
+    Ok((engine, script.flags()))
+}
+
+fn start_function(
+    context: &Context,
+    name: &[u8],
+    input: &Input<'_>,
+    limits: Limits,
+) -> Result<Started, Stop> {
+    let found = context.map.functions().libraries.iter().find_map(|library| {
+        Some((library, library.functions.iter().find(|function| function.name.eq_ignore_ascii_case(name))?))
+    });
+    let Some((library, function)) = found else { return Ok(Err(NOT_FOUND.into())) };
+    let sha = context.shared.bodies.lock().sha_of(library);
+    let compiled = match Pool::local(|pool| pool.library(&sha, &library.code)) {
+        Ok(compiled) => compiled,
+        Err(error) => return Ok(Err(error)),
+    };
+    let mut engine = Pool::local(|pool| pool.take_at(context.map.feature_level));
+    Ok(match engine.start_function(&compiled, name, input, limits) {
+        Ok(()) => Ok((engine, Some(Flags::from_bits(function.flags)))),
+        Err(error) => check_limits(&engine, &error).map(|()| Err(error))?,
+    })
+}
+
+/// Finds the text of the script with the SHA1 `name`. The home usually has it, and otherwise any partition may.
+async fn find_body(context: &mut Context, name: &[u8]) -> Result<Option<(Sha, Arc<[u8]>)>, Stop> {
+    let Some(sha) = Sha::from_hex(name) else { return Ok(None) };
+    let known = context.shared.bodies.lock().get(&sha, context.started_us);
+    if let Some(body) = known {
+        return Ok(Some((sha, body)));
+    }
+    let partitions: Vec<PartitionId> =
+        context.home().into_iter().chain(context.map.partitions.iter()).collect();
+    for partition in partitions {
+        let read = context.encode(Command::ScriptBody, 0, &[&sha.hex()]);
+        let reply = context.request(Request::ScriptBody(partition, read)).await?.concat();
+        if let Some(body) = bulk(&reply) {
+            return Ok(Some((sha, context.shared.bodies.lock().keep(sha, body, context.started_us))));
+        }
+        // Without this partition's answer, NOSCRIPT could be wrong.
+        if !commands::is_nil(&reply) {
+            return Err(Stop::Refused(reply));
+        }
+    }
+    Ok(None)
+}
+
+/// Ends the whole transaction if a limit of the engine has ended its run with `error`.
+fn check_limits(engine: &Engine, error: &[u8]) -> Result<(), Stop> {
+    let Some(exceeded) = engine.exceeded() else { return Ok(()) };
+    let error = error.strip_prefix(b"-").unwrap_or(error).trim_ascii_end();
+    let limit = script_client::limit_name(exceeded);
+    Err(Stop::refused(script_client::nothing_changed(&error[..error.len().min(ERROR_BYTES_MAX)], limit)))
+}
+
+impl Run {
+    fn new(
+        context: &Context,
+        command: &ClientCommand<'_>,
+        mut engine: Box<Engine>,
+        flags: Option<Flags>,
+    ) -> Result<Self, Vec<u8>> {
+        let has = |flag| flags.is_some_and(|flags| flags.has(flag));
+        let is_ro = matches!(command.spec.command, Command::EvalRo | Command::EvalShaRo | Command::FCallRo);
+        if is_ro && flags.is_some() && !has(Flags::NO_WRITES) {
+            return Err(script_client::NOT_READ_ONLY.into());
+        }
+        engine.set_turn_units(script_client::STEPS_PER_UNIT as u8);
+        // Scripts of one turn get distinct times, because rate limiters name their requests by them.
+        let time_us = context.shared.clients.wall_us().max(context.shared.time_us.load(Relaxed) + 1);
+        context.shared.time_us.store(time_us, Relaxed);
+        let may_write = !is_ro && !has(Flags::NO_WRITES);
+        let calls = Calls {
+            client: ScriptClient::new(context.map.feature_level, command.database(), time_us, may_write),
+            monitored: command.is_monitored().then(|| ListBuilder::new(context.monitored_bytes_max)),
+            waiting: None,
+        };
+        Ok(Self { engine, calls, ticket: command.ticket, is_admitted: has(Flags::ALLOW_OOM) })
+    }
+
+    /// Runs the script to its end, and returns its reply.
+    async fn finish(&mut self, context: &mut Context) -> Result<Vec<u8>, Stop> {
+        let (mut out, mut paused_at_units) = (Vec::new(), 0);
+        loop {
+            let step = self.engine.step(&mut self.calls, SLICE_UNITS, &mut out);
+            if step == Step::Done {
+                break;
+            }
+            context.check_duration()?;
+            context.script_bytes = self.engine.bytes_used() + self.calls.client.published.len();
+            // Each step begins a new slice, and some commands are answered without a request. So count the units here too.
+            if step == Step::Paused || self.engine.units_used() > paused_at_units + u64::from(SLICE_UNITS) {
+                paused_at_units = self.engine.units_used();
+                context.request(Request::Pause).await?;
+            }
+            if let Some(waiting) = self.calls.waiting.take() {
+                let work_before = context.work;
+                let reply = self.answer(context, waiting).await?;
+                self.engine.charge(u32::try_from(context.work - work_before).unwrap_or(u32::MAX));
+                self.engine.answer(&reply);
+            }
+        }
+        Ok(out)
+    }
+
+    async fn answer(&mut self, context: &mut Context, waiting: Waiting) -> Result<Vec<u8>, Stop> {
+        match waiting {
+            Waiting::Command(body) => {
+                let owned = OwnedCommand::decode(body, self.ticket).ok_or_else(Stop::malformed)?;
+                self.call(context, &owned.command()).await
+            }
+            Waiting::Receivers(_) if !self.engine.is_reply_used() => Ok(b":0\r\n".to_vec()),
+            Waiting::Question(question) | Waiting::Receivers(question) => {
+                Ok(context.request(Request::Ask(question)).await?.concat())
+            }
+            Waiting::TooManyMessages => {
+                Err(Stop::at_limit(script_client::TOO_MANY_MESSAGES, "8 MiB of messages"))
+            }
+        }
+    }
+
+    async fn call(&mut self, context: &mut Context, command: &ClientCommand<'_>) -> Result<Vec<u8>, Stop> {
+        (context.protocol, context.is_admitted) = (command.protocol, self.is_admitted);
+        let reply = match commands::execute(context, command).await {
+            // The script may catch the refusal of its first write. A limit, whose error says more, ends it.
+            Err(Stop::Refused(error))
+                if !self.is_admitted
+                    && let Some(error) = out_of_memory(&error) =>
+            {
+                return Ok(error);
+            }
+            result => result?,
+        };
+        self.is_admitted |= command.spec.is_write;
+        Ok(reply)
+    }
+}
+
+/// The error for a command, given the error of a `Try` that full memory has refused from its start.
+fn out_of_memory(refusal: &[u8]) -> Option<Vec<u8>> {
+    let error =
+        str::from_utf8(refusal).ok()?.strip_prefix("-EXECABORT Transaction discarded because of: ")?;
+    (error.starts_with("OOM") && !error.contains("Nothing was changed"))
+        .then(|| error_reply(error.trim_end()))
+}
+
+impl Calls {
+    /// Checks a command, and executes it if it needs nothing from outside.
+    fn begin(
+        &mut self,
+        words: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<Option<Waiting>, &'static str> {
+        let spec = self.client.accept(words)?;
+        let (args, protocol, database) = (&words[1..], reply.protocol(), self.client.database);
+        let encode = |args: &[&[u8]]| {
+            let mut body = Vec::new();
+            CommandBody::encode(&mut body, spec.command as u16, protocol, args.iter());
+            CommandBody::mark_database(&mut body, database);
+            body
+        };
+        match spec.command {
+            Command::Info | Command::PubSub => Ok(Some(Waiting::Question(encode(args)))),
+            Command::Publish | Command::SPublish => {
+                match self.client.execute(
+                    spec.command,
+                    args,
+                    &mut ReplyWriter::new(&mut Vec::new(), protocol),
+                ) {
+                    Err(script_client::TOO_MANY_MESSAGES) => Ok(Some(Waiting::TooManyMessages)),
+                    published => published.map(|()| Some(Waiting::Receivers(encode(&args[..1])))),
+                }
+            }
+            command if spec.scope == Scope::Connection => {
+                self.client.execute(command, args, reply).map(|()| None)
+            }
+            _ if !is_for_scripts(spec) => Err(script_client::NOT_ALLOWED),
+            // The arity admits an incomplete pair, as in `MSET a 1 b`, which could not be split.
+            command => Ok(match command.spec().validate(args.iter().copied()) {
+                Ok(_) => Some(Waiting::Command(encode(args))),
+                Err(error) => {
+                    reply.error(&error);
+                    None
+                }
+            }),
+        }
+    }
+}
+
+/// Whether a script may call a command that goes to partitions. It may not empty or swap databases.
+fn is_for_scripts(spec: &CommandSpec) -> bool {
+    matches!(spec.scope, Scope::Slot | Scope::Split)
+        || matches!(spec.command, Command::Keys | Command::Scan | Command::DbSize | Command::RandomKey)
+}
+
+impl Host for Calls {
+    fn call(&mut self, words: &[&[u8]], is_resp3: bool, reply: &mut Vec<u8>) -> Answered {
+        let writer = &mut ReplyWriter::new(reply, if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 });
+        match self.begin(words, writer) {
+            Ok(waiting) => {
+                self.monitored.iter_mut().for_each(|list| list.push(self.client.database, words));
+                self.waiting = waiting;
+            }
+            Err(error) => writer.error(error),
+        }
+        if self.waiting.is_some() { Answered::Later } else { Answered::Now }
+    }
+
+    fn may_call(&mut self, words: &[&[u8]]) -> Option<bool> {
+        self.client.look_up(words).map(|_| true)
+    }
+
+    fn log(&mut self, level: LogLevel, text: &[u8]) {
+        self.client.log(level, text);
+    }
+}

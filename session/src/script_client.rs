@@ -1,0 +1,226 @@
+//! What a running script has in place of a connection, wherever it runs: in a partition, or in a proxy.
+//!
+//! [`ScriptClient`] decides which commands `redis.call` accepts, and executes those that need no key. In a partition it is
+//! part of `apply`, so a change of any answer needs a feature level.
+
+use ringfort_resp::{Command, CommandSpec, ReplyWriter, commands, parse_i64};
+use ringfort_ring::{UNSHARDED_DATABASES, slot_of};
+use ringfort_script::{Exceeded, Limits, LogLevel};
+use ringfort_wire::{carried, level};
+
+/// From [`level::BOUNDS`] on, one unit of the `script-units` setting buys this many store steps or engine units. Each
+/// takes up to about 30 ns, so the default budget ends a loop within 5 s. A loop iteration still costs a whole unit,
+/// because it pays for the arithmetic in it.
+pub const STEPS_PER_UNIT: u64 = 3;
+
+/// The error for a command that no script may call.
+pub const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+/// The error for a script that has published more than it may. From [`level::BOUNDS`] on, it ends the run.
+pub const TOO_MANY_MESSAGES: &str = "ERR a script publishes at most 8 MiB; split it into several";
+/// The error for a script that may write, and was called with EVAL_RO, EVALSHA_RO or FCALL_RO.
+pub const NOT_READ_ONLY: &str = "ERR Can not execute a script with write flag using *_ro command.";
+
+const UNKNOWN: &str = "ERR Unknown Redis command called from script";
+const WRONG_ARITY: &str = "ERR Wrong number of args calling Redis command from script";
+const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
+const UNSHARDED_SELECT: &str =
+    "ERR databases 16 to 31 are unsharded, and a script can neither leave nor enter one";
+
+/// Most bytes that one run publishes; each message counts [`MESSAGE_BYTES`] more than its channel and payload.
+const PUBLISHED_BYTES_MAX: usize = 8 << 20;
+const MESSAGE_BYTES: usize = 128;
+
+/// Most lines that one run logs, and the bytes of each.
+const LOG_LINES_MAX: u8 = 100;
+const LOG_BYTES_MAX: usize = 1024;
+
+/// The state that the commands of one run of a script share.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct ScriptClient {
+    /// The selected database.
+    pub database: u8,
+    /// What TIME answers throughout the run, in microseconds since 1970.
+    pub time_us: u64,
+    /// Whether the script has called TIME.
+    pub has_read_time: bool,
+    /// The published messages, encoded to [travel in front of the reply](carried).
+    pub published: Vec<u8>,
+    /// What the messages count towards [`PUBLISHED_BYTES_MAX`].
+    published_bytes: usize,
+    level: u16,
+    may_write: bool,
+    logged_lines: u8,
+}
+
+impl ScriptClient {
+    /// The state at the start of a run under the rules of a feature `level`.
+    #[inline]
+    pub fn new(level: u16, database: u8, time_us: u64, may_write: bool) -> Self {
+        Self {
+            database,
+            time_us,
+            has_read_time: false,
+            published: Vec::new(),
+            published_bytes: 0,
+            level,
+            may_write,
+            logged_lines: 0,
+        }
+    }
+
+    /// Looks up a command's spec. A command of a later feature level is unknown, as it would be to an older replica.
+    #[inline]
+    pub fn look_up(&self, words: &[&[u8]]) -> Option<&'static CommandSpec> {
+        let spec = match *words.first()? {
+            b"GET" | b"get" => return Some(Command::Get.spec()),
+            name => commands::lookup(name)?,
+        };
+        let spec = match words.get(1) {
+            Some(name) if !spec.subcommands.is_empty() => spec.subcommand(name)?,
+            _ => spec,
+        };
+        (spec.feature_level <= self.level).then_some(spec)
+    }
+
+    /// Returns the spec of a command that the script calls.
+    ///
+    /// # Errors
+    /// The command is unknown, has the wrong number of arguments, or is not for this script.
+    #[inline(always)]
+    pub fn accept(&self, words: &[&[u8]]) -> Result<&'static CommandSpec, &'static str> {
+        let spec = self.look_up(words).ok_or(UNKNOWN)?;
+        if !spec.is_arity_ok(words.len()) {
+            return Err(WRONG_ARITY);
+        }
+        // The table has the flags of Redis 7.0, which lets no script send a blocking pop or WAIT.
+        let is_wait =
+            || self.level >= level::BOUNDS && matches!(spec.command, Command::Wait | Command::WaitAof);
+        if spec.is_noscript && !spec.is_blocking && !is_wait() {
+            return Err(NOT_ALLOWED);
+        }
+        if spec.is_write && !self.may_write { Err(READ_ONLY) } else { Ok(spec) }
+    }
+
+    /// Executes a command of [`Scope::Connection`](ringfort_resp::Scope::Connection). PUBLISH and SPUBLISH answer 0,
+    /// because the subscribers are not known here.
+    ///
+    /// # Errors
+    /// The command's error. Only commands whose reply is the same on every replica are allowed.
+    pub fn execute(
+        &mut self,
+        command: Command,
+        args: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<(), &'static str> {
+        match (command, args) {
+            (Command::Ping, []) => reply.simple("PONG"),
+            (Command::Ping | Command::Echo, [text]) => reply.bulk(text),
+            (Command::Ping, _) => return Err("ERR wrong number of arguments for 'ping' command"),
+            (Command::Time, _) => {
+                self.has_read_time = true;
+                reply.array(2);
+                for part in [self.time_us / 1_000_000, self.time_us % 1_000_000] {
+                    reply.bulk(part.to_string().as_bytes());
+                }
+            }
+            (Command::Select, [number]) => {
+                self.select(number)?;
+                reply.ok();
+            }
+            (Command::Publish | Command::SPublish, _) if !self.may_write => return Err(READ_ONLY),
+            (Command::Publish | Command::SPublish, [channel, payload]) => {
+                let bytes = self.published_bytes + MESSAGE_BYTES + channel.len() + payload.len();
+                if bytes > PUBLISHED_BYTES_MAX {
+                    return Err(TOO_MANY_MESSAGES);
+                }
+                self.published_bytes = bytes;
+                carried::put(&mut self.published, command == Command::SPublish, channel, payload);
+                reply.integer(0);
+            }
+            (Command::Wait | Command::WaitAof, [counts @ .., timeout]) if self.level >= level::BOUNDS => {
+                answer_wait(counts, timeout, reply)?;
+            }
+            (Command::Cluster, [what, key]) if what.eq_ignore_ascii_case(b"keyslot") => {
+                reply.integer(slot_of(key).0.into())
+            }
+            _ => return Err(NOT_ALLOWED),
+        }
+        Ok(())
+    }
+
+    /// Selects the database for the script's further commands.
+    fn select(&mut self, number: &[u8]) -> Result<(), &'static str> {
+        let number = parse_i64(number).ok_or("ERR value is not an integer or out of range")?;
+        let database = u8::try_from(number).ok().filter(|database| *database < level::databases(self.level));
+        let database = database.ok_or("ERR DB index is out of range")?;
+        // An unsharded database has its keys in a slot of its own, and takes part in no distributed transaction.
+        if database != self.database && UNSHARDED_DATABASES.contains(&database.max(self.database)) {
+            return Err(UNSHARDED_SELECT);
+        }
+        self.database = database;
+        Ok(())
+    }
+
+    /// Writes a message of `redis.log` to the process's log.
+    pub fn log(&mut self, level: LogLevel, text: &[u8]) {
+        if self.logged_lines == LOG_LINES_MAX {
+            return;
+        }
+        self.logged_lines += 1;
+        let text = text[..text.len().min(LOG_BYTES_MAX)].escape_ascii();
+        match level {
+            LogLevel::Debug | LogLevel::Verbose => tracing::debug!(%text, "message from a script"),
+            LogLevel::Notice => tracing::info!(%text, "message from a script"),
+            LogLevel::Warning => tracing::warn!(%text, "message from a script"),
+        }
+    }
+}
+
+/// The limits of a run, in the units of the engine, given the settings `script-units` and `script-bytes`.
+#[inline]
+pub fn limits(level: u16, units: u64, bytes: u64) -> Limits {
+    let units = if level >= level::BOUNDS { units.saturating_mul(STEPS_PER_UNIT) } else { units };
+    Limits { units, bytes: bytes.clamp(64 << 10, 1 << 30) as usize }
+}
+
+/// Names a limit of the interpreter for a client; `None` if the interpreter itself has failed.
+pub fn limit_name(exceeded: Exceeded) -> Option<&'static str> {
+    Some(match exceeded {
+        Exceeded::Units => "the setting script-units",
+        Exceeded::Memory => "the setting script-bytes",
+        Exceeded::Operation => "the size of one operation in Lua",
+        Exceeded::Reply => "the largest reply (48 MiB, 30 levels)",
+        Exceeded::String => "the longest string (32 MiB)",
+        Exceeded::Command => "the largest command (48 MiB)",
+        Exceeded::Pattern => "the longest pattern (64 KiB)",
+        Exceeded::Source => "the longest source that Lua compiles",
+        Exceeded::Panic => return None,
+        _ => "a fixed size in Lua",
+    })
+}
+
+/// The text of an error that ends a script or a transaction at a limit, and undoes it.
+#[cold]
+pub fn nothing_changed(error: &[u8], limit: Option<&str>) -> Vec<u8> {
+    let separator = if error.ends_with(b".") { " " } else { ". " };
+    let limit = limit.map(|limit| format!("; the limit is {limit}")).unwrap_or_default();
+    [error, format!("{separator}Nothing was changed{limit}.").as_bytes()].concat()
+}
+
+/// Answers WAIT, which has one count, or WAITAOF, which has two. As in Redis they do not wait in a script, and no replica
+/// knows how many others have the script's writes.
+#[cold]
+fn answer_wait(counts: &[&[u8]], timeout: &[u8], reply: &mut ReplyWriter<'_>) -> Result<(), &'static str> {
+    if counts.iter().any(|count| parse_i64(count).is_none()) {
+        return Err("ERR value is not an integer or out of range");
+    }
+    if parse_i64(timeout).ok_or("ERR timeout is not an integer or out of range")? < 0 {
+        return Err("ERR timeout is negative");
+    }
+    if counts.len() > 1 {
+        reply.array(counts.len());
+    }
+    counts.iter().for_each(|_| reply.integer(0));
+    Ok(())
+}
