@@ -1,4 +1,4 @@
-"""arq in database 0 or 16. It takes an EXEC that fails for a duplicate, and drops the job. See queues.py."""
+"""arq, which takes an EXEC that fails for a duplicate, and drops the job. See queues.py."""
 
 import asyncio
 from collections.abc import Callable
@@ -26,8 +26,8 @@ def main() -> None:
             assert job is not None
             return lambda: (info := runner.run(job.result_info())) and info.result
 
-        # In database 0 a job takes several distributed transactions, which all wait for the slot of the queue.
-        queues.check_queue(["arq", "arq_jobs.Settings"], enqueue, every=1 if Settings.redis_settings.database else 6)
+        # A job takes several distributed transactions, which all wait for the slot of the queue.
+        queues.check_queue(["arq", "arq_jobs.Settings"], enqueue, every=6)
 
 
 if __name__ == "__main__":

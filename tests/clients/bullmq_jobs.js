@@ -1,4 +1,4 @@
-// BullMQ through a proxy, with a hash tag in its prefix as for any cluster, or with none in mode db16: MODE PORT PROTOCOL PID-TO-KILL.
+// BullMQ through a proxy, with its default prefix, or in mode tag with a hash tag in it: MODE PORT PROTOCOL PID-TO-KILL.
 "use strict";
 const assert = require("node:assert");
 const { FlowProducer, Queue, QueueEvents, Worker } = require("bullmq");
@@ -12,14 +12,14 @@ const tasks = {
   sum: async (job) => Object.values(await job.getChildrenValues()).reduce((a, b) => a + b),
 };
 
-/** A queue in a slot of its own, its worker, and the results that its events tell. */
+/** A queue, its worker, and the results that its events tell. */
 class App {
   results = [];
   runs = 0;
 
   constructor(tag) {
-    const connection = { host: "127.0.0.1", port: Number(port) };
-    this.options = mode === "db16" ? { connection: { ...connection, db: 16 } } : { connection, prefix: `{bull:${tag}}` };
+    const connection = { host: "127.0.0.1", port: Number(port), db: mode === "db16" ? 16 : 0 };
+    this.options = mode === "tag" ? { connection, prefix: `{bull:${tag}}` } : { connection };
     const name = `jobs-${tag}`;
     this.queue = new Queue(name, this.options);
     this.events = new QueueEvents(name, { ...this.options, lastEventId: "0" });
@@ -75,6 +75,23 @@ const steps = {
     const children = [1, 2, 3].map((n) => ({ queueName: app.queue.name, name: "double", data: { n } }));
     await new FlowProducer(app.options).add({ queueName: app.queue.name, name: "sum", children });
     await app.expect([2, 4, 6, 12]);
+  },
+  /** The scripts share one connection without waiting for each other, and some declare only the queue's prefix as their key. */
+  async pipelines() {
+    const app = new App("pipelines");
+    const add = (n) => [app.queue.getJobs(), app.queue.add("double", { n }), app.queue.getJobCounts()];
+    await Promise.all(range(30).flatMap(add));
+    await app.expect(range(30).map((n) => 2 * n));
+  },
+  async removals() {
+    const app = new App("removals");
+    const jobs = await app.queue.addBulk(range(30).map((n) => ({ name: "double", data: { n } })));
+    await app.expect(range(30).map((n) => 2 * n));
+    await Promise.all(jobs.slice(0, 10).map((job) => job.remove()));
+    assert.equal((await app.queue.clean(0, 10)).length, 10);
+    assert.equal(await app.queue.getCompletedCount(), 10);
+    await app.queue.obliterate();
+    assert.equal(await app.queue.getJob(jobs[29].id), undefined);
   },
   /** So many queues that the victim leads some. Each job runs once, and is told once and in order. */
   async failover() {

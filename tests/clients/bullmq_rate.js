@@ -1,53 +1,66 @@
-// Compares BullMQ's rate in database 16 with its rate under a hash tag in database 0, through a proxy: PORT.
-// The sides take turns, so that both meet the same noise. The exit code is 1 if the ratio of their medians misses the goal.
+// BullMQ's jobs a second in one queue, through a proxy: PORT ROUNDS SECONDS SIDES. See rates.py.
 "use strict";
 const { Queue, Worker } = require("bullmq");
+const Redis = require("ioredis");
+const { range, until } = require("./steps.js");
 
-const GOAL = 0.95;
-const ROUNDS = 11;
-const JOBS = 5000;
-// The number of producers, and of jobs that the worker runs at once.
-const CONCURRENCY = 50;
+// The number of jobs that the worker runs at once.
+const CONCURRENCY = 20;
+// The number of jobs in one pipeline of `fill`.
+const BATCH = 2000;
+const JOB = ["job", { to: "reader@example.com" }, { removeOnComplete: true }];
 
-const connection = { host: "127.0.0.1", port: Number(process.argv[2]) };
-const tagged = { name: "hash tag", options: { connection, prefix: "{bull}" }, rates: [] };
-const unsharded = { name: "database 16", options: { connection: { ...connection, db: 16 } }, rates: [] };
+const [port, rounds, seconds] = process.argv.slice(2, 5).map(Number);
 
-/** Returns the jobs per second that are added and completed. */
-async function measure(options) {
-  const queue = new Queue("rate", options);
-  const worker = new Worker("rate", async () => {}, { ...options, concurrency: CONCURRENCY });
-  await Promise.all([queue.waitUntilReady(), worker.waitUntilReady()]);
-  let [added, completed] = [0, 0];
-  const finished = new Promise((resolve, reject) => {
-    worker.on("completed", () => ++completed === JOBS && resolve());
-    worker.on("error", reject);
-  });
-  const produce = async () => {
-    while (added < JOBS) await queue.add("job", { n: added++ }, { removeOnComplete: true });
-  };
-  const start = performance.now();
-  await Promise.all([finished, ...Array.from({ length: CONCURRENCY }, produce)]);
-  const seconds = (performance.now() - start) / 1000;
-  await Promise.all([worker.close(), queue.close()]);
-  return JOBS / seconds;
+/** Adds one job, and copies it with plain commands: without a hash tag, adding a long queue would take minutes. */
+async function fill(queue, connection, jobs) {
+  const redis = new Redis(connection);
+  const { id } = await queue.add(...JOB);
+  const fields = await redis.hgetall(queue.toKey(id));
+  for (let added = 1; added < jobs; added += BATCH) {
+    const ids = range(Math.min(BATCH, jobs - added)).map((n) => `copy-${added + n}`);
+    await Promise.all(ids.map((copy) => redis.hset(queue.toKey(copy), fields)));
+    await redis.lpush(queue.toKey("wait"), ids);
+  }
+  if ((await queue.count()) !== jobs) throw new Error(`${queue.name} does not count the copies`);
+}
+
+/** Returns the jobs a second that are completed. Each job first adds another, so the queue keeps its length. */
+async function measure(queue, options) {
+  let completed = 0;
+  const worker = new Worker(queue.name, async () => void (await queue.add(...JOB)), { ...options, concurrency: CONCURRENCY });
+  worker.on("completed", () => completed++).on("error", fail);
+  worker.on("failed", (_job, error) => fail(error));
+  await until("a busy worker", () => completed >= CONCURRENCY);
+  const [before, start] = [completed, performance.now()];
+  await new Promise((resolve) => setTimeout(resolve, 1000 * seconds));
+  // Jobs complete in waves of CONCURRENCY, so only whole waves are counted.
+  const waves = Math.ceil((completed - before + 1) / CONCURRENCY);
+  await until("the end of a wave", () => completed >= before + waves * CONCURRENCY);
+  const rate = (1000 * (completed - before)) / (performance.now() - start);
+  await worker.close();
+  return rate;
+}
+
+function fail(error) {
+  console.error(error.message);
+  process.exit(1);
 }
 
 async function main() {
-  const sides = [tagged, unsharded];
-  // An uncounted round loads the scripts and warms up the JavaScript compiler.
-  for (const side of sides) await measure(side.options);
-  for (let round = 0; round < ROUNDS; round++) {
-    for (const side of sides.reverse()) side.rates.push(await measure(side.options));
+  const sides = [];
+  for (const [index, { database, has_tag: hasTag, jobs }] of JSON.parse(process.argv[5]).entries()) {
+    const options = { connection: { host: "127.0.0.1", port, db: database }, prefix: hasTag ? "{bull}" : "bull" };
+    const queue = new Queue(`rate-${index}`, options);
+    await fill(queue, options.connection, jobs);
+    sides.push(() => measure(queue, options));
   }
-  const [base, ours] = [tagged, unsharded].map(({ name, rates }) => {
-    rates.sort((a, b) => a - b);
-    const [least, median, most] = [rates[0], rates[(ROUNDS - 1) / 2], rates.at(-1)].map(Math.round);
-    console.log(`${name}: ${median} jobs/s (median of ${ROUNDS} rounds, ${least} to ${most})`);
-    return median;
-  });
-  console.log(`ratio: ${(ours / base).toFixed(3)} (goal: at least ${GOAL})`);
-  process.exit(ours / base >= GOAL ? 0 : 1);
+  for (let round = 0; round < rounds; round++) {
+    const rates = [];
+    for (const side of sides) rates.push(await side());
+    console.log(JSON.stringify(rates));
+  }
+  process.exit();
 }
 
-main();
+main().catch(fail);

@@ -19,9 +19,9 @@ const steps = {
     const tries = await Promise.allSettled(range(20).map(() => redlock.lock("redlock:race", LONG_MS)));
     assert.deepEqual([tries.filter(({ status }) => status === "fulfilled").length, errors[0]], [1, undefined]);
   },
-  /** One lock on several resources needs a hash tag. */
+  /** One lock on several resources, in different partitions. */
   async resources() {
-    const keys = ["{redlock}:a", "{redlock}:b"];
+    const keys = ["redlock:a", "redlock:b"];
     const lock = await redlock.lock(keys, LONG_MS);
     await assert.rejects(redlock.lock(keys[1], LONG_MS), REFUSED);
     await lock.extend(2 * LONG_MS);

@@ -1,4 +1,4 @@
-"""rq in database 16. See queues.py."""
+"""rq with its own worker. See queues.py."""
 
 import queues
 from redis import Redis
