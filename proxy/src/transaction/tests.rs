@@ -4,6 +4,7 @@
 
 mod ending;
 mod holds;
+mod interactive;
 mod plans;
 mod waiting;
 
@@ -14,8 +15,9 @@ use StepAnswer::{Aborted, Committed, Done};
 use ringfort_ring::{PartitionCount, Slot, slot_of};
 use ringfort_session::clients::{Address, Clients};
 use ringfort_session::{Host as _, Mode, Session};
+use ringfort_wire::FEATURE_LEVEL;
 use ringfort_wire::distributed::{Write, WriteSource, Writes};
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL};
+use ringfort_wire::request::CommandBody;
 
 const PARTITIONS: u16 = 16;
 const DEADLINE_US: u64 = 5_000_000;
@@ -26,6 +28,7 @@ const PAIR: &str = "MULTI;INCR @1a;INCR @2a;EXEC";
 
 struct Bench {
     coordinator: Coordinator,
+    clients: WorkerClients,
     host: Upstream,
     now_us: u64,
     unreachable: Vec<u16>,
@@ -56,12 +59,19 @@ fn describe(PartitionId(p): PartitionId, step: &[u8]) -> String {
     }
 }
 
+fn shown(command: &[u8]) -> String {
+    let body = CommandBody::decode(command).unwrap();
+    let args = body.args().unwrap().into_iter().map(|arg| format!(" {}", arg.escape_ascii()));
+    format!("{:?}{}", Command::from_u16(body.command).unwrap(), args.collect::<String>())
+}
+
 impl Bench {
     fn new() -> Self {
         let mut host = Upstream::new(1, DEADLINE_US);
         host.update_map(ClusterMap { feature_level: FEATURE_LEVEL, ..testing::map(3, PARTITIONS) });
-        let coordinator = Coordinator::new(1, DEADLINE_US, Clients::new(1).worker(0));
-        Self { coordinator, host, now_us: 0, unreachable: Vec::new(), unanswered: Vec::new() }
+        let clients = Clients::new(1).worker(0);
+        let coordinator = Coordinator::new(1, DEADLINE_US, clients.clone());
+        Self { coordinator, clients, host, now_us: 0, unreachable: Vec::new(), unanswered: Vec::new() }
     }
 
     /// A transaction whose holds are granted, and whose `Try` steps are unanswered.
@@ -107,9 +117,12 @@ impl Bench {
 
     /// Takes the coordinator's steps, and then its replies with spaces in place of their line ends.
     fn output(&mut self) -> String {
-        let Output { requests, replies, .. } = core::mem::take(&mut self.coordinator.output);
+        let paused = core::mem::take(&mut self.coordinator.output.paused);
+        let Output { requests, replies, questions, .. } =
+            core::mem::replace(&mut self.coordinator.output, Output { paused, ..Output::default() });
         let mut all: Vec<_> =
             requests.iter().map(|(origin, step)| describe(origin.partition, step)).collect();
+        all.extend(questions.iter().map(|question| format!("Question {}", shown(&question.command))));
         for (.., reply) in replies {
             all.push(String::from_utf8_lossy(&reply).trim_end().replace("\r\n", " "));
         }
