@@ -15,7 +15,7 @@ pub use plan::{Move, Plan, plan};
 pub use ring::{HashRing, WEIGHT_MAX};
 pub use slot::{
     PartitionCount, PartitionCountError, PartitionId, SLOTS, Slot, UNSHARDED_DATABASES, slot_in, slot_of,
-    unsharded_slot,
+    slot_of_pattern, unsharded_slot,
 };
 
 /// A node's name from the config file. Names are never reused.

@@ -133,6 +133,13 @@ pub fn slot_of(key: &[u8]) -> Slot {
     Slot(crc16(hash_tag(key).unwrap_or(key)) % SLOTS)
 }
 
+/// The slot of all keys that a glob pattern can match, if the pattern has a whole hash tag before its first wildcard or
+/// escape.
+pub fn slot_of_pattern(pattern: &[u8]) -> Option<Slot> {
+    let prefix = pattern.split(|byte| matches!(byte, b'*' | b'?' | b'[' | b'\\')).next()?;
+    hash_tag(prefix).map(|tag| Slot(crc16(tag) % SLOTS))
+}
+
 /// The databases that each live in one slot. The keys of all lower databases are spread over the slots.
 pub const UNSHARDED_DATABASES: Range<u8> = 16..32;
 

@@ -558,12 +558,7 @@ impl PartitionMachine {
                                 self.exec(context, &args, growth, steps, &mut writer)
                             }
                             _ if command.is_script() => {
-                                let invocation = Invocation {
-                                    command,
-                                    database: body.database(),
-                                    args: &args,
-                                    is_monitored: body.is_monitored(),
-                                };
+                                let invocation = Invocation::new(&body, command, &args);
                                 let growth = self.growth_limit(op.session != 0);
                                 self.apply_script(invocation, seed, growth, steps, &mut writer)
                             }

@@ -28,7 +28,7 @@
 //! | --- | --- | --- |
 //! | 0 | 2 | number of the command |
 //! | 2 | 1 | bits 0 and 1: protocol of the reply, 2 or 3, or 0 or 1 for a [monitored](crate::monitored) script; bits 2 to 6: the database; bit 7: no touch |
-//! | 3 | 4 | count of arguments, the name not included |
+//! | 3 | 4 | count of arguments, the name not included; bit 31: a script that [may roam](CommandBody::mark_roaming) |
 //! | 7 | .. | each argument: length (4), bytes |
 //!
 //! **Credit.** A sender has at most [`CREDIT_REQUESTS`] unanswered requests on a link, totalling at most
@@ -285,6 +285,10 @@ const PROTOCOL_AT: usize = 2;
 const NO_TOUCH: u8 = 0x80;
 /// The bit of the protocol byte that only a monitored script has cleared. The byte has no unused bit.
 const UNMONITORED: u8 = 0x02;
+/// Offset of the highest byte of the count of arguments.
+const ARGC_TOP_AT: usize = 6;
+/// The bit of the count of arguments that marks a script that may roam. No command has that many arguments.
+const MAY_ROAM: u32 = 1 << 31;
 /// Position of the database in the protocol byte, from [`level::TRANSACTIONS`](crate::level::TRANSACTIONS) on.
 const DATABASE_SHIFT: u8 = 2;
 const DATABASE_BITS: u8 = (DATABASES - 1) << DATABASE_SHIFT;
@@ -335,6 +339,21 @@ impl<'a> CommandBody<'a> {
         self.is_monitored
     }
 
+    /// Marks an encoded script whose sender can run it as a distributed transaction. If the script needs more than its
+    /// slot, it is undone and answers [`ROAMS`](crate::script::ROAMS). Processes that lack
+    /// [`level::BOUNDS`](crate::level::BOUNDS) take such a script for malformed.
+    pub fn mark_roaming(body: &mut [u8]) {
+        if let Some(byte) = body.get_mut(ARGC_TOP_AT) {
+            *byte |= MAY_ROAM.to_le_bytes()[3];
+        }
+    }
+
+    /// Whether the command has the [mark](Self::mark_roaming) of a script that may roam.
+    #[inline]
+    pub fn may_roam(&self) -> bool {
+        self.argc & MAY_ROAM != 0
+    }
+
     /// Sets the database of an encoded command, which must still be 0.
     #[inline]
     pub fn mark_database(body: &mut [u8], database: u8) {
@@ -370,7 +389,7 @@ impl<'a> CommandBody<'a> {
     /// The first argument, which for most commands is a key; `None` if it is missing or malformed.
     #[inline]
     pub fn first_arg(&self) -> Option<&'a [u8]> {
-        Reader::new(self.args, "command arguments").bytes().ok().filter(|_| self.argc > 0)
+        Reader::new(self.args, "command arguments").bytes().ok().filter(|_| self.argc & !MAY_ROAM > 0)
     }
 
     /// The arguments, if there are exactly two.
@@ -389,7 +408,7 @@ impl<'a> CommandBody<'a> {
     pub fn args(&self) -> Result<Args<'a>, WireError> {
         let mut args = Args::new();
         let mut r = Reader::new(self.args, "command arguments");
-        for _ in 0..self.argc {
+        for _ in 0..self.argc & !MAY_ROAM {
             args.push(r.bytes()?);
         }
         if r.is_empty() { Ok(args) } else { Err(r.malformed()) }

@@ -92,16 +92,7 @@ impl PartitionMachine {
             Command::Exec => return self.exec_reads(context, &args, reply),
             Command::Watch => return (self.watch(now_ms, body.database(), &args, reply), None),
             _ if command.is_script() => {
-                return self.read_script(
-                    Invocation {
-                        command,
-                        database: body.database(),
-                        args: &args,
-                        is_monitored: body.is_monitored(),
-                    },
-                    context,
-                    reply,
-                );
+                return self.read_script(Invocation::new(&body, command, &args), context, reply);
             }
             _ if command.is_about_scripts() => {
                 self.scripts.execute_admin(command, &args, &self.store, self.level, reply);

@@ -12,6 +12,7 @@ mod calls;
 mod effects;
 mod exhausted;
 pub(crate) mod libraries;
+mod roaming;
 mod run;
 
 pub(super) use calls::Keyspace;
@@ -127,6 +128,8 @@ struct ScriptContext {
     first_slot: FirstSlot,
     /// In a dry run, the last answer of TIME to an earlier script of the transaction, or 0. Otherwise `None`.
     dry_time_us: Option<u64>,
+    /// Whether the script [roams](roaming) if it needs more than its slot.
+    may_roam: bool,
 }
 
 /// The slots that a script without KEYS may adopt.
@@ -224,11 +227,13 @@ struct Started {
 /// A command that [runs Lua](Command::is_script).
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Invocation<'a> {
-    pub(super) command: Command,
-    pub(super) database: u8,
-    pub(super) args: &'a [&'a [u8]],
+    command: Command,
+    database: u8,
+    args: &'a [&'a [u8]],
     /// Whether the script's commands [follow its reply](ringfort_wire::monitored).
-    pub(super) is_monitored: bool,
+    is_monitored: bool,
+    /// Whether the sender can run the script as a distributed transaction.
+    may_roam: bool,
 }
 
 /// The state shared by the scripts of one EXEC.
@@ -351,6 +356,7 @@ impl PartitionMachine {
             monitored_bytes_max: LIST_BYTES_MAX,
             first_slot: if self.queues.is_empty() { FirstSlot::Any } else { FirstSlot::Named(None) },
             dry_time_us: None,
+            may_roam: false,
         }
     }
 
@@ -429,8 +435,7 @@ impl InTransaction {
         reply: &mut ReplyWriter<'_>,
     ) -> Option<Begun> {
         let (body, command, args) = parse(command).filter(|(_, command, _)| command.is_script())?;
-        let invocation =
-            Invocation { command, database: body.database(), args: &args, is_monitored: body.is_monitored() };
+        let invocation = Invocation::new(&body, command, &args);
         let script_context = ScriptContext { seed, units_max, ..self.script_context };
         Some(self.scripts.begin(keyspace, script_context, invocation, reply))
     }
@@ -448,6 +453,12 @@ pub(super) fn hiding_expired<'a>(
 type Words<'a> = &'a [&'a [u8]];
 
 impl<'a> Invocation<'a> {
+    #[inline]
+    pub(super) fn new(body: &CommandBody<'_>, command: Command, args: Words<'a>) -> Self {
+        let (is_monitored, may_roam) = (body.is_monitored(), body.may_roam());
+        Self { command, database: body.database(), args, is_monitored, may_roam }
+    }
+
     /// The arguments as the client sent them, without the library version that is appended to an FCALL.
     fn as_sent(self) -> Words<'a> {
         &self.args[..self.args.len().saturating_sub(self.command.is_function_call().into())]
@@ -557,6 +568,10 @@ impl Scripts {
     ) -> Result<Run, StartError> {
         let (script, keys, arguments) = invocation.split()?;
         script_context.confine(invocation.database, keys, keyspace.store())?;
+        // Below this level a run cannot be undone. An unsharded database is in no distributed transaction.
+        script_context.may_roam = invocation.may_roam
+            && script_context.level >= level::BOUNDS
+            && unsharded_slot(invocation.database).is_none();
         if let FirstSlot::Named(slot) = &mut script_context.first_slot {
             *slot = named_slot(invocation.args[1]).map(|slot| slot.0);
         }

@@ -14,6 +14,7 @@ use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_script::Exceeded;
 use ringfort_store::{Store, Task};
 use ringfort_wire::level;
+use ringfort_wire::script::ROAMS;
 
 /// Most bytes of an abort's error that precede its explanation. The error can quote a function's name of any length.
 const ERROR_BYTES_MAX: usize = 1024;
@@ -38,6 +39,8 @@ pub(super) enum Limit {
     Writes,
     /// The changed values that a distributed transaction keeps for one hold.
     Draft,
+    /// A script needs more than its slot, and its proxy will run it as a distributed transaction.
+    Slot,
 }
 
 impl Limit {
@@ -56,6 +59,7 @@ impl Limit {
             Self::Engine(_) => "a fixed size in Lua",
             Self::Command(limit) => &limit.to_string(),
             Self::Overdraft | Self::Reservation => "the setting maxmemory",
+            Self::Slot => "one slot",
             Self::Writes => "48 MiB of writes",
             Self::Draft => "64 MiB of changed values in one partition",
             Self::Messages => "8 MiB of messages",
@@ -85,7 +89,9 @@ impl Abort {
     #[cold]
     pub(super) fn reply(&self, prefix: &str) -> Vec<u8> {
         let mut reply = Vec::new();
-        if self.limit != Limit::Reservation {
+        if self.limit == Limit::Slot {
+            reply.extend_from_slice(ROAMS);
+        } else if self.limit != Limit::Reservation {
             let separator: &[u8] = if self.error.ends_with(b".") { b" " } else { b". " };
             let explanation = self.limit.explanation();
             let text = [prefix.as_bytes(), &self.error, separator, explanation.as_bytes()].concat();

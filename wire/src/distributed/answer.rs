@@ -118,6 +118,11 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_try_passes_on_the_reply_of_a_script_that_roams() {
+        assert_eq!(StepAnswer::decode(crate::script::ROAMS), Some(Elsewhere));
+    }
+
+    #[test]
     fn every_answer_round_trips_and_carries_no_messages() {
         let tried = Tried { reply: b"*0\r\n", writes: Writes::new(b"writes"), work: 5 };
         let with_fields = [Granted(1), Busy(Slot(2)), Fenced(3), tried, NeedsRoom(4), Error(b"-ERR no\r\n")];

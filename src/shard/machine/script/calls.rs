@@ -4,6 +4,7 @@ use super::super::transaction::is_usage;
 use super::super::undo::{self, Abort, Limit};
 use super::super::{COPYING_COMMANDS, OUT_OF_MEMORY, next_seed};
 use super::effects::Effects;
+use super::roaming::{roam, sees_other_slots};
 use super::{FirstSlot, Grant, STEPS_PER_UNIT, ScriptContext};
 use ringfort_resp::scan::{CursorFormat, check_cursor};
 use ringfort_resp::{
@@ -84,6 +85,8 @@ pub(super) enum Wait {
     Turn(Vec<u8>),
     /// The script's first key is in this slot, which belongs to another partition or may be held. The run ends, even inside `pcall`.
     Elsewhere(u16),
+    /// The script has published a message. It [roams](super::roaming) if it uses the count, which only the engine knows.
+    Count,
     /// The command has met a limit. The run ends, even inside `pcall`.
     Abort(Box<Abort>),
 }
@@ -308,8 +311,12 @@ impl Calls {
                 self.published_bytes = bytes;
                 carried::put(&mut self.published, command == Command::SPublish, channel, payload);
                 // No replica knows the subscribers.
+                if self.script_context.may_roam {
+                    return Ok(Some(Wait::Count));
+                }
                 reply.integer(0);
             }
+            (Command::Info | Command::PubSub, _) if self.script_context.may_roam => return Ok(Some(roam())),
             (Command::Wait | Command::WaitAof, [counts @ .., timeout])
                 if self.script_context.level >= level::BOUNDS =>
             {
@@ -412,6 +419,12 @@ impl Slice<'_, '_> {
                 return Err(NO_USAGE);
             }
             (Scope::Slot | Scope::Split, _) => {}
+            (_, Command::Keys | Command::Scan | Command::DbSize | Command::RandomKey)
+                if calls.script_context.may_roam
+                    && sees_other_slots(command, args, calls.script_context.slot) =>
+            {
+                return Ok(Some(roam()));
+            }
             (_, Command::Keys | Command::Scan | Command::DbSize) => {
                 calls.script_context.slot.filter(|slot| *slot < SLOTS).ok_or(NO_PARTITION)?;
             }
@@ -425,6 +438,7 @@ impl Slice<'_, '_> {
             calls.work += words[key].len() / KEY_BYTES_PER_STEP;
             match calls.script_context.slot {
                 Some(own) if own == slot => {}
+                Some(_) if calls.script_context.may_roam => return Ok(Some(roam())),
                 Some(_) => return Err(OTHER_SLOT),
                 None if calls.may_adopt(slot, store) => calls.script_context.slot = Some(slot),
                 None => return Ok(Some(Wait::Elsewhere(slot))),

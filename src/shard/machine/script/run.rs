@@ -3,6 +3,7 @@
 use super::super::undo::{Abort, Limit};
 use super::bodies::Body;
 use super::calls::{Calls, Keyspace, Wait};
+use super::roaming::{UNUSED_COUNT, roam};
 use super::{Ended, GrantKind, Invocation, Scripts, hiding_expired, next_seed};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_script::{Engine, Pool, Step};
@@ -92,6 +93,19 @@ impl Run {
                     self.engine.abort(&abort.error);
                     self.abort = Some(Abort::new(abort.limit, b""));
                     slice.calls.wait = None;
+                }
+                Step::Waiting if let Some(Wait::Count) = slice.calls.wait => {
+                    // Each step gets a fresh slice, so a loop of PUBLISH must be paused here.
+                    let spent = slice.spent + self.engine.units_used().saturating_sub(units_before) as usize;
+                    if self.engine.is_reply_used() {
+                        slice.calls.wait = Some(roam());
+                    } else if spent > steps || self.engine.bytes_used() > BYTES_AT_ONCE && spent > slice_steps
+                    {
+                        slice.calls.wait = Some(Wait::Turn(UNUSED_COUNT.to_vec()));
+                    } else {
+                        self.engine.answer(UNUSED_COUNT);
+                        slice.calls.wait = None;
+                    }
                 }
                 step => break step,
             }

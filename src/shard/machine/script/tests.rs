@@ -2,6 +2,7 @@ mod budget;
 mod eviction;
 mod monitored;
 mod replicas;
+mod roaming;
 mod undo;
 mod unsharded;
 

@@ -1,0 +1,32 @@
+//! Decides when a script needs more than its slot, so that its proxy must run it as a distributed transaction.
+//!
+//! Such a script *roams*. The partition undoes it, or the EXEC that contains it, and answers [`ROAMS`]. Only a script that
+//! its proxy has [marked](ringfort_wire::request::CommandBody::mark_roaming) can roam. Any other gets an error from the
+//! command, or an answer that covers only its partition.
+//!
+//! [`ROAMS`]: ringfort_wire::script::ROAMS
+
+use super::super::undo::{Abort, Limit};
+use super::calls::Wait;
+use ringfort_resp::{Command, ScanArgs};
+use ringfort_ring::slot_of_pattern;
+
+/// What PUBLISH answers to a script that discards the count.
+pub(super) const UNUSED_COUNT: &[u8] = b":0\r\n";
+
+/// Ends the run of a script that roams, even inside `pcall`.
+#[cold]
+pub(super) fn roam() -> Wait {
+    Wait::Abort(Abort::new(Limit::Slot, b""))
+}
+
+/// Whether KEYS, SCAN, DBSIZE or RANDOMKEY can find keys outside `slot`, the slot of the script.
+#[cold]
+pub(super) fn sees_other_slots(command: Command, args: &[&[u8]], slot: Option<u16>) -> bool {
+    let pattern = match command {
+        Command::Keys => args.first().copied(),
+        Command::Scan => ScanArgs::parse(args).ok().and_then(|scan| scan.pattern),
+        _ => None,
+    };
+    pattern.and_then(slot_of_pattern).is_none_or(|of_pattern| Some(of_pattern.0) != slot)
+}
