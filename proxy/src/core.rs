@@ -493,6 +493,7 @@ impl Proxy {
                 }
                 self.deliver(origin, answer());
             }
+            Outcome::Roams(origin, body) => self.answer_roaming(origin, &body),
             Outcome::DeliverAll(origins) => {
                 origins.into_iter().for_each(|origin| self.deliver(origin, answer()))
             }
@@ -745,6 +746,18 @@ impl Proxy {
         client.session.answer_with(ticket, reply);
         client.reads.remove(ticket);
         // This may be the read that a held write waits for. If not, `decode` holds the write again.
+        client.is_held = false;
+        self.plan_decode(id);
+        self.touch(id);
+    }
+
+    /// Returns a script that needs more than its slot to its session, which hands it on as a distributed transaction.
+    #[cold]
+    fn answer_roaming(&mut self, origin: Origin, body: &[u8]) {
+        let Origin::Whole { client: id, ticket } = origin else { return };
+        let Some(client) = self.clients.get_mut(id) else { return };
+        client.session.answer_roaming(ticket, body);
+        client.reads.remove(ticket);
         client.is_held = false;
         self.plan_decode(id);
         self.touch(id);

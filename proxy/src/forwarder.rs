@@ -128,7 +128,7 @@ impl Forwarder {
         let (partition, outcome) = self.upstream.handle_reply(link, reply);
         let origins = match outcome {
             Outcome::Nothing => return,
-            Outcome::Deliver(origin) => vec![origin],
+            Outcome::Deliver(origin) | Outcome::Roams(origin, _) => vec![origin],
             Outcome::DeliverAll(origins) | Outcome::Lost(origins) => origins,
         };
         for origin in origins {

@@ -31,11 +31,19 @@ pub struct Args<'a> {
     pub(crate) database: u8,
     /// Whether the command is a script whose reply must list its commands for MONITOR.
     pub(crate) is_monitored: bool,
+    /// Whether the command is a script that the host can run as a distributed transaction if it needs more than its slot.
+    pub(crate) may_roam: bool,
 }
 
 impl<'a> Args<'a> {
     pub(crate) fn new(decoder: &'a CommandDecoder, buf: &'a [u8], database: u8) -> Self {
-        Self { buf: decoder.source(buf), ranges: decoder.args(), database, is_monitored: false }
+        Self {
+            buf: decoder.source(buf),
+            ranges: decoder.args(),
+            database,
+            is_monitored: false,
+            may_roam: false,
+        }
     }
 
     /// Returns the size of the encoded command, in bytes.
@@ -53,6 +61,9 @@ impl<'a> Args<'a> {
         }
         if self.is_monitored {
             CommandBody::mark_monitored(&mut out[start..]);
+        }
+        if self.may_roam {
+            CommandBody::mark_roaming(&mut out[start..]);
         }
     }
 

@@ -13,7 +13,7 @@ mod slow_log;
 
 use crate::advertised::Advertised;
 use crate::data_stats::Shown;
-use crate::script_cache::ScriptCache;
+use crate::script_cache::{ScriptCache, ScriptUse};
 use crate::stats::{Snapshot, Stats};
 use crate::transaction_stats::TransactionCounts;
 use crate::{open_files, protected_mode};
@@ -469,6 +469,13 @@ impl Clients {
     #[cold]
     pub(crate) fn forget_scripts(&self) {
         self.workers.iter().for_each(|worker| worker.scripts.lock().clear());
+    }
+
+    /// Reports to every worker's script cache that a script has roamed.
+    pub(crate) fn remember_roaming(&self, script: ScriptUse) {
+        for worker in self.workers.iter() {
+            worker.scripts.lock().pipelining.record_roaming(script);
+        }
     }
 
     /// Reports to every worker's script cache that a script of this size was loaded.

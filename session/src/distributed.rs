@@ -44,7 +44,7 @@ impl Session {
     pub(crate) fn allow_slots(&self, dispatch: Dispatch, host: &dyn Host) -> Dispatch {
         let Dispatch::CrossSlot(spec) = dispatch else { return dispatch };
         let is_allowed = match &self.multi {
-            _ if self.mode == Mode::Node || spec.command.is_script() => false,
+            _ if self.mode == Mode::Node => false,
             Some(multi) => multi.can_be_distributed(),
             // At any feature level, the hub can wait for keys in several slots and claim one of them.
             None => {

@@ -115,6 +115,7 @@ impl Session {
                 ranges: &ranges[first..],
                 database: self.connection.database,
                 is_monitored: false,
+                may_roam: false,
             };
             let Some((spec, slot)) = self.connection.classify_fast(args) else { break };
             found(FastCommand { spec, slot, args: first..ranges.len(), end }, args.get(1));
@@ -140,6 +141,7 @@ impl Session {
             ranges: &ranges[fast.args.clone()],
             database: connection.database,
             is_monitored: false,
+            may_roam: false,
         };
         let is_answered = self.replies.write_raw(|out| {
             let (start, capacity) = (out.len(), out.capacity());
@@ -162,7 +164,7 @@ impl Session {
     #[inline]
     pub fn take_fast<'a>(&'a mut self, fast: &FastCommand, ranges: &'a [Range<usize>]) -> ClientCommand<'a> {
         let (ranges, database) = (&ranges[fast.args.clone()], self.connection.database);
-        let args = Args { buf: &self.input, ranges, database, is_monitored: false };
+        let args = Args { buf: &self.input, ranges, database, is_monitored: false, may_roam: false };
         let whole = &self.input[core::mem::replace(&mut self.start, fast.end)..fast.end];
         let asked = self.connection.record_command(fast.spec, whole, args, &mut self.recent_args);
         let ticket = self.replies.expect_one(asked);

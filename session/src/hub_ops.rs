@@ -29,6 +29,11 @@ pub(crate) enum HubOp {
 }
 
 impl HubOp {
+    /// Whether this is the reply of a command that has been executed, rather than a command that is still to be.
+    pub(crate) fn is_script_reply(&self) -> bool {
+        matches!(self, Self::Carried(_))
+    }
+
     fn publishes(&self) -> bool {
         matches!(self, Self::Publish(_) | Self::Carried(_))
     }
@@ -96,6 +101,13 @@ impl Session {
         self.hub_ops.queue.insert(at, (ticket, HubOp::Carried(wrapped.to_vec())));
         self.executing_bytes += wrapped.len();
         self.count_held();
+        self.follow_roaming();
+    }
+
+    /// The hub operation of a ticket, if it has not started.
+    pub(crate) fn queued_hub_op(&self, ticket: Ticket) -> Option<&HubOp> {
+        let queue = &self.hub_ops.queue;
+        queue.binary_search_by_key(&ticket, |(queued, _)| *queued).ok().map(|i| &queue[i].1)
     }
 
     /// Answers an EXEC whose `reply` lacks the replies of its hub operations, each of which belongs at an offset.

@@ -12,7 +12,7 @@ pub(crate) mod watched;
 pub use queued::{OwnedCommand, QueuedCommands};
 
 use crate::commands::pubsub;
-use crate::commands::script::Request;
+use crate::commands::script::{Request, roaming};
 use crate::cross_slot::{self, Cure};
 use crate::dispatch::{Dispatch, slots_of};
 use crate::replies::recent_args;
@@ -22,6 +22,7 @@ use core::mem::take;
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{Command, CommandDecoder, CommandSpec, Limits, ReplyWriter, Scope, reply};
 use ringfort_wire::request::CommandBody;
+use ringfort_wire::script::ROAMS;
 use transaction::{Step, Transaction};
 
 const OK: &[u8] = b"+OK\r\n";
@@ -108,6 +109,7 @@ impl Session {
         // Format the MONITOR line now, while the arguments are at hand.
         let line = self.connection.monitor_line(spec, args);
         let args = if line.is_some() { monitoring::mark(spec, args, host) } else { args };
+        let args = roaming::mark(spec, args, host);
         let is_about_replies =
             matches!(spec.command, Command::Hello | Command::Monitor) || spec.name == "client|reply";
         let mut queued = match dispatch {
@@ -200,9 +202,12 @@ impl Session {
             Ok(true) => {
                 // The connection's own commands run when the reply arrives, and later commands must see their effects.
                 // Held MONITOR lines are shown then too, and later lines must follow them.
-                // No later command may overtake a distributed transaction, which is not sent as one request.
-                let is_awaited =
-                    multi.is_mixed || multi.has_monitored_scripts || multi.slots() == Slots::Many;
+                // No later command may overtake a distributed transaction, which is not sent as one request. A script may
+                // turn out to need one.
+                let is_awaited = multi.is_mixed
+                    || multi.has_monitored_scripts
+                    || multi.may_roam
+                    || multi.slots() == Slots::Many;
                 self.awaited = is_awaited.then_some(ticket);
                 self.executing_bytes += multi.held_bytes;
                 self.pending.insert(ticket, Pending::Exec(multi));
@@ -225,6 +230,11 @@ impl Session {
 
     /// Handles the partition's reply to EXEC.
     pub(crate) fn answer_exec(&mut self, ticket: Ticket, mut multi: Box<Transaction>, answer: Answer<'_>) {
+        if matches!(answer, Answer::Copied(ROAMS)) && multi.slots() != Slots::Many {
+            multi.distribute();
+            self.pending.insert(ticket, Pending::Exec(multi));
+            return self.hold_roaming(ticket);
+        }
         self.executing_bytes -= multi.held_bytes;
         let without_lists = multi
             .has_monitored_scripts

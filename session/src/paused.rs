@@ -1,6 +1,7 @@
 //! Which commands CLIENT PAUSE holds back. The pause itself belongs to the process (`clients/pause.rs`).
 
 use crate::commands::pubsub;
+use crate::commands::script::body_slots;
 use crate::dispatch::slots_of;
 use crate::multi::transaction::{Step, Transaction};
 use crate::session::Next;
@@ -60,7 +61,8 @@ impl Session {
             }
             _ if spec.is_write && spec.command.is_script() => {
                 let args = Args::new(&self.decoder, &self.input[start..], self.database());
-                let traits = self.known_traits(spec.command, args.get(1), slots_of(spec, args), host)?;
+                let slots = body_slots(slots_of(spec, args), args);
+                let traits = self.known_traits(spec.command, args.get(1), slots, host)?;
                 Some(!traits.is_read_only)
             }
             _ => Some(spec.is_write || pubsub::is_publication(spec)),

@@ -5,6 +5,13 @@
 //! many scripts are loaded, the cache is cleared from time to time. The next EVALSHA then asks its partition again, and
 //! reloads a script that is getting old. That only spares clients a NOSCRIPT; nothing depends on it.
 
+mod pipelining;
+mod reach;
+
+pub(crate) use pipelining::ScriptUse;
+pub use reach::Reach;
+
+use pipelining::Pipelining;
 use ringfort_ring::PartitionId;
 use ringfort_script::Flags;
 use std::collections::BTreeMap;
@@ -34,6 +41,8 @@ pub struct Traits {
     /// Whether the script may call commands. If it has no KEYS, the session then waits for it, because it may be
     /// redirected to another partition.
     pub(crate) may_call: bool,
+    /// Empty unless it was [added](Self::with_reach), because finding it takes a pass over the text.
+    pub(crate) reach: Reach,
 }
 
 impl Traits {
@@ -55,10 +64,24 @@ impl Traits {
             is_read_only: flags.has(Flags::NO_WRITES),
             is_no_cluster: flags.has(Flags::NO_CLUSTER),
             may_call: true,
+            reach: Reach::default(),
         }
     }
 
+    /// Adds what the text suggests about the slots that the script needs.
+    #[must_use]
+    pub fn with_reach(self, reach: Reach) -> Self {
+        Self { reach, ..self }
+    }
+
     /// Returns the reply to `ScriptCount` of a partition that has the script.
+    pub fn integers(self, is_loaded: bool) -> [i64; Self::COUNTS] {
+        let mut integers = self.counts(is_loaded).map(i64::from);
+        integers[Self::COUNTS - 1] |= self.reach.count();
+        integers
+    }
+
+    /// Like [`Traits::integers`], without the reach.
     pub fn counts(self, is_loaded: bool) -> [bool; Self::COUNTS] {
         [true, is_loaded, self.is_read_only, self.is_no_cluster, self.may_call]
     }
@@ -68,7 +91,12 @@ impl Traits {
     pub(crate) fn from_counts(counts: &[i64]) -> Option<(Self, bool)> {
         let [asked, (1..), loaded, read_only, no_cluster, calls] = *counts else { return None };
         Some((
-            Self { is_read_only: read_only != 0, is_no_cluster: no_cluster != 0, may_call: calls != 0 },
+            Self {
+                is_read_only: read_only != 0,
+                is_no_cluster: no_cluster != 0,
+                may_call: calls != 0,
+                reach: Reach::from_count(calls),
+            },
             loaded == asked,
         ))
     }
@@ -102,6 +130,8 @@ pub(crate) struct ScriptCache {
     check_at_us: u64,
     /// Bytes of scripts that the process has loaded since the cache was cleared.
     loaded_bytes: usize,
+    /// Never cleared with the entries.
+    pub(crate) pipelining: Pipelining,
 }
 
 impl ScriptCache {

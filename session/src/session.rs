@@ -105,6 +105,8 @@ pub(crate) enum Next {
     Decoded(&'static CommandSpec, Slots),
     /// Like `Decoded`, for a command that the host executes as a [distributed](crate::distributed) transaction.
     Distributed(&'static CommandSpec),
+    /// Like `Decoded`, for a script that [may roam](script::roaming) but is not awaited.
+    Script(&'static CommandSpec, Slots),
     /// An EXEC or a script job, stored in `Session::pending` under this ticket.
     Exec(Ticket),
 }
@@ -166,6 +168,8 @@ pub struct Session {
     pub(crate) recent_args: RecentArgs,
     pub(crate) pending: BTreeMap<Ticket, Pending>,
     pub(crate) due: Option<Due>,
+    /// Nothing is decoded while this has a command.
+    pub(crate) roaming: script::roaming::Roaming,
     /// The commands queued since MULTI; `None` outside a transaction.
     pub(crate) multi: Option<Box<Transaction>>,
     pub(crate) watched: Watched,
@@ -207,6 +211,7 @@ impl Session {
             recent_args: RecentArgs::default(),
             pending: BTreeMap::new(),
             due: None,
+            roaming: Default::default(),
             multi: None,
             watched: Watched::default(),
             executing_bytes: 0,
@@ -272,6 +277,7 @@ impl Session {
         !self.is_closing
             && !self.is_disconnected
             && self.awaited.is_none()
+            && self.roaming.is_empty()
             && !self.is_paused
             && self.executing_bytes < TRANSACTION_BYTES_MAX
             && self.replies.unanswered() < self.pipeline_max

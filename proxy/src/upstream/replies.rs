@@ -7,6 +7,7 @@ use crate::large_reply::LargeReply;
 use bytes::Bytes;
 use ringfort_session::link::LinkId;
 use ringfort_wire::request::ReplyPart;
+use ringfort_wire::script::ROAMS;
 use ringfort_wire::{Kind, Reply, Status, WireError, carried, frame};
 
 /// Maximum number of command buffers that are kept for reuse.
@@ -50,12 +51,12 @@ impl Upstream {
             (What::Write { session, seq } | What::Skip { session, seq }, Status::Done(_)) => {
                 let call = lane.settle(session, seq);
                 self.succeed(&flight, is_current);
-                self.deliver(call)
+                self.deliver(call, reply.status)
             }
             (What::Read(number), Status::Done(_) | Status::Refused(_)) => {
                 let call = lane.settle_read(number);
                 self.succeed(&flight, is_current);
-                self.deliver(call)
+                self.deliver(call, reply.status)
             }
             (What::Write { session, seq }, Status::Refused(_)) => {
                 let call = lane.refuse(session, seq);
@@ -67,7 +68,7 @@ impl Upstream {
                     // Another copy may still be executed, so the client cannot be given the error. Retry instead.
                     self.fail(flight.lane, Next::Later);
                 }
-                self.deliver(call)
+                self.deliver(call, reply.status)
             }
             // The current round already retries whatever an earlier round failed at.
             _ if !is_current => Outcome::Nothing,
@@ -96,9 +97,13 @@ impl Upstream {
     }
 
     /// Finishes a call, and keeps its buffer for reuse. `None` means that the client already has an answer.
-    fn deliver(&mut self, call: Option<Call<Origin>>) -> Outcome {
+    #[inline(always)]
+    fn deliver(&mut self, call: Option<Call<Origin>>, status: Status<'_>) -> Outcome {
         let Some(Call { origin, mut body, .. }) = call else { return Outcome::Nothing };
         self.calls -= 1;
+        if let (Status::Done(ROAMS), Origin::Whole { .. }) = (status, origin) {
+            return Outcome::Roams(origin, body);
+        }
         if body.capacity() <= SPARE_BYTES_MAX && self.spares.len() < SPARES_MAX {
             body.clear();
             self.spares.push(body);

@@ -5,19 +5,25 @@
 //! The session decodes nothing meanwhile, so that no pipelined command overtakes a script. FCALL with keys is the
 //! exception, because its job is a single request. While somebody monitors, every script is a job.
 //!
+//! A script that may need more than its slot is a job too, until it is known to stay there; see [`roaming`]. So is one
+//! whose keys are in several slots, which the host runs as a distributed transaction.
+//!
 //! On the node, `src/shard/machine/script.rs` runs the script.
 
 mod job;
+pub(crate) mod roaming;
 
 pub(crate) use job::{Job, Request};
 
 use crate::dispatch::{Dispatch, slots_of};
-use crate::script_cache::{ScriptKey, Traits};
+use crate::script_cache::{Reach, ScriptKey, ScriptUse, Traits};
 use crate::session::{Due, NAMES_MAX, Next, Pending};
 use crate::{Answer, Args, ClientCommand, Host, Mode, Session, Slots, Ticket, monitoring};
 use job::Progress;
 use ringfort_resp::{Command, CommandSpec};
+use ringfort_ring::slot_in;
 use ringfort_script::{Flags, Sha};
+use ringfort_wire::functions::{Function, Library};
 use ringfort_wire::script::{BODY_BYTES_MAX, BODY_TOO_LONG, NO_SCRIPT, count_keys};
 use std::sync::LazyLock;
 
@@ -89,6 +95,22 @@ fn row_for(
     }
 }
 
+/// The first of the KEYS of a script command.
+#[inline]
+fn first_key(args: Args<'_>) -> Option<&[u8]> {
+    (args.len() > 3 && args.get(2) != b"0").then(|| args.get(3))
+}
+
+/// The slots whose partition must have the body of a script with `slots`. For keys in several slots, the first one stands
+/// for all, because a request about a script has no keys by which it could be split.
+#[inline]
+pub(crate) fn body_slots(slots: Slots, args: Args<'_>) -> Slots {
+    match slots {
+        Slots::Many => first_key(args).map_or(Slots::None, |key| Slots::One(slot_in(args.database, key))),
+        slots => slots,
+    }
+}
+
 /// The cache key for "this script is loaded where a command with these slots runs".
 #[inline]
 fn loaded_key(name: &[u8], slots: Slots, host: &dyn Host) -> ScriptKey {
@@ -102,6 +124,33 @@ fn loaded_key(name: &[u8], slots: Slots, host: &dyn Host) -> ScriptKey {
 fn traits_of_function(name: &[u8], host: &dyn Host) -> Traits {
     let function = host.map().and_then(|map| map.functions().find(name));
     Traits::of_flags(Flags::from_bits(function.map_or(0, |function| function.flags)))
+}
+
+fn find_function<'a>(name: &[u8], host: &'a dyn Host) -> Option<(&'a Library, &'a Function)> {
+    host.map()?.functions().libraries.iter().find_map(|library| {
+        Some((library, library.functions.iter().find(|function| function.name.eq_ignore_ascii_case(name))?))
+    })
+}
+
+/// Identifies the script, SHA1 or function that a command runs.
+#[inline]
+fn script_use(spec: &CommandSpec, args: Args<'_>, host: &dyn Host) -> ScriptUse {
+    let function = spec.command.is_function_call().then(|| find_function(args.get(1), host)).flatten();
+    roaming::script_use(args, function.map_or(0, |(library, _)| library.version))
+}
+
+/// Reads what a command runs. A function counts with its whole library, any part of which it may call.
+#[cold]
+fn reach_of(spec: &CommandSpec, script: &[u8], traits: Traits, host: &dyn Host) -> Reach {
+    match spec.command {
+        Command::Eval | Command::EvalRo => Reach::of(script),
+        Command::EvalSha | Command::EvalShaRo => traits.reach,
+        _ => find_function(script, host).map_or(Reach::CALLS, |(library, function)| {
+            let mut reach = Reach::of(&library.code);
+            reach |= Reach::of_flags(Flags::from_bits(function.flags));
+            reach
+        }),
+    }
 }
 
 impl Session {
@@ -123,35 +172,57 @@ impl Session {
         }
         let line = self.connection.monitor_line(spec, args);
         let args = if line.is_some() { monitoring::mark(spec, args, host) } else { args };
-        let mut job = match self.prepare(spec, slots, args, host) {
-            Err(job) => job.before(Request::copy(spec, slots, args)),
-            Ok(traits) => match row_for(spec, traits, self.mode) {
-                Ok(spec) if spec.command.is_function_call() && line.is_some() => {
-                    Job::run(Request::call(spec, slots, args, host))
-                }
-                Ok(spec) if spec.command.is_function_call() => {
-                    let next = self.start_job(
-                        Box::new(Job::run(Request::call(spec, slots, args, host))),
-                        spec,
-                        start,
-                    );
-                    // With keys the job is a single request, which nothing can overtake, so decoding may continue.
-                    self.awaited.take_if(|_| slots != Slots::None);
-                    return Some(next);
-                }
+        let args = roaming::mark(spec, args, host);
+        let script = (args.may_roam && slots != Slots::Many).then(|| script_use(spec, args, host));
+        let (job, is_awaited) = match self.prepare(spec, body_slots(slots, args), args, host) {
+            Err(job) => (job.before(Request::copy(spec, slots, args)), true),
+            Ok(traits) => {
+                let spec = match row_for(spec, traits, self.mode) {
+                    Ok(spec) => spec,
+                    Err(error) => {
+                        self.refuse(Some(spec), error);
+                        return None;
+                    }
+                };
+                let may_roam = |script| {
+                    let reach = || reach_of(spec, args.get(1), traits, host);
+                    self.connection.clients.scripts().pipelining.must_await(script, reach)
+                };
                 // A script without KEYS may still touch a key, and must then be sent again to that key's partition.
-                Ok(spec) if slots == Slots::None && traits.may_call || line.is_some() => {
-                    Job::run(Request::copy(spec, slots, args))
+                let is_awaited = line.is_some()
+                    || slots == Slots::Many
+                    || slots == Slots::None && traits.may_call
+                    || script.is_some_and(may_roam);
+                match (spec.command.is_function_call(), is_awaited) {
+                    (true, _) => (
+                        Job::run(Request::call(spec, slots, args, host).in_protocol(self.protocol())),
+                        is_awaited,
+                    ),
+                    (false, true) => (Job::run(Request::copy(spec, slots, args)), true),
+                    (false, false) if args.may_roam => return Some(Next::Script(spec, slots)),
+                    (false, false) => return Some(Next::Decoded(spec, slots)),
                 }
-                Ok(spec) => return Some(Next::Decoded(spec, slots)),
-                Err(error) => {
-                    self.refuse(Some(spec), error);
-                    return None;
-                }
-            },
+            }
         };
+        let mut job = Box::new(job.observing(script));
         job.monitor_line = line;
-        Some(self.start_job(Box::new(job), spec, start))
+        let next = self.start_job(job, spec, start);
+        // A function call that stays in its slot is a single request, which nothing can overtake, so decoding may continue.
+        self.awaited.take_if(|_| !is_awaited);
+        Some(next)
+    }
+
+    /// Builds the host's command for the script just decoded, which may roam but is not awaited.
+    #[inline]
+    pub(crate) fn script_command(
+        &mut self,
+        spec: &'static CommandSpec,
+        slots: Slots,
+        start: usize,
+    ) -> ClientCommand<'_> {
+        let ticket = self.expect(spec, start);
+        let args = Args::new(&self.decoder, &self.input[start..], self.connection.database);
+        self.client_command(ticket, spec, slots, Args { may_roam: true, ..args })
     }
 
     /// If the command just queued is a script, makes sure that EXEC will find its body.
@@ -163,16 +234,25 @@ impl Session {
     ) -> Option<Next> {
         let multi = self.multi.as_ref().filter(|multi| spec.command.is_script() && !multi.is_aborted)?;
         let args = Args::new(&self.decoder, &self.input[start..], multi.database);
-        let Dispatch::Host(_, slots) = classify_run(spec, args) else { return None };
-        // A script without keys runs in the slot of its transaction's first key.
-        let slots = if slots == Slots::None { multi.first_slot() } else { slots };
+        let slots = match classify_run(spec, args) {
+            // A script without keys runs in the slot of its transaction's first key.
+            Dispatch::Host(_, Slots::None) => multi.first_slot(),
+            Dispatch::Host(_, slots) => slots,
+            Dispatch::CrossSlot(_) => body_slots(Slots::Many, args),
+            _ => return None,
+        };
         let mut job = self.prepare(spec, slots, args, host).err()?;
         // The EVAL that brings the script may run in another partition.
         if matches!(spec.command, Command::EvalSha | Command::EvalShaRo)
             && multi.slots() == Slots::Many
             && let Some(body) = self.multi.as_mut()?.evaluated_body(args.get(1))
         {
-            *job = Job::keep(body, slots, loaded_key(args.get(1), slots, host), Traits::of(body));
+            *job = Job::keep(
+                body,
+                slots,
+                loaded_key(args.get(1), slots, host),
+                Traits::of(body).with_reach(Reach::of(body)),
+            );
         }
         Some(self.start_job(job, spec, start))
     }
@@ -231,7 +311,7 @@ impl Session {
     /// Starts a job that learns the traits of the EVALSHA at `start`, and gives the client no reply.
     pub(crate) fn start_probe(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) -> Next {
         let args = Args::new(&self.decoder, &self.input[start..], self.database());
-        let (name, slots) = (args.get(1), slots_of(spec, args));
+        let (name, slots) = (args.get(1), body_slots(slots_of(spec, args), args));
         self.start_job(Box::new(Job::probe(name, slots, loaded_key(name, slots, host))), spec, start)
     }
 
@@ -250,7 +330,8 @@ impl Session {
     /// Builds the host's command for a pending job's current request.
     pub(crate) fn job_command(&self, ticket: Ticket) -> Option<ClientCommand<'_>> {
         let Pending::Script(job) = self.pending.get(&ticket)? else { return None };
-        Some(self.client_command(ticket, job.request.spec, job.request.slots, job.request.args()))
+        let command = self.client_command(ticket, job.request.spec, job.request.slots, job.request.args());
+        Some(ClientCommand { protocol: job.request.protocol.unwrap_or(command.protocol), ..command })
     }
 
     /// Handles the reply to a job's request.
@@ -260,6 +341,11 @@ impl Session {
             Progress::Asks => {
                 self.due = Some(Due::Again(ticket));
                 return self.keep_job(ticket, job);
+            }
+            Progress::Roams => {
+                self.remember_roaming(&job);
+                self.keep_job(ticket, job);
+                return self.hold_roaming(ticket);
             }
             Progress::Passes => {
                 return match job.monitor_line {
@@ -280,6 +366,7 @@ impl Session {
         {
             self.answered(&asked, reply.strip_prefix(b"-"), is_next);
         }
+        self.follow_roaming();
     }
 
     /// Clears the script caches if a partition's error is NOSCRIPT, which shows that scripts were evicted, or flushed

@@ -27,8 +27,13 @@ impl<'a> QueuedCommands<'a> {
     pub fn take(&mut self) -> Option<(ClientCommand<'_>, &'a [u8])> {
         let buf = self.commands.next()?;
         let (body, spec) = decode(buf, &mut self.ranges)?;
-        let args =
-            Args { buf, ranges: &self.ranges, database: body.database(), is_monitored: body.is_monitored() };
+        let args = Args {
+            buf,
+            ranges: &self.ranges,
+            database: body.database(),
+            is_monitored: body.is_monitored(),
+            may_roam: body.may_roam(),
+        };
         Some((ClientCommand { spec, slots: slots_of(spec, args), args, ..self.exec }, buf))
     }
 }
@@ -48,8 +53,13 @@ impl OwnedCommand {
     pub fn decode(bytes: Vec<u8>, ticket: Ticket) -> Option<Self> {
         let mut ranges = Vec::new();
         let (body, spec) = decode(&bytes, &mut ranges)?;
-        let args =
-            Args { buf: &[], ranges: &[], database: body.database(), is_monitored: body.is_monitored() };
+        let args = Args {
+            buf: &[],
+            ranges: &[],
+            database: body.database(),
+            is_monitored: body.is_monitored(),
+            may_roam: body.may_roam(),
+        };
         let slots = slots_of(spec, Args { buf: &bytes, ranges: &ranges, ..args });
         let CommandBody { protocol, is_no_touch, .. } = body;
         let head = ClientCommand { ticket, spec, protocol, slots, is_readonly: false, is_no_touch, args };

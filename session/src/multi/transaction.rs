@@ -55,6 +55,8 @@ pub(crate) struct Transaction {
     pub(crate) shown: Vec<(usize, Vec<u8>)>,
     /// Whether the reply will list the commands of scripts, so that `shown` must wait for it.
     pub(crate) has_monitored_scripts: bool,
+    /// Whether a script may need more than its slot, so that the transaction must be sent again as a distributed one.
+    pub(crate) may_roam: bool,
     /// Approximate memory use, in bytes.
     pub(crate) held_bytes: usize,
     /// Whether a command was rejected while queueing, so that EXEC will abort.
@@ -79,6 +81,7 @@ impl Transaction {
             database,
             shown: Vec::new(),
             has_monitored_scripts: false,
+            may_roam: false,
             held_bytes: 0,
             is_aborted: false,
             is_mixed: false,
@@ -126,6 +129,7 @@ impl Transaction {
         self.steps.push((spec, Step::Partition));
         self.is_write |= spec.is_write;
         self.has_monitored_scripts |= args.is_monitored;
+        self.may_roam |= args.may_roam;
         Ok(())
     }
 
@@ -223,6 +227,11 @@ impl Transaction {
         if self.is_distributed { Slots::Many } else { self.first_slot() }
     }
 
+    /// Leaves the transaction to the host's coordinator, because one of its scripts has roamed.
+    pub(crate) fn distribute(&mut self) {
+        self.is_distributed = true;
+    }
+
     /// Whether the host can execute a transaction over several slots.
     pub(crate) fn can_be_distributed(&self) -> bool {
         self.can_be_distributed
@@ -244,7 +253,7 @@ impl Transaction {
 
     /// Returns the arguments of the EXEC. Valid only after [`Transaction::seal`].
     pub(crate) fn args(&self) -> Args<'_> {
-        Args { buf: &self.bytes, ranges: &self.args, database: 0, is_monitored: false }
+        Args { buf: &self.bytes, ranges: &self.args, database: 0, is_monitored: false, may_roam: false }
     }
 
     pub(crate) fn has_watched_keys(&self) -> bool {

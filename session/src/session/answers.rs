@@ -47,6 +47,7 @@ impl Session {
         let Some(asked) = self.replies.answer(ticket, reply) else { return };
         self.answered(&asked, error, is_next);
         self.count_held();
+        self.follow_roaming();
     }
 
     /// Records an answered command in the statistics and the slow log. `is_oldest` is true if all earlier commands were

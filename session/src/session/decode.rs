@@ -20,6 +20,9 @@ impl Session {
         let (mut spec, slots) = match self.next_for_host(host) {
             Some(Next::Decoded(spec, slots)) => (spec, slots),
             Some(Next::Distributed(spec)) => return Some(self.distributed_command(spec)),
+            Some(Next::Script(spec, slots)) => {
+                return Some(self.script_command(spec, slots, self.last_start));
+            }
             Some(Next::Exec(ticket)) => {
                 return self.exec_command(ticket).or_else(|| self.job_command(ticket));
             }
@@ -89,7 +92,7 @@ impl Session {
     /// Takes back the command that [`Session::next`] returned last, unanswered. The next call returns it again, under
     /// the same ticket.
     pub fn put_back(&mut self) {
-        let ticket = self.awaited.unwrap_or_else(|| self.replies.last_ticket());
+        let ticket = self.roaming.sent().or(self.awaited).unwrap_or_else(|| self.replies.last_ticket());
         // An EXEC or a script job cannot be decoded again, because its state has moved to `pending`.
         if matches!(self.pending.get(&ticket), Some(Pending::Exec(_) | Pending::Script(_))) {
             self.due = Some(Due::Again(ticket));

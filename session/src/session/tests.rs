@@ -10,6 +10,7 @@ mod guards;
 mod monitoring;
 mod multi;
 mod ordering;
+mod roaming;
 mod scripts;
 
 use super::*;

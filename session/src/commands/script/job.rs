@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!  first EVALSHA for a partition: Probe --not loaded there--> Find --body--> Keep (in all) --> Run --Elsewhere--> Run
+//!  script that leaves its slot:   Run --Roams--> Run (as a distributed transaction)
 //!  first EVAL that is a read:     Keep (in its own) --> Run
 //!  SCRIPT LOAD:                   Check --not loaded in all--> Load
 //! ```
@@ -9,15 +10,16 @@
 use super::row_for;
 use crate::clients::WorkerClients;
 use crate::commands::function;
-use crate::script_cache::{ScriptKey, Traits};
+use crate::script_cache::{Reach, ScriptKey, ScriptUse, Traits};
 use crate::{Args, Host, Mode, Slots};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, reply};
 use ringfort_script::Sha;
-use ringfort_wire::script::{EVALUATED, LOADED, NO_SCRIPT, elsewhere, name_slot, named_slot};
+use ringfort_wire::request::CommandBody;
+use ringfort_wire::script::{EVALUATED, LOADED, NO_SCRIPT, ROAMS, elsewhere, name_slot, named_slot};
 
 /// Most redirections of a script without KEYS to its first key. The script starts again each time, and may derive that
-/// key from the clock.
+/// key from the clock. After that the script roams, if it may.
 const REDIRECTS_MAX: u8 = 3;
 
 const NOT_BUSY: &str = "NOTBUSY No scripts in execution right now.";
@@ -30,6 +32,9 @@ pub(crate) struct Request {
     pub(super) slots: Slots,
     database: u8,
     is_monitored: bool,
+    may_roam: bool,
+    /// The protocol of the reply, if that may no longer be the connection's.
+    pub(super) protocol: Option<Protocol>,
     bytes: Vec<u8>,
     ranges: Vec<Range<usize>>,
 }
@@ -46,6 +51,8 @@ impl Request {
             slots,
             database: 0,
             is_monitored: false,
+            may_roam: false,
+            protocol: None,
             ranges: ranges.collect(),
             bytes,
         }
@@ -53,8 +60,16 @@ impl Request {
 
     /// Copies the client's command.
     pub(super) fn copy(spec: &'static CommandSpec, slots: Slots, args: Args<'_>) -> Self {
-        let Args { database, is_monitored, .. } = args;
-        Self { spec, database, is_monitored, ..Self::new(spec.command, slots, args.rest()) }
+        let Args { database, is_monitored, may_roam, .. } = args;
+        Self { spec, database, is_monitored, may_roam, ..Self::new(spec.command, slots, args.rest()) }
+    }
+
+    /// Copies a script that the host has encoded; `None` if `body` is no such script.
+    pub(super) fn decode(spec: &'static CommandSpec, body: &[u8]) -> Option<Self> {
+        let body = CommandBody::decode(body).ok().filter(CommandBody::may_roam)?;
+        let args = body.args().ok().filter(|args| args.len() >= 2)?;
+        let (database, protocol) = (body.database(), Some(body.protocol));
+        Some(Self { spec, database, may_roam: true, protocol, ..Self::new(spec.command, Slots::None, args) })
     }
 
     /// Copies the client's FCALL, and appends the version of the functions that this process knows.
@@ -64,6 +79,10 @@ impl Request {
         call.bytes.extend_from_slice(&version.to_le_bytes());
         call.ranges.push(start..call.bytes.len());
         call
+    }
+
+    pub(super) fn in_protocol(self, protocol: Protocol) -> Self {
+        Self { protocol: Some(protocol), ..self }
     }
 
     fn replace_arg(&mut self, i: usize, arg: &[u8]) {
@@ -77,6 +96,7 @@ impl Request {
             ranges: &self.ranges,
             database: self.database,
             is_monitored: self.is_monitored,
+            may_roam: self.may_roam,
         }
     }
 }
@@ -107,6 +127,8 @@ enum Stage {
 pub(super) enum Progress {
     /// Send the job's next request.
     Asks,
+    /// Send the job's request again as a distributed transaction, when the client's order allows that.
+    Roams,
     /// Pass the partition's reply to the client.
     Passes,
     /// Send this reply to the client. It is empty for a script that is queued in MULTI.
@@ -124,11 +146,13 @@ pub(crate) struct Job {
     doubted: Option<ScriptKey>,
     /// The script's own line for MONITOR, which is [held](crate::monitoring) until the job ends.
     pub(crate) monitor_line: Option<Vec<u8>>,
+    /// The name under which the worker records whether the script stays in its slot.
+    pub(super) script: Option<ScriptUse>,
 }
 
 impl Job {
     fn new(stage: Stage, request: Request) -> Self {
-        Self { stage, request, last: None, doubted: None, monitor_line: None }
+        Self { stage, request, last: None, doubted: None, monitor_line: None, script: None }
     }
 
     /// Creates the job for SCRIPT LOAD, EXISTS, FLUSH or KILL, or for FUNCTION KILL.
@@ -179,6 +203,10 @@ impl Job {
         Self { last: Some(last), ..self }
     }
 
+    pub(super) fn observing(self, script: Option<ScriptUse>) -> Self {
+        Self { script, ..self }
+    }
+
     /// Approximate memory use, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.last
@@ -209,7 +237,7 @@ impl Job {
             Stage::Find(script_key, probed) => match (bulk(answer), probed) {
                 (Some(body), _) => {
                     let spread = Request::new(Command::ScriptKeep, Slots::None, [LOADED, body]);
-                    self.send(Stage::Keep(script_key, Traits::of(body)), spread)
+                    self.send(Stage::Keep(script_key, Traits::of(body).with_reach(Reach::of(body))), spread)
                 }
                 (None, Some(traits)) => self.run_last(script_key, traits, mode, clients),
                 (None, None) => {
@@ -226,22 +254,7 @@ impl Job {
                 self.doubted = (is_error && !is_final).then_some(script_key);
                 self.run_last(script_key, traits, mode, clients)
             }
-            Stage::Run(redirects) => {
-                let numkeys = self.request.args().get(2);
-                let is_keyless = numkeys == b"0" || named_slot(numkeys).is_some();
-                let Some(slot) = elsewhere(answer).filter(|_| is_keyless && redirects < REDIRECTS_MAX) else {
-                    if is_error && let Some(script_key) = self.doubted {
-                        clients.scripts().forget(script_key);
-                    }
-                    return Progress::Passes;
-                };
-                // The partition has that slot, but transactions hold some of its slots.
-                if self.request.slots == Slots::One(slot) {
-                    self.request.replace_arg(2, name_slot(slot).as_bytes());
-                }
-                (self.stage, self.request.slots) = (Stage::Run(redirects + 1), Slots::One(slot));
-                Progress::Asks
-            }
+            Stage::Run(redirects) => self.follow_script(redirects, answer, clients),
             // Load even after an error, so that the partitions that are reachable get the script.
             Stage::Check(sha) => match (Traits::from_counts(&integers(answer)), self.last.take()) {
                 (None | Some((_, false)), Some(load)) => self.send(Stage::Load(sha), load),
@@ -268,6 +281,35 @@ impl Job {
                 _ => reply.error(NOT_BUSY),
             }),
         }
+    }
+
+    /// Handles the reply to the script itself, which has been redirected so many times.
+    fn follow_script(&mut self, redirects: u8, answer: &[u8], clients: &WorkerClients) -> Progress {
+        let numkeys = self.request.args().get(2);
+        let is_keyless = numkeys == b"0" || named_slot(numkeys).is_some();
+        let first_slot = elsewhere(answer).filter(|_| is_keyless);
+        if let Some(slot) = first_slot.filter(|_| redirects < REDIRECTS_MAX) {
+            // The partition has that slot, but transactions hold some of its slots.
+            if self.request.slots == Slots::One(slot) {
+                self.request.replace_arg(2, name_slot(slot).as_bytes());
+            }
+            (self.stage, self.request.slots) = (Stage::Run(redirects + 1), Slots::One(slot));
+            return Progress::Asks;
+        }
+        let is_in_partition = self.request.slots != Slots::Many;
+        if is_in_partition && (answer == ROAMS || first_slot.is_some() && self.request.may_roam) {
+            if is_keyless {
+                self.request.replace_arg(2, b"0");
+            }
+            (self.stage, self.request.slots) = (Stage::Run(REDIRECTS_MAX), Slots::Many);
+            return Progress::Roams;
+        }
+        match (answer.starts_with(b"-"), self.doubted, self.script) {
+            (true, Some(script_key), _) => clients.scripts().forget(script_key),
+            (false, _, Some(script)) if is_in_partition => clients.scripts().pipelining.record_stay(script),
+            _ => {}
+        }
+        Progress::Passes
     }
 
     fn send(&mut self, stage: Stage, request: Request) -> Progress {

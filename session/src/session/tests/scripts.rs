@@ -121,7 +121,7 @@ fn a_pause_of_writes_lets_read_only_scripts_pass() {
 #[test]
 fn a_script_without_keys_is_followed_a_few_times() {
     let elsewhere = &format!("-{}7\r\n", ringfort_wire::script::ELSEWHERE)[..];
-    let steps = ["Eval!* Eval!*", "Eval!", "Eval!", "Eval!", "Get"].map(|asked| (asked, elsewhere));
+    let steps = ["Eval!* Eval!*", "Eval!", "Eval!", "Eval!", "Eval!", "Get"].map(|asked| (asked, elsewhere));
     run(&mut session(Mode::Proxy), "EVAL return 0;EVAL redis.call() 0;GET k", &steps);
 }
 

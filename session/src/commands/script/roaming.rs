@@ -1,0 +1,170 @@
+//! Sends a script again as a distributed transaction after its partition has answered [`ROAMS`], in the client's order.
+//!
+//! A script that roams has changed nothing, and so has the EXEC that contains it. The session stops decoding, waits for
+//! all earlier commands, and hands the command to the host again under its ticket, with [`Slots::Many`](crate::Slots::Many).
+//!
+//! Usually nothing was sent behind the script, because the session [awaits](crate::script_cache) a script that may roam.
+//! Otherwise a later command may have taken effect before it, and the script is answered with TRYAGAIN instead.
+//!
+//! # Invariants
+//! - A script is sent again only if no later command of its client has been executed, or can be until it is answered.
+
+use super::{Job, Request, first_key};
+use crate::distributed::can_distribute;
+use crate::script_cache::ScriptUse;
+use crate::session::Due;
+use crate::{Args, Host, Mode, Session, Ticket};
+use ringfort_resp::{Command, CommandSpec};
+use ringfort_ring::unsharded_slot;
+use ringfort_script::Sha;
+use ringfort_wire::script::ROAMS;
+use std::collections::BTreeSet;
+
+const OVERTAKEN: &str = "TRYAGAIN The script needs more than its slot, but later commands of the pipeline were already sent. \
+    Nothing was changed; send it again, and later commands will wait for it";
+
+/// A session's commands that have roamed and are not answered yet.
+#[derive(Debug, Default)]
+pub(crate) struct Roaming {
+    tickets: BTreeSet<Ticket>,
+    /// Whether the host has the first of them again.
+    is_first_sent: bool,
+}
+
+impl Roaming {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.tickets.is_empty()
+    }
+
+    /// The ticket that the host has again, if any.
+    pub(crate) fn sent(&self) -> Option<Ticket> {
+        self.tickets.first().copied().filter(|_| self.is_first_sent)
+    }
+}
+
+/// What a command means for an earlier script that roams.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LaterCommand {
+    /// The command needs no partition, or will be executed after the script.
+    Harmless,
+    /// The command is an unanswered script, which may roam too.
+    Undecided,
+    /// The command has been executed, or cannot be stopped.
+    Overtakes,
+}
+
+/// Marks a command if it is a script that the host can run as a distributed transaction.
+#[inline]
+pub(crate) fn mark<'a>(spec: &CommandSpec, args: Args<'a>, host: &dyn Host) -> Args<'a> {
+    let may_roam =
+        spec.command.is_script() && unsharded_slot(args.database).is_none() && can_distribute(host);
+    Args { may_roam, ..args }
+}
+
+/// Identifies what a script command runs. `version` is that of a function's library, and otherwise 0.
+#[inline]
+pub(super) fn script_use(args: Args<'_>, version: u64) -> ScriptUse {
+    ScriptUse::new(args.get(1), version, first_key(args).is_some_and(|key| key.contains(&b'{')))
+}
+
+impl Session {
+    /// Answers a command whose partition has replied [`ROAMS`]. `body` is the command as the host has
+    /// [encoded](crate::ClientCommand::encode) it, because the session keeps no copy of a script that it has pipelined.
+    #[cold]
+    pub fn answer_roaming(&mut self, ticket: Ticket, body: &[u8]) {
+        if !self.pending.contains_key(&ticket) && !self.replies.is_answered(ticket) {
+            let spec = self.replies.asked(ticket).map(|asked| asked.spec);
+            let Some(request) = spec.and_then(|spec| Request::decode(spec, body)) else {
+                return self.answer_error(ticket, "ERR a node sent a malformed reply");
+            };
+            let script = script_use(request.args(), 0);
+            self.keep_job(ticket, Box::new(Job::run(request).observing(Some(script))));
+        }
+        self.answer(ticket, ROAMS);
+    }
+
+    /// Makes all workers await the script of a job that has roamed.
+    pub(super) fn remember_roaming(&self, job: &Job) {
+        let clients = &self.connection.clients;
+        let Some(script) = job.script else { return };
+        if !clients.scripts().pipelining.record_roaming(script) {
+            return;
+        }
+        clients.all().remember_roaming(script);
+        // Many clients send a script's text once, and then its SHA1.
+        if matches!(job.request.spec.command, Command::Eval | Command::EvalRo) {
+            clients.all().remember_roaming(script.renamed(&Sha::of(job.request.args().get(1)).hex()));
+        }
+    }
+
+    /// Schedules a command that has roamed. The command must be in `pending`, with [`Slots::Many`](crate::Slots::Many).
+    pub(crate) fn hold_roaming(&mut self, ticket: Ticket) {
+        self.roaming.tickets.insert(ticket);
+        self.follow_roaming();
+    }
+
+    /// Sends or refuses the commands that have roamed, as far as the replies so far allow. Call it after every reply.
+    #[inline]
+    pub(crate) fn follow_roaming(&mut self) {
+        if !self.roaming.is_empty() {
+            self.resolve_roaming();
+        }
+    }
+
+    #[cold]
+    fn resolve_roaming(&mut self) {
+        if self.roaming.sent().is_some_and(|sent| self.replies.is_answered(sent)) {
+            self.roaming.is_first_sent = false;
+        }
+        self.roaming.tickets.retain(|ticket| !self.replies.is_answered(*ticket));
+        let Some(&first) = self.roaming.tickets.first().filter(|_| !self.roaming.is_first_sent) else {
+            return;
+        };
+        let mut is_undecided = false;
+        for ticket in (first.0 + 1..=self.replies.last_ticket().0).rev().map(Ticket) {
+            match self.later_command(ticket) {
+                LaterCommand::Harmless => {}
+                LaterCommand::Undecided => is_undecided = true,
+                LaterCommand::Overtakes => return self.refuse_roaming_before(ticket),
+            }
+        }
+        if !is_undecided && self.replies.is_next(first) {
+            (self.roaming.is_first_sent, self.due) = (true, Some(Due::Again(first)));
+        }
+    }
+
+    fn later_command(&self, ticket: Ticket) -> LaterCommand {
+        match (self.replies.asked(ticket), self.queued_hub_op(ticket)) {
+            (None, _) => LaterCommand::Harmless,
+            _ if self.roaming.tickets.contains(&ticket) => LaterCommand::Harmless,
+            (_, Some(hub_op)) if hub_op.is_script_reply() => LaterCommand::Overtakes,
+            // A hub operation starts only when all earlier commands are answered.
+            (_, Some(_)) => LaterCommand::Harmless,
+            (Some(asked), None) if asked.spec.command.is_script() && !self.replies.is_answered(ticket) => {
+                LaterCommand::Undecided
+            }
+            _ => LaterCommand::Overtakes,
+        }
+    }
+
+    fn refuse_roaming_before(&mut self, overtaking: Ticket) {
+        // Remove the tickets first, because each answer comes back to `resolve_roaming`.
+        let later = self.roaming.tickets.split_off(&overtaking);
+        for ticket in core::mem::replace(&mut self.roaming.tickets, later) {
+            self.answer_error(ticket, OVERTAKEN);
+        }
+    }
+
+    /// Whether a script is in flight that the session would have to send again if it roams, and whose writes would
+    /// otherwise be lost.
+    pub(crate) fn has_pipelined_script(&self) -> bool {
+        let is_write_script = |ticket| {
+            let asked = self.replies.asked(ticket).filter(|_| !self.replies.is_answered(ticket));
+            asked.is_some_and(|asked| asked.spec.is_write && asked.spec.command.is_script())
+        };
+        let first = self.replies.first_ticket().0;
+        self.mode == Mode::Proxy
+            && (first..first + self.replies.unanswered() as u64).map(Ticket).any(is_write_script)
+    }
+}

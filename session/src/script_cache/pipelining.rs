@@ -1,0 +1,106 @@
+//! What a worker has learned about which scripts stay in their slot, so that later commands can be sent behind them.
+//!
+//! This decides only whether a pipeline waits, never where a script starts. It describes texts rather than what the
+//! partitions store, so it outlives SCRIPT FLUSH.
+
+use super::Reach;
+use std::collections::BTreeMap;
+use twox_hash::XxHash3_64;
+
+/// Most scripts that a worker remembers. Forgetting one that stays costs one wait.
+const SCRIPTS_MAX: usize = 1 << 14;
+
+/// A script together with the kind of keys that it is given. One script may stay with tagged keys and roam with others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ScriptUse {
+    hash: u64,
+    is_tagged: bool,
+}
+
+impl ScriptUse {
+    /// `script` is a text, a SHA1, or the name of a function whose library has `version`.
+    #[inline]
+    pub(crate) fn new(script: &[u8], version: u64, is_tagged: bool) -> Self {
+        Self { hash: XxHash3_64::oneshot(script).wrapping_add(version), is_tagged }
+    }
+
+    /// The same use of a script that is given by another name.
+    pub(crate) fn renamed(self, name: &[u8]) -> Self {
+        Self::new(name, 0, self.is_tagged)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Record {
+    /// A run has stayed in its slot, and the next use decides by the text.
+    Stayed,
+    Pipelined,
+    /// The script has roamed, or its text makes that likely.
+    Awaited,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Pipelining {
+    records: BTreeMap<ScriptUse, Record>,
+}
+
+impl Pipelining {
+    /// Whether later commands must wait for a run of the script. `reach` is called only until that is settled.
+    #[inline]
+    pub(crate) fn must_await(&mut self, script: ScriptUse, reach: impl FnOnce() -> Reach) -> bool {
+        match self.records.get(&script) {
+            Some(Record::Pipelined) => false,
+            Some(Record::Awaited) => true,
+            record => self.decide(script, record.is_some(), reach()),
+        }
+    }
+
+    #[cold]
+    fn decide(&mut self, script: ScriptUse, has_stayed: bool, reach: Reach) -> bool {
+        if reach.is_likely_to_roam(script.is_tagged) {
+            self.insert(script, Record::Awaited);
+        } else if has_stayed || reach.is_likely_to_stay(script.is_tagged) {
+            self.insert(script, Record::Pipelined);
+            return false;
+        }
+        true
+    }
+
+    /// Records that a run has ended in its slot.
+    pub(crate) fn record_stay(&mut self, script: ScriptUse) {
+        if !self.records.contains_key(&script) {
+            self.insert(script, Record::Stayed);
+        }
+    }
+
+    /// Records that a run has roamed. Returns whether that is news.
+    pub(crate) fn record_roaming(&mut self, script: ScriptUse) -> bool {
+        self.insert(script, Record::Awaited) != Some(Record::Awaited)
+    }
+
+    fn insert(&mut self, script: ScriptUse, record: Record) -> Option<Record> {
+        // A client that generates texts must not push out the scripts that roam.
+        if self.records.len() >= SCRIPTS_MAX {
+            self.records.retain(|_, record| *record == Record::Awaited);
+            if self.records.len() >= SCRIPTS_MAX / 2 {
+                self.records.clear();
+            }
+        }
+        self.records.insert(script, record)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn many_scripts_that_stay_do_not_push_out_one_that_has_roamed() {
+        let (mut pipelining, roamer) = (Pipelining::default(), ScriptUse::new(b"roamer", 0, true));
+        assert!(pipelining.record_roaming(roamer) && !pipelining.record_roaming(roamer));
+        for version in 0..2 * SCRIPTS_MAX as u64 {
+            assert!(!pipelining.must_await(ScriptUse::new(b"other", version, true), || Reach::CALLS));
+        }
+        assert!(pipelining.must_await(roamer, || Reach::CALLS) && pipelining.records.len() <= SCRIPTS_MAX);
+    }
+}
