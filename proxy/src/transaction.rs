@@ -1,6 +1,7 @@
 //! Coordinates a proxy worker's transactions over several slots (`docs/internals/distributed-transactions.md`).
 //!
-//! [`plan`] divides a transaction among its partitions, and an [`attempt`] takes it through hold, try, commit and run. This
+//! [`plan`] divides a transaction among its partitions, and an [`attempt`] takes it through hold, try, commit and run.
+//! [`interactive`] executes scripts, and commands whose keys lie in several slots. This
 //! file starts attempts, starts them again, and keeps them away from partitions that are not serving. It has no I/O:
 //! requests and replies leave through [`Output`].
 //!
