@@ -1,8 +1,8 @@
 //! Coordinates a proxy worker's transactions over several slots (`docs/internals/distributed-transactions.md`).
 //!
 //! [`plan`] divides a transaction among its partitions, and an [`attempt`] takes it through hold, try, commit and run.
-//! [`interactive`] executes scripts, and commands whose keys lie in several slots. This
-//! file starts attempts, starts them again, and keeps them away from partitions that are not serving. It has no I/O:
+//! [`interactive`] executes scripts, and commands whose keys lie in several slots. This file starts attempts, starts them
+//! again, and keeps them away from partitions that are not serving; [`timers`] does what depends on time. There is no I/O:
 //! requests and replies leave through [`Output`].
 //!
 //! # Invariants
@@ -15,6 +15,7 @@ mod observe;
 mod plan;
 #[cfg(test)]
 mod tests;
+mod timers;
 
 use attempt::{Attempt, End};
 use interactive::Shared;
@@ -35,16 +36,6 @@ use std::sync::Arc;
 pub(crate) const TRANSACTIONS_MAX: usize = 1024;
 /// Most slices of long scripts in one turn of the worker.
 const SLICES_PER_TURN: usize = 2;
-/// Age from which an attempt gives up if one of its partitions cannot be reached, in µs. A redirection takes less.
-const UNREACHABLE_US: u64 = 50_000;
-/// How long an attempt keeps a hold above one that is unanswered, in µs. Even a `Hold` that may not wait in its partition
-/// can wait in its lane, behind writes that wait for other attempts. Those attempts may in turn wait for the higher hold.
-const OUT_OF_ORDER_US: u64 = 100_000;
-/// Interval of an attempt's signs of life, in µs. A partition that does not answer one in this time is not serving.
-const KEEP_ALIVE_US: u64 = 250_000;
-/// Interval at which the homes are told to drop decisions, in µs. It is well below the second after which a home delivers a
-/// decision itself.
-const FORGET_US: u64 = 200_000;
 /// Bytes of a decision from which its home is told at once, because it has room for only a few of them.
 const LARGE_DECISION_BYTES: usize = 256 << 10;
 
@@ -395,86 +386,6 @@ impl Coordinator {
         if !ids.is_empty() {
             self.output.send(0, home, &Step::Forget { ids, is_from_finisher: false });
         }
-    }
-
-    /// Does what depends on time. `is_reachable` tells whether the lane of a partition is getting through to its leader.
-    pub(crate) fn sweep(&mut self, now_us: u64, is_reachable: impl Fn(PartitionId) -> bool) {
-        self.environment.now_us = now_us;
-        self.give_up_stalled(is_reachable);
-        let mut late: Vec<_> =
-            self.suspended.extract_if(.., |waiting| waiting.deadline_us <= now_us).collect();
-        late.extend(core::iter::from_fn(|| {
-            self.queued.pop_front_if(|waiting| waiting.deadline_us <= now_us)
-        }));
-        late.into_iter().for_each(|transaction| self.start(transaction));
-        let resumed = self.paused.extract_if(.., |(until_us, _)| *until_us <= now_us);
-        self.queued.extend(resumed.map(|(_, transaction)| transaction));
-        self.start_queued();
-        if self.next_keep_alive_us <= now_us {
-            self.next_keep_alive_us = now_us + KEEP_ALIVE_US;
-            self.send_signs_of_life();
-        }
-        if self.next_forget_us <= now_us {
-            (self.next_forget_us, self.has_finished) = (now_us + FORGET_US, false);
-            (0..self.partitions.len() as u16).for_each(|p| self.forget(PartitionId(p)));
-        }
-    }
-
-    /// The attempts that are old enough for timers to concern them. Most attempts end sooner, and cost a sweep nothing.
-    fn old_attempts(&self) -> impl Iterator<Item = &(Transaction, Attempt)> {
-        let all = self.attempts.values().map(|entry| &**entry);
-        all.take_while(|(_, attempt)| attempt.started_us() + UNREACHABLE_US <= self.environment.now_us)
-    }
-
-    /// Ends the undecided attempts that are too late, that need a partition which is not serving, or that may be part of a
-    /// deadlock.
-    fn give_up_stalled(&mut self, is_reachable: impl Fn(PartitionId) -> bool) {
-        let mut stalled = Vec::new();
-        for (transaction, attempt) in self.old_attempts().filter(|(_, attempt)| !attempt.has_sent_commit()) {
-            // A partition is also silent during the attempt's own long `Try`, so silence counts only before that.
-            let is_silent = |p: PartitionId| {
-                let asked_us = self.partitions[usize::from(p.0)].asked_us;
-                attempt.is_taking_holds()
-                    && asked_us.is_some_and(|us| us + KEEP_ALIVE_US <= self.environment.now_us)
-            };
-            let suspect = attempt.partitions().find(|p| !is_reachable(*p) || is_silent(*p));
-            let is_late = attempt.is_taking_holds() && transaction.deadline_us <= self.environment.now_us;
-            let is_out_of_order = attempt
-                .holds_out_of_order_since_us()
-                .is_some_and(|us| us + OUT_OF_ORDER_US <= self.environment.now_us);
-            if suspect.is_some() || is_late || is_out_of_order {
-                stalled.push((attempt.id().number(), suspect, is_out_of_order));
-            }
-        }
-        for (number, suspect, is_out_of_order) in stalled {
-            self.attempts.entry(number).and_modify(|entry| entry.0.plan.holds_one_by_one |= is_out_of_order);
-            suspect.into_iter().for_each(|p| self.partitions[usize::from(p.0)].is_suspect = true);
-            self.end(number, End::Again);
-        }
-    }
-
-    fn send_signs_of_life(&mut self) {
-        let (mut alive, mut refused) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
-        for (transaction, attempt) in self.old_attempts() {
-            attempt.partitions_with_holds().for_each(|p| alive.entry(p).or_default().push(attempt.id()));
-            refused.extend(attempt.is_refused().then(|| (attempt.id().number(), transaction.deadline_us)));
-        }
-        alive.into_iter().for_each(|(p, ids)| self.keep_alive(p, ids));
-        // A `Commit` or `Run` that a full disk has refused is sent again, until the deadline.
-        for (number, deadline_us) in refused {
-            let Some((transaction, attempt)) = self.attempts.get_mut(&number).map(|entry| &mut **entry)
-            else {
-                continue;
-            };
-            if let Some(end) = attempt.send_refused(
-                deadline_us <= self.environment.now_us,
-                &transaction.plan,
-                &mut self.output,
-            ) {
-                self.end(number, end);
-            }
-        }
-        self.start_queued();
     }
 }
 

@@ -1,19 +1,23 @@
 //! Finds the slots that a transaction holds from its start, and the memory that it announces.
 //!
 //! Most EXECs are a *batch*: no command depends on a reply from another partition, so each partition gets all its commands
-//! in one `Try`. The plan divides a batch and joins its replies. Everything else is [interactive](super::interactive).
+//! in one `Try`. Such a [batch] is divided here. Everything else is [interactive](super::interactive).
 
-use crate::gather::{Gather, Join};
-use crate::route::{self, Route};
-use ringfort_resp::{Command, Protocol, ReplyWriter, ScanArgs, Scope, reply};
-use ringfort_ring::{PartitionCount, PartitionId, SLOTS, Slot, slot_of};
-use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands, Slots};
+mod batch;
+mod keys;
+
+pub(super) use keys::{is_about_all_keys, key_slots, slot_of_pattern};
+
+use crate::route;
+use batch::{Parts, Source};
+use keys::may_grow;
+use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_ring::{PartitionCount, PartitionId, Slot};
+use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands};
 use ringfort_wire::distributed::{WriteSource, Writes};
-use ringfort_wire::frame::{Reader, put_bytes};
+use ringfort_wire::frame::put_bytes;
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::transaction::{Commands, WatchedKey};
-use ringfort_wire::{carried, monitored};
-use std::collections::BTreeMap;
+use ringfort_wire::transaction::Commands;
 use std::sync::Arc;
 
 /// Logical bytes that a write is expected to add for each argument, besides the argument itself.
@@ -67,12 +71,6 @@ pub(super) struct Part {
     commands: Vec<u8>,
 }
 
-#[derive(Debug)]
-enum Source {
-    Whole(PartitionId),
-    Split(Box<(Join, Vec<PartitionId>)>),
-}
-
 impl Plan {
     /// Plans an EXEC, a script or any other command.
     pub(super) fn of(command: &ClientCommand<'_>, partitions: PartitionCount) -> Self {
@@ -102,42 +100,6 @@ impl Plan {
             plan.make_interactive();
         }
         plan
-    }
-
-    /// Divides an EXEC among its partitions, as far as it is a batch. Returns whether it has scripts.
-    fn divide(&mut self, exec: &ClientCommand<'_>) -> bool {
-        let (mut parts, partitions) = (Parts::default(), self.partition_count);
-        let mut watched_keys = Reader::new(exec.args.get(1), "watched keys");
-        while let Ok(watched_key) = WatchedKey::decode(&mut watched_keys) {
-            let slot = slot_of(watched_key.key);
-            let part = parts.of(partitions.of(slot));
-            part.slots.push(slot);
-            watched_key.encode(&mut part.watched_keys);
-        }
-        let (mut queued, mut has_scripts, mut needs_all) = (QueuedCommands::of(exec), false, false);
-        while let Some((command, encoded)) = queued.take() {
-            match command.slots {
-                Slots::One(slot) => parts.of(partitions.of(slot)).slots.push(slot),
-                _ => key_slots(&command).for_each(|slot| parts.of(partitions.of(slot)).slots.push(slot)),
-            }
-            let is_script = command.spec.command.is_script();
-            has_scripts |= is_script;
-            if is_about_all_keys(&command) {
-                let slot = slot_of_pattern(&command);
-                (self.is_interactive, needs_all) = (true, needs_all || slot.is_none());
-                self.met_slots.extend(slot);
-            }
-            self.is_interactive |= is_script && command.slots == Slots::Many;
-            if !self.is_interactive {
-                let source = parts.add(&command, encoded, exec, partitions);
-                self.is_interactive = source.is_none();
-                self.sources.extend(source);
-            }
-        }
-        self.met_slots.extend((0..if needs_all { SLOTS } else { 0 }).map(Slot));
-        self.parts = parts.by_partition.into_values().filter(|part| !part.slots.is_empty()).collect();
-        self.parts.iter_mut().for_each(Part::sort_slots);
-        has_scripts
     }
 
     /// Lets later attempts execute the transaction command by command. Returns `false` if it has only its batch.
@@ -175,13 +137,11 @@ impl Plan {
         if self.met_slots.is_empty() {
             return;
         }
-        let by_partition = self.parts.drain(..).map(|part| (part.partition, part)).collect();
-        let mut parts = Parts { by_partition, of_first_key: None };
+        let mut parts = Parts::from(core::mem::take(&mut self.parts));
         for slot in core::mem::take(&mut self.met_slots) {
             parts.of(self.partition_count.of(slot)).slots.push(slot);
         }
-        self.parts = parts.by_partition.into_values().collect();
-        self.parts.iter_mut().for_each(Part::sort_slots);
+        self.parts = parts.finish();
     }
 
     /// Announces more memory from the next attempt on, because an interactive one has added at least `bytes` to a partition.
@@ -253,38 +213,6 @@ impl Plan {
         ReplyWriter::new(&mut reply, self.protocol).null_array();
         reply
     }
-
-    /// Joins the arrays that the parts' `Try` steps have answered into the reply to EXEC; `None` if one is malformed.
-    pub(super) fn join<'a>(&self, arrays: impl Iterator<Item = &'a [u8]>) -> Option<Vec<u8>> {
-        let elements = |array: &'a [u8]| reply::item(array, 0).ok()?.map(|(_, head)| &array[head..]);
-        let mut rests = arrays.map(elements).collect::<Option<Vec<_>>>()?;
-        let (mut out, mut published) = (Vec::new(), Vec::new());
-        ReplyWriter::new(&mut out, self.protocol).array(self.sources.len());
-        // Takes a partition's next reply, together with the list that follows a monitored script.
-        let mut take = |partition| {
-            let rest = &mut rests[self.position(partition)?];
-            if let Some((messages, reply)) = carried::split(rest) {
-                published.extend_from_slice(messages);
-                *rest = reply;
-            }
-            let len = rest.len() - monitored::split(rest).2.len();
-            rest.split_off(..len).filter(|reply| !reply.is_empty())
-        };
-        for source in &self.sources {
-            match source {
-                Source::Whole(partition) => out.extend_from_slice(take(*partition)?),
-                Source::Split(split) => {
-                    let (join, partitions) = &**split;
-                    let mut gather = Gather::new(join.clone(), self.protocol, partitions.len());
-                    for partition in partitions {
-                        out.extend(gather.push(take(*partition)?).unwrap_or_default());
-                    }
-                }
-            }
-        }
-        carried::wrap(&published, &mut out, 0);
-        Some(out)
-    }
 }
 
 impl Part {
@@ -297,11 +225,6 @@ impl Part {
             watched_keys: Vec::new(),
             commands: Vec::new(),
         }
-    }
-
-    fn sort_slots(&mut self) {
-        self.slots.sort_unstable();
-        self.slots.dedup();
     }
 
     /// Adds the encoding of `command`, or of this partition's share of it.
@@ -339,84 +262,4 @@ pub(super) fn resolve_writes(tried: Writes<'_>, commands: &[u8]) -> Option<Vec<u
         write.with_source(source).encode(&mut writes);
     }
     Some(writes)
-}
-
-/// The parts of a plan that is being made.
-#[derive(Default)]
-struct Parts {
-    by_partition: BTreeMap<PartitionId, Part>,
-    of_first_key: Option<PartitionId>,
-}
-
-impl Parts {
-    fn of(&mut self, partition: PartitionId) -> &mut Part {
-        self.by_partition.entry(partition).or_insert_with(|| Part::new(partition))
-    }
-
-    /// Adds a command of a batch to its partitions; `None` if it lies in several and cannot be split.
-    fn add(
-        &mut self,
-        command: &ClientCommand<'_>,
-        encoded: &[u8],
-        exec: &ClientCommand<'_>,
-        partitions: PartitionCount,
-    ) -> Option<Source> {
-        let partition = match route::route(command, partitions) {
-            Route::Split(_) if !command.spec.can_split(command.args.len(), |i| command.args.get(i)) => {
-                return None;
-            }
-            Route::Split(keys) => {
-                for keys in route::parts(&keys) {
-                    self.of(keys[0].partition()).add(command, &route::encode_part(command, keys, Vec::new()));
-                }
-                let each = route::parts(&keys).map(|keys| keys[0].partition()).collect();
-                return Some(Source::Split(Box::new((route::join_of(command, &keys), each))));
-            }
-            Route::One(partition) if command.slots != Slots::None => partition,
-            _ => self.of_first_key(exec, partitions)?,
-        };
-        self.of(partition).add(command, encoded);
-        Some(Source::Whole(partition))
-    }
-
-    /// The partition in which a script without keys runs: that of the transaction's first key, or else of a watched key.
-    fn of_first_key(&mut self, exec: &ClientCommand<'_>, partitions: PartitionCount) -> Option<PartitionId> {
-        let mut queued = QueuedCommands::of(exec);
-        while self.of_first_key.is_none()
-            && let Some((command, _)) = queued.take()
-        {
-            self.of_first_key = key_slots(&command).next().map(|slot| partitions.of(slot));
-        }
-        self.of_first_key = self.of_first_key.or_else(|| self.by_partition.keys().next().copied());
-        self.of_first_key
-    }
-}
-
-/// Whether a command may add to the memory of a partition.
-fn may_grow(command: &ClientCommand<'_>) -> bool {
-    command.spec.may_need_memory()
-        || matches!(command.spec.command, Command::Eval | Command::EvalSha | Command::FCall)
-}
-
-/// Whether a command that a transaction may contain is KEYS, SCAN, DBSIZE or RANDOMKEY.
-pub(super) fn is_about_all_keys(command: &ClientCommand<'_>) -> bool {
-    matches!(command.spec.scope, Scope::AllPartitions | Scope::Cursor)
-}
-
-/// The slot of all keys that the pattern of KEYS or SCAN can match; `None` if they may be in any.
-pub(super) fn slot_of_pattern(command: &ClientCommand<'_>) -> Option<Slot> {
-    let args: Vec<_> = command.args.rest().collect();
-    let pattern = match command.spec.command {
-        Command::Keys => *args.first()?,
-        Command::Scan => ScanArgs::parse(&args).ok()?.pattern?,
-        _ => return None,
-    };
-    let fixed = pattern.split(|byte| b"*?[\\".contains(byte)).next()?;
-    let tag = fixed.strip_prefix(b"{")?.iter().position(|byte| *byte == b'}')?;
-    (tag != 0).then(|| slot_of(fixed))
-}
-
-pub(super) fn key_slots<'a>(command: &ClientCommand<'a>) -> impl Iterator<Item = Slot> + use<'a> {
-    let args = command.args;
-    command.spec.keys_among(args.len(), |i| args.get(i)).map(move |i| slot_of(args.get(i)))
 }

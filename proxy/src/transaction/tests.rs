@@ -8,6 +8,7 @@ mod interactive;
 mod plans;
 mod waiting;
 
+use super::timers::{FORGET_US, KEEP_ALIVE_US, OUT_OF_ORDER_US, UNREACHABLE_US};
 use super::*;
 use crate::testing;
 use crate::upstream::Upstream;

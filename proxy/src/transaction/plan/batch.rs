@@ -1,0 +1,159 @@
+//! Divides the commands of an EXEC among its partitions, and joins their replies.
+
+use super::{Part, Plan, is_about_all_keys, key_slots, slot_of_pattern};
+use crate::gather::{Gather, Join};
+use crate::route::{self, Route};
+use ringfort_resp::{ReplyWriter, reply};
+use ringfort_ring::{PartitionCount, PartitionId, SLOTS, Slot, slot_of};
+use ringfort_session::{ClientCommand, QueuedCommands, Slots};
+use ringfort_wire::frame::Reader;
+use ringfort_wire::transaction::WatchedKey;
+use ringfort_wire::{carried, monitored};
+use std::collections::BTreeMap;
+
+/// Where the reply to one command comes from.
+#[derive(Debug)]
+pub(super) enum Source {
+    Whole(PartitionId),
+    Split(Box<(Join, Vec<PartitionId>)>),
+}
+
+impl Plan {
+    /// Divides an EXEC among its partitions, as far as it is a batch. Returns whether it has scripts.
+    pub(super) fn divide(&mut self, exec: &ClientCommand<'_>) -> bool {
+        let (mut parts, partitions) = (Parts::default(), self.partition_count);
+        let mut watched_keys = Reader::new(exec.args.get(1), "watched keys");
+        while let Ok(watched_key) = WatchedKey::decode(&mut watched_keys) {
+            let slot = slot_of(watched_key.key);
+            let part = parts.of(partitions.of(slot));
+            part.slots.push(slot);
+            watched_key.encode(&mut part.watched_keys);
+        }
+        let (mut queued, mut has_scripts, mut needs_all) = (QueuedCommands::of(exec), false, false);
+        while let Some((command, encoded)) = queued.take() {
+            match command.slots {
+                Slots::One(slot) => parts.of(partitions.of(slot)).slots.push(slot),
+                _ => key_slots(&command).for_each(|slot| parts.of(partitions.of(slot)).slots.push(slot)),
+            }
+            let is_script = command.spec.command.is_script();
+            has_scripts |= is_script;
+            if is_about_all_keys(&command) {
+                let slot = slot_of_pattern(&command);
+                (self.is_interactive, needs_all) = (true, needs_all || slot.is_none());
+                self.met_slots.extend(slot);
+            }
+            self.is_interactive |= is_script && command.slots == Slots::Many;
+            if !self.is_interactive {
+                let source = parts.add(&command, encoded, exec, partitions);
+                self.is_interactive = source.is_none();
+                self.sources.extend(source);
+            }
+        }
+        self.met_slots.extend((0..if needs_all { SLOTS } else { 0 }).map(Slot));
+        self.parts = parts.finish();
+        has_scripts
+    }
+
+    /// Joins the arrays that the parts' `Try` steps have answered into the reply to EXEC; `None` if one is malformed.
+    pub(in crate::transaction) fn join<'a>(&self, arrays: impl Iterator<Item = &'a [u8]>) -> Option<Vec<u8>> {
+        let elements = |array: &'a [u8]| reply::item(array, 0).ok()?.map(|(_, head)| &array[head..]);
+        let mut rests = arrays.map(elements).collect::<Option<Vec<_>>>()?;
+        let (mut out, mut published) = (Vec::new(), Vec::new());
+        ReplyWriter::new(&mut out, self.protocol).array(self.sources.len());
+        // Takes a partition's next reply, together with the list that follows a monitored script.
+        let mut take = |partition| {
+            let rest = &mut rests[self.position(partition)?];
+            if let Some((messages, reply)) = carried::split(rest) {
+                published.extend_from_slice(messages);
+                *rest = reply;
+            }
+            let len = rest.len() - monitored::split(rest).2.len();
+            rest.split_off(..len).filter(|reply| !reply.is_empty())
+        };
+        for source in &self.sources {
+            match source {
+                Source::Whole(partition) => out.extend_from_slice(take(*partition)?),
+                Source::Split(split) => {
+                    let (join, partitions) = &**split;
+                    let mut gather = Gather::new(join.clone(), self.protocol, partitions.len());
+                    for partition in partitions {
+                        out.extend(gather.push(take(*partition)?).unwrap_or_default());
+                    }
+                }
+            }
+        }
+        carried::wrap(&published, &mut out, 0);
+        Some(out)
+    }
+}
+
+/// The parts of a plan that is being made.
+#[derive(Default)]
+pub(super) struct Parts {
+    by_partition: BTreeMap<PartitionId, Part>,
+    of_first_key: Option<PartitionId>,
+}
+
+impl From<Vec<Part>> for Parts {
+    fn from(parts: Vec<Part>) -> Self {
+        Self {
+            by_partition: parts.into_iter().map(|part| (part.partition, part)).collect(),
+            of_first_key: None,
+        }
+    }
+}
+
+impl Parts {
+    /// The parts by ascending partition, each with its slots in order.
+    pub(super) fn finish(self) -> Vec<Part> {
+        let mut parts: Vec<Part> =
+            self.by_partition.into_values().filter(|part| !part.slots.is_empty()).collect();
+        for part in &mut parts {
+            part.slots.sort_unstable();
+            part.slots.dedup();
+        }
+        parts
+    }
+
+    pub(super) fn of(&mut self, partition: PartitionId) -> &mut Part {
+        self.by_partition.entry(partition).or_insert_with(|| Part::new(partition))
+    }
+
+    /// Adds a command of a batch to its partitions; `None` if it lies in several and cannot be split.
+    fn add(
+        &mut self,
+        command: &ClientCommand<'_>,
+        encoded: &[u8],
+        exec: &ClientCommand<'_>,
+        partitions: PartitionCount,
+    ) -> Option<Source> {
+        let partition = match route::route(command, partitions) {
+            Route::Split(_) if !command.spec.can_split(command.args.len(), |i| command.args.get(i)) => {
+                return None;
+            }
+            Route::Split(keys) => {
+                for keys in route::parts(&keys) {
+                    self.of(keys[0].partition()).add(command, &route::encode_part(command, keys, Vec::new()));
+                }
+                let each = route::parts(&keys).map(|keys| keys[0].partition()).collect();
+                return Some(Source::Split(Box::new((route::join_of(command, &keys), each))));
+            }
+            Route::One(partition) if command.slots != Slots::None => partition,
+            _ => self.of_first_key(exec, partitions)?,
+        };
+        self.of(partition).add(command, encoded);
+        Some(Source::Whole(partition))
+    }
+
+    /// The partition in which a script without keys runs: that of the transaction's first key, or else of a watched key.
+    fn of_first_key(&mut self, exec: &ClientCommand<'_>, partitions: PartitionCount) -> Option<PartitionId> {
+        let mut queued = QueuedCommands::of(exec);
+        while self.of_first_key.is_none()
+            && let Some((command, _)) = queued.take()
+        {
+            self.of_first_key = key_slots(&command).next().map(|slot| partitions.of(slot));
+        }
+        self.of_first_key = self.of_first_key.or_else(|| self.by_partition.keys().next().copied());
+        self.of_first_key
+    }
+}

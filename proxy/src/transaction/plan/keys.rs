@@ -1,0 +1,37 @@
+//! What a command's arguments tell about the slots and the memory that it needs.
+
+use ringfort_resp::{Command, ScanArgs, Scope};
+use ringfort_ring::{Slot, slot_of};
+use ringfort_session::ClientCommand;
+
+/// Whether a command may add to the memory of a partition.
+pub(super) fn may_grow(command: &ClientCommand<'_>) -> bool {
+    command.spec.may_need_memory()
+        || matches!(command.spec.command, Command::Eval | Command::EvalSha | Command::FCall)
+}
+
+/// Whether a command that a transaction may contain is KEYS, SCAN, DBSIZE or RANDOMKEY.
+pub(in crate::transaction) fn is_about_all_keys(command: &ClientCommand<'_>) -> bool {
+    matches!(command.spec.scope, Scope::AllPartitions | Scope::Cursor)
+}
+
+/// The slot of all keys that the pattern of KEYS or SCAN can match; `None` if they may be in any.
+pub(in crate::transaction) fn slot_of_pattern(command: &ClientCommand<'_>) -> Option<Slot> {
+    let args: Vec<_> = command.args.rest().collect();
+    let pattern = match command.spec.command {
+        Command::Keys => *args.first()?,
+        Command::Scan => ScanArgs::parse(&args).ok()?.pattern?,
+        _ => return None,
+    };
+    let fixed = pattern.split(|byte| b"*?[\\".contains(byte)).next()?;
+    let tag = fixed.strip_prefix(b"{")?.iter().position(|byte| *byte == b'}')?;
+    (tag != 0).then(|| slot_of(fixed))
+}
+
+/// The slot of each key of a command, in the order of the arguments.
+pub(in crate::transaction) fn key_slots<'a>(
+    command: &ClientCommand<'a>,
+) -> impl Iterator<Item = Slot> + use<'a> {
+    let args = command.args;
+    command.spec.keys_among(args.len(), |i| args.get(i)).map(move |i| slot_of(args.get(i)))
+}
