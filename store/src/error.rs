@@ -298,6 +298,9 @@ pub(crate) enum CommandError {
          policies at runtime LRU and LFU data will take some time to adjust."
     )]
     IdleTimeNotTracked,
+    /// A record or a change of a [guest](crate::guests) is malformed. This is never the client's mistake.
+    #[error("ERR malformed record of a key from another slot")]
+    MalformedRecord,
     /// The key's slot belongs to another partition. This is a routing mistake, never the client's.
     #[error("ERR key belongs to another partition")]
     Misplaced,

@@ -17,6 +17,7 @@ pub(crate) mod lookups;
 pub(crate) mod poppable;
 mod reader;
 pub(crate) mod reclaim;
+mod scratch;
 pub(crate) mod slots;
 pub(crate) mod undo;
 pub(crate) mod watch_versions;
@@ -97,6 +98,8 @@ pub struct Store {
     pub(crate) counters: Counters,
     /// Location of the current command's first key, if the caller has computed it already.
     pub(crate) located: Cell<Option<Located>>,
+    /// Set only in a [scratch store](scratch): the partition's store while a command runs, and an empty one in between.
+    host: Option<Box<Self>>,
 }
 
 /// One of the memory accesses that a key lookup makes.
@@ -166,6 +169,7 @@ impl Store {
             work: WorkCounters::default(),
             counters: Counters::default(),
             located: Cell::new(None),
+            host: None,
         }
     }
 
@@ -430,7 +434,10 @@ impl Store {
     pub(crate) fn locate(&self, name: Name<'_>) -> Result<KeyPlace, CommandError> {
         match self.located.get().and_then(|located| located.place_of(name)) {
             Some(place) => Ok(place),
-            None => self.key_location(name).map(|KeyLocation(place)| place).ok_or(CommandError::Misplaced),
+            None => match self.key_location(name) {
+                Some(KeyLocation(place)) => Ok(place),
+                None => self.place_in_scratch(name).ok_or(CommandError::Misplaced),
+            },
         }
     }
 

@@ -26,6 +26,7 @@
 //! | `types`, `tree` | the collection types, and the B+tree that holds large collections |
 //! | `eviction` | `maxmemory` and its policies |
 //! | `snapshot` | writing and restoring snapshots |
+//! | `guests` | commands whose keys lie in several stores |
 //! | `task` | commands that run over several turns, and the counting of work |
 //! | `number` | parsing and formatting of numbers exactly as in Redis |
 
@@ -34,6 +35,7 @@ mod commands;
 mod compat;
 mod error;
 mod eviction;
+mod guests;
 mod keyspace;
 mod number;
 mod record;

@@ -466,6 +466,11 @@ impl<'a> Record<'a> {
         self.packed.filter(|packed| packed.has_other_owner()).map_or(0, |packed| packed.len())
     }
 
+    /// Shares the whole body without copying it; `None` if it is too short for that.
+    pub(crate) fn shared_body(self) -> Option<Packed> {
+        self.packed?.shared_clone()
+    }
+
     /// Shares the value without copying it; `None` unless it is a large string.
     pub(crate) fn large_value(self) -> Option<LargeValue> {
         let record = self.packed?.share()?;

@@ -34,6 +34,7 @@
 mod parts;
 mod pending;
 mod progress;
+mod record;
 pub(crate) mod restore;
 #[cfg(test)]
 mod tests;
@@ -41,7 +42,7 @@ mod tests;
 use ringfort_resp::level;
 
 use crate::{
-    DATABASES, Store,
+    DATABASES, Name, Store,
     keyspace::{
         databases::{Database, Databases, NamedRecord},
         slots::{HashRange, HashRanges, SlotTables},
@@ -54,6 +55,7 @@ use progress::SlotProgress;
 
 pub(crate) use parts::{PART_HEAD_BYTES, PartsReader, PartsWriter};
 pub(crate) use pending::Pending;
+pub(crate) use record::ParsedRecord;
 
 /// Flag in a record's first byte: an expiry follows.
 pub(crate) const EXPIRES: u8 = 0x80;
@@ -301,7 +303,7 @@ impl Snapshot {
                 Some(Part::Bytes(bytes)) => bytes,
                 _ => &mut *out,
             };
-            write_record_head(named, out);
+            write_record_head(named.name(), record, out);
             if let Some(value) = record.large_value() {
                 let digest_seed = digest_seed(named.name(), record.kind(), record.expires_at_ms());
                 rest.extend([Part::String { value, digest_seed }, Part::Bytes(Vec::new())]);
@@ -360,8 +362,9 @@ fn sources<'a>(
 }
 
 /// Serialises a record up to the end of its key.
-fn write_record_head(named: NamedRecord<'_>, out: &mut Vec<u8>) {
-    let (name, record, expiry) = (named.name(), named.record, named.record.expires_at_ms());
+#[inline]
+pub(crate) fn write_record_head(name: Name<'_>, record: Record<'_>, out: &mut Vec<u8>) {
+    let expiry = record.expires_at_ms();
     let value = if record.is_large() { &[][..] } else { record.stored() };
     let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
     out.push(

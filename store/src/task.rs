@@ -150,6 +150,10 @@ impl Task {
     pub fn resume(&mut self, store: &mut Store) -> Option<Vec<u8>> {
         store.count_spent(self.steps);
         store.free_garbage(self.steps);
+        self.run_slice(store)
+    }
+
+    fn run_slice(&mut self, store: &mut Store) -> Option<Vec<u8>> {
         core::mem::swap(store, &mut self.lent.borrow_mut());
         let finished = poll(self.future.as_mut());
         core::mem::swap(store, &mut self.lent.borrow_mut());
@@ -220,6 +224,24 @@ impl Store {
     /// Frees as much garbage as `steps` steps of work can have created.
     fn free_garbage(&mut self, steps: usize) {
         self.garbage.step(steps.div_ceil(STEPS_PER_FREED_LEAF));
+    }
+
+    /// Starts an applied command that needs the whole store in each of its turns, and runs its first slice at once.
+    pub(crate) fn begin_task(
+        &mut self,
+        args: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+        body: impl AsyncFnOnce(&RefCell<Self>, &mut Call<'_>) -> Result<(), CommandError> + 'static,
+    ) -> Option<Task> {
+        let mut task = Task { is_applied: true, ..Task::new(args, reply.protocol(), self.steps, body) };
+        let work_before = self.work();
+        let Some(answer) = task.run_slice(self) else {
+            self.count_spent(task.unfinished_work());
+            return Some(task);
+        };
+        self.count_spent(self.work().wrapping_sub(work_before));
+        reply.raw(&answer);
+        None
     }
 
     /// Like [`Store::edit`], for a change that may take long. `cost` estimates its steps, and decides whether it

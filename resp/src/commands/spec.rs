@@ -327,7 +327,10 @@ impl CommandSpec {
     pub fn row(&self) -> usize {
         // If argument 1 is a key, it is not a subcommand's name, so no search among subcommands is needed.
         match self.keys.first {
-            1 => usize::from(super::FIRST_ROWS[usize::from(super::ROWS[self.command as usize])]),
+            1 => match super::FIRST_ROWS.get(usize::from(super::ROWS[self.command as usize])) {
+                Some(row) => usize::from(*row),
+                None => self.searched_row(),
+            },
             _ => self.searched_row(),
         }
     }

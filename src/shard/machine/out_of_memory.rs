@@ -62,11 +62,12 @@ pub(super) const COPYING_COMMANDS: [Command; 14] = [
 
 /// The other commands that can store much more than their own size. `Commit` and `Run` are here because their size misleads
 /// too: their hold has already been counted.
-const EXPANDING: [Command; 10] = [
+const EXPANDING: [Command; 11] = [
     Command::Exec,
     Command::Hold,
     Command::Commit,
     Command::Run,
+    Command::Put,
     Command::Eval,
     Command::EvalSha,
     Command::FCall,

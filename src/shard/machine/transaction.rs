@@ -14,7 +14,8 @@ use super::{
 };
 pub(in crate::shard) use dry_run::{LongTry, TryRequest};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_store::{ApplyContext, ExpiredKey, KeyLocation, ReadContext, Store, Task};
+use ringfort_store::{ApplyContext, ExpiredKey, KeyLocation, ReadContext, Store, Task, VALUE_BYTES_MAX};
+use ringfort_wire::distributed::guests::GUESTS_BYTES_MAX;
 use ringfort_wire::level;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::script::NO_SCRIPT;
@@ -216,6 +217,9 @@ pub(super) fn apply_one(
         Some((_, Command::Object, args)) if args.first().is_some_and(|what| is_usage(what)) => {
             reply.error(NO_USAGE)
         }
+        Some((_, Command::WithGuests, args)) => {
+            return apply_with_guests(store, context, &args, steps, reply);
+        }
         Some((body, command, args)) => {
             store.select(body.database());
             return match location {
@@ -225,6 +229,26 @@ pub(super) fn apply_one(
         }
     }
     None
+}
+
+/// Applies [`WithGuests`](ringfort_wire::distributed::guests), or starts it if it is long.
+#[cold]
+fn apply_with_guests(
+    store: &mut Store,
+    context: &ApplyContext,
+    args: &[&[u8]],
+    steps: usize,
+    reply: &mut ReplyWriter<'_>,
+) -> Option<Task> {
+    const { assert!(GUESTS_BYTES_MAX == VALUE_BYTES_MAX, "the store limits records by the largest value") };
+    let Some((body, command, own_args)) = args.first().and_then(|command| parse(command)) else {
+        reply.error(MALFORMED);
+        return None;
+    };
+    store.select(body.database());
+    // The outer reply is the same in both protocols.
+    let reply = &mut ReplyWriter::new(reply.buffer(), body.protocol);
+    store.apply_with_guests(context, command, &own_args, &args[1..], steps, reply)
 }
 
 /// Whether an OBJECT subcommand returns access statistics. These differ between replicas, so they may not appear in a

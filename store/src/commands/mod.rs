@@ -35,7 +35,7 @@ pub(crate) use geo::{GeoError, Query as GeoQuery};
 pub(crate) use string::StringError;
 pub(crate) use zset::ranges::Query as RangeQuery;
 
-use crate::{ApplyContext, Store, error::CommandError, keyspace::Reader, task::Started};
+use crate::{ApplyContext, Store, error::CommandError, guests, keyspace::Reader, task::Started};
 
 /// The outcome of a command that cannot become a task. `Ok` means that it has finished.
 type Done = Result<(), CommandError>;
@@ -192,6 +192,7 @@ fn begin(
         | Command::XClaim
         | Command::XAutoClaim => stream::write(store, command, args, reply),
         Command::Sort => generic::sort::sort(store, args, reply),
+        Command::Put => guests::put(store, args, reply),
         Command::Restore => generic::dump::restore(store, now_ms, args, reply),
         _ => Err(CommandError::NotServed),
     }
@@ -275,6 +276,7 @@ pub(crate) fn read(
         | Command::XPending
         | Command::XInfo => stream::read(reader, command, args, reply),
         Command::SortRo => generic::sort::sort_ro(reader, args, reply),
+        Command::Export => guests::export(reader, args, reply),
         Command::Dump => generic::dump::dump(reader, args, reply),
         Command::HScan | Command::SScan | Command::ZScan => {
             collection::scan::scan(reader, command, args, reply)

@@ -10,6 +10,7 @@ use crate::{
         BitAccesses, CopyOptions, GeoQuery, RangeQuery, SortQuery, open_payload, open_stream,
         parse_bit_offset, stream,
     },
+    guests,
     number::parse_i64,
     record::{Kind, LOGICAL_EXPIRY_BYTES, LOGICAL_OVERHEAD_BYTES, Record},
     types::{
@@ -222,6 +223,10 @@ impl Estimator<'_> {
             (Command::Restore, [key, _, payload, ..]) => {
                 let stream = open_stream(payload).map(|(_, pieces)| stream::restored_bytes(pieces));
                 self.replacing_growth_max(key, stream.unwrap_or_else(|| restored_bytes(payload)))
+            }
+            (Command::Put, [key, change]) => {
+                let old_bytes = self.record_of(key).map_or(0, Record::logical_bytes);
+                guests::stored_bytes(key, change).saturating_sub(old_bytes)
             }
             (
                 Command::LMove | Command::RPopLPush | Command::BLMove | Command::BRPopLPush,

@@ -281,6 +281,11 @@ impl Event {
         Self::ALL[self as usize].2
     }
 
+    /// The event with this number. The numbers are those of the variants, and enter the log in [`Command::Put`].
+    pub(crate) fn from_number(number: u8) -> Option<Self> {
+        Self::ALL.get(usize::from(number)).map(|(event, ..)| *event)
+    }
+
     /// The event that a command causes for the values that it writes.
     fn of(command: Command) -> Self {
         match command {
@@ -421,6 +426,15 @@ impl Changes {
         } else {
             self.push_wanted(event, name);
         }
+    }
+
+    /// Records an event that a command has caused in a scratch store.
+    pub(crate) fn push_again(&mut self, event: Event, is_new: bool, name: Name<'_>) {
+        if event.class() == EventClass::Stream && !is_new {
+            return self.push_of_stream(event, name);
+        }
+        self.cause = Cause::Event(event);
+        self.push_put(name, is_new);
     }
 
     /// Records that a flush or swap removed all keys of a database. `has_keys`: a swap brought in other keys.

@@ -108,6 +108,15 @@ impl<'a> Reader<'a> {
         is_reported || record.is_expired(self.now_ms)
     }
 
+    /// Looks up a key that is not among the command's arguments, as the patterns of SORT do. A scratch store does not have
+    /// such keys, so they come from its host. The reader must be [hiding expired keys](Self::hiding_expired).
+    pub(crate) fn get_unnamed(&mut self, key: &[u8]) -> Option<Record<'a>> {
+        let Some(host) = &self.store.host else { return self.get(key).ok().flatten() };
+        self.store.count_key(key);
+        let record = host.record_of(Name { key, database: self.database });
+        record.filter(|record| !record.is_expired(self.now_ms)).inspect(|record| host.count_use(*record))
+    }
+
     /// Looks up a key. A key that has expired, or has expired fields, may be reported in `expired` and returned as
     /// absent.
     pub(crate) fn get(&mut self, key: &[u8]) -> Result<Option<Record<'a>>, CommandError> {

@@ -36,6 +36,8 @@ enum Garbage {
     Output(Pending),
     Log(DiscardedLog),
     Draft(DiscardedDraft),
+    /// The garbage of a discarded scratch store.
+    Scratch(Box<Reclaim>),
 }
 
 impl Store {
@@ -69,6 +71,11 @@ impl Reclaim {
     /// Takes a long draft, which is freed as early as an [undo log](Reclaim::push_log).
     pub(crate) fn push_draft(&mut self, draft: DiscardedDraft) {
         self.queue.push_front(Garbage::Draft(draft));
+    }
+
+    /// Takes over the garbage of a scratch store.
+    pub(crate) fn push_scratch(&mut self, garbage: Self) {
+        self.queue.push_back(Garbage::Scratch(Box::new(garbage)));
     }
 
     /// Takes a large collection to be freed later.
@@ -132,6 +139,7 @@ impl Reclaim {
             Some(Garbage::Output(output)) => !output.free_step(max, &mut self.larges),
             Some(Garbage::Log(log)) => !log.free_step(max, &mut self.larges),
             Some(Garbage::Draft(draft)) => !draft.free_step(max, &mut self.larges),
+            Some(Garbage::Scratch(garbage)) => !garbage.step(max),
             None => false,
         };
         if is_freed {

@@ -271,6 +271,18 @@ impl SlotTables {
     /// Inserts a record. Its key must not exist yet.
     pub(crate) fn insert(&mut self, slot: usize, hash: u64, mark: u32, content: Content<'_>) {
         let item = self.new_item(mark, content.body_len(), |body| content.write(body));
+        self.insert_item(slot, hash, item, content.expires_at_ms);
+    }
+
+    /// Like [`SlotTables::insert`], for the finished body of a long record.
+    pub(crate) fn insert_packed(&mut self, slot: usize, hash: u64, body: Packed) {
+        let expires_at_ms = expiry_of(&body);
+        let item = BOXED | self.boxed.insert(body);
+        self.insert_item(slot, hash, item, expires_at_ms);
+    }
+
+    #[inline(always)]
+    fn insert_item(&mut self, slot: usize, hash: u64, item: u32, expires_at_ms: Option<u64>) {
         // Grow until the key's segment has room. After a split, the hash may select another segment.
         let id = loop {
             let id = match self.slots[slot].segment_of(hash) {
@@ -293,7 +305,7 @@ impl SlotTables {
         let start = home(cell.position, segment.buckets as usize);
         place(self.run_mut(id), start, cell);
         self.slots[slot].len += 1;
-        self.expiries.lower(id, content.expires_at_ms.unwrap_or(NEVER));
+        self.expiries.lower(id, expires_at_ms.unwrap_or(NEVER));
     }
 
     /// Replaces a record by another one of the same key.

@@ -89,6 +89,11 @@ impl Packed {
         Some(Arc::clone(&bytes))
     }
 
+    /// A copy that shares the bytes; `None` if they are too short to be shared.
+    pub(crate) fn shared_clone(&self) -> Option<Self> {
+        Some(Self { start: Self::start_of(self.share()?), len: self.len, tag: self.tag.clone() })
+    }
+
     /// Whether a reference from [`Packed::share`] is still alive.
     #[inline]
     pub(crate) fn has_other_owner(&self) -> bool {

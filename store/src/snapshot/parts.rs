@@ -134,11 +134,11 @@ impl PartsReader {
         if len <= ENTRY_BYTES_MAX { Ok(len) } else { Err(Malformed) }
     }
 
-    /// Adds the entries of the next part.
+    /// Adds the entries of the next part, and returns their number.
     ///
     /// # Errors
     /// The entries are malformed or out of order.
-    pub(crate) fn read(&mut self, part: &[u8]) -> Result<(), Malformed> {
+    pub(crate) fn read(&mut self, part: &[u8]) -> Result<usize, Malformed> {
         let (mut rest, mut entries) = (part, 0);
         while !rest.is_empty() {
             let is_in_order = match &mut self.entries {
@@ -167,7 +167,7 @@ impl PartsReader {
             return Err(Malformed);
         }
         self.digest.write(part);
-        Ok(())
+        Ok(entries)
     }
 
     /// The name of the collection's record.

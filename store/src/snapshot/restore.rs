@@ -3,20 +3,16 @@
 use ringfort_resp::level;
 
 use crate::{
-    KEY_BYTES_MAX, MemoryLimit, Name, Store, VALUE_BYTES_MAX,
+    MemoryLimit, Name, Store,
     keyspace::KeyPlace,
-    record::{Content, EXPIRY_MS_MAX, Kind},
-    snapshot::{
-        END, EXPIRES, IN_DATABASE, IN_PARTS, PART_HEAD_BYTES, PartsReader, RECORD_HEAD_BYTES,
-        VERSION_OF_RANGES, version,
-    },
+    record::Content,
+    snapshot::{END, EXPIRES, PART_HEAD_BYTES, ParsedRecord, PartsReader, VERSION_OF_RANGES, version},
 };
 
 const HEAD_BYTES: usize = 5;
 const SLOT_BYTES: usize = 2;
 const BLOCK_HEAD_BYTES: usize = SLOT_BYTES + 4;
 const END_BYTES: usize = SLOT_BYTES + 16;
-const STAMP_BYTES: usize = 8;
 /// Bytes of a new piece that are first appended to complete a part from the previous piece. The amount doubles until it
 /// suffices.
 const REST_BYTES_MIN: usize = 256;
@@ -231,37 +227,17 @@ impl Restorer {
     }
 
     fn record(&mut self, slot: u16, left: u32, bytes: &[u8]) -> Result<Option<usize>, RestoreError> {
-        let Some(&[flags, k0, k1, v0, v1, v2, v3]) = bytes.first_chunk::<RECORD_HEAD_BYTES>() else {
-            return Ok(None);
-        };
         let invalid = RestoreError::Record(slot);
-        let key_len = usize::from(u16::from_le_bytes([k0, k1]));
-        let value_len = u32::from_le_bytes([v0, v1, v2, v3]) as usize;
-        let Some(kind) = Kind::from_bits(flags & !(EXPIRES | IN_PARTS | IN_DATABASE)) else {
-            return Err(invalid);
-        };
-        let is_known = self.version != 1 || flags & !EXPIRES == 0;
-        let is_in_parts = flags & IN_PARTS != 0;
-        if !is_known
-            || KEY_BYTES_MAX < key_len
-            || VALUE_BYTES_MAX < value_len
-            || is_in_parts && value_len != 0
-        {
+        if self.version == 1 && bytes.first().is_some_and(|flags| flags & !EXPIRES != 0) {
             return Err(invalid);
         }
-        let expiry_len = if flags & EXPIRES == 0 { 0 } else { 8 };
-        let database_len = usize::from(flags & IN_DATABASE != 0);
-        let value_len = if is_in_parts { STAMP_BYTES } else { value_len };
-        let len = RECORD_HEAD_BYTES + expiry_len + database_len + key_len + value_len;
-        let Some(body) = bytes.get(RECORD_HEAD_BYTES..len) else { return Ok(None) };
-        let (expiry, body) = body.split_at(expiry_len);
-        let (database, body) = body.split_at(database_len);
-        let (key, value) = body.split_at(key_len);
+        let Some(ParsedRecord { name, kind, expires_at_ms, value, stamp, len }) =
+            ParsedRecord::parse(bytes).map_err(|_| invalid.clone())?
+        else {
+            return Ok(None);
+        };
         let level = if self.version < VERSION_OF_RANGES { level::SCRIPTS } else { level::BOUNDS };
-        let is_canonical = database.iter().all(|database| (1..level::databases(level)).contains(database));
-        let name = Name { key, database: database.first().copied().unwrap_or(0) };
-        let expires_at_ms = expiry.first_chunk().map(|b| u64::from_le_bytes(*b));
-        if !is_canonical || expires_at_ms.is_some_and(|at| EXPIRY_MS_MAX < at) {
+        if name.database >= level::databases(level) {
             return Err(invalid);
         }
         let place = self.place_of_new(slot, name)?;
@@ -274,12 +250,12 @@ impl Restorer {
             self.store.reserve(place, left);
         }
         self.state = if left == 1 { State::Block } else { State::Records { slot, left: left - 1 } };
-        match value.first_chunk::<STAMP_BYTES>() {
-            Some(stamp) if is_in_parts => {
-                let parts = PartsReader::new(name, kind, expires_at_ms, u64::from_le_bytes(*stamp));
+        match stamp {
+            Some(stamp) => {
+                let parts = PartsReader::new(name, kind, expires_at_ms, stamp);
                 self.parts = Some((slot, Box::new(parts.map_err(|_| invalid)?)));
             }
-            _ => {
+            None => {
                 kind.check(value).map_err(|_| invalid)?;
                 let content = Content { name, kind, is_large: false, value, expires_at_ms };
                 self.digest = self.digest.wrapping_add(content.digest());
@@ -337,6 +313,7 @@ mod tests {
     use crate::{
         Thresholds,
         commands::testing::Session,
+        snapshot::IN_PARTS,
         tree::Appender,
         types::{
             HashMut, ListMut, SetMut, SortedSetMut,

@@ -100,6 +100,13 @@ impl Pace {
         Pause(is_over)
     }
 
+    /// Ends the turn of a task that drives another one, which has done `unfinished` steps that are not counted here yet.
+    pub(crate) fn pause(&mut self, unfinished: usize) -> Pause {
+        self.until = self.spent.saturating_add(self.steps);
+        self.paused_at.iter().for_each(|paused_at| paused_at.set(self.spent + unfinished));
+        Pause(true)
+    }
+
     /// Counts `steps` for an element, plus the steps for its bytes.
     #[inline]
     pub(crate) fn spend_on(&mut self, steps: usize, element: Element<'_>) -> Pause {

@@ -73,9 +73,12 @@ pub(super) static INTERNAL: [CommandSpec; 24] = [
     row(Command::Resolve, "exec", 1, Scope::Slot).flags(&["write"]).level(BOUNDS),
     row(Command::Forget, "exec", 1, Scope::Slot).flags(&["write"]).level(BOUNDS),
     row(Command::KeepAlive, "exec", 1, Scope::Slot).level(BOUNDS),
-    row(Command::Export, "exec", 2, Scope::Slot).level(BOUNDS),
+    row(Command::Export, "exec", 2, Scope::Slot).key(&[&["RO", "access"]]).level(BOUNDS),
     row(Command::WithGuests, "exec", -2, Scope::Slot).level(BOUNDS),
-    row(Command::Put, "exec", 3, Scope::Slot).flags(&["write", "denyoom"]).level(BOUNDS),
+    row(Command::Put, "exec", 3, Scope::Slot)
+        .flags(&["write", "denyoom"])
+        .key(&[&["OW", "update"]])
+        .level(BOUNDS),
 ];
 
 const LEN: usize = {

@@ -102,7 +102,7 @@ impl<'a> Pattern<'a> {
                 .look(|reader| {
                     let key = [before, element.text(&mut Digits::default()), behind].concat();
                     let mut steps = SEARCH;
-                    let found = reader.get(&key).ok().flatten().and_then(|record| match field {
+                    let found = reader.get_unnamed(&key).and_then(|record| match field {
                         Some(field) => {
                             let hash = record.hash().ok()?.at(inputs.now_ms);
                             steps += hash.search_steps();

@@ -1,0 +1,159 @@
+//! Executes a command whose keys lie in several stores, without any code of that command's own.
+//!
+//! `Export` serialises a key. [`Store::apply_with_guests`] runs the command in a scratch store that has such *guests* and
+//! the store's own keys, and answers with a *change* for each key that it has changed there. `Put` applies a change in
+//! the store of its key. The wire crate defines the arguments and replies of the three commands.
+//!
+//! A change has this format, with integers in little endian:
+//!
+//! | offset | size | field |
+//! | --- | --- | --- |
+//! | 0 | 4 | logical bytes of the record without its key; only for the leader's estimate of growth |
+//! | 4 | 4 | number n of events |
+//! | 8 | n | each event's number, plus [`IS_NEW`] if it has created the key |
+//! | 8 + n | rest | the [record](record); nothing if the key is deleted |
+
+mod host;
+mod record;
+#[cfg(test)]
+mod tests;
+
+use ringfort_resp::ReplyWriter;
+
+use crate::{
+    Event, Store, VALUE_BYTES_MAX,
+    error::CommandError,
+    keyspace::Reader,
+    record::Record,
+    task::{BYTES_PER_STEP, Call, Inputs, Pace, Started},
+    types::element::Malformed,
+};
+use record::DecodedRecord;
+
+/// Most bytes of an exported record, and of all changes of one command.
+const MOVED_BYTES_MAX: usize = VALUE_BYTES_MAX;
+/// Most bytes of a key that an error quotes.
+const QUOTED_BYTES_MAX: usize = 128;
+/// The flag in the byte of an event that has created its key.
+const IS_NEW: u8 = 0x80;
+
+/// `Export key`: the key's record, or nil if the key does not exist.
+pub(crate) fn export(
+    reader: &mut Reader<'_>,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Result<(), CommandError> {
+    let [key] = args else { return Err(CommandError::Arity("exec")) };
+    let found = reader.get(key)?;
+    if !reader.expired.is_empty() {
+        return Ok(());
+    }
+    let Some(found) = found else {
+        reply.null();
+        return Ok(());
+    };
+    let mut start = Vec::new();
+    record::write_start(found, &mut start, MOVED_BYTES_MAX)?;
+    if !found.is_large() {
+        reply.bulk(&start);
+        return Ok(());
+    }
+    // The key is looked up a second time, but is only one hit.
+    let lookups = reader.store().lookups();
+    let done = reader.walk(&[key], &[key, &start], reply, async |inputs, call| {
+        let (key, mut out) = (call.args[0], call.args[1].to_vec());
+        record::write_parts(key, inputs.first(), &mut out, MOVED_BYTES_MAX, &mut call.pace).await?;
+        call.reply.bulk(&out);
+        Ok(())
+    });
+    reader.store().set_lookups(lookups);
+    done
+}
+
+/// `Put key change`: stores or deletes the key, and records the events of the change.
+pub(crate) fn put(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
+    let [key, change] = args else { return Err(CommandError::Arity("exec")) };
+    let (events, record) = split_change(change).ok_or(Malformed)?;
+    let events: Vec<_> = events.iter().map(decode_event).collect::<Option<_>>().ok_or(Malformed)?;
+    let (place, key) = (store.place_for_write(key)?, key.to_vec());
+    store.count_work(events.len());
+    // The command has seen an expired key as absent, so the event of its expiry must come first.
+    store.touch(place, &key, store.usage.log_time_ms);
+    let decode = async |_: Inputs<'_>, call: &mut Call<'_>| {
+        let decoded = DecodedRecord::decode(call.args[0], &mut call.pace).await?;
+        call.reply.ok();
+        Ok(decoded)
+    };
+    store.compute(&[], &[record], reply, decode, move |store, decoded| {
+        store.changes.mute();
+        match decoded {
+            Some(decoded) => decoded.put(store, place, &key),
+            None => drop(store.remove(place, &key)),
+        }
+        store.changes.unmute();
+        for (event, is_new) in events {
+            store.changes.push_again(event, is_new, place.name(&key));
+        }
+    })
+}
+
+/// The logical bytes that a key has after `Put` of a change, as the change states them.
+pub(crate) fn stored_bytes(key: &[u8], change: &[u8]) -> u64 {
+    match change.first_chunk().map(|bytes| u32::from_le_bytes(*bytes)) {
+        None | Some(0) => 0,
+        Some(bytes) => u64::from(bytes) + key.len() as u64,
+    }
+}
+
+/// Encodes the change that leads to `record`, or deletes the key.
+///
+/// # Errors
+/// The change would have more than `bytes_max` bytes.
+async fn encode_change(
+    record: Option<Record<'_>>,
+    events: &[u8],
+    bytes_max: usize,
+    pace: &mut Pace,
+) -> Result<Vec<u8>, CommandError> {
+    let logical_bytes = record.map_or(0, |record| record.logical_bytes() - record.key().len() as u64);
+    let head = [u32::try_from(logical_bytes).unwrap_or(u32::MAX), events.len() as u32].map(u32::to_le_bytes);
+    let mut out = [head.as_flattened(), events].concat();
+    if let Some(record) = record {
+        record::write_start(record, &mut out, bytes_max)?;
+        pace.spend(out.len() / BYTES_PER_STEP).await;
+        record::write_parts(record.key(), record.value(), &mut out, bytes_max, pace).await?;
+    }
+    Ok(out)
+}
+
+/// The events and the record of a change; `None` if it is malformed.
+fn split_change(change: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (&[_, _, _, _, count @ ..], rest) = change.split_first_chunk::<8>()?;
+    rest.split_at_checked(u32::from_le_bytes(count) as usize)
+}
+
+fn encode_event(event: Event, is_new: bool) -> u8 {
+    event as u8 | if is_new { IS_NEW } else { 0 }
+}
+
+fn decode_event(byte: &u8) -> Option<(Event, bool)> {
+    let event = Event::from_number(byte & !IS_NEW).filter(|event| *event != Event::Flush)?;
+    Some((event, byte & IS_NEW != 0))
+}
+
+/// The error for a key of at least `bytes` bytes that cannot travel between slots.
+fn too_large(key: &[u8], bytes: usize) -> CommandError {
+    let text = format!(
+        "CROSSSLOT Key '{}' has at least {bytes} bytes, and a command may move only {} MiB between slots; give its keys \
+         the same {{hash tag}}",
+        key[..key.len().min(QUOTED_BYTES_MAX)].escape_ascii(),
+        MOVED_BYTES_MAX >> 20
+    );
+    CommandError::Quoting(text.into_bytes().into())
+}
+
+impl From<Malformed> for CommandError {
+    fn from(_: Malformed) -> Self {
+        Self::MalformedRecord
+    }
+}

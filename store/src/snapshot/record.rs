@@ -1,0 +1,60 @@
+//! Parses one serialised record, up to the parts of a large collection. The format is described in `snapshot.rs`.
+
+use super::{EXPIRES, IN_DATABASE, IN_PARTS, RECORD_HEAD_BYTES};
+use crate::{
+    Name, VALUE_BYTES_MAX,
+    record::{EXPIRY_MS_MAX, Kind},
+    types::element::Malformed,
+};
+
+const STAMP_BYTES: usize = 8;
+
+/// The fields of a serialised record.
+pub(crate) struct ParsedRecord<'a> {
+    /// The caller must check that the database exists.
+    pub(crate) name: Name<'a>,
+    pub(crate) kind: Kind,
+    pub(crate) expires_at_ms: Option<u64>,
+    /// A string or a compact collection, which the caller must [check](Kind::check). Empty if there is a stamp.
+    pub(crate) value: &'a [u8],
+    /// The stamp of a large collection, whose parts follow.
+    pub(crate) stamp: Option<u64>,
+    /// The number of bytes that were parsed.
+    pub(crate) len: usize,
+}
+
+impl<'a> ParsedRecord<'a> {
+    /// Parses the record at the start of `bytes`; `None` if it is incomplete.
+    ///
+    /// # Errors
+    /// A field is invalid.
+    #[inline]
+    pub(crate) fn parse(bytes: &'a [u8]) -> Result<Option<Self>, Malformed> {
+        let Some(&[flags, k0, k1, v0, v1, v2, v3]) = bytes.first_chunk::<RECORD_HEAD_BYTES>() else {
+            return Ok(None);
+        };
+        let key_len = usize::from(u16::from_le_bytes([k0, k1]));
+        let value_len = u32::from_le_bytes([v0, v1, v2, v3]) as usize;
+        let kind = Kind::from_bits(flags & !(EXPIRES | IN_PARTS | IN_DATABASE)).ok_or(Malformed)?;
+        let is_in_parts = flags & IN_PARTS != 0;
+        if value_len > VALUE_BYTES_MAX || is_in_parts && value_len != 0 {
+            return Err(Malformed);
+        }
+        let expiry_len = if flags & EXPIRES == 0 { 0 } else { 8 };
+        let database_len = usize::from(flags & IN_DATABASE != 0);
+        let stamp_len = if is_in_parts { STAMP_BYTES } else { 0 };
+        let len = RECORD_HEAD_BYTES + expiry_len + database_len + key_len + value_len + stamp_len;
+        let Some(body) = bytes.get(RECORD_HEAD_BYTES..len) else { return Ok(None) };
+        let (expiry, body) = body.split_at(expiry_len);
+        let (database, body) = body.split_at(database_len);
+        let (key, body) = body.split_at(key_len);
+        let (value, stamp) = body.split_at(value_len);
+        let [expires_at_ms, stamp] =
+            [expiry, stamp].map(|field| field.first_chunk().map(|b| u64::from_le_bytes(*b)));
+        if database == [0] || expires_at_ms.is_some_and(|at| at > EXPIRY_MS_MAX) {
+            return Err(Malformed);
+        }
+        let name = Name { key, database: database.first().copied().unwrap_or(0) };
+        Ok(Some(Self { name, kind, expires_at_ms, value, stamp, len }))
+    }
+}
