@@ -247,7 +247,7 @@ fn step(input: &mut Input<'_>) -> Vec<u8> {
     let mut writes = Vec::new();
     if matches!(kind, 3 | 4) {
         for _ in 0..input.u8() % 4 {
-            Write::new(0, None, WriteSource::Command(&command(input))).encode(&mut writes);
+            Write::new(0, None, WriteSource::Command(&command(input))).under_hold(number).encode(&mut writes);
         }
     }
     let writes = Writes::new(&writes);

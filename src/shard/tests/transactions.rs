@@ -7,7 +7,9 @@ use crate::shard::reads::PartRead;
 use crate::shard::transactions::finisher::FinisherRequest;
 use ringfort_resp::ReplyWriter;
 use ringfort_ring::PartitionId;
-use ringfort_wire::distributed::{ALL_HOLDS, Decision, Step, StepAnswer, Write, WriteSource, Writes};
+use ringfort_wire::distributed::{
+    ALL_HOLDS, Decision, Step, StepAnswer, TryOptions, Write, WriteSource, Writes,
+};
 
 /// The request id of steps whose answers no test looks at.
 const STEP: u64 = 0;
@@ -45,8 +47,11 @@ impl Trio {
 
     /// Sends a `Try` of the attempt `number`.
     fn send_try(&mut self, replica: usize, id: u64, number: u64, texts: &[&str]) {
-        let step =
-            Step::Try { id: attempt(number), seed: 0, options: Default::default(), exec: &exec(&[], texts) };
+        self.send_try_with(replica, id, number, TryOptions::default(), texts);
+    }
+
+    fn send_try_with(&mut self, replica: usize, id: u64, number: u64, options: TryOptions, texts: &[&str]) {
+        let step = Step::Try { id: attempt(number), seed: 0, options, exec: &exec(&[], texts) };
         self.groups[replica - 1].queue_try(
             Origin::Link { link: 1, id },
             &step,
@@ -202,6 +207,18 @@ fn a_resent_try_takes_over_the_one_that_is_running() {
     trio.work_off();
     assert!(trio.answers(LONG_TRY) == ["Retry"] && trio.answers(1)[0].starts_with("T*100\r\n"));
     assert!(!trio.groups[0].has_waiting_tries());
+}
+
+#[test]
+fn another_try_of_an_attempt_does_not_take_over_the_one_that_is_running() {
+    let mut trio = Trio::with_a_hold();
+    trio.begin_long_try();
+    trio.send_try_with(1, 1, 1, TryOptions::new(2, 0, 0), &["GET b"]);
+    trio.work_off();
+    trio.serve_tries(1);
+    assert!(
+        trio.answers(LONG_TRY)[0].starts_with("T*100\r\n") && trio.answers(1)[0].starts_with("T*1\r\n$-1")
+    );
 }
 
 #[test]

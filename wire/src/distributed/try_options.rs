@@ -10,8 +10,8 @@ const IS_ADMITTED: u8 = 2;
 /// A transaction whose commands depend on earlier replies sends several `Try` steps for one hold. The leader keeps the keys
 /// that they have changed in the hold's *draft*. The default describes the only `Try` of an attempt's only hold.
 ///
-/// KEYS, SCAN, DBSIZE and RANDOMKEY see the draft of the named hold only. An attempt that holds all slots of a partition
-/// must therefore have them in one hold, or such a command is answered `Lost`.
+/// KEYS, SCAN, DBSIZE and RANDOMKEY see the draft of the named hold only, which must therefore have all slots whose
+/// keys they can return.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TryOptions {

@@ -96,7 +96,6 @@ pub(in crate::shard::machine) struct Grant<'a> {
     pub(in crate::shard::machine) conditions: Conditions,
     /// The logical bytes that the hold has announced.
     pub(in crate::shard::machine) announced: u64,
-    pub(in crate::shard::machine) slots_len: usize,
     pub(in crate::shard::machine) claim: &'a Claim,
     pub(in crate::shard::machine) draft: Option<&'a HoldDraft>,
 }
@@ -263,7 +262,6 @@ impl Queues {
                 number: hold.number,
                 conditions: hold.grant?,
                 announced: hold.growth,
-                slots_len: member.slots.len(),
                 claim: &member.claim,
                 draft: member.draft.as_deref(),
             })

@@ -14,7 +14,7 @@
 //! - A draft has the writes of exactly the kept `Try` steps up to its number. One that cannot take all writes of a `Try` is
 //!   dropped, so that later steps are `Lost`.
 
-use super::install::{Install, is_over_all_keys};
+use super::install::Install;
 use super::run::Run;
 use super::tried_writes::under_hold;
 use super::{DISCARDED, fetch};
@@ -26,7 +26,6 @@ use crate::shard::machine::{MALFORMED, PartitionMachine, SLICES_PER_TURN, parse}
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_store::{ApplyContext, DraftCursor, MemoryLimit, Store};
 use ringfort_wire::distributed::{AttemptId, StepAnswer, TryOptions, Writes};
-use ringfort_wire::transaction::Commands;
 
 const DRAFT_TOO_LARGE: &[u8] = b"ERR the transaction changes too much for one over several slots";
 const NO_ROOM_FOR_DRAFT: &[u8] =
@@ -164,10 +163,6 @@ impl PartitionMachine {
             ReplyWriter::new(answer, Protocol::Resp2).error(MALFORMED);
             return None;
         };
-        if args.get(1).is_some_and(|commands| self.needs_other_drafts(id, commands)) {
-            StepAnswer::Lost.encode(answer);
-            return None;
-        }
         let (hold, granted, claim) = (grant.id, grant.conditions, grant.claim.clone());
         let limit = self.try_limit(&claim, grant.announced);
         // One of several `Try` steps gives no room back, because the next one may need what the hold has announced.
@@ -204,15 +199,6 @@ impl PartitionMachine {
             DryRun { hold, options, granted, steps, phase, run, growth, protocol, out, install_work: 0 },
             args[1],
         ))
-    }
-
-    /// Whether one of `commands` looks at all keys of the partition, which the attempt holds in several parts. The `Try`
-    /// names the draft of one hold only, so nothing would show that this replica lacks the draft of another.
-    fn needs_other_drafts(&self, id: AttemptId, commands: &[u8]) -> bool {
-        let grants = || self.queues.grants_of(id);
-        grants().nth(1).is_some()
-            && grants().map(|grant| grant.slots_len).sum::<usize>() > usize::from(self.slots.1 - self.slots.0)
-            && Commands(commands).filter_map(parse).any(|(_, command, _)| is_over_all_keys(command))
     }
 
     /// Takes a `Try` through its phases, with about `steps` steps for each. Returns its answer once the store is restored.

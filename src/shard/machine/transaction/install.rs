@@ -36,7 +36,7 @@ impl Install {
 }
 
 /// Whether a command looks at all keys of its database.
-pub(super) fn is_over_all_keys(command: Command) -> bool {
+fn is_over_all_keys(command: Command) -> bool {
     matches!(command, Command::Keys | Command::Scan | Command::DbSize | Command::RandomKey)
 }
 

@@ -71,11 +71,6 @@ enum Value {
 pub(crate) struct DiscardedDraft(btree_map::IntoIter<Box<[u8]>, Vec<Drafted>>);
 
 impl Draft {
-    /// Whether no key has changed.
-    pub fn is_empty(&self) -> bool {
-        self.keys.is_empty()
-    }
-
     /// An estimate of the draft's own memory: the [copied bytes](Draft::copied_bytes), and what the large collections have
     /// grown in sum. Nodes that merely replace nodes of the store do not count, as in [`Store::undo_bytes`].
     pub fn bytes(&self) -> u64 {

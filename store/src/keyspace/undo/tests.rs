@@ -1,5 +1,6 @@
 //! Tests of single properties of the undo log. [`random`] compares whole histories.
 
+mod draft;
 mod random;
 
 use ringfort_resp::{Command, Protocol, ReplyWriter, commands::lookup};

@@ -137,6 +137,19 @@ fn commands_that_do_not_name_their_keys_see_the_whole_draft() {
 }
 
 #[test]
+fn commands_with_guests_see_the_draft() {
+    let mut p = Partition::new();
+    let mut series = Series::begin(&mut p, 1, "f b");
+    series.keep(&mut p, &["SADD b x", "SET {b}x y"]);
+    let mut keep = |command, args: &[&[u8]]| series.keep_encoded(&mut p, 0, &joined([encode(command, args)]));
+    assert_ne!(keep(Command::Export, &[b"b"]), "*1|$-1");
+    assert_eq!(keep(Command::WithGuests, &[&command("SUNION n b"), &[0], b"n", b""]), "*1|*1|$11|*1|$1|x");
+    assert_eq!(keep(Command::WithGuests, &[&command("SORT b BY nosort GET {b}*")]), "*1|*1|$11|*1|$1|y");
+    assert_eq!(keep(Command::Put, &[b"b", &[0; 8]]), "*1|+OK");
+    assert_eq!(keep(Command::Export, &[b"b"]), "*1|$-1");
+}
+
+#[test]
 fn blocking_commands_answer_at_once() {
     let mut p = Partition::new();
     let mut series = Series::begin(&mut p, 1, "f b");
@@ -149,18 +162,20 @@ fn blocking_commands_answer_at_once() {
 }
 
 #[test]
-fn installing_a_draft_causes_no_event_and_changes_no_watched_key() {
+fn installing_a_draft_causes_no_event_and_neither_changes_nor_uses_a_key() {
     let mut p = Partition::new();
     p.write("MSET b 1 f 1");
     p.log(&[op(OpKind::Track, &Store::encode_tracked_names([Name { key: b"b", database: 0 }]))]);
     let (mut watched_key, seen) = (Vec::new(), WatchedVersion { index: p.index, exists: true });
     WatchedKey { seen, database: 0, key: b"b" }.encode(&mut watched_key);
     p.leader.record_changes(u16::MAX);
+    p.now_ms += 5000;
     let mut series = Series::begin(&mut p, 1, "f b");
     series.keep(&mut p, &["INCR b", "DEL f"]);
     series.keep(&mut p, &["DBSIZE", "INCR b"]);
     p.send(&release(1, ALL_HOLDS));
     assert!(p.leader.take_changes().is_empty());
+    assert_eq!([p.peek("OBJECT IDLETIME b"), p.peek("OBJECT IDLETIME f")], [":5"; 2]);
     assert_eq!(p.send(&exec(&watched_key, &["GET b"])), "*1|$1|1");
 }
 

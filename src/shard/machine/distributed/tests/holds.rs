@@ -61,23 +61,3 @@ fn a_further_hold_cannot_revive_an_attempt_that_its_home_has_aborted() {
     assert!(p.send(&hold(2, "f")).starts_with("Fenced"));
     assert_eq!(p.send(&commit(1, 2, &[], &[])), "Aborted");
 }
-
-#[test]
-fn all_keys_of_a_partition_are_not_read_from_one_of_several_drafts() {
-    let mut p = Partition::new();
-    let mut first = further_hold(&mut p, 1, "b");
-    further_hold(&mut p, 2, "f").keep(&mut p, &["SET f 1"]);
-    assert_eq!(first.keep(&mut p, &["KEYS {b}*"]), "*1|*0");
-    let slots = (SLOTS.0..=SLOTS.1).filter(|slot| !p.leader.queues().has_queue(*slot)).map(Slot).collect();
-    let rest = Step::Hold {
-        id: attempt(1),
-        number: 3,
-        home: HOME,
-        may_wait: false,
-        known_fence: 0,
-        growth: 0,
-        slots,
-    };
-    assert_eq!(p.send(&rest.encode()), "Granted");
-    assert_eq!([first.keep(&mut p, &["DBSIZE"]), first.keep(&mut p, &["GET b"])], ["Lost", "*1|$-1"]);
-}

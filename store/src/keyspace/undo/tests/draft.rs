@@ -1,0 +1,103 @@
+//! Tests of drafts. The root package compares random commands on a draft with those on a plain store.
+
+use super::*;
+use crate::{Draft, DraftCursor};
+
+/// Installs the whole draft, applies `lines`, captures their changes and rolls back, all in the smallest slices. Returns
+/// the digest that the store had after the last line.
+fn try_lines(store: &mut Store, draft: &mut Draft, lines: &[impl AsRef<str>]) -> u64 {
+    let (before, cursor) = (store.digest(), &mut DraftCursor::default());
+    store.undo_begin();
+    while !store.draft_install_all(draft, cursor, 1) {}
+    assert_eq!(store.undo_bytes(), 0, "installing counts towards no limit");
+    lines.iter().for_each(|line| apply(store, line.as_ref()));
+    store.check_invariants();
+    let digest = store.digest();
+    while !store.draft_capture(draft, cursor, 1) {}
+    roll_back(store, 1);
+    assert_eq!(store.digest(), before);
+    digest
+}
+
+const NOTHING: [&str; 0] = [];
+
+#[test]
+fn installing_restores_exactly_what_was_captured() {
+    let (mut store, mut draft) = (Session::of_tag().store, Draft::default());
+    for line in
+        ["SETRANGE {t}long 99999 x", "MSET {t}gone 1 {t}moved 2", &format!("SADD {{t}}set {}", numbers(1000))]
+    {
+        apply(&mut store, line);
+    }
+    let mut lines = [
+        "SETBIT {t}long 1 1",
+        "DEL {t}gone",
+        "APPEND {t}long y",
+        "MOVE {t}moved 3",
+        "COPY {t}set {t}set DB 2",
+        "SPOP {t}set",
+        "HSET {t}hash a 1 b 2",
+        "HEXPIRE {t}hash 10 FIELDS 1 a",
+        "XGROUP CREATE {t}stream g 0 MKSTREAM",
+        "EXPIRE {t}stream 10",
+    ]
+    .map(String::from)
+    .to_vec();
+    // These keys fill several chunks of the undo log.
+    lines.extend((0..30).map(|n| format!("SET {{t}}{n} v")));
+    for line in lines {
+        let digest = try_lines(&mut store, &mut draft, &[&line, "SETBIT {t}long 9 1", "SETBIT {t}long 9 0"]);
+        assert_eq!(try_lines(&mut store, &mut draft, &NOTHING), digest, "{line}");
+    }
+    store.check_invariants();
+}
+
+#[test]
+fn installing_a_key_installs_no_other_and_overwrites_no_later_change() {
+    let (mut session, mut draft) = (Session::of_tag(), Draft::default());
+    try_lines(&mut session.store, &mut draft, &["MSET {t}a 1 {t}b 1"]);
+    session.store.undo_begin();
+    for expected in [":2", ":3"] {
+        session.store.draft_install(&draft, b"{t}a");
+        assert_eq!(session.run("INCR {t}a"), expected);
+    }
+    assert_eq!(session.store.len(), 1);
+}
+
+#[test]
+fn a_shared_collection_counts_only_with_its_growth() {
+    let (mut store, mut draft) = (Session::of_tag().store, Draft::default());
+    apply(&mut store, &format!("SADD {{t}}a {}", numbers(2000)));
+    let whole = store.logical_bytes();
+    for line in ["SADD {t}a x", "RENAME {t}a {t}b", "SADD {t}b y"] {
+        try_lines(&mut store, &mut draft, &[line]);
+        assert!(draft.bytes() < whole / 20, "{line}: {} of {whole}", draft.bytes());
+    }
+    try_lines(&mut store, &mut draft, &["COPY {t}b {t}c"]);
+    assert!(draft.bytes() > whole);
+}
+
+#[test]
+fn old_versions_of_a_collection_do_not_pile_up() {
+    let (mut store, mut draft) = (Session::of_tag().store, Draft::default());
+    apply(&mut store, &format!("ZADD {{t}}z {}", numbers(10_000)));
+    for n in 0..300 {
+        store.undo_begin();
+        store.draft_install(&draft, b"{t}z");
+        apply(&mut store, &format!("ZADD {{t}}z {} new{n}", n * 30));
+        assert!(store.draft_capture(&mut draft, &mut DraftCursor::default(), usize::MAX));
+        roll_back(&mut store, usize::MAX);
+    }
+    assert!(!store.garbage.step(50));
+}
+
+#[test]
+fn a_long_draft_is_freed_incrementally() {
+    let (mut store, mut draft) = (Session::of_tag().store, Draft::default());
+    let lines: Vec<_> = (0..2000).map(|n| format!("SET {{t}}{n} v")).collect();
+    try_lines(&mut store, &mut draft, &lines);
+    while store.garbage.step(100) {}
+    store.draft_discard(draft);
+    let steps = core::iter::repeat_with(|| store.garbage.step(1)).take_while(|has_more| *has_more).count();
+    assert!((100..1000).contains(&steps), "{steps}");
+}
