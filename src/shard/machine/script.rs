@@ -31,6 +31,7 @@ use parking_lot::Mutex;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{slot_in, slot_of, unsharded_slot};
 use ringfort_script::{Engine, Flags, Input, Limits, Pool, Script};
+use ringfort_session::script_client::{self, NOT_READ_ONLY, STEPS_PER_UNIT, ScriptClient};
 use ringfort_store::{ExpiredKey, ReadContext, Store, Task};
 use ringfort_wire::frame::{Reader, WireError};
 use ringfort_wire::level;
@@ -44,17 +45,11 @@ use std::sync::{Arc, Weak};
 /// Stands for the slot of a transaction without keys. It is outside the range of real slots.
 const NO_SLOT: u16 = u16::MAX;
 
-/// From [`level::BOUNDS`] on, one unit of the `script-units` setting buys this many store steps or engine units. Each
-/// takes up to about 30 ns, so the default budget ends a loop within 5 s. A loop iteration still costs a whole unit,
-/// because it pays for the arithmetic in it.
-const STEPS_PER_UNIT: u64 = 3;
-
 /// Steps of starting a script that its transaction is not charged. Only scripts far larger than usual take more.
 const FREE_START_STEPS: usize = 1024;
 
 pub(super) const OUTDATED: &str = "TRYAGAIN The functions have just changed; the command was not executed";
 const MISPLACED: &str = "ERR key belongs to another partition";
-const NOT_READ_ONLY: &str = "ERR Can not execute a script with write flag using *_ro command.";
 
 /// The work and memory that one run may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,9 +68,7 @@ impl Default for Budget {
 impl Budget {
     /// The limits of a run at a feature level, in the units of the engine.
     pub(super) fn limits(self, level: u16) -> Limits {
-        let units =
-            if level >= level::BOUNDS { self.units.saturating_mul(STEPS_PER_UNIT) } else { self.units };
-        Limits { units, bytes: self.bytes.clamp(64 << 10, 1 << 30) as usize }
+        script_client::limits(level, self.units, self.bytes)
     }
 }
 
@@ -606,8 +599,8 @@ impl Scripts {
         let last_us = state.time_us.max(script_context.dry_time_us.unwrap_or(0));
         let earliest_us = if script_context.level >= level::BOUNDS { last_us.saturating_add(1) } else { 0 };
         let time_us = script_context.now_ms.saturating_mul(1000).max(earliest_us);
-        let mut calls =
-            Calls::new(script_context, grant, time_us, invocation.database, may_write, keyspace.store());
+        let client = ScriptClient::new(script_context.level, invocation.database, time_us, may_write);
+        let mut calls = Calls::new(script_context, grant, client, keyspace.store());
         if invocation.is_monitored {
             calls.monitored = Some(Box::new(ListBuilder::new(script_context.monitored_bytes_max)));
         }

@@ -12,6 +12,7 @@ use super::out_of_memory::GrowthLimit;
 use super::{OUT_OF_MEMORY, PartitionMachine};
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_script::Exceeded;
+use ringfort_session::script_client;
 use ringfort_store::{Store, Task};
 use ringfort_wire::level;
 use ringfort_wire::script::ROAMS;
@@ -44,19 +45,11 @@ pub(super) enum Limit {
 }
 
 impl Limit {
-    /// The sentence that tells a client which limit its run has met.
-    fn explanation(self) -> String {
-        let limit = match self {
-            Self::Engine(Exceeded::Units) => "the setting script-units",
-            Self::Engine(Exceeded::Memory) | Self::UndoBytes => "the setting script-bytes",
-            Self::Engine(Exceeded::Operation) => "the size of one operation in Lua",
-            Self::Engine(Exceeded::Reply) => "the largest reply (48 MiB, 30 levels)",
-            Self::Engine(Exceeded::String) => "the longest string (32 MiB)",
-            Self::Engine(Exceeded::Command) => "the largest command (48 MiB)",
-            Self::Engine(Exceeded::Pattern) => "the longest pattern (64 KiB)",
-            Self::Engine(Exceeded::Source) => "the longest source that Lua compiles",
-            Self::Engine(Exceeded::Panic) => return "Nothing was changed.".to_owned(),
-            Self::Engine(_) => "a fixed size in Lua",
+    /// What a client is told of the limit; `None` if the interpreter itself has failed.
+    fn name(self) -> Option<String> {
+        let name = match self {
+            Self::Engine(exceeded) => script_client::limit_name(exceeded)?,
+            Self::UndoBytes => "the setting script-bytes",
             Self::Command(limit) => &limit.to_string(),
             Self::Overdraft | Self::Reservation => "the setting maxmemory",
             Self::Slot => "one slot",
@@ -65,7 +58,7 @@ impl Limit {
             Self::Messages => "8 MiB of messages",
             Self::Replies => "48 MiB of replies, of which 24 MiB may be messages",
         };
-        format!("Nothing was changed; the limit is {limit}.")
+        Some(name.to_owned())
     }
 }
 
@@ -92,9 +85,8 @@ impl Abort {
         if self.limit == Limit::Slot {
             reply.extend_from_slice(ROAMS);
         } else if self.limit != Limit::Reservation {
-            let separator: &[u8] = if self.error.ends_with(b".") { b" " } else { b". " };
-            let explanation = self.limit.explanation();
-            let text = [prefix.as_bytes(), &self.error, separator, explanation.as_bytes()].concat();
+            let error = [prefix.as_bytes(), &self.error].concat();
+            let text = script_client::nothing_changed(&error, self.limit.name().as_deref());
             ReplyWriter::new(&mut reply, Protocol::Resp2).error_bytes(&text);
         }
         reply

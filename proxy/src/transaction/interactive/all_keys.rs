@@ -27,7 +27,7 @@ pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) 
         Some(slot) => context.hold(&[slot]).await?.pop(),
         None => context.hold_everything().map(|()| None)?,
     };
-    let hold_in = |partition| only.unwrap_or(Context::first_hold(partition));
+    let hold_in = |partition| only.unwrap_or_else(|| Context::first_hold(partition));
     let is_asked = |partition| slot.is_none_or(|slot| partitions.of(slot) == partition);
     if command.spec.command != Command::Scan {
         let mut encode = || match command.spec.command {

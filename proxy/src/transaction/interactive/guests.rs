@@ -57,7 +57,7 @@ fn database_of(command: &ClientCommand<'_>, i: usize) -> u8 {
     let named = named
         .and_then(|number| u8::try_from(number).ok())
         .filter(|number| *number < UNSHARDED_DATABASES.start);
-    named.unwrap_or(command.database())
+    named.unwrap_or_else(|| command.database())
 }
 
 /// The hold whose keys have the most bytes. Those keys stay where they are, so that taking a small range of a large

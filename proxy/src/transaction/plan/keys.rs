@@ -23,9 +23,7 @@ pub(in crate::transaction) fn slot_of_pattern(command: &ClientCommand<'_>) -> Op
         Command::Scan => ScanArgs::parse(&args).ok()?.pattern?,
         _ => return None,
     };
-    let fixed = pattern.split(|byte| b"*?[\\".contains(byte)).next()?;
-    let tag = fixed.strip_prefix(b"{")?.iter().position(|byte| *byte == b'}')?;
-    (tag != 0).then(|| slot_of(fixed))
+    ringfort_ring::slot_of_pattern(pattern)
 }
 
 /// The slot of each key of a command, in the order of the arguments.

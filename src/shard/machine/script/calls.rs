@@ -1,20 +1,19 @@
-//! `redis.call`: checks the commands that a script issues, and executes them on the store.
+//! `redis.call` in a partition: confines a script's commands to its slot, and executes them on the store.
 
 use super::super::transaction::is_usage;
 use super::super::undo::{self, Abort, Limit};
 use super::super::{COPYING_COMMANDS, OUT_OF_MEMORY, next_seed};
 use super::effects::Effects;
 use super::roaming::{roam, sees_other_slots};
-use super::{FirstSlot, Grant, STEPS_PER_UNIT, ScriptContext};
+use super::{FirstSlot, Grant, ScriptContext};
 use ringfort_resp::scan::{CursorFormat, check_cursor};
-use ringfort_resp::{
-    Command, CommandSpec, Cursor, Protocol, ReplyWriter, ScanArgs, Scope, commands, parse_i64, reply,
-};
-use ringfort_ring::{SLOTS, UNSHARDED_DATABASES, slot_in, slot_of};
+use ringfort_resp::{Command, CommandSpec, Cursor, Protocol, ReplyWriter, ScanArgs, Scope, parse_i64, reply};
+use ringfort_ring::{SLOTS, UNSHARDED_DATABASES, slot_in};
 use ringfort_script::{Answered, Exceeded, Host, LogLevel};
+use ringfort_session::script_client::{NOT_ALLOWED, STEPS_PER_UNIT, ScriptClient, TOO_MANY_MESSAGES};
 use ringfort_store::{ApplyContext, ExpiredKey, Name, ReadContext, Store, Task};
+use ringfort_wire::level;
 use ringfort_wire::monitored::ListBuilder;
-use ringfort_wire::{carried, level};
 
 /// Logical bytes of growth for which a script is charged a unit. That bounds what a run adds without `maxmemory`: COPY of a large
 /// collection is next to no work, but every snapshot has to write the copy.
@@ -30,27 +29,12 @@ const CHARGE_MAX: u64 = u32::MAX as u64 / 2;
 /// Reply bytes charged as one step for copying.
 const REPLY_BYTES_PER_STEP: usize = 64;
 
-/// Most bytes that one run publishes; each message counts [`MESSAGE_BYTES`] more than its channel and payload.
-const PUBLISHED_BYTES_MAX: usize = 8 << 20;
-const MESSAGE_BYTES: usize = 128;
-
-/// Most lines that one run logs, and the bytes of each.
-const LOG_LINES_MAX: u8 = 100;
-const LOG_BYTES_MAX: usize = 1024;
-
-const UNKNOWN: &str = "ERR Unknown Redis command called from script";
-const WRONG_ARITY: &str = "ERR Wrong number of args calling Redis command from script";
-const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
-const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
 const OTHER_SLOT: &str = "CROSSSLOT Script attempted to access keys that do not hash to the same slot; give them one hash tag, and pass one in KEYS";
 const NO_PARTITION: &str = "CROSSSLOT A script sees only the partition of its keys; pass one in KEYS, or send this command outside of the script";
 /// Appended to both CROSSSLOT errors from [`level::BOUNDS`] on.
 const CROSSSLOT_CURE: &str = "; or use database 16 through a proxy, which keeps all its keys in one slot";
-const UNSHARDED_SELECT: &str =
-    "ERR databases 16 to 31 are unsharded, and a script can neither leave nor enter one";
 const NO_FLUSHALL: &str =
     "ERR FLUSHALL concerns other partitions, and is not allowed from script; use FLUSHDB";
-const TOO_MANY_MESSAGES: &str = "ERR a script publishes at most 8 MiB; split it into several";
 const TOO_MANY_WRITES: &[u8] = b"ERR a script writes too much for a transaction over several slots";
 const NO_USAGE: &str = "ERR OBJECT FREQ and IDLETIME are not known in a script that may write; use EVAL_RO";
 
@@ -96,22 +80,13 @@ pub(super) struct Calls {
     /// Updated as the run proceeds: `seed` is that of the last command, and `slot` that of the first key.
     script_context: ScriptContext,
     pub(super) grant: Grant,
-    /// What TIME answers throughout the run, in microseconds since 1970.
-    pub(super) time_us: u64,
-    pub(super) has_read_time: bool,
-    database: u8,
-    may_write: bool,
+    pub(super) client: ScriptClient,
     /// Once set, full memory no longer refuses commands, so that the script does not stop halfway.
     has_written: bool,
     /// Logical bytes of the partition before the last command.
     bytes: u64,
     /// The work that the last command has done and is not charged for yet.
     work: usize,
-    logged_lines: u8,
-    /// Published messages, encoded to travel in front of the reply.
-    pub(super) published: Vec<u8>,
-    /// What those messages count towards [`PUBLISHED_BYTES_MAX`].
-    published_bytes: usize,
     /// The commands so far, if MONITOR shows them. They are not charged, so that a monitor changes no outcome.
     pub(super) monitored: Option<Box<ListBuilder>>,
     /// The writes so far, in a dry run.
@@ -138,24 +113,16 @@ impl Calls {
     pub(super) fn new(
         script_context: ScriptContext,
         grant: Grant,
-        time_us: u64,
-        database: u8,
-        may_write: bool,
+        client: ScriptClient,
         store: &Store,
     ) -> Self {
         Self {
             script_context,
             grant,
-            time_us,
-            has_read_time: false,
-            database,
-            may_write,
+            client,
             has_written: false,
             bytes: store.logical_bytes(),
             work: 0,
-            logged_lines: 0,
-            published: Vec::new(),
-            published_bytes: 0,
             monitored: None,
             effects: None,
             wait: None,
@@ -218,21 +185,7 @@ impl Calls {
         Slice { calls: self, keyspace, steps, spent: 0, units: 0 }
     }
 
-    /// Looks up a command's spec. A command of a later feature level is unknown, as it would be to an older replica.
-    #[inline]
-    fn look_up(&self, words: &[&[u8]]) -> Option<&'static CommandSpec> {
-        let spec = match *words.first()? {
-            b"GET" | b"get" => return Some(Command::Get.spec()),
-            name => commands::lookup(name)?,
-        };
-        let spec = match words.get(1) {
-            Some(name) if !spec.subcommands.is_empty() => spec.subcommand(name)?,
-            _ => spec,
-        };
-        (spec.feature_level <= self.script_context.level).then_some(spec)
-    }
-
-    /// Checks whether the script may execute a write command now.
+    /// Checks whether there is memory for a write command.
     fn admit(&self, spec: &CommandSpec, store: &Store) -> Result<(), &'static str> {
         // From `level::BOUNDS` on the growth limit bounds a copy. Refusing one would tear a transaction whose own earlier
         // commands have made the store overfull.
@@ -243,11 +196,7 @@ impl Calls {
         let is_full = || {
             !self.has_written && was_full() || self.script_context.growth.bytes_max < store.logical_bytes()
         };
-        match self.may_write {
-            false => Err(READ_ONLY),
-            true if spec.may_need_memory() && is_full() => Err(OUT_OF_MEMORY),
-            true => Ok(()),
-        }
+        if spec.may_need_memory() && is_full() { Err(OUT_OF_MEMORY) } else { Ok(()) }
     }
 
     /// Whether a script that has no slot yet may take `slot`.
@@ -258,76 +207,29 @@ impl Calls {
 
     /// Whether the script runs in an unsharded database, and so sees all of it.
     fn is_unsharded(&self) -> bool {
-        UNSHARDED_DATABASES.contains(&self.database)
+        UNSHARDED_DATABASES.contains(&self.client.database)
     }
 
-    /// Selects the database for the script's further commands.
-    fn select(&mut self, number: &[u8]) -> Result<(), &'static str> {
-        let number = parse_i64(number).ok_or("ERR value is not an integer or out of range")?;
-        let databases = level::databases(self.script_context.level);
-        let database = u8::try_from(number).ok().filter(|database| *database < databases);
-        let database = database.ok_or("ERR DB index is out of range")?;
-        // The script is confined to one slot, and an unsharded database has its keys in a slot of its own.
-        if database != self.database && UNSHARDED_DATABASES.contains(&database.max(self.database)) {
-            return Err(UNSHARDED_SELECT);
-        }
-        self.database = database;
-        Ok(())
-    }
-
-    /// Executes a connection-level command. Only commands whose reply is the same on every replica are allowed.
+    /// Executes a command that needs no key.
     fn execute_connection_command(
         &mut self,
         command: Command,
         args: &[&[u8]],
         reply: &mut ReplyWriter<'_>,
     ) -> CallStart {
-        match (command, args) {
-            (Command::Ping, []) => reply.simple("PONG"),
-            (Command::Ping | Command::Echo, [text]) => reply.bulk(text),
-            (Command::Ping, _) => return Err("ERR wrong number of arguments for 'ping' command"),
-            (Command::Time, _) => {
-                self.has_read_time = true;
-                reply.array(2);
-                for part in [self.time_us / 1_000_000, self.time_us % 1_000_000] {
-                    reply.bulk(part.to_string().as_bytes());
-                }
+        let (ScriptContext { level, may_roam, .. }, start) = (self.script_context, reply.len());
+        match (command, self.client.execute(command, args, reply)) {
+            (Command::Info | Command::PubSub, _) if may_roam => Ok(Some(roam())),
+            // No replica knows the subscribers, so the count is true only if the script discards it.
+            (Command::Publish | Command::SPublish, Ok(())) if may_roam => {
+                reply.truncate(start);
+                Ok(Some(Wait::Count))
             }
-            (Command::Select, [number]) => {
-                self.select(number)?;
-                reply.ok();
+            (_, Err(TOO_MANY_MESSAGES)) if level >= level::BOUNDS => {
+                Ok(Some(Wait::Abort(Abort::new(Limit::Messages, TOO_MANY_MESSAGES.as_bytes()))))
             }
-            (Command::Publish | Command::SPublish, _) if !self.may_write => return Err(READ_ONLY),
-            (Command::Publish | Command::SPublish, [channel, payload]) => {
-                let bytes = self.published_bytes + MESSAGE_BYTES + channel.len() + payload.len();
-                if PUBLISHED_BYTES_MAX < bytes {
-                    return match self.script_context.level >= level::BOUNDS {
-                        true => {
-                            Ok(Some(Wait::Abort(Abort::new(Limit::Messages, TOO_MANY_MESSAGES.as_bytes()))))
-                        }
-                        false => Err(TOO_MANY_MESSAGES),
-                    };
-                }
-                self.published_bytes = bytes;
-                carried::put(&mut self.published, command == Command::SPublish, channel, payload);
-                // No replica knows the subscribers.
-                if self.script_context.may_roam {
-                    return Ok(Some(Wait::Count));
-                }
-                reply.integer(0);
-            }
-            (Command::Info | Command::PubSub, _) if self.script_context.may_roam => return Ok(Some(roam())),
-            (Command::Wait | Command::WaitAof, [counts @ .., timeout])
-                if self.script_context.level >= level::BOUNDS =>
-            {
-                answer_wait(counts, timeout, reply)?;
-            }
-            (Command::Cluster, [what, key]) if what.eq_ignore_ascii_case(b"keyslot") => {
-                reply.integer(slot_of(key).0.into())
-            }
-            _ => return Err(NOT_ALLOWED),
+            (_, executed) => executed.map(|()| None),
         }
-        Ok(None)
     }
 }
 
@@ -338,7 +240,7 @@ impl Host for Slice<'_, '_> {
         let begun = self.begin(words, writer);
         self.calls.work += self.keyspace.store().work().wrapping_sub(work_before);
         if let (Some(list), Ok(_)) = (&mut self.calls.monitored, &begun) {
-            list.push(self.calls.database, words);
+            list.push(self.calls.client.database, words);
         }
         match begun {
             Ok(None) => {}
@@ -370,20 +272,11 @@ impl Host for Slice<'_, '_> {
     }
 
     fn may_call(&mut self, words: &[&[u8]]) -> Option<bool> {
-        self.calls.look_up(words).map(|_| true)
+        self.calls.client.look_up(words).map(|_| true)
     }
 
     fn log(&mut self, level: LogLevel, text: &[u8]) {
-        if self.calls.logged_lines == LOG_LINES_MAX {
-            return;
-        }
-        self.calls.logged_lines += 1;
-        let text = text[..text.len().min(LOG_BYTES_MAX)].escape_ascii();
-        match level {
-            LogLevel::Debug | LogLevel::Verbose => tracing::debug!(%text, "message from a script"),
-            LogLevel::Notice => tracing::info!(%text, "message from a script"),
-            LogLevel::Warning => tracing::warn!(%text, "message from a script"),
-        }
+        self.calls.client.log(level, text);
     }
 }
 
@@ -391,18 +284,8 @@ impl Slice<'_, '_> {
     #[inline]
     fn begin(&mut self, words: &[&[u8]], reply: &mut ReplyWriter<'_>) -> CallStart {
         let (calls, store) = (&mut *self.calls, self.keyspace.store());
-        let spec = calls.look_up(words).ok_or(UNKNOWN)?;
+        let spec = calls.client.accept(words)?;
         let (command, args) = (spec.command, &words[1..]);
-        if !spec.is_arity_ok(words.len()) {
-            return Err(WRONG_ARITY);
-        }
-        // The table has the flags of Redis 7.0, which lets no script send a blocking pop or WAIT.
-        let is_wait = || {
-            calls.script_context.level >= level::BOUNDS && matches!(command, Command::Wait | Command::WaitAof)
-        };
-        if spec.is_noscript && !spec.is_blocking && !is_wait() {
-            return Err(NOT_ALLOWED);
-        }
         if spec.is_write {
             calls.admit(spec, store)?;
         }
@@ -434,7 +317,7 @@ impl Slice<'_, '_> {
         }
         // All keys must share one slot. A script that was given no keys adopts the slot of its first one.
         for key in spec.keys_among(words.len(), |i| words[i]) {
-            let slot = slot_in(calls.database, words[key]).0;
+            let slot = slot_in(calls.client.database, words[key]).0;
             calls.work += words[key].len() / KEY_BYTES_PER_STEP;
             match calls.script_context.slot {
                 Some(own) if own == slot => {}
@@ -449,12 +332,12 @@ impl Slice<'_, '_> {
             store.logical_bytes().saturating_sub(std::mem::replace(&mut calls.bytes, store.logical_bytes()));
         self.units = match grown / GROWN_BYTES_PER_UNIT {
             units if calls.script_context.level >= level::BOUNDS => (units * STEPS_PER_UNIT).min(CHARGE_MAX),
-            units => units + store.estimated_work(calls.database, command, words),
+            units => units + store.estimated_work(calls.client.database, command, words),
         };
         calls.has_written |= spec.is_write;
         calls.script_context.seed = next_seed(calls.script_context.seed);
         if let Some(effects) = calls.effects.as_mut().filter(|_| spec.is_write) {
-            effects.add(calls.script_context.seed, calls.database, command, args);
+            effects.add(calls.script_context.seed, calls.client.database, command, args);
             if effects.is_too_large() {
                 return Ok(Some(Wait::Abort(Abort::new(Limit::Writes, TOO_MANY_WRITES))));
             }
@@ -467,9 +350,8 @@ impl Slice<'_, '_> {
     }
 
     fn execute(&mut self, spec: &CommandSpec, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Option<Task> {
-        let Calls { script_context: ScriptContext { now_ms, seed, steps, slot, .. }, database, .. } =
-            *self.calls;
-        let command = spec.command;
+        let ScriptContext { now_ms, seed, steps, slot, .. } = self.calls.script_context;
+        let (command, database) = (spec.command, self.calls.client.database);
         match self.keyspace {
             Keyspace::Logged(store) => {
                 let context = ApplyContext { log_time_ms: now_ms, seed };
@@ -538,23 +420,6 @@ impl Slice<'_, '_> {
         reply.bulk(if next == end { 0 } else { format.encode(next) }.to_string().as_bytes());
         reply.raw(keys);
     }
-}
-
-/// Answers WAIT, which has one count, or WAITAOF, which has two. As in Redis they do not wait in a script, and no replica
-/// knows how many others have the script's writes.
-#[cold]
-fn answer_wait(counts: &[&[u8]], timeout: &[u8], reply: &mut ReplyWriter<'_>) -> Result<(), &'static str> {
-    if counts.iter().any(|count| parse_i64(count).is_none()) {
-        return Err("ERR value is not an integer or out of range");
-    }
-    if parse_i64(timeout).ok_or("ERR timeout is not an integer or out of range")? < 0 {
-        return Err("ERR timeout is negative");
-    }
-    if counts.len() > 1 {
-        reply.array(counts.len());
-    }
-    counts.iter().for_each(|_| reply.integer(0));
-    Ok(())
 }
 
 /// Whether XREAD or XREADGROUP has the option BLOCK.

@@ -128,7 +128,7 @@ impl Run {
             if let Some(list) = &self.calls.monitored {
                 list.append_to(out);
             }
-            carried::wrap(&self.calls.published, out, start);
+            carried::wrap(&self.calls.client.published, out, start);
         }
         step == Step::Done
     }
@@ -162,8 +162,8 @@ impl Run {
     #[inline]
     pub(super) fn end(mut self, scripts: &Scripts, is_logged: bool) -> Ended {
         let mut effects = self.calls.effects.take();
-        if let Some(effects) = effects.as_mut().filter(|_| self.calls.has_read_time) {
-            effects.add_time(self.calls.time_us);
+        if let Some(effects) = effects.as_mut().filter(|_| self.calls.client.has_read_time) {
+            effects.add_time(self.calls.client.time_us);
         }
         // Only the leader has a dry run, which must therefore leave the replicated state alone.
         let is_logged = is_logged && effects.is_none();
@@ -176,8 +176,8 @@ impl Run {
             };
             state.work = state.work.wrapping_add(units);
             // An aborted run uses up its time too. All replicas stop it in the same command, so they agree on that.
-            if self.calls.has_read_time && script_context.level >= level::BOUNDS {
-                state.time_us = self.calls.time_us;
+            if self.calls.client.has_read_time && script_context.level >= level::BOUNDS {
+                state.time_us = self.calls.client.time_us;
             }
         }
         if self.engine.has_exhausted_budget()
