@@ -14,9 +14,11 @@
 mod caches;
 mod links;
 mod pubsub;
+mod questions;
 mod terms;
 mod waits;
 
+pub use questions::PendingInfo;
 pub use waits::{HUB_CLIENT, InternalCommand};
 
 use crate::clients::WorkerClients;
@@ -111,6 +113,8 @@ pub struct Hub {
     bursts: bursts::Bursts,
     unconfirmed: unconfirmed::Unconfirmed,
     queries: queries::Queries,
+    /// The replies to [questions](Hub::ask) that the host has not taken yet, each after its question's id.
+    replies: Vec<(u64, Vec<u8>)>,
     /// Clients whose sessions hold hub operations.
     scheduled: Vec<u64>,
     /// Disconnected clients that still have something to publish.
@@ -146,6 +150,7 @@ impl Hub {
             bursts: Default::default(),
             unconfirmed: Default::default(),
             queries: Default::default(),
+            replies: Vec::new(),
             scheduled: Vec::new(),
             lingering: Vec::new(),
         }

@@ -20,7 +20,7 @@ use crate::shard::Origin;
 use crate::shard::limits::Limits;
 use leader_state::LeaderState;
 use ringfort_session::slab::Slab;
-use ringfort_wire::hub::{HubEvent, HubRequest, ONE_PUBLISH_PARTITION, Topic, publish_partition};
+use ringfort_wire::hub::{HubEvent, HubRequest, ONE_PUBLISH_PARTITION, RECEIVERS, Topic, publish_partition};
 use ringfort_wire::settings::EventLetters;
 use ringfort_wire::{WireError, level};
 use std::collections::BTreeMap;
@@ -202,6 +202,10 @@ impl HubService {
                 self.resume(hub_key, partition, leader_term, receipts, ports)
             }
             HubRequest::Publish { .. } => self.queue_publication(hub_key, request, ports),
+            HubRequest::Count { question, part: RECEIVERS, topic, name } => {
+                let count = self.topics.find(topic, name, &mut Vec::new());
+                self.hubs.send(hub_key, &HubEvent::Answer { question, part: 0, count, names: &[] }, ports);
+            }
             HubRequest::Count { question, part, topic, name } => {
                 let answer =
                     HubEvent::Answer { question, part, count: self.count(route, topic, name), names: &[] };

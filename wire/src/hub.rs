@@ -39,6 +39,9 @@ pub const ONE_PUBLISH_PARTITION: u16 = 1 << 15;
 /// The `subscribers` of a [`HubEvent::Published`] whose message was not published, because it must go through the
 /// [`publish_partition`].
 pub const REFUSED: u64 = u64::MAX;
+/// The `part` of a [`HubRequest::Count`] that asks for the number which a publication to the channel would answer, so with
+/// the matching patterns. The answer has part 0. Sent from [`level::BOUNDS`](crate::level::BOUNDS) on.
+pub const RECEIVERS: u32 = u32::MAX;
 
 /// The partition that publishes the messages of all channels from [`level::BOUNDS`](crate::level::BOUNDS) on, except
 /// those of shard channels. It is the last one.

@@ -1,6 +1,6 @@
 //! Checks the pub/sub commands, and turns them into operations for the [hub](crate::hub).
 
-use crate::connection::Connection;
+use crate::connection::{Connection, Outcome};
 use crate::dispatch::{Dispatch, slots_of};
 use crate::hub_ops::HubOp;
 use crate::session::NO_MAP;
@@ -46,6 +46,46 @@ pub(crate) enum Query {
     /// The number of subscribers of each of these channels.
     Subscribers(Topic, Vec<Vec<u8>>),
     Patterns,
+    /// The number that a PUBLISH or SPUBLISH to this channel would answer.
+    Receivers(Topic, Vec<u8>),
+}
+
+impl Query {
+    /// Parses a subcommand of PUBSUB other than HELP. `rest` are the arguments after `PUBSUB`.
+    pub(crate) fn of<'a>(spec: &CommandSpec, rest: impl Iterator<Item = &'a [u8]>) -> Self {
+        let mut names = rest.skip(1).map(<[u8]>::to_vec);
+        let mut pattern = || names.next().unwrap_or_else(|| b"*".to_vec());
+        match spec.short_name() {
+            "channels" => Self::Channels(Topic::Channel, pattern()),
+            "shardchannels" => Self::Channels(Topic::Shard, pattern()),
+            "numsub" => Self::Subscribers(Topic::Channel, names.collect()),
+            "shardnumsub" => Self::Subscribers(Topic::Shard, names.collect()),
+            _ => Self::Patterns,
+        }
+    }
+}
+
+/// Checks the lengths of channels or patterns.
+pub(crate) fn check_names<'a>(mut names: impl Iterator<Item = &'a [u8]>) -> Outcome {
+    match names.any(|name| NAME_BYTES_MAX < name.len()) {
+        true => Err(format!("ERR a channel or pattern has at most {NAME_BYTES_MAX} bytes")),
+        false => Ok(()),
+    }
+}
+
+/// Checks that PUBSUB CHANNELS or SHARDCHANNELS has at most one pattern. `rest` are the arguments after the command's name.
+pub(crate) fn check_pattern_count<'a>(
+    spec: &CommandSpec,
+    mut rest: impl Iterator<Item = &'a [u8]>,
+) -> Outcome {
+    let word = rest.next().unwrap_or_default();
+    if rest.nth(1).is_some() && spec.name.ends_with("channels") {
+        let word = String::from_utf8_lossy(word);
+        return Err(format!(
+            "ERR unknown subcommand or wrong number of arguments for '{word}'. Try PUBSUB HELP."
+        ));
+    }
+    Ok(())
 }
 
 pub(crate) fn is_publication(spec: &CommandSpec) -> bool {
@@ -67,7 +107,6 @@ pub(crate) fn is_hub_op(spec: &CommandSpec) -> bool {
 /// Builds the hub operation for a command that [`is_hub_op`] accepts and that has been classified.
 pub(crate) fn hub_op(spec: &CommandSpec, args: Args<'_>) -> HubOp {
     let names = |first| args.iter().skip(first).map(<[u8]>::to_vec).collect();
-    let pattern = || args.iter().nth(2).unwrap_or(b"*").to_vec();
     match spec.command {
         Command::Publish => HubOp::Publish(Message::new(false, args.get(1), args.get(2))),
         Command::SPublish => HubOp::Publish(Message::new(true, args.get(1), args.get(2))),
@@ -77,13 +116,7 @@ pub(crate) fn hub_op(spec: &CommandSpec, args: Args<'_>) -> HubOp {
         Command::Unsubscribe => HubOp::Unsubscribe(Topic::Channel, names(1)),
         Command::PUnsubscribe => HubOp::Unsubscribe(Topic::Pattern, names(1)),
         Command::SUnsubscribe => HubOp::Unsubscribe(Topic::Shard, names(1)),
-        _ => HubOp::Query(match spec.short_name() {
-            "channels" => Query::Channels(Topic::Channel, pattern()),
-            "shardchannels" => Query::Channels(Topic::Shard, pattern()),
-            "numsub" => Query::Subscribers(Topic::Channel, names(2)),
-            "shardnumsub" => Query::Subscribers(Topic::Shard, names(2)),
-            _ => Query::Patterns,
-        }),
+        _ => HubOp::Query(Query::of(spec, args.rest())),
     }
 }
 
@@ -124,13 +157,10 @@ impl Connection {
             return refuse("ERR Replica can't interact with the keyspace");
         }
         let names = if is_publication(spec) { 1 } else { args.len() };
-        if args.rest().take(names).any(|name| NAME_BYTES_MAX < name.len()) {
-            return refuse(&format!("ERR a channel or pattern has at most {NAME_BYTES_MAX} bytes"));
+        if let Err(error) = check_names(args.rest().take(names)) {
+            return refuse(&error);
         }
-        if 3 < args.len() && spec.name.ends_with("channels") {
-            let word = String::from_utf8_lossy(args.get(1));
-            let error =
-                format!("ERR unknown subcommand or wrong number of arguments for '{word}'. Try PUBSUB HELP.");
+        if let Err(error) = check_pattern_count(spec, args.rest()) {
             return Some(Dispatch::Fails(spec, error));
         }
         // On a node's port, shard channels are routed by slot like keys.

@@ -11,7 +11,7 @@ use crate::hub::{Caller, Hub, HubClients};
 use crate::link::{Failure, LinkId};
 use ringfort_resp::{Glob, Protocol, ReplyWriter};
 use ringfort_wire::frame::Reader;
-use ringfort_wire::hub::{HubRequest, NAMES_BYTES_MAX, Topic};
+use ringfort_wire::hub::{HubRequest, NAMES_BYTES_MAX, RECEIVERS, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 
 const TOO_MANY: &str = "ERR too many channels match; use a narrower pattern";
@@ -25,9 +25,16 @@ enum Port {
     Worker(u16),
 }
 
+#[derive(Debug, Clone, Copy)]
+enum Asker {
+    Client(Caller),
+    /// The host, with the id of its question.
+    Host(u64),
+}
+
 #[derive(Debug)]
 struct PendingQuery {
-    caller: Caller,
+    asker: Asker,
     port: Port,
     query: Query,
     /// The partitions whose leaders were asked.
@@ -67,8 +74,17 @@ impl Hub {
     pub(in crate::hub) fn query(&mut self, caller: Caller, query: Query, lone_worker: Option<u16>) {
         let port =
             if self.home.is_some() { lone_worker.map_or(Port::Node, Port::Worker) } else { Port::Proxy };
+        self.add_query(Asker::Client(caller), port, query);
+    }
+
+    /// Starts a query for a [question](Hub::ask) of a proxy.
+    pub(in crate::hub) fn query_for_host(&mut self, id: u64, query: Query) {
+        self.add_query(Asker::Host(id), Port::Proxy, query);
+    }
+
+    fn add_query(&mut self, asker: Asker, port: Port, query: Query) {
         let (partitions, deadline_us) = (BTreeSet::new(), self.now_us + self.deadline_us);
-        self.queries.unsent.push(PendingQuery { caller, port, query, partitions, deadline_us });
+        self.queries.unsent.push(PendingQuery { asker, port, query, partitions, deadline_us });
         (self.has_channels, self.has_changes) = (true, true);
     }
 
@@ -78,6 +94,7 @@ impl Hub {
             Query::Subscribers(topic, names) => {
                 names.iter().map(|name| self.partition_of_channel(*topic, name)).collect()
             }
+            Query::Receivers(topic, name) => [self.partition_of_channel(*topic, name)].into(),
             Query::Channels(Topic::Channel, _) | Query::Patterns if !self.routing.is_by_slot() => {
                 [self.last_partition()].into()
             }
@@ -107,24 +124,34 @@ impl Hub {
     }
 
     pub(in crate::hub) fn settle_queries(&mut self, clients: &mut impl HubClients) {
+        let (mut ended, failure) = (Vec::new(), |error: &str| format!("-{error}\r\n").into_bytes());
         for mut question in core::mem::take(&mut self.queries.unsent) {
             // Choose the partitions only now, because the level may have risen while the query waited.
             question.partitions = self.partitions_for(&question.query);
             match question.partitions.iter().find(|p| self.leader(**p).is_none()) {
                 None => self.send_query(question),
                 Some(_) if self.now_us < question.deadline_us => self.queries.unsent.push(question),
-                Some(&partition) => question.caller.fail(&Failure::NotExecuted.text(partition), clients),
+                Some(&partition) => {
+                    ended.push((question.asker, failure(&Failure::NotExecuted.text(partition))))
+                }
             }
         }
-        self.queries.asked.retain(|_, (PendingQuery { caller, query, deadline_us, .. }, answers)| {
-            match answers.missing {
-                0 if answers.is_cut_short => caller.fail(TOO_MANY, clients),
-                0 => caller.answer(&reply(query, answers), clients),
+        self.queries.asked.retain(|_, (PendingQuery { asker, query, deadline_us, .. }, answers)| {
+            let reply = match answers.missing {
+                0 if answers.is_cut_short => failure(TOO_MANY),
+                0 => reply(query, answers),
                 _ if self.now_us < *deadline_us => return true,
-                _ => caller.fail("CLUSTERDOWN a node did not answer in time", clients),
-            }
+                _ => failure("CLUSTERDOWN a node did not answer in time"),
+            };
+            ended.push((*asker, reply));
             false
         });
+        for (asker, reply) in ended {
+            match asker {
+                Asker::Client(caller) => caller.answer(&reply, clients),
+                Asker::Host(id) => self.replies.push((id, reply)),
+            }
+        }
     }
 
     fn send_query(&mut self, asked: PendingQuery) {
@@ -141,6 +168,9 @@ impl Hub {
             }
             // A pattern counts once even if both the node's clients and those of proxies have it, so names are needed.
             Query::Patterns => to_all(HubRequest::List { question, topic: Topic::Pattern, pattern: b"*" }),
+            Query::Receivers(topic, name) => {
+                to_all(HubRequest::Count { question, part: RECEIVERS, topic: *topic, name })
+            }
             Query::Subscribers(topic, names) => (0..)
                 .zip(names)
                 .filter_map(|(part, name)| {
@@ -177,6 +207,7 @@ impl Hub {
                 };
                 return Answers { counts: names.iter().map(count).collect(), ..answers };
             }
+            Query::Receivers(..) => return Answers { counts: vec![0], ..answers },
             Query::Patterns if *port == Port::Proxy => return Answers { counts: vec![0], ..answers },
             Query::Patterns => (Topic::Pattern, &b"*"[..]),
             Query::Channels(topic, pattern) => (*topic, &pattern[..]),
@@ -209,7 +240,7 @@ fn reply(query: &Query, answers: &Answers) -> Vec<u8> {
             out.array(answers.names.len());
             answers.names.iter().for_each(|name| out.bulk(name));
         }
-        Query::Patterns => {
+        Query::Patterns | Query::Receivers(..) => {
             out.integer(answers.counts.first().map_or(answers.names.len() as i64, |n| n.cast_signed()))
         }
         Query::Subscribers(_, names) => {
