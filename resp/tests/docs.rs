@@ -14,9 +14,6 @@ const PARTLY: &[(&str, &str)] = &[
     ("asking", "does nothing, because slots do not migrate one by one"),
     ("auth", "the one user is `default`, and `requirepass` sets its password"),
     ("bitfield", "writes only bits below 2^28, the largest value"),
-    ("bitop", "keys of one slot"),
-    ("blmove", "keys of one slot; see [blocking commands](blocking.md)"),
-    ("brpoplpush", "keys of one slot; see [blocking commands](blocking.md)"),
     ("client|kill", "only connections of the same process"),
     (
         "client|list",
@@ -62,20 +59,17 @@ const PARTLY: &[(&str, &str)] = &[
         "config|set",
         "changes the [settings](configuration.md#settings-of-the-cluster) of the whole cluster, because all replicas must follow the same ones",
     ),
-    ("copy", "keys of one slot; another database through a proxy only"),
+    ("copy", "another database through a proxy only"),
     ("dbsize", "the sum over all partitions; not atomic across partitions"),
     ("del", "not atomic across partitions"),
     ("dump", "uncompressed, up to the largest reply; see [DUMP and RESTORE](#dump-and-restore)"),
-    (
-        "eval",
-        "keys of one slot; work and memory are limited, because every replica runs the script; see [scripts](scripts.md)",
-    ),
+    ("eval", "work and memory are limited, because every replica runs the script; see [scripts](scripts.md)"),
     ("eval_ro", "as EVAL"),
     ("evalsha", "as EVAL"),
     ("evalsha_ro", "as EVAL"),
     (
         "exec",
-        "any keys through a proxy, but [each command keeps its own rule](transactions.md#what-is-still-crossslot); on a node's port, keys of one slot",
+        "refuses [a few commands](transactions.md#differences-from-redis), because they concern the whole cluster or change how replies are sent",
     ),
     (
         "fcall",
@@ -89,11 +83,14 @@ const PARTLY: &[(&str, &str)] = &[
         "function|load",
         "up to 1 MiB each and 4 MiB in all, because every node keeps them; not inside MULTI, because they belong to no partition",
     ),
-    ("georadius", "keys of one slot; without STORE or STOREDIST counted as GEORADIUS_RO"),
-    ("georadiusbymember", "keys of one slot; without STORE or STOREDIST counted as GEORADIUSBYMEMBER_RO"),
+    ("georadius", "without STORE or STOREDIST counted as GEORADIUS_RO, because it is then a read"),
+    (
+        "georadiusbymember",
+        "without STORE or STOREDIST counted as GEORADIUSBYMEMBER_RO, because it is then a read",
+    ),
     (
         "geosearchstore",
-        "keys of one slot; the last digits of a stored distance may differ from Redis's, because replicas must not depend on their C library's sine",
+        "the last digits of a stored distance may differ from Redis's, because replicas must not depend on their C library's sine",
     ),
     (
         "hrandfield",
@@ -117,12 +114,7 @@ const PARTLY: &[(&str, &str)] = &[
     ("latency|history", "always empty: there is no latency monitor"),
     ("latency|latest", "always empty: there is no latency monitor"),
     ("latency|reset", "always 0: there is no latency monitor"),
-    (
-        "lcs",
-        "keys of one slot; up to 8 MiB in both strings together, because the last pass over them cannot pause",
-    ),
-    ("lmove", "keys of one slot"),
-    ("lmpop", "keys of one slot"),
+    ("lcs", "up to 8 MiB in both strings together, because the last pass over them cannot pause"),
     ("lolwut", "prints Ringfort's own art, because Redis's is not ours to copy"),
     (
         "memory|doctor",
@@ -136,27 +128,19 @@ const PARTLY: &[(&str, &str)] = &[
         "memory|usage",
         "the [logical bytes](configuration.md#memory) of key, value and expiry, because `maxmemory` counts those; they are exact, so SAMPLES has no effect",
     ),
-    ("mget", "not atomic across partitions; on a node's port, keys of one slot"),
+    ("mget", "not atomic across partitions"),
     (
         "monitor",
         "shows only commands sent to the same process; of the commands of one script or transaction the first MiB, because they travel with the reply",
     ),
     ("move", "through a proxy only"),
-    ("mset", "not atomic across partitions; on a node's port, keys of one slot"),
-    (
-        "msetex",
-        "not atomic across partitions; with NX, XX or repeated options, and on a node's port, keys of one slot",
-    ),
-    ("msetnx", "keys of one slot"),
+    ("mset", "not atomic across partitions"),
+    ("msetex", "not atomic across partitions, unless it has NX or XX"),
     (
         "object|encoding",
         "follows from the value as it is now, because a key stores no history: a string is not `raw` after APPEND, a list may return to `listpack` sooner, and SORT leaves a sorted set as it is",
     ),
-    (
-        "pfcount",
-        "keys of one slot; computes the count each time, because caching it in the value would make a read a write",
-    ),
-    ("pfmerge", "keys of one slot"),
+    ("pfcount", "computes the count each time, because caching it in the value would make a read a write"),
     (
         "publish",
         "counts the subscribers of the whole cluster, also on a node's port, because one node's count says nothing about delivery",
@@ -169,14 +153,11 @@ const PARTLY: &[(&str, &str)] = &[
         "readonly",
         "followers answer reads only within a [bounded staleness](guarantees.md#reads-of-followers), so that no answer is arbitrarily old; a proxy still reads from leaders",
     ),
-    ("rename", "keys of one slot"),
-    ("renamenx", "keys of one slot"),
     (
         "restore",
         "payloads up to the largest value, of Redis up to 8.8 and Valkey up to 9.1; see [DUMP and RESTORE](#dump-and-restore)",
     ),
     ("role", "always a master without replicas, because roles belong to partitions; see `ringfort status`"),
-    ("rpoplpush", "keys of one slot"),
     (
         "scan",
         "a proxy scans the whole cluster, and a node the partitions that it leads; a pattern has at most 1,024 bytes, so that matching one key is quick",
@@ -190,32 +171,24 @@ const PARTLY: &[(&str, &str)] = &[
         "script|load",
         "up to 1 MiB each; beyond 8 MiB the least recently used are evicted, because every replica keeps them; not inside MULTI, because they belong to no partition",
     ),
-    ("sdiff", "keys of one slot"),
-    ("sdiffstore", "keys of one slot"),
     (
         "select",
         "databases 0 to 31, of which 16 to 31 are [unsharded](databases.md); other than 0 through a proxy only",
     ),
     ("setbit", "writes only bits below 2^28, the largest value"),
-    ("sinter", "keys of one slot"),
-    ("sintercard", "keys of one slot"),
-    ("sinterstore", "keys of one slot"),
     (
         "slowlog|get",
         "only commands sent to the same process; timed from decoding to reply; each worker adds at most 100 entries per second, so that a stall does not slow it further",
     ),
-    ("smove", "keys of one slot"),
-    ("sort", "as SORT_RO, and counted as SORT_RO without STORE; keys of one slot"),
+    ("sort", "as SORT_RO, and counted as SORT_RO without STORE"),
     (
         "sort_ro",
-        "patterns of BY and GET need the key's hash tag before their `*`, for keys of one slot; ALPHA compares bytes, because replicas may have different locales",
+        "patterns of BY and GET need the key's hash tag before their `*`, because only the key's slot is at hand; ALPHA compares bytes, because replicas may have different locales",
     ),
     (
         "srandmember",
         "a negative count is limited to -1048576, because the elements are drawn before the reply is written",
     ),
-    ("sunion", "keys of one slot"),
-    ("sunionstore", "keys of one slot"),
     ("swapdb", "through a proxy only; not atomic across partitions"),
     ("unlink", "not atomic across partitions"),
     (
@@ -242,36 +215,23 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "xreadgroup",
-        "as XREAD; the names of group and consumer, times the number of streams, are limited to 64 MiB, because each stream copies them",
+        "a reply ends as that of XREAD; the names of group and consumer, times the number of streams, are limited to 64 MiB, because each stream copies them",
     ),
     (
         "xtrim",
         "`~` removes blocks of 100 entries, or as many as fill 4 KiB on average, because the real blocks differ between replicas",
     ),
-    ("zdiff", "keys of one slot"),
-    ("zdiffstore", "keys of one slot"),
-    ("zinter", "keys of one slot"),
-    ("zintercard", "keys of one slot"),
-    ("zinterstore", "keys of one slot"),
-    ("zmpop", "keys of one slot"),
     (
         "zrandmember",
         "a negative count is limited to -1048576, because the elements are drawn before the reply is written",
     ),
-    ("zrangestore", "keys of one slot"),
-    ("zunion", "keys of one slot"),
-    ("zunionstore", "keys of one slot"),
 ];
 
 /// Phrases that many notes share, each with its reason. The page gives these reasons once, above the tables.
 const SHARED_REASONS: &[(&str, &str)] = &[
     (
-        "keys of one slot",
-        "Each partition has its own log, and only a hash tag ensures that keys share a partition.",
-    ),
-    (
         "not atomic across partitions",
-        "Each partition executes its part of the command on its own, except in a [transaction](transactions.md).",
+        "Each partition executes its part of the command on its own, except in a transaction or a script. The setting [`atomic-multikey`](transactions.md#atomic-mset-mget-and-del) makes commands with keys atomic.",
     ),
     ("through a proxy only", "A node's port behaves like Redis Cluster, which has only database 0."),
     ("the same process", "Proxies and nodes do not know each other's connections."),
@@ -322,7 +282,7 @@ A test generates it from the command table (`resp/tests/docs.rs`), which also an
 | no | The note says why, or what to use instead. |
 
 A node's port behaves like Redis Cluster: it answers CROSSSLOT if a command's keys are in several slots, and MOVED if another node leads them.
-A proxy accepts DEL, EXISTS, MGET, MSET, TOUCH and UNLINK with any keys, and MSETEX unless it has NX or XX.
+A proxy accepts every command with [any keys](transactions.md#commands-with-several-keys), with [a few exceptions](transactions.md#what-is-still-crossslot).
 In [databases 16 to 31](databases.md) all keys share one slot, so the notes about slots and partitions do not apply there, except to FLUSHALL.
 
 A command that stores or removes a million members (SUNIONSTORE, SPOP, LREM) takes about a second.
