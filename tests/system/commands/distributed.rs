@@ -22,19 +22,19 @@ fn a_distributed_transaction_behaves_as_in_one_redis() {
 }
 
 /// Returns keys in three partitions. The first is in the home of a transaction over them.
-fn keys(cluster: &Cluster, name: &str) -> [String; 3] {
+pub(super) fn keys(cluster: &Cluster, name: &str) -> [String; 3] {
     [1, 6, 11].map(|partition| cluster.key_in(partition, name))
 }
 
 /// Reads `count` pushed messages, and returns the last string of each. Those of different partitions have no order.
-fn heard(client: &mut Client, count: usize) -> Vec<String> {
+pub(super) fn heard(client: &mut Client, count: usize) -> Vec<String> {
     let mut all: Vec<_> =
         (0..count).filter_map(|_| client.reply().lines().last().map(str::to_owned)).collect();
     all.sort();
     all
 }
 
-fn sorted<const N: usize>(mut keys: [&str; N]) -> [&str; N] {
+pub(super) fn sorted<const N: usize>(mut keys: [&str; N]) -> [&str; N] {
     keys.sort_unstable();
     keys
 }
@@ -121,9 +121,9 @@ fn a_limit_leaves_nothing(cluster: &Cluster) {
     let reply = client.exec(&format!("SET {a} 1; SET {b} 1; SETRANGE {b} 40000000 v; SET {c} 1"));
     assert!(reply.starts_with("-EXECABORT ") && reply.contains("Nothing was changed"), "{reply}");
     assert_eq!(client.exec(&format!("EXISTS {a} {b} {c}")), "*1\r\n:0\r\n");
-    for line in [format!("RENAME {b} {a}"), format!("EVAL return(1) 2 {a} {b}"), "DBSIZE".to_owned()] {
+    for line in ["FLUSHALL", "FLUSHDB", "SWAPDB 0 1"] {
         assert_eq!([client.call("MULTI"), client.call(&format!("MSET {a} 1 {b} 1"))], [OK, "+QUEUED\r\n"]);
-        let replies = [client.call(&line), client.call("EXEC")];
+        let replies = [client.call(line), client.call("EXEC")];
         assert!(
             replies[0].starts_with("-CROSSSLOT ") && replies[1].starts_with("-EXECABORT "),
             "{replies:?}"

@@ -36,9 +36,8 @@ fn long_commands_of_a_pipeline_take_effect_in_their_order() {
             let reply = client.reply();
             assert!(reply == expected, "{line}: {reply:.100}");
         }
-        let reply = client.call("SORT {k}a STORE elsewhere");
-        assert!(reply.starts_with("-CROSSSLOT Keys in request don't hash to the same slot"), "{reply}");
     }
+    assert_eq!(cluster.client().call("SORT {k}a STORE elsewhere"), ":40000\r\n");
     cluster.wait_until_digests_are_equal();
 }
 

@@ -9,7 +9,7 @@ fn msetex_is_split_unless_it_has_a_condition() {
     let cluster = Cluster::start(Options::default());
     let mut client = cluster.client();
     let pairs: String = (0..40).map(|n| format!(" key{n} {n}")).collect();
-    assert!(client.call(&format!("MSETEX 40{pairs} NX")).starts_with(CROSSSLOT));
+    assert_eq!(client.call(&format!("MSETEX 40{pairs} XX")), ":0\r\n");
     let invalid = client.call(&format!("MSETEX 40{pairs} EX 0"));
     assert_eq!(invalid, "-ERR invalid expire time in 'msetex' command\r\n");
     assert_eq!(client.call(&format!("MSETEX 41{pairs}")), "-ERR wrong number of key-value pairs\r\n");

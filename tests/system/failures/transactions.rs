@@ -3,7 +3,8 @@
 //! A failpoint makes the nodes refuse `Commit` or `Run`, as a full disk would. The proxy keeps sending the step, so the
 //! transaction stands just before or just after its decision until the test goes on.
 
-use crate::support::client::Client;
+use crate::commands::scripts::wait_for;
+use crate::support::client::{Client, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::eventually;
 use rustix::process::Signal;
@@ -32,24 +33,43 @@ impl Pair {
 
     /// Sends the transaction, and returns its client once a node has refused `step`.
     fn begin_until(&self, cluster: &Cluster, step: &str) -> Client {
-        let (before, mut client) = (refusals(cluster, step), cluster.client());
-        client.begin_exec(&self.increments());
-        eventually(step, START, || {
-            if refusals(cluster, step) > before { Ok(()) } else { Err("not refused yet".to_owned()) }
-        });
-        client
+        until_refused(cluster, step, |client| client.begin_exec(&self.increments()))
+    }
+
+    /// Gives the home's key one element, and sends `command` to move it to the other key. Returns the client once a node has
+    /// refused `step`.
+    fn move_until(&self, cluster: &Cluster, command: &str, step: &str) -> Client {
+        let Self { home, other } = self;
+        assert_eq!(cluster.client().call(&format!("RPUSH {home} x")), ":1\r\n");
+        let line = command.replace("KEYS", &format!("{home} {other}"));
+        until_refused(cluster, step, |client| client.send(&encode_line(&line)).expect("it is open"))
     }
 
     /// Reads both keys through the proxy of node `n`, which waits until their slots are free.
     fn values(&self, cluster: &Cluster, n: usize) -> [String; 2] {
+        self.read(cluster, n, "GET")
+    }
+
+    /// Like [`Self::values`], with any command that takes one key.
+    fn read(&self, cluster: &Cluster, n: usize, command: &str) -> [String; 2] {
         let mut client = Client::connect(cluster.addresses[n].proxy);
         [&self.home, &self.other].map(|key| {
-            eventually("a free slot", START, || match client.call(&format!("GET {key}")) {
-                reply if reply.starts_with('$') => Ok(reply),
+            eventually("a free slot", START, || match client.call(&format!("{command} {key}")) {
+                reply if !reply.starts_with('-') => Ok(reply),
                 reply => Err(reply),
             })
         })
     }
+}
+
+/// Lets a new client begin a transaction, and returns the client once a node has refused `step`.
+fn until_refused(cluster: &Cluster, step: &str, begin: impl FnOnce(&mut Client)) -> Client {
+    let (before, mut client) = (refusals(cluster, step), cluster.client());
+    begin(&mut client);
+    eventually(step, START, || {
+        if refusals(cluster, step) > before { Ok(()) } else { Err("not refused yet".to_owned()) }
+    });
+    client
 }
 
 fn start(options: Options) -> Cluster {
@@ -160,6 +180,49 @@ fn clients_notice_only_a_delay_when_a_leader_is_killed() {
     replies.sort();
     assert_eq!(replies, [1, 2, 3, 4].map(|count| format!("*2\r\n:{count}\r\n:{count}\r\n")));
     assert_eq!([undecided, decided].map(|pair| pair.values(&cluster, (victim + 1) % 3)), [[ONE; 2]; 2]);
+}
+
+#[test]
+fn a_moved_element_is_in_one_place_whoever_dies() {
+    const MOVES: [&str; 3] = ["LMOVE KEYS LEFT LEFT", "BRPOPLPUSH KEYS 0", "RENAME KEYS"];
+    let (stayed, moved) = ([":1\r\n", ":0\r\n"], [":0\r\n", ":1\r\n"]);
+    let mut cluster = start(Options::default());
+    let [victim, low, middle, high] = roles(&cluster);
+    let (all, victim) = ([0, 1, 2], usize::from(victim));
+    let begin = |cluster: &Cluster, name: &str, partitions, step| {
+        MOVES.map(|command| {
+            let pair = Pair::new(cluster, &format!("{name}{}", &command[..3]), partitions);
+            (pair.move_until(cluster, command, step), pair)
+        })
+    };
+    for (step, expected) in [("Commit", stayed), ("Run", moved)] {
+        refuse(&cluster, &all, &[step]);
+        let moves = begin(&cluster, step, [low, high], step);
+        // A refusal may be a repeated one of an earlier move. Once the home has run, all three are decided.
+        for (_, pair) in moves.iter().filter(|_| step == "Run") {
+            wait_for(&mut cluster.client(), &format!("LLEN {}", pair.home), ":0\r\n");
+        }
+        cluster.proxy().kill();
+        if step == "Run" {
+            refuse(&cluster, &all, &[]);
+        }
+        moves
+            .iter()
+            .for_each(|(_, pair)| assert_eq!(pair.read(&cluster, 0, "LLEN"), expected, "{}", pair.home));
+        cluster.restart_proxy();
+    }
+
+    refuse(&cluster, &[victim], &["Commit", "Run"]);
+    let moves = [
+        begin(&cluster, "undecided", [middle, high], "Commit"),
+        begin(&cluster, "decided", [low, middle], "Run"),
+    ];
+    cluster.kill(victim);
+    for (mut client, pair) in moves.into_iter().flatten() {
+        let reply = client.reply();
+        assert!(reply == "$1\r\nx\r\n" || reply == "+OK\r\n", "{}: {reply}", pair.home);
+        assert_eq!(pair.read(&cluster, (victim + 1) % 3, "LLEN"), moved, "{}", pair.home);
+    }
 }
 
 /// Returns a node, and three ascending partitions of which that node leads only the middle one.
