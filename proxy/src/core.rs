@@ -10,6 +10,7 @@
 //! The core is deterministic: it reads no clock, and its only source of randomness is the seed.
 
 mod hub;
+mod questions;
 mod scans;
 mod transactions;
 
@@ -35,6 +36,7 @@ use ringfort_wire::request::ReplyPart;
 use ringfort_wire::worker_stats::WorkerStats;
 use ringfort_wire::working::Working;
 use ringfort_wire::{ClusterMap, MetaWrite, Reply, Status, WireError};
+use std::collections::BTreeMap;
 
 /// Interval between checks for expired deadlines and silent nodes, in µs.
 pub(crate) const SWEEP_US: u64 = 10_000;
@@ -108,6 +110,8 @@ pub struct Proxy {
     meta_requests: MetaRequests,
     upstream: Upstream,
     coordinator: Coordinator,
+    /// The INFO commands of the coordinator's scripts that wait for key counts, by attempt.
+    counting: BTreeMap<u64, questions::CountingInfo>,
     hub: Hub,
     /// The length of each link's output before clients were decoded. Set only while a client uses CLIENT TRACKING.
     output_ends: Option<Vec<(LinkId, usize)>>,
@@ -135,6 +139,7 @@ impl Proxy {
             clients: Slab::default(),
             hub: Hub::new(seed, None, deadline_us, shared.clone()),
             coordinator: Coordinator::new(seed, deadline_us, shared.clone()),
+            counting: BTreeMap::new(),
             shared,
             output_ends: None,
             gatherings: Slab::default(),
@@ -538,6 +543,9 @@ impl Proxy {
         if self.coordinator.has_paused() {
             self.resume_scripts();
         }
+        if !self.coordinator.output.questions.is_empty() {
+            self.take_questions();
+        }
         self.process_signalled_clients(now_us);
         let mut unblocked = Vec::new();
         // Sending makes room in the lanes, which unblocks clients that have more to decode. Repeat until none is left.
@@ -608,7 +616,9 @@ impl Proxy {
 
     /// Whether another turn should run at once.
     pub fn has_work(&self) -> bool {
-        !self.to_decode.is_empty() || self.coordinator.has_paused()
+        !self.to_decode.is_empty()
+            || self.coordinator.has_paused()
+            || !self.coordinator.output.questions.is_empty()
     }
 
     /// The latest time for the next turn; `None` if none is needed until new input arrives.

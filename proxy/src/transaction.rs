@@ -61,7 +61,6 @@ pub(crate) struct StepOrigin {
 pub(crate) struct Question {
     /// The number with which to call [`Coordinator::answer_question`].
     pub(crate) attempt: u64,
-    pub(crate) client: u64,
     /// The encoded command. PUBLISH and SPUBLISH have only their channel.
     pub(crate) command: Vec<u8>,
 }
@@ -75,7 +74,7 @@ pub(crate) struct Output {
     pub(crate) replies: Vec<(u64, Ticket, Vec<u8>)>,
     /// Each must be answered once.
     pub(crate) questions: Vec<Question>,
-    /// The command of the question that an attempt has just asked. The coordinator adds the client.
+    /// The command of the question that an attempt has just asked. The coordinator adds the attempt's number.
     asked: Option<Vec<u8>>,
     /// The attempts that go on in a later turn without any answer.
     paused: VecDeque<u64>,
@@ -316,10 +315,8 @@ impl Coordinator {
         if let Some(end) = end {
             self.end(number, end);
             self.start_queued();
-        } else if let Some(command) = self.output.asked.take()
-            && let Some(client) = self.client_of(number)
-        {
-            self.output.questions.push(Question { attempt: number, client, command });
+        } else if let Some(command) = self.output.asked.take() {
+            self.output.questions.push(Question { attempt: number, command });
         }
     }
 

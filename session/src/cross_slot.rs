@@ -1,53 +1,28 @@
 //! The texts of CROSSSLOT errors, which name the keys at fault and what to do about them.
+//!
+//! A host that [can distribute](crate::distributed) a transaction takes any keys, so the errors that name keys are for a
+//! node's own port and for lower feature levels.
 
-use crate::{Args, Host};
+use crate::Args;
 use ringfort_resp::CommandSpec;
-use ringfort_ring::{UNSHARDED_DATABASES, slot_in};
-use ringfort_wire::level;
+use ringfort_ring::slot_in;
 
 /// Most bytes of a key that an error shows.
 const SHOWN_KEY_BYTES: usize = 100;
 
-/// What a client can do to use any keys together.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cure {
-    HashTag,
-    /// A hash tag, or an unsharded database.
-    HashTagOrDatabase,
-}
-
-impl Cure {
-    /// Returns the cure that the port and the feature level of `host` allow.
-    pub(crate) fn of(host: &dyn Host) -> Self {
-        let databases = host.map().map_or(0, |map| level::databases(map.feature_level));
-        match host.my_node().is_none() && UNSHARDED_DATABASES.start < databases {
-            true => Self::HashTagOrDatabase,
-            false => Self::HashTag,
-        }
-    }
-
-    /// The words about database 16 that end an error; empty if the client cannot select it.
-    fn ending(self) -> &'static str {
-        match self {
-            Self::HashTag => "",
-            Self::HashTagOrDatabase => "; or use database 16, which keeps all its keys in one slot",
-        }
-    }
-}
-
 /// Builds the error for a command whose keys are in several slots.
 #[cold]
-pub(crate) fn of_command(spec: &CommandSpec, args: Args<'_>, cure: Cure) -> String {
+pub(crate) fn of_command(spec: &CommandSpec, args: Args<'_>) -> String {
     let mut keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| args.get(i));
     let first = keys.next().unwrap_or_default();
     let slot = slot_in(args.database, first);
     let second = keys.find(|key| slot_in(args.database, key) != slot).unwrap_or_default();
-    of_keys(&spec.name.to_ascii_uppercase(), first, second, cure)
+    of_keys(&spec.name.to_ascii_uppercase(), first, second)
 }
 
 /// Builds an error that names two keys of `subject` and suggests a hash tag for them.
 #[cold]
-pub(crate) fn of_keys(subject: &str, first: &[u8], second: &[u8], cure: Cure) -> String {
+pub(crate) fn of_keys(subject: &str, first: &[u8], second: &[u8]) -> String {
     let [first, second] = [first, second].map(|key| {
         let text = String::from_utf8_lossy(&key[..key.len().min(SHOWN_KEY_BYTES)]);
         let dots = if SHOWN_KEY_BYTES < key.len() { "..." } else { "" };
@@ -60,8 +35,7 @@ pub(crate) fn of_keys(subject: &str, first: &[u8], second: &[u8], cure: Cure) ->
     };
     format!(
         "CROSSSLOT Keys in request don't hash to the same slot: '{first}' and '{second}'. The keys of {subject} need one \
-         hash tag, as in {example}{}",
-        cure.ending()
+         hash tag, as in {example}"
     )
 }
 
@@ -75,13 +49,18 @@ pub(crate) fn of_databases(first: u8, second: u8) -> String {
     )
 }
 
-/// Builds the error for a command inside MULTI that every partition would have to execute.
+/// Builds the error for a command inside MULTI that every partition would have to execute. Where a transaction
+/// `can_be_distributed`, that is only FLUSHALL, FLUSHDB or SWAPDB.
 #[cold]
-pub(crate) fn of_all_slots(spec: &CommandSpec, cure: Cure) -> String {
+pub(crate) fn of_all_slots(spec: &CommandSpec, can_be_distributed: bool) -> String {
+    let why = match can_be_distributed {
+        true => "acts on each partition by itself, and so cannot be part of a transaction",
+        false => "is about all slots, and a transaction only about those of its keys",
+    };
     // FLUSHALL and SWAPDB concern other partitions in an unsharded database too.
-    let ending = if crate::dispatch::is_of_one_database(spec) { cure.ending() } else { "" };
-    format!(
-        "CROSSSLOT {} is about all slots, and a transaction only about those of its keys; send it outside of MULTI{ending}",
-        spec.name.to_ascii_uppercase()
-    )
+    let ending = match can_be_distributed && crate::dispatch::is_of_one_database(spec) {
+        true => "; or use database 16, which keeps all its keys in one slot",
+        false => "",
+    };
+    format!("CROSSSLOT {} {why}; send it outside of MULTI{ending}", spec.name.to_ascii_uppercase())
 }

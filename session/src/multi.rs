@@ -13,7 +13,7 @@ pub use queued::{OwnedCommand, QueuedCommands};
 
 use crate::commands::pubsub;
 use crate::commands::script::{Request, roaming};
-use crate::cross_slot::{self, Cure};
+use crate::cross_slot;
 use crate::dispatch::{Dispatch, slots_of};
 use crate::replies::recent_args;
 use crate::session::{Due, Pending};
@@ -152,7 +152,7 @@ impl Session {
             {
                 match multi.can_be_distributed() && !spec.is_write {
                     true => multi.push_for_all_slots(spec, protocol, args),
-                    false => Err(cross_slot::of_all_slots(spec, Cure::of(host))),
+                    false => Err(cross_slot::of_all_slots(spec, multi.can_be_distributed())),
                 }
             }
             Dispatch::Host(_, slots) if spec.command.is_function_call() => {

@@ -66,6 +66,10 @@ impl Proxy {
             .take_internal_commands()
             .into_iter()
             .for_each(|command| self.upstream.submit_internal(command));
+        for (ticket, body) in self.hub.take_internal_transactions() {
+            self.begin_claim(ticket, body);
+        }
+        self.pass_on_hub_replies();
         let ends = self.output_ends.take();
         self.hub.take_output(|link, frames| {
             if let Some(output) = self.upstream.link_output(link) {

@@ -2,7 +2,9 @@
 
 use super::Proxy;
 use crate::transaction::StepOrigin;
-use ringfort_session::Answer;
+use ringfort_resp::Command;
+use ringfort_session::hub::HUB_CLIENT;
+use ringfort_session::{Answer, Host as _, OwnedCommand, Ticket};
 
 impl Proxy {
     /// Whether a distributed transaction is unfinished, or its home has yet to be told that it is finished.
@@ -10,9 +12,21 @@ impl Proxy {
         !self.coordinator.is_idle()
     }
 
+    /// Begins the claim of a blocked client that needs keys of several slots together.
+    #[cold]
+    pub(super) fn begin_claim(&mut self, ticket: Ticket, body: Vec<u8>) {
+        let claim = OwnedCommand::decode(body, ticket).expect("the hub has encoded it");
+        let map = self.upstream.map().expect("a hub claims only once there is a map");
+        self.coordinator.begin(HUB_CLIENT, &claim.command(), map, self.upstream.now_us());
+        self.follow_coordinator();
+    }
+
     /// Passes the answer to a step to the coordinator; `None` if there was none in time.
     #[inline(never)]
     pub(super) fn answer_step(&mut self, origin: StepOrigin, answer: Option<&[u8]>) {
+        if origin.step == Command::Keyspace {
+            return self.answer_count(origin.attempt, answer);
+        }
         self.coordinator.answer(origin, answer, self.upstream.now_us());
         self.follow_coordinator();
     }

@@ -17,7 +17,8 @@ const SPLIT_OPTION_BYTES_MAX: usize = 32;
 pub enum Scope {
     /// The client's session answers the command itself (PING, HELLO, CLIENT, COMMAND, ...).
     Connection,
-    /// One partition executes the command. All of its keys must be in one slot.
+    /// One partition executes the command. If its keys are in several slots, only a proxy can execute it, as a
+    /// distributed transaction.
     Slot,
     /// The command may be split by partition, and the replies joined (MGET, MSET, DEL, UNLINK, EXISTS, TOUCH).
     Split,

@@ -2,7 +2,7 @@
 
 use super::evaluated::Evaluated;
 use super::watched::Watched;
-use crate::cross_slot::{self, Cure};
+use crate::cross_slot;
 use crate::distributed::can_distribute;
 use crate::{Args, Host, Slots};
 use core::ops::Range;
@@ -44,7 +44,6 @@ pub(crate) struct Transaction {
     home: Option<(Slot, Vec<u8>)>,
     /// The database of the first command for the partition, or else of the first watched key.
     first_database: Option<u8>,
-    cure: Cure,
     /// Whether the host can execute a transaction over several slots.
     can_be_distributed: bool,
     /// Whether the transaction spans several slots, so that the host must coordinate it.
@@ -75,7 +74,6 @@ impl Transaction {
             args: Default::default(),
             home: None,
             first_database: None,
-            cure: Cure::of(host),
             can_be_distributed: can_distribute(host),
             is_distributed: false,
             database,
@@ -184,7 +182,7 @@ impl Transaction {
         let (home, first) = self.home.get_or_insert_with(|| (slot, key.to_vec()));
         if place_of(*home) != place_of(slot) {
             if !self.can_be_distributed {
-                return Err(cross_slot::of_keys("a transaction", first, key, self.cure));
+                return Err(cross_slot::of_keys("a transaction", first, key));
             }
             self.is_distributed = true;
         }

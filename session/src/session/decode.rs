@@ -3,7 +3,7 @@
 use super::{Due, Host, Mode, Next, Pending, Session};
 use crate::commands::memory::MemoryStats;
 use crate::commands::{auth, info, pubsub, tracking};
-use crate::cross_slot::{self, Cure};
+use crate::cross_slot;
 use crate::dispatch::{CROSSSLOT, Dispatch, classify};
 use crate::{Args, ClientCommand, Slots, Ticket, multi};
 use core::ops::ControlFlow;
@@ -253,7 +253,7 @@ impl Session {
             Dispatch::Reply(spec, reply) => self.answer_at_once(spec, start, reply),
             Dispatch::CrossSlot(spec) if self.mode == Mode::Node => self.reject(Some(spec), CROSSSLOT),
             Dispatch::CrossSlot(spec) => {
-                let error = cross_slot::of_command(spec, args, Cure::of(host));
+                let error = cross_slot::of_command(spec, args);
                 self.reject(Some(spec), &error);
             }
             // Unlike `reject`, `refuse` does not abort an open transaction.

@@ -219,8 +219,9 @@ fn a_large_value_is_renamed_without_an_election_and_a_larger_one_is_refused() {
     assert_eq!(client.exec(&format!("EXISTS {a}; GETRANGE {b} 16777215 -1")), "*2\r\n:0\r\n$1\r\nv\r\n");
     assert_eq!(terms(), before);
 
-    assert_eq!(client.call(&format!("SETRANGE {a} {} v", 16 << 20)), ":16777217\r\n");
-    let reply = client.call(&format!("BITOP OR {c} {a} {b}"));
+    let element = "v".repeat(17 << 20);
+    (0..2).for_each(|_| assert!(client.call(&format!("RPUSH {a} {element}")).starts_with(':')));
+    let reply = client.call(&format!("RENAME {a} {c}"));
     assert!(reply.starts_with("-CROSSSLOT ") && reply.contains("hash tag"), "{reply}");
-    assert_eq!(client.call(&format!("EXISTS {a} {b} {c}")), ":2\r\n");
+    assert_eq!(client.exec(&format!("LLEN {a}; EXISTS {c}")), "*2\r\n:2\r\n:0\r\n");
 }

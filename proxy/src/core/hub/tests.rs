@@ -1,6 +1,7 @@
 //! Tests a proxy's hub against three fake nodes, whose hub events the tests supply.
 
 mod caches;
+mod questions;
 mod routing;
 mod scans;
 mod transactions;

@@ -14,7 +14,7 @@ fn changed(partition: u16, author: u64) -> HubEvent<'static> {
 
 impl Bench {
     /// Sets up a client like [`Bench::with`], and lanes that send to node 1.
-    fn with_lanes(lines: &str) -> (Self, ClientId) {
+    pub(super) fn with_lanes(lines: &str) -> (Self, ClientId) {
         let (mut bench, client) = Self::with(lines);
         let other = bench.open("DEL c");
         bench.commit(b":0\r\n");
@@ -28,7 +28,7 @@ impl Bench {
     }
 
     /// Answers the requests that node 1 has, which must be such steps. Returns the id of the last.
-    fn answer_steps(&mut self, step: Command, answer: StepAnswer<'_>) -> u64 {
+    pub(super) fn answer_steps(&mut self, step: Command, answer: StepAnswer<'_>) -> u64 {
         let mut last = None;
         for body in self.take(1, Kind::Request) {
             let Request { id, command, .. } = Request::decode(&body).unwrap();
@@ -135,4 +135,64 @@ fn monitor_the_slow_log_and_the_statistics_show_each_command_once() {
     bench.send(client, "SLOWLOG GET\nINFO commandstats");
     let shown = bench.read(client);
     assert!(shown.matches("mset b 1 c 2").count() == 1 && shown.contains("cmdstat_mset:calls=1,"), "{shown}");
+}
+
+/// The id of the first wait entry of a hub's first blocked client.
+const WAIT_ENTRY: u64 = 1 << 16;
+
+fn entered(partition: u16, id: u64, is_offered: bool) -> HubEvent<'static> {
+    HubEvent::Entered { partition, id, is_offered, is_faulty: false, after: b"" }
+}
+
+impl Bench {
+    /// Answers the next `Try` of both partitions.
+    fn tried(&mut self, reply: &[u8]) {
+        self.answer_steps(Command::Try, StepAnswer::Tried { reply, writes: Writes::new(&[]), work: 0 });
+    }
+
+    /// Takes the requests that node 1 has, and returns the step that each is.
+    fn steps(&mut self) -> Vec<Option<Command>> {
+        self.take(1, Kind::Request)
+            .iter()
+            .map(|body| step_of(Request::decode(body).unwrap().command))
+            .collect()
+    }
+}
+
+#[test]
+fn a_move_between_slots_holds_nothing_while_it_waits_and_goes_on_waiting_after_tryagain() {
+    let (mut bench, client) = Bench::with_lanes("PING");
+    bench.send(client, "BLMOVE c b LEFT LEFT 0");
+    bench.send_events(1, &[entered(P, WAIT_ENTRY, false)]);
+    assert!(bench.steps().is_empty() && !bench.proxy.has_transactions());
+    bench.send_events(1, &[HubEvent::Offer { partition: P, id: WAIT_ENTRY }]);
+    for body in bench.take(1, Kind::Request) {
+        let id = Request::decode(&body).unwrap().id;
+        let status = Status::Done(b"-TRYAGAIN A transaction holds the slot\r\n");
+        bench.proxy.link_reply(link(1), &Reply { id, status }, bench.now_us);
+    }
+    bench.turn();
+    assert!(!bench.steps().contains(&Some(Command::Hold)));
+    bench.wait(100_000, &[1]);
+    assert!(bench.proxy.client_is_waiting(client));
+    bench.answer_steps(Command::Hold, StepAnswer::Granted(1));
+    // The source's element and the destination's length, and then the push and the pop.
+    (0..2).for_each(|_| bench.tried(b"*1\r\n$1\r\nx\r\n"));
+    bench.answer_steps(Command::Commit, StepAnswer::Committed);
+    bench.answer_steps(Command::Run, StepAnswer::Done);
+    assert_eq!(bench.read(client), "x");
+}
+
+#[test]
+fn only_the_first_read_of_a_blocked_group_is_a_transaction() {
+    let (mut bench, client) = Bench::with_lanes("PING");
+    bench.send(client, "XREADGROUP GROUP g me BLOCK 0 STREAMS c b > >");
+    bench.send_events(1, &[entered(P, WAIT_ENTRY, false), entered(HOME, WAIT_ENTRY + 1, false)]);
+    bench.answer_steps(Command::Hold, StepAnswer::Granted(1));
+    (0..2).for_each(|_| bench.tried(b"*1\r\n_\r\n"));
+    bench.answer_steps(Command::Commit, StepAnswer::Committed);
+    bench.answer_steps(Command::Run, StepAnswer::Done);
+    assert!(bench.steps().is_empty() && bench.proxy.client_is_waiting(client));
+    bench.send_events(1, &[HubEvent::Offer { partition: P, id: WAIT_ENTRY }]);
+    assert_eq!(bench.steps(), [None]);
 }
