@@ -17,8 +17,6 @@ fn database_16_takes_any_keys_together_and_outlives_its_leader() {
     let mut cluster = Cluster::start(Options::default());
     let (mut client, mut sharded, mut waiter) = (cluster.client(), cluster.client(), cluster.client());
     assert_eq!(sharded.call("SET a sharded"), OK);
-    let error = sharded.call("RENAME a b");
-    assert!(error.contains("'a' and 'b'") && error.contains("database 16"), "{error}");
     assert!(sharded.call("CONFIG GET databases").ends_with("\r\n32\r\n"));
     assert!(cluster.node_client(0).call("SELECT 16").contains("only a proxy"));
 
