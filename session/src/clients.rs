@@ -79,6 +79,7 @@ pub struct Clients {
     /// Whether `monitors` is non-empty, readable without the lock.
     is_monitored: AtomicBool,
     slow_log: Mutex<SlowLog>,
+    script_flushes: AtomicU64,
     /// Earliest time for the next warning about an HTTP request, µs.
     http_warning_us: AtomicU64,
     /// Whether the last map left the cluster open to anybody.
@@ -197,6 +198,7 @@ impl Clients {
             monitors: Mutex::default(),
             is_monitored: AtomicBool::new(false),
             slow_log: Mutex::default(),
+            script_flushes: AtomicU64::new(0),
             http_warning_us: AtomicU64::new(0),
             is_exposed: AtomicBool::new(false),
             limits: Limits {
@@ -469,6 +471,12 @@ impl Clients {
     #[cold]
     pub(crate) fn forget_scripts(&self) {
         self.workers.iter().for_each(|worker| worker.scripts.lock().clear());
+        self.script_flushes.fetch_add(1, Relaxed);
+    }
+
+    /// How often this process has learned that scripts were flushed or evicted.
+    pub fn script_flushes(&self) -> u64 {
+        self.script_flushes.load(Relaxed)
     }
 
     /// Reports to every worker's script cache that a script has roamed.

@@ -78,7 +78,8 @@ pub(crate) fn put(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>
     let (place, key) = (store.place_for_write(key)?, key.to_vec());
     store.count_work(events.len());
     // The command has seen an expired key as absent, so the event of its expiry must come first.
-    store.touch(place, &key, store.usage.log_time_ms);
+    let now_ms = store.usage.log_time_ms;
+    store.touch(place, &key, now_ms);
     let decode = async |_: Inputs<'_>, call: &mut Call<'_>| {
         let decoded = DecodedRecord::decode(call.args[0], &mut call.pace).await?;
         call.reply.ok();
@@ -87,7 +88,8 @@ pub(crate) fn put(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>
     store.compute(&[], &[record], reply, decode, move |store, decoded| {
         store.changes.mute();
         match decoded {
-            Some(decoded) => decoded.put(store, place, &key),
+            // This hold may have a later time than the one that the key comes from. The transaction must still find the key.
+            Some(decoded) => decoded.alive_at(now_ms).put(store, place, &key),
             None => drop(store.remove(place, &key)),
         }
         store.changes.unmute();

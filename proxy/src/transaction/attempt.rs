@@ -369,7 +369,7 @@ impl Attempt {
                 }
             }
             self.hold(first, true, plan, out);
-        } else if self.busy_rounds > 1 || plan.holds_one_by_one || first + 1 == self.parts.len() {
+        } else if self.busy_rounds > 1 || plan.out_of_order_attempts != 0 || first + 1 == self.parts.len() {
             self.hold(first, true, plan, out);
         } else {
             (first..self.parts.len()).for_each(|i| self.hold(i, false, plan, out));

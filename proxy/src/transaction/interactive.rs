@@ -22,7 +22,7 @@ use context::Context;
 use core::pin::Pin;
 use core::sync::atomic::{AtomicU64, AtomicUsize};
 use core::task::{Poll, Waker};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_session::clients::WorkerClients;
@@ -119,6 +119,13 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn new(clients: WorkerClients, duration_max_us: u64) -> Self {
         Self { clients, duration_max_us, bodies: Mutex::default(), time_us: 0.into(), bytes: 0.into() }
+    }
+
+    /// The texts of scripts, without those from before the process's last SCRIPT FLUSH.
+    fn bodies(&self) -> MutexGuard<'_, Bodies> {
+        let mut bodies = self.bodies.lock();
+        bodies.follow_flushes(self.clients.all().script_flushes());
+        bodies
     }
 }
 

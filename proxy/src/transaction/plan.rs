@@ -46,8 +46,9 @@ pub(super) struct Plan {
     pub(super) parts: Vec<Part>,
     /// Where the reply of each command comes from.
     sources: Vec<Source>,
-    /// Whether attempts take their holds one by one from the start.
-    pub(super) holds_one_by_one: bool,
+    /// How many attempts were given up because they kept a hold above an unanswered one. After the first, attempts take their
+    /// planned holds one by one.
+    pub(super) out_of_order_attempts: u8,
     /// The client's command; `None` for a batch without scripts, which never becomes interactive.
     command: Option<Arc<OwnedCommand>>,
     is_interactive: bool,
@@ -79,7 +80,7 @@ impl Plan {
             partition_count: partitions,
             parts: Vec::new(),
             sources: Vec::new(),
-            holds_one_by_one: false,
+            out_of_order_attempts: 0,
             command: None,
             is_interactive: command.spec.command != Command::Exec,
             growth_min: 0,

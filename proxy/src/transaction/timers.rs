@@ -10,6 +10,7 @@ pub(super) const UNREACHABLE_US: u64 = 50_000;
 /// How long an attempt keeps a hold above one that is unanswered, in µs. Even a `Hold` that may not wait in its partition
 /// can wait in its lane, behind writes that wait for other attempts. Those attempts may in turn wait for the higher hold.
 pub(super) const OUT_OF_ORDER_US: u64 = 100_000;
+const OUT_OF_ORDER_DOUBLINGS_MAX: u8 = 4;
 /// Interval of an attempt's signs of life, in µs. A partition that does not answer one in this time is not serving.
 pub(super) const KEEP_ALIVE_US: u64 = 250_000;
 /// Interval at which the homes are told to drop decisions, in µs. It is well below the second after which a home delivers a
@@ -59,15 +60,20 @@ impl Coordinator {
             };
             let suspect = attempt.partitions().find(|p| !is_reachable(*p) || is_silent(*p));
             let is_late = attempt.is_taking_holds() && transaction.deadline_us <= self.environment.now_us;
+            // A further hold cannot be taken in order. Its limit doubles, or a slow disk could end every attempt.
+            let limit_us =
+                OUT_OF_ORDER_US << transaction.plan.out_of_order_attempts.min(OUT_OF_ORDER_DOUBLINGS_MAX);
             let is_out_of_order = attempt
                 .holds_out_of_order_since_us()
-                .is_some_and(|us| us + OUT_OF_ORDER_US <= self.environment.now_us);
+                .is_some_and(|us| us + limit_us <= self.environment.now_us);
             if suspect.is_some() || is_late || is_out_of_order {
                 stalled.push((attempt.id().number(), suspect, is_out_of_order));
             }
         }
         for (number, suspect, is_out_of_order) in stalled {
-            self.attempts.entry(number).and_modify(|entry| entry.0.plan.holds_one_by_one |= is_out_of_order);
+            if is_out_of_order && let Some(entry) = self.attempts.get_mut(&number) {
+                entry.0.plan.out_of_order_attempts = entry.0.plan.out_of_order_attempts.saturating_add(1);
+            }
             suspect.into_iter().for_each(|p| self.partitions[usize::from(p.0)].is_suspect = true);
             self.end(number, End::Again);
         }

@@ -112,6 +112,11 @@ impl DecodedRecord {
         Ok(Some(Self { value, expires_at_ms }))
     }
 
+    /// Moves an expiry that is due at `now_ms` to the next millisecond.
+    pub(super) fn alive_at(self, now_ms: u64) -> Self {
+        Self { expires_at_ms: self.expires_at_ms.map(|at_ms| at_ms.max(now_ms + 1)), ..self }
+    }
+
     /// Stores the record under `key`, in place of the key's old one.
     pub(super) fn put(self, store: &mut Store, place: KeyPlace, key: &[u8]) {
         let (name, expires_at_ms) = (place.name(key), self.expires_at_ms);

@@ -197,6 +197,22 @@ fn a_guest_does_not_expire_between_the_times_of_two_holds() {
 }
 
 #[test]
+fn a_key_that_is_put_outlives_the_later_time_of_its_hold() {
+    let mut pair = Pair::new(usize::MAX);
+    pair.write("SET A:k v PX 5");
+    let ((_, keys), record) = (split("RENAME A:k C:k"), pair.export("A:k"));
+    pair.ctx.log_time_ms += 9;
+    let answer = pair.with_guests(&keys[1], Command::Rename, &slices(&keys), &[&[0], &keys[0], &record]);
+    let (ringfort_resp::Value::Array(elements), _) = reply::parse(&answer).unwrap().unwrap() else {
+        panic!("no changes");
+    };
+    let change =
+        elements[1..].chunks(3).find(|change| change[1].as_bytes() == Some(&keys[1])).unwrap()[2].as_bytes();
+    pair.apply(Name::of_first(&keys[1]), Command::Put, &[&keys[1], change.unwrap()]);
+    assert_eq!(pair.apply(Name::of_first(&keys[1]), Command::PTtl, &[&keys[1]]), b":1\r\n");
+}
+
+#[test]
 fn a_limit_refuses_the_whole_command() {
     let mut pair = Pair::new(usize::MAX);
     pair.write("SET A:k v");

@@ -25,7 +25,7 @@ pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) 
     let (partitions, slot) = (context.map.partitions, slot_of_pattern(command));
     let only = match slot {
         Some(slot) => context.hold(&[slot]).await?.pop(),
-        None => context.hold_everything().map(|()| None)?,
+        None => context.require_all_slots().map(|()| None)?,
     };
     let hold_in = |partition| only.unwrap_or_else(|| Context::first_hold(partition));
     let is_asked = |partition| slot.is_none_or(|slot| partitions.of(slot) == partition);

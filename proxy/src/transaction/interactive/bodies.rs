@@ -19,9 +19,18 @@ pub(super) struct Bodies {
     /// The SHA1 of each library, by its name and version. Hashing a library takes longer than most calls.
     libraries: BTreeMap<(Text, u64), Sha>,
     bytes: usize,
+    /// The process's count of flushes when the entries were made.
+    flushes: u64,
 }
 
 impl Bodies {
+    /// Drops all entries if scripts were flushed since the last call.
+    pub(super) fn follow_flushes(&mut self, flushes: u64) {
+        if self.flushes != flushes {
+            *self = Self { flushes, ..Self::default() };
+        }
+    }
+
     /// The text of a script, if it is fresh at `now_us`.
     pub(super) fn get(&self, sha: &Sha, now_us: u64) -> Option<Arc<[u8]>> {
         self.scripts
@@ -50,7 +59,7 @@ impl Bodies {
 
     fn make_room(&mut self, bytes: usize) {
         if self.bytes + bytes + ENTRY_BYTES > BYTES_MAX {
-            *self = Self::default();
+            *self = Self { flushes: self.flushes, ..Self::default() };
         }
         self.bytes += bytes + ENTRY_BYTES;
     }

@@ -30,7 +30,7 @@ pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) 
         return all_keys::execute(context, command).await;
     }
     let holds = context.hold(&key_slots(command).collect::<Vec<_>>()).await?;
-    if holds.is_sorted_by(|a, b| a == b) {
+    if holds.iter().all(|hold| *hold == holds[0]) {
         let hold = holds.first().map_or_else(|| context.any_hold(), |hold| Ok(*hold))?;
         return context.call(hold, route::encode_whole(command, Vec::new())).await;
     }
@@ -110,21 +110,21 @@ async fn pop_first(
     command: &ClientCommand<'_>,
     holds: &[HoldId],
 ) -> Result<Vec<u8>, Stop> {
-    let (keys, mut reply) = (key_range(command), Vec::new());
-    let mut args: Vec<&[u8]> = command.args.rest().collect();
-    args.drain(keys.start..keys.end - 1);
-    if command.spec.keys.count != 0 {
-        args[keys.start - 2] = b"1";
+    let (keys, database) = (key_range(command), command.database());
+    let exists = |(key, hold): (usize, &HoldId)| {
+        (*hold, context.encode(Command::Exists, database, &[command.args.get(key)]))
+    };
+    let found = context.call_all(keys.clone().zip(holds).map(exists).collect(), Effect::Discard).await?;
+    // If no key exists, the first one yields nil, or the error for invalid arguments.
+    let first = found.iter().position(|count| count != b":0\r\n").unwrap_or(0);
+    let mut args: Vec<&[u8]> = (1..keys.start).map(|i| command.args.get(i)).collect();
+    if let Some(numkeys) = args.last_mut().filter(|_| command.spec.keys.count != 0) {
+        *numkeys = b"1";
     }
-    for (key, hold) in keys.clone().zip(holds) {
-        context.check_duration()?;
-        args[keys.start - 1] = command.args.get(key);
-        reply = context.call(*hold, context.encode(command.spec.command, command.database(), &args)).await?;
-        if !is_nil(&reply) {
-            break;
-        }
-    }
-    Ok(reply)
+    args.extend(
+        [keys.start + first].into_iter().chain(keys.end..command.args.len()).map(|i| command.args.get(i)),
+    );
+    context.call(holds[first], context.encode(command.spec.command, database, &args)).await
 }
 
 /// XREAD and XREADGROUP, stream by stream.

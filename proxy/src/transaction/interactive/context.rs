@@ -6,6 +6,7 @@
 //! - All keys of a tried command lie in one hold.
 
 use super::{Exchange, Granted, Request, Shared, Start, Stop};
+use crate::transaction::attempt::REPLIES_BYTES_MAX;
 use crate::transaction::plan::resolve_writes;
 use core::sync::atomic::Ordering::Relaxed;
 use core::task::Poll;
@@ -169,7 +170,7 @@ impl Context {
         Some(HoldId { partition, index })
     }
 
-    /// The first hold of a partition, which is its only one after [`Self::hold_everything`].
+    /// The first hold of a partition, which is its only one after [`Self::require_all_slots`].
     pub(super) fn first_hold(partition: PartitionId) -> HoldId {
         HoldId { partition, index: 0 }
     }
@@ -215,8 +216,9 @@ impl Context {
         self.home.map(Self::first_hold).ok_or_else(|| Stop::NeedsSlots(vec![Slot(0)]))
     }
 
-    /// Checks that each partition has all its slots in one hold, whose draft then has all writes to that partition.
-    pub(super) fn hold_everything(&self) -> Result<(), Stop> {
+    /// Starts the transaction again unless each partition has all its slots in one hold, whose draft then has all writes to
+    /// that partition.
+    pub(super) fn require_all_slots(&self) -> Result<(), Stop> {
         let held: usize =
             self.holds.values().flat_map(|holds| holds.first()).map(|hold| hold.slots.len()).sum();
         let all = 0..ringfort_ring::SLOTS;
@@ -267,6 +269,7 @@ impl Context {
         if batches.values().any(|batch| batch.commands.len() > WRITES_BYTES_MAX + (1 << 20)) {
             return Err(too_many_writes());
         }
+        let mut replies_bytes = 0;
         while !batches.is_empty() {
             // A partition gets one `Try` of an attempt at a time.
             let mut last = None;
@@ -278,6 +281,7 @@ impl Context {
             for ((id, batch), answer) in round.into_iter().zip(answers) {
                 match StepAnswer::decode(&answer) {
                     Some(StepAnswer::Tried { reply, writes, work }) => {
+                        replies_bytes += reply.len();
                         let elements = reply::array_elements(reply).ok_or_else(Stop::malformed)?;
                         batch
                             .positions
@@ -302,6 +306,10 @@ impl Context {
             if !needs.is_empty() {
                 return Err(Stop::NeedsRoom(needs));
             }
+            if replies_bytes > REPLIES_BYTES_MAX {
+                return Err(too_many_replies());
+            }
+            self.count_bytes(replies_bytes)?;
         }
         // A `Run` checks no limit, so the budget must bound the work of all `Try` steps together.
         if self.work > self.limits.units {
@@ -364,4 +372,11 @@ impl Drop for Context {
 
 pub(super) fn too_many_writes() -> Stop {
     Stop::at_limit("ERR the transaction writes too much; split it into several", "48 MiB of writes")
+}
+
+pub(super) fn too_many_replies() -> Stop {
+    Stop::at_limit(
+        "ERR the replies of the transaction are too large; ask for less at once",
+        "48 MiB of replies",
+    )
 }

@@ -1,6 +1,6 @@
 //! EXEC. Consecutive commands that each lie in one hold travel together, and every other command waits for those before it.
 
-use super::context::{Call, Context, Effect};
+use super::context::{Call, Context, Effect, too_many_replies};
 use super::{Stop, commands, script};
 use crate::transaction::attempt::REPLIES_BYTES_MAX;
 use ringfort_resp::ReplyWriter;
@@ -53,8 +53,7 @@ async fn execute_batch(context: &mut Context, batch: Vec<Call>, out: &mut Vec<u8
 fn append(context: &mut Context, reply: &[u8], out: &mut Vec<u8>) -> Result<(), Stop> {
     context.reply_bytes = out.len() + reply.len();
     if context.reply_bytes + context.published.len() > REPLIES_BYTES_MAX {
-        let error = "ERR the replies of the transaction are too large; ask for less at once";
-        return Err(Stop::at_limit(error, "48 MiB of replies"));
+        return Err(too_many_replies());
     }
     out.extend_from_slice(reply);
     Ok(())

@@ -12,23 +12,27 @@ use ringfort_session::ClientCommand;
 const ZERO: &[u8] = b":0\r\n";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum ListEnd {
     Left,
     Right,
 }
 
 /// The ends of the source and of the destination of LMOVE or its kin; `None` if an argument is invalid.
-pub(super) fn ends_of(context: &Context, command: &ClientCommand<'_>) -> Option<[End; 2]> {
+pub(super) fn ends_of(context: &Context, command: &ClientCommand<'_>) -> Option<[ListEnd; 2]> {
     let mut args: Vec<_> = command.args.rest().skip(2).collect();
     if command.spec.is_blocking {
         timeout::parse_seconds(args.pop()?, context.shared.clients.wall_us() / 1000).ok()?;
     }
     let end = |word| {
-        if is_option(word, "left") { Some(End::Left) } else { is_option(word, "right").then_some(End::Right) }
+        if is_option(word, "left") {
+            Some(ListEnd::Left)
+        } else {
+            is_option(word, "right").then_some(ListEnd::Right)
+        }
     };
     match args[..] {
         [from, to] => Some([end(from)?, end(to)?]),
-        _ => Some([End::Right, End::Left]),
+        _ => Some([ListEnd::Right, ListEnd::Left]),
     }
 }
 
@@ -36,12 +40,12 @@ pub(super) fn ends_of(context: &Context, command: &ClientCommand<'_>) -> Option<
 pub(super) async fn move_element(
     context: &mut Context,
     command: &ClientCommand<'_>,
-    [from, to]: [End; 2],
+    [from, to]: [ListEnd; 2],
     [source_hold, destination_hold]: [HoldId; 2],
 ) -> Result<Vec<u8>, Stop> {
     let (database, source, destination) = (command.database(), command.args.get(1), command.args.get(2));
     let (index, pop): (&[u8], _) =
-        if from == End::Left { (b"0", Command::LPop) } else { (b"-1", Command::RPop) };
+        if from == ListEnd::Left { (b"0", Command::LPop) } else { (b"-1", Command::RPop) };
     let reads = vec![
         (source_hold, context.encode(Command::LIndex, database, &[source, index])),
         (destination_hold, context.encode(Command::LLen, database, &[destination])),
@@ -54,7 +58,7 @@ pub(super) async fn move_element(
     if length.starts_with(b"-") {
         return Ok(length);
     }
-    let push = if to == End::Left { Command::LPush } else { Command::RPush };
+    let push = if to == ListEnd::Left { Command::LPush } else { Command::RPush };
     let text = bulk(&element).ok_or_else(Stop::malformed)?;
     let writes = vec![
         (destination_hold, context.encode(push, database, &[destination, text])),

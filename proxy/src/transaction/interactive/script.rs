@@ -4,7 +4,7 @@
 //! the partitions log only the script's writes.
 
 use super::commands::{self, bulk};
-use super::context::Context;
+use super::context::{Context, Effect};
 use super::{Request, Stop};
 use crate::transaction::error_reply;
 use core::sync::atomic::Ordering::Relaxed;
@@ -17,6 +17,7 @@ use ringfort_wire::functions::NOT_FOUND;
 use ringfort_wire::monitored::ListBuilder;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::script::{EVALUATED, NO_SCRIPT, count_keys, named_slot};
+use ringfort_wire::settings::MAXMEMORY;
 use std::sync::Arc;
 
 /// Units of the engine after which a script lets the worker serve others: about half a millisecond.
@@ -91,7 +92,7 @@ async fn start(context: &mut Context, command: &ClientCommand<'_>) -> Result<Res
             let sha = Sha::of(script);
             let started = start_script(level, &sha, script, &input, limits);
             if started.is_ok() {
-                context.shared.bodies.lock().keep(sha, script, context.started_us);
+                context.shared.bodies().keep(sha, script, context.started_us);
                 context.write_in_home(&context.encode(Command::ScriptKeep, 0, &[EVALUATED, script]))?;
             }
             started
@@ -101,7 +102,29 @@ async fn start(context: &mut Context, command: &ClientCommand<'_>) -> Result<Res
             None => Err(NO_SCRIPT.into()),
         },
     };
-    Ok(started.and_then(|(engine, flags)| Run::new(context, command, engine, flags)))
+    let flags = started.as_ref().ok().and_then(|(_, flags)| *flags);
+    let run = started.and_then(|(engine, flags)| Run::new(context, command, engine, flags));
+    // As in Redis, a script whose declared flags allow writes is refused before it has any effect.
+    if run.is_ok()
+        && flags.is_some_and(|flags| !flags.has(Flags::NO_WRITES) && !flags.has(Flags::ALLOW_OOM))
+        && let Some(error) = refusal_of_writes(context).await?
+    {
+        return Ok(Err(error[1..].trim_ascii_end().to_vec()));
+    }
+    Ok(run)
+}
+
+/// The error that a write gets in the home, if memory is full there.
+async fn refusal_of_writes(context: &mut Context) -> Result<Option<Vec<u8>>, Stop> {
+    let Some(home) = context.home().filter(|_| context.map.setting_integer(MAXMEMORY) != 0) else {
+        return Ok(None);
+    };
+    // Memory is judged before the arguments, so an MSET without any asks without touching a key.
+    let probe = vec![(Context::first_hold(home), context.encode(Command::MSet, 0, &[]))];
+    match context.call_all(probe, Effect::Discard).await {
+        Err(Stop::Refused(refusal)) if let Some(error) = out_of_memory(&refusal) => Ok(Some(error)),
+        result => result.map(|_| None),
+    }
 }
 
 /// An engine that is ready to run and the declared flags, or the error that the client gets.
@@ -124,7 +147,7 @@ fn start_function(
         Some((library, library.functions.iter().find(|function| function.name.eq_ignore_ascii_case(name))?))
     });
     let Some((library, function)) = found else { return Ok(Err(NOT_FOUND.into())) };
-    let sha = context.shared.bodies.lock().sha_of(library);
+    let sha = context.shared.bodies().sha_of(library);
     let compiled = match Pool::local(|pool| pool.library(&sha, &library.code)) {
         Ok(compiled) => compiled,
         Err(error) => return Ok(Err(error)),
@@ -139,7 +162,7 @@ fn start_function(
 /// Finds the text of the script with the SHA1 `name`. The home usually has it, and otherwise any partition may.
 async fn find_body(context: &mut Context, name: &[u8]) -> Result<Option<(Sha, Arc<[u8]>)>, Stop> {
     let Some(sha) = Sha::from_hex(name) else { return Ok(None) };
-    let known = context.shared.bodies.lock().get(&sha, context.started_us);
+    let known = context.shared.bodies().get(&sha, context.started_us);
     if let Some(body) = known {
         return Ok(Some((sha, body)));
     }
@@ -149,7 +172,7 @@ async fn find_body(context: &mut Context, name: &[u8]) -> Result<Option<(Sha, Ar
         let read = context.encode(Command::ScriptBody, 0, &[&sha.hex()]);
         let reply = context.request(Request::ScriptBody(partition, read)).await?.concat();
         if let Some(body) = bulk(&reply) {
-            return Ok(Some((sha, context.shared.bodies.lock().keep(sha, body, context.started_us))));
+            return Ok(Some((sha, context.shared.bodies().keep(sha, body, context.started_us))));
         }
         // Without this partition's answer, NOSCRIPT could be wrong.
         if !commands::is_nil(&reply) {
@@ -236,10 +259,12 @@ impl Run {
     async fn call(&mut self, context: &mut Context, command: &ClientCommand<'_>) -> Result<Vec<u8>, Stop> {
         (context.protocol, context.is_admitted) = (command.protocol, self.is_admitted);
         let reply = match commands::execute(context, command).await {
-            // The script may catch the refusal of its first write. A limit, whose error says more, ends it.
-            Err(Stop::Refused(error))
+            // The script may catch the refusal of its first write, but only if a single `Try` was refused as a whole. Of a
+            // command over several holds, such as LMOVE, the other part may have been kept.
+            Err(Stop::Refused(refusal))
                 if !self.is_admitted
-                    && let Some(error) = out_of_memory(&error) =>
+                    && commands::only_hold(context, command).is_some()
+                    && let Some(error) = out_of_memory(&refusal) =>
             {
                 return Ok(error);
             }
@@ -250,7 +275,8 @@ impl Run {
     }
 }
 
-/// The error for a command, given the error of a `Try` that full memory has refused from its start.
+/// The error for a command, given the error of a `Try` that full memory has refused from its start. `None` for any other
+/// error, also for that of a `Try` that has grown beyond its limit, which ends a script even inside `pcall`.
 fn out_of_memory(refusal: &[u8]) -> Option<Vec<u8>> {
     let error =
         str::from_utf8(refusal).ok()?.strip_prefix("-EXECABORT Transaction discarded because of: ")?;

@@ -92,6 +92,43 @@ fn a_move_whose_push_fails_keeps_its_element() {
 }
 
 #[test]
+fn a_script_can_catch_full_memory_only_if_nothing_of_its_command_was_kept() {
+    let refusal = StepAnswer::Error(b"-EXECABORT Transaction discarded because of: OOM no room\r\n");
+    let (mut bench, _) = Bench::running("return redis.pcall('incr', KEYS[1]).err", "");
+    assert_eq!(bench.answer(Command::Try, 3, refusal), "Commit 3");
+    assert_eq!(bench.answer(Command::Commit, 3, Committed), "$11 OOM no room");
+    for (destination, key) in [(1, "@1a"), (5, "@5a")] {
+        let (mut bench, _) = Bench::running("redis.pcall('rpoplpush', KEYS[1], ARGV[1])", key);
+        bench.answer(Command::Hold, destination, GRANTED);
+        bench.tried(destination, "*1 :0", &[]);
+        bench.tried(3, "*1 $1 x", &[]);
+        bench.tried(3, "*1 $1 x", &[0]);
+        let expected = format!("Release 3, Release {destination}, -OOM no room");
+        assert_eq!(bench.answer(Command::Try, destination, refusal), expected);
+    }
+}
+
+#[test]
+fn a_pop_takes_two_rounds_however_many_keys_are_missing() {
+    let mut bench = Bench::new();
+    bench.begin_command("blmpop", None, "0 3 @2a @1a @2b LEFT COUNT 2");
+    bench.answer_all(Command::Hold, &[1, 2], GRANTED);
+    bench.tried(1, "*1 :0", &[]);
+    assert_eq!(bench.tried(2, "*2 :0 :1", &[]), "Try 2");
+    assert_eq!(bench.try_of(2).1, format!("BLMPop 0 1 {} LEFT COUNT 2", key(2, 'b')));
+}
+
+#[test]
+fn the_replies_of_all_holds_of_a_partition_count_together() {
+    let (mut bench, _) = Bench::running("redis.call('mget', KEYS[1], ARGV[1])", "@3b");
+    bench.answer(Command::Hold, 3, GRANTED);
+    let reply = [&b"*1\r\n*1\r\n$26214400\r\n"[..], &vec![0; 25 << 20], b"\r\n"].concat();
+    let tried = StepAnswer::Tried { reply: &reply, writes: Writes::new(&[]), work: 0 };
+    assert_eq!(bench.answer(Command::Try, 3, tried), "Try 3");
+    assert!(bench.answer(Command::Try, 3, tried).ends_with("the limit is 48 MiB of replies."));
+}
+
+#[test]
 fn a_further_hold_waits_only_above_all_others() {
     let (mut bench, output) = Bench::running(INCREMENTS, "@5a @4a @5b");
     assert_eq!(output, "Wait 5 #1");

@@ -20,7 +20,7 @@ use ringfort_wire::frame::{Reader, WireError};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Log time after which a granted hold is *stuck*, and commands are refused instead of waiting for it. A finisher ends the
-/// hold of a dead proxy much sooner, so a hold gets stuck only if its home has no majority.
+/// hold of a dead proxy much sooner, so a hold gets stuck only if its home has no majority, or its transaction runs that long.
 pub(crate) const PATIENCE_MS: u64 = 3000;
 /// Most waiting writes and holds in one partition.
 pub(crate) const WAITING_MAX: usize = 16_384;
