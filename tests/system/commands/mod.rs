@@ -13,6 +13,7 @@ mod functions;
 mod long;
 mod memory;
 mod order;
+mod roaming;
 mod scan;
 pub(crate) mod scripts;
 mod settings;
