@@ -78,8 +78,6 @@ pub struct Clients {
     monitors: Mutex<Vec<Arc<Record>>>,
     /// Whether `monitors` is non-empty, readable without the lock.
     is_monitored: AtomicBool,
-    /// See [`Clients::script_flushes`].
-    script_flushes: AtomicU64,
     slow_log: Mutex<SlowLog>,
     script_flushes: AtomicU64,
     /// Earliest time for the next warning about an HTTP request, µs.
@@ -199,7 +197,6 @@ impl Clients {
             pushes: Pushes::default(),
             monitors: Mutex::default(),
             is_monitored: AtomicBool::new(false),
-            script_flushes: AtomicU64::new(0),
             slow_log: Mutex::default(),
             script_flushes: AtomicU64::new(0),
             http_warning_us: AtomicU64::new(0),

@@ -86,7 +86,6 @@ async fn start(context: &mut Context, command: &ClientCommand<'_>) -> Result<Res
     let input =
         Input { keys, arguments, seed: context.random.next(), is_resp3: command.protocol == Protocol::Resp3 };
     let limits = Limits { units: context.limits.units.saturating_sub(context.work), ..context.limits };
-    context.shared.bodies.lock().follow_flushes(context.shared.clients.all().script_flushes());
     let started = match name {
         _ if name.is_function_call() => start_function(context, script, &input, limits)?,
         Command::Eval | Command::EvalRo => {
