@@ -54,6 +54,16 @@ const steps = {
     const all = await Promise.all([...Array(500).keys()].map((i) => client.incr(`js:q${i % 50}`)));
     assert.equal(all.length, 500);
   },
+  /** The script leaves its slot only when the list names a key, and no later command of the pipeline may overtake it. */
+  async roamingScripts() {
+    if (!isProxy) return;
+    const lua = "local key = redis.call('RPOP', KEYS[1]) return key and redis.call('INCR', key) or 0";
+    client.defineCommand("touchNext", { numberOfKeys: 1, lua });
+    for (let i = 0; i < 3; i++) assert.equal(await client.touchNext("js:next"), 0);
+    const round = (key) => [client.lpush("js:next", key), client.touchNext("js:next"), client.getdel(key)];
+    const keys = [...Array(20).keys()].map((i) => `js:touched${i}`);
+    assert.deepEqual(await Promise.all(keys.flatMap(round)), keys.flatMap(() => [1, 1, "1"]));
+  },
   async transactions() {
     const replies = await client.multi().set("{js}t1", "x").incr("{js}t1").append("{js}t1", "y").exec();
     assert.deepEqual(

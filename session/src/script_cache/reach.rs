@@ -22,7 +22,7 @@ impl Reach {
     pub(crate) const CALLS: Self = Self(1);
     /// The text calls PUBLISH or SPUBLISH.
     const PUBLISHES: Self = Self(2);
-    /// The text uses a key that is not one of KEYS: a constant, an argument or a concatenation.
+    /// The text uses a key that is not one of KEYS: a constant, an argument, a concatenation or part of a reply.
     const BUILDS_KEYS: Self = Self(4);
     /// The text calls a command that no single slot can answer, or declares `allow-cross-slot-keys`.
     const LEAVES_SLOT: Self = Self(8);
@@ -31,13 +31,16 @@ impl Reach {
     /// Reads a text, in time that is proportional to its length.
     pub fn of(text: &[u8]) -> Self {
         let mut reach = Self::of_flags(Flags::of(text).ok().flatten().unwrap_or_default());
-        // The variables that were given a value like that of a built key.
-        let mut built = BTreeSet::from([&b"ARGV"[..], b"args"]);
+        // The variables that were given a value like that of a built key. `redis` and `server` begin the calls.
+        let mut built = BTreeSet::from([&b"ARGV"[..], b"args", b"redis", b"server"]);
         // `before` precedes the present name, together with the names and dots that lead to it.
         let (mut tokens, mut before, mut last) = (Tokens(text), Token::Symbol(b';'), Token::Symbol(b';'));
         while let Some(token) = tokens.next() {
             match (last, token) {
                 (Token::Name(name), Token::Symbol(b'=')) if is_built(tokens.clone(), &built) => {
+                    built.insert(name);
+                }
+                (Token::Name(name), Token::Name(b"in")) if iterates_built(tokens.clone(), &built) => {
                     built.insert(name);
                 }
                 // A comma follows the name in `pcall(redis.call, ...)`.
@@ -109,11 +112,17 @@ impl BitOrAssign for Reach {
     }
 }
 
-/// Whether the expression at `tokens` is a string, a concatenation, or begins with one of the variables `built`.
+/// Whether the expression at `tokens` is `ipairs(TABLE)`, or a similar call, with a built table.
+fn iterates_built(mut tokens: Tokens<'_>, built: &BTreeSet<&[u8]>) -> bool {
+    tokens.nth(1) == Some(Token::Symbol(b'(')) && is_built(tokens, built)
+}
+
+/// Whether the expression at `tokens` is a string, a concatenation or a command's reply, or begins with one of the
+/// variables `built`.
 fn is_built(mut tokens: Tokens<'_>, built: &BTreeSet<&[u8]>) -> bool {
     match tokens.next() {
         Some(Token::Text(_)) => return true,
-        Some(Token::Name(name)) if built.contains(name) => return true,
+        Some(Token::Name(name)) if built.contains(name) || name.ends_with(b"call") => return true,
         Some(Token::Name(_)) => {}
         _ => return false,
     }
@@ -216,6 +225,7 @@ mod tests {
             ("return redis.call('GET', KEYS[1]) == ARGV[1]", stays),
             ("local key = KEYS[1] local text = a .. b redis.call('SET', key, text .. '!')", stays),
             ("for _, key in ipairs(KEYS) do redis.call('DEL', key) end", stays),
+            ("local value = redis.call('GET', KEYS[1]) redis.call('SET', KEYS[1], value)", stays),
             ("if key == 'a' then redis.call('GET', key) end", stays),
             ("redis.call('SELECT', ARGV[1]) redis.call('XGROUP', 'CREATE', KEYS[1])", stays),
             ("-- redis.call('KEYS', '*')\n--[[\nredis.call('DBSIZE')]] redis.call('TIME')", stays),
@@ -225,6 +235,9 @@ mod tests {
             ("redis.call('HGET', KEYS[1] .. ':' .. id, 'data')", builds),
             ("local job = prefix .. id\nlocal key = job\nrcall('HGETALL', key)", builds),
             ("pcall(redis.call, 'GET', ARGV[1])", builds),
+            ("local job = redis.call('LPOP', KEYS[1]) if job then redis.call('DEL', job) end", builds),
+            ("local page = rcall('SSCAN', KEYS[1], 0) local ids = page[2] rcall('HGETALL', ids[1])", builds),
+            ("for _, key in ipairs(redis.call('SMEMBERS', KEYS[1])) do redis.call('DEL', key) end", builds),
             ("redis.call('DEL', KEYS[1]) redis.call('PUBLISH', 'news', 1)", publishes),
             ("if found then redis.call('publish', 'news', 1) end", publishes),
             ("local count = redis.call('PUBLISH', 'news', 1)", leaves),
