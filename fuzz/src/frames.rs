@@ -221,6 +221,12 @@ fn command(bytes: &[u8]) {
         if body.is_no_touch {
             CommandBody::mark_no_touch(&mut again);
         }
+        if body.is_monitored() {
+            CommandBody::mark_monitored(&mut again);
+        }
+        if body.may_roam() {
+            CommandBody::mark_roaming(&mut again);
+        }
         assert_eq!(again, bytes);
     }
 }
