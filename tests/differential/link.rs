@@ -34,11 +34,24 @@ pub(crate) struct Counted {
     pub(crate) replies: u64,
     pub(crate) errors: u64,
     pub(crate) names: BTreeSet<&'static str>,
+    /// The name of each command that [spans slots](spans_slots).
+    pub(crate) spanning: Vec<&'static str>,
+}
+
+impl Counted {
+    /// Counts a command, and Redis's reply to it.
+    pub(crate) fn add(&mut self, words: &Words, reply: &[u8]) {
+        let name = commands::lookup(&words[0]).map(|spec| spec.name);
+        self.replies += 1;
+        self.errors += u64::from(reply.starts_with(b"-"));
+        self.names.extend(name);
+        self.spanning.extend(name.filter(|_| spans_slots(words)));
+    }
 }
 
 pub(crate) struct Link {
     pub(crate) generator: Generator,
-    target: Target,
+    pub(crate) target: Target,
     number: u64,
     seed: u64,
     pub(crate) protocol: &'static str,
@@ -104,9 +117,6 @@ impl Link {
                 1 | 2 => connection::step(&mut self.generator, self.target, self.protocol),
                 _ => self.generator.step(),
             });
-            // A proxy rejects most commands that span slots, whereas standalone Redis has no slots.
-            let is_sharded_proxy = matches!(self.target, Target::Proxy | Target::Untagged);
-            all.retain(|words| !is_sharded_proxy || !spans_slots(words));
         }
         self.compare(&all, None)
     }
@@ -120,18 +130,27 @@ impl Link {
             _ => all.to_vec(),
         };
         let (ours, theirs) = self.run(all, endpoint)?;
+        Ok(self.compare_replies(all, &ours, &theirs))
+    }
+
+    /// Compares the replies of both servers to the commands `all`.
+    pub(crate) fn compare_replies<R: AsRef<[u8]>>(
+        &mut self,
+        all: &[Words],
+        ours: &[R],
+        theirs: &[R],
+    ) -> Counted {
         let mut counted = Counted::default();
-        for ((words, a), b) in all.iter().zip(&ours).zip(&theirs) {
+        for ((words, a), b) in all.iter().zip(ours).zip(theirs) {
+            let (a, b) = (a.as_ref(), b.as_ref());
             self.compare_reply(words, a, b);
-            counted.replies += 1;
-            counted.errors += u64::from(b.starts_with(b"-"));
-            counted.names.extend(commands::lookup(&words[0]).map(|spec| spec.name));
+            counted.add(words, b);
             self.history.push(words.clone());
         }
         if HISTORY_MAX < self.history.len() {
             self.history.drain(..HISTORY_MAX / 2);
         }
-        Ok(counted)
+        counted
     }
 
     pub(crate) fn compare_reply(&mut self, words: &Words, ours: &[u8], theirs: &[u8]) {
@@ -353,17 +372,11 @@ fn slot(words: &Words) -> Option<u16> {
     slots(words)?.1.next()
 }
 
-/// Whether a proxy rejects the command because its keys are in different slots.
+/// Whether the command has keys in several slots, and cannot be split into one command for each.
 pub(crate) fn spans_slots(words: &Words) -> bool {
-    spans(words, |slot| slot)
-}
-
-/// Whether the command cannot be split, and `place_of` differs among the slots of its keys.
-pub(crate) fn spans(words: &Words, place_of: impl Fn(u16) -> u16) -> bool {
-    slots(words).is_some_and(|(spec, slots)| {
-        let mut places = slots.map(place_of);
-        let first = places.next();
-        !spec.can_split(words.len(), |n| &words[n]) && places.any(|place| Some(place) != first)
+    slots(words).is_some_and(|(spec, mut slots)| {
+        let first = slots.next();
+        !spec.can_split(words.len(), |n| &words[n]) && slots.any(|slot| Some(slot) != first)
     })
 }
 

@@ -30,6 +30,7 @@ mod redis;
 mod scripts;
 mod transactions;
 mod unsharded;
+mod untagged;
 #[path = "../system/support/wait.rs"]
 mod wait;
 mod waits;
@@ -39,7 +40,7 @@ use cluster::{Cluster, Options, START};
 use link::{Counted, Disturbed, Link};
 use redis::Redis;
 use ringfort_resp::{Scope, commands};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use transactions::Others;
 use wait::eventually;
 
@@ -68,7 +69,7 @@ const EXPLAINED: &[(&str, &str)] = &[
     ("object encoding, refcount", "Redis remembers how a value came about: compared right after a SET"),
     ("object refcount of a small integer", "Redis 7.4 shares its object, Redis 8 does not"),
     ("object refcount in a transaction", "Redis counts the queued SET as a reference. Not sent"),
-    ("hello, config set, commands on all keys in a transaction", "refused while queueing. Not sent"),
+    ("hello, config set, flushdb and swapdb in a transaction", "refused while queueing. Not sent"),
     ("move, copy, swapdb, select", "refused across the border of an unsharded database. Not sent across it"),
     ("copy with DB 01", "a node refuses the other database, Redis Cluster the leading zero"),
     (
@@ -98,9 +99,10 @@ const EXPLAINED: &[(&str, &str)] = &[
         "no order: compared as sets; a random key must be one of the keys",
     ),
     (
-        "rename, renamenx, copy, msetnx, lcs",
-        "keys of one slot, on a proxy as well (there Redis alone has no slots)",
+        "evalsha before the script's eval in one transaction",
+        "may find the script if that spans slots. Not sent",
     ),
+    ("sort with patterns", "a sharded database needs the key's hash tag in them. Sent only so"),
     (
         "mset and msetnx with half a pair",
         "refused before the slots are looked at, Redis Cluster looks at these first",
@@ -134,7 +136,7 @@ enum Target {
     Nodes,
     /// Database 16 through the proxy, compared with standalone Redis.
     Unsharded,
-    /// Transactions over any keys through the proxy, compared with standalone Redis.
+    /// Commands, transactions and scripts over any keys through the proxy, compared with standalone Redis.
     Untagged,
 }
 
@@ -164,7 +166,8 @@ fn compare(target: Target, seed: u64) {
     println!("SEED={} COMMANDS={commands_len} {target:?}", run.seed);
     while run.compared < commands_len {
         let round = if target == Target::Untagged { run.untagged_round() } else { run.round() };
-        if round.is_err() {
+        if let Err(Disturbed(reply)) = round {
+            println!("disturbed: {reply}");
             run.settle();
         }
     }
@@ -172,7 +175,17 @@ fn compare(target: Target, seed: u64) {
     println!("{compared} replies compared, {errors} of them errors; {disturbed} rounds disturbed");
     assert!((compared / 100..compared / 2).contains(&errors), "{errors} errors of {compared}: a poor mix");
     match target {
-        Target::Untagged => run.assert_writes_ran_as_tried(),
+        Target::Untagged => {
+            println!(
+                "{} commands over several slots: {:?}",
+                run.spanning.values().sum::<u64>(),
+                run.spanning
+            );
+            run.assert_writes_ran_as_tried();
+            if commands_len >= COMMANDS_LEN {
+                run.assert_all_commands_spanned_slots();
+            }
+        }
         Target::Unsharded if commands_len < COMMANDS_LEN => {}
         _ => run.assert_all_commands_were_sent(),
     }
@@ -188,6 +201,8 @@ struct Run {
     errors: u64,
     disturbed: u32,
     names: BTreeSet<&'static str>,
+    /// How often each command had keys in several slots that it needs at once.
+    spanning: BTreeMap<&'static str, u64>,
     _redis: Redis,
 }
 
@@ -204,8 +219,19 @@ impl Run {
             });
         }
         let links = (0..LINKS).map(|n| Link::new(target, seed, n, &cluster, redis.address)).collect();
-        let names = BTreeSet::new();
-        Self { target, seed, cluster, links, compared: 0, errors: 0, disturbed: 0, names, _redis: redis }
+        let (names, spanning) = Default::default();
+        Self {
+            target,
+            seed,
+            cluster,
+            links,
+            compared: 0,
+            errors: 0,
+            disturbed: 0,
+            names,
+            spanning,
+            _redis: redis,
+        }
     }
 
     /// Runs one pipeline on every connection concurrently, followed by transactions, scripts and a keyspace-wide
@@ -225,7 +251,9 @@ impl Run {
                 .into_iter()
                 .for_each(|counted| self.count(counted));
         }
-        scripts::compare(&mut self.links[0])?.into_iter().for_each(|counted| self.count(counted));
+        scripts::compare(&mut self.links[0], Others::Idle)?
+            .into_iter()
+            .for_each(|counted| self.count(counted));
         let (link, others) = self.links.split_first_mut().expect("there are connections");
         let tags: Vec<_> = others.iter().flat_map(|link| link.tags()).chain(link.tags()).collect();
         let name = global::compare(link, self.target, &tags)?;
@@ -239,14 +267,15 @@ impl Run {
         Ok(())
     }
 
-    /// Runs transactions and plain pipelines on two pairs of connections concurrently, so that they wait for each other's
-    /// slots. Then one pair runs alone, and may also change whole databases.
+    /// Runs transactions, pipelines and scripts on two pairs of connections concurrently, so that they wait for each other's
+    /// slots. Then one pair runs alone, and may also see and change whole databases.
     fn untagged_round(&mut self) -> Result<(), Disturbed> {
         let target = self.target;
         let run = |pair: &mut [Link], others| -> Result<Vec<Counted>, Disturbed> {
             let [link, other] = pair else { unreachable!("the number of connections is even") };
             let mut counted = transactions::compare(link, other, target, others)?;
             counted.push(link.pipeline()?);
+            counted.extend(untagged::compare(link, others)?);
             Ok(counted)
         };
         let mut counts: Vec<_> = std::thread::scope(|scope| {
@@ -257,6 +286,10 @@ impl Run {
         self.links.rotate_left(1);
         if counts.iter().all(Result::is_ok) {
             counts.push(run(&mut self.links[..2], Others::Idle));
+        }
+        if counts.iter().all(Result::is_ok) {
+            let tags: Vec<_> = self.links.iter().flat_map(Link::tags).collect();
+            counts.push(untagged::compare_whole_database(&mut self.links[0], &tags));
         }
         for counted in counts {
             counted?.into_iter().for_each(|counted| self.count(counted));
@@ -277,6 +310,7 @@ impl Run {
         self.compared += counted.replies;
         self.errors += counted.errors;
         self.names.extend(counted.names);
+        counted.spanning.into_iter().for_each(|name| *self.spanning.entry(name).or_default() += 1);
     }
 
     /// Recovers from a leader change. A write may have reached only one server, so both are emptied.
@@ -286,6 +320,22 @@ impl Run {
         self.cluster.wait_until_serving();
         self.links.iter_mut().for_each(Link::forget);
         eventually("an empty cluster", START, || global::flush(&mut self.links[0]).map_err(|Disturbed(r)| r));
+    }
+
+    /// Checks coverage of the commands that need several keys at once.
+    fn assert_all_commands_spanned_slots(&self) {
+        for spec in
+            commands::all().iter().filter(|spec| spec.scope == Scope::Slot && !spec.command.is_script())
+        {
+            let has_several =
+                |word: &str| (5..12).any(|argc| spec.keys_among(argc, |_| word.as_bytes()).count() > 1);
+            let is_expected = ["2", "store", "streams"].into_iter().any(has_several) && spec.name != "msetex";
+            assert!(
+                !is_expected || self.spanning.contains_key(spec.name),
+                "{} never spanned slots",
+                spec.name
+            );
+        }
     }
 
     /// Checks coverage: a new command needs a row in the generator, or an entry in `EXPLAINED`.
@@ -314,6 +364,6 @@ fn an_unsharded_database_answers_as_one_redis_does() {
 }
 
 #[test]
-fn untagged_transactions_answer_as_in_one_redis() {
+fn untagged_keys_answer_as_in_one_redis() {
     compare(Target::Untagged, 20_261_004);
 }

@@ -2,10 +2,9 @@
 //! in one slot, except for [`Target::Untagged`].
 
 use crate::Target;
-use crate::cluster::Options;
 use crate::generator::{Generator, Words};
-use crate::link::{Counted, Disturbed, Link, slots, spans, spans_slots, words};
-use ringfort_ring::{SLOTS, slot_of};
+use crate::link::{Counted, Disturbed, Link, slots, spans_slots, words};
+use ringfort_ring::slot_of;
 
 /// Commands sent before MULTI. In all lists, `@` stands for one of a few keys and `#` for a database.
 const BEFORE: &[&str] = &[
@@ -60,6 +59,24 @@ const SCRIPTS: &[&str] = &[
     "EVAL redis.setresp(3)return(redis.pcall('get',KEYS[1])) 1 @",
     "EVAL return(ARGV) 0 a b",
     "EVALSHA 0000000000000000000000000000000000000000 1 @",
+];
+
+/// Scripts with declared and undeclared keys in several slots.
+const SCRIPTS_OVER_SLOTS: &[&str] = &[
+    "EVAL return{redis.pcall('incr',KEYS[1]),redis.pcall('incr',KEYS[2]),redis.call('mget',KEYS[1],KEYS[2])} 2 @ @",
+    "EVAL redis.call('set',KEYS[1],5)return(redis.call('rename',KEYS[1],ARGV[1])) 1 @ @",
+    "EVAL redis.call('set',ARGV[1],ARGV[2])return(redis.pcall('get',redis.call('get',ARGV[1]))) 0 @ @",
+    "EVAL redis.call('set',KEYS[1],7)redis.call('del',ARGV[1])error('halfway') 1 @ @",
+    "EVAL redis.call('set',ARGV[1],8)redis.call('sadd',ARGV[2],'a')redis.call('sunionstore',ARGV[3],ARGV[2],ARGV[1]) 0 @ @ @",
+    "EVAL redis.call('select',ARGV[1])return{redis.pcall('copy',KEYS[1],ARGV[2],'db',ARGV[3]),redis.call('type',ARGV[2])} 1 @ # @ #",
+    "EVAL redis.setresp(3)return{redis.pcall('sinter',KEYS[1],ARGV[1]),redis.pcall('get',ARGV[1])} 1 @ @",
+    "EVAL_RO return{redis.call('exists',ARGV[1],ARGV[2]),redis.pcall('del',ARGV[1])} 0 @ @",
+];
+
+/// Scripts that hold all slots, which takes long. `@*` matches some keys of one connection.
+const SCRIPTS_WITH_KEYS: &[&str] = &[
+    "EVAL redis.call('set',KEYS[1],1)local\tk=redis.call('keys',ARGV[1])table.sort(k)return(k) 1 @ @*",
+    "EVAL for\t_,k\tin\tipairs(redis.call('keys',ARGV[1]))do\tredis.call('del',k)end\treturn(redis.call('keys',ARGV[1])) 0 @*",
 ];
 
 /// Connection commands, and errors that do not abort the transaction.
@@ -141,6 +158,18 @@ pub(crate) fn compare(
     Ok(counted)
 }
 
+/// Builds a few [scripts over slots](SCRIPTS_OVER_SLOTS) outside a transaction, each followed by a read.
+pub(crate) fn scripts_over_slots(link: &mut Link) -> Vec<Words> {
+    let tag = link.generator.random(link.tags().len() as u64) as usize;
+    let (tag, protocol, target) = (&link.tags().swap_remove(tag), link.protocol, link.target);
+    let mut script = Script { generator: &mut link.generator, protocol, target, tag, all: Vec::new() };
+    let last = if script.generator.random(10) == 0 { SCRIPTS_WITH_KEYS } else { SCRIPTS_OVER_SLOTS };
+    for lines in [WRITES, SCRIPTS_OVER_SLOTS, READS, last, READS] {
+        script.line(lines);
+    }
+    script.all
+}
+
 /// Builds commands on the keys of one hash tag, or for [`Target::Untagged`] on any keys of its generator.
 struct Script<'a> {
     generator: &'a mut Generator,
@@ -154,9 +183,6 @@ impl Script<'_> {
     fn interference(&mut self, others: Others) -> Vec<Words> {
         for _ in 0..self.generator.random(3) {
             self.line(WRITES);
-        }
-        if self.target == Target::Untagged {
-            self.all.retain(|words| !spans_slots(words));
         }
         if self.target != Target::Nodes && others == Others::Idle && self.generator.random(20) == 0 {
             self.line(WHOLE_DATABASES);
@@ -178,9 +204,10 @@ impl Script<'_> {
                 0 => self.line(FATAL),
                 1..8 => self.line(HARMLESS),
                 8..14 if !is_read => self.line(WRITES),
-                36..44 if !is_read => self.step_over_slots(),
-                14..26 | 44.. if !is_read => self.step(),
-                30..36 if !is_read => self.line(SCRIPTS),
+                36..48 if !is_read => self.all.extend(step_over_slots(self.generator, |_| true)),
+                14..26 | 48.. if !is_read => self.step(),
+                30..33 if !is_read => self.line(SCRIPTS),
+                33..36 if !is_read => self.line(SCRIPTS_OVER_SLOTS),
                 _ => self.line(READS),
             }
         }
@@ -192,20 +219,10 @@ impl Script<'_> {
 
     /// Adds a random command of any kind.
     fn step(&mut self) {
-        let target = self.target;
-        self.all.extend(match target {
-            Target::Untagged => step_with(self.generator, |_| true, |words| !is_refused(target, words)),
+        self.all.extend(match self.target {
+            Target::Untagged => step_with(self.generator, |_| true, |_| true),
             _ => step_of_slot(self.generator, self.tag, |_| true),
         });
-    }
-
-    /// Adds a command such as RENAME whose keys are in several slots of one partition. Only a transaction accepts it.
-    fn step_over_slots(&mut self) {
-        let before = self.all.len();
-        while !self.all[before..].iter().any(spans_slots) {
-            self.all.truncate(before);
-            self.step();
-        }
     }
 
     fn line(&mut self, lines: &[&str]) {
@@ -216,24 +233,16 @@ impl Script<'_> {
                 let n = self.generator.random(2);
                 format!("{}watched-key:{n}", self.generator.tags()[tag]).into_bytes()
             }
+            "@*" => format!("{}watched-key:*", self.tag).into_bytes(),
             "@" => format!("{}watched-key:{}", self.tag, self.generator.random(3)).into_bytes(),
             "#" => self.generator.database().to_string().into_bytes(),
             word => word.into(),
         };
-        let command: Words = line.split(' ').map(word).collect();
-        if !is_refused(self.target, &command) {
-            self.all.push(command);
-        }
+        self.all.push(line.split(' ').map(word).collect());
         if line == "RESET" {
             self.all.push(words(&format!("HELLO {}", self.protocol)));
         }
     }
-}
-
-/// Whether a distributed transaction refuses the command, because it needs several partitions at once.
-fn is_refused(target: Target, words: &Words) -> bool {
-    let partition_of = |slot| slot / (SLOTS / Options::default().partitions);
-    target == Target::Untagged && words[0] != b"WATCH" && spans(words, partition_of)
 }
 
 /// Draws steps from the generator until all their commands are wanted and use only keys with `tag`. In an
@@ -248,8 +257,14 @@ pub(crate) fn step_of_slot(
     step_with(generator, |other| is_unsharded || other == slot, is_wanted)
 }
 
+/// Draws steps from the generator until all their commands are wanted, and one such as RENAME spans slots.
+pub(crate) fn step_over_slots(generator: &mut Generator, is_wanted: fn(&Words) -> bool) -> Vec<Words> {
+    let mut steps = core::iter::repeat_with(|| step_with(generator, |_| true, is_wanted));
+    steps.find(|step| step.iter().any(spans_slots)).unwrap_or_default()
+}
+
 /// Draws steps from the generator until all their commands are wanted and have keys, whose slots `is_own` accepts.
-fn step_with(
+pub(crate) fn step_with(
     generator: &mut Generator,
     is_own: impl Fn(u16) -> bool + Copy,
     is_wanted: impl Fn(&Words) -> bool,

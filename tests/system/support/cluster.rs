@@ -607,7 +607,7 @@ impl Cluster {
     /// Returns the parsed output of `ringfort status --json`.
     #[track_caller]
     pub(crate) fn status(&self) -> Json {
-        let output = std::process::Command::new(env!("CARGO_BIN_EXE_ringfort"))
+        let output = std::process::Command::new(Process::binary())
             .args(["status", "--json", "--config", text(&self.config_path())])
             .output()
             .expect("the binary runs");

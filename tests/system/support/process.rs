@@ -17,10 +17,13 @@ pub(crate) struct Process {
 impl Process {
     /// Starts `ringfort` with these arguments, appending its output to `log`.
     pub(crate) fn start(args: &[&str], log: &Path) -> Self {
-        // RINGFORT_BIN names another folder of binaries, such as that of the release build.
+        Self::spawn(Command::new(Self::binary()).args(args), log)
+    }
+
+    /// The path of `ringfort`. `RINGFORT_BIN` names another folder of binaries, such as that of the release build.
+    pub(crate) fn binary() -> PathBuf {
         let folder = std::env::var_os("RINGFORT_BIN").map(PathBuf::from);
-        let binary = folder.map_or_else(|| env!("CARGO_BIN_EXE_ringfort").into(), |f| f.join("ringfort"));
-        Self::spawn(Command::new(binary).args(args), log)
+        folder.map_or_else(|| env!("CARGO_BIN_EXE_ringfort").into(), |f| f.join("ringfort"))
     }
 
     /// Starts the debug binary, which has failpoints, with `control` as their control file. Ignores `RINGFORT_BIN`.
