@@ -26,13 +26,14 @@
 //! | [`connection_order`] | what Redis promises of a pipeline |
 //! | [`growing_map`], [`minted_once`] | our own: the meta group's map |
 //! | [`held_slots_rest`], [`one_outcome`], [`nothing_left`] | two-phase commit with strict two-phase locking (Bernstein et al. 1987, 3.5 and 7.3) |
-//! | [`run_as_tried`], [`ascending_waits`], [`client_order`], [`nothing_returns`] | our own: `docs/internals/distributed-transactions.md` |
+//! | [`one_place`] | what Redis promises of LMOVE, SMOVE and RENAME |
+//! | [`run_as_tried`], [`unchanged_elsewhere`], [`ascending_waits`], [`client_order`], [`nothing_returns`] | our own: `docs/internals/distributed-transactions.md` |
 
 mod distributed;
 
 pub use distributed::{
     HoldView, ascending_waits, client_order, held_slots_rest, nothing_left, nothing_returns, one_outcome,
-    run_as_tried,
+    one_place, run_as_tried, unchanged_elsewhere,
 };
 
 use super::machine::{PARTITION_REPLY_BYTES_MAX, SessionBytes};

@@ -354,16 +354,19 @@ impl Invariants {
         Ok(())
     }
 
-    /// Records the writes that a node receives from a proxy.
+    /// Records the writes and `Try` steps that a node receives from a proxy.
     pub(crate) fn record_requests(&mut self, conn: usize, life: u64, mut bytes: &[u8]) {
         while let Ok(Some(f)) = frame::next(bytes) {
             bytes = &bytes[f.consumed..];
             if f.kind == Kind::Request
                 && let Ok(request) = Request::decode(f.body)
-                && request.kind == RequestKind::Write
             {
-                let write = (GroupId(request.partition.0 + 1), request.session, request.seq);
-                self.asked.insert((conn, life, request.id), write);
+                if request.kind == RequestKind::Write {
+                    let write = (GroupId(request.partition.0 + 1), request.session, request.seq);
+                    self.asked.insert((conn, life, request.id), write);
+                } else if let Some(logs) = &mut self.logs {
+                    logs.follow_read((conn, life, request.id), &request);
+                }
             }
         }
     }
@@ -371,6 +374,9 @@ impl Invariants {
     /// Checks a reply to a proxy. A write always gets the same reply, however often it is sent and whichever replica
     /// answers.
     pub(crate) fn check_reply(&mut self, conn: usize, life: u64, reply: &Reply<'_>) -> Result<(), String> {
+        if let Some(logs) = &mut self.logs {
+            logs.follow_reply((conn, life, reply.id), reply.status);
+        }
         let Some((group, session, seq)) = self.asked.remove(&(conn, life, reply.id)) else { return Ok(()) };
         let Status::Done(bytes) = reply.status else { return Ok(()) };
         // A reply that is no longer stored cannot be compared.

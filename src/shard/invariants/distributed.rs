@@ -36,20 +36,20 @@ impl HoldView {
     }
 }
 
-/// While a hold is granted, only its `Run` changes its slots. `before` and `now` are digests of one such slot. The deletion
+/// While a hold is granted, only its `Run` changes its slots. `before` and `now` are digests of those slots. The deletion
 /// of what had expired at the grant does not count.
 ///
 /// # Errors
-/// The slot has changed.
+/// A slot has changed.
 pub fn held_slots_rest(hold: &HoldView, before: u64, now: u64) -> CheckResult {
     require("only its Run changes a held slot", before == now, || {
-        format!("digests {before:016x} and {now:016x} under {hold:?}")
+        format!("digests {before:016x} and {now:016x} under hold {} of {}", hold.number, hold.attempt)
     })
 }
 
 /// A committed attempt runs exactly once in each of its partitions, and is held there until then. Any other attempt runs
 /// nowhere. `is_aborted` says whether the home has answered "aborted" while a partition had yet to run. `runs` and `is_held`
-/// describe one partition.
+/// describe one partition, where one run frees all the attempt's holds.
 ///
 /// # Errors
 /// The attempt has both outcomes, or the partition has not followed its outcome.
@@ -70,13 +70,35 @@ pub fn run_as_tried(differing_writes: u64) -> CheckResult {
     })
 }
 
-/// An attempt waits only above all holds that it keeps, which excludes deadlock. Call this when a hold in `kept` runs, with
-/// the lowest partition in which its attempt has waited during that hold.
+/// A script that answers that it roams has changed nothing, because its proxy runs it again. `before` and `now` are digests
+/// of the partition's keys.
 ///
 /// # Errors
-/// The attempt has waited below a hold that it did not release.
+/// A write of the script has stayed.
+pub fn unchanged_elsewhere(before: u64, now: u64) -> CheckResult {
+    require("a script that roams leaves its partition unchanged", before == now, || {
+        format!("digests {before:016x} and {now:016x}")
+    })
+}
+
+/// An element that moves between keys is never in both or in neither. `places` counts where one transaction has found it.
+/// `may_be_absent` says that the element may not have been added yet, or may have been popped.
+///
+/// # Errors
+/// The element was doubled or lost.
+pub fn one_place(places: usize, may_be_absent: bool) -> CheckResult {
+    require("a moved element is in one place", places == 1 || places == 0 && may_be_absent, || {
+        format!("it is in {places}")
+    })
+}
+
+/// An attempt waits only above all partitions in which it keeps a hold, which excludes deadlock. Call this when a hold in
+/// `kept` runs, with the lowest partition in which another hold of its attempt has waited meanwhile.
+///
+/// # Errors
+/// The attempt has waited beside or below a hold that it did not release.
 pub fn ascending_waits(kept: PartitionId, waited: Option<PartitionId>) -> CheckResult {
-    require("an attempt waits only above its holds", waited.is_none_or(|waited| waited >= kept), || {
+    require("an attempt waits only above its holds", waited.is_none_or(|waited| waited > kept), || {
         format!("it has waited in {waited:?} and kept {kept:?}")
     })
 }
@@ -143,9 +165,20 @@ mod tests {
     }
 
     #[test]
-    fn ascending_waits_refuses_a_wait_below_a_hold() {
+    fn unchanged_elsewhere_refuses_a_change() {
+        refuses(unchanged_elsewhere(5, 5), &[unchanged_elsewhere(5, 6)]);
+    }
+
+    #[test]
+    fn one_place_refuses_a_doubled_and_a_lost_element() {
+        refuses(one_place(1, false), &[one_place(2, true), one_place(0, false)]);
+        refuses(one_place(0, true), &[]);
+    }
+
+    #[test]
+    fn ascending_waits_refuses_a_wait_beside_or_below_a_hold() {
         let waits_in = |p| ascending_waits(PartitionId(5), Some(PartitionId(p)));
-        refuses(waits_in(6), &[waits_in(4)]);
+        refuses(waits_in(6), &[waits_in(5), waits_in(4)]);
     }
 
     #[test]

@@ -1,12 +1,13 @@
 //! Checks the replies to the workload's requests: each as it arrives, and all of them at the end of the run.
 
 use super::Tags;
+use super::moves::{Elements, NO_SUCH_KEY, View};
 use super::request::{ACCOUNTS, Action, List, Request, Role};
 use crate::client::classify_reply;
 use ringfort::shard::invariants as laws;
 use ringfort_loadgen::serial::{self, Operation, Outcome, Step};
 use ringfort_resp::reply::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A request that has been sent.
 #[derive(Debug)]
@@ -42,6 +43,15 @@ impl Sent {
                 Outcome::Unknown
             }
             Some(Value::Error(error)) if error.starts_with("CROSSSLOT") => Outcome::NotExecuted,
+            Some(Value::Error(error))
+                if error.starts_with("NOSCRIPT")
+                    && matches!(&self.request.actions[..], [Action::Script(script)] if script.is_sent_by_name()) =>
+            {
+                Outcome::NotExecuted
+            }
+            Some(reply @ Value::Error(error)) if error == NO_SUCH_KEY => {
+                return Ok((Outcome::Done(now), vec![reply]));
+            }
             Some(error @ Value::Error(_)) => match classify_reply(error)? {
                 crate::history::Outcome::Failed => Outcome::NotExecuted,
                 _ => Outcome::Unknown,
@@ -78,6 +88,9 @@ pub(crate) struct History {
     /// The length that each connection's last answered command has left each list with.
     lengths: BTreeMap<(u64, List), usize>,
     expiring: BTreeMap<usize, Expiring>,
+    /// The values of conditional appends in scripts with an unknown outcome.
+    conditional: BTreeSet<u64>,
+    pub(crate) elements: Elements,
     /// Whether keys may be evicted, so that the bank does not balance.
     pub(crate) evicts: bool,
 }
@@ -85,6 +98,11 @@ pub(crate) struct History {
 impl History {
     pub(crate) fn send(&mut self, request: Request, connection: u64, tags: &Tags) -> Sent {
         self.clock += 1;
+        for (action, _) in request.calls() {
+            if let Action::Pool(action) = action {
+                self.elements.send(*action);
+            }
+        }
         let roles = request.commands_with_roles(tags).into_iter().map(|(_, role)| role).collect();
         Sent { request, connection, invoked: self.clock, roles, replies: Vec::new() }
     }
@@ -104,18 +122,32 @@ impl History {
         {
             steps.push(Step::Read { key: list.name(tags), values: numbers(read)? });
         }
-        for (i, action) in sent.request.actions.iter().enumerate() {
-            let reply = replies.get(i).copied();
-            if let Some(reply) = reply {
-                self.check_reply(sent, action, reply)?;
-            }
-            match (action, reply) {
-                (Action::Append { list, value, .. }, _) => {
-                    let length = reply.map(number).transpose()?;
-                    steps.push(Step::Append { key: list.name(tags), value: *value, length });
+        let mut view = View::new(sent.invoked, self.clock);
+        for (action, reply) in executed(&sent.request, &replies)? {
+            self.check_reply(sent, action, reply)?;
+            match action {
+                Action::Append { list, value, .. } => {
+                    steps.push(Step::Append {
+                        key: list.name(tags),
+                        value: *value,
+                        length: Some(number(reply)?),
+                    });
                 }
-                (Action::Read(list), Some(reply)) => {
-                    steps.push(Step::Read { key: list.name(tags), values: numbers(reply)? });
+                Action::Read(list) => {
+                    steps.push(Step::Read { key: list.name(tags), values: numbers(reply)? })
+                }
+                Action::Pool(action) => self.elements.check_reply(*action, reply, &mut view, tags)?,
+                _ => {}
+            }
+        }
+        for (action, is_conditional) in sent.request.calls() {
+            match (action, outcome) {
+                (Action::Append { list, value, .. }, Outcome::Unknown | Outcome::NotExecuted) => {
+                    steps.push(Step::Append { key: list.name(tags), value: *value, length: None });
+                    self.conditional.extend(is_conditional.then_some(value));
+                }
+                (Action::Pool(action), Outcome::Done(_) | Outcome::NotExecuted) => {
+                    self.elements.settle(*action)
                 }
                 _ => {}
             }
@@ -130,6 +162,7 @@ impl History {
         };
         let law = match action {
             Action::Unchecked(_) => Ok(()),
+            Action::Pool(_) if reply.as_error() == Some(NO_SUCH_KEY) => Ok(()),
             _ if reply.as_error().is_some() => {
                 return Err(format!("{action:?} has failed within its transaction"));
             }
@@ -148,16 +181,39 @@ impl History {
                 }
                 laws::nothing_returns(known.gone.is_some_and(|gone| gone < sent.invoked), is_there)
             }
-            Action::Add { .. } | Action::Stamp(_) | Action::Audit => Ok(()),
+            Action::Add { .. } | Action::Stamp(_) | Action::Audit | Action::Pool(_) | Action::Script(_) => {
+                Ok(())
+            }
         };
         law.map_err(|violation| violation.to_string())
     }
 
     /// Fails unless one serial order that keeps real time explains all replies.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&mut self) -> Result<(), String> {
+        // A conditional append that no read shows was skipped, even if the rest of its script took effect.
+        for step in self.operations.iter().flat_map(|operation| &operation.steps) {
+            if let Step::Read { values, .. } = step {
+                self.conditional.retain(|value| !values.contains(value));
+            }
+        }
+        let is_skipped =
+            |step: &Step| matches!(step, Step::Append { value, .. } if self.conditional.contains(value));
+        self.operations.iter_mut().for_each(|operation| operation.steps.retain(|step| !is_skipped(step)));
         let violation = serial::check(&self.operations).into_iter().next();
         violation.map_or(Ok(()), |violation| Err(format!("strict serializability: {violation}")))
     }
+}
+
+/// Pairs the replies of a request with its actions, and those of a script with the calls that it has made.
+fn executed<'a>(request: &'a Request, replies: &[&'a Value]) -> Result<Vec<(&'a Action, &'a Value)>, String> {
+    let mut executed = Vec::new();
+    for (action, reply) in request.actions.iter().zip(replies) {
+        match action {
+            Action::Script(script) => executed.extend(script.executed(reply)?),
+            _ => executed.push((action, *reply)),
+        }
+    }
+    Ok(executed)
 }
 
 fn audit(values: &[i64]) -> laws::CheckResult {
@@ -170,7 +226,7 @@ fn audit(values: &[i64]) -> laws::CheckResult {
 }
 
 /// Parses a reply as a number. Nil counts as 0.
-fn number<T: std::str::FromStr>(reply: &Value) -> Result<T, String> {
+pub(super) fn number<T: std::str::FromStr>(reply: &Value) -> Result<T, String> {
     let text = match reply {
         Value::Null => "0".to_owned(),
         Value::Integer(n) => n.to_string(),
@@ -179,6 +235,6 @@ fn number<T: std::str::FromStr>(reply: &Value) -> Result<T, String> {
     text.parse().map_err(|_| format!("{reply:?} is no number"))
 }
 
-fn numbers<T: std::str::FromStr>(reply: &Value) -> Result<Vec<T>, String> {
+pub(super) fn numbers<T: std::str::FromStr>(reply: &Value) -> Result<Vec<T>, String> {
     reply.elements().ok_or_else(|| format!("{reply:?} is no array"))?.iter().map(number).collect()
 }

@@ -6,7 +6,8 @@
 
 use ringfort::shard::invariants::{self as laws, HoldView};
 use ringfort::shard::machine::{PartitionMachine, Turns};
-use ringfort_ring::{PartitionCount, PartitionId, slot_of};
+use ringfort_resp::Command;
+use ringfort_ring::{PartitionCount, PartitionId, slot_of, unsharded_slot};
 use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, StepAnswer, step_of};
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::frame::{self, Kind};
@@ -26,7 +27,20 @@ pub(crate) struct Counts {
     pub(crate) deliveries: u64,
     /// Snapshots with holds that were sent to other replicas.
     pub(crate) snapshots: u64,
+    /// Logged scripts that were undone because they needed more than their slot.
+    pub(crate) roams: u64,
+    /// Holds that were busy after their attempt had sent a `Try`.
+    pub(crate) busy_holds: u64,
+    /// `Try` steps that a leader has refused for want of their draft, although their hold was granted.
+    pub(crate) lost_drafts: u64,
+    /// Elements that have moved between slots.
+    pub(crate) moves: u64,
+    /// Keys that KEYS has found within a transaction or script.
+    pub(crate) searches: u64,
 }
+
+/// Names a proxy's request: its connection, the connection's life, and its id.
+type RequestId = (usize, u64, u64);
 
 #[derive(Debug)]
 struct Partition {
@@ -39,12 +53,14 @@ struct Partition {
 
 #[derive(Debug, Default)]
 struct Attempt {
+    is_tried: bool,
     is_committed: bool,
     /// Whether the home has answered "aborted" while a partition had yet to run.
     is_aborted: bool,
     /// How often each partition has run the writes. Once committed, it lists all partitions of the attempt.
     runs: BTreeMap<PartitionId, u32>,
-    /// For each hold, by partition and number, the lowest partition in which the attempt has waited meanwhile.
+    /// For each hold, by partition and number, the lowest partition in which another hold of the attempt has waited
+    /// meanwhile.
     waited: BTreeMap<(PartitionId, u8), PartitionId>,
 }
 
@@ -53,6 +69,8 @@ struct Attempt {
 pub(crate) struct Logs {
     partitions: Vec<Partition>,
     attempts: BTreeMap<AttemptId, Attempt>,
+    /// The unanswered `Try` steps that need a draft.
+    tries: BTreeMap<RequestId, (PartitionId, AttemptId)>,
     pub(crate) counts: Counts,
 }
 
@@ -64,7 +82,12 @@ impl Logs {
             holds: Vec::new(),
             held_at: BTreeSet::new(),
         });
-        Self { partitions: partitions.collect(), attempts: BTreeMap::new(), counts: Counts::default() }
+        Self {
+            partitions: partitions.collect(),
+            attempts: BTreeMap::new(),
+            tries: BTreeMap::new(),
+            counts: Counts::default(),
+        }
     }
 
     /// The copy of a partition.
@@ -87,11 +110,12 @@ impl Logs {
         for (op, answer) in ops.iter().zip(&answers).filter(|(op, _)| op.kind == OpKind::Command) {
             match (step_of(op.body), answer) {
                 (None, None) => self.counts.waiting_writes += 1,
+                (None, Some(answer)) => self.counts.roams += u64::from(has_roamed(answer)),
                 (Some(_), Some(answer)) => {
                     let step = Step::decode(op.body).unwrap();
                     ids.extend(self.follow_step(p, &step, StepAnswer::decode(answer), &mut granted)?);
                 }
-                _ => {}
+                (Some(_), None) => {}
             }
         }
         ids.into_iter().try_for_each(|id| self.check_attempt(id))
@@ -115,30 +139,41 @@ impl Logs {
             return Ok(None);
         };
         let attempt = self.attempts.entry(id).or_default();
-        let mut end_hold =
-            |last| granted.extract_if(.., |hold| hold.attempt == id && hold.number <= last).next();
+        let mut end_holds = |last| -> Vec<_> {
+            granted.extract_if(.., |hold| hold.attempt == id && hold.number <= last).collect()
+        };
         let ran = match (step, answer) {
             (Step::Commit { decision, .. }, Some(StepAnswer::Committed)) => {
                 self.counts.commits += u64::from(!std::mem::replace(&mut attempt.is_committed, true));
                 for partition in decision.map(|(other, _)| other).chain([p]) {
                     attempt.runs.entry(partition).or_default();
                 }
-                end_hold(ALL_HOLDS)
+                end_holds(ALL_HOLDS)
             }
-            (Step::Run { .. }, _) => end_hold(ALL_HOLDS),
-            (Step::Release { number, .. }, _) => end_hold(*number).and(None),
+            (Step::Run { .. }, _) => end_holds(ALL_HOLDS),
+            (Step::Release { number, .. }, _) => {
+                end_holds(*number);
+                Vec::new()
+            }
+            (_, Some(StepAnswer::Busy(_))) => {
+                self.counts.busy_holds += u64::from(attempt.is_tried);
+                Vec::new()
+            }
             (_, Some(StepAnswer::Aborted | StepAnswer::Fenced(_))) => {
                 let is_open = !attempt.is_committed || attempt.runs.values().any(|runs| *runs == 0);
                 let is_finishers = matches!(step, Step::Resolve { .. });
                 self.counts.finisher_aborts += u64::from(is_finishers && is_open && !attempt.is_aborted);
                 self.counts.restarts += u64::from(!is_finishers && is_open);
                 attempt.is_aborted |= is_open;
-                end_hold(ALL_HOLDS).and(None)
+                end_holds(ALL_HOLDS);
+                Vec::new()
             }
-            _ => None,
+            _ => Vec::new(),
         };
-        if let Some(hold) = ran {
+        if !ran.is_empty() {
             *attempt.runs.entry(p).or_default() += 1;
+        }
+        for hold in ran {
             laws::ascending_waits(p, attempt.waited.get(&(p, hold.number)).copied())?;
         }
         Ok(Some(id))
@@ -150,10 +185,10 @@ impl Logs {
         let holds = partitions.flat_map(|(p, partition)| partition.holds.iter().map(move |hold| (p, hold)));
         let holds: Vec<_> = holds.filter(|(_, hold)| hold.attempt == id).collect();
         let attempt = self.attempts.entry(id).or_default();
-        if let Some(&(lowest, _)) = holds.iter().find(|(_, hold)| hold.granted_ms.is_none()) {
-            for (p, hold) in &holds {
-                let waited = attempt.waited.entry((*p, hold.number)).or_insert(lowest);
-                *waited = lowest.min(*waited);
+        for waiting in holds.iter().filter(|(_, hold)| hold.granted_ms.is_none()) {
+            for (p, hold) in holds.iter().filter(|other| *other != waiting) {
+                let waited = attempt.waited.entry((*p, hold.number)).or_insert(waiting.0);
+                *waited = waiting.0.min(*waited);
             }
         }
         attempt.runs.iter().try_for_each(|(p, runs)| {
@@ -162,6 +197,23 @@ impl Logs {
                 laws::Violation { what: format!("{}: {id} in {p:?}", violation.what), ..violation }
             })
         })
+    }
+
+    /// Records a proxy's read if it is a `Try`.
+    pub(crate) fn follow_read(&mut self, name: RequestId, request: &Request<'_>) {
+        let Ok(Step::Try { id, options, .. }) = Step::decode(request.command) else { return };
+        self.attempts.entry(id).or_default().is_tried = true;
+        self.tries.extend((options.draft != 0).then_some((name, (request.partition, id))));
+    }
+
+    /// Counts a lost draft if the reply to a proxy's request shows one.
+    pub(crate) fn follow_reply(&mut self, name: RequestId, status: Status<'_>) {
+        if let (Some((p, id)), Status::Done(answer)) = (self.tries.remove(&name), status)
+            && StepAnswer::decode(answer) == Some(StepAnswer::Lost)
+        {
+            let holds = &self.partitions[usize::from(p.0)].holds;
+            self.counts.lost_drafts += u64::from(holds.iter().any(|hold| hold.attempt == id));
+        }
     }
 
     /// Counts the deliveries among the requests that one node has sent to another.
@@ -185,19 +237,24 @@ impl Logs {
 }
 
 impl Partition {
-    /// Applies an entry, and checks the slots that stay held. Returns the reply to each operation, or `None` if it waits.
+    /// Applies an entry, and checks the slots that stay held and the scripts that roam. Returns the reply to each operation, or
+    /// `None` if it waits.
     fn apply(
         &mut self,
         index: u64,
         data: &[u8],
         ops: &[Op<'_>],
     ) -> Result<Vec<Option<Vec<u8>>>, laws::Violation> {
+        let unsharded = [16, 31].map(|database| unsharded_slot(database).unwrap().0);
         let mut resting = Vec::new();
-        for hold in &self.holds {
+        for hold in std::mem::take(&mut self.holds) {
             let Some(granted_ms) = hold.granted_ms else { continue };
-            let slots = hold.slots.iter().filter(|slot| !self.may_expire(**slot, granted_ms, ops));
-            resting.extend(slots.map(|slot| (hold.clone(), *slot, self.machine.store().digest_slot(*slot))));
+            // A hold does not cover the unsharded databases, but the digest of their slots does.
+            let may_change = |slot| unsharded.contains(&slot) || self.may_expire(slot, granted_ms, ops);
+            let slots: Vec<_> = hold.slots.iter().copied().filter(|slot| !may_change(*slot)).collect();
+            resting.push((hold, self.digest_of(&slots), slots));
         }
+        let digest = has_only_scripts(ops).then(|| self.machine.store().digest());
         let (mut answers, mut turns) = (vec![None; ops.len()], Turns::new(usize::MAX));
         loop {
             let answer = |position: usize, status: Status<'_>| {
@@ -211,11 +268,21 @@ impl Partition {
         }
         (self.index, self.holds) = (index, HoldView::all(&self.machine));
         self.held_at.extend((!self.holds.is_empty()).then_some(index));
-        for (hold, slot, before) in resting.iter().filter(|(hold, ..)| self.holds.contains(hold)) {
-            laws::held_slots_rest(hold, *before, self.machine.store().digest_slot(*slot))?;
+        for (hold, before, slots) in resting.iter().filter(|(hold, ..)| self.holds.contains(hold)) {
+            laws::held_slots_rest(hold, *before, self.digest_of(slots))?;
+        }
+        let mut commands = ops.iter().zip(&answers).filter(|(op, _)| op.kind == OpKind::Command);
+        if let Some(before) = digest
+            && commands.all(|(_, answer)| answer.as_deref().is_some_and(has_roamed))
+        {
+            laws::unchanged_elsewhere(before, self.machine.store().digest())?;
         }
         laws::run_as_tried(self.machine.differing_writes())?;
         Ok(answers)
+    }
+
+    fn digest_of(&self, slots: &[u16]) -> u64 {
+        slots.iter().map(|slot| self.machine.store().digest_slot(*slot)).fold(0, u64::wrapping_add)
     }
 
     /// Whether one of `ops` deletes a key or field of `slot` that had expired at `granted_ms`.
@@ -227,4 +294,19 @@ impl Partition {
         keys.filter(|key| slot_of(key).0 == slot)
             .any(|key| self.machine.store().due(granted_ms, 1 << 10).iter().any(|due| due.name().key == key))
     }
+}
+
+/// Whether `ops` have a script or an EXEC, and nothing else that could change a key. Only then does the state after their entry
+/// show what the scripts have left.
+fn has_only_scripts(ops: &[Op<'_>]) -> bool {
+    let is_script = |op: &Op<'_>| {
+        let command = op.body.first_chunk().and_then(|number| Command::from_u16(u16::from_le_bytes(*number)));
+        op.kind == OpKind::Command
+            && command.is_some_and(|command| command.is_script() || command == Command::Exec)
+    };
+    ops.iter().any(is_script) && ops.iter().all(|op| is_script(op) || op.kind == OpKind::Limit)
+}
+
+fn has_roamed(reply: &[u8]) -> bool {
+    StepAnswer::decode(reply) == Some(StepAnswer::Elsewhere)
 }

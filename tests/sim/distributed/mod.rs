@@ -1,19 +1,23 @@
 //! The workload of distributed transactions, and its checks. `world/distributed.rs` drives its clients.
 //!
-//! Transactions and plain commands work on four kinds of keys, in slots that the other workloads use too:
+//! Transactions, [scripts](script) and plain commands work on five kinds of keys, in slots that the other workloads use too:
 //!
 //! | keys | check |
 //! | --- | --- |
 //! | lists of unique numbers | the history is strictly serializable ([`ringfort_loadgen::serial`]); `client_order` |
 //! | a bank: accounts, and stamps that are only set together | every audit finds a sum of 0, and equal stamps |
 //! | keys that are set once, and expire unless someone prolongs them | `nothing_returns` |
+//! | elements that [move](moves) between slots | `one_place` |
 //! | values that depend on time and chance | `run_as_tried`, and equal replicas |
 //!
-//! [`request`] draws what the clients send, [`history`] checks what they receive, and [`logs`] checks what the partitions do.
+//! [`workload`] draws what the clients send, [`history`] checks what they receive, and [`logs`] checks what the partitions do.
 
 pub(crate) mod history;
 pub(crate) mod logs;
+pub(crate) mod moves;
 pub(crate) mod request;
+pub(crate) mod script;
+pub(crate) mod workload;
 
 use crate::options::{Options, PARTITIONS};
 use crate::rng::Rng;

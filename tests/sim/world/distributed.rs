@@ -3,11 +3,12 @@
 use super::local_clients::LocalClient;
 use super::{Event, World};
 use crate::distributed::history::{History, Sent};
-use crate::distributed::request::{Request, Workload};
+use crate::distributed::request::Request;
+use crate::distributed::workload::Workload;
 use crate::distributed::{self, Tags};
 use crate::options::{Options, SECOND};
 use ringfort::shard::invariants as laws;
-use ringfort_wire::distributed::step_of;
+use ringfort_wire::distributed::{Step, step_of};
 use ringfort_wire::frame::{self, Kind};
 use ringfort_wire::{GroupId, level};
 use std::collections::VecDeque;
@@ -19,10 +20,19 @@ const DEPTH: u64 = 4;
 const STEP_US: u64 = 30_000;
 /// Most steps of transactions that the proxies send between two stops.
 const STEPS_BETWEEN_STOPS: u64 = 400;
+/// One in this many `Try` steps that need a draft is delayed until their partition has another leader.
+const TRIES_PER_LOST_DRAFT: u64 = 16;
 /// Time after the last fault within which every request and probe must be answered.
 const ANSWERED_US: u64 = 40 * SECOND;
 /// Time after that within which finishers must have ended everything. A home keeps a decision for 10 s.
 const FINISHED_US: u64 = 15 * SECOND;
+
+/// What happens before a proxy sends a step.
+enum Stop {
+    Proxy,
+    /// The node that has the step's draft stops too.
+    ProxyAndLeader,
+}
 
 struct Client {
     local: LocalClient,
@@ -190,11 +200,12 @@ impl World {
     }
 
     fn draw_transactions(&mut self, local: LocalClient) -> Vec<Request> {
+        let may_roam = self.may_roam(local);
         let (Transactions { workload, probes, .. }, rng) = (&mut self.transactions, &mut self.rng);
         let len = rng.range(1, DEPTH);
         match (local, probes) {
             (LocalClient::Proxy { .. }, Some(probes)) => probes.last().cloned().into_iter().collect(),
-            (LocalClient::Proxy { .. }, None) => (0..len).map(|_| workload.draw(rng)).collect(),
+            (LocalClient::Proxy { .. }, None) => (0..len).map(|_| workload.draw(rng, may_roam)).collect(),
             (LocalClient::Node { .. }, Some(_)) => Vec::new(),
             (LocalClient::Node { node, .. }, None) => {
                 let cores = || self.nodes[node].workers.iter().flat_map(|worker| &worker.core);
@@ -207,16 +218,27 @@ impl World {
         }
     }
 
+    /// Whether a client's server and all partitions of the workload have the level at which scripts roam.
+    fn may_roam(&self, local: LocalClient) -> bool {
+        let Some(logs) = &self.invariants.logs else { return false };
+        let mut levels = self.transactions.tags().partitions().map(|(_, p)| logs.machine(p).level());
+        self.level_of(local) >= Some(level::BOUNDS)
+            && (!self.options.is_upgrading || levels.all(|level| level >= level::BOUNDS))
+    }
+
     /// Sends a proxy's output on one of its connections. Now and then the proxy stops just before a step of a transaction:
     /// the frames from that step on arrive only when it goes on, and often it dies instead.
     pub(super) fn send_or_stop(&mut self, proxy: usize, conn: usize, mut bytes: Vec<u8>) {
         let host = self.nodes.len() + proxy;
         if self.proxies[proxy].paused_until <= self.now
-            && let Some(len) = self.bytes_before_stop(&bytes)
+            && let Some((len, stop)) = self.bytes_before_stop(&bytes)
         {
             let rest = bytes.split_off(len);
             self.send(conn, host, 0, std::mem::replace(&mut bytes, rest));
-            self.stop_proxy(proxy);
+            match stop {
+                Stop::Proxy => self.stop_proxy(proxy),
+                Stop::ProxyAndLeader => self.stop_proxy_and_leader(proxy, conn),
+            }
         }
         self.send(conn, host, 0, bytes);
         if let Some(packet) = self.conns[conn].streams[1].packets.back_mut() {
@@ -224,16 +246,22 @@ impl World {
         }
     }
 
-    fn bytes_before_stop(&mut self, bytes: &[u8]) -> Option<usize> {
+    fn bytes_before_stop(&mut self, bytes: &[u8]) -> Option<(usize, Stop)> {
         let mut len = 0;
         while distributed::is_in(self.options.seed) && !self.is_healed {
             let f = frame::next(&bytes[len..]).ok()??;
             let request =
                 ringfort_wire::request::Request::decode(f.body).ok().filter(|_| f.kind == Kind::Request);
-            if request.and_then(|request| step_of(request.command)).is_some() {
+            if let Some(step) = request.map(|request| request.command).filter(|step| step_of(step).is_some())
+            {
+                if matches!(Step::decode(step), Ok(Step::Try { options, .. }) if options.draft != 0)
+                    && self.rng.one_in(TRIES_PER_LOST_DRAFT)
+                {
+                    return Some((len, Stop::ProxyAndLeader));
+                }
                 let Some(left) = self.transactions.steps_to_stop.checked_sub(1) else {
                     self.transactions.steps_to_stop = self.rng.below(STEPS_BETWEEN_STOPS);
-                    return Some(len);
+                    return Some((len, Stop::Proxy));
                 };
                 self.transactions.steps_to_stop = left;
             }
@@ -257,6 +285,16 @@ impl World {
         if dies {
             self.after(length.saturating_sub(1), Event::ReplaceProxy { proxy });
         }
+    }
+
+    /// Stops both ends of a proxy's connection for about an election, which is too short for a finisher to end the attempt.
+    fn stop_proxy_and_leader(&mut self, proxy: usize, conn: usize) {
+        let until = (self.now + self.rng.range(SECOND / 2, SECOND)).min(self.options.faults_us);
+        let [a, b] = self.conns[conn].ends;
+        self.line(|| format!("proxy{proxy} and n{} stop before a Try until {until} us", a.min(b) + 1));
+        let node = &mut self.nodes[a.min(b)];
+        node.paused_until = node.paused_until.max(until);
+        self.proxies[proxy].paused_until = until;
     }
 
     /// Whether all transactions are answered and no replica has anything left of them. Fails once the deadline has passed.

@@ -322,6 +322,8 @@ impl World {
         self.report.ordered = self.pipelines.check()?;
         self.transactions.history.check()?;
         self.report.distributed = self.invariants.logs.as_ref().map(|logs| logs.counts).unwrap_or_default();
+        self.report.distributed.moves = self.transactions.history.elements.moves;
+        self.report.distributed.searches = self.transactions.history.elements.searches;
         self.report.hash = self.trace.hash();
         self.report.events = self.trace.events();
         self.report.virtual_us = self.now;

@@ -32,7 +32,7 @@ pub(crate) struct Report {
     pub(crate) commits: u64,
     pub(crate) watched_commits: u64,
     pub(crate) conflicts: u64,
-    /// What the logs show of distributed transactions.
+    /// What distributed transactions have done.
     pub(crate) distributed: Counts,
     /// Transactions that were answered CROSSSLOT, because the feature level was too low.
     pub(crate) distributed_too_early: u64,
@@ -124,6 +124,11 @@ impl Report {
             ("distributed_finisher_aborts", self.distributed.finisher_aborts),
             ("distributed_deliveries", self.distributed.deliveries),
             ("distributed_snapshots", self.distributed.snapshots),
+            ("distributed_roams", self.distributed.roams),
+            ("distributed_busy_holds", self.distributed.busy_holds),
+            ("distributed_lost_drafts", self.distributed.lost_drafts),
+            ("distributed_moves", self.distributed.moves),
+            ("distributed_searches", self.distributed.searches),
             ("distributed_too_early", self.distributed_too_early),
             ("elections", self.elections),
             ("restarts", self.restarts),
@@ -186,6 +191,11 @@ impl Report {
         self.distributed.finisher_aborts += other.distributed.finisher_aborts;
         self.distributed.deliveries += other.distributed.deliveries;
         self.distributed.snapshots += other.distributed.snapshots;
+        self.distributed.roams += other.distributed.roams;
+        self.distributed.busy_holds += other.distributed.busy_holds;
+        self.distributed.lost_drafts += other.distributed.lost_drafts;
+        self.distributed.moves += other.distributed.moves;
+        self.distributed.searches += other.distributed.searches;
         self.distributed_too_early += other.distributed_too_early;
         self.elections += other.elections;
         for (&fault, count) in &other.faults {
@@ -262,11 +272,12 @@ impl std::fmt::Display for Report {
             self.follower_reads,
             self.rests
         )?;
-        let Counts { commits, restarts, waiting_writes, finisher_aborts, deliveries, .. } = self.distributed;
+        let Counts { commits, restarts, waiting_writes, finisher_aborts, deliveries, roams, moves, .. } =
+            self.distributed;
         write!(
             f,
             "; {commits} distributed transactions committed, {restarts} started again, {finisher_aborts} aborted by \
-             finishers, {deliveries} deliveries, {waiting_writes} writes waited"
+             finishers, {deliveries} deliveries, {waiting_writes} writes waited, {roams} scripts roamed, {moves} elements moved"
         )
     }
 }
