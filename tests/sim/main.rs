@@ -165,7 +165,7 @@ fn run_until_seen(mut seeds: impl Iterator<Item = u64>, len: u64, events: &[Even
 
 #[test]
 fn seeds() {
-    let events: [Event; 13] = [
+    let events: [Event; 14] = [
         ("a read that a follower answered", |report| report.follower_reads),
         ("a worker that came to rest", |report| report.rests),
         ("an answered part of a bundle", |report| report.parts_answered),
@@ -179,6 +179,7 @@ fn seeds() {
         ("a script or transaction that a limit ended", |report| report.undone_runs),
         ("a snapshot with holds that was sent", |report| report.distributed.snapshots),
         ("a draft that was lost", |report| report.distributed.lost_drafts),
+        ("a key that KEYS found within a transaction", |report| report.distributed.searches),
     ];
     run_until_seen(variable("FIRST").unwrap_or(0).., SEEDS, &events);
 }
@@ -225,7 +226,7 @@ fn channels() {
 /// Runs only seeds with distributed transactions; see [`distributed`]. FIRST may name a seed of any mode.
 #[test]
 fn distributed_transactions() {
-    let events: [Event; 9] = [
+    let events: [Event; 8] = [
         ("a committed distributed transaction", |report| report.distributed.commits),
         ("a transaction that started again", |report| report.distributed.restarts),
         ("a write that waited for a slot", |report| report.distributed.waiting_writes),
@@ -234,7 +235,6 @@ fn distributed_transactions() {
         ("a script that roamed", |report| report.distributed.roams),
         ("a further hold that was busy", |report| report.distributed.busy_holds),
         ("an element that moved between slots", |report| report.distributed.moves),
-        ("a key that KEYS found within a transaction", |report| report.distributed.searches),
     ];
     let seeds = (variable("FIRST").unwrap_or(SEEDS)..).filter(|seed| distributed::is_in(*seed));
     run_until_seen(seeds, 2, &events);

@@ -103,7 +103,8 @@ pub fn ascending_waits(kept: PartitionId, waited: Option<PartitionId>) -> CheckR
     })
 }
 
-/// Some time after the last fault and the last transaction, a replica has no queue, decision or unanswered step.
+/// Some time after the last fault and the last transaction, a replica has no queue, decision or unanswered step. A draft is
+/// part of its hold, so there is none either.
 ///
 /// # Errors
 /// Something is left.
