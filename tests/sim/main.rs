@@ -57,7 +57,7 @@ const LIVENESS_SEEDS_LEN: u64 = 6;
 const MOVING_SEEDS_LEN: u64 = 10;
 /// The first default seed with membership changes. It is chosen so that a node is soon silent for 10 s and is declared
 /// down.
-const MOVING_FIRST: u64 = 28;
+const MOVING_FIRST: u64 = 30;
 /// Default number of seeds that mix two versions.
 const UPGRADE_SEEDS_LEN: u64 = 6;
 /// The first default seed that mixes two versions. The range includes a run with subscribers at level 6 while the level
