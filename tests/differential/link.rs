@@ -4,6 +4,7 @@ use crate::client::{Client, encode, moved_to};
 use crate::cluster::Cluster;
 use crate::generator::{Comparison, Generator, UNSHARDED, VERSION, Words, shown};
 use crate::{Target, connection};
+use ringfort_resp::Command;
 use ringfort_resp::commands::{self, CommandSpec};
 use ringfort_resp::reply::array_elements;
 use ringfort_ring::slot_of;
@@ -200,13 +201,21 @@ impl Link {
     ) -> Result<(Replies, Replies), Disturbed> {
         let refs: Vec<&Words> = all.iter().collect();
         send(&mut self.reference, &refs);
-        let ours = match endpoint.map(|endpoint| &mut self.ours.clients[endpoint]) {
-            None => self.ours.run(all),
-            Some(client) => {
-                send(client, &refs);
-                all.iter().map(|words| reply(client, words)).collect()
-            }
+        // A script that leaves its slot unexpectedly answers TRYAGAIN if commands were sent behind it.
+        let may_roam = |words: &Words| {
+            let command = commands::lookup(&words[0]).map(|spec| spec.command);
+            command.is_some_and(|command| command.is_script() || command == Command::Exec)
         };
+        let (is_untagged, mut ours) = (self.target == Target::Untagged, Replies::new());
+        for part in all.split_inclusive(|words| is_untagged && may_roam(words)) {
+            match endpoint.map(|endpoint| &mut self.ours.clients[endpoint]) {
+                None => ours.extend(self.ours.run(part)),
+                Some(client) => {
+                    send(client, &part.iter().collect::<Vec<_>>());
+                    ours.extend(part.iter().map(|words| reply(client, words)));
+                }
+            }
+        }
         let theirs = all.iter().map(|words| reply(&mut self.reference, words)).collect();
         let is_disturbed = |reply: &&Vec<u8>| {
             let starts = [&b"-ERR outcome unknown"[..], b"-CLUSTERDOWN", b"-TRYAGAIN", b"-MOVED"];

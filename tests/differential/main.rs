@@ -102,6 +102,7 @@ const EXPLAINED: &[(&str, &str)] = &[
         "evalsha before the script's eval in one transaction",
         "may find the script if that spans slots. Not sent",
     ),
+    ("a script that leaves its slot in a pipeline", "may answer TRYAGAIN. Nothing is sent before its reply"),
     ("sort with patterns", "a sharded database needs the key's hash tag in them. Sent only so"),
     (
         "mset and msetnx with half a pair",
