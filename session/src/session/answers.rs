@@ -34,7 +34,9 @@ impl Session {
         if !self.pending.is_empty()
             && let Some(pending) = self.pending.remove(&ticket)
         {
-            return self.answer_pending(ticket, pending, reply);
+            self.answer_pending(ticket, pending, reply);
+            // A final `+OK` takes the fast path, which does not check whether it ends a script that has roamed.
+            return self.follow_roaming();
         }
         self.awaited = self.awaited.filter(|awaited| *awaited != ticket);
         let error = match reply {

@@ -118,6 +118,15 @@ fn a_script_with_keys_in_several_slots_is_probed_in_one_and_runs_alone() {
 }
 
 #[test]
+fn decoding_resumes_after_a_pipelined_script_has_roamed_and_answered_ok() {
+    let client = &mut Client::trusting();
+    assert_eq!(client.send("EVAL $ 1 k"), "Eval");
+    assert_eq!(client.answer_last(ROAMS), "Eval+");
+    client.answer_last(b"+OK\r\n");
+    assert_eq!(client.send("GET a"), "Get");
+}
+
+#[test]
 fn a_script_that_roams_is_sent_again_between_the_earlier_and_the_later_commands() {
     let client = &mut Client::new();
     assert_eq!(client.send("SET a 1;GET b;EVAL $ 1 k;GET c"), "Set Get Eval");
