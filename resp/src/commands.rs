@@ -263,6 +263,11 @@ pub enum Command {
     Export = 258,
     WithGuests = 259,
     Put = 260,
+    LockAcquire = 261,
+    LockRenew = 262,
+    LockRelease = 263,
+    LockInfo = 264,
+    LockFence = 265,
     // Commands from 1000 on are answered by the client's session, and never enter a log.
     Ping = 1000,
     Echo = 1001,

@@ -8,6 +8,7 @@
 //! - [`glob`] matches the patterns of KEYS, SCAN and CONFIG GET.
 //! - [`scan`] parses the arguments of SCAN and defines its cursor.
 //! - [`timeout`] parses the timeout of blocking commands.
+//! - [`lock`] parses the arguments of the commands on locks.
 //! - [`commands`] has the name, arity, flags and key positions of every command.
 //! - [`level`] defines the feature levels of a cluster.
 
@@ -18,6 +19,7 @@ pub mod decode;
 pub mod encode;
 pub mod glob;
 pub mod level;
+pub mod lock;
 pub mod reply;
 pub mod scan;
 pub mod timeout;

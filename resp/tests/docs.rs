@@ -392,6 +392,7 @@ fn page() -> String {
             let from = match spec.name {
                 "delifeq" => "Valkey 9".to_owned(),
                 "client|order" => "[Ringfort](databases.md#the-order-of-a-pipeline)".to_owned(),
+                name if name.starts_with("lock.") => "[Ringfort](locks.md)".to_owned(),
                 name if name.starts_with("ringfort") => "Ringfort".to_owned(),
                 _ => format!("Redis {}", first_version(spec)),
             };

@@ -33,6 +33,11 @@ const OWN: &[&str] = &[
     "hpttl",
     "hsetex",
     "httl",
+    "lock.acquire",
+    "lock.fence",
+    "lock.info",
+    "lock.release",
+    "lock.renew",
     "msetex",
     "waitaof",
 ];

@@ -127,6 +127,8 @@ impl Session {
             Dispatch::Host(..) if matches!(spec.command, Command::Script | Command::Function) => {
                 Err(NOT_ALLOWED.to_owned())
             }
+            // The other commands would run whether or not the lock was granted.
+            _ if spec.command == Command::LockAcquire => Err(NOT_ALLOWED.to_owned()),
             _ if is_about_replies => Err(NOT_ALLOWED.to_owned()),
             // Reads queued after CLIENT TRACKING ON would not be tracked.
             _ if crate::commands::tracking::is_start(spec, args) => Err(NOT_ALLOWED.to_owned()),
@@ -225,7 +227,8 @@ impl Session {
         let Pending::Exec(multi) = self.pending.get(&ticket)? else { return None };
         let command = self.client_command(ticket, multi.spec(), multi.slots(), multi.args());
         // The watched keys are no longer in `self.watched`, but must still be checked at the leader.
-        Some(ClientCommand { is_readonly: command.is_readonly && !multi.has_watched_keys(), ..command })
+        let is_readonly = command.is_readonly && !multi.has_watched_keys() && !multi.has_fence();
+        Some(ClientCommand { is_readonly, ..command })
     }
 
     /// Handles the partition's reply to EXEC.

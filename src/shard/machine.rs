@@ -572,6 +572,10 @@ impl PartitionMachine {
                                 );
                                 None
                             }
+                            Command::LockAcquire => {
+                                self.store.acquire_lock(&context, &args, &mut writer);
+                                None
+                            }
                             Command::PutBack => self.put_back(context, &args, steps, &mut writer),
                             _ if let Some(location) = location => {
                                 self.store.apply_at(location, &context, command, &args, steps, &mut writer)

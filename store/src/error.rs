@@ -298,6 +298,15 @@ pub(crate) enum CommandError {
          policies at runtime LRU and LFU data will take some time to adjust."
     )]
     IdleTimeNotTracked,
+    /// A command on a lock has invalid arguments, or its token does not hold the lock. Holds the whole text.
+    #[error("{0}")]
+    Lock(&'static str),
+    /// A generic command would copy or move a lock, or change its expiry; not in Redis.
+    #[error("WRONGTYPE A lock cannot be renamed, copied or moved, and only LOCK.RENEW changes its expiry")]
+    IsLock,
+    /// LOCK.ACQUIRE as a part of another command.
+    #[error("ERR LOCK.ACQUIRE is not allowed inside a transaction or a script")]
+    NestedAcquire,
     /// A record or a change of a [guest](crate::guests) is malformed. This is never the client's mistake.
     #[error("ERR malformed record of a key from another slot")]
     MalformedRecord,

@@ -133,13 +133,14 @@ impl Evictor {
 }
 
 impl Store {
-    /// Removes a key if its record still has this version, and returns whether it did.
+    /// Removes a key if its record still has this version and is no lock, and returns whether it did.
     ///
     /// The condition lets a write win that was committed after the leader chose the key.
     pub fn evict<'a>(&mut self, name: impl Into<Name<'a>>, version: u64) -> bool {
         let name = name.into();
         let Ok(place) = self.locate(name) else { return false };
-        self.find(place, name.key).is_some_and(|record| record.version(name.database) == version)
+        self.find(place, name.key)
+            .is_some_and(|record| !record.is_lock() && record.version(name.database) == version)
             && self.remove_as(Event::Evicted, place, name.key)
     }
 
@@ -153,10 +154,14 @@ impl Store {
         };
         let spared: Vec<u16> =
             evictor.spared.iter().filter_map(|slot| slot.checked_sub(self.first_slot())).collect();
-        let soonest = self.databases().soonest(u64::MAX, soonest_len, &spared);
-        // The search gives up in a very large spared slot, and any key with an expiry is then better than none.
+        let mut soonest = self.databases().soonest(u64::MAX, soonest_len, &spared);
+        let locks = soonest.extract_if(.., |(_, next)| next.record.is_lock()).count();
+        // The search gives up in a very large spared slot, or may find only locks. Any key with an expiry is then better
+        // than none.
         let policy = match self.limit().policy {
-            Policy::VolatileTtl if soonest.is_empty() && !spared.is_empty() => Policy::VolatileRandom,
+            Policy::VolatileTtl if soonest.is_empty() && (locks != 0 || !spared.is_empty()) => {
+                Policy::VolatileRandom
+            }
             policy => policy,
         };
         let mut soonest = soonest.into_iter().map(|(_, next)| next);
@@ -171,7 +176,7 @@ impl Store {
         victims
     }
 
-    /// Number of keys that the policy may evict.
+    /// Number of keys that the policy may evict. Locks count too, although they are always passed over.
     pub fn evictable_len(&self) -> usize {
         self.candidates_len()
     }
@@ -284,11 +289,15 @@ impl Store {
         self.candidate(evictor, named).map(|_| (uses, named))
     }
 
-    /// The hash of a key, if the policy may evict it, its slot is not spared, and it has not been chosen already.
+    /// The hash of a key, if the policy may evict it, it is no lock, its slot is not spared, and it has not been chosen already.
     fn candidate(&self, evictor: &Evictor, named: NamedRecord<'_>) -> Option<u64> {
         let hash = named.name().hash();
         let is_evictable = !self.limit().policy.is_volatile() || named.record.expires_at_ms().is_some();
-        (is_evictable && !evictor.chosen.contains(&hash) && !evictor.spares(named.name())).then_some(hash)
+        (is_evictable
+            && !named.record.is_lock()
+            && !evictor.chosen.contains(&hash)
+            && !evictor.spares(named.name()))
+        .then_some(hash)
     }
 
     /// The next key at the clock hand. The hand finishes one database before the next, so it visits all keys equally

@@ -82,6 +82,10 @@ pub(crate) fn put(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>
     store.touch(place, &key, now_ms);
     let decode = async |_: Inputs<'_>, call: &mut Call<'_>| {
         let decoded = DecodedRecord::decode(call.args[0], &mut call.pace).await?;
+        // A lock may travel as a guest, which a command can overwrite, but is never stored a second time.
+        if decoded.as_ref().is_some_and(DecodedRecord::is_lock) {
+            return Err(Malformed.into());
+        }
         call.reply.ok();
         Ok(decoded)
     };

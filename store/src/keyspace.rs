@@ -33,7 +33,7 @@ use ringfort_resp::level;
 use ringfort_ring::{SLOTS, slot_in, unsharded_slot};
 
 use crate::{
-    ExpiredKey, KEY_BYTES_MAX, Limit, MemoryLimit, VALUE_BYTES_MAX,
+    ExpiredKey, KEY_BYTES_MAX, Limit, LockTokens, MemoryLimit, VALUE_BYTES_MAX,
     error::CommandError,
     eviction::{SmallQueue, memory::Usage},
     keyspace::{
@@ -88,6 +88,7 @@ pub struct Store {
     pub(crate) garbage: Reclaim,
     pub(crate) changes: Changes,
     undo: Undo,
+    pub(crate) tokens: LockTokens,
     /// The limit that has refused an applied command since [`Store::take_refusal`] was last called.
     pub(crate) refusal: Cell<Option<Limit>>,
     /// Reusable buffer in which compact collections are edited.
@@ -163,6 +164,7 @@ impl Store {
             garbage: Reclaim::default(),
             changes: Changes::default(),
             undo: Undo::default(),
+            tokens: LockTokens::default(),
             refusal: Cell::new(None),
             memory: Vec::new(),
             steps: usize::MAX,
@@ -738,14 +740,15 @@ impl Store {
         self.retire_database(number, Some(database));
     }
 
-    /// Swaps the contents of two databases. O(1).
+    /// Swaps the contents of two databases, and ends their locks. O(1).
     pub(crate) fn swap(&mut self, one: u8, other: u8) {
         if one == other {
             return;
         }
         self.exchange(one, other);
-        self.undo.swap(one, other);
+        self.undo.swap(one, other, &self.tokens);
         for number in [one, other] {
+            self.tokens.revoke(number);
             self.changes.push_reset(number, self.databases.totals(number).keys != 0);
         }
     }

@@ -4,7 +4,7 @@
 //! source, memory pressure or iteration order of a hash table ever affects a reply, a digest or a snapshot. The same
 //! calls on two stores produce the same bytes.
 //!
-//! - [`Store::apply`] executes a committed command. It is the only way in which commands change the keyspace.
+//! - [`Store::apply`] executes a committed command. Only it and [`Store::acquire_lock`] let commands change the keyspace.
 //! - [`Store::read_begin_in`] executes a read-only command outside the log.
 //! - [`Store::apply_begin`] and [`Store::read_begin_in`] return a [`Task`] if a command must be spread over several
 //!   turns.
@@ -15,7 +15,7 @@
 //! - [`Store::track`] and [`Store::has_changed`] report whether a key has changed since a log index, for WATCH.
 //! - [`Store::snapshot_begin`] serialises the state slot by slot while writes continue, and [`Restorer`] loads it.
 //!
-//! The supported types are strings, hashes, sets, lists, sorted sets and streams. Others are left out deliberately.
+//! The supported types are strings, hashes, sets, lists, sorted sets, streams and locks. Others are left out deliberately.
 //!
 //! | module | content |
 //! | --- | --- |
@@ -63,6 +63,7 @@ pub use snapshot::restore::{RestoreError, Restorer};
 pub use snapshot::snapshot_bytes;
 pub use task::Task;
 pub use types::Thresholds;
+pub use types::lock::LockTokens;
 pub use types::stream::{GroupState, StreamId};
 
 /// Maximum length of a key that a write accepts, in bytes. The limit keeps a record's header small, and bounds an index

@@ -19,6 +19,7 @@ use crate::{
         integer,
         large::{Large, LargeSlab},
         large_hash::{LargeHash, is_due},
+        lock::Lock,
         value::Value,
     },
 };
@@ -90,14 +91,25 @@ pub(crate) enum Kind {
     Stream = 5,
     /// A set whose members are integers, in ascending order.
     Integers = 6,
+    /// A [`Lock`]. It is never large.
+    Lock = 7,
 }
 
 impl Kind {
     /// The kind with this number; `None` if there is none.
     pub(crate) fn from_bits(bits: u8) -> Option<Self> {
-        [Self::String, Self::List, Self::Set, Self::SortedSet, Self::Hash, Self::Stream, Self::Integers]
-            .into_iter()
-            .find(|kind| *kind as u8 == bits)
+        [
+            Self::String,
+            Self::List,
+            Self::Set,
+            Self::SortedSet,
+            Self::Hash,
+            Self::Stream,
+            Self::Integers,
+            Self::Lock,
+        ]
+        .into_iter()
+        .find(|kind| *kind as u8 == bits)
     }
 
     /// Validates a string or compact value that comes from outside, such as a snapshot.
@@ -111,6 +123,7 @@ impl Kind {
             Self::Hash => Run::check(value, 2).map(drop),
             Self::SortedSet => SortedSet::check(value),
             Self::Stream => Err(Malformed),
+            Self::Lock => Lock::decode(value).map(drop),
             Self::Integers => {
                 let numbers: Option<Vec<i64>> = Run::check(value, 1)?.elements().map(integer).collect();
                 let is_in_order = numbers.is_some_and(|numbers| numbers.is_sorted_by(|a, b| a < b));
@@ -128,6 +141,7 @@ impl Kind {
             Self::Hash => "hash",
             Self::SortedSet => "zset",
             Self::Stream => "stream",
+            Self::Lock => "lock",
         }
     }
 }
@@ -452,6 +466,20 @@ impl<'a> Record<'a> {
     /// The key holds another type.
     pub(crate) fn sorted_set(self) -> Result<SortedSet<'a>, WrongType> {
         self.value().sorted_set()
+    }
+
+    /// Whether the value is a lock.
+    #[inline]
+    pub(crate) fn is_lock(self) -> bool {
+        self.body[0] & KIND_BITS == (Kind::Lock as u8) << KIND_SHIFT
+    }
+
+    /// The value as a lock.
+    ///
+    /// # Errors
+    /// The key holds another type.
+    pub(crate) fn lock(self) -> Result<Lock<'a>, WrongType> {
+        self.is_lock().then(|| Lock::decode(self.stored()).ok()).flatten().ok_or(WrongType)
     }
 
     /// The raw bytes of the value, whatever its type.

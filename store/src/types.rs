@@ -20,6 +20,7 @@ pub(crate) mod large;
 pub(crate) mod large_hash;
 pub(crate) mod large_sorted_set;
 mod list;
+pub(crate) mod lock;
 pub(crate) mod score;
 mod set;
 mod sorted_set;
@@ -113,7 +114,7 @@ impl Thresholds {
                 (self.set_integers, elements.len(), u32::MAX)
             }
             Kind::SortedSet => (self.sorted_set_entries, elements.len() / 2, self.sorted_set_value_bytes),
-            Kind::Set | Kind::Integers | Kind::String | Kind::List | Kind::Stream => {
+            Kind::Set | Kind::Integers | Kind::String | Kind::List | Kind::Stream | Kind::Lock => {
                 (self.set_entries, elements.len(), self.set_value_bytes)
             }
         };

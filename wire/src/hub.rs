@@ -103,6 +103,10 @@ impl WaitKind {
     const ALL: [Self; 5] = [Self::List, Self::SortedSet, Self::Stream, Self::Group, Self::Followers];
 }
 
+/// The `after` of a [`HubRequest::Enter`] that waits for a lock to be free. Such an entry has the kind [`WaitKind::List`], and
+/// its `group` is the owner. Needs [`level::BOUNDS`](crate::level::BOUNDS).
+pub const FREE_LOCK: &[u8] = b"lock";
+
 /// A list of encoded 64-bit numbers.
 pub type Numbers<'a> = &'a [[u8; 8]];
 

@@ -127,8 +127,8 @@ pub(super) struct HiddenKeys {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Docs {
     pub(super) summary: &'static str,
-    /// The Redis version that introduced the command. For RINGFORT it is a Ringfort version, and for DELIFEQ a Valkey
-    /// version.
+    /// The Redis version that introduced the command. For RINGFORT and the commands on locks it is a Ringfort version, and
+    /// for DELIFEQ a Valkey version.
     pub(super) since: &'static str,
     pub(super) group: &'static str,
     pub(super) complexity: &'static str,

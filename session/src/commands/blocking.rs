@@ -8,9 +8,10 @@ use crate::hub_ops::HubOp;
 use crate::session::Next;
 use crate::{Args, Host, Session, Slots};
 use core::ops::Range;
+use ringfort_resp::lock::AcquireArgs;
 use ringfort_resp::{Command, CommandSpec, Protocol, parse_i64, timeout};
 use ringfort_ring::{PartitionId, Slot, slot_in};
-use ringfort_wire::hub::{LEVEL, WaitKind};
+use ringfort_wire::hub::{FREE_LOCK, LEVEL, WaitKind};
 use ringfort_wire::request::CommandBody;
 
 /// Most keys of a blocking command.
@@ -23,6 +24,8 @@ const WAIT_BYTES_MAX: usize = 1 << 20;
 pub(crate) enum Goal {
     /// Elements to pop. Holds the command that would put them back.
     Pop(Command),
+    /// LOCK.ACQUIRE with WAIT.
+    Lock,
     Move,
     Read,
     /// XREADGROUP. Holds the index of the group's name among the arguments.
@@ -32,6 +35,13 @@ pub(crate) enum Goal {
         wanted: u16,
         sure: u16,
     },
+}
+
+impl Goal {
+    /// Whether a claim is taken back if its client no longer waits.
+    pub(crate) fn has_put_back(self) -> bool {
+        matches!(self, Self::Pop(_) | Self::Lock)
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,7 +83,7 @@ impl Wait {
     pub(crate) fn need(&self) -> WaitKind {
         match self.goal {
             Goal::Pop(Command::ZAdd) => WaitKind::SortedSet,
-            Goal::Pop(_) | Goal::Move => WaitKind::List,
+            Goal::Pop(_) | Goal::Move | Goal::Lock => WaitKind::List,
             Goal::Read => WaitKind::Stream,
             Goal::ReadGroup(_) => WaitKind::Group,
             Goal::Followers { .. } => WaitKind::Followers,
@@ -88,13 +98,22 @@ impl Wait {
         self.args[self.keys.clone()].get(i).map_or(&[], |key| key)
     }
 
+    /// Returns the consumer group, or the owner that waits for a lock.
     pub(crate) fn group(&self) -> &[u8] {
-        if let Goal::ReadGroup(at) = self.goal { &self.args[at] } else { &[] }
+        match self.goal {
+            Goal::ReadGroup(at) => &self.args[at],
+            Goal::Lock => &self.args[1],
+            _ => &[],
+        }
     }
 
-    /// Returns the ID after which stream `i` is read.
+    /// Returns the ID after which stream `i` is read, or the mark of a wait for a lock.
     pub(crate) fn after(&self, i: usize) -> &[u8] {
-        if self.is_of_streams() { &self.args[self.keys.end + i] } else { &[] }
+        match self.goal {
+            Goal::Read | Goal::ReadGroup(_) => &self.args[self.keys.end + i],
+            Goal::Lock => FREE_LOCK,
+            _ => &[],
+        }
     }
 
     /// Replaces a stream's `$` with the ID that it stands for, so that no later entry is missed.
@@ -150,7 +169,7 @@ impl Session {
         }
         let Some(shape) = shape.filter(|(.., timeout)| *timeout != Timeout::AtOnce || slots == Slots::Many)
         else {
-            // The command is malformed, or is a plain read of one slot. The first key's partition answers it.
+            // The command is malformed, or has one slot and does not wait. The first key's partition answers it.
             let first = spec.keys_among(args.len(), |i| args.get(i)).next();
             return Some(Next::Decoded(
                 spec,
@@ -158,7 +177,7 @@ impl Session {
             ));
         };
         let keys = &rest[shape.1.clone()];
-        if host.map().is_none_or(|map| map.feature_level < LEVEL) {
+        if host.map().is_none_or(|map| map.feature_level < LEVEL.max(spec.feature_level)) {
             self.refuse(Some(spec), "ERR this command is not supported by the feature level of the cluster");
         } else if WAIT_KEYS_MAX < keys.len() || WAIT_BYTES_MAX < args.body_bytes() {
             let error =
@@ -256,6 +275,14 @@ fn shape(command: Command, args: &[&[u8]], now_ms: u64) -> Option<Shape> {
                 _ => (is(end, "min") || is(end, "max")).then_some(Command::ZAdd),
             };
             (Goal::Pop(push?), keys, args[0])
+        }
+        Command::LockAcquire => {
+            let timeout = match AcquireArgs::parse(args, now_ms).ok()?.wait_ms {
+                None => Timeout::AtOnce,
+                Some(0) => Timeout::Never,
+                Some(ms) => Timeout::Ms(ms),
+            };
+            return Some((Goal::Lock, 0..1, timeout));
         }
         Command::XRead | Command::XReadGroup => {
             return shape_of_streams(command == Command::XReadGroup, args, now_ms);

@@ -228,7 +228,7 @@ impl Hub {
             return Next::error(NO_LEADER);
         }
         // Start no pop during shutdown: its element would be lost if the process exited before the reply.
-        let is_stopped = self.waits.is_stopping && matches!(waiter.wait.goal, Goal::Pop(_));
+        let is_stopped = self.waits.is_stopping && waiter.wait.goal.has_put_back();
         if let Some(position) = choice.filter(|_| !is_stopped) {
             let is_paused = self.shared.all().pause().holds(waiter.wait.goal != Goal::Read, self.now_us);
             // The pause holds back only waiters that were already blocked, not a first attempt or a reply that is half

@@ -258,6 +258,11 @@ impl Transaction {
         !self.args[1].is_empty()
     }
 
+    /// Whether one of the commands is LOCK.FENCE, which only a leader may check.
+    pub(crate) fn has_fence(&self) -> bool {
+        self.steps.iter().any(|(spec, _)| spec.command == Command::LockFence)
+    }
+
     /// The body of the queued EVAL whose script has this SHA1. Valid only before [`Transaction::seal`].
     pub(crate) fn evaluated_body(&mut self, name: &[u8]) -> Option<&[u8]> {
         self.evaluated.body(&self.bytes, name)

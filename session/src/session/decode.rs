@@ -77,13 +77,15 @@ impl Session {
     ) -> ClientCommand<'a> {
         // Reads after WATCH go to the leader: a follower could return data older than the version that WATCH saw.
         let is_watching = || spec.command == Command::Watch || !self.watched.is_empty();
+        // A follower may not know yet that a lock has passed to another owner.
+        let needs_leader = || is_watching() || spec.command == Command::LockFence;
         ClientCommand {
             ticket,
             spec,
             protocol: self.connection.protocol(),
             slots,
             // Only a leader sends invalidations, so a tracking client must not read from a follower.
-            is_readonly: self.connection.is_readonly() && !is_watching() && !self.connection.is_tracking(),
+            is_readonly: self.connection.is_readonly() && !needs_leader() && !self.connection.is_tracking(),
             is_no_touch: self.connection.is_no_touch(),
             args,
         }

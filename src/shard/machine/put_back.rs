@@ -1,8 +1,8 @@
-//! `PutBack` restores elements that were popped for a client that has since gone. Unlike the push that it wraps, it is
-//! not refused when memory is full.
+//! `PutBack` restores elements that were popped for a client that has since gone, or frees the lock that was taken for it.
+//! Unlike the push that it wraps, it is not refused when memory is full.
 
 use super::{MALFORMED, PartitionMachine};
-use ringfort_resp::{Command, ReplyWriter};
+use ringfort_resp::{Command, ReplyWriter, level, lock};
 use ringfort_store::{ApplyContext, Task};
 
 impl PartitionMachine {
@@ -18,6 +18,7 @@ impl PartitionMachine {
             [b"lpush", _, _, ..] => Command::LPush,
             [b"rpush", _, _, ..] => Command::RPush,
             [b"zadd", _, _, _, ..] => Command::ZAdd,
+            [b"lock.release", _, _, lock::UNDELIVERED] if self.level >= level::BOUNDS => Command::LockRelease,
             _ => {
                 reply.error(MALFORMED);
                 return None;

@@ -3,7 +3,7 @@
 use super::{Decisions, PartitionMachine, Purpose, Queues, Scripts, Sessions};
 use bytes::Bytes;
 use core::ops::Range;
-use ringfort_store::{MemoryLimit, PartialDigest, Restorer, Store};
+use ringfort_store::{LockTokens, MemoryLimit, PartialDigest, Restorer, Store};
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
 use ringfort_wire::level;
 
@@ -68,7 +68,7 @@ impl PartitionMachine {
     ///   their length (4) and the watch versions;
     /// - from [`level::SCRIPTS`] on, the scripts ([`Scripts::encode`]);
     /// - from [`level::BOUNDS`] on, the size that is reserved for scripts and transactions (8), the
-    ///   queues ([`Queues::encode`]) and the decisions ([`Decisions::encode`]);
+    ///   tokens of locks ([`LockTokens::encode`]), the queues ([`Queues::encode`]) and the decisions ([`Decisions::encode`]);
     /// - the memory limit, unless it is the default.
     fn encode_head(&self, purpose: Purpose) -> Vec<Bytes> {
         let (mut pieces, mut fields) = (Vec::new(), Vec::new());
@@ -90,6 +90,7 @@ impl PartitionMachine {
         }
         if level::BOUNDS <= self.level {
             out.extend_from_slice(&self.reserved_bytes.to_le_bytes());
+            self.store.lock_tokens().encode(out);
             self.queues.encode(out, &mut pieces);
             self.decisions.encode(out, &mut pieces);
             let bodies_len = pieces.iter().map(Bytes::len).sum::<usize>() as u32;
@@ -123,6 +124,8 @@ impl PartitionMachine {
         }
         if level::BOUNDS <= self.level {
             self.reserved_bytes = r.u64()?;
+            let tokens = LockTokens::decode(&r.array::<{ LockTokens::BYTES }>()?);
+            self.store.set_lock_tokens(tokens.ok_or_else(|| r.malformed())?);
             (self.queues, self.decisions) =
                 (Queues::decode(&mut r, bodies, self.index)?, Decisions::decode(&mut r, bodies)?);
         }
@@ -182,7 +185,9 @@ impl MachineRestorer {
     /// The snapshot is incomplete or malformed.
     pub fn finish(self) -> Result<PartitionMachine, String> {
         let (mut machine, store) = self.body.ok_or("the snapshot ends before its sessions do")?;
+        let tokens = *machine.store.lock_tokens();
         machine.store = store.finish().map_err(|e| e.to_string())?;
+        machine.store.set_lock_tokens(tokens);
         machine.store.set_index(machine.index);
         machine.store.set_level(machine.level);
         match machine.store.decode_watch_versions(&self.watch_versions) {

@@ -1,4 +1,5 @@
 //! EXEC in a partition. [`ringfort_wire::transaction`] defines its encoding, and [`watch`] checks its watched keys.
+//! Each LOCK.FENCE among its commands is checked before the first command too, and answers OK when its turn comes.
 
 mod dry_run;
 mod install;
@@ -14,7 +15,9 @@ use super::{
 };
 pub(in crate::shard) use dry_run::{LongTry, TryRequest};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_store::{ApplyContext, ExpiredKey, KeyLocation, ReadContext, Store, Task, VALUE_BYTES_MAX};
+use ringfort_store::{
+    ApplyContext, ExpiredKey, KeyLocation, Name, ReadContext, Store, Task, VALUE_BYTES_MAX,
+};
 use ringfort_wire::distributed::guests::GUESTS_BYTES_MAX;
 use ringfort_wire::level;
 use ringfort_wire::request::CommandBody;
@@ -67,12 +70,10 @@ impl PartitionMachine {
         args: &[&[u8]],
         reply: &mut ReplyWriter<'_>,
     ) -> (ReadOutcome, Option<Task>) {
-        let Some(start) = self.begin_exec(args, context.now_ms, false, reply) else {
-            return (ReadOutcome::Done, None);
-        };
         // On a leader, find all expired keys up front: the transaction cannot wait for deletions halfway through.
-        let mut expired = Vec::new();
-        for (body, command, args) in Commands(args[1]).filter(|_| !context.is_replica).filter_map(parse) {
+        // That precedes the check of fences, which must not refuse a lock that a slower clock could bring back.
+        let (commands, mut expired) = (Commands(args.get(1).copied().unwrap_or_default()), Vec::new());
+        for (body, command, args) in commands.filter(|_| !context.is_replica).filter_map(parse) {
             let subcommand = args.first().and_then(|name| command.spec().subcommand(name));
             for key in
                 subcommand.unwrap_or_else(|| command.spec()).keys_among(args.len() + 1, |i| args[i - 1])
@@ -81,9 +82,11 @@ impl PartitionMachine {
             }
         }
         if !expired.is_empty() {
-            reply.truncate(start);
             return (ReadOutcome::Expired(expired), None);
         }
+        let Some(start) = self.begin_exec(args, context.now_ms, false, reply) else {
+            return (ReadOutcome::Done, None);
+        };
         let unlogged = ApplyContext { log_time_ms: context.now_ms, seed: 0 };
         let mut run =
             Run::new(self, args[1], unlogged, self.read_level(), GrowthLimit::NONE, start, context.steps);
@@ -114,7 +117,7 @@ impl PartitionMachine {
         }
         let judged = match *args {
             [watched_keys, commands] => self
-                .count_allowed(commands, is_logged)
+                .count_allowed(commands, is_logged, now_ms)
                 .and_then(|count| Ok(self.is_unchanged(watched_keys, is_logged, now_ms)?.then_some(count))),
             _ => Err(MALFORMED),
         };
@@ -131,7 +134,7 @@ impl PartitionMachine {
     }
 
     /// The number of commands, or the reason why one of them may not be executed.
-    fn count_allowed(&self, commands: &[u8], is_logged: bool) -> Result<usize, &'static str> {
+    fn count_allowed(&self, commands: &[u8], is_logged: bool, now_ms: u64) -> Result<usize, &'static str> {
         let (mut commands, mut count) = (Commands(commands), 0);
         for bytes in &mut commands {
             let body = CommandBody::decode(bytes).map_err(|_| MALFORMED)?;
@@ -149,10 +152,24 @@ impl PartitionMachine {
                     return Err(OUTDATED);
                 }
                 false if command.spec().is_write => return Err(MALFORMED),
-                _ => count += 1,
+                _ if command == Command::LockFence => self.check_fence(&body, now_ms)?,
+                _ => {}
             }
+            count += 1;
         }
         if commands.0.is_empty() { Ok(count) } else { Err(MALFORMED) }
+    }
+
+    /// Checks a LOCK.FENCE before the first command of its transaction, unless it is [in place](ringfort_resp::lock::IN_PLACE).
+    ///
+    /// Each `Try` of a distributed transaction does this without its hold's draft and at the time of the grant. So the
+    /// result is that of the transaction's start, whatever its earlier commands have done.
+    #[cold]
+    fn check_fence(&self, body: &CommandBody<'_>, now_ms: u64) -> Result<(), &'static str> {
+        match body.args().map_err(|_| MALFORMED)?[..] {
+            [key, token] => self.store.check_fence(Name { key, database: body.database() }, token, now_ms),
+            _ => Ok(()),
+        }
     }
 
     /// Whether the log's feature level has a database. Older replicas take any other for a malformed command, and all
@@ -217,6 +234,8 @@ pub(super) fn apply_one(
         Some((_, Command::Object, args)) if args.first().is_some_and(|what| is_usage(what)) => {
             reply.error(NO_USAGE)
         }
+        // The fence has passed before the first command, and stands even if an earlier command has released its lock.
+        Some((_, Command::LockFence, args)) if args.len() == 2 => reply.ok(),
         Some((_, Command::WithGuests, args)) => {
             return apply_with_guests(store, context, &args, steps, reply);
         }

@@ -38,7 +38,7 @@ const FILLING: u16 = EventClass::Generic as u16
     | EventClass::List as u16
     | EventClass::SortedSet as u16
     | EventClass::Stream as u16;
-/// Further event classes that can remove a stream, which ends the wait of its consumer groups.
+/// Further event classes that can remove a key. That frees a lock, and ends the wait of a stream's consumer groups.
 const ENDING: u16 = EventClass::String as u16
     | EventClass::Set as u16
     | EventClass::Expired as u16
@@ -52,6 +52,8 @@ struct WaitEntry {
     database: u8,
     key: Rc<[u8]>,
     condition: WaitCondition,
+    /// Who asks for a lock; empty for other conditions.
+    owner: Box<[u8]>,
     /// When the client blocked, µs since boot. Negative if that was before this machine booted.
     since_us: i64,
     is_first: bool,
@@ -70,7 +72,16 @@ impl WaitEntry {
     }
 
     fn bytes(&self) -> usize {
-        WAIT_ENTRY_BYTES + self.key.len() + self.condition.group().map_or(0, <[u8]>::len)
+        WAIT_ENTRY_BYTES + self.key.len() + self.owner.len() + self.condition.group().map_or(0, <[u8]>::len)
+    }
+
+    /// Whether the blocked command would be answered now without taking anything from other waiters: with an error, or with
+    /// the token of a lock that its owner holds already.
+    fn skips_queue(&self, store: &Store, now_ms: u64) -> bool {
+        match self.condition {
+            WaitCondition::Lock => store.is_lock_decided(self.name(), &self.owner, now_ms),
+            _ => self.condition.is_faulty(store, self.name(), now_ms),
+        }
     }
 }
 
@@ -130,8 +141,8 @@ struct BlockedKeys {
     entries: BTreeMap<WaitId, WaitEntry>,
     /// Total size of each hub's wait entries, by hub key.
     bytes: BTreeMap<u64, usize>,
-    /// Number of wait entries that belong to consumer groups.
-    consumers: usize,
+    /// Number of wait entries that need the [`ENDING`] events.
+    removal_waiters: usize,
     arrived: BTreeSet<WaitId>,
     /// Entries that wait for leadership to be confirmed, ordered by ReadIndex round.
     unconfirmed: BTreeSet<(u64, WaitId)>,
@@ -152,7 +163,7 @@ impl BlockedKeys {
             return Err(WireError::Malformed("wait queue entry"));
         }
         *bytes += entry.bytes();
-        self.consumers += usize::from(entry.condition.group().is_some());
+        self.removal_waiters += usize::from(entry.condition.is_met_by_removal());
         // This client was already blocked under an earlier leader, so others that waited longer may still be coming.
         if !entry.is_first {
             self.gathers_until_us.get_or_insert(now_us + GATHER_US);
@@ -171,7 +182,7 @@ impl BlockedKeys {
     fn leave(&mut self, id: WaitId) {
         let Some(entry) = self.entries.remove(&id) else { return };
         self.bytes.entry(id.0).and_modify(|bytes| *bytes -= entry.bytes());
-        self.consumers -= usize::from(entry.condition.group().is_some());
+        self.removal_waiters -= usize::from(entry.condition.is_met_by_removal());
         // An entry that has had no first answer is in no queue yet.
         if self.arrived.remove(&id) || self.unconfirmed.remove(&(entry.round, id)) {
             return;
@@ -226,7 +237,7 @@ impl BlockedKeys {
             }
             // Only a client that has just blocked gets a type error. One that was already waiting keeps waiting when
             // the key changes type.
-            let is_faulty = entry.is_first && entry.condition.is_faulty(store, entry.name(), now_ms);
+            let is_faulty = entry.is_first && entry.skips_queue(store, now_ms);
             self.keys.queue_of(entry).join(entry.position(id), !is_faulty);
             if is_faulty {
                 let after = entry.condition.after();
@@ -317,7 +328,7 @@ impl Blocking {
     /// The event classes that the store must record for a partition's wait queues.
     pub(super) fn wanted_changes(&self, partition: u16) -> u16 {
         let blocked = self.by_partition.get(&partition).filter(|blocked| !blocked.entries.is_empty());
-        blocked.map_or(0, |blocked| if blocked.consumers == 0 { FILLING } else { FILLING | ENDING })
+        blocked.map_or(0, |blocked| if blocked.removal_waiters == 0 { FILLING } else { FILLING | ENDING })
     }
 
     pub(super) fn take_changes(&mut self, partition: u16, changes: &[Change]) {
@@ -379,6 +390,7 @@ impl HubService {
                 let entry = WaitEntry {
                     database,
                     key: key.into(),
+                    owner: if condition == WaitCondition::Lock { group.into() } else { Box::default() },
                     condition,
                     since_us,
                     is_first,

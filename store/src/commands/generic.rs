@@ -12,7 +12,7 @@ use ringfort_resp::{ReplyWriter, level};
 use super::{
     Done,
     databases::{check_exchange, parse_database},
-    is_option,
+    is_option, lock,
 };
 use crate::{Event, Store, error::CommandError, keyspace::Reader};
 
@@ -91,7 +91,7 @@ pub(super) fn copy(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut R
         return Err(CommandError::SameKey);
     }
     let (from, to) = (store.place(source)?, store.place_for_write(target)?.in_database(database));
-    let is_copied = store.touch(from, source, now_ms).is_some()
+    let is_copied = lock::refuse(store.touch(from, source, now_ms))?.is_some()
         && (store.touch(to, target, now_ms).is_none() || is_replace);
     if is_copied {
         store.copy((from, source), (to, target));
@@ -110,7 +110,8 @@ pub(super) fn move_key(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &m
     }
     let from = store.place(key)?;
     let to = from.in_database(database);
-    let is_moved = store.touch(from, key, now_ms).is_some() && store.touch(to, key, now_ms).is_none();
+    let is_moved =
+        lock::refuse(store.touch(from, key, now_ms))?.is_some() && store.touch(to, key, now_ms).is_none();
     if is_moved {
         store.rename(Event::MoveFrom, (from, key), (to, key));
     }
@@ -133,7 +134,7 @@ fn move_record(
     is_replace: bool,
 ) -> Result<bool, CommandError> {
     let (from, to) = (store.place(source)?, store.place_for_write(target)?);
-    store.touch(from, source, now_ms).ok_or(CommandError::NoSuchKey)?;
+    lock::refuse(store.touch(from, source, now_ms))?.ok_or(CommandError::NoSuchKey)?;
     if !is_replace && store.touch(to, target, now_ms).is_some() {
         return Ok(false);
     }

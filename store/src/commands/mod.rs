@@ -18,6 +18,7 @@ mod geo;
 mod hash;
 mod hyperloglog;
 mod list;
+mod lock;
 mod server;
 mod set;
 pub(crate) mod stream;
@@ -192,6 +193,9 @@ fn begin(
         | Command::XClaim
         | Command::XAutoClaim => stream::write(store, command, args, reply),
         Command::Sort => generic::sort::sort(store, args, reply),
+        Command::LockAcquire => Err(CommandError::NestedAcquire),
+        Command::LockRenew => lock::renew(store, now_ms, args, reply).map(|()| None),
+        Command::LockRelease => lock::release(store, now_ms, args, reply).map(|()| None),
         Command::Put => guests::put(store, args, reply),
         Command::Restore => generic::dump::restore(store, now_ms, args, reply),
         _ => Err(CommandError::NotServed),
@@ -276,6 +280,8 @@ pub(crate) fn read(
         | Command::XPending
         | Command::XInfo => stream::read(reader, command, args, reply),
         Command::SortRo => generic::sort::sort_ro(reader, args, reply),
+        Command::LockInfo => lock::info(reader, args, reply),
+        Command::LockFence => lock::fence(reader, args, reply),
         Command::Export => guests::export(reader, args, reply),
         Command::Dump => generic::dump::dump(reader, args, reply),
         Command::HScan | Command::SScan | Command::ZScan => {
@@ -355,7 +361,11 @@ pub(super) mod testing {
             let mut out = Vec::new();
             self.seed += 1;
             let ctx = ApplyContext { log_time_ms: self.now_ms, seed: self.seed };
-            self.store.apply(&ctx, command, args, &mut ReplyWriter::new(&mut out, self.protocol));
+            let reply = &mut ReplyWriter::new(&mut out, self.protocol);
+            match command {
+                Command::LockAcquire => self.store.acquire_lock(&ctx, args, reply),
+                _ => self.store.apply(&ctx, command, args, reply),
+            }
             self.store.check_invariants();
             out
         }

@@ -18,6 +18,7 @@ use crate::{
         element::{Digits, Element},
         hyperloglog,
         large_hash::{LOGICAL_EXPIRY_BYTES_MAX, LOGICAL_TIMED_BYTES},
+        lock::Lock,
         score::ENCODED_BYTES_MAX,
     },
 };
@@ -79,6 +80,7 @@ impl Estimator<'_> {
         match (command, args) {
             (Command::Set | Command::SetNx | Command::GetSet, [key, value, ..])
             | (Command::SetEx | Command::PSetEx, [key, _, value]) => pair(key, &|_| len(value)),
+            (Command::LockAcquire, [key, owner, ..]) => pair(key, &|_| Lock::HEAD_BYTES as u64 + len(owner)),
             (Command::Append, [key, suffix]) => pair(key, &|old| old + len(suffix)),
             (Command::SetRange, [key, offset, patch]) => {
                 let offset = parse_i64(offset).and_then(|n| u64::try_from(n).ok()).unwrap_or(0);

@@ -117,6 +117,10 @@ impl DecodedRecord {
         Self { expires_at_ms: self.expires_at_ms.map(|at_ms| at_ms.max(now_ms + 1)), ..self }
     }
 
+    pub(super) fn is_lock(&self) -> bool {
+        matches!(self.value, DecodedValue::Stored(Kind::Lock, _))
+    }
+
     /// Stores the record under `key`, in place of the key's old one.
     pub(super) fn put(self, store: &mut Store, place: KeyPlace, key: &[u8]) {
         let (name, expires_at_ms) = (place.name(key), self.expires_at_ms);

@@ -5,7 +5,7 @@ use ringfort_resp::level;
 use crate::{
     MemoryLimit, Name, Store,
     keyspace::KeyPlace,
-    record::Content,
+    record::{Content, Kind},
     snapshot::{END, EXPIRES, PART_HEAD_BYTES, ParsedRecord, PartsReader, VERSION_OF_RANGES, version},
 };
 
@@ -237,7 +237,8 @@ impl Restorer {
             return Ok(None);
         };
         let level = if self.version < VERSION_OF_RANGES { level::SCRIPTS } else { level::BOUNDS };
-        if name.database >= level::databases(level) {
+        let is_invalid_lock = kind == Kind::Lock && (level < level::BOUNDS || expires_at_ms.is_none());
+        if name.database >= level::databases(level) || is_invalid_lock {
             return Err(invalid);
         }
         let place = self.place_of_new(slot, name)?;

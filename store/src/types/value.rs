@@ -16,7 +16,7 @@ use crate::{
 pub(crate) enum Value<'a> {
     #[default]
     Missing,
-    /// A string, or a compact collection.
+    /// A string, a lock, or a compact collection.
     Stored(Kind, &'a [u8]),
     Large(&'a Body),
 }
@@ -84,11 +84,11 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The number of entries and their encoded bytes. A string counts as one entry.
+    /// The number of entries and their encoded bytes. A string or a lock counts as one entry.
     pub(crate) fn size(self) -> (usize, usize) {
         match self {
             Self::Missing => (0, 0),
-            Self::Stored(Kind::String, bytes) => (1, bytes.len()),
+            Self::Stored(Kind::String | Kind::Lock, bytes) => (1, bytes.len()),
             Self::Stored(_, bytes) => (Run::new(bytes).len(), bytes.len()),
             Self::Large(body) => (body.sum().len as usize, body.sum().bytes as usize),
         }

@@ -49,6 +49,8 @@ pub(crate) static IS_FIELDS_RUN: LazyLock<bool> =
 /// Whether a command belongs to this run.
 pub(crate) fn is_of_this_run(name: &str) -> bool {
     NAMES.contains(&name) == *IS_FIELDS_RUN
+        // No Redis has the commands on locks.
+        && !name.starts_with("lock.")
         && (*VERSION >= (8, 4) || !matches!(name, "delex" | "digest" | "msetex"))
 }
 

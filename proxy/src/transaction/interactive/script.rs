@@ -8,7 +8,7 @@ use super::context::{Context, Effect};
 use super::{Request, Stop};
 use crate::transaction::error_reply;
 use core::sync::atomic::Ordering::Relaxed;
-use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, Scope};
+use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, Scope, lock};
 use ringfort_ring::PartitionId;
 use ringfort_script::{Answered, Engine, Flags, Host, Input, Limits, LogLevel, Pool, Sha, Step};
 use ringfort_session::script_client::{self, ScriptClient};
@@ -314,6 +314,7 @@ impl Calls {
             command if spec.scope == Scope::Connection => {
                 self.client.execute(command, args, reply).map(|()| None)
             }
+            Command::LockFence => Ok(Some(Waiting::Command(encode(&[args, &[lock::IN_PLACE]].concat())))),
             _ if !is_for_scripts(spec) => Err(script_client::NOT_ALLOWED),
             // The arity admits an incomplete pair, as in `MSET a 1 b`, which could not be split.
             command => Ok(match command.spec().validate(args.iter().copied()) {

@@ -15,6 +15,7 @@ mod geo;
 mod hash;
 mod hyperloglog;
 mod list;
+mod lock;
 mod pubsub;
 mod scripting;
 mod server;
@@ -39,6 +40,7 @@ const GROUPS: &[&[CommandSpec]] = &[
     hash::ROWS,
     hyperloglog::ROWS,
     list::ROWS,
+    lock::ROWS,
     pubsub::ROWS,
     scripting::ROWS,
     server::ROWS,

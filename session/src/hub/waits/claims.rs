@@ -1,5 +1,6 @@
 //! The internal commands that the host executes for blocked clients. A *claim* pops or reads an offered key. A
-//! *put-back* returns an element that was popped for a client which no longer waits.
+//! *put-back* returns an element that was popped for a client which no longer waits. A lock is treated like an element:
+//! its claim is LOCK.ACQUIRE, and its put-back LOCK.RELEASE.
 //!
 //! A pop has no deadline, so the hub learns its outcome however long the partition is unavailable. Its waiter may stop
 //! waiting for it earlier. A claim that needs keys of several slots together is a distributed transaction.
@@ -12,7 +13,7 @@ use crate::hub::{Hub, HubClients, SWEEP_US};
 use crate::slab::Slab;
 use core::mem::take;
 use core::ops::Range;
-use ringfort_resp::{Command, Protocol, Value, reply};
+use ringfort_resp::{Command, Protocol, Value, lock, reply};
 use ringfort_ring::Slot;
 use ringfort_wire::request::CommandBody;
 
@@ -50,8 +51,18 @@ struct PutBack {
 
 #[derive(Debug)]
 enum Purpose {
-    Claim { waiter: u64, keys: Range<usize>, goal: Goal, slot: Slot, database: u8 },
-    Probe { waiter: u64 },
+    /// `lock_name` is empty for other goals than a lock, whose replies name their key.
+    Claim {
+        waiter: u64,
+        keys: Range<usize>,
+        goal: Goal,
+        slot: Slot,
+        database: u8,
+        lock_name: Box<[u8]>,
+    },
+    Probe {
+        waiter: u64,
+    },
     PutBack(PutBack),
 }
 
@@ -73,7 +84,11 @@ impl Claims {
 
     fn submit(&mut self, purpose: Purpose, slot: Slot, is_tls: bool, body: Vec<u8>) -> u64 {
         let is_write = !matches!(purpose, Purpose::Claim { goal: Goal::Read, .. } | Purpose::Probe { .. });
-        let is_patient = matches!(purpose, Purpose::Claim { goal: Goal::Pop(_), .. } | Purpose::PutBack(_));
+        let is_patient = match purpose {
+            Purpose::Claim { goal, .. } => goal.has_put_back(),
+            Purpose::PutBack(_) => true,
+            Purpose::Probe { .. } => false,
+        };
         let id = self.in_flight.insert(purpose);
         self.commands.push(InternalCommand { ticket: Ticket(id), slot, is_write, is_patient, is_tls, body });
         id
@@ -139,17 +154,19 @@ impl Hub {
         }
         let (keys, wait) = (waiter.use_offer(position), &waiter.wait);
         let (goal, slot, body) = (wait.goal, wait.slots[position], wait.claim(keys.clone()));
-        let purpose = Purpose::Claim { waiter: waiter.number, keys, goal, slot, database: wait.database };
+        let lock_name = if goal == Goal::Lock { wait.key(0).into() } else { Box::default() };
+        let purpose =
+            Purpose::Claim { waiter: waiter.number, keys, goal, slot, database: wait.database, lock_name };
         let id = match waiter.is_claim_distributed() {
             true => self.waits.claims.submit_distributed(purpose, body),
             false => self.waits.claims.submit(purpose, slot, wait.is_tls, body),
         };
-        // Only a pop can be abandoned. Any other claim cannot be undone, and the host answers it by its own deadline.
-        let until_us = match goal {
-            Goal::Pop(_) => {
+        // Only a pop or the claim of a lock can be abandoned. Any other claim cannot be undone, and the host answers it by its own deadline.
+        let until_us = match goal.has_put_back() {
+            true => {
                 waiter.end_us.max(self.now_us).saturating_add(PATIENCE_US).min(self.now_us + self.deadline_us)
             }
-            _ => u64::MAX,
+            false => u64::MAX,
         };
         waiter.claim = Some((id, until_us));
         Next::Until(until_us)
@@ -183,7 +200,7 @@ impl Hub {
         let (waits, mut put_backs) = (&mut self.waits, Vec::new());
         for (id, answer) in take(&mut waits.claims.answers) {
             match waits.claims.in_flight.remove(id) {
-                Some(Purpose::Claim { waiter: number, keys, goal, slot, database }) => {
+                Some(Purpose::Claim { waiter: number, keys, goal, slot, database, lock_name }) => {
                     waits.woken.push(number);
                     if let Some(waiter) = waits.waiters.get_mut(&number) {
                         let is_there =
@@ -196,7 +213,7 @@ impl Hub {
                         waiter.pass(keys);
                     }
                     // Nobody will receive this reply, so undo the pop.
-                    put_backs.extend(undo(goal, database, &answer).map(|body| PutBack {
+                    put_backs.extend(undo(goal, database, &lock_name, &answer).map(|body| PutBack {
                         slot,
                         body,
                         tries: 0,
@@ -221,8 +238,15 @@ impl Hub {
     }
 }
 
-/// Builds the command that undoes a pop, given its reply. Returns `None` if nothing was popped.
-fn undo(goal: Goal, database: u8, answer: &[u8]) -> Option<Vec<u8>> {
+/// Builds the command that undoes a claim, given its reply. Returns `None` if nothing was taken.
+fn undo(goal: Goal, database: u8, lock_name: &[u8], answer: &[u8]) -> Option<Vec<u8>> {
+    if goal == Goal::Lock {
+        let (release, token) = (Command::LockRelease.spec().name, reply::integer(answer)?.to_string());
+        return Some(encode_put_back(
+            database,
+            &[release.as_bytes(), lock_name, token.as_bytes(), lock::UNDELIVERED],
+        ));
+    }
     let Goal::Pop(push) = goal else { return None };
     let mut words = Vec::new();
     flatten(reply::parse(answer).ok()??.0, &mut words);
@@ -234,10 +258,14 @@ fn undo(goal: Goal, database: u8, answer: &[u8]) -> Option<Vec<u8>> {
     }
     // Reversing puts each score before its member, as ZADD expects, and restores a list's order.
     args.extend(popped.iter().rev().map(Vec::as_slice));
+    Some(encode_put_back(database, &args))
+}
+
+fn encode_put_back(database: u8, args: &[&[u8]]) -> Vec<u8> {
     let mut body = Vec::new();
     CommandBody::encode(&mut body, Command::PutBack as u16, Protocol::Resp2, args.iter());
     CommandBody::mark_database(&mut body, database);
-    Some(body)
+    body
 }
 
 fn flatten(value: Value, words: &mut Vec<Vec<u8>>) {

@@ -236,6 +236,7 @@ impl Waiter {
                 let fewest = self.entries.iter().map(|entry| entry.followers).min();
                 writer.integer(fewest.unwrap_or(0).max(sure).into());
             }
+            (Goal::Lock, _) => writer.null(),
             _ if !self.has_stream_entries() => writer.null_array(),
             (_, Protocol::Resp2) => writer.array(self.streams),
             (_, Protocol::Resp3) => writer.map(self.streams),

@@ -4,6 +4,7 @@
 mod drafts;
 mod guests;
 mod holds;
+mod locks;
 mod random;
 mod reads;
 mod steps;

@@ -474,3 +474,15 @@ fn a_write_that_waits_for_the_window_is_reported_as_in_progress() {
     nodes.partitions[3].tick(1);
     assert!(nodes.partitions[3].groups[0].has_writes_waiting_for_memory());
 }
+
+#[test]
+fn locks_are_not_evicted_and_do_not_outgrow_the_budget() {
+    let (mut nodes, mut answers) = (Nodes::new(Policy::AllKeysLru), Vec::new());
+    for n in 0..300 {
+        nodes.write(0, Command::LockAcquire, &[format!("lock{n}").as_bytes(), &[b'o'; 1000], b"600000"]);
+        answers.extend(nodes.answers());
+    }
+    let granted = answers.len() - refused(&answers);
+    assert!((200..240).contains(&granted), "{granted}");
+    assert_eq!(nodes.partitions[0].groups[0].store().unwrap().len(), granted);
+}

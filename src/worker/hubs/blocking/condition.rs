@@ -1,7 +1,7 @@
 //! The condition that a blocked client waits for, and how many clients a key can satisfy.
 
 use ringfort_store::{GroupState, Name, Poppable, Store, StreamId, parse_stream_id};
-use ringfort_wire::hub::WaitKind;
+use ringfort_wire::hub::{FREE_LOCK, WaitKind};
 use std::rc::Rc;
 
 const FOR_ALL: usize = usize::MAX;
@@ -10,6 +10,8 @@ const FOR_ALL: usize = usize::MAX;
 pub(super) enum WaitCondition {
     List,
     SortedSet,
+    /// A free lock.
+    Lock,
     /// XREAD with `$`, until the leader has resolved it to the stream's last ID.
     NewEntries,
     /// XREAD with `+`, which waits for the stream to have any entry. It stays `+`, so the read finds the entry that is last
@@ -28,6 +30,7 @@ impl WaitCondition {
         // As in Redis, a zero byte ends a word.
         let word = after.split(|byte| *byte == 0).next().unwrap_or_default();
         match need {
+            WaitKind::List if after == FREE_LOCK => Self::Lock,
             WaitKind::List => Self::List,
             WaitKind::SortedSet => Self::SortedSet,
             WaitKind::Followers => Self::Followers(0),
@@ -45,6 +48,11 @@ impl WaitCondition {
 
     pub(super) fn group(&self) -> Option<&[u8]> {
         if let Self::Group(name) = self { Some(name) } else { None }
+    }
+
+    /// Whether the removal of the key can end the wait.
+    pub(super) fn is_met_by_removal(&self) -> bool {
+        matches!(self, Self::Group(_) | Self::Lock)
     }
 
     /// The stream ID after which the client reads, as a command argument. Empty for other conditions.
@@ -77,6 +85,7 @@ impl WaitCondition {
                 GroupState::Behind(len) => len as usize,
             },
             (Self::InvalidId, _) => FOR_ALL,
+            (Self::Lock, _) => store.is_lock_free(name, now_ms).into(),
             _ => 0,
         }
     }

@@ -37,7 +37,7 @@ const PART_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 const NO_EXPIRING_FIELDS: CommandError = CommandError::NotRestored("fields that expire");
 const DUPLICATE: CommandError = CommandError::Payload(PayloadError::Value(ReadError::Duplicate));
 
-/// `DUMP key`: the serialised value, or nil if the key is missing.
+/// `DUMP key`: the serialised value, or nil if the key is missing or a lock.
 ///
 /// Redis 5.0 and later and every Valkey can restore the payload. A hash with expiring fields needs Redis 7.4.
 pub(crate) fn dump(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
@@ -64,7 +64,8 @@ async fn serialize(value: Value<'_>, now_ms: u64, pace: &mut Pace) -> Result<Opt
     let (len, bytes) = value.size();
     pace.expect(len + bytes / BYTES_PER_STEP).await;
     let out = match value {
-        Value::Missing | Value::Stored(Kind::Stream, _) => return Ok(None),
+        // A restored lock would bring back a token that may have been superseded.
+        Value::Missing | Value::Stored(Kind::Stream | Kind::Lock, _) => return Ok(None),
         Value::Large(Body::Stream(stream)) => stream::serialize(stream, pace).await,
         Value::Stored(Kind::String, string) => {
             let mut out = vec![code::STRING];

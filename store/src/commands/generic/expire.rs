@@ -4,7 +4,7 @@ use ringfort_resp::ReplyWriter;
 
 use crate::{
     Store,
-    commands::{Done, c_str, is_option},
+    commands::{Done, c_str, is_option, lock},
     error::CommandError,
     keyspace::Reader,
     number::parse_i64,
@@ -40,7 +40,8 @@ pub(crate) fn pexpireat(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &
 pub(crate) fn persist(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key] = args else { return Err(CommandError::Arity("persist")) };
     let place = store.place(key)?;
-    let is_volatile = store.touch(place, key, now_ms).is_some_and(|record| record.expires_at_ms().is_some());
+    let record = lock::refuse(store.touch(place, key, now_ms))?;
+    let is_volatile = record.is_some_and(|record| record.expires_at_ms().is_some());
     if is_volatile {
         store.set_expiry(place, key, None);
     }
@@ -101,7 +102,7 @@ fn set_expiry(
     let at = at.ok_or(CommandError::ExpireTime(form.name))?;
     let place = store.place(key)?;
 
-    let Some(record) = store.touch(place, key, now_ms) else {
+    let Some(record) = lock::refuse(store.touch(place, key, now_ms))? else {
         reply.integer(0);
         return Ok(());
     };

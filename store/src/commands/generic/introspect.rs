@@ -80,6 +80,7 @@ fn encoding(record: Record<'_>) -> &'static str {
         (Kind::Set | Kind::Hash | Kind::List | Kind::SortedSet, _) => "listpack",
         (Kind::Integers, _) => "intset",
         (Kind::Stream, _) => "stream",
+        (Kind::Lock, _) => "lock",
     }
 }
 

@@ -5,7 +5,7 @@
 
 use super::Undo;
 use crate::{
-    DATABASES, Store,
+    DATABASES, LockTokens, Store,
     keyspace::{
         databases::{Database, Totals},
         reclaim::Reclaim,
@@ -19,6 +19,8 @@ pub(super) struct MovedDatabases {
     homes: [u8; DATABASES as usize],
     /// At most one for each home.
     flushed: Vec<Flushed>,
+    /// The tokens before the first swap, which has revoked some.
+    tokens: Option<LockTokens>,
 }
 
 /// A database as it was before its first flush.
@@ -61,7 +63,8 @@ impl Store {
     /// Moves every database back to its home, and brings back those that were flushed.
     pub(super) fn restore_databases(&mut self) {
         let Some(moved) = self.undo.moved.take() else { return };
-        let MovedDatabases { mut homes, flushed } = *moved;
+        let MovedDatabases { mut homes, flushed, tokens } = *moved;
+        self.tokens = tokens.unwrap_or(self.tokens);
         for number in 0..DATABASES {
             while homes[usize::from(number)] != number {
                 let home = homes[usize::from(number)];
@@ -84,15 +87,17 @@ impl Store {
 
 impl Undo {
     /// Follows a swap of two databases.
-    pub(in crate::keyspace) fn swap(&mut self, one: u8, other: u8) {
+    pub(in crate::keyspace) fn swap(&mut self, one: u8, other: u8, tokens: &LockTokens) {
         if let Some(moved) = self.moved_mut() {
+            moved.tokens.get_or_insert(*tokens);
             moved.homes.swap(one.into(), other.into());
         }
     }
 
     /// The flushes and swaps so far, for adding one; `None` unless the log records.
     fn moved_mut(&mut self) -> Option<&mut MovedDatabases> {
-        let none = || MovedDatabases { homes: core::array::from_fn(|i| i as u8), flushed: Vec::new() };
+        let none =
+            || MovedDatabases { homes: core::array::from_fn(|i| i as u8), flushed: Vec::new(), tokens: None };
         self.is_recording().then(|| &mut **self.moved.get_or_insert_with(|| Box::new(none())))
     }
 }

@@ -112,10 +112,11 @@ pub(super) fn find(command: &str, group: &str, token: &str, name: &str, kind: &s
     row.filter(|_| is_whole || !is_nested).map(|(_, _, values)| *values)
 }
 
-/// Returns the kinds of keys that a command works on, or `None` if the store does not execute its group.
+/// Returns the kinds of keys that a command works on, or `None` if the store does not execute its group or Redis
+/// does not have that group.
 pub(super) fn kinds(command: &str, group: &str) -> Option<&'static [Kind]> {
     Some(match (group, command) {
-        ("scripting" | "transactions" | "pubsub", _) => return None,
+        ("scripting" | "transactions" | "pubsub" | "lock", _) => return None,
         (_, "sort" | "sort_ro") => &[Kind::List, Kind::Set, Kind::SortedSet],
         (_, "zunion" | "zinter" | "zdiff" | "zunionstore" | "zinterstore" | "zdiffstore" | "zintercard") => {
             &[Kind::SortedSet, Kind::Set]

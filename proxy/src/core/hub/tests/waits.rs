@@ -55,6 +55,7 @@ fn what_was_popped_for_a_client_that_is_gone_is_put_back() {
         ("BLPOP c 0", POPPED, "lpush c x"),
         ("BLMPOP 0 1 c RIGHT COUNT 2", b"*2\r\n$1\r\nc\r\n*2\r\n$1\r\nz\r\n$1\r\ny\r\n", "rpush c y z"),
         ("BZPOPMIN c 0", b"*3\r\n$1\r\nc\r\n$1\r\nm\r\n,-inf\r\n", "zadd c NX -inf m"),
+        ("LOCK.ACQUIRE c ann 5000 WAIT 0", b":7\r\n", "lock.release c 7 undelivered"),
     ] {
         let (mut bench, client) = Bench::with_waiter(line);
         bench.send_events(0, &[OFFER]);
@@ -103,6 +104,16 @@ fn a_pop_outlives_its_waiter_and_holds_no_other_write_up() {
         bench.wait(100_000, &[0]);
     }
     assert_eq!(executed, ["BLPop c 0.1", "PutBack lpush c x"]);
+}
+
+#[test]
+fn a_waiter_for_a_lock_keeps_its_place_until_its_time_is_up() {
+    let (mut bench, client) = Bench::with_waiter("LOCK.ACQUIRE c ann 5000 WAIT 300");
+    bench.send_events(0, &[OFFER]);
+    assert_eq!(bench.execute(b"$-1\r\n").unwrap(), "LockAcquire c ann 5000 WAIT 300");
+    assert_eq!(bench.entries(0), ["pass"]);
+    bench.wait(400_000, &[0]);
+    assert_eq!(bench.proxy.client_output(client), b"$-1\r\n");
 }
 
 #[test]

@@ -79,7 +79,7 @@ fn a_watch_from_before_the_level_rose_keeps_its_shared_versions() {
     let mut commands = Vec::new();
     put_command(&mut commands, |out| out.extend(command_in(16, "GET k")));
     assert_eq!(
-        [true, false].map(|is_logged| p.machine.count_allowed(&commands, is_logged)),
+        [true, false].map(|is_logged| p.machine.count_allowed(&commands, is_logged, 0)),
         [Err(MALFORMED), Ok(1)]
     );
     p.log_at(level::SCRIPTS, OpKind::Command, 0, &exec(b"", &["SET before 1", "DEL before"]));
