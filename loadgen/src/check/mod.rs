@@ -16,7 +16,8 @@
 //!
 //! Sets, hashes, lists and sorted sets are skipped if the server does not support them. [`run_with_transactions`] adds
 //! transfers between accounts (see `bank.rs`), and transactions on lists in several slots (see `appends/`).
-//! [`run_with`] can also add queues, channels and streams with blocked or subscribed clients (see `delivery/`).
+//! [`run_with`] can also add queues, channels and streams with blocked or subscribed clients (see `delivery/`), and
+//! contending holders of locks (see `locks/`).
 //!
 //! Three quarters of the keys have a single writer, and the rest are written by all clients. Every client reads every
 //! key, and half of its reads go to a recently written one. Each client has one batch of up to `pipeline` commands in
@@ -55,6 +56,7 @@ mod counter;
 mod delivery;
 mod elements;
 mod list;
+mod locks;
 mod mixed;
 mod plan;
 mod probe;
@@ -88,6 +90,7 @@ use plan::Plan;
 pub use bank::{CrossSlot, Transactions};
 pub use client::{Failure, classify};
 pub use delivery::{Deliveries, Delivery};
+pub use locks::{Locking, Locks};
 
 /// How long the first connection is retried.
 const FIRST_CONNECT_MAX: Duration = Duration::from_secs(5);
@@ -326,6 +329,8 @@ pub struct Extras {
     pub deliveries: Vec<Delivery>,
     /// Faults that the nemesis also injects into the first target, which must be a proxy that something restarts.
     pub proxy_faults: Vec<ProxyFault>,
+    /// The way to lock that is checked, if any. Its clients need targets that serve every key.
+    pub locking: Option<Locking>,
 }
 
 /// A report, together with how much work the [`Extras`] did.
@@ -345,6 +350,9 @@ pub struct Findings {
     /// its own statistics.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub proxy_faults: Vec<nemesis::Row>,
+    /// Counts for locks; `None` if they were not enabled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub locks: Option<Locks>,
 }
 
 /// Runs a check like [`run_until`], with the additional workloads in `extras`.
@@ -359,6 +367,10 @@ pub fn run_with(
     options.validate(extras)?;
     if options.is_cluster && !extras.deliveries.is_empty() {
         let advice = "--deliveries blocks on keys in several slots: use a proxy as the target, and leave out --cluster";
+        return Err(CheckError::Usage(advice.to_owned()));
+    }
+    if options.is_cluster && extras.locking.is_some() {
+        let advice = "--locks fences keys in other slots: use a proxy as the target, and leave out --cluster";
         return Err(CheckError::Usage(advice.to_owned()));
     }
     std::thread::scope(|scope| {
@@ -385,6 +397,7 @@ struct Shared {
     /// The lists that the list-append workload uses now; `None` while it does not run.
     round: Option<appends::SharedRound>,
     deliveries: Deliveries,
+    locks: Locks,
     /// The slot map, in cluster mode.
     routes: Option<Routes>,
     routes_age: Instant,
@@ -478,6 +491,7 @@ async fn drive(
         banks,
         round: None,
         deliveries: Deliveries::default(),
+        locks: Locks::default(),
         routes,
         routes_age: Instant::now(),
         batches: 0,
@@ -490,7 +504,7 @@ async fn drive(
             let (target, start) = (&options.targets[0], shared.borrow().start);
             let scope = nemesis::Scope {
                 proxy_faults: extras.proxy_faults.clone(),
-                has_transactions: extras.has_transactions,
+                has_transactions: extras.has_transactions || extras.locking.is_some(),
             };
             let started = Nemesis::start(target, nemesis, scope, options.seed, start, options.progress).await;
             Some(started.map_err(CheckError::Nemesis)?)
@@ -501,6 +515,7 @@ async fn drive(
         .collect();
     let progress = options.progress.then(|| tokio::task::spawn_local(show_progress(Rc::clone(&shared))));
     let mut rounds = delivery::spawn(&shared, &extras.deliveries);
+    rounds.extend(extras.locking.map(|locking| locks::spawn(&shared, locking)));
     if layout == Some(Layout::AnySlots) {
         rounds.push(tokio::task::spawn_local(appends::run_rounds(Rc::clone(&shared))));
     }
@@ -534,6 +549,7 @@ async fn drive(
         report,
         transactions: extras.has_transactions.then_some(shared.banks.answered),
         deliveries: std::mem::take(&mut shared.deliveries),
+        locks: extras.locking.map(|_| shared.locks),
     })
 }
 

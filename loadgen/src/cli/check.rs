@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::check::{self, Delivery, Extras, Findings, Options, Report, Transactions};
+use crate::check::{self, Delivery, Extras, Findings, Locking, Options, Report, Transactions};
 use crate::nemesis::{self, Kind, ProxyFault, Row};
 use crate::terminal::escape;
 use tokio::signal::unix::{SignalKind, signal};
@@ -72,6 +72,10 @@ pub(super) struct Args {
     /// and that no client hangs. Needs a proxy or a single server. Exits with 1 unless each kind delivered something
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     deliveries: Vec<Delivery>,
+    /// Also let clients contend for locks and pause beyond their lease, and check that no write with an old token takes
+    /// effect. Needs a proxy or a single server. Exits with 1 unless some holder wrote too late
+    #[arg(long, value_name = "KIND", num_args = 0..=1, default_missing_value = "fenced")]
+    locks: Option<Locking>,
     /// Inject faults into a cluster started with 'ringfort up' on this machine: kill, pause, stop, transfer, partition,
     /// disk-full, disk-slow; on all nodes at once: kill-all, pause-all, disk-full-all; on the proxy: kill-proxy,
     /// pause-proxy. Partitions and disk faults need 'up --faults'
@@ -135,7 +139,7 @@ pub(super) fn main(args: Args) -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let Findings { report, transactions, deliveries, proxy_faults } = &findings;
+    let Findings { report, transactions, deliveries, proxy_faults, locks } = &findings;
     // Ignore write errors: a closed standard output must not change the exit code.
     let _ = out.write_all(describe(report, proxy_faults, options.is_cluster).as_bytes());
     if let Some(transactions) = transactions {
@@ -155,7 +159,17 @@ pub(super) fn main(args: Args) -> ExitCode {
     if !deliveries.is_conclusive() {
         let _ = writeln!(out, "PROBLEM not every kind of delivery took place: see the errors, or run longer");
     }
-    let is_conclusive = is_conclusive && deliveries.is_conclusive();
+    if let Some(locks) = locks {
+        let _ = writeln!(out, "{locks}");
+    }
+    let are_locks_conclusive = locks.is_none_or(|locks| locks.is_conclusive());
+    if !are_locks_conclusive {
+        let _ = writeln!(
+            out,
+            "PROBLEM no holder of a lock wrote both in time and too late: see the errors, or run longer"
+        );
+    }
+    let is_conclusive = is_conclusive && deliveries.is_conclusive() && are_locks_conclusive;
     let is_written = json.is_none_or(|path| super::write_json(&path, &findings));
     let _ = writeln!(out, "{report}");
     let is_good =
@@ -209,7 +223,15 @@ impl Args {
             nemesis: (!self.nemesis.is_empty())
                 .then_some(nemesis::Options { kinds, every: self.fault_every }),
         };
-        (options, Extras { has_transactions: self.transactions, deliveries: self.deliveries, proxy_faults })
+        (
+            options,
+            Extras {
+                has_transactions: self.transactions,
+                deliveries: self.deliveries,
+                proxy_faults,
+                locking: self.locks,
+            },
+        )
     }
 }
 

@@ -17,7 +17,7 @@ const BACK_OFF: Duration = Duration::from_millis(50);
 
 /// Why a command has no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum CallError {
+pub(in crate::check) enum CallError {
     /// The command was not sent, or the server said that it was not executed.
     Refused,
     /// The outcome is unknown: any other error reply, or a broken connection.
@@ -26,9 +26,9 @@ pub(super) enum CallError {
     TimedOut,
 }
 
-pub(super) type Answer = Result<Value, CallError>;
+pub(in crate::check) type Answer = Result<Value, CallError>;
 
-pub(super) struct Link<'a> {
+pub(in crate::check) struct Link<'a> {
     shared: &'a RefCell<Shared>,
     /// Index of the current target, modulo the number of targets.
     pub(super) target: usize,
@@ -37,12 +37,12 @@ pub(super) struct Link<'a> {
 }
 
 impl<'a> Link<'a> {
-    pub(super) fn new(shared: &'a RefCell<Shared>, target: usize) -> Self {
+    pub(in crate::check) fn new(shared: &'a RefCell<Shared>, target: usize) -> Self {
         Self { shared, target, conn: None, has_failed: false }
     }
 
     /// Sends a command, given as words separated by spaces, and waits for its reply.
-    pub(super) async fn call(&mut self, line: &str) -> Answer {
+    pub(in crate::check) async fn call(&mut self, line: &str) -> Answer {
         self.wait(line, Duration::ZERO).await.0
     }
 
@@ -58,7 +58,7 @@ impl<'a> Link<'a> {
     }
 
     /// Sends commands in one write, connecting first if necessary.
-    pub(super) async fn send(&mut self, lines: &[impl AsRef<str>]) -> Result<(), CallError> {
+    pub(in crate::check) async fn send(&mut self, lines: &[impl AsRef<str>]) -> Result<(), CallError> {
         if std::mem::take(&mut self.has_failed) {
             sleep(BACK_OFF).await;
         }
@@ -76,7 +76,7 @@ impl<'a> Link<'a> {
     }
 
     /// Reads the next reply, extending the timeout by `longer`.
-    pub(super) async fn answer(&mut self, longer: Duration) -> Answer {
+    pub(in crate::check) async fn answer(&mut self, longer: Duration) -> Answer {
         let deadline = self.deadline() + longer;
         let read = self.conn.as_mut().ok_or(CallError::Unknown)?.value(deadline).await;
         self.take(read)

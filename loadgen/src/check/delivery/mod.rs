@@ -6,7 +6,7 @@
 
 mod channels;
 mod history;
-mod link;
+pub(super) mod link;
 mod queues;
 mod round;
 mod streams;
