@@ -10,6 +10,7 @@ mod databases;
 mod distributed;
 mod expiry;
 mod functions;
+mod locks;
 mod long;
 mod memory;
 mod order;
