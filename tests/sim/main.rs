@@ -207,6 +207,17 @@ fn queues() {
     run_until_seen(seeds_with(world::QUEUE_SEEDS), 2, &[("a waiter that got a job", |report| report.jobs)]);
 }
 
+/// Runs only seeds with contenders for a lock; see `world/locks.rs`.
+#[test]
+fn locks() {
+    let events: [Event; 2] = [
+        ("a write that passed its fence", |report| report.fenced_writes),
+        ("a write with an old token", |report| report.old_tokens),
+    ];
+    let (first, every) = world::LOCK_SEEDS;
+    run_until_seen((variable("FIRST").unwrap_or(0)..).map(|n| first + every * n), 2, &events);
+}
+
 /// Runs only seeds with client-side caches and keyspace events; see `world/caches.rs`.
 #[test]
 fn caches() {

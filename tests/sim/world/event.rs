@@ -97,6 +97,8 @@ pub(super) enum Event {
     Change,
     /// The producer and the consumers of blocking queues take a step.
     Queues,
+    /// The contenders for a lock take a step.
+    Locks,
     /// Proxies ask for a newer map.
     ProxyMaps,
     /// An operator installs another version on some host.

@@ -13,6 +13,7 @@ mod hubs;
 mod leads;
 mod liveness;
 mod local_clients;
+mod locks;
 mod members;
 mod memory;
 mod network;
@@ -27,6 +28,7 @@ mod upgrades;
 
 pub(crate) use caches::CACHE_SEEDS;
 pub(crate) use channels::CHANNEL_SEEDS;
+pub(crate) use locks::LOCK_SEEDS;
 pub(crate) use pipelines::is_in as has_pipelines;
 pub(crate) use queues::QUEUE_SEEDS;
 pub(crate) use report::Report;
@@ -79,6 +81,7 @@ pub(crate) struct World {
     next_late: u64,
     clients: Vec<Client>,
     queues: queues::Queues,
+    locks: locks::Locks,
     caches: caches::Caches,
     local_clients: local_clients::LocalClients,
     channels: channels::Channels,
@@ -165,6 +168,7 @@ impl World {
             next_late: 0,
             clients: Vec::new(),
             queues: Default::default(),
+            locks: Default::default(),
             caches: Default::default(),
             local_clients: Default::default(),
             channels: Default::default(),
@@ -270,6 +274,9 @@ impl World {
         }
         if caches::is_in(self.options.seed) {
             self.after(0, Event::Caches);
+        }
+        if locks::is_in(self.options.seed) {
+            self.after(0, Event::Locks);
         }
         if has_channels {
             self.after(0, Event::Channels);
@@ -383,6 +390,7 @@ impl World {
             Event::Request { .. }
             | Event::Timeout { .. }
             | Event::Queues
+            | Event::Locks
             | Event::Setting
             | Event::Caches
             | Event::Channels
@@ -497,6 +505,7 @@ impl World {
             Event::ReplaceProxy { proxy } => self.replace_proxy(proxy),
             Event::Upgrade => self.upgrade(),
             Event::Queues => self.use_queues(),
+            Event::Locks => self.use_locks(),
             Event::Fault => self.fault(),
             Event::Block { from, to } => {
                 let names = (self.host_name(from), self.host_name(to));

@@ -83,6 +83,10 @@ pub(crate) struct Report {
     pub(crate) rests: u64,
     /// Jobs delivered to blocking commands.
     pub(crate) jobs: u64,
+    /// Writes that passed the fence of a lock.
+    pub(crate) fenced_writes: u64,
+    /// Writes that a fence refused, and that were sent after a later grant.
+    pub(crate) old_tokens: u64,
     /// Reads answered from a client's cache. The next field counts keyspace events received.
     pub(crate) cache_hits: u64,
     pub(crate) key_events: u64,
@@ -152,6 +156,8 @@ impl Report {
             ("parts_declined", self.parts_declined),
             ("rests", self.rests),
             ("jobs", self.jobs),
+            ("fenced_writes", self.fenced_writes),
+            ("old_tokens", self.old_tokens),
             ("cache_hits", self.cache_hits),
             ("key_events", self.key_events),
             ("messages", self.messages),
@@ -227,6 +233,8 @@ impl Report {
         self.parts_declined += other.parts_declined;
         self.rests += other.rests;
         self.jobs += other.jobs;
+        self.fenced_writes += other.fenced_writes;
+        self.old_tokens += other.old_tokens;
         self.cache_hits += other.cache_hits;
         self.key_events += other.key_events;
         self.messages += other.messages;
