@@ -132,6 +132,9 @@ impl Evictor {
     }
 }
 
+/// Locks after which `volatile-ttl` stops searching for the keys behind them, and evicts random ones.
+const PASSED_LOCKS_MAX: usize = 256;
+
 impl Store {
     /// Removes a key if its record still has this version and is no lock, and returns whether it did.
     ///
@@ -154,8 +157,17 @@ impl Store {
         };
         let spared: Vec<u16> =
             evictor.spared.iter().filter_map(|slot| slot.checked_sub(self.first_slot())).collect();
-        let mut soonest = self.databases().soonest(u64::MAX, soonest_len, &spared);
-        let locks = soonest.extract_if(.., |(_, next)| next.record.is_lock()).count();
+        // Locks have short leases, and so are usually the first to expire. Fetch again until the search gets past them.
+        let mut passed_locks = 0;
+        let (soonest, locks) = loop {
+            let mut soonest =
+                self.databases().soonest(u64::MAX, soonest_len.saturating_add(passed_locks), &spared);
+            let locks = soonest.extract_if(.., |(_, next)| next.record.is_lock()).count();
+            if locks <= passed_locks || passed_locks >= PASSED_LOCKS_MAX {
+                break (soonest, locks);
+            }
+            passed_locks = 4 * locks;
+        };
         // The search gives up in a very large spared slot, or may find only locks. Any key with an expiry is then better
         // than none.
         let policy = match self.limit().policy {

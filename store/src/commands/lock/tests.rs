@@ -237,6 +237,24 @@ fn no_policy_evicts_a_lock_or_is_stopped_by_locks() {
 }
 
 #[test]
+fn locks_do_not_change_which_key_expires_soonest() {
+    let mut session = held();
+    session.store.set_limit(MemoryLimit {
+        quota_bytes: 1,
+        policy: Policy::VolatileTtl,
+        ..MemoryLimit::default()
+    });
+    for n in 0..20 {
+        session.run(&format!("LOCK.ACQUIRE {{t}}lock{n} ann 5000"));
+        session.run(&format!("SET {{t}}{n} v EX {}", 1000 + n));
+    }
+    let mut evictor = Evictor::new(1);
+    for n in 0..5 {
+        assert_eq!(session.store.victims(&mut evictor, u64::MAX, 1)[0].key, format!("{{t}}{n}").as_bytes());
+    }
+}
+
+#[test]
 fn tokens_are_decoded_as_they_were_encoded() {
     let (mut session, mut bytes) = (held(), Vec::new());
     session.run("SWAPDB 0 15");
