@@ -24,7 +24,7 @@ impl ScriptUse {
         Self { hash: XxHash3_64::oneshot(script).wrapping_add(version), is_tagged }
     }
 
-    /// The same use of a script that is given by another name.
+    /// Identifies the script by `name` instead, such as by the SHA1 of its text, and keeps the kind of keys.
     pub(crate) fn renamed(self, name: &[u8]) -> Self {
         Self::new(name, 0, self.is_tagged)
     }

@@ -39,12 +39,12 @@ impl<'a> Write<'a> {
         Self { seed, checksum: reply.map_or(0, checksum), hold: 0, source }
     }
 
-    /// The same write, with its command taken from `source`.
+    /// Copies the write, with its command taken from `source`.
     pub fn with_source(self, source: WriteSource<'_>) -> Write<'_> {
         Write { seed: self.seed, checksum: self.checksum, hold: self.hold, source }
     }
 
-    /// The same write, as one of the hold with this number.
+    /// Assigns the write to the hold with this number, whose conditions the `Run` then uses for it.
     #[must_use]
     pub fn under_hold(self, hold: u8) -> Self {
         Self { hold, ..self }
