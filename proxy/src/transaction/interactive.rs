@@ -13,6 +13,7 @@ mod bodies;
 mod commands;
 mod context;
 mod exec;
+mod exhausted;
 mod guests;
 mod moves;
 mod script;
@@ -22,6 +23,7 @@ use context::Context;
 use core::pin::Pin;
 use core::sync::atomic::{AtomicU64, AtomicUsize};
 use core::task::{Poll, Waker};
+use exhausted::Exhausted;
 use parking_lot::{Mutex, MutexGuard};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{PartitionId, Slot};
@@ -110,6 +112,7 @@ pub(super) struct Shared {
     /// How long an execution may go on with further commands, in µs.
     duration_max_us: u64,
     bodies: Mutex<Bodies>,
+    exhausted: Mutex<Exhausted>,
     /// The last answer of TIME to a script, in µs since 1970.
     time_us: AtomicU64,
     /// The memory of all executions.
@@ -118,7 +121,14 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn new(clients: WorkerClients, duration_max_us: u64) -> Self {
-        Self { clients, duration_max_us, bodies: Mutex::default(), time_us: 0.into(), bytes: 0.into() }
+        Self {
+            clients,
+            duration_max_us,
+            bodies: Mutex::default(),
+            exhausted: Mutex::default(),
+            time_us: 0.into(),
+            bytes: 0.into(),
+        }
     }
 
     /// The texts of scripts, without those from before the process's last SCRIPT FLUSH.

@@ -5,6 +5,7 @@
 //! - A slot is in at most one hold, and so has one time and one draft throughout the execution.
 //! - All keys of a tried command lie in one hold.
 
+use super::exhausted::DURATION_DIVISOR;
 use super::{Exchange, Granted, Request, Shared, Start, Stop};
 use crate::transaction::attempt::REPLIES_BYTES_MAX;
 use crate::transaction::plan::resolve_writes;
@@ -12,7 +13,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use core::task::Poll;
 use parking_lot::Mutex;
 use ringfort_resp::{Command, Protocol, reply};
-use ringfort_ring::{PartitionId, Slot};
+use ringfort_ring::{PartitionId, SLOTS, Slot};
 use ringfort_script::Limits;
 use ringfort_session::random::Random;
 use ringfort_session::script_client;
@@ -90,6 +91,8 @@ pub(super) struct Context {
     /// Most bytes of the commands that MONITOR gets to see of one script.
     pub(super) monitored_bytes_max: usize,
     pub(super) started_us: u64,
+    /// Whether the execution has only a part of the usual time, because its script is [remembered](super::exhausted).
+    pub(super) is_reduced: bool,
     exchange: Arc<Mutex<Exchange>>,
     holds: BTreeMap<PartitionId, Vec<Hold>>,
     /// `None` if the attempt holds nothing.
@@ -119,6 +122,7 @@ impl Context {
             reply_bytes: 0,
             monitored_bytes_max: LIST_BYTES_MAX,
             started_us: shared.clients.now_us(),
+            is_reduced: false,
             exchange,
             home: holds.first().map(|hold| hold.partition),
             holds: holds.into_iter().map(first_hold).collect(),
@@ -152,13 +156,20 @@ impl Context {
 
     /// Checks that the execution may go on with another command. Other clients are waiting for its slots.
     pub(super) fn check_duration(&self) -> Result<(), Stop> {
-        if self.shared.clients.now_us() < self.started_us + self.shared.duration_max_us {
+        let (duration_max_us, why) = match self.is_reduced {
+            true => (
+                self.shared.duration_max_us / DURATION_DIVISOR,
+                " for a minute after this script has held every slot in vain",
+            ),
+            false => (self.shared.duration_max_us, ""),
+        };
+        if self.shared.clients.now_us() < self.started_us + duration_max_us {
             return Ok(());
         }
         Err(Stop::at_limit(
             "ERR a script or transaction over several slots took too long; do less at once, give its keys one hash \
              tag, or use database 16",
-            &format!("{} ms", self.shared.duration_max_us / 1000),
+            &format!("{} ms{why}", duration_max_us / 1000),
         ))
     }
 
@@ -219,10 +230,12 @@ impl Context {
     /// Starts the transaction again unless each partition has all its slots in one hold, whose draft then has all writes to
     /// that partition.
     pub(super) fn require_all_slots(&self) -> Result<(), Stop> {
-        let held: usize =
-            self.holds.values().flat_map(|holds| holds.first()).map(|hold| hold.slots.len()).sum();
-        let all = 0..ringfort_ring::SLOTS;
-        if held == all.len() { Ok(()) } else { Err(Stop::NeedsSlots(all.map(Slot).collect())) }
+        if self.holds_all_slots() { Ok(()) } else { Err(Stop::NeedsSlots((0..SLOTS).map(Slot).collect())) }
+    }
+
+    pub(super) fn holds_all_slots(&self) -> bool {
+        let first_holds = self.holds.values().flat_map(|holds| holds.first());
+        first_holds.map(|hold| hold.slots.len()).sum::<usize>() == usize::from(SLOTS)
     }
 
     /// Compares watched keys, each given in its encoding and with its hold.

@@ -5,6 +5,7 @@
 
 use super::commands::{self, bulk};
 use super::context::{Context, Effect};
+use super::exhausted::LONG_US;
 use super::{Request, Stop};
 use crate::transaction::error_reply;
 use core::sync::atomic::Ordering::Relaxed;
@@ -55,6 +56,19 @@ struct Run {
 
 /// Executes EVAL, EVALSHA, FCALL or one of their read-only forms, and returns its reply.
 pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) -> Result<Vec<u8>, Stop> {
+    if !context.holds_all_slots() {
+        return run(context, command).await;
+    }
+    let script = Sha::of(command.args.get(1));
+    context.is_reduced |= context.shared.exhausted.lock().contains(&script, context.started_us);
+    let (result, now_us) = (run(context, command).await, context.shared.clients.now_us());
+    if matches!(result, Err(Stop::Refused(_))) && now_us >= context.started_us + LONG_US {
+        context.shared.exhausted.lock().insert(script, now_us);
+    }
+    result
+}
+
+async fn run(context: &mut Context, command: &ClientCommand<'_>) -> Result<Vec<u8>, Stop> {
     let work_before = context.work;
     let mut run = match start(context, command).await? {
         Ok(run) => run,
