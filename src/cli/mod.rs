@@ -19,6 +19,7 @@ mod poller;
 mod port_offset;
 mod process;
 mod program;
+mod progress;
 mod proxy;
 mod recover;
 mod status;
