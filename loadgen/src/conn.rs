@@ -1,19 +1,25 @@
 //! A client connection: connects, authenticates, writes commands and reads replies.
 
+mod stream;
+
+pub(crate) use stream::Stream;
+
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use ringfort_resolver::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_resp::reply::{Value, frame_len, parse};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
 use crate::reply::{self, Reply};
+use crate::tls::{self, Connector};
 
 /// Connection timeout per address if the caller sets none. Linux gives up after about this long anyway.
 const OPEN_MAX: Duration = Duration::from_secs(120);
+/// Timeout for a TLS handshake. A plain port may never answer one.
+const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// Buffer space reserved for one read.
 const READ_BYTES: usize = 64 * 1024;
 /// Maximum size of a reply.
@@ -24,29 +30,40 @@ pub const PASSWORD: &str = "RINGFORT_PASSWORD";
 /// Maximum size of the reply to AUTH.
 const AUTH_REPLY_BYTES_MAX: usize = 512;
 
-/// Connects to `address` (host:port), and authenticates if there is a [`PASSWORD`].
+/// Connects to `address` (host:port) without TLS, and authenticates if there is a [`PASSWORD`].
 ///
 /// # Errors
 /// The connection failed, or the password was rejected. In the second case the error text is the server's.
 pub async fn open(address: &str) -> io::Result<TcpStream> {
-    open_within(address, OPEN_MAX).await
+    open_within(address, OPEN_MAX, None).await.map(Stream::into_socket)
+}
+
+/// Like [`open`], but by TLS if the process has [installed](tls::installed) a connector.
+pub(crate) async fn open_stream(address: &str) -> io::Result<Stream> {
+    open_within(address, OPEN_MAX, tls::installed()).await
 }
 
 /// Connects to the first address of a host name that works. `limit` applies to each address, and excludes the lookup.
-async fn open_within(address: &str, limit: Duration) -> io::Result<TcpStream> {
-    resolver().connect(address, LOOKUP_WAIT_MAX, limit, open_at).await
+async fn open_within(address: &str, limit: Duration, tls: Option<&Connector>) -> io::Result<Stream> {
+    resolver().connect(address, LOOKUP_WAIT_MAX, limit, |resolved| open_at(address, resolved, tls)).await
 }
 
-async fn open_at(address: SocketAddr) -> io::Result<TcpStream> {
-    let mut stream = TcpStream::connect(address).await?;
-    stream.set_nodelay(true)?;
+async fn open_at(address: &str, resolved: SocketAddr, tls: Option<&Connector>) -> io::Result<Stream> {
+    let socket = TcpStream::connect(resolved).await?;
+    socket.set_nodelay(true)?;
+    let mut stream = match tls {
+        None => Stream::plain(socket),
+        Some(tls) => tokio::time::timeout(HANDSHAKE_MAX, Stream::encrypted(socket, tls.start(address)?))
+            .await
+            .map_err(|_| io::Error::other("it does not answer the handshake: is this a TLS port?"))??,
+    };
     if let Ok(password) = std::env::var(PASSWORD) {
         authenticate(&mut stream, &password).await?;
     }
     Ok(stream)
 }
 
-async fn authenticate(stream: &mut TcpStream, password: &str) -> io::Result<()> {
+async fn authenticate(stream: &mut Stream, password: &str) -> io::Result<()> {
     let command = format!("*3\r\n$4\r\nAUTH\r\n$7\r\ndefault\r\n${}\r\n{password}\r\n", password.len());
     stream.write_all(command.as_bytes()).await?;
     let mut reply = Vec::new();
@@ -65,19 +82,19 @@ async fn authenticate(stream: &mut TcpStream, password: &str) -> io::Result<()> 
 /// A connection on which commands are written and replies read in order.
 #[derive(Debug)]
 pub struct Conn {
-    stream: TcpStream,
+    stream: Stream,
     buf: Vec<u8>,
     /// Length of the reply returned last. It stays at the front of `buf` until the next read.
     taken: usize,
 }
 
 impl Conn {
-    /// Connects to `address` (host:port).
+    /// Connects to `address` (host:port), by TLS if the process has [installed](tls::installed) a connector.
     ///
     /// # Errors
     /// The connection was refused, or no address of the host accepted it within `limit`.
     pub async fn connect(address: &str, limit: Duration) -> io::Result<Self> {
-        let stream = open_within(address, limit).await?;
+        let stream = open_within(address, limit, tls::installed()).await?;
         Ok(Self { stream, buf: Vec::new(), taken: 0 })
     }
 
@@ -138,13 +155,14 @@ impl Conn {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
 
     /// Runs [`authenticate`] against a mock server that expects the password `secret word` and sends `reply`.
     async fn auth(reply: &[u8]) -> io::Result<()> {
         const COMMAND: &[u8] = b"*3\r\n$4\r\nAUTH\r\n$7\r\ndefault\r\n$11\r\nsecret word\r\n";
         let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let mut client = TcpStream::connect(listener.local_addr()?).await?;
+        let mut client = Stream::plain(TcpStream::connect(listener.local_addr()?).await?);
         let (mut server, _) = listener.accept().await?;
         let serve = async {
             let mut command = [0; COMMAND.len()];

@@ -8,7 +8,7 @@
 //! - [`compare`] sends the same load to several servers in turn.
 //! - [`report`] renders the results of [`load`] or [`compare`] as one HTML file.
 //! - [`cli`] is the command line, and [`terminal`] escapes what it prints of a server.
-//! - [`reply`], [`encode`], [`conn`] and [`routes`] are a minimal Redis client.
+//! - [`reply`], [`encode`], [`conn`] and [`routes`] are a minimal Redis client, and [`tls`] encrypts it.
 
 pub mod check;
 pub mod cli;
@@ -26,3 +26,4 @@ pub mod routes;
 pub mod serial;
 mod server;
 pub mod terminal;
+pub mod tls;

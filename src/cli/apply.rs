@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use ringfort_wire::{ClusterMap, MetaWrite};
 
-use super::find::{Proposal, Target, connect, query_json};
+use super::find::{Proposal, Target, address_of, connect, query_json};
 use super::meta_group::MetaGroup;
 use super::output::{ColorChoice, Style, bar, bytes, cut, out, out_in_place, width};
 use super::plan::{Planned, fetch_cluster};
@@ -71,6 +71,8 @@ pub(super) struct AbortArgs {
     /// Return once the cluster has accepted the abort, without waiting for the moves
     #[arg(long)]
     no_wait: bool,
+    #[command(flatten)]
+    tls: ringfort_loadgen::tls::Flags,
 }
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
@@ -107,7 +109,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
 }
 
 pub(super) fn abort(args: AbortArgs) -> anyhow::Result<()> {
-    let target = Target { config: args.config, at: None };
+    let target = Target { config: args.config, at: None, tls: args.tls };
     let config = target.file()?.0;
     let (map, _) = fetch_cluster(&config, &target)?;
     let map = MetaGroup::of(&config, "abort")?.write(&map, &MetaWrite::Abort);
@@ -174,7 +176,7 @@ fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::R
 /// Meanwhile it polls only one node's map, and returns early if the change has ended or that node does not answer.
 fn pause(map: &ClusterMap, map_polls: u32) {
     let mut members = map.nodes.iter().filter(|node| !node.is_leaving);
-    let mut client = members.find_map(|node| connect(&node.client).ok());
+    let mut client = members.find_map(|node| connect(address_of(node)).ok());
     for _ in 0..map_polls {
         Poller::pause();
         let seen: Option<MapProbe> = client.as_mut().and_then(|client| query_json(client, "MAP").ok());

@@ -1,13 +1,15 @@
 //! A small blocking RESP client: one connection, one command at a time, and a timeout on every step.
 
 use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_loadgen::terminal::escape;
+use ringfort_loadgen::tls::Connector;
 use ringfort_resp::reply::{FrameScanner, Value, parse};
 
+use super::transport::Transport;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::reason;
 
@@ -31,29 +33,47 @@ pub(super) enum AccessDenied {
         "protected mode serves only loopback: run `redis-cli config set requirepass PASSWORD` there, and set {PASSWORD}"
     )]
     Protected,
+    #[error("the port speaks TLS: add --tls, or --cacert FILE")]
+    NeedsTls,
 }
 
 /// A connection to a node or proxy.
 pub(super) struct Client {
-    stream: TcpStream,
+    stream: Transport,
+    /// Timeout for receiving a whole reply.
+    timeout: Duration,
     /// Received bytes that do not form a whole reply yet.
     input: Vec<u8>,
 }
 
 impl Client {
-    /// Connects, and authenticates if the environment variable [`PASSWORD`] is set.
+    /// Connects without TLS, and authenticates if the environment variable [`PASSWORD`] is set.
     ///
     /// # Errors
     /// Nothing listens at `address`, the connection times out, or access is denied.
     pub(super) fn connect(address: SocketAddr) -> anyhow::Result<Self> {
-        let plain = |error: std::io::Error| anyhow::anyhow!(reason(&error));
-        let stream = TcpStream::connect_timeout(&address, TIMEOUT).map_err(plain)?;
-        stream.set_write_timeout(Some(TIMEOUT)).map_err(plain)?;
-        let mut client = Self { stream, input: Vec::new() };
+        Self::open(&address.to_string(), address, None)?.log_in()
+    }
+
+    /// Connects to any server of Redis's protocol, and sends no password. `at` is the `HOST:PORT` that resolved to
+    /// `address`.
+    ///
+    /// # Errors
+    /// Nothing listens at `address`, the connection times out, or the TLS handshake fails.
+    pub(super) fn open(at: &str, address: SocketAddr, tls: Option<&Connector>) -> anyhow::Result<Self> {
+        let stream = Transport::connect(at, address, tls, TIMEOUT).map_err(plain)?;
+        Ok(Self { stream, timeout: TIMEOUT, input: Vec::new() })
+    }
+
+    /// Authenticates if the environment variable [`PASSWORD`] is set.
+    ///
+    /// # Errors
+    /// The connection broke, or access is denied.
+    pub(super) fn log_in(mut self) -> anyhow::Result<Self> {
         if let Ok(password) = std::env::var(PASSWORD) {
-            client.call(&ringfort_session::tool_login(&password))?;
+            self.call(&ringfort_session::tool_login(&password))?;
         }
-        Ok(client)
+        Ok(self)
     }
 
     /// Sends one command and reads its reply.
@@ -61,18 +81,22 @@ impl Client {
     /// # Errors
     /// The connection broke, or the reply is late, too long, malformed or an error reply.
     pub(super) fn call(&mut self, args: &[&str]) -> anyhow::Result<Value> {
-        self.stream.write_all(&encode(args)).map_err(|error| anyhow::anyhow!(reason(&error)))?;
+        self.stream.write_all(&encode(args)).and_then(|()| self.stream.flush()).map_err(plain)?;
         match self.read_reply()? {
             Value::Error(text) if text.starts_with("NOAUTH") => Err(AccessDenied::NoPassword.into()),
             Value::Error(text) if text.starts_with("WRONGPASS") => Err(AccessDenied::WrongPassword.into()),
             Value::Error(text) if text.starts_with("DENIED") => Err(AccessDenied::Protected.into()),
+            Value::Error(text) if text.starts_with("ERR this port speaks TLS") => {
+                Err(AccessDenied::NeedsTls.into())
+            }
             Value::Error(text) => anyhow::bail!("it answers: {}", escape(&text)),
             value => Ok(value),
         }
     }
 
     fn read_reply(&mut self) -> anyhow::Result<Value> {
-        let until_us = SystemClock.now().boot_us + u64::try_from(TIMEOUT.as_micros()).unwrap_or(u64::MAX / 2);
+        let until_us =
+            SystemClock.now().boot_us + u64::try_from(self.timeout.as_micros()).unwrap_or(u64::MAX / 2);
         let mut scanner = FrameScanner::default();
         let mut piece = [0; 16 << 10];
         loop {
@@ -87,17 +111,23 @@ impl Client {
             );
             // The deadline covers the whole reply, so a server that trickles bytes cannot extend it.
             let left_us = until_us.saturating_sub(SystemClock.now().boot_us);
-            anyhow::ensure!(0 < left_us, "no reply within {} s", TIMEOUT.as_secs());
-            self.stream.set_read_timeout(Some(Duration::from_micros(left_us)))?;
+            anyhow::ensure!(0 < left_us, "no reply within {} s", self.timeout.as_secs());
+            self.stream.socket().set_read_timeout(Some(Duration::from_micros(left_us)))?;
             let read = match self.stream.read(&mut piece) {
                 Ok(0) => anyhow::bail!("it closed the connection"),
                 Ok(read) => read,
                 Err(error) if is_timeout(&error) => continue,
-                Err(error) => anyhow::bail!(reason(&error)),
+                Err(error) => return Err(plain(error)),
             };
             self.input.extend_from_slice(&piece[..read]);
         }
     }
+}
+
+/// Returns the message of an I/O error, without its number.
+fn plain(error: std::io::Error) -> anyhow::Error {
+    // A message of TLS may quote the names in the server's certificate.
+    anyhow::anyhow!(if error.get_ref().is_some() { escape(&error.to_string()) } else { reason(&error) })
 }
 
 fn is_timeout(error: &std::io::Error) -> bool {

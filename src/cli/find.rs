@@ -9,7 +9,9 @@ use std::sync::Once;
 
 use anyhow::Context as _;
 use ringfort_loadgen::terminal::escape;
+use ringfort_loadgen::tls;
 use ringfort_net::{LOOKUP_WAIT_MAX, SLOW_LOOKUP, resolver};
+use ringfort_wire::map::MapNode;
 use serde::de::DeserializeOwned;
 
 use crate::config::{Config, LOCAL_TOML};
@@ -30,6 +32,8 @@ pub(super) struct Target {
     /// Client address of any node, or of a proxy
     #[arg(long, value_name = "HOST:PORT")]
     pub(super) at: Option<String>,
+    #[command(flatten)]
+    pub(super) tls: tls::Flags,
 }
 
 /// The arguments of `plan` and `apply`: the desired configuration, and where to find the cluster.
@@ -45,6 +49,8 @@ pub(super) struct Proposal {
     /// data/CLUSTER]
     #[arg(long, value_name = "N")]
     port: Option<NonZeroU16>,
+    #[command(flatten)]
+    tls: tls::Flags,
 }
 
 impl Proposal {
@@ -53,13 +59,14 @@ impl Proposal {
     /// # Errors
     /// The file is unreadable or invalid.
     pub(super) fn config(&self) -> anyhow::Result<Config> {
+        self.tls.install()?;
         load(&self.file, self.port)
     }
 
     /// Returns where to find the cluster: at `--at` if given, otherwise at the file's addresses.
     pub(super) fn target(&self) -> Target {
         let config = self.at.is_none().then(|| self.file.clone());
-        Target { config, at: self.at.clone() }
+        Target { config, at: self.at.clone(), tls: self.tls.clone() }
     }
 }
 
@@ -69,10 +76,8 @@ impl Target {
     /// # Errors
     /// The file is unreadable or invalid.
     pub(super) fn file(&self) -> anyhow::Result<(Config, String)> {
-        match config_path(self.config.clone(), None) {
-            Some(path) => Ok((load(&path, None)?, path.display().to_string())),
-            None => Ok((Config::parse(LOCAL_TOML, BUILT_IN_CONFIG)?, BUILT_IN_CONFIG.to_owned())),
-        }
+        self.tls.install()?;
+        config_file(self.config.clone())
     }
 
     /// Sends `RINGFORT MAP` to the `--at` address, or to all addresses in the file. Returns the map with the greatest
@@ -85,11 +90,48 @@ impl Target {
         order: impl Fn(&T) -> K,
     ) -> anyhow::Result<T> {
         if let Some(at) = &self.at {
+            self.tls.install()?;
             return map_at(at);
         }
         let (config, file) = self.file()?;
         map_of(&config, &file, order)
     }
+}
+
+/// Loads the config file `named`, or the default one. Returns it with its name for messages.
+///
+/// # Errors
+/// The file is unreadable or invalid.
+pub(super) fn config_file(named: Option<PathBuf>) -> anyhow::Result<(Config, String)> {
+    match config_path(named, None) {
+        Some(path) => Ok((load(&path, None)?, path.display().to_string())),
+        None => Ok((Config::parse(LOCAL_TOML, BUILT_IN_CONFIG)?, BUILT_IN_CONFIG.to_owned())),
+    }
+}
+
+/// Returns the address at which this process reaches a node: with TLS its `tls_client`, otherwise its `client`.
+pub(super) fn address_of(node: &MapNode) -> &str {
+    node.address(tls::installed().is_some())
+}
+
+/// Returns the name and the client address of each process of `config`. With TLS, returns the TLS addresses.
+///
+/// # Errors
+/// TLS is asked for, and no process has a TLS address.
+pub(super) fn processes_of(config: &Config) -> anyhow::Result<Vec<(String, String)>> {
+    let is_tls = tls::installed().is_some();
+    let nodes = config.nodes.iter().filter_map(|node| {
+        let address = if is_tls { node.advertised_tls_client()? } else { node.advertised_client() };
+        Some((node.id.to_string(), address))
+    });
+    let proxy = config.proxy.iter().filter_map(|proxy| {
+        let (key, address) =
+            if is_tls { ("tls_listen", proxy.tls_listen?) } else { ("listen", proxy.listen) };
+        Some(("proxy".to_owned(), proxy.hosts.written(key, address)))
+    });
+    let all: Vec<_> = nodes.chain(proxy).collect();
+    anyhow::ensure!(!all.is_empty(), "the config file has no TLS address: give each node a `tls_client`");
+    Ok(all)
 }
 
 /// Loads a config file and offsets its ports by `port` or, without one, like the `up` that is running the file.
@@ -112,8 +154,7 @@ pub(super) fn map_of<T: DeserializeOwned + Send, K: Ord>(
     file: &str,
     order: impl Fn(&T) -> K,
 ) -> anyhow::Result<T> {
-    let mut addresses: Vec<String> = config.nodes.iter().map(|node| node.advertised_client()).collect();
-    addresses.extend(config.proxy.as_ref().map(|proxy| proxy.hosts.written("listen", proxy.listen)));
+    let addresses: Vec<String> = processes_of(config)?.into_iter().map(|(_, address)| address).collect();
     let answers: Vec<anyhow::Result<T>> = in_parallel(&addresses, |address| {
         try_each_address(address, |mut client| query_json(&mut client, "MAP"))
     });
@@ -173,7 +214,7 @@ pub(super) fn look_up_listeners(config: &Config) {
     names.iter().for_each(|name| drop(resolve(name)));
 }
 
-/// Connects to a node by its client address.
+/// Connects to a node by its client address, with TLS if the command line asked for it.
 ///
 /// # Errors
 /// The node does not answer.
@@ -192,7 +233,7 @@ pub(super) fn try_each_address<T>(
 ) -> anyhow::Result<T> {
     let mut last = anyhow::anyhow!("the name has no address");
     for address in resolve(at)? {
-        match Client::connect(address).and_then(&query) {
+        match Client::open(at, address, tls::installed()).and_then(Client::log_in).and_then(&query) {
             Ok(answer) => {
                 resolver().prefer(at, address);
                 return Ok(answer);

@@ -4,7 +4,7 @@ use anyhow::Context as _;
 use ringfort_net::logging::check_levels;
 
 use super::client::AccessDenied;
-use super::find::{Target, connect, in_parallel, resolve};
+use super::find::{Target, connect, in_parallel, processes_of, resolve};
 use super::output::{Cell, ColorChoice, Style, out, table};
 
 /// Show or change the log levels of running nodes and the proxy.
@@ -55,14 +55,11 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
 /// Returns the name and client address of each process to contact.
 fn processes(target: &Target) -> anyhow::Result<Vec<(String, String)>> {
     if let Some(at) = &target.at {
+        target.tls.install()?;
         resolve(at)?;
         return Ok(vec![(at.clone(), at.clone())]);
     }
-    let (config, _) = target.file()?;
-    let mut all: Vec<_> =
-        config.nodes.iter().map(|node| (node.id.to_string(), node.advertised_client())).collect();
-    all.extend(config.proxy.map(|proxy| ("proxy".to_owned(), proxy.hosts.written("listen", proxy.listen))));
-    Ok(all)
+    processes_of(&target.file()?.0)
 }
 
 /// Sets the log levels of one process if `levels` is given. Returns its current levels.

@@ -24,6 +24,7 @@ mod proxy;
 mod recover;
 mod status;
 mod transfer;
+mod transport;
 mod up;
 mod upgrade;
 
@@ -67,6 +68,7 @@ First steps:
 
 Environment:
   RINGFORT_PASSWORD  the cluster's password (requirepass), if it has one
+  RINGFORT_TLS       yes: connect by TLS, like --tls; see `ringfort help status`
   RINGFORT_LOG       log levels, unless --log-level is given: off, error, warn,
                      info, debug, trace; per module: info,ringfort::shard=debug
   NO_COLOR           when set: no colours";

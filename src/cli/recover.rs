@@ -61,10 +61,12 @@ pub(super) struct Args {
     /// With --skip: the data folder of one node
     #[arg(long, value_name = "DIR", requires = "skip")]
     data_dir: Option<PathBuf>,
+    #[command(flatten)]
+    tls: ringfort_loadgen::tls::Flags,
 }
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
-    let target = Target { config: args.config, at: None };
+    let target = Target { config: args.config, at: None, tls: args.tls };
     if let (Some(place), Some(partition), Some(folder)) = (args.skip, args.partition, &args.data_dir) {
         return skip::run(&target, folder, partition, place);
     }

@@ -77,7 +77,7 @@ pub(super) fn fetch_status(target: &Target) -> anyhow::Result<Status> {
 pub(super) fn fetch_status_of(map: &ClusterMap) -> anyhow::Result<Status> {
     let answers = in_parallel(&map.nodes, |node| {
         // A host name may still resolve to an address that now belongs to another node.
-        try_each_address(&node.client, |mut client| check_id(node, query_json(&mut client, "NODE")?))
+        try_each_address(node.address(), |mut client| check_id(node, query_json(&mut client, "NODE")?))
     });
     let mut status = merge(map, answers)?;
     let own = ringfort_net::resolver().problems().into_iter().map(|problem| (problem.host, problem.text));

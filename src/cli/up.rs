@@ -30,7 +30,6 @@ use ringfort_net::logging::{self, Format};
 
 use crate::config::Config;
 
-use super::find::Target;
 use super::output::{ColorChoice, Style, labelled, out};
 use super::port_offset::PortOffset;
 use super::{default_data_dir, process, program};
@@ -202,7 +201,7 @@ async fn announce<'a>(plan: &Plan, nodes: impl Iterator<Item = &'a Child>) {
     let program = program::typed();
     ready::wait(plan.listen, |problem| report(&format!("still waiting for the cluster: {problem}"))).await;
     let pids: Vec<(String, Option<u32>)> = nodes.map(|node| (node.label().to_owned(), node.pid())).collect();
-    let default = Target { config: None, at: None }.file();
+    let default = super::find::config_file(None);
     let banner = ready::Banner {
         config: &plan.config,
         file: &plan.file,

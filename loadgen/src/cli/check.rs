@@ -99,6 +99,8 @@ pub(super) struct Args {
     /// Do not print a progress line every second
     #[arg(long)]
     quiet: bool,
+    #[command(flatten)]
+    pub(super) tls: crate::tls::Flags,
 }
 
 /// A value of `--nemesis`.

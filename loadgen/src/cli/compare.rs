@@ -39,7 +39,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "PIDS", value_parser = pids)]
     pids: Vec<(String, Vec<u32>)>,
     #[command(flatten)]
-    load: Load,
+    pub(super) load: Load,
     /// Write all results to FILE as JSON
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,

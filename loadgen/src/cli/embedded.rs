@@ -37,7 +37,7 @@ pub struct Bench(Box<Command>);
 impl Check {
     /// Runs the check and prints its result.
     pub fn run(self) -> ExitCode {
-        check::main(*self.0)
+        Command::Check(*self.0).run("ringfort")
     }
 }
 

@@ -52,13 +52,15 @@ pub(super) struct Clients {
     /// Do not print a progress line every second
     #[arg(long)]
     quiet: bool,
+    #[command(flatten)]
+    pub(super) tls: crate::tls::Flags,
 }
 
 /// Flags for the workload and its duration, shared by `run` and `compare`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Load {
     #[command(flatten)]
-    clients: Clients,
+    pub(super) clients: Clients,
     /// How long to send load
     #[arg(long, default_value = "10s", value_parser = super::duration)]
     duration: Duration,
@@ -117,7 +119,7 @@ pub(super) struct FillArgs {
     #[arg(long, value_name = "ADDR", value_parser = super::address)]
     target: String,
     #[command(flatten)]
-    clients: Clients,
+    pub(super) clients: Clients,
     /// Treat the target as a cluster node, and write each key to the node that serves it
     #[arg(long)]
     cluster: bool,
@@ -160,7 +162,7 @@ pub(super) struct RunArgs {
     #[arg(long, value_name = "ADDR", value_parser = super::address)]
     target: String,
     #[command(flatten)]
-    load: Load,
+    pub(super) load: Load,
     /// Write the summary and the timeline to FILE as JSON
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,

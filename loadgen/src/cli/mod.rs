@@ -18,6 +18,7 @@ use std::time::Duration;
 use clap::{Parser, Subcommand};
 
 use crate::terminal::escape_json;
+use crate::tls;
 
 /// Benchmark and check a server that speaks the Redis protocol.
 #[derive(Debug, Parser)]
@@ -51,6 +52,10 @@ pub fn main() -> ExitCode {
 impl Command {
     /// `program` is what the user typed before the subcommand, for advice that names another one.
     fn run(self, program: &str) -> ExitCode {
+        if let Some(Err(error)) = self.tls().map(tls::Flags::install) {
+            let _ = writeln!(io::stderr(), "ringfort-loadgen: {error}");
+            return ExitCode::from(2);
+        }
         match self {
             Self::Fill(args) => load::fill(args),
             Self::Run(args) => load::run(program, args),
@@ -58,6 +63,16 @@ impl Command {
             Self::Check(args) => check::main(args),
             Self::Completions(args) => manual::completions(args),
             Self::Man(args) => manual::man(args),
+        }
+    }
+
+    fn tls(&self) -> Option<&tls::Flags> {
+        match self {
+            Self::Fill(args) => Some(&args.clients.tls),
+            Self::Run(args) => Some(&args.load.clients.tls),
+            Self::Compare(args) => Some(&args.load.clients.tls),
+            Self::Check(args) => Some(&args.tls),
+            Self::Completions(_) | Self::Man(_) => None,
         }
     }
 }

@@ -5,14 +5,12 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use ringfort_ring::slot::slot_of;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 
 use super::in_flight::InFlight;
 use super::node_binding::NodeBinding;
 use super::stats::SharedCounts;
 use super::workload::{Generator, Op, first_key};
-use crate::conn;
+use crate::conn::{self, Stream};
 use crate::routes::Routes;
 
 /// Pause after a broken connection, and in `fill` also after an error reply.
@@ -153,7 +151,7 @@ impl<'a> Client<'a> {
         }
         for (address, (out, ops)) in parts {
             if !nodes.streams.contains_key(address) {
-                nodes.streams.insert(address.to_owned(), conn::open(address).await?);
+                nodes.streams.insert(address.to_owned(), conn::open_stream(address).await?);
             }
             let Some(stream) = nodes.streams.get_mut(address) else { continue };
             self.out = out;
@@ -185,7 +183,7 @@ impl<'a> Client<'a> {
     ///
     /// # Errors
     /// The connection is unusable. The unanswered operations stay recorded as in flight.
-    async fn exchange(&mut self, stream: &mut TcpStream) -> io::Result<Option<String>> {
+    async fn exchange(&mut self, stream: &mut Stream) -> io::Result<Option<String>> {
         let sent = Instant::now();
         self.buf.clear();
         loop {
@@ -223,7 +221,7 @@ fn is_final(refusal: &str) -> bool {
 struct Nodes {
     /// The slot map, in cluster mode.
     routes: Option<Routes>,
-    streams: BTreeMap<String, TcpStream>,
+    streams: BTreeMap<String, Stream>,
 }
 
 impl Nodes {
@@ -232,9 +230,9 @@ impl Nodes {
     }
 }
 
-async fn connected<'a>(stream: &'a mut Option<TcpStream>, target: &str) -> io::Result<&'a mut TcpStream> {
+async fn connected<'a>(stream: &'a mut Option<Stream>, target: &str) -> io::Result<&'a mut Stream> {
     match stream {
         Some(stream) => Ok(stream),
-        None => Ok(stream.insert(conn::open(target).await?)),
+        None => Ok(stream.insert(conn::open_stream(target).await?)),
     }
 }

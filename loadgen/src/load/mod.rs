@@ -268,7 +268,7 @@ async fn join<T>(tasks: Vec<tokio::task::JoinHandle<T>>) -> Vec<T> {
 /// Checks that the target accepts a connection. All host names are looked up here, before the measurement starts.
 fn try_connect(options: &Options) -> std::io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(crate::conn::open(&options.target))?;
+    runtime.block_on(crate::conn::open_stream(&options.target))?;
     if options.is_cluster {
         // The clients fetch the routes again, and retry if there are none.
         let _ = runtime.block_on(crate::routes::Routes::fetch(std::slice::from_ref(&options.target)));

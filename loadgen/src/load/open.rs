@@ -21,13 +21,12 @@ use rustix::time::{
 };
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
-use tokio::net::TcpStream;
 
 use super::in_flight::InFlight;
 use super::node_binding::NodeBinding;
 use super::stats::SharedCounts;
 use super::workload::Generator;
-use crate::conn;
+use crate::conn::{self, Stream};
 
 /// Minimum sleep of the sender at high rates. Several requests are then sent together, at most this late.
 const TICK: Duration = Duration::from_micros(50);
@@ -55,7 +54,7 @@ struct Client {
     generator: Generator,
     /// The node that this client uses, in cluster mode.
     binding: Option<NodeBinding>,
-    stream: Option<Rc<TcpStream>>,
+    stream: Option<Rc<Stream>>,
     /// Encoded requests that have not been written to the socket yet.
     out: Vec<u8>,
     /// All unanswered requests, including those still in `out`.
@@ -215,13 +214,13 @@ async fn read(client: Rc<RefCell<Client>>, target: String, start: Instant, count
 }
 
 /// Connects to the target or, in cluster mode, to the client's node.
-async fn connect(client: &RefCell<Client>, target: &str) -> io::Result<Rc<TcpStream>> {
+async fn connect(client: &RefCell<Client>, target: &str) -> io::Result<Rc<Stream>> {
     let binding = client.borrow().binding.clone();
     let binding = match binding {
         Some(binding) => Some(binding.renewed(target).await?),
         None => None,
     };
-    let stream = Rc::new(conn::open(binding.as_ref().map_or(target, NodeBinding::address)).await?);
+    let stream = Rc::new(conn::open_stream(binding.as_ref().map_or(target, NodeBinding::address)).await?);
     let mut client = client.borrow_mut();
     client.binding = binding;
     client.stream = Some(Rc::clone(&stream));
@@ -230,7 +229,7 @@ async fn connect(client: &RefCell<Client>, target: &str) -> io::Result<Rc<TcpStr
 
 async fn take_replies(
     client: &RefCell<Client>,
-    stream: &TcpStream,
+    stream: &Stream,
     start: Instant,
     counts: &SharedCounts,
 ) -> io::Result<()> {

@@ -42,6 +42,7 @@ pub(super) struct Node {
     pub(super) id: String,
     /// The address of the node's client port.
     pub(super) client: String,
+    tls_client: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -99,7 +100,13 @@ impl DigestReply {
 impl Cluster {
     /// Fetches the cluster map from `target`, and verifies that all nodes are processes on this machine.
     pub(super) async fn find(target: &str) -> io::Result<Self> {
-        let map: MapReply = json(target, &["RINGFORT", "MAP"]).await?;
+        let mut map: MapReply = json(target, &["RINGFORT", "MAP"]).await?;
+        if crate::tls::installed().is_some() {
+            for node in &mut map.nodes {
+                let missing = || io::Error::other(format!("node {} has no TLS address", node.id));
+                node.client = node.tls_client.clone().ok_or_else(missing)?;
+            }
+        }
         let own = process_id(target).await?;
         let mut is_node = false;
         for node in &map.nodes {
@@ -327,7 +334,9 @@ mod tests {
 
     #[test]
     fn a_transfer_goes_to_a_node_that_holds_the_partition() {
-        let nodes = ["a", "b", "c"].map(|id| Node { id: id.to_owned(), client: String::new() }).into();
+        let nodes = ["a", "b", "c"]
+            .map(|id| Node { id: id.to_owned(), client: String::new(), tls_client: None })
+            .into();
         let placement = [&["a", "b"], &["c", "b"]];
         let placement = placement.map(|ids| Placement { replicas: ids.map(str::to_owned).into() }).into();
         let cluster = Cluster { nodes, proxy: None, partitions: 2, placement };

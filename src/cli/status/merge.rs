@@ -42,6 +42,8 @@ pub(in crate::cli) struct ClusterMap {
 pub(super) struct MapNode {
     pub(super) id: NodeId,
     pub(super) client: String,
+    #[serde(default)]
+    tls_client: Option<String>,
     pub(super) peer: String,
     pub(super) zone: String,
     #[serde(default)]
@@ -49,6 +51,16 @@ pub(super) struct MapNode {
     /// Whether the meta group considers the node down.
     #[serde(default)]
     pub(super) is_down: bool,
+}
+
+impl MapNode {
+    /// Returns the address at which this process reaches the node.
+    pub(super) fn address(&self) -> &str {
+        self.tls_client
+            .as_ref()
+            .filter(|_| ringfort_loadgen::tls::installed().is_some())
+            .unwrap_or(&self.client)
+    }
 }
 
 /// Reply of `RINGFORT NODE`.
@@ -337,7 +349,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
         let budget_bytes = answer.as_ref().ok().map(|answer| answer.budget_bytes).filter(|bytes| *bytes != 0);
         NodeStatus {
             id: node.id.clone(),
-            client: node.client.clone(),
+            client: node.address().to_owned(),
             peer: node.peer.clone(),
             zone: node.zone.clone(),
             state: answer.as_ref().map_or(NodeState::Down, |answer| answer.state),

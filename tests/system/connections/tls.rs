@@ -4,6 +4,7 @@ use crate::connections::departures::others;
 use crate::connections::worker_ports::FIRST_PORT;
 use crate::support::client::{Client, encode, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
+use crate::support::process::Process;
 use crate::support::wait::eventually;
 use ringfort_resp::reply::{Value, frame_len, parse};
 use rustix::process::Signal;
@@ -462,4 +463,47 @@ fn clients_that_do_not_speak_tls_hold_nobody_up() {
     }
     let log = tls.cluster.proxy().output();
     assert!(log.contains("it does not speak TLS, which this port is for"), "{log}");
+}
+
+#[test]
+fn the_tools_connect_by_tls() {
+    let tls = TlsCluster::start("ca_file = \"ca.crt\"\nauth_clients = \"yes\"\n");
+    let folder = &tls.cluster.folder.0;
+    let (cert, key) = tls.authority.sign(vec!["client".to_owned()]);
+    fs::write(folder.join("client.pem"), cert.pem() + &key.serialize_pem()).expect("written");
+    fs::write(folder.join("other.crt"), Authority::new().pem).expect("written");
+    let run = |line: String| {
+        let mut command = std::process::Command::new(Process::binary());
+        let output = command.args(line.split(' ')).current_dir(folder).output().expect("it runs");
+        (
+            output.status.success(),
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+        )
+    };
+    let (proxy, node, config) = (tls.proxy, tls.nodes[0], tls.cluster.config_path());
+    let config = config.display();
+    for (line, expected) in [
+        (format!("status --config {config}"), node.to_string()),
+        (format!("status --at {proxy}"), tls.nodes[2].to_string()),
+        (format!("plan {config}"), "nothing".to_owned()),
+        (format!("log-level --at {node}"), "info".to_owned()),
+        (
+            format!("bench fill --target {node} --cluster --keys 8 --clients 1 --value-bytes 300000"),
+            "fill".to_owned(),
+        ),
+        (format!("bench --target {proxy} --keys 8 --clients 2 --rate 50 --duration 200ms"), "p99".to_owned()),
+        (format!("check --target {proxy} --clients 2 --duration 200ms"), "lost 0".to_owned()),
+    ] {
+        let (is_ok, text) = run(format!("{line} --cacert ca.crt --cert client.pem"));
+        assert!(is_ok && text.contains(&expected), "{line}: {text}");
+    }
+    for (flags, expected) in [
+        ("", "the port speaks TLS: add --tls"),
+        (" --cacert other.crt", "no trusted authority has signed its certificate"),
+        (" --cacert ca.crt --cert client.pem --sni other.example", "not valid for name"),
+        (" --cacert missing.crt", "missing.crt: cannot be read"),
+    ] {
+        let (is_ok, text) = run(format!("status --at {proxy}{flags}"));
+        assert!(!is_ok && text.contains(expected), "{flags}: {text}");
+    }
 }
