@@ -23,21 +23,26 @@
 //! | [`within_budget`] | our own: any partition may use a node's free memory, but all together keep its budget |
 //! | [`whole_transactions`], [`unchanged_watch`], [`needless_abort`] | what Redis promises of EXEC and WATCH |
 //! | [`undone_runs`] | a script or EXEC that meets a limit changes nothing |
-//! | [`connection_order`] | what Redis promises of a pipeline |
+//! | [`local_primary_order`], [`global_primary_order`], [`primary_integrity`] | ZAB (Junqueira, Reed and Serafini 2011) |
+//! | [`client_order`], [`connection_order`] | what Redis promises of a pipeline |
 //! | [`growing_token`] | fencing tokens: the sequencers of Chubby (Burrows 2006) |
 //! | [`growing_map`], [`minted_once`] | our own: the meta group's map |
 //! | [`held_slots_rest`], [`one_outcome`], [`nothing_left`] | two-phase commit with strict two-phase locking (Bernstein et al. 1987, 3.5 and 7.3) |
 //! | [`one_place`] | what Redis promises of LMOVE, SMOVE and RENAME |
-//! | [`run_as_tried`], [`unchanged_elsewhere`], [`ascending_waits`], [`client_order`], [`nothing_returns`] | our own: `docs/internals/distributed-transactions.md` |
+//! | [`run_as_tried`], [`unchanged_elsewhere`], [`ascending_waits`], [`nothing_returns`] | our own: `docs/internals/distributed-transactions.md` |
 
 mod distributed;
 mod locks;
+mod order;
 
 pub use distributed::{
-    HoldView, ascending_waits, client_order, held_slots_rest, nothing_left, nothing_returns, one_outcome,
-    one_place, run_as_tried, unchanged_elsewhere,
+    HoldView, ascending_waits, held_slots_rest, nothing_left, nothing_returns, one_outcome, one_place,
+    run_as_tried, unchanged_elsewhere,
 };
 pub use locks::{TokenUse, growing_token};
+pub use order::{
+    Proposal, client_order, global_primary_order, leader_reads, local_primary_order, primary_integrity,
+};
 
 use super::machine::{PARTITION_REPLY_BYTES_MAX, SessionBytes};
 use super::membership::{Change, Membership};
@@ -546,7 +551,7 @@ mod tests {
     use crate::meta::form::tests::sample_map;
     use bytes::Bytes;
 
-    const SEEN: View = View {
+    pub(super) const SEEN: View = View {
         group: GroupId(1),
         incarnation: 1,
         replica: 1,

@@ -9,6 +9,7 @@ mod functions;
 mod handover;
 mod long;
 mod membership;
+mod order;
 mod reads;
 mod scripts;
 mod transactions;

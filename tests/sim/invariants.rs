@@ -5,6 +5,7 @@
 
 use crate::distributed::logs::Logs;
 use crate::options::Options;
+use crate::order::PrimaryOrder;
 use crate::rng::Rng;
 use ringfort::log::{LastStop, Log, LogOptions, MemDisk, Recovered};
 use ringfort::shard::invariants::{self as laws, Committed, View};
@@ -58,6 +59,7 @@ struct Known {
     /// The leader's replica id, by term.
     leaders: BTreeMap<u64, u64>,
     committed: BTreeMap<u64, Committed>,
+    order: PrimaryOrder,
     digests: BTreeMap<u64, u64>,
     /// Hash of the reply of each (session, seq), as stored.
     replies: BTreeMap<(u64, u64), u64>,
@@ -76,6 +78,8 @@ pub(crate) struct Invariants {
     groups: BTreeMap<(GroupId, u32), Known>,
     /// Each replica's view at its last check, by node and group. It lets most checks return early.
     checked: Vec<Vec<Option<View>>>,
+    /// The number of reads that each replica had answered as a leader at its last check, by node and group.
+    leader_reads: Vec<Vec<u64>>,
     /// The newest map.
     map: Option<Arc<ClusterMap>>,
     /// For each node, its map and the newest map at their last comparison.
@@ -114,11 +118,19 @@ impl Invariants {
             *at(&mut known.replicas, node) = None;
         }
         at(&mut self.checked, node).clear();
+        at(&mut self.leader_reads, node).clear();
     }
 
     /// Checks one replica, and returns whether it changed since the last check. An error names the broken invariant.
     pub(crate) fn check(&mut self, node: usize, group: &Group) -> Result<bool, String> {
         let now = View::of(group);
+        // A read leaves the view as it was, so it must be checked before the early return.
+        let reads = laws::leader_reads(group);
+        if reads > std::mem::replace(at(at(&mut self.leader_reads, node), usize::from(now.group.0)), reads)
+            && let Some(known) = self.groups.get(&(now.group, now.incarnation))
+        {
+            known.order.check_read(&now).map_err(|v| format!("n{}: {v}", node + 1))?;
+        }
         let checked = at(at(&mut self.checked, node), usize::from(now.group.0));
         if *checked == Some(now) {
             return Ok(false);
@@ -164,6 +176,9 @@ impl Invariants {
                 told(laws::leader_completeness(&now, entry, own))?;
             }
         }
+        if now.is_leader {
+            known.order.record_proposals(group, seen.as_ref().map_or(now.commit, |seen| seen.view.last));
+        }
         let mut seen = seen.unwrap_or_else(|| Seen {
             view: now,
             last_term: 0,
@@ -202,6 +217,12 @@ impl Invariants {
         };
         let hash = XxHash3_64::oneshot(&entry.data);
         let mine = Committed { index, term: entry.term, hash, known_in: raft.term() };
+        if !known.committed.contains_key(&index) {
+            known
+                .order
+                .check_commit(group, &entry, hash)
+                .map_err(|v| format!("n{}: {v} in {id}", node + 1))?;
+        }
         let theirs = known.committed.entry(index).or_insert(mine);
         laws::state_machine_safety(theirs, &mine).map_err(|v| format!("n{}: {v} in {id}", node + 1))?;
         theirs.known_in = theirs.known_in.min(mine.known_in);

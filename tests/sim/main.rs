@@ -25,6 +25,7 @@ mod invariants;
 mod net;
 mod node;
 mod options;
+mod order;
 mod rng;
 mod settings;
 mod trace;

@@ -116,17 +116,6 @@ pub fn nothing_left(group: &Group) -> CheckResult {
     })
 }
 
-/// One connection's commands on one key take effect in the order sent, even if some wait for a slot. `earlier` is the length
-/// that a command has left a growing list with, and `later` the length that the connection's next command has found.
-///
-/// # Errors
-/// The later command has overtaken the earlier one.
-pub fn client_order(earlier: usize, later: usize) -> CheckResult {
-    require("a connection's commands on a key keep their order", earlier <= later, || {
-        format!("a list has {earlier} elements, and then {later}")
-    })
-}
-
 /// A key that any command has found expired is absent for every later one, also for a `Try` at the time of its grant.
 ///
 /// # Errors
@@ -180,11 +169,6 @@ mod tests {
     fn ascending_waits_refuses_a_wait_beside_or_below_a_hold() {
         let waits_in = |p| ascending_waits(PartitionId(5), Some(PartitionId(p)));
         refuses(waits_in(6), &[waits_in(5), waits_in(4)]);
-    }
-
-    #[test]
-    fn client_order_refuses_a_shorter_list() {
-        refuses(client_order(3, 3), &[client_order(3, 2)]);
     }
 
     #[test]

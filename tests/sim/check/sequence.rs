@@ -2,6 +2,7 @@
 //! which fixes the order of all observed operations. That order must agree with real time.
 
 use super::{NEVER, Span};
+use ringfort::shard::invariants as laws;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The history of a value that starts empty and grows by one with each addition.
@@ -95,13 +96,17 @@ impl List {
         let empty = Vec::new();
         let longest = self.reads.iter().map(|r| &r.0).max_by_key(|r| r.len()).unwrap_or(&empty);
         let mut places = BTreeMap::new();
-        let mut last_of = BTreeMap::new();
         for (token, place) in longest.iter().zip(1u64..) {
             if places.insert(*token, place).is_some() {
                 return Err(format!("token {token:?} is there twice"));
             }
-            if last_of.insert(token.0, token.1).is_some_and(|before| token.1 < before) {
-                return Err(format!("token {token:?} comes after a later one of its connection"));
+        }
+        // The tokens of a connection are numbered in the order sent, and that is their order in `places`.
+        for ((earlier, place), (later, later_place)) in places.iter().zip(places.iter().skip(1)) {
+            if earlier.0 == later.0 {
+                laws::client_order(*place as usize, *later_place as usize - 1).map_err(|v| {
+                    format!("{v}: token {earlier:?} comes after a later one of its connection")
+                })?;
             }
         }
         let mut sequence = Sequence::default();
@@ -133,11 +138,10 @@ impl List {
         let acknowledged: BTreeSet<Token> =
             self.appends.iter().filter(|a| a.1.is_some()).map(|a| a.0).collect();
         for (token, seen) in self.own.iter().filter(|(token, _)| acknowledged.contains(token)) {
-            if places.get(token).is_none_or(|&place| (*seen as u64) < place) {
-                return Err(format!(
-                    "a read of {seen} tokens did not see {token:?}, sent before it by its connection"
-                ));
-            }
+            let place = places.get(token).map_or(longest.len() + 1, |place| *place as usize);
+            laws::client_order(place, *seen).map_err(|v| {
+                format!("{v}: a read did not see {token:?}, sent before it by its connection")
+            })?;
         }
         sequence.check()
     }
