@@ -14,6 +14,7 @@ from lib.resp import Client
 
 TOP = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 BIN = os.environ.get("RINGFORT_BIN", os.path.join(TOP, "target", "release"))
+REDIS = os.environ.get("REDIS", "redis-server")
 VALKEY = os.environ.get("VALKEY", "valkey-server")
 TICKS = os.sysconf("SC_CLK_TCK")
 CLIENTS = 50
@@ -98,21 +99,27 @@ def redis_like(name: str, binary: str, appendonly: str = "no") -> Callable[[str]
     return make
 
 
-def redis_replicas(dir, rewrite=100):
-    server = Server("redis-replicas", dir)
-    ports = free_ports(3)
-    server.port, server.is_pinned = ports[0], False
-    for i, port in enumerate(ports):
-        folder = os.path.join(dir, f"redis-replica-{i}")
-        os.makedirs(folder)
-        replica_of = ["--replicaof", f"127.0.0.1 {ports[0]}"] if i else []
-        process = server.start(
-            "redis-server", "--port", str(port), "--save", "", "--appendonly", "yes", "--appendfsync", "everysec",
-            "--dir", folder, "--repl-diskless-sync-delay", "0", "--auto-aof-rewrite-percentage", str(rewrite), *replica_of,
-            wait=None if i else port,
-        )
-        server.measured.append(process.pid)
-    return server
+def with_replicas(name: str, binary: str, appendonly: str = "no") -> Callable[..., Server]:
+    def make(dir: str, rewrite: int = 0) -> Server:
+        server = Server(name, dir)
+        ports = free_ports(3)
+        server.port, server.is_pinned = ports[0], False
+        for i, port in enumerate(ports):
+            replica_of = ["--replicaof", "127.0.0.1", str(ports[0])] if i else []
+            process = server.start(
+                binary, "--port", str(port), "--bind", "127.0.0.1", "--save", "", "--appendonly", appendonly,
+                "--dir", tempfile.mkdtemp(dir=dir), "--repl-diskless-sync", "no", "--auto-aof-rewrite-percentage", str(rewrite),
+                *replica_of, wait=None if i else port,
+            )
+            server.measured.append(process.pid)
+        client = Client(server.port)
+        client.value("SET", "x", 2)
+        if client.value("WAIT", 2, 30_000) != b"2":
+            server.stop()
+            sys.exit(f"the replicas of {name} did not connect within 30 s")
+        return server
+
+    return make
 
 
 def nutcracker(dir):
@@ -158,19 +165,24 @@ def workers(dir: str, binaries: str = BIN, count: int = 2, ports: int = 0, parti
 
 
 def ringfort(name, replicas, measure):
-    """`measure`: which processes count, and where clients ask: nodes, leader (the first node leads everything), proxy or all."""
+    """`measure`: which processes count, and where clients ask: nodes, leader (the first node leads everything), node-proxy
+    (the nodes, through the proxy port of the first), proxy or all."""
 
-    def make(dir: str, binaries: str = BIN, nodes: int = replicas, partitions: int = 64, io: str | None = None) -> Server:
+    def make(
+        dir: str, binaries: str = BIN, nodes: int = replicas, partitions: int = 64, io: str | None = None, durability: str = "buffered"
+    ) -> Server:
         server = Server(name, dir)
-        ports = free_ports(1 + 2 * nodes)
+        ports = free_ports(2 + 2 * nodes)
         tag = f"{name}-{ports[0]}"
         config = os.path.join(dir, f"{tag}.toml")
         with open(config, "w") as file:
-            file.write(cluster_section(replicas, partitions, io))
+            file.write(cluster_section(replicas, partitions, io) + f'durability = "{durability}"\n')
             file.write(f'[proxy]\nlisten = "127.0.0.1:{ports[0]}"\n')
             for n in range(nodes):
                 client, peer = ports[1 + 2 * n], ports[2 + 2 * n]
                 file.write(f'[[node]]\nid = "n{n + 1}"\nclient = "127.0.0.1:{client}"\npeer = "127.0.0.1:{peer}"\n')
+                if measure == "node-proxy" and n == 0:
+                    file.write(f'proxy = "127.0.0.1:{ports[-1]}"\n')
         binary, data = os.path.join(binaries, "ringfort"), os.path.join(dir, f"{tag}-data")
         process = server.start(binary, "up", "--config", config, "--data-dir", data, wait=ports[0])
         children = children_of(process.pid)
@@ -180,9 +192,9 @@ def ringfort(name, replicas, measure):
         first = [pid for pid in others if b"\0n1\0" in arguments[pid]]
         server.cluster = measure == "nodes" and nodes > 1
         server.is_pinned = nodes == 1 or measure == "leader"
-        server.port = ports[0] if measure in ("proxy", "all") else ports[1]
+        server.port = {"proxy": ports[0], "all": ports[0], "node-proxy": ports[-1]}.get(measure, ports[1])
         server.fill_port = ports[0]
-        server.measured = {"nodes": others, "leader": first, "proxy": proxies, "all": [*children, process.pid]}[measure]
+        server.measured = {"leader": first, "proxy": proxies, "all": [*children, process.pid]}.get(measure, others)
         if measure == "leader":
             for n in range(1, nodes):
                 drain = [binary, "drain", f"n{n + 1}", "--at", f"127.0.0.1:{ports[0]}"]
@@ -197,16 +209,20 @@ def ringfort(name, replicas, measure):
 
 
 SERVERS = {
-    "redis": redis_like("redis", "redis-server"),
+    "redis": redis_like("redis", REDIS),
     "valkey": redis_like("valkey", VALKEY),
-    "redis-log": redis_like("redis-log", "redis-server", "yes"),
+    "redis-log": redis_like("redis-log", REDIS, "yes"),
     "valkey-log": redis_like("valkey-log", VALKEY, "yes"),
     "node": ringfort("node", 1, "nodes"),
     "nutcracker": nutcracker,
     "proxy-only": ringfort("proxy-only", 1, "proxy"),
-    "redis-replicas": redis_replicas,
+    "redis-replicas": with_replicas("redis-replicas", REDIS),
+    "valkey-replicas": with_replicas("valkey-replicas", VALKEY),
+    "redis-replicas-log": with_replicas("redis-replicas-log", REDIS, "yes"),
+    "valkey-replicas-log": with_replicas("valkey-replicas-log", VALKEY, "yes"),
     "node3": ringfort("node3", 3, "nodes"),
     "proxy3": ringfort("proxy3", 3, "all"),
+    "node-proxy3": ringfort("node-proxy3", 3, "node-proxy"),
     "leader": ringfort("leader", 3, "leader"),
     "workers": workers,
 }
@@ -244,6 +260,15 @@ def busy_seconds():
     with open("/proc/stat") as file:
         user, nice, system, _, _, *interrupts = map(int, file.readline().split()[1:8])
     return (user + nice + system + sum(interrupts)) / TICKS
+
+
+def finish_work(pids: list[int]) -> None:
+    """Waits, for at most 3 s, until the processes are nearly idle. Replicas that lag still owe CPU time to the last load."""
+    for _ in range(100):
+        before = cpu_seconds(pids)
+        time.sleep(0.03)
+        if cpu_seconds(pids) - before < 0.006:
+            return
 
 
 def settle(server: Server | None = None) -> None:
