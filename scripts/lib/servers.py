@@ -61,7 +61,7 @@ class Server:
 
     def __init__(self, name, dir):
         self.name, self.dir, self.processes, self.measured, self.cluster, self.is_pinned = name, dir, [], [], False, True
-        self.fill_port, self.clients = None, CLIENTS
+        self.port, self.fill_port, self.clients = 0, None, CLIENTS
         # What redis-benchmark reached last, by operation and pipeline.
         self.rates: dict[tuple[str, int], float] = {}
 
