@@ -9,6 +9,7 @@
 //!
 //! The core is deterministic: it reads no clock, and its only source of randomness is the seed.
 
+mod accepted;
 mod hub;
 mod questions;
 mod scans;
@@ -53,7 +54,7 @@ pub struct ClientId(pub(crate) u64);
 struct Client {
     session: Session,
     /// The client's latest write in each partition, which its reads must see. Cleared when all its commands are
-    /// answered.
+    /// answered and all its writes committed.
     last_writes: LastWrites,
     /// The keys of the client's unanswered reads, in ticket order.
     reads: PendingReads,
@@ -127,6 +128,8 @@ pub struct Proxy {
     next_sweep_us: u64,
     /// Maximum number of unanswered commands of a client.
     pipeline_max: usize,
+    /// See [`Proxy::unconfirmed_writes`].
+    unconfirmed_writes: usize,
 }
 
 impl Proxy {
@@ -152,6 +155,7 @@ impl Proxy {
             next_idle_check_us: 0,
             next_sweep_us: 0,
             pipeline_max: PIPELINE_MAX,
+            unconfirmed_writes: 0,
         }
     }
 
@@ -392,6 +396,10 @@ impl Proxy {
     pub fn link_working(&mut self, link: LinkId, body: &[u8], now_us: u64) -> Result<(), WireError> {
         let working = Working::decode(body)?;
         self.set_now(now_us);
+        if let Working::Accepted(request) = working {
+            self.answer_accepted(link, request);
+            return Ok(());
+        }
         for (origin, error) in self.upstream.working(link, working) {
             self.deliver(origin, Answer::Copied(error));
         }
@@ -436,7 +444,7 @@ impl Proxy {
             Origin::Part { gather, .. } => {
                 self.gatherings.get(gather).is_some_and(|g| self.clients.get(g.client).is_some())
             }
-            Origin::Step(_) => true,
+            Origin::Step(_) | Origin::Accepted { .. } => true,
         };
         if !self.upstream.is_waited_for(part, has_client) {
             self.upstream.refuse_part(link, part);
@@ -602,7 +610,7 @@ impl Proxy {
             for id in self.clients.keys() {
                 if let Some(client) = self.clients.get_mut(id) {
                     client.session.disconnect_if_idle();
-                    if client.session.free_buffers() {
+                    if client.session.free_buffers() && !client.session.has_unconfirmed_writes() {
                         client.reads = PendingReads::default();
                         client.last_writes = LastWrites::default();
                     }
@@ -647,7 +655,8 @@ impl Proxy {
     fn decode(&mut self, id: u64) {
         let Some(client) = self.clients.get_mut(id) else { return };
         client.is_to_decode = false;
-        if client.session.unanswered() == 0 {
+        // A new leader may lack an accepted write until the lane has resent it, so the client's reads must still name it.
+        if client.session.unanswered() == 0 && !client.session.has_unconfirmed_writes() {
             client.last_writes.clear();
         }
         let mut has_transaction = false;
@@ -718,6 +727,7 @@ impl Proxy {
                 self.deliver_part(gather, part as usize, &reply.bytes());
             }
             Origin::Step(origin) => self.answer_step(origin, Some(&reply.bytes())),
+            Origin::Accepted { client } => self.confirm_accepted(client, &reply.bytes()),
         }
     }
 

@@ -139,7 +139,7 @@ impl Forwarder {
             match origin {
                 Origin::Whole { ticket, .. } => hub.internal_command_done(ticket, answer),
                 Origin::Step(step) => self.step_answers.push((step.attempt, Some(answer))),
-                Origin::Part { .. } => {}
+                Origin::Part { .. } | Origin::Accepted { .. } => {}
             }
         }
     }

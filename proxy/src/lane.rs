@@ -32,6 +32,7 @@
 //! - A read overtakes only earlier reads that wait for a write which it need not see, so each client's reads keep their
 //!   order. The exception is [`URGENT`] requests, which belong to no client's order.
 
+mod accepted;
 mod backpressure;
 mod bundled;
 mod last_writes;

@@ -123,6 +123,9 @@ pub(crate) fn encode_part(command: &ClientCommand<'_>, keys: &[Key], mut buffer:
     let args = (0..keys.len() * step).map(|i| command.args.get(keys[i / step].arg() + i % step));
     buffer.reserve_exact(7 + args.clone().map(|arg| 4 + arg.len()).sum::<usize>());
     encode(command, args, &mut buffer);
+    if command.is_acceptable() {
+        CommandBody::mark_acceptable(&mut buffer);
+    }
     buffer
 }
 

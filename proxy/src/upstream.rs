@@ -64,6 +64,8 @@ pub(crate) enum Origin {
     Part { gather: u64, part: u32 },
     /// A step of a distributed transaction.
     Step(StepOrigin),
+    /// A write, or a part of one, whose client was answered when the leader accepted it.
+    Accepted { client: u64 },
 }
 
 /// What a node's reply means for the clients.

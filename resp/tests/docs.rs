@@ -391,6 +391,7 @@ fn page() -> String {
         if !redis.values().flatten().any(|name| *name == spec.name) {
             let from = match spec.name {
                 "delifeq" => "Valkey 9".to_owned(),
+                "client|acknowledge" => "[Ringfort](guarantees.md#acknowledgement-by-the-leader)".to_owned(),
                 "client|order" => "[Ringfort](databases.md#the-order-of-a-pipeline)".to_owned(),
                 name if name.starts_with("lock.") => "[Ringfort](locks.md)".to_owned(),
                 name if name.starts_with("ringfort") => "Ringfort".to_owned(),

@@ -14,6 +14,7 @@ use ringfort_resp::{CommandSpec, Keys, Protocol, ReplyWriter, Value, reply, writ
 
 /// Commands and subcommands that redis-server 7.0.15 does not have, besides RINGFORT.
 const OWN: &[&str] = &[
+    "client|acknowledge",
     "client|no-touch",
     "client|order",
     "client|setinfo",

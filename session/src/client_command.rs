@@ -33,6 +33,8 @@ pub struct Args<'a> {
     pub(crate) is_monitored: bool,
     /// Whether the command is a script that the host can run as a distributed transaction if it needs more than its slot.
     pub(crate) may_roam: bool,
+    /// Whether the command is a write that its leader alone may acknowledge.
+    pub(crate) is_acceptable: bool,
 }
 
 impl<'a> Args<'a> {
@@ -43,6 +45,7 @@ impl<'a> Args<'a> {
             database,
             is_monitored: false,
             may_roam: false,
+            is_acceptable: false,
         }
     }
 
@@ -59,11 +62,20 @@ impl<'a> Args<'a> {
         if self.database != 0 {
             CommandBody::mark_database(&mut out[start..], self.database);
         }
+        if self.is_monitored | self.may_roam | self.is_acceptable {
+            self.mark(&mut out[start..]);
+        }
+    }
+
+    fn mark(&self, body: &mut [u8]) {
         if self.is_monitored {
-            CommandBody::mark_monitored(&mut out[start..]);
+            CommandBody::mark_monitored(body);
         }
         if self.may_roam {
-            CommandBody::mark_roaming(&mut out[start..]);
+            CommandBody::mark_roaming(body);
+        }
+        if self.is_acceptable {
+            CommandBody::mark_acceptable(body);
         }
     }
 
@@ -124,6 +136,12 @@ impl ClientCommand<'_> {
     /// Whether the command is a script whose reply must [list its commands](ringfort_wire::monitored) for MONITOR.
     pub fn is_monitored(&self) -> bool {
         self.args.is_monitored
+    }
+
+    /// Whether the command is a write that its leader alone may [acknowledge](crate::acknowledge).
+    #[inline]
+    pub fn is_acceptable(&self) -> bool {
+        self.args.is_acceptable
     }
 
     /// Appends the command in the format of requests and log entries, which takes [`Args::body_bytes`] bytes.

@@ -11,6 +11,7 @@ mod pushes;
 mod record;
 mod slow_log;
 
+use crate::acknowledge::AcceptedWrites;
 use crate::advertised::Advertised;
 use crate::data_stats::Shown;
 use crate::script_cache::{ScriptCache, ScriptUse};
@@ -70,6 +71,7 @@ pub struct Clients {
     base: Mutex<Snapshot>,
     pub(crate) shown: Shown,
     transactions: TransactionCounts,
+    accepted_writes: AcceptedWrites,
     rate: Mutex<Rate>,
     admissions: Admissions,
     pause: Pause,
@@ -191,6 +193,7 @@ impl Clients {
             base: Mutex::default(),
             shown: Shown::default(),
             transactions: TransactionCounts::default(),
+            accepted_writes: AcceptedWrites::default(),
             rate: Mutex::default(),
             admissions: Admissions::default(),
             pause: Pause::default(),
@@ -224,6 +227,7 @@ impl Clients {
     /// Adopts the settings of a newer map.
     pub fn follow(&self, map: &ClusterMap) {
         self.follow_access(map);
+        self.accepted_writes.follow(map);
         let Limits { slow_us, slow_log, idle_s, clients, keeps_connection_order, pubsub } = &self.limits;
         let OutputLimit { hard_bytes, soft_bytes, soft_s } = OutputLimit::of(map);
         pubsub.iter().zip([hard_bytes, soft_bytes, soft_s]).for_each(|(limit, n)| limit.store(n, Relaxed));
@@ -376,7 +380,7 @@ impl Clients {
         self.signal(record);
     }
 
-    fn signal(&self, record: &Record) {
+    pub(crate) fn signal(&self, record: &Record) {
         if let Some(worker) = self.workers.get(record.worker) {
             worker.signal(record.key());
         }
@@ -414,6 +418,12 @@ impl Clients {
     pub(crate) fn unpause(&self) {
         self.pause.end();
         self.workers.iter().for_each(Worker::wake);
+    }
+
+    /// The setting `acknowledge`, and the counts of the writes that were answered before their commit.
+    #[inline]
+    pub fn accepted_writes(&self) -> &AcceptedWrites {
+        &self.accepted_writes
     }
 
     /// Whether the setting `pipeline-order` is `connection`.

@@ -1,5 +1,6 @@
 //! A connection's settings, and the commands that it answers without a partition.
 
+use crate::acknowledge::Acknowledgement;
 use crate::clients::{Address, ConnectionPermit, Held, Record, SlowEntry, WorkerClients};
 use crate::commands::{auth, cluster, command, config, info, latency, memory, monitor, server, slow_log};
 use crate::order::Order;
@@ -44,6 +45,7 @@ pub(crate) struct Connection {
     /// check that before the first cluster map.
     pub(crate) is_database_unchecked: bool,
     pub(crate) order: Order,
+    pub(crate) acknowledgement: Acknowledgement,
     is_readonly: bool,
     /// Whether the client connected over TLS, so that it is redirected to TLS addresses.
     pub(crate) is_tls: bool,
@@ -74,6 +76,7 @@ impl Connection {
             database: 0,
             is_database_unchecked: false,
             order: Order::default(),
+            acknowledgement: Acknowledgement::default(),
             is_readonly: false,
             is_tls: false,
             is_monitor: false,
@@ -292,9 +295,12 @@ impl Connection {
             | Command::Role
             | Command::Wait
             | Command::WaitAof => {
-                return server::execute(spec, args, host, self.clients.wall_us(), out);
+                return server::execute(spec, args, host, self, out);
             }
             Command::Client if spec.name == "client|order" => return self.client_order(args, host, out),
+            Command::Client if spec.name == "client|acknowledge" => {
+                return self.client_acknowledge(args, host, out);
+            }
             Command::Client => return self.client(spec, args, out),
             Command::Command => return command::execute(spec, args, out),
             Command::Function => return crate::commands::function::execute(spec, args, host, out),
@@ -315,6 +321,7 @@ impl Connection {
         self.set_name(String::new());
         self.select(0);
         self.order = Order::default();
+        self.acknowledgement.reset();
         self.set_readonly(false);
         self.stop_tracking();
         self.record.admission.clear();

@@ -116,6 +116,7 @@ impl Session {
                 database: self.connection.database,
                 is_monitored: false,
                 may_roam: false,
+                is_acceptable: false,
             };
             let Some((spec, slot)) = self.connection.classify_fast(args) else { break };
             found(FastCommand { spec, slot, args: first..ranges.len(), end }, args.get(1));
@@ -142,6 +143,7 @@ impl Session {
             database: connection.database,
             is_monitored: false,
             may_roam: false,
+            is_acceptable: false,
         };
         let is_answered = self.replies.write_raw(|out| {
             let (start, capacity) = (out.len(), out.capacity());
@@ -164,7 +166,9 @@ impl Session {
     #[inline]
     pub fn take_fast<'a>(&'a mut self, fast: &FastCommand, ranges: &'a [Range<usize>]) -> ClientCommand<'a> {
         let (ranges, database) = (&ranges[fast.args.clone()], self.connection.database);
-        let args = Args { buf: &self.input, ranges, database, is_monitored: false, may_roam: false };
+        let is_acceptable = self.connection.marks_acceptable(fast.spec.command);
+        let args =
+            Args { buf: &self.input, ranges, database, is_monitored: false, may_roam: false, is_acceptable };
         let whole = &self.input[core::mem::replace(&mut self.start, fast.end)..fast.end];
         let asked = self.connection.record_command(fast.spec, whole, args, &mut self.recent_args);
         let ticket = self.replies.expect_one(asked);

@@ -21,6 +21,7 @@
 //! - `distributed`: which commands a proxy executes as transactions over several slots.
 //! - [`script_client`]: the state that the commands of a running script have in place of a connection.
 //! - `monitoring`, `paused`: when MONITOR shows a command, and which commands CLIENT PAUSE holds back.
+//! - [`acknowledge`]: which writes the leader alone may acknowledge, and what has become of them.
 //! - `order`, `pending_reads`: which commands of a pipeline wait for earlier ones.
 //!
 //! One worker:
@@ -36,6 +37,7 @@
 //! - [`advertised`], [`protected_mode`]: the address that a proxy reports, and who is served without a password.
 //! - [`functions`]: checking a library before FUNCTION LOAD stores it.
 
+pub mod acknowledge;
 pub mod advertised;
 mod blocked;
 mod cache;

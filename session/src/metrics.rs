@@ -2,6 +2,7 @@
 //!
 //! Names start with `ringfort_`, include their unit (`_seconds`, `_bytes`), and end with `_total` if they only grow.
 
+use crate::acknowledge::AcceptedCounts;
 use crate::clients::{Clients, DisconnectReason};
 use crate::stats::{CommandSnapshot, Histogram, bucket_end_us};
 use core::fmt::{Display, Write as _};
@@ -126,11 +127,40 @@ fn resident_bytes() -> Option<u64> {
     Some(kib.trim().trim_end_matches(" kB").parse::<u64>().ok()? * 1024)
 }
 
+/// Writes what has become of the writes that were answered under `acknowledge leader`.
+fn write_accepted_writes(ports: &[(&str, &Clients)], out: &mut Exposition) {
+    let mut write = |name, kind, help, of: fn(AcceptedCounts) -> u64| {
+        out.family(name, kind, help);
+        for (port, clients) in ports {
+            out.sample(&[("port", port)], of(clients.accepted_writes().counts()));
+        }
+    };
+    write(
+        "ringfort_leader_acknowledged_writes_total",
+        Kind::Counter,
+        "Writes that were answered when only their leader had them.",
+        |counts| counts.accepted,
+    );
+    write(
+        "ringfort_leader_acknowledged_unconfirmed",
+        Kind::Gauge,
+        "Answered writes that are not known to be committed yet.",
+        |counts| counts.unconfirmed,
+    );
+    write(
+        "ringfort_leader_acknowledged_lost_total",
+        Kind::Counter,
+        "Answered writes that were refused after all, or whose outcome is unknown.",
+        |counts| counts.lost,
+    );
+}
+
 /// Writes the metrics of the Redis client ports. Each entry of `ports` has the port's name, which becomes a label.
 pub fn write_clients(ports: &[(&str, &Clients)], out: &mut Exposition) {
     use Kind::{Counter, Gauge};
     write_channels(ports, out);
     write_transactions(ports, out);
+    write_accepted_writes(ports, out);
     let ports: Vec<_> =
         ports.iter().map(|(port, clients)| (*port, clients.open(), clients.totals())).collect();
     out.family("ringfort_clients", Gauge, "Open connections of Redis clients.");

@@ -63,6 +63,17 @@ impl Group {
         {
             return false;
         }
+        // The general path also waits for an accepted write.
+        if self.acceptance.is_some() {
+            let has_key = command.spec().keys.first == 1;
+            let index = match has_key {
+                true => self.accepted_index_in(machine.store().slot_at(location)),
+                false => self.accepted_index(),
+            };
+            if index > self.raft.applied_index() {
+                return false;
+            }
+        }
         let (store, now_ms, start) =
             (machine.store(), self.floor.time_ms(machine.log_time_ms(), now), reply.len());
         let lookups = store.lookups();

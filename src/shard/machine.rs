@@ -612,6 +612,16 @@ impl PartitionMachine {
         self.sessions.lasts()
     }
 
+    /// The last executed seq of a session, and the bytes of replies that it can still keep before it is full.
+    pub(super) fn session_room(&self, session: u64) -> Option<(u64, usize)> {
+        self.sessions.room(session)
+    }
+
+    /// The first and the last slot of the partition.
+    pub(super) fn slots(&self) -> (u16, u16) {
+        self.slots
+    }
+
     /// Every reply that is kept: session, seq, hash.
     pub fn reply_hashes(&self) -> impl Iterator<Item = (u64, u64, u64)> {
         self.sessions.reply_hashes()

@@ -215,6 +215,12 @@ impl Group {
         }
     }
 
+    /// The growth, in logical bytes, that each entry in flight may have without further accounting.
+    pub(super) fn usual_entry_growth(&self) -> u64 {
+        let bytes = self.entry_bounds().0 as u64;
+        self.budget().map_or(bytes, |settings| settings.small().min(bytes))
+    }
+
     /// Makes room for `batch`, and records its growth in `change`. The entry also holds `deletions` deletions of expired
     /// keys, which `change` already counts.
     ///

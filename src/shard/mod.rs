@@ -13,9 +13,11 @@
 //!
 //! # Invariants
 //! - `applied <= committed <= last`; log time never goes back.
-//! - Each [`Origin`] gets at most one reply, and a write gets it only after its entry is applied.
+//! - Each [`Origin`] gets at most one reply, and a write gets it only after its entry is applied. Under
+//!   `acknowledge leader` the write may be [accepted](Ports::accept) before that.
 //! - A leader's read sees the state at a moment after it arrived, at which no other replica could lead.
 
+mod acceptance;
 mod backpressure;
 mod expiry;
 pub mod fast_path;
@@ -137,6 +139,11 @@ pub trait Ports {
     /// Answers a read with a reply that need not be copied.
     fn reply_owned(&mut self, origin: Origin, reply: Vec<u8>) {
         self.reply(origin, Status::Done(&reply));
+    }
+    /// Reports that the write of `origin` is in the leader's log and will be answered with OK, so that its client need not
+    /// wait for the commit. Returns the recipient of the real reply.
+    fn accept(&mut self, origin: Origin) -> Origin {
+        origin
     }
     /// Size in bytes of the largest reply that `origin` can take now. A read with a larger reply is parked.
     fn room(&self, origin: Origin) -> usize;
@@ -285,6 +292,8 @@ pub struct Group {
     long: long::Long,
     scripts: scripts::ScriptMonitor,
     transactions: transactions::Transactions,
+    /// `None` unless this leader gets writes under `acknowledge leader`.
+    acceptance: Option<Box<acceptance::Acceptance>>,
     /// Round number and log index of the snapshot that is being installed.
     installing: Option<(u64, u64)>,
     expiry: expiry::Expiry,
@@ -354,6 +363,7 @@ impl Group {
             long: long::Long::new(limits.turn_steps),
             scripts: scripts::ScriptMonitor::default(),
             transactions: transactions::Transactions::default(),
+            acceptance: None,
             installing: None,
             expiry: expiry::Expiry::default(),
             memory: Memory::new(seed, start.id),
@@ -656,6 +666,7 @@ impl Group {
         if led_term != self.led_term {
             self.activity.elections_won += u64::from(led_term != 0);
             self.led_term = led_term;
+            self.acceptance = None;
             self.expiry = expiry::Expiry::default();
             self.reads.forget_rounds();
             // Entries that are committed and only wait to be applied are still answered, whoever leads. The rest may or
@@ -701,6 +712,7 @@ impl Group {
             && self.installing.is_none()
             && !self.has_long_work()
             && !self.has_transactions()
+            && self.acceptance.is_none()
             && self.snapshot.is_none()
             && self.raft.is_quiescent()
     }

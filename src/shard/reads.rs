@@ -282,7 +282,7 @@ impl Group {
             seq: s.seq,
             body: s.body,
             since_us: now.boot_us,
-            after_batch: if s.is_after_queued { self.last_batch } else { 0 },
+            after_batch: if s.is_after_queued { self.last_batch } else { self.accepted_batch_for(s.body) },
             time_ms: None,
             may_follow,
             queued: None,

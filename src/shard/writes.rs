@@ -18,7 +18,7 @@ use crate::log::LogEntry;
 use ringfort_store::{ExpiredKey, Store};
 use ringfort_wire::entry::{ENTRY_HEADER_BYTES, Entry, EntryBuilder, Op, OpKind};
 use ringfort_wire::level;
-use ringfort_wire::request::Status;
+use ringfort_wire::request::{CommandBody, Status};
 
 /// Largest capacity of an applied entry's origins vector that is reused for the next batch.
 const ORIGINS_KEPT: usize = 128;
@@ -79,6 +79,8 @@ impl Group {
         );
         if ends_hold {
             self.note_overtaking_step();
+        } else if CommandBody::is_acceptable(s.body) {
+            self.note_acceptable_write();
         }
     }
 
@@ -151,7 +153,7 @@ impl Group {
                 || self.may_have_overtaking_steps())
             || self.has_expiry_search_to_do()
             || self.has_keys_to_examine())
-            && self.inflight.len() < self.limits.inflight_entries
+            && (self.inflight.len() < self.limits.inflight_entries || self.has_room_for_acceptable_writes())
             && self.memory.await_index <= self.raft.applied_index()
             && self.raft.is_leader()
             && !self.raft.is_transferring()
@@ -174,15 +176,21 @@ impl Group {
             let data = batch.builder.finish_at(level, log_time, self.seed);
             self.spare_builder = batch.builder;
             let is_measured = change.is_measured;
+            let copy = self.acceptance.is_some().then(|| data.clone());
             match self.raft.propose(data) {
-                Ok(index) => self.inflight.push_back(Inflight {
-                    batch: batch.number,
-                    index,
-                    term: self.raft.term(),
-                    proposed_us: now.boot_us,
-                    origins: batch.origins,
-                    change,
-                }),
+                Ok(index) => {
+                    self.inflight.push_back(Inflight {
+                        batch: batch.number,
+                        index,
+                        term: self.raft.term(),
+                        proposed_us: now.boot_us,
+                        origins: batch.origins,
+                        change,
+                    });
+                    if let Some(data) = copy {
+                        self.accept_writes(&data, now, ports);
+                    }
+                }
                 // The engine dropped the entry, so it is in no log and the writes can safely go to another node.
                 Err(_) => {
                     self.memory.forget(&change);

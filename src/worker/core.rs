@@ -591,6 +591,7 @@ impl<D: Disk> WorkerCore<D> {
             let Some(group) = self.groups.get_mut(id) else { continue };
             group.set_disk_degraded(is_disk_degraded);
             let mut is_busy = group.tick(ticks, is_beat, &mut self.ports);
+            is_busy |= group.age_acceptance(ticks, now);
             if self.ticks.is_multiple_of(FIRST_CAMPAIGN_TICKS) && group.awaits_first_leader() {
                 // The links of a new cluster come up one by one, and nobody else leads yet, so campaign again soon.
                 group.campaign();

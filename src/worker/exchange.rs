@@ -81,6 +81,10 @@ pub(super) enum Item {
     Command { origin: Origin, group: GroupId, access: Access, is_after_queued: bool },
     /// The inline form of [`WorkerMessage::ClientReply`]. Its bytes are the reply.
     Reply { client: u64, ticket: Ticket },
+    /// The leader has accepted this write of a client, which may be answered with OK.
+    Accepted { client: u64, ticket: Ticket },
+    /// The item's bytes are the real reply to an accepted write of a client.
+    Confirmed { client: u64 },
     /// Requests an [`Item::FlushAck`] for `client` of `worker`.
     FlushRequest { worker: u16, client: u64 },
     /// The sender has run a turn with the client's commands. Every reply that it could give at once is in this batch.

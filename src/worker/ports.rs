@@ -13,6 +13,7 @@ use bytes::Bytes;
 use ringfort_proxy::gather::Gather;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionId, Slot};
+use ringfort_session::clients::Clients;
 use ringfort_session::hub::HUB_CLIENT;
 use ringfort_session::slab::Slab;
 use ringfort_session::{Answer, InFlight, PendingReads, Session, Ticket};
@@ -99,6 +100,8 @@ enum Gathering {
     Joined { gather: Gather, parent: Origin },
     /// One read of a client's SCAN.
     ScanPart { scan: u64, part: usize },
+    /// A write of a client of `worker`, which was answered when it was accepted.
+    Accepted { worker: u16, client: u64 },
 }
 
 /// The outgoing state for another node.
@@ -133,6 +136,8 @@ pub(super) struct PortTable {
     leaders: Arc<Leaders>,
     pub(super) links: Slab<Link>,
     pub(super) clients: Slab<Client>,
+    /// What the clients of all workers share, where accepted writes are counted.
+    pub(super) all_clients: Option<Arc<Clients>>,
     gathers: Slab<Gathering>,
     peers: BTreeMap<NodeId, Peer>,
     /// Snapshots to be sent.
@@ -172,6 +177,7 @@ impl PortTable {
             leaders,
             links: Slab::default(),
             clients: Slab::default(),
+            all_clients: None,
             gathers: Slab::default(),
             peers: BTreeMap::new(),
             snapshots: Vec::new(),
@@ -358,7 +364,31 @@ impl PortTable {
                 self.gathers.remove(gather);
                 self.scan_replies.push((scan, part, bytes.to_vec()));
             }
+            Some(&mut Gathering::Accepted { worker, client }) => {
+                self.gathers.remove(gather);
+                self.all_clients.iter().for_each(|all| all.accepted_writes().count_reply(bytes));
+                self.confirm_accepted(worker, client, bytes);
+            }
             None => {}
+        }
+    }
+
+    /// Answers the accepted write of a client of `worker` with OK.
+    pub(super) fn answer_accepted(&mut self, worker: u16, client: u64, ticket: Ticket) {
+        if worker != self.worker {
+            self.workers.put(worker, Item::Accepted { client, ticket }, &[]);
+        } else if let Some(state) = self.clients.get_mut(client) {
+            state.session.note_accepted();
+            self.client_reply(client, ticket, b"+OK\r\n");
+        }
+    }
+
+    /// Passes the real reply to an accepted write to the session of a client of `worker`.
+    pub(super) fn confirm_accepted(&mut self, worker: u16, client: u64, reply: &[u8]) {
+        if worker != self.worker {
+            self.workers.put(worker, Item::Confirmed { client }, reply);
+        } else if let Some(state) = self.clients.get_mut(client) {
+            state.session.confirm_accepted(reply);
         }
     }
 
@@ -435,8 +465,13 @@ impl PortTable {
 
     /// Reports to a proxy that its request `id` waits for a slot that a transaction holds.
     pub(super) fn report_waiting(&mut self, link: u64, id: u64) {
+        self.report(link, Working::Request(id));
+    }
+
+    /// Sends a report about one request, unless the link is congested. The request's reply follows in any case.
+    fn report(&mut self, link: u64, working: Working) {
         if let Some(state) = self.links.get_mut(link).filter(|state| level::BOUNDS <= state.level)
-            && state.replies.put_working(Working::Request(id), &self.limits)
+            && state.replies.put_working(working, &self.limits)
         {
             self.touched_links.push(link);
         }
@@ -566,6 +601,20 @@ impl Ports for PortTable {
             }
             _ => self.reply_anywhere(origin, status),
         }
+    }
+
+    fn accept(&mut self, origin: Origin) -> Origin {
+        match origin {
+            Origin::Link { link, id } => self.report(link, Working::Accepted(id)),
+            Origin::Client { worker, client, ticket, .. } => {
+                self.all_clients.iter().for_each(|all| all.accepted_writes().count_accepted());
+                self.answer_accepted(worker, client, ticket);
+                let gather = self.gathers.insert(Gathering::Accepted { worker, client });
+                return Origin::Gather { worker: self.worker, gather };
+            }
+            _ => {}
+        }
+        origin
     }
 
     fn reply_large(&mut self, origin: Origin, head: &[u8], value: LargeValue) {

@@ -28,7 +28,7 @@
 //! | --- | --- | --- |
 //! | 0 | 2 | number of the command |
 //! | 2 | 1 | bits 0 and 1: protocol of the reply, 2 or 3, or 0 or 1 for a [monitored](crate::monitored) script; bits 2 to 6: the database; bit 7: no touch |
-//! | 3 | 4 | count of arguments, the name not included; bit 31: a script that [may roam](CommandBody::mark_roaming) |
+//! | 3 | 4 | count of arguments, the name not included; bit 31: a script that [may roam](CommandBody::mark_roaming); bit 30: a write that [may be accepted](CommandBody::mark_acceptable) |
 //! | 7 | .. | each argument: length (4), bytes |
 //!
 //! **Credit.** A sender has at most [`CREDIT_REQUESTS`] unanswered requests on a link, totalling at most
@@ -289,6 +289,9 @@ const UNMONITORED: u8 = 0x02;
 const ARGC_TOP_AT: usize = 6;
 /// The bit of the count of arguments that marks a script that may roam. No command has that many arguments.
 const MAY_ROAM: u32 = 1 << 31;
+/// The bit of the count of arguments that marks a write which the leader alone may acknowledge.
+const ACCEPTABLE: u32 = 1 << 30;
+const ARGC_BITS: u32 = !(MAY_ROAM | ACCEPTABLE);
 /// Position of the database in the protocol byte, from [`level::TRANSACTIONS`](crate::level::TRANSACTIONS) on.
 const DATABASE_SHIFT: u8 = 2;
 const DATABASE_BITS: u8 = (DATABASES - 1) << DATABASE_SHIFT;
@@ -354,6 +357,23 @@ impl<'a> CommandBody<'a> {
         self.argc & MAY_ROAM != 0
     }
 
+    /// Marks an encoded write whose client is content with `acknowledge leader`, so that its leader may
+    /// [accept](crate::working::Working::Accepted) it before the commit. Processes that lack
+    /// [`level::BOUNDS`](crate::level::BOUNDS) take such a write for malformed.
+    pub fn mark_acceptable(body: &mut [u8]) {
+        if let Some(byte) = body.get_mut(ARGC_TOP_AT) {
+            *byte |= ACCEPTABLE.to_le_bytes()[3];
+        }
+    }
+
+    /// Whether an encoded command has the [mark](Self::mark_acceptable) of `acknowledge leader`.
+    #[inline]
+    pub fn is_acceptable(body: &[u8]) -> bool {
+        // A step of a transaction has other fields in place of the count.
+        body.get(ARGC_TOP_AT).is_some_and(|byte| byte & ACCEPTABLE.to_le_bytes()[3] != 0)
+            && crate::distributed::step_of(body).is_none()
+    }
+
     /// Sets the database of an encoded command, which must still be 0.
     #[inline]
     pub fn mark_database(body: &mut [u8], database: u8) {
@@ -389,7 +409,7 @@ impl<'a> CommandBody<'a> {
     /// The first argument, which for most commands is a key; `None` if it is missing or malformed.
     #[inline]
     pub fn first_arg(&self) -> Option<&'a [u8]> {
-        Reader::new(self.args, "command arguments").bytes().ok().filter(|_| self.argc & !MAY_ROAM > 0)
+        Reader::new(self.args, "command arguments").bytes().ok().filter(|_| self.argc & ARGC_BITS > 0)
     }
 
     /// The arguments, if there are exactly two.
@@ -397,7 +417,7 @@ impl<'a> CommandBody<'a> {
     pub fn two_args(&self) -> Option<[&'a [u8]; 2]> {
         let mut r = Reader::new(self.args, "command arguments");
         let args = [r.bytes().ok()?, r.bytes().ok()?];
-        (self.argc == 2 && r.is_empty()).then_some(args)
+        (self.argc & !ACCEPTABLE == 2 && r.is_empty()).then_some(args)
     }
 
     /// The arguments.
@@ -408,7 +428,7 @@ impl<'a> CommandBody<'a> {
     pub fn args(&self) -> Result<Args<'a>, WireError> {
         let mut args = Args::new();
         let mut r = Reader::new(self.args, "command arguments");
-        for _ in 0..self.argc & !MAY_ROAM {
+        for _ in 0..self.argc & ARGC_BITS {
             args.push(r.bytes()?);
         }
         if r.is_empty() { Ok(args) } else { Err(r.malformed()) }
@@ -450,6 +470,17 @@ mod tests {
         CommandBody::mark_no_touch(&mut command);
         let body = CommandBody::decode(&command).unwrap();
         assert!(body.is_no_touch && body.protocol == Protocol::Resp3);
+    }
+
+    #[test]
+    fn the_mark_of_an_acceptable_write_leaves_its_arguments_alone() {
+        let (mut command, args) = (Vec::new(), [&b"k"[..], b"v"]);
+        CommandBody::encode(&mut command, Command::Set as u16, Protocol::Resp2, args.iter());
+        assert!(!CommandBody::is_acceptable(&command));
+        CommandBody::mark_acceptable(&mut command);
+        let body = CommandBody::decode(&command).unwrap();
+        assert!(CommandBody::is_acceptable(&command) && !body.may_roam());
+        assert_eq!((body.two_args(), &body.args().unwrap()[..]), (Some(args), &args[..]));
     }
 
     #[test]

@@ -8,6 +8,7 @@
 //! | 2 | partition | [`level::LISTS`](crate::level::LISTS) |
 //! | 3 | partition (2), [`Overdue`] (1) | [`level::BOUNDS`](crate::level::BOUNDS) |
 //! | 8 | id of a request | [`level::BOUNDS`](crate::level::BOUNDS) |
+//! | 9 | id of an [accepted](Working::Accepted) write (8), then 1 (1); sent once | [`level::BOUNDS`](crate::level::BOUNDS) |
 
 use crate::frame::{self, Kind, Reader, WireError};
 use ringfort_ring::PartitionId;
@@ -23,6 +24,9 @@ pub enum Working {
     /// The large reply to this request is being sent, or waits for its turn on the link. Or the request waits
     /// for a slot that a transaction holds.
     Request(u64),
+    /// The leader has this [marked](crate::request::CommandBody::mark_acceptable) write in its log, and expects the reply
+    /// OK. The proxy may answer its client now. The request's reply still follows, and returns its credit.
+    Accepted(u64),
 }
 
 /// The kind of script that has passed `busy-reply-threshold`.
@@ -59,6 +63,10 @@ impl Working {
                 out.push(overdue as u8);
             }
             Self::Request(id) => out.extend_from_slice(&id.to_le_bytes()),
+            Self::Accepted(id) => {
+                out.extend_from_slice(&id.to_le_bytes());
+                out.push(1);
+            }
         });
     }
 
@@ -73,6 +81,7 @@ impl Working {
             [_, _, 1] => Ok(Self::Overdue(PartitionId(r.u16()?), Overdue::Script)),
             [_, _, 2] => Ok(Self::Overdue(PartitionId(r.u16()?), Overdue::Function)),
             _ if body.len() == size_of::<u64>() => Ok(Self::Request(r.u64()?)),
+            [id @ .., 1] if id.len() == size_of::<u64>() => Ok(Self::Accepted(r.u64()?)),
             _ => Err(r.malformed()),
         }
     }
@@ -90,6 +99,7 @@ mod tests {
             Working::Overdue(partition, Overdue::Script),
             Working::Overdue(partition, Overdue::Function),
             Working::Request(u64::MAX - 1),
+            Working::Accepted(u64::MAX - 1),
         ] {
             let mut out = Vec::new();
             working.encode(&mut out);

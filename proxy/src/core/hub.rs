@@ -124,6 +124,7 @@ impl Proxy {
             Origin::Whole { client, .. } => Some(client),
             Origin::Part { gather, .. } => self.gatherings.get(gather).map(|gathering| gathering.client),
             Origin::Step(origin) => self.coordinator.client_of(origin.attempt),
+            Origin::Accepted { .. } => None,
         };
         if let Some(client) =
             client.filter(|id| self.clients.get(*id).is_some_and(|client| client.session.is_no_loop()))

@@ -145,10 +145,17 @@ impl Worker {
         if is_late && clients > 0 {
             tracing::warn!(clients, "some clients did not receive all their replies before the shutdown");
         }
-        // Also wait for what outlives its client. Exiting now would lose a popped element that has to be put back, or leave
-        // the slots of a transaction held.
+        // Also wait for what outlives its client. Exiting now would lose a popped element that has to be put back, or a write
+        // that only its leader has, or leave the slots of a transaction held.
         let core = self.core.borrow();
-        is_late || clients == 0 && !core.has_claims() && !core.has_transactions()
+        let writes = core.unconfirmed_writes();
+        if is_late && writes > 0 {
+            tracing::warn!(
+                writes,
+                "writes that only their leader had acknowledged may be lost by the shutdown"
+            );
+        }
+        is_late || clients == 0 && writes == 0 && !core.has_claims() && !core.has_transactions()
     }
 
     fn take_map(&self, map: &mut watch::Receiver<Option<Arc<ClusterMap>>>) {

@@ -3,6 +3,7 @@
 //! A dead or paused leader reports nothing, so an outage still shows after one deadline.
 
 use super::{Origin, Upstream, flight_key};
+use crate::lane::What;
 use ringfort_session::link::LinkId;
 use ringfort_wire::working::Working;
 
@@ -14,6 +15,20 @@ impl Upstream {
     /// working.
     pub(crate) fn begin_stop(&mut self) {
         self.postponable_until_us = self.now_us + self.deadline_us;
+    }
+
+    /// Handles a leader's [acceptance](Working::Accepted) of a write. Returns the recipient of the write's reply, for the
+    /// caller to answer and replace, or `None` if its client should wait for the commit after all.
+    pub(crate) fn accept(&mut self, link: LinkId, request: u64) -> Option<&mut Origin> {
+        let flight = self.flights.get(flight_key(request)).filter(|flight| flight.link == link)?;
+        let lane = &mut self.partitions[usize::from(flight.lane)].lane;
+        let What::Write { session, seq } = flight.what else { return None };
+        // A stopping proxy might not live to resend the write. And after a failed round, the node may no longer lead.
+        let is_stopping = self.postponable_until_us != u64::MAX;
+        let has_client =
+            matches!(lane.writer(session, seq), Some(Origin::Whole { .. } | Origin::Part { .. }));
+        (has_client && !is_stopping && flight.round == lane.round())
+            .then(|| lane.keep_accepted(session, seq))?
     }
 
     /// Handles a progress report. Returns the writes that are refused because of an overdue script, each with its

@@ -35,9 +35,16 @@ pub(crate) enum Goal {
         wanted: u16,
         sure: u16,
     },
+    /// WAITAOF, for writes that only a leader has acknowledged. Holds its reply once they are committed.
+    Disks([i64; 2]),
 }
 
 impl Goal {
+    /// Whether the command first waits until its connection's writes are committed.
+    pub(crate) fn awaits_commits(self) -> bool {
+        matches!(self, Self::Followers { .. } | Self::Disks(_))
+    }
+
     /// Whether a claim is taken back if its client no longer waits.
     pub(crate) fn has_put_back(self) -> bool {
         matches!(self, Self::Pop(_) | Self::Lock)
@@ -86,7 +93,7 @@ impl Wait {
             Goal::Pop(_) | Goal::Move | Goal::Lock => WaitKind::List,
             Goal::Read => WaitKind::Stream,
             Goal::ReadGroup(_) => WaitKind::Group,
-            Goal::Followers { .. } => WaitKind::Followers,
+            Goal::Followers { .. } | Goal::Disks(_) => WaitKind::Followers,
         }
     }
 
@@ -191,9 +198,14 @@ impl Session {
         None
     }
 
-    /// Executes WAIT. A majority already holds every acknowledged write, so only a request for more replicas blocks.
+    /// Executes WAIT or WAITAOF. They block for writes that only a leader has acknowledged. A majority holds all others,
+    /// so otherwise only a WAIT for more replicas blocks.
     pub(crate) fn wait_for_followers(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) {
-        match followers(Args::new(&self.decoder, &self.input[start..], 0), host) {
+        let args = Args::new(&self.decoder, &self.input[start..], 0);
+        let for_commits =
+            || self.connection.acknowledgement.has_marked().then(|| commits(spec, args, host))?;
+        let for_more = (spec.command == Command::Wait).then(|| followers(args, host)).flatten();
+        match for_more.or_else(for_commits) {
             Some((shape, slots)) => self.start_wait(spec, start, self.new_wait(spec, start, shape, slots)),
             None => self.execute(spec, start, host),
         }
@@ -230,7 +242,22 @@ impl Session {
     }
 }
 
-/// Parses a WAIT that must block; returns `None` for any other. Sessions do not record where they have written, so it
+/// Parses a WAIT or WAITAOF that needs no more than a majority. Returns `None` if it is malformed.
+fn commits(spec: &CommandSpec, args: Args<'_>, host: &dyn Host) -> Option<(Shape, Vec<Slot>)> {
+    let numbers: Vec<i64> = args.rest().map(integer).collect::<Option<_>>()?;
+    let (ms, counts) = numbers.split_last()?;
+    let timeout = Timeout::of_ms(*ms)?;
+    let sure = (i64::from(host.map()?.replicas) / 2) as u16;
+    let goal = match spec.command {
+        Command::Wait => Goal::Followers { wanted: sure, sure },
+        _ => Goal::Disks(super::server::wait_aof(args, host).ok()?),
+    };
+    // As in Redis, a client that asks for no replica only learns the present count.
+    let timeout = if counts.iter().all(|count| *count <= 0) { Timeout::AtOnce } else { timeout };
+    Some(((goal, 0..0, timeout), Vec::new()))
+}
+
+/// Parses a WAIT for more followers than a majority needs; returns `None` for any other. Sessions do not record where they have written, so it
 /// covers every partition that this port serves.
 fn followers(args: Args<'_>, host: &dyn Host) -> Option<(Shape, Vec<Slot>)> {
     let map = host.map().filter(|map| LEVEL <= map.feature_level)?;

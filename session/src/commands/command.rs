@@ -109,8 +109,14 @@ mod tests {
             ranges.push(start..start + word.len());
             start += word.len() + 1;
         }
-        let args =
-            Args { buf: line.as_bytes(), ranges: &ranges, database: 0, is_monitored: false, may_roam: false };
+        let args = Args {
+            buf: line.as_bytes(),
+            ranges: &ranges,
+            database: 0,
+            is_monitored: false,
+            may_roam: false,
+            is_acceptable: false,
+        };
         let spec = commands::lookup(args.get(0)).unwrap().validate(args.rest()).unwrap();
         execute(spec, args, &mut ReplyWriter::new(&mut out, Protocol::Resp2)).unwrap();
         let Some((Value::Array(elements), _)) = reply::parse(&out).unwrap() else { panic!("{line}") };

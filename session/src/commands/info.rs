@@ -435,6 +435,14 @@ impl Info<'_> {
             ("repl_backlog_first_byte_offset", &0),
             ("repl_backlog_histlen", &0),
         ]);
+        let accepted_writes = self.clients.all().accepted_writes();
+        let counts = accepted_writes.counts();
+        out.lines(&[
+            ("acknowledge", &accepted_writes.setting()),
+            ("leader_acknowledged_writes", &counts.accepted),
+            ("leader_acknowledged_unconfirmed", &counts.unconfirmed),
+            ("leader_acknowledged_lost", &counts.lost),
+        ]);
         if let Some(reads) = self.process_info.follower_reads {
             out.lines(&[("follower_reads", &reads.count), ("follower_read_age_ms_max", &reads.age_ms_max)]);
         }

@@ -1,17 +1,20 @@
 //! TIME, LASTSAVE, LOLWUT, ROLE, WAIT and WAITAOF: commands about the server as a whole.
 
-use crate::connection::{Outcome, integer, text};
+use crate::connection::{Connection, Outcome, integer, text};
 use crate::{Args, Host};
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
 
-/// Executes one of this module's commands. `wall_us` is the current time, µs since 1970.
+/// Executes one of this module's commands.
 pub(crate) fn execute(
     spec: &'static CommandSpec,
     args: Args<'_>,
     host: &dyn Host,
-    wall_us: u64,
+    connection: &Connection,
     out: &mut ReplyWriter<'_>,
 ) -> Outcome {
+    let wall_us = connection.clients.wall_us();
+    // Inside MULTI, WAIT and WAITAOF cannot block for the writes that only a leader has acknowledged.
+    let is_committed = !connection.acknowledgement.has_marked();
     match spec.command {
         Command::Time => {
             out.array(2);
@@ -29,15 +32,18 @@ pub(crate) fn execute(
         Command::Wait => {
             integer(args.get(1)).ok_or("ERR value is not an integer or out of range")?;
             timeout(args.get(2))?;
-            out.integer(followers(host));
+            out.integer(if is_committed { followers(host) } else { 0 });
         }
-        Command::WaitAof => return wait_aof(args, host, out),
+        Command::WaitAof => {
+            let disks = wait_aof(args, host)?;
+            write_disks(if is_committed { disks } else { [0; 2] }, out);
+        }
         _ => text(out, &lolwut(args)),
     }
     Ok(())
 }
 
-/// Returns how many followers are sure to hold each acknowledged write: a majority of the replicas, less the leader.
+/// Returns how many followers are sure to hold each committed write: a majority of the replicas, less the leader.
 fn followers(host: &dyn Host) -> i64 {
     host.map().map_or(0, |map| i64::from(map.replicas / 2))
 }
@@ -51,9 +57,9 @@ fn timeout(arg: &[u8]) -> Outcome {
     }
 }
 
-/// `WAITAOF numlocal numreplicas timeout`: reports how many disks are sure to hold each acknowledged write. In
-/// `buffered` mode that is none.
-fn wait_aof(args: Args<'_>, host: &dyn Host, out: &mut ReplyWriter<'_>) -> Outcome {
+/// Checks `WAITAOF numlocal numreplicas timeout`, and returns how many local and other disks are sure to hold each
+/// committed write. In `buffered` mode that is none.
+pub(crate) fn wait_aof(args: Args<'_>, host: &dyn Host) -> Result<[i64; 2], String> {
     let local = integer(args.get(1)).filter(|n| (0..=1).contains(n));
     let local = local.ok_or("ERR value is out of range, must be between 0 and 1")?;
     integer(args.get(2)).filter(|n| *n >= 0).ok_or("ERR value is out of range, must be positive")?;
@@ -63,10 +69,13 @@ fn wait_aof(args: Args<'_>, host: &dyn Host, out: &mut ReplyWriter<'_>) -> Outco
         // Redis has only this text for a write that is not known to be on disk, and clients may match it.
         return Err("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.".to_owned());
     }
-    out.array(2);
-    out.integer(i64::from(is_on_disk));
-    out.integer(if is_on_disk { followers(host) } else { 0 });
-    Ok(())
+    Ok(if is_on_disk { [1, followers(host)] } else { [0; 2] })
+}
+
+/// Writes the reply of WAITAOF.
+pub(crate) fn write_disks(disks: [i64; 2], out: &mut ReplyWriter<'_>) {
+    out.array(disks.len());
+    disks.into_iter().for_each(|count| out.integer(count));
 }
 
 /// A wall with battlements, as wide as `VERSION n` says.

@@ -22,6 +22,7 @@ mod waiter;
 pub use claims::{HUB_CLIENT, InternalCommand};
 
 use super::{Caller, Hub, HubClients};
+use crate::acknowledge::{EarlierWrites, LOST};
 use crate::clients::Unblock;
 use crate::commands::blocking::{Goal, Timeout, Wait};
 use core::mem::take;
@@ -159,7 +160,17 @@ impl Hub {
         let Some(session) = clients.session(waiter.caller.client).filter(|session| !session.is_gone()) else {
             return self.dismiss(&waiter);
         };
-        match self.decide(&mut waiter, session.blocking().unblocked()) {
+        let unblocked = session.blocking().unblocked();
+        let earlier_writes = match waiter.wait.goal.awaits_commits() {
+            true => session.connection.acknowledgement.take_earlier_writes(),
+            false => EarlierWrites::Committed,
+        };
+        let next = match earlier_writes {
+            EarlierWrites::Committed => self.decide(&mut waiter, unblocked),
+            EarlierWrites::Unconfirmed => self.await_commits(&mut waiter, unblocked),
+            EarlierWrites::Lost => Next::error(LOST),
+        };
+        match next {
             Next::Until(at_us) => {
                 // Show the client as blocked only once its first attempt has found nothing.
                 if waiter.is_settled {
@@ -174,6 +185,18 @@ impl Hub {
                 self.dismiss(&waiter);
                 waiter.caller.answer(&reply, clients);
             }
+        }
+    }
+
+    /// Keeps a WAIT or WAITAOF waiting for writes that only a leader has acknowledged. The leaders are asked for further
+    /// followers only afterwards, because they count from what is committed.
+    fn await_commits(&self, waiter: &mut Waiter, unblocked: Option<Unblock>) -> Next {
+        waiter.is_settled = true;
+        match unblocked {
+            Some(Unblock::Error) => Next::error(UNBLOCKED),
+            None if self.now_us < waiter.end_us => Next::Until(waiter.end_us),
+            _ if matches!(waiter.wait.goal, Goal::Disks(_)) => Next::Reply(b"*2\r\n:0\r\n:0\r\n".to_vec()),
+            _ => Next::Reply(b":0\r\n".to_vec()),
         }
     }
 

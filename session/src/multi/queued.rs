@@ -33,6 +33,7 @@ impl<'a> QueuedCommands<'a> {
             database: body.database(),
             is_monitored: body.is_monitored(),
             may_roam: body.may_roam(),
+            is_acceptable: false,
         };
         Some((ClientCommand { spec, slots: slots_of(spec, args), args, ..self.exec }, buf))
     }
@@ -59,6 +60,7 @@ impl OwnedCommand {
             database: body.database(),
             is_monitored: body.is_monitored(),
             may_roam: body.may_roam(),
+            is_acceptable: false,
         };
         let slots = slots_of(spec, Args { buf: &bytes, ranges: &ranges, ..args });
         let CommandBody { protocol, is_no_touch, .. } = body;

@@ -251,7 +251,14 @@ impl Transaction {
 
     /// Returns the arguments of the EXEC. Valid only after [`Transaction::seal`].
     pub(crate) fn args(&self) -> Args<'_> {
-        Args { buf: &self.bytes, ranges: &self.args, database: 0, is_monitored: false, may_roam: false }
+        Args {
+            buf: &self.bytes,
+            ranges: &self.args,
+            database: 0,
+            is_monitored: false,
+            may_roam: false,
+            is_acceptable: false,
+        }
     }
 
     pub(crate) fn has_watched_keys(&self) -> bool {

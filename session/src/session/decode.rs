@@ -53,7 +53,7 @@ impl Session {
                 // A later command must not run before the versions of the watched keys are known.
                 self.awaited = Some(ticket);
             }
-            _ => {}
+            command => args.is_acceptable = self.connection.marks_acceptable(command),
         }
         Some(self.client_command(ticket, spec, slots, args))
     }
@@ -266,7 +266,7 @@ impl Session {
                 self.close()
             }
             Dispatch::Connection(spec) if pubsub::is_hub_op(spec) => self.defer(spec, start),
-            Dispatch::Connection(spec) if spec.command == Command::Wait => {
+            Dispatch::Connection(spec) if matches!(spec.command, Command::Wait | Command::WaitAof) => {
                 self.wait_for_followers(spec, start, host)
             }
             Dispatch::Connection(spec) if tracking::is_start(spec, args) => {

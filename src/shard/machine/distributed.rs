@@ -32,6 +32,7 @@ pub(in crate::shard) use drafts::DraftAccount;
 pub(super) use drafts::{DRAFT_BYTES_MAX, HoldDraft};
 pub(super) use queues::Sender;
 pub(crate) use queues::{OpId, Queues};
+pub(in crate::shard) use slots::slots_of;
 pub(super) use waiting::WaitingWrite;
 pub(in crate::shard) use waiting::{QueuedRead, ReadTurn, SLOT_STUCK};
 

@@ -114,7 +114,7 @@ pub(super) fn may_need_memory(command: Command, body: &CommandBody<'_>) -> bool 
 /// Decodes a `Limit` operation of an entry at `level`: the limit, and the name of the node that has the least room.
 /// From [`level::BOUNDS`] on, that name is the last `seq` bytes of the body, and `acked` is the size that is
 /// reserved for scripts and transactions. Returns `None` if the body is malformed.
-pub(super) fn decode_limit<'a>(op: &Op<'a>, level: u16) -> Option<(MemoryLimit, &'a str)> {
+pub(in crate::shard) fn decode_limit<'a>(op: &Op<'a>, level: u16) -> Option<(MemoryLimit, &'a str)> {
     let name_len = if level < level::BOUNDS { 0 } else { usize::try_from(op.seq).ok()? };
     let (limit, node) = op.body.split_at(op.body.len().checked_sub(name_len)?);
     let node = str::from_utf8(node).ok().filter(|node| !node.contains(['\r', '\n']))?;

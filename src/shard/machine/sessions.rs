@@ -298,6 +298,13 @@ impl Sessions {
         self.by_id.get(&id).map(|session| session.last)
     }
 
+    /// The last executed seq of a session, and the bytes of replies that it can still keep before it is full.
+    pub(super) fn room(&self, id: u64) -> Option<(u64, usize)> {
+        self.by_id
+            .get(&id)
+            .map(|session| (session.last, (session.bytes_max as usize).saturating_sub(session.bytes)))
+    }
+
     /// Every session and its last executed seq.
     pub(super) fn lasts(&self) -> impl Iterator<Item = (u64, u64)> {
         self.by_id.iter().map(|(&id, session)| (id, session.last))

@@ -410,6 +410,10 @@ impl<D: Disk> WorkerCore<D> {
                     self.execute(origin, group, access, is_after_queued, bytes, now);
                 }
                 Item::Reply { client, ticket } => self.ports.client_reply(client, ticket, bytes),
+                Item::Accepted { client, ticket } => {
+                    self.ports.answer_accepted(self.options.worker, client, ticket)
+                }
+                Item::Confirmed { client } => self.ports.confirm_accepted(self.options.worker, client, bytes),
                 // The acknowledgement leaves with this turn's batch, and so with the replies that are ready.
                 Item::FlushRequest { worker, client } => {
                     self.ports.workers.put(worker, Item::FlushAck { client }, &[])

@@ -173,6 +173,9 @@ impl<D: Disk> WorkerCore<D> {
                 let origin =
                     Origin::Client { worker, client, ticket: command.ticket, slot, is_tls, is_scan: false };
                 group.write_with(origin, command.args.body_bytes(), |body| command.encode(body));
+                if command.is_acceptable() {
+                    group.note_acceptable_write();
+                }
             } else {
                 // A read must not overtake any unanswered command of the client on the same slot.
                 let is_free = self.executed.has_room() && !state.in_flight.touches(slot, &state.session);

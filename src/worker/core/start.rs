@@ -45,6 +45,7 @@ impl<D: Disk> WorkerCore<D> {
         let snapshots = SnapshotFiles::load(disk)?;
         let log = Rc::new(RefCell::new(log));
         let mut ports = PortTable::new(options.worker, options.limits, Arc::clone(&shared.leaders));
+        ports.all_clients = Some(Arc::clone(&shared.clients));
         // If the shared map is newer than `map`, the first turn adopts it.
         ports.map = shared.map().filter(|shared| shared.epoch == map.epoch);
         let budget = Budget::new(Arc::clone(&shared.memory));

@@ -18,6 +18,7 @@ use crate::shard::Group;
 use crate::worker::ports::PortTable;
 use ack_waiters::AckWaiters;
 use condition::WaitCondition;
+use ringfort_ring::slot_in;
 use ringfort_store::{Change, Event, EventClass, Name, Store};
 use ringfort_wire::WireError;
 use ringfort_wire::hub::{HubEvent, HubRequest, WAIT_ENTRIES_BYTES_MAX, WAIT_ENTRY_BYTES};
@@ -59,6 +60,8 @@ struct WaitEntry {
     is_first: bool,
     /// The ReadIndex round that the entry's first answer waits for.
     round: u64,
+    /// The log index that must be applied before that answer, because the leader has accepted a write of the key's slot.
+    after_index: u64,
     offered_us: u64,
 }
 
@@ -218,6 +221,7 @@ impl BlockedKeys {
                 _ => {}
             }
             entry.round = round;
+            entry.after_index = group.accepted_index_in(slot_in(entry.database, &entry.key).0);
             self.unconfirmed.insert((round, id));
         }
     }
@@ -228,6 +232,7 @@ impl BlockedKeys {
         // Queue the new entries for which leadership has been confirmed.
         while let Some(&(round, id)) = self.unconfirmed.first()
             && round <= group.proven_round(now)
+            && self.entries.get(&id).is_none_or(|entry| entry.after_index <= group.raft().applied_index())
         {
             self.unconfirmed.pop_first();
             let Some(entry) = self.entries.get(&id) else { continue };
@@ -395,6 +400,7 @@ impl HubService {
                     since_us,
                     is_first,
                     round: 0,
+                    after_index: 0,
                     offered_us: 0,
                 };
                 let blocked = self

@@ -68,6 +68,15 @@ const fn fixed(name: &'static str, default: &'static str, why: &'static str) -> 
 
 /// Every setting, sorted by name.
 pub static ALL: &[Setting] = &[
+    Setting {
+        level: level::BOUNDS,
+        ..own(
+            "acknowledge",
+            Kind::Enum(&["majority", "leader"]),
+            "majority",
+            "Who must have a SET before it is answered. With `leader`, a failure can lose acknowledged writes.",
+        )
+    },
     fixed("aclfile", "", NO_ACL),
     fixed("acllog-max-len", "128", NO_ACL),
     fixed("activedefrag", "no", NO_PART),

@@ -14,6 +14,12 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .about("connection", "2.4.0", "A container for client connection commands")
         .complexity("Depends on subcommand.")
         .subcommands(&[
+            row(Command::Client, "client|acknowledge", -2, Scope::Connection)
+                .flags(&["noscript", "loading", "stale"])
+                .acl(&["connection"])
+                .about("connection", "7.0.0", "Get or set who must have a write before it is answered")
+                .complexity("O(1)")
+                .arguments("by:oneof?(majority=MAJORITY leader=LEADER default=DEFAULT)"),
             row(Command::Client, "client|caching", 3, Scope::Connection)
                 .flags(&["noscript", "loading", "stale"])
                 .acl(&["connection"])

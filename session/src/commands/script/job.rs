@@ -97,6 +97,7 @@ impl Request {
             database: self.database,
             is_monitored: self.is_monitored,
             may_roam: self.may_roam,
+            is_acceptable: false,
         }
     }
 }

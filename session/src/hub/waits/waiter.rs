@@ -1,6 +1,7 @@
 //! The state of one blocking command: what the leaders have reported about its keys, and what its claims have returned.
 
 use crate::commands::blocking::{Goal, Timeout, Wait};
+use crate::commands::server::write_disks;
 use crate::hub::Caller;
 use core::ops::Range;
 use ringfort_resp::reply::{self, Item, Scalar};
@@ -236,6 +237,7 @@ impl Waiter {
                 let fewest = self.entries.iter().map(|entry| entry.followers).min();
                 writer.integer(fewest.unwrap_or(0).max(sure).into());
             }
+            (Goal::Disks(disks), _) => write_disks(disks, &mut writer),
             (Goal::Lock, _) => writer.null(),
             _ if !self.has_stream_entries() => writer.null_array(),
             (_, Protocol::Resp2) => writer.array(self.streams),

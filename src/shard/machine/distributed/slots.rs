@@ -14,7 +14,7 @@ const UNSHARDED: u16 = SLOTS;
 /// The slots that an encoded command may read or change in the partition of the slots `first..=last`, ascending.
 ///
 /// A command that only looks at all keys, such as KEYS, has none. A script can touch only the slot of its keys.
-pub(super) fn slots_of(command: &[u8], (first, last): (u16, u16)) -> Vec<u16> {
+pub(in crate::shard) fn slots_of(command: &[u8], (first, last): (u16, u16)) -> Vec<u16> {
     let mut slots = Vec::new();
     let mut is_in_all = false;
     match parse(command) {

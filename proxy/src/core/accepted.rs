@@ -1,0 +1,45 @@
+//! Answers the writes that a leader has accepted under `acknowledge leader`, and follows them to their commit.
+
+use super::Proxy;
+use crate::upstream::Origin;
+use ringfort_session::Answer;
+use ringfort_session::acknowledge::AcceptedCounts;
+use ringfort_session::link::LinkId;
+
+impl Proxy {
+    /// The number of writes that this worker has answered, and that are not known to be committed. A planned stop must
+    /// wait until there is none, because nobody else would resend them to a new leader.
+    pub fn unconfirmed_writes(&self) -> usize {
+        self.unconfirmed_writes
+    }
+
+    /// What has become of the writes that all workers of this process have answered before their commit.
+    pub fn accepted_counts(&self) -> AcceptedCounts {
+        self.shared.all().accepted_writes().counts()
+    }
+
+    /// Answers the write of this request with OK. Its lane keeps it, even if the client has gone.
+    #[inline(never)]
+    pub(super) fn answer_accepted(&mut self, link: LinkId, request: u64) {
+        let Some(recipient) = self.upstream.accept(link, request) else { return };
+        let client = match *recipient {
+            Origin::Whole { client, .. } => Some(client),
+            Origin::Part { gather, .. } => self.gatherings.get(gather).map(|gathering| gathering.client),
+            Origin::Step(_) | Origin::Accepted { .. } => None,
+        };
+        let Some(client) = client else { return };
+        let origin = core::mem::replace(recipient, Origin::Accepted { client });
+        self.unconfirmed_writes += 1;
+        self.shared.all().accepted_writes().count_accepted();
+        self.clients.get_mut(client).into_iter().for_each(|client| client.session.note_accepted());
+        self.deliver(origin, Answer::Copied(b"+OK\r\n"));
+    }
+
+    /// Takes the real reply to an accepted write.
+    #[inline(never)]
+    pub(super) fn confirm_accepted(&mut self, client: u64, reply: &[u8]) {
+        self.unconfirmed_writes -= 1;
+        self.shared.all().accepted_writes().count_reply(reply);
+        self.clients.get_mut(client).into_iter().for_each(|client| client.session.confirm_accepted(reply));
+    }
+}

@@ -1,0 +1,170 @@
+//! Acknowledgement by the leader alone: a leader *accepts* a marked write when it has proposed it, and its client gets OK
+//! without waiting for the commit.
+//!
+//! Replies come from `apply`, so the leader accepts only what its [forecast] shows to be executed with the reply OK. Any
+//! other write is answered after its commit as usual. The lease must hold too, so that no other replica serves reads.
+//!
+//! The state does not show an accepted write before its commit. So every later read of its slot waits until it is applied,
+//! and so does a read that may touch any slot. Writes, scripts and holds need nothing: they come later in the log.
+//!
+//! A group has this state only from its first marked write until [`IDLE_TICKS`] after the last, and never beyond a term.
+
+mod forecast;
+
+use super::machine::distributed::slots_of;
+use super::machine::parse;
+use super::raft::TICK_MS;
+use super::{Group, Machine, Ports};
+use crate::clock::Now;
+use forecast::Forecast;
+use ringfort_ring::{SLOTS, slot_in};
+use ringfort_wire::entry::Entry;
+use ringfort_wire::level;
+use std::collections::BTreeMap;
+
+/// Ticks after the last marked write for which a leader keeps its lease renewed. A write that finds no lease waits for
+/// the majority, and with many partitions each sees few writes.
+const IDLE_TICKS: u64 = 60_000 / TICK_MS;
+/// With marked writes, this many times the usual number of entries may be in flight. Clients that no longer wait for a
+/// commit send many small entries within one round trip, and a write is accepted only once it is in an entry.
+const INFLIGHT_FACTOR: usize = 64;
+
+/// What a leader keeps while it gets marked writes.
+#[derive(Debug)]
+pub(super) struct Acceptance {
+    forecast: Forecast,
+    /// The entry of the last accepted write.
+    last: AcceptedEntry,
+    /// The entry of the last accepted write of each slot. Applied ones are dropped at the next tick.
+    by_slot: BTreeMap<u16, AcceptedEntry>,
+    /// Number of the last batch that got a marked write.
+    marked_batch: u64,
+    idle_ticks: u64,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct AcceptedEntry {
+    index: u64,
+    batch: u64,
+}
+
+impl Acceptance {
+    /// The entry of the last accepted write of a slot. [`slots_of`] has one number beyond the slots, for all unsharded
+    /// databases.
+    fn last_in(&self, slot: u16) -> AcceptedEntry {
+        if slot < SLOTS { self.by_slot.get(&slot).copied().unwrap_or_default() } else { self.last }
+    }
+}
+
+impl Group {
+    /// The highest log index of an entry with a write that this leader has answered before its commit. It is 0 or at most
+    /// the applied index if no such write is outstanding.
+    pub fn accepted_index(&self) -> u64 {
+        self.acceptance.as_ref().map_or(0, |acceptance| acceptance.last.index)
+    }
+
+    /// Like [`Group::accepted_index`], for the writes of one slot.
+    #[inline]
+    pub(crate) fn accepted_index_in(&self, slot: u16) -> u64 {
+        self.acceptance.as_ref().map_or(0, |acceptance| acceptance.last_in(slot).index)
+    }
+
+    /// The batch that must be applied before an encoded read is executed, so that it sees all accepted writes; 0 if none.
+    #[inline]
+    pub(super) fn accepted_batch_for(&self, read: &[u8]) -> u64 {
+        if self.acceptance.is_none() { 0 } else { self.find_accepted_batch(read) }
+    }
+
+    fn find_accepted_batch(&self, read: &[u8]) -> u64 {
+        let (Some(acceptance), Machine::Partition(machine)) = (&self.acceptance, &self.machine) else {
+            return 0;
+        };
+        let applied = self.raft.applied_index();
+        if acceptance.last.index <= applied {
+            return 0;
+        }
+        // A read without slots looks at all keys, like SCAN, or is a follower's request for the index that it must apply.
+        let in_slots = slots_of(read, machine.slots()).into_iter().map(|slot| acceptance.last_in(slot)).max();
+        Some(in_slots.unwrap_or(acceptance.last))
+            .filter(|entry| entry.index > applied)
+            .map_or(0, |entry| entry.batch)
+    }
+
+    /// Notes that the write which was queued last is marked.
+    pub(crate) fn note_acceptable_write(&mut self) {
+        // A single replica is its own majority.
+        if self.raft.is_singleton() {
+            return;
+        }
+        let last_index = self.raft.last_index();
+        let acceptance = self.acceptance.get_or_insert_with(|| {
+            Box::new(Acceptance {
+                forecast: Forecast::after(last_index),
+                last: AcceptedEntry::default(),
+                by_slot: BTreeMap::new(),
+                marked_batch: 0,
+                idle_ticks: 0,
+            })
+        });
+        (acceptance.marked_batch, acceptance.idle_ticks) = (self.last_batch, 0);
+    }
+
+    /// Whether queued marked writes may be proposed although the usual number of entries is in flight. All entries
+    /// together stay within the bytes of that number, on which the memory budget relies.
+    pub(super) fn has_room_for_acceptable_writes(&self) -> bool {
+        let (Some(acceptance), Some(next)) = (&self.acceptance, self.queue.front()) else { return false };
+        let growth_max = (self.limits.inflight_entries as u64).saturating_sub(1) * self.usual_entry_growth();
+        next.number <= acceptance.marked_batch
+            && self.inflight.len() < INFLIGHT_FACTOR * self.limits.inflight_entries
+            && self.growth_in_flight() < growth_max
+    }
+
+    fn growth_in_flight(&self) -> u64 {
+        self.inflight.iter().map(|entry| entry.change.estimated_growth()).fold(0, u64::saturating_add)
+    }
+
+    /// Accepts the marked writes that are sure to succeed in the entry which was proposed last. `data` is that entry.
+    #[inline(never)]
+    pub(super) fn accept_writes(&mut self, data: &[u8], now: Now, ports: &mut impl Ports) {
+        let is_covered = self.is_lease_usable() && self.lease.covers(self.raft.term(), now.boot_us);
+        let (applied, growth) = (self.raft.applied_index(), self.growth_in_flight());
+        let (Some(acceptance), Some(proposed), Machine::Partition(machine), Ok(entry)) =
+            (&mut self.acceptance, self.inflight.back_mut(), &self.machine, Entry::decode(data))
+        else {
+            return;
+        };
+        let accepted = AcceptedEntry { index: proposed.index, batch: proposed.batch };
+        let may_accept = is_covered && entry.feature_level >= level::BOUNDS;
+        let mut forecast = acceptance.forecast.of_entry(machine, applied, proposed.index, growth);
+        for (op, origin) in entry.ops().flatten().zip(&mut proposed.origins) {
+            // The forecast must see every operation, also while nothing may be accepted.
+            if forecast.is_sure_ok(&op)
+                && may_accept
+                && let Some((body, command, args)) = parse(op.body)
+            {
+                let arg = |i: usize| i.checked_sub(1).and_then(|i| args.get(i)).copied().unwrap_or_default();
+                for key in command.spec().keys_among(args.len() + 1, arg) {
+                    acceptance.by_slot.insert(slot_in(body.database(), arg(key)).0, accepted);
+                }
+                acceptance.last = accepted;
+                *origin = ports.accept(*origin);
+            }
+        }
+    }
+
+    /// Lets time pass for a leader with marked writes. Returns whether it needs a round to renew its lease.
+    #[inline]
+    pub(crate) fn age_acceptance(&mut self, ticks: u64, now: Now) -> bool {
+        let Some(acceptance) = &mut self.acceptance else { return false };
+        let applied = self.raft.applied_index();
+        acceptance.by_slot.retain(|_, entry| entry.index > applied);
+        acceptance.forecast.forget_applied(applied);
+        acceptance.idle_ticks += ticks;
+        if acceptance.idle_ticks > IDLE_TICKS && acceptance.last.index <= applied {
+            self.acceptance = None;
+            return false;
+        }
+        self.reads.is_used = true;
+        self.must_renew(now)
+    }
+}
