@@ -26,15 +26,18 @@
 //! | [`local_primary_order`], [`global_primary_order`], [`primary_integrity`] | ZAB (Junqueira, Reed and Serafini 2011) |
 //! | [`client_order`], [`connection_order`] | what Redis promises of a pipeline |
 //! | [`growing_token`] | fencing tokens: the sequencers of Chubby (Burrows 2006) |
+//! | [`kept_acceptance`] | our own: what `acknowledge leader` promises |
 //! | [`growing_map`], [`minted_once`] | our own: the meta group's map |
 //! | [`held_slots_rest`], [`one_outcome`], [`nothing_left`] | two-phase commit with strict two-phase locking (Bernstein et al. 1987, 3.5 and 7.3) |
 //! | [`one_place`] | what Redis promises of LMOVE, SMOVE and RENAME |
 //! | [`run_as_tried`], [`unchanged_elsewhere`], [`ascending_waits`], [`nothing_returns`] | our own: `docs/internals/distributed-transactions.md` |
 
+mod acceptance;
 mod distributed;
 mod locks;
 mod order;
 
+pub use acceptance::{Assurance, kept_acceptance};
 pub use distributed::{
     HoldView, ascending_waits, held_slots_rest, nothing_left, nothing_returns, one_outcome, one_place,
     run_as_tried, unchanged_elsewhere,

@@ -219,6 +219,18 @@ fn locks() {
     run_until_seen((variable("FIRST").unwrap_or(0)..).map(|n| first + every * n), 2, &events);
 }
 
+/// Runs only seeds with clients under `acknowledge leader`; see `world/accepted.rs`.
+#[test]
+fn accepted_writes() {
+    let events: [Event; 3] = [
+        ("a read of a write that was not known to be committed", |report| report.accepted_reads),
+        ("such a read after an election", |report| report.accepted_failovers),
+        ("a WAIT that confirmed a write", |report| report.accepted_waits),
+    ];
+    let (first, every) = world::ACCEPTED_SEEDS;
+    run_until_seen((variable("FIRST").unwrap_or(0)..).map(|n| first + every * n), 2, &events);
+}
+
 /// Runs only seeds with client-side caches and keyspace events; see `world/caches.rs`.
 #[test]
 fn caches() {

@@ -99,6 +99,8 @@ pub(super) enum Event {
     Queues,
     /// The contenders for a lock take a step.
     Locks,
+    /// The clients with `acknowledge leader` take a step.
+    AcceptedWrites,
     /// Proxies ask for a newer map.
     ProxyMaps,
     /// An operator installs another version on some host.

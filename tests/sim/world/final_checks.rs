@@ -21,7 +21,7 @@ const HEAL_US: u64 = 10 * SECOND;
 const SETTLE_US: u64 = 3 * SECOND;
 /// Number of checks, 100 ms apart, within which replicas must converge. With the slowest options a replica gains one
 /// entry per round trip and sync, and a node may learn late that its replica was removed.
-const CHECKS_MAX: u32 = 100;
+pub(super) const CHECKS_MAX: u32 = 100;
 /// Time after healing within which every lost replica must be replaced.
 const REPLACE_US: u64 = 30 * SECOND;
 /// Extra time for a membership change that is still in progress.
@@ -153,7 +153,7 @@ impl World {
                 self.leaders()
             ));
         }
-        if !self.are_channels_alive()? || !self.are_queues_done()? || !self.are_transactions_finished()? {
+        if !self.are_channels_alive()? || !self.are_queues_done()? || !self.are_transactions_finished()? || !self.are_accepted_writes_verified()? {
             self.after(100_000, Event::FinalCheck);
             return Ok(());
         }

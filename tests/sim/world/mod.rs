@@ -1,5 +1,6 @@
 //! The simulated world: a queue of timed events, drawn from the seed and handled in order on one thread.
 
+mod accepted;
 mod caches;
 mod channels;
 mod clients;
@@ -26,6 +27,7 @@ pub(crate) mod scripts;
 mod snapshots;
 mod upgrades;
 
+pub(crate) use accepted::ACCEPTED_SEEDS;
 pub(crate) use caches::CACHE_SEEDS;
 pub(crate) use channels::CHANNEL_SEEDS;
 pub(crate) use locks::LOCK_SEEDS;
@@ -82,6 +84,7 @@ pub(crate) struct World {
     clients: Vec<Client>,
     queues: queues::Queues,
     locks: locks::Locks,
+    accepted: accepted::AcceptedWrites,
     caches: caches::Caches,
     local_clients: local_clients::LocalClients,
     channels: channels::Channels,
@@ -169,6 +172,7 @@ impl World {
             clients: Vec::new(),
             queues: Default::default(),
             locks: Default::default(),
+            accepted: Default::default(),
             caches: Default::default(),
             local_clients: Default::default(),
             channels: Default::default(),
@@ -277,6 +281,9 @@ impl World {
         }
         if locks::is_in(self.options.seed) {
             self.after(0, Event::Locks);
+        }
+        if accepted::is_in(self.options.seed) {
+            self.after(0, Event::AcceptedWrites);
         }
         if has_channels {
             self.after(0, Event::Channels);
@@ -391,6 +398,7 @@ impl World {
             | Event::Timeout { .. }
             | Event::Queues
             | Event::Locks
+            | Event::AcceptedWrites
             | Event::Setting
             | Event::Caches
             | Event::Channels
@@ -506,6 +514,7 @@ impl World {
             Event::Upgrade => self.upgrade(),
             Event::Queues => self.use_queues(),
             Event::Locks => self.use_locks(),
+            Event::AcceptedWrites => self.use_accepted_writes(),
             Event::Fault => self.fault(),
             Event::Block { from, to } => {
                 let names = (self.host_name(from), self.host_name(to));

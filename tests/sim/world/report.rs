@@ -87,6 +87,12 @@ pub(crate) struct Report {
     pub(crate) fenced_writes: u64,
     /// Writes that a fence refused, and that were sent after a later grant.
     pub(crate) old_tokens: u64,
+    /// Reads by other connections of a write under `acknowledge leader` that was not known to be committed.
+    pub(crate) accepted_reads: u64,
+    /// Reads of such a write with an election in between.
+    pub(crate) accepted_failovers: u64,
+    /// WAITs that confirmed such a write.
+    pub(crate) accepted_waits: u64,
     /// Reads answered from a client's cache. The next field counts keyspace events received.
     pub(crate) cache_hits: u64,
     pub(crate) key_events: u64,
@@ -158,6 +164,9 @@ impl Report {
             ("jobs", self.jobs),
             ("fenced_writes", self.fenced_writes),
             ("old_tokens", self.old_tokens),
+            ("accepted_reads", self.accepted_reads),
+            ("accepted_failovers", self.accepted_failovers),
+            ("accepted_waits", self.accepted_waits),
             ("cache_hits", self.cache_hits),
             ("key_events", self.key_events),
             ("messages", self.messages),
@@ -235,6 +244,9 @@ impl Report {
         self.jobs += other.jobs;
         self.fenced_writes += other.fenced_writes;
         self.old_tokens += other.old_tokens;
+        self.accepted_reads += other.accepted_reads;
+        self.accepted_failovers += other.accepted_failovers;
+        self.accepted_waits += other.accepted_waits;
         self.cache_hits += other.cache_hits;
         self.key_events += other.key_events;
         self.messages += other.messages;
