@@ -1,5 +1,6 @@
 //! `ringfort status` fetches the cluster map and each node's replicas, and merges them into one report.
 
+mod acknowledge;
 mod health;
 mod lookups;
 mod memory;

@@ -1,6 +1,7 @@
 //! Test harness: a group of three replicas, to which more can be added, with a perfect network and an instant disk.
 //! Time advances only when a test moves it.
 
+mod acceptance;
 mod eviction;
 mod expiry;
 mod fields;
@@ -35,6 +36,7 @@ struct Captured {
     messages: Vec<(u64, Message)>,
     replies: Vec<(Origin, String)>,
     raw_replies: Vec<(Origin, Vec<u8>)>,
+    accepted: Vec<Origin>,
     /// Bytes available for the reply to a read.
     room: usize,
     keeps_parked: bool,
@@ -47,6 +49,7 @@ impl Default for Captured {
             messages: Vec::new(),
             replies: Vec::new(),
             raw_replies: Vec::new(),
+            accepted: Vec::new(),
             room: usize::MAX,
             keeps_parked: true,
             parked: Vec::new(),
@@ -69,6 +72,11 @@ impl Ports for Captured {
     fn reply_large(&mut self, origin: Origin, head: &[u8], value: LargeValue) {
         let value = String::from_utf8_lossy(value.as_ref());
         self.replies.push((origin, format!("{}{value}", String::from_utf8_lossy(head))));
+    }
+
+    fn accept(&mut self, origin: Origin) -> Origin {
+        self.accepted.push(origin);
+        origin
     }
 
     fn room(&self, _: Origin) -> usize {

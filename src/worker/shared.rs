@@ -560,6 +560,15 @@ impl View {
         })
     }
 
+    fn leader_acknowledged_json(&self) -> serde_json::Value {
+        let accepted_writes = self.shared.clients.accepted_writes();
+        let counts = accepted_writes.counts();
+        serde_json::json!({
+            "is_default": accepted_writes.setting() == "leader",
+            "writes": counts.accepted, "unconfirmed": counts.unconfirmed, "lost": counts.lost,
+        })
+    }
+
     fn node_json(&self) -> serde_json::Value {
         // Read the workers' status before the groups'. Workers publish in the opposite order, so the leaderships below
         // are never older than a report of a full or slow disk.
@@ -603,6 +612,7 @@ impl View {
             "memory_bytes": memory_bytes, "is_disk_full": is_disk_full, "is_disk_slow": is_disk_slow,
             "commands_per_s": self.shared.commands_per_s.load(Ordering::Relaxed),
             "io": ringfort_net::sockets::Io::in_use().as_str(), "transactions": self.transactions_json(),
+            "leader_acknowledged": self.leader_acknowledged_json(),
             "term_meta": term_meta, "epoch": self.shared.epoch(), "groups": groups,
         });
         for problem in ringfort_net::resolver().problems() {

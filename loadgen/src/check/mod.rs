@@ -17,7 +17,7 @@
 //! Sets, hashes, lists and sorted sets are skipped if the server does not support them. [`run_with_transactions`] adds
 //! transfers between accounts (see `bank.rs`), and transactions on lists in several slots (see `appends/`).
 //! [`run_with`] can also add queues, channels and streams with blocked or subscribed clients (see `delivery/`), and
-//! contending holders of locks (see `locks/`).
+//! contending holders of locks (see `locks/`), and writes that only a leader acknowledges (see `leader_writes.rs`).
 //!
 //! Three quarters of the keys have a single writer, and the rest are written by all clients. Every client reads every
 //! key, and half of its reads go to a recently written one. Each client has one batch of up to `pipeline` commands in
@@ -55,6 +55,7 @@ mod client;
 mod counter;
 mod delivery;
 mod elements;
+mod leader_writes;
 mod list;
 mod locks;
 mod mixed;
@@ -90,6 +91,7 @@ use plan::Plan;
 pub use bank::{CrossSlot, Transactions};
 pub use client::{Failure, classify};
 pub use delivery::{Deliveries, Delivery};
+pub use leader_writes::LeaderWrites;
 pub use locks::{Locking, Locks};
 
 /// How long the first connection is retried.
@@ -331,6 +333,8 @@ pub struct Extras {
     pub proxy_faults: Vec<ProxyFault>,
     /// The way to lock that is checked, if any. Its clients need targets that serve every key.
     pub locking: Option<Locking>,
+    /// Whether further clients write under `CLIENT ACKNOWLEDGE LEADER`.
+    pub has_leader_writes: bool,
 }
 
 /// A report, together with how much work the [`Extras`] did.
@@ -353,6 +357,9 @@ pub struct Findings {
     /// Counts for locks; `None` if they were not enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub locks: Option<Locks>,
+    /// Counts for writes under `CLIENT ACKNOWLEDGE LEADER`; `None` if they were not enabled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leader_writes: Option<LeaderWrites>,
 }
 
 /// Runs a check like [`run_until`], with the additional workloads in `extras`.
@@ -398,6 +405,7 @@ struct Shared {
     round: Option<appends::SharedRound>,
     deliveries: Deliveries,
     locks: Locks,
+    leader_writes: leader_writes::Progress,
     /// The slot map, in cluster mode.
     routes: Option<Routes>,
     routes_age: Instant,
@@ -492,6 +500,7 @@ async fn drive(
         round: None,
         deliveries: Deliveries::default(),
         locks: Locks::default(),
+        leader_writes: leader_writes::Progress::default(),
         routes,
         routes_age: Instant::now(),
         batches: 0,
@@ -516,6 +525,9 @@ async fn drive(
     let progress = options.progress.then(|| tokio::task::spawn_local(show_progress(Rc::clone(&shared))));
     let mut rounds = delivery::spawn(&shared, &extras.deliveries);
     rounds.extend(extras.locking.map(|locking| locks::spawn(&shared, locking)));
+    if extras.has_leader_writes {
+        rounds.extend(leader_writes::spawn(&shared));
+    }
     if layout == Some(Layout::AnySlots) {
         rounds.push(tokio::task::spawn_local(appends::run_rounds(Rc::clone(&shared))));
     }
@@ -541,6 +553,7 @@ async fn drive(
     // The final reads come last, when no client is writing and the faults are healed.
     bank_client::close_banks(&shared).await;
     verify::run(&shared).await;
+    leader_writes::verify(&shared).await;
     let mut shared = shared.borrow_mut();
     shared.report.seconds = seconds;
     let report = conclude(&mut shared);
@@ -550,6 +563,7 @@ async fn drive(
         transactions: extras.has_transactions.then_some(shared.banks.answered),
         deliveries: std::mem::take(&mut shared.deliveries),
         locks: extras.locking.map(|_| shared.locks),
+        leader_writes: extras.has_leader_writes.then_some(shared.leader_writes.counts),
     })
 }
 

@@ -76,6 +76,10 @@ pub(super) struct Args {
     /// effect. Needs a proxy or a single server. Exits with 1 unless some holder wrote too late
     #[arg(long, value_name = "KIND", num_args = 0..=1, default_missing_value = "fenced")]
     locks: Option<Locking>,
+    /// Also write under CLIENT ACKNOWLEDGE LEADER, and count the writes that are lost or seen late. Exits with 1 if WAIT
+    /// had confirmed one of them, or if none was acknowledged
+    #[arg(long)]
+    leader_writes: bool,
     /// Inject faults into a cluster started with 'ringfort up' on this machine: kill, pause, stop, transfer, partition,
     /// disk-full, disk-slow; on all nodes at once: kill-all, pause-all, disk-full-all; on the proxy: kill-proxy,
     /// pause-proxy. Partitions and disk faults need 'up --faults'
@@ -141,7 +145,7 @@ pub(super) fn main(args: Args) -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let Findings { report, transactions, deliveries, proxy_faults, locks } = &findings;
+    let Findings { report, transactions, deliveries, proxy_faults, locks, leader_writes } = &findings;
     // Ignore write errors: a closed standard output must not change the exit code.
     let _ = out.write_all(describe(report, proxy_faults, options.is_cluster).as_bytes());
     if let Some(transactions) = transactions {
@@ -171,7 +175,15 @@ pub(super) fn main(args: Args) -> ExitCode {
             "PROBLEM no holder of a lock wrote both in time and too late: see the errors, or run longer"
         );
     }
-    let is_conclusive = is_conclusive && deliveries.is_conclusive() && are_locks_conclusive;
+    if let Some(leader_writes) = leader_writes {
+        let _ = writeln!(out, "{leader_writes}");
+    }
+    let has_leader_written = leader_writes.is_none_or(|counts| counts.acknowledged > 0);
+    if !has_leader_written {
+        let _ = writeln!(out, "PROBLEM no write under CLIENT ACKNOWLEDGE LEADER succeeded: see the errors");
+    }
+    let is_conclusive =
+        is_conclusive && deliveries.is_conclusive() && are_locks_conclusive && has_leader_written;
     let is_written = json.is_none_or(|path| super::write_json(&path, &findings));
     let _ = writeln!(out, "{report}");
     let is_good =
@@ -232,6 +244,7 @@ impl Args {
                 deliveries: self.deliveries,
                 proxy_faults,
                 locking: self.locks,
+                has_leader_writes: self.leader_writes,
             },
         )
     }

@@ -5,6 +5,7 @@ use ringfort_ring::{NodeId, PartitionCount, PartitionId, Seats};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
+use super::acknowledge::LeaderAcknowledged;
 use super::health::{self, Health};
 use super::lookups;
 use super::memory::{DatabaseSize, DatabaseStatus};
@@ -94,6 +95,8 @@ pub(super) struct NodeAnswer {
     /// An older node does not report its transactions.
     #[serde(default)]
     transactions: Transactions,
+    #[serde(default)]
+    leader_acknowledged: LeaderAcknowledged,
     groups: Vec<Group>,
 }
 
@@ -173,6 +176,8 @@ pub(in crate::cli) struct Status {
     pub(in crate::cli) databases: Vec<DatabaseStatus>,
     /// Transactions over several slots, summed over the nodes that answer.
     pub(in crate::cli) transactions: Transactions,
+    /// The setting `acknowledge`, and the writes that the nodes' own ports have answered before their commit.
+    pub(in crate::cli) leader_acknowledged: LeaderAcknowledged,
     pub(in crate::cli) moves: Moves,
     /// Number of new replicas that are still copying their data and do not vote yet.
     pub(in crate::cli) learners: usize,
@@ -426,6 +431,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
         partitions,
         databases: leaders.iter().flatten().filter_map(database).collect(),
         transactions,
+        leader_acknowledged: LeaderAcknowledged::sum(up.iter().map(|answer| &answer.leader_acknowledged)),
         moves: moves(map, &leaders),
         learners: leaders.iter().flatten().map(|leader| leader.group.learners.len()).sum(),
         waiting,

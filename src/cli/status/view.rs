@@ -68,6 +68,7 @@ pub(super) fn render(status: &Status, style: Style, width: usize) -> String {
     let sections = [
         ("memory", memory::sentences(status)),
         ("transactions", status.transactions.sentences()),
+        ("acknowledge", status.leader_acknowledged.sentences()),
         ("recovered", recovery::sentences(&status.recoveries, status.at_ms)),
     ];
     for (title, sentences) in sections.iter().filter(|(_, sentences)| !sentences.is_empty()) {

@@ -38,6 +38,9 @@ mod tests {
     fn kept_acceptance_refuses_a_missed_write() {
         let missed = [Assurance::LeaderLives, Assurance::ProxyLives, Assurance::Confirmed]
             .map(|assurance| kept_acceptance(5, assurance, 4));
-        refuses(kept_acceptance(5, Assurance::None, 4).and(kept_acceptance(5, Assurance::Confirmed, 5)), &missed);
+        refuses(
+            kept_acceptance(5, Assurance::None, 4).and(kept_acceptance(5, Assurance::Confirmed, 5)),
+            &missed,
+        );
     }
 }

@@ -76,7 +76,7 @@ impl Trio {
     }
 
     /// Whether the leader answers a GET of `key` on the fast path, and in a bundle.
-    fn reads_at_once(&mut self, key: &[u8]) -> [bool; 2] {
+    pub(super) fn reads_at_once(&mut self, key: &[u8]) -> [bool; 2] {
         let (group, mut out) = (&mut self.groups[0], Vec::new());
         let spot = group.store().unwrap().key_location(key).unwrap();
         let read = FastRead { command: Command::Get, args: [key].into_iter(), spot, room: usize::MAX };

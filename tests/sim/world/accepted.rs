@@ -141,7 +141,8 @@ impl World {
         while let Some(reply) = self.local_clients.read(local)? {
             self.line(|| format!("{local:?} <- {reply:?}"));
             classify_reply(&reply)?;
-            let sent = writer.unanswered.pop_front().ok_or("accepted writes: a reply that nobody asked for")?;
+            let sent =
+                writer.unanswered.pop_front().ok_or("accepted writes: a reply that nobody asked for")?;
             let mut key = self.accepted.keys[writer.key];
             match (sent, &reply) {
                 // A node redirects the commands for partitions that it does not lead. And only the first WAIT reports a loss.
@@ -156,7 +157,8 @@ impl World {
                     let is_proxy = matches!(local, LocalClient::Proxy { .. });
                     self.check_seen(key, number(&reply), is_proxy)?;
                     // Reads and INCR show only what is committed.
-                    (key.acknowledged, key.committed) = (key.acknowledged.max(number(&reply)), number(&reply));
+                    (key.acknowledged, key.committed) =
+                        (key.acknowledged.max(number(&reply)), number(&reply));
                 }
                 (Sent::Wait, Value::Integer(1..)) => {
                     self.report.accepted_waits += u64::from(key.committed < key.acknowledged);
@@ -175,7 +177,8 @@ impl World {
             return Ok(None);
         }
         if writer.unanswered.is_empty() {
-            let lines: Vec<_> = (0..self.rng.spread(1, DEPTH)).map(|_| self.draw_line(&mut writer, local)).collect();
+            let lines: Vec<_> =
+                (0..self.rng.spread(1, DEPTH)).map(|_| self.draw_line(&mut writer, local)).collect();
             self.send_as(local, &lines.join("\r\n"));
         }
         Ok(Some(writer))
@@ -188,7 +191,9 @@ impl World {
             0 => (Sent::Incr, format!("INCR {key}")),
             1 | 2 => (Sent::Get, format!("GET {key}")),
             3 => (Sent::Wait, format!("WAIT 1 {}", self.rng.spread(1, 2000))),
-            4 if matches!(local, LocalClient::Proxy { .. }) => (set, format!("MSET {key} {next} accepted:other 0")),
+            4 if matches!(local, LocalClient::Proxy { .. }) => {
+                (set, format!("MSET {key} {next} accepted:other 0"))
+            }
             _ => (set, format!("SET {key} {next}")),
         };
         writer.last_sent = next;
@@ -201,7 +206,10 @@ impl World {
         let Some(local) = self.open_local_client() else { return };
         let names = keys.iter().map(|key| name(*key)).collect::<Vec<_>>().join(" ");
         let is_mget = is_final || matches!(local, LocalClient::Proxy { .. }) && self.rng.one_in(2);
-        self.send_as(local, &if is_mget { format!("MGET {names} accepted:other") } else { format!("GET {names}") });
+        self.send_as(
+            local,
+            &if is_mget { format!("MGET {names} accepted:other") } else { format!("GET {names}") },
+        );
         let keys = keys.into_iter().map(|key| self.accepted.keys[key]).collect();
         self.accepted.readers.push(Reader { local, keys, is_final });
     }

@@ -153,7 +153,11 @@ impl World {
                 self.leaders()
             ));
         }
-        if !self.are_channels_alive()? || !self.are_queues_done()? || !self.are_transactions_finished()? || !self.are_accepted_writes_verified()? {
+        if !self.are_channels_alive()?
+            || !self.are_queues_done()?
+            || !self.are_transactions_finished()?
+            || !self.are_accepted_writes_verified()?
+        {
             self.after(100_000, Event::FinalCheck);
             return Ok(());
         }

@@ -1,5 +1,6 @@
 //! Crashes, pauses, power loss and failing disks, and the recovery from them.
 
+mod acknowledge;
 #[cfg(debug_assertions)]
 mod disk_errors;
 mod disk_full;

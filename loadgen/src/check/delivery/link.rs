@@ -29,7 +29,9 @@ pub(in crate::check) enum CallError {
 pub(in crate::check) type Answer = Result<Value, CallError>;
 
 pub(in crate::check) struct Link<'a> {
-    shared: &'a RefCell<Shared>,
+    pub(in crate::check) shared: &'a RefCell<Shared>,
+    /// In cluster mode, the node that is used instead of the target.
+    node: Option<String>,
     /// Index of the current target, modulo the number of targets.
     pub(super) target: usize,
     pub(super) conn: Option<Conn>,
@@ -38,7 +40,16 @@ pub(in crate::check) struct Link<'a> {
 
 impl<'a> Link<'a> {
     pub(in crate::check) fn new(shared: &'a RefCell<Shared>, target: usize) -> Self {
-        Self { shared, target, conn: None, has_failed: false }
+        Self { shared, node: None, target, conn: None, has_failed: false }
+    }
+
+    /// In cluster mode, sends the next commands to the node that serves `key`. That may take a new connection.
+    pub(in crate::check) fn route_by(&mut self, key: &str) {
+        let shared = self.shared.borrow();
+        let node = shared.routes.as_ref().and_then(|routes| routes.of_key(key.as_bytes()));
+        if node != self.node.as_deref() {
+            (self.node, self.conn) = (node.map(str::to_owned), None);
+        }
     }
 
     /// Sends a command, given as words separated by spaces, and waits for its reply.
@@ -100,10 +111,8 @@ impl<'a> Link<'a> {
     }
 
     async fn connect(&mut self) -> Option<Conn> {
-        let address = {
-            let targets = &self.shared.borrow().options.targets;
-            targets[self.target % targets.len()].clone()
-        };
+        let address =
+            self.node.clone().unwrap_or_else(|| self.shared.borrow().target(self.target).to_owned());
         Conn::connect(&address, CONNECT_MAX).await.map_err(|error| self.broke(&error)).ok()
     }
 

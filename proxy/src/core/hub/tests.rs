@@ -1,5 +1,6 @@
 //! Tests a proxy's hub against three fake nodes, whose hub events the tests supply.
 
+mod accepted;
 mod caches;
 mod questions;
 mod routing;
