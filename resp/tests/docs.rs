@@ -193,11 +193,11 @@ const PARTLY: &[(&str, &str)] = &[
     ("unlink", "not atomic across partitions"),
     (
         "wait",
-        "returns at once for up to half of the replicas, because a majority has every write; for more it [waits for all partitions](blocking.md#wait)",
+        "returns at once for up to half of the replicas, because a majority has every write; for more, or under `acknowledge leader`, it [waits](blocking.md#wait)",
     ),
     (
         "waitaof",
-        "answers at once, with half of the replicas, because a majority has every write; counts disks under `durability = \"fsync\"` only",
+        "answers at once, with half of the replicas, because a majority has every write; counts disks under `durability = \"fsync\"` only, and [waits](guarantees.md#wait) under `acknowledge leader`",
     ),
     (
         "watch",
