@@ -6,13 +6,15 @@
 //!     250 name, value                 an auxiliary field
 //!     254 number                      the database of the following keys
 //!     252 or 253, 248, 249            expiry, idle time, frequency of the next key
-//!     0 to 27 key, value              a key
-//!     255                             the end, then CRC-64/REDIS of all preceding bytes, or 0
+//!     243                             in Redis, metadata of the next key; in Valkey, slots that are being imported
+//!     0 to 28 key, value              a key
+//!     255                             the end; since version 5, then CRC-64/REDIS of all preceding bytes, or 0
 //! ```
 
 mod extent;
 mod layout;
 mod reader;
+mod record;
 
 pub use reader::FileReader;
 
@@ -34,7 +36,7 @@ pub enum FileError {
     /// The file does not start with an RDB header.
     #[error("this is no RDB file")]
     NoRdbFile,
-    /// The file's RDB version is too new or too old.
+    /// The file's RDB version is unknown.
     #[error("RDB version {0} is not supported")]
     Version(u16),
     /// The value of one key was rejected. The reader can continue with the next record, unlike after any other error.

@@ -19,6 +19,8 @@ pub(crate) struct Input<'a> {
     expanded_bytes_left: usize,
     /// Maximum size of a collection in a packed encoding, such as a listpack.
     pub(crate) packed_bytes_max: usize,
+    /// Whether a whole stream may have [released](crate::StreamPending::is_released) entries.
+    pub(crate) takes_released: bool,
 }
 
 enum Len {
@@ -28,7 +30,12 @@ enum Len {
 
 impl<'a> Input<'a> {
     pub(crate) fn new(bytes: &'a [u8], expanded_bytes_max: usize) -> Self {
-        Self { rest: bytes, expanded_bytes_left: expanded_bytes_max, packed_bytes_max: usize::MAX }
+        Self {
+            rest: bytes,
+            expanded_bytes_left: expanded_bytes_max,
+            packed_bytes_max: usize::MAX,
+            takes_released: false,
+        }
     }
 
     /// Returns the number of unread bytes.

@@ -8,7 +8,7 @@
 //! - [`mod@file`]: an incremental reader of RDB files.
 //! - [`mod@write`]: primitives for callers that encode a value piece by piece.
 //!
-//! It reads what Redis 2.6 to 8.8 and Valkey up to 9.1 write, in all their encodings. Module values and the arrays of
+//! It reads what Redis 2 to 8.8 and Valkey up to 9.1 write, in all their encodings. Module values and the arrays of
 //! Redis 8.8 are rejected, and [`payload::Foreign`] names them.
 
 mod crc;

@@ -8,7 +8,7 @@
 //! | 2 | RDB version |
 //! | 8 | CRC-64/REDIS of all preceding bytes |
 
-mod foreign;
+pub(crate) mod foreign;
 mod stream;
 
 pub use foreign::Foreign;
@@ -49,9 +49,21 @@ pub fn dump(value: &Value, dialect: Dialect) -> Vec<u8> {
 /// # Errors
 /// The payload is invalid, unsupported or over the limit. The message is RESTORE's error reply.
 pub fn restore(payload: &[u8], expanded_bytes_max: usize) -> Result<Value, PayloadError> {
-    let parts = Parts::new(payload, expanded_bytes_max)?;
+    read_whole(&Parts::new(payload, expanded_bytes_max)?)
+}
+
+/// Decodes a DUMP payload like [`restore`], but accepts what [`Parts::extended`] accepts.
+///
+/// # Errors
+/// The payload is invalid, unsupported or over the limit.
+pub fn restore_extended(payload: &[u8], expanded_bytes_max: usize) -> Result<Value, PayloadError> {
+    read_whole(&Parts::extended(payload, expanded_bytes_max)?)
+}
+
+fn read_whole(parts: &Parts<'_>) -> Result<Value, PayloadError> {
     parts.verify(Checksum(crc64(0, parts.summed())))?;
-    let mut input = Input::new(parts.rest, expanded_bytes_max);
+    let mut input = Input::new(parts.rest, parts.expanded_bytes_max);
+    input.takes_released = parts.is_extended;
     let code = input.u8()?;
     Ok(read_value(code, parts.dialect, &mut input)?)
 }

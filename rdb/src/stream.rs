@@ -168,10 +168,28 @@ pub struct StreamConsumer {
 pub struct StreamPending {
     /// The entry's ID. The entry itself may have been deleted since.
     pub id: StreamId,
-    /// The owner, as an index into the group's `consumers`.
+    /// The owner, as an index into the group's `consumers`, unless the entry [is released](Self::is_released).
     pub consumer: usize,
     /// When the entry was last delivered, as Unix time in milliseconds.
     pub delivered_ms: u64,
     /// How many times the entry has been delivered.
     pub deliveries: u64,
+}
+
+impl StreamPending {
+    /// The `consumer` of an entry that XNACK of Redis 8.8 has released.
+    pub const RELEASED: usize = usize::MAX - 1;
+
+    /// Whether no consumer owns the entry. Only [`FileReader::extended`](crate::FileReader::extended) and
+    /// [`restore_extended`](crate::payload::restore_extended) return such entries.
+    pub fn is_released(&self) -> bool {
+        self.consumer == Self::RELEASED
+    }
+}
+
+impl Stream {
+    /// Whether any group has a [released](StreamPending::is_released) entry.
+    pub(crate) fn has_released(&self) -> bool {
+        self.groups.iter().flat_map(|group| &group.pending).any(StreamPending::is_released)
+    }
 }

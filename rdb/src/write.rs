@@ -102,6 +102,9 @@ pub(crate) fn type_of(value: &Value, dialect: Dialect) -> (u8, u16) {
         },
         Value::Hash(_) => (code::HASH, VERSION),
         Value::SortedSet(_) => (code::SORTED_SET, VERSION),
+        Value::Stream(stream) if stream.has_released() => {
+            (code::STREAM_OF_8_8, version_of(code::STREAM_OF_8_8))
+        }
         Value::Stream(_) => (code::STREAM, 11),
     }
 }

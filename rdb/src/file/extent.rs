@@ -1,7 +1,7 @@
 //! Finds the end of a record that arrives in pieces. RDB records have no length prefix, so their structure must be
 //! walked; the walk is resumable, so that a large record is not scanned again for each piece.
 
-use super::layout::{Part, module_layout};
+use super::layout::{ARRAY_ELEMENT, Part, module_layout};
 use crate::{ReadError, input::Input};
 
 /// The progress of the walk through one record.
@@ -69,6 +69,16 @@ impl Extent {
             Part::Text => skip = input.text_bytes()?,
             Part::Score => skip = Some(input.u8()?).filter(|len| *len < 253).unwrap_or(0).into(),
             Part::Many(parts) => inner = Some((*parts, input.len()?)),
+            Part::Choice(choices) => {
+                let choice = usize::try_from(input.len()?).ok().and_then(|at| choices.get(at));
+                inner = Some((*choice.ok_or(ReadError::Damaged("an element of an array"))?, 1));
+            }
+            Part::Array => {
+                inner = Some((ARRAY_ELEMENT, input.len()?));
+                if input.len()? != 0 {
+                    input.len()?;
+                }
+            }
             Part::Module => match input.len()? {
                 0 => {}
                 code => {

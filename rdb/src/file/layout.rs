@@ -17,12 +17,26 @@ pub(super) enum Part {
     Many(&'static [Self]),
     /// A module's data: fields that each start with a module opcode, terminated by opcode 0.
     Module,
+    /// A number that selects which of these lists of parts follows.
+    Choice(&'static [&'static [Self]]),
+    /// The start of an array: the number of elements, a flag, and the cursor of ARINSERT if the flag is set. The elements
+    /// follow.
+    Array,
 }
 
-use Part::{Bytes, Lens, Many, Module, Score, Text};
+use Part::{Array, Bytes, Choice, Lens, Many, Module, Score, Text};
+
+/// An element of an array: its index, then a string, an integer, a double or a short string.
+pub(super) const ARRAY_ELEMENT: &[Part] = &[Lens(1), Choice(&[&[Text], &[Bytes(8)], &[Bytes(8)], &[Text]])];
 
 /// The first bytes of records that do not hold a key.
 pub(super) mod opcode {
+    /// Redis Enterprise with flash: how long ago the next key was used in RAM.
+    pub(in crate::file) const RAM_IDLE: u8 = 107;
+    /// In Redis, the metadata that modules have attached to the next key.
+    pub(in crate::file) const KEY_METADATA: u8 = 243;
+    /// In Valkey, a running migration of slots to this server.
+    pub(in crate::file) const SLOT_IMPORT: u8 = 243;
     pub(in crate::file) const SLOT_INFO: u8 = 244;
     pub(in crate::file) const FUNCTION: u8 = 245;
     pub(in crate::file) const MODULE_AUX: u8 = 247;
@@ -40,6 +54,10 @@ pub(super) mod opcode {
 /// unknown. For a value type, the first part is the key.
 pub(super) fn layout(code: u8, dialect: Dialect) -> Option<&'static [Part]> {
     Some(match (code, dialect) {
+        (opcode::RAM_IDLE, Dialect::Redis) => &[Lens(1)],
+        (opcode::KEY_METADATA, Dialect::Redis) => &[Many(&[Bytes(4), Module])],
+        // The migration's name, and the first and last slot of each range.
+        (opcode::SLOT_IMPORT, Dialect::Valkey) => &[Text, Many(&[Lens(2)])],
         (opcode::SLOT_INFO, _) => &[Lens(3)],
         (opcode::FUNCTION, _) => &[Text],
         // The module's id, the opcode and value that say when it was saved, and its data.
@@ -76,6 +94,7 @@ pub(super) fn layout(code: u8, dialect: Dialect) -> Option<&'static [Part]> {
             PRODUCERS,
             Lens(2),
         ],
+        (28, Dialect::Redis) => &[Text, Array],
         _ => return None,
     })
 }

@@ -1,15 +1,24 @@
 //! Buffers the input until a record is complete, then decodes that record.
 
+use core::ops::RangeInclusive;
+
 use super::{
     FileError, FileLimits, KeyRecord, Record,
     extent::Extent,
     layout::{layout, opcode},
+    record::{Decoded, read},
 };
-use crate::{Dialect, ReadError, Value, crc::crc64, input::Input, read::read_value};
+use crate::{Dialect, ReadError, crc::crc64, input::Input, payload::Foreign};
 
 const HEADER_BYTES: usize = 9;
-/// The oldest supported RDB version, that of Redis 2.6. Older files have no checksum.
-const VERSION_MIN: u16 = 5;
+/// The first RDB version whose files end with a checksum.
+const CHECKSUM_VERSION: u16 = 5;
+/// Size of a record after which the buffer is freed, so that a large value is not held twice while the caller uses it.
+const LARGE_RECORD_BYTES: usize = 16 << 20;
+/// Most names of modules that are remembered.
+const MODULES_MAX: usize = 64;
+/// Most ranges of imported slots: one for each slot.
+const IMPORTED_RANGES_MAX: usize = 1 << 14;
 
 /// An incremental reader of an RDB file.
 ///
@@ -32,6 +41,12 @@ pub struct FileReader {
     has_ended: bool,
     database: u64,
     next_key: KeyMetadata,
+    version: u16,
+    is_extended: bool,
+    has_checksum: bool,
+    foreign: Option<Foreign>,
+    modules: Vec<String>,
+    imported_slots: Vec<RangeInclusive<u64>>,
 }
 
 /// Metadata from the records that precede a key and apply to it.
@@ -40,6 +55,8 @@ struct KeyMetadata {
     expires_ms: Option<u64>,
     idle_s: Option<u64>,
     frequency: Option<u8>,
+    /// The class of a module's metadata without which the key must not be loaded.
+    required_class: Option<String>,
 }
 
 impl FileReader {
@@ -56,7 +73,53 @@ impl FileReader {
             has_ended: false,
             database: 0,
             next_key: KeyMetadata::default(),
+            version: 0,
+            is_extended: false,
+            has_checksum: false,
+            foreign: None,
+            modules: Vec::new(),
+            imported_slots: Vec::new(),
         }
+    }
+
+    /// Creates a reader that also accepts streams with [released](crate::StreamPending::is_released) entries.
+    pub fn extended(limits: FileLimits) -> Self {
+        Self { is_extended: true, ..Self::new(limits) }
+    }
+
+    /// The file's RDB version, or 0 until the header has been read.
+    pub fn version(&self) -> u16 {
+        self.version
+    }
+
+    /// The number of the file's bytes that have been consumed. After [`Record::End`] that is the file's length.
+    pub fn position(&self) -> u64 {
+        self.offset + self.start as u64
+    }
+
+    /// The database of the latest key, also if that key was rejected.
+    pub fn database(&self) -> u64 {
+        self.database
+    }
+
+    /// What the key of the latest [`FileError::Key`] holds, or `None` if its value is damaged or too large.
+    pub fn foreign(&self) -> Option<&Foreign> {
+        self.foreign.as_ref()
+    }
+
+    /// After [`Record::End`], whether the file has a checksum. Without one, most damage inside strings goes unnoticed.
+    pub fn has_checksum(&self) -> bool {
+        self.has_checksum
+    }
+
+    /// The names of the modules whose data outside of keys has been skipped so far.
+    pub fn skipped_modules(&self) -> &[String] {
+        &self.modules
+    }
+
+    /// The slots that Valkey was receiving from other servers. Their keys in this file are an incomplete copy.
+    pub fn imported_slots(&self) -> &[RangeInclusive<u64>] {
+        &self.imported_slots
     }
 
     /// Appends the next bytes of the file. Does nothing once the reader has ended.
@@ -64,13 +127,17 @@ impl FileReader {
         if self.has_ended {
             return;
         }
+        self.drop_consumed();
+        self.bytes.extend_from_slice(bytes);
+    }
+
+    fn drop_consumed(&mut self) {
         self.bytes.drain(..self.start);
         self.offset += self.start as u64;
         if let Some((_, at)) = &mut self.record {
             *at -= self.start;
         }
         self.start = 0;
-        self.bytes.extend_from_slice(bytes);
     }
 
     /// Returns the next record. `None` means that more bytes are needed, or that the reader has ended.
@@ -89,17 +156,22 @@ impl FileReader {
             let Some(end) = self.find_end(dialect).map_err(|error| self.end_with(error))? else {
                 return Ok(None);
             };
-            let decoded = read(&self.bytes[self.start..end], dialect, self.limits.expanded_bytes_max);
-            let decoded = decoded.map_err(|error| self.end_with(error))?;
+            let record = &self.bytes[self.start..end];
+            let mut input = Input::new(record, self.limits.expanded_bytes_max);
+            input.takes_released = self.is_extended;
+            let decoded = read(record, dialect, input).map_err(|error| self.end_with(error))?;
             if let Decoded::End(stated) = decoded {
-                self.has_ended = true;
+                (self.has_ended, self.has_checksum, self.start) = (true, stated != 0, end);
                 // The checksum covers the end opcode but not itself. A stored 0 means that the file has no checksum.
                 let is_right = stated == 0 || stated == crc64(self.crc, &[opcode::END]);
                 return if is_right { Ok(Some(Record::End)) } else { Err(FileError::Checksum) };
             }
             // Consume the record before reporting a bad value, so that the caller can continue with the next key.
             self.crc = crc64(self.crc, &self.bytes[self.start..end]);
-            self.start = end;
+            if end - core::mem::replace(&mut self.start, end) >= LARGE_RECORD_BYTES {
+                self.drop_consumed();
+                self.bytes.shrink_to_fit();
+            }
             if let Some(record) = self.handle_record(decoded)? {
                 return Ok(Some(record));
             }
@@ -111,13 +183,17 @@ impl FileReader {
     fn handle_record(&mut self, decoded: Decoded) -> Result<Option<Record>, FileError> {
         match decoded {
             Decoded::Record(record) => return Ok(Some(record)),
+            Decoded::Rejected(key, error, foreign) => {
+                // Drop the metadata, or it would apply to the next key.
+                (self.next_key, self.foreign) = (KeyMetadata::default(), foreign);
+                return Err(FileError::Key { key, error });
+            }
             Decoded::Key(key, value) => {
-                // Take the metadata even if the value is rejected, or it would apply to the next key.
                 let metadata = core::mem::take(&mut self.next_key);
-                let value = match value {
-                    Ok(value) => value,
-                    Err(error) => return Err(FileError::Key { key, error }),
-                };
+                if let Some(class) = metadata.required_class {
+                    self.foreign = Some(Foreign::Metadata(class));
+                    return Err(FileError::Key { key, error: ReadError::Unsupported(opcode::KEY_METADATA) });
+                }
                 return Ok(Some(Record::Key(Box::new(KeyRecord {
                     database: self.database,
                     key,
@@ -131,14 +207,26 @@ impl FileReader {
             Decoded::Expiry(at) => self.next_key.expires_ms = Some(at),
             Decoded::Idle(seconds) => self.next_key.idle_s = Some(seconds),
             Decoded::Frequency(frequency) => self.next_key.frequency = Some(frequency),
-            Decoded::Nothing | Decoded::End(_) => {}
+            Decoded::Metadata(class) => self.next_key.required_class = class,
+            Decoded::ModuleData(name)
+                if self.modules.len() < MODULES_MAX && !self.modules.contains(&name) =>
+            {
+                self.modules.push(name);
+            }
+            Decoded::ImportedSlots(ranges)
+                if self.imported_slots.len() + ranges.len() > IMPORTED_RANGES_MAX =>
+            {
+                return Err(self.end_with(ReadError::Damaged("the imported slots")));
+            }
+            Decoded::ImportedSlots(ranges) => self.imported_slots.extend(ranges),
+            Decoded::ModuleData(_) | Decoded::Nothing | Decoded::End(_) => {}
         }
         Ok(None)
     }
 
     fn end_with(&mut self, error: ReadError) -> FileError {
         self.has_ended = true;
-        FileError::Record { at: self.offset + self.start as u64, error }
+        FileError::Record { at: self.position(), error }
     }
 
     /// Parses the header. Returns `false` if it has not fully arrived.
@@ -149,9 +237,9 @@ impl FileReader {
         // End the reader in case one of the checks below fails.
         self.has_ended = true;
         let version: u16 = version.ok_or(FileError::NoRdbFile)?;
-        let dialect = Dialect::of_version(version).filter(|_| VERSION_MIN <= version);
+        let dialect = Dialect::of_version(version).filter(|_| version != 0);
         self.dialect = Some(dialect.ok_or(FileError::Version(version))?);
-        self.has_ended = false;
+        (self.has_ended, self.version) = (false, version);
         self.crc = crc64(0, header);
         self.start = HEADER_BYTES;
         Ok(true)
@@ -163,7 +251,10 @@ impl FileReader {
         let (extent, at) = match &mut self.record {
             Some((extent, at)) => (extent, at),
             none => {
-                let parts = layout(*code, dialect).ok_or(ReadError::Unsupported(*code))?;
+                let parts = match *code {
+                    opcode::END if self.version < CHECKSUM_VERSION => &[],
+                    code => layout(code, dialect).ok_or(ReadError::Unsupported(code))?,
+                };
                 let (extent, at) = none.insert((Extent::new(parts), self.start + 1));
                 (extent, at)
             }
@@ -184,42 +275,4 @@ impl FileReader {
         self.record = None;
         Ok(Some(end))
     }
-}
-
-/// A decoded record, including the kinds that the caller never sees.
-enum Decoded {
-    Record(Record),
-    Key(Vec<u8>, Result<Value, ReadError>),
-    Database(u64),
-    Expiry(u64),
-    Idle(u64),
-    Frequency(u8),
-    /// A record that is ignored: table sizes, slot information or a module's auxiliary data.
-    Nothing,
-    /// The end of the file, with the stored checksum.
-    End(u64),
-}
-
-fn read(record: &[u8], dialect: Dialect, expanded_bytes_max: usize) -> Result<Decoded, ReadError> {
-    let mut input = Input::new(record, expanded_bytes_max);
-    Ok(match input.u8()? {
-        opcode::AUX => Decoded::Record(Record::Aux(input.text()?.into_vec(), input.text()?.into_vec())),
-        opcode::FUNCTION => Decoded::Record(Record::Function(input.text()?.into_vec())),
-        opcode::DATABASE => Decoded::Database(input.len()?),
-        opcode::EXPIRY_MS => Decoded::Expiry(input.u64()?),
-        opcode::EXPIRY_S => Decoded::Expiry(u64::from(u32::from_le_bytes(input.array()?)) * 1000),
-        opcode::IDLE => Decoded::Idle(input.len()?),
-        opcode::FREQUENCY => Decoded::Frequency(input.u8()?),
-        opcode::SIZES | opcode::SLOT_INFO | opcode::MODULE_AUX => Decoded::Nothing,
-        opcode::END => Decoded::End(input.u64()?),
-        code => {
-            let key = input.text()?.into_vec();
-            let value = read_value(code, dialect, &mut input);
-            debug_assert!(
-                value.is_err() || input.left() == 0,
-                "type {code} is read up to the end that was found"
-            );
-            Decoded::Key(key, value)
-        }
-    })
 }

@@ -65,10 +65,15 @@ impl Foreign {
             return Some(Self::Metadata(class));
         }
         let mut input = Input::new(value, 0);
-        match (input.u8().ok()?, dialect) {
+        Self::of_value(input.u8().ok()?, dialect, input)
+    }
+
+    /// Returns what is foreign in the value of type `code` that `input` starts with.
+    pub(crate) fn of_value(code: u8, dialect: Dialect, mut input: Input<'_>) -> Option<Self> {
+        match (code, dialect) {
             (0..=5 | 9..=22, _) | (23..=27, Dialect::Redis) => None,
             (6 | 7, _) => {
-                let name = name(input.len().ok()? >> 10, 9);
+                let name = module_name(input.len().ok()?);
                 Some(if name == "vectorset" { Self::VectorSet } else { Self::Module(name) })
             }
             (28, Dialect::Redis) => Some(Self::Array),
@@ -80,7 +85,7 @@ impl Foreign {
 
 /// Skips the metadata at the front of `bytes`, if there is any. Returns the name of the first class that must not be
 /// dropped, and the bytes from the type code on.
-pub(super) fn skip_metadata(bytes: &[u8], dialect: Dialect) -> Result<(Option<String>, &[u8]), ReadError> {
+pub(crate) fn skip_metadata(bytes: &[u8], dialect: Dialect) -> Result<(Option<String>, &[u8]), ReadError> {
     let ([METADATA, rest @ ..], Dialect::Redis) = (bytes, dialect) else { return Ok((None, bytes)) };
     let (mut input, mut required) = (Input::new(rest, 0), None);
     let classes = Some(input.len()?).filter(|len| *len <= METADATA_CLASSES_MAX).ok_or(DAMAGED)?;
@@ -113,6 +118,11 @@ fn skip_module_fields(input: &mut Input<'_>) -> Result<(), ReadError> {
         };
         input.take(usize::try_from(bytes).unwrap_or(usize::MAX))?;
     }
+}
+
+/// Returns the name in the ID of a module's type.
+pub(crate) fn module_name(id: u64) -> String {
+    name(id >> 10, 9)
 }
 
 /// Decodes a name of `len` characters from the low bits of a number.

@@ -13,7 +13,7 @@ use super::{
     pieces::{Cursor, stream_id},
 };
 use crate::{
-    ReadError, Stream, StreamId, Texts,
+    ReadError, Stream, StreamId, StreamPending, Texts,
     input::Input,
     number::parse_i64,
     packed::read_listpack,
@@ -27,13 +27,13 @@ const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
 
 pub(super) fn read(input: &mut Input<'_>, format: u8) -> Result<Box<Stream>, ReadError> {
-    let (mut stream, mut cursor) = (Box::<Stream>::default(), Cursor::new(format, false));
+    let (mut stream, mut cursor) = (Box::<Stream>::default(), Cursor::new(format, input.takes_released));
     while let Some(piece) = cursor.read(input)? {
-        add(&mut stream, piece).ok_or(PENDING)?;
+        add(&mut stream, piece, cursor.is_at_released()).ok_or(PENDING)?;
     }
     for group in &stream.groups {
         check_distinct(group.consumers.iter().map(|consumer| &consumer.name[..]))?;
-        // Every pending entry must have been claimed by a consumer.
+        // Every pending entry must have been claimed by a consumer, or released.
         if group.pending.iter().any(|pending| pending.consumer == usize::MAX) {
             return Err(PENDING);
         }
@@ -43,7 +43,7 @@ pub(super) fn read(input: &mut Input<'_>, format: u8) -> Result<Box<Stream>, Rea
 }
 
 /// Adds a piece to the stream. Returns `None` if a pending entry is out of order, unknown, or owned by two consumers.
-fn add(stream: &mut Stream, piece: Piece) -> Option<()> {
+fn add(stream: &mut Stream, piece: Piece, is_released: bool) -> Option<()> {
     match piece {
         Piece::Entries(entries) if stream.entries.is_empty() => stream.entries = entries,
         Piece::Entries(entries) => entries.iter().for_each(|(id, texts)| stream.entries.push(id, texts)),
@@ -60,8 +60,8 @@ fn add(stream: &mut Stream, piece: Piece) -> Option<()> {
         Piece::Owned(id) => {
             let group = stream.groups.last_mut()?;
             let at = group.pending.binary_search_by_key(&id, |pending| pending.id).ok()?;
-            group.pending.get_mut(at).filter(|it| it.consumer == usize::MAX)?.consumer =
-                group.consumers.len() - 1;
+            let owner = if is_released { StreamPending::RELEASED } else { group.consumers.len() - 1 };
+            group.pending.get_mut(at).filter(|it| it.consumer == usize::MAX)?.consumer = owner;
         }
     }
     Some(())

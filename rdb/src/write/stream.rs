@@ -79,7 +79,18 @@ pub(super) fn write(stream: &Stream, out: &mut Vec<u8>) {
         out,
     );
     len(stream.groups.len() as u64, out);
-    stream.groups.iter().for_each(|of| whole_group(of, out));
+    let has_released = stream.has_released();
+    for group in &stream.groups {
+        whole_group(group, out);
+        if has_released {
+            let released = group.pending.iter().filter(|pending| pending.is_released());
+            len(released.clone().count() as u64, out);
+            released.for_each(|pending| out.extend_from_slice(&pending.id.to_be_bytes()));
+        }
+    }
+    if has_released {
+        no_producers(out);
+    }
 }
 
 fn stream_id(id: StreamId, out: &mut Vec<u8>) {
@@ -144,7 +155,8 @@ fn whole_group(of: &StreamGroup, out: &mut Vec<u8>) {
     of.pending.iter().for_each(|it| pending(it.id, it.delivered_ms, it.deliveries, out));
     len(of.consumers.len() as u64, out);
     let mut of_each = vec![Vec::new(); of.consumers.len()];
-    of.pending.iter().for_each(|pending| of_each[pending.consumer].push(pending.id));
+    let owned = of.pending.iter().filter(|pending| !pending.is_released());
+    owned.for_each(|pending| of_each[pending.consumer].push(pending.id));
     for (it, pending) in of.consumers.iter().zip(of_each) {
         consumer(&it.name, it.seen_ms, it.active_ms, out);
         len(pending.len() as u64, out);
