@@ -16,6 +16,7 @@ pub(crate) mod info;
 pub(crate) mod latency;
 pub(crate) mod memory;
 pub(crate) mod monitor;
+pub(crate) mod partition;
 pub(crate) mod pubsub;
 pub(crate) mod script;
 pub(crate) mod server;

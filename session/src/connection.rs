@@ -2,7 +2,9 @@
 
 use crate::acknowledge::Acknowledgement;
 use crate::clients::{Address, ConnectionPermit, Held, Record, SlowEntry, WorkerClients};
-use crate::commands::{auth, cluster, command, config, info, latency, memory, monitor, server, slow_log};
+use crate::commands::{
+    auth, cluster, command, config, info, latency, memory, monitor, partition, server, slow_log,
+};
 use crate::order::Order;
 use crate::replies::CommandInfo;
 use crate::replies::recent_args::{self, RecentArgs};
@@ -10,7 +12,7 @@ use crate::{Args, Host, RingfortQuery};
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::commands::{self, write_help, wrong_arity_error};
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, Scope};
-use ringfort_ring::{UNSHARDED_DATABASES, unsharded_slot};
+use ringfort_ring::{PartitionId, UNSHARDED_DATABASES, unsharded_slot};
 use ringfort_wire::level;
 use ringfort_wire::request::DATABASES;
 use std::sync::Arc;
@@ -44,6 +46,8 @@ pub(crate) struct Connection {
     /// Whether `database` is unsharded and no command has yet found it at the cluster's feature level. SELECT cannot
     /// check that before the first cluster map.
     pub(crate) is_database_unchecked: bool,
+    /// The partition that [RINGFORT SELECT](partition) has chosen.
+    pub(crate) partition: Option<PartitionId>,
     pub(crate) order: Order,
     pub(crate) acknowledgement: Acknowledgement,
     is_readonly: bool,
@@ -75,6 +79,7 @@ impl Connection {
             protocol: Protocol::Resp2,
             database: 0,
             is_database_unchecked: false,
+            partition: None,
             order: Order::default(),
             acknowledgement: Acknowledgement::default(),
             is_readonly: false,
@@ -309,6 +314,12 @@ impl Connection {
                 let proxy = self.clients.all().advertised().address(&self.record.address.local, self.is_tls);
                 return cluster::execute(spec, args, host, proxy, self.is_tls, self.is_readonly, out);
             }
+            Command::Ringfort if spec.name == "ringfort|select" => {
+                let (database, partition) = partition::parse(args, host)?;
+                self.select(database);
+                self.partition = Some(partition);
+                out.ok();
+            }
             Command::Ringfort => return ringfort(spec, args, host, out),
             _ => return Err(format!("ERR '{}' is not a command of a connection", spec.name)),
         }
@@ -337,7 +348,7 @@ impl Connection {
     }
 
     fn select(&mut self, database: u8) {
-        self.database = database;
+        (self.database, self.partition) = (database, None);
         self.is_database_unchecked = unsharded_slot(database).is_some();
         self.record.database.store(database, Relaxed);
     }

@@ -2,7 +2,7 @@
 //!
 //! Nothing is executed here. `Session::dispatch_classified` acts on the resulting [`Dispatch`].
 
-use crate::commands::{cluster, config, function, info, script, transfer};
+use crate::commands::{cluster, config, function, info, partition, script, transfer};
 use crate::connection::{Connection, NO_UNSHARDED_DATABASES, integer};
 use crate::distributed::can_distribute;
 use crate::session::NO_MAP;
@@ -98,6 +98,11 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
         return Dispatch::Error(Some(spec), error);
     }
     if let Some(dispatch) = connection.classify_pubsub(spec, args, host) {
+        return dispatch;
+    }
+    if let Some(selected) = connection.partition
+        && let Some(dispatch) = partition::classify(selected, spec, args, host)
+    {
         return dispatch;
     }
     if matches!(spec.command, Command::Multi | Command::Exec | Command::Discard | Command::Unwatch) {
@@ -203,6 +208,12 @@ fn classify_connection_command(
             Ok(None) => Dispatch::Connection(spec),
             Err(error) => Dispatch::Error(Some(spec), error),
         };
+    }
+    if spec.name == "ringfort|select" && mode != Mode::Node {
+        return Dispatch::Error(
+            Some(spec),
+            "ERR RINGFORT SELECT is for a node's own port; use SELECT".to_owned(),
+        );
     }
     let change = match spec.name {
         "ringfort|transfer" => Some(transfer::change(args, host)),

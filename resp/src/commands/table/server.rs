@@ -297,6 +297,15 @@ pub(super) const ROWS: &[CommandSpec] = &[
             row(Command::Ringfort, "ringfort|node", 2, Scope::Connection)
                 .about("server", "0.1.0", "Get the state of this process as JSON")
                 .complexity("O(P) where P is the number of partitions"),
+            row(Command::Ringfort, "ringfort|select", 4, Scope::Connection)
+                .flags(&["admin", "stale"])
+                .about(
+                    "server",
+                    "0.3.0",
+                    "Select a database and a partition on a node's own port, to load data",
+                )
+                .complexity("O(1)")
+                .arguments("index:integer partition:integer"),
             row(Command::Ringfort, "ringfort|transfer", 4, Scope::Connection)
                 .flags(&["admin", "stale"])
                 .about("server", "0.1.0", "Make a node the preferred leader of a partition")

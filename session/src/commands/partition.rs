@@ -1,0 +1,69 @@
+//! `RINGFORT SELECT index partition`, with which `ringfort restore` and `ringfort import` write straight to a
+//! partition's leader.
+//!
+//! A node's own port has only database 0, and refuses keys in several slots. After this command it has any database,
+//! MSET takes any keys of the partition, and DBSIZE and FLUSHDB concern that partition alone. So a node that does not
+//! lead the partition redirects them, instead of leaving it out. SELECT and RESET end the selection.
+//!
+//! Transactions, scripts, blocking commands and commands over all keys are refused meanwhile, because a node executes
+//! them only for database 0 and for one slot.
+
+use crate::connection::integer;
+use crate::dispatch::{Dispatch, slots_of};
+use crate::session::NO_MAP;
+use crate::{Args, Host, Slots};
+use ringfort_resp::{Command, CommandSpec, Scope};
+use ringfort_ring::{PartitionId, slot_of};
+use ringfort_wire::level;
+
+/// Parses the database and the partition. The error is the text of the error reply.
+pub(crate) fn parse(args: Args<'_>, host: &dyn Host) -> Result<(u8, PartitionId), String> {
+    let map = host.map().ok_or(NO_MAP)?;
+    if map.feature_level < level::BOUNDS {
+        return Err(
+            "ERR the feature level of the cluster has no RINGFORT SELECT; run `ringfort upgrade`".to_owned()
+        );
+    }
+    let below = |i, end: u16| integer(args.get(i)).filter(|number| (0..i64::from(end)).contains(number));
+    let database =
+        below(2, level::databases(map.feature_level).into()).ok_or("ERR DB index is out of range")?;
+    let partition = below(3, map.partitions.get()).ok_or("ERR the partition is out of range")?;
+    Ok((database as u8, PartitionId(partition as u16)))
+}
+
+/// Classifies a command of a connection that has selected a partition. Returns `None` if the usual rules apply.
+#[cold]
+pub(crate) fn classify(
+    selected: PartitionId,
+    spec: &'static CommandSpec,
+    args: Args<'_>,
+    host: &dyn Host,
+) -> Option<Dispatch> {
+    let is_transaction = matches!(spec.command, Command::Multi | Command::Watch);
+    if spec.scope == Scope::Connection && !is_transaction {
+        return None;
+    }
+    let partitions = host.map()?.partitions;
+    let is_refused = is_transaction
+        || spec.is_blocking
+        || spec.scope == Scope::Cursor
+        || spec.command.is_script()
+        || spec.command.is_function_call();
+    let slot = match (spec.command, slots_of(spec, args)) {
+        (_, Slots::One(_)) if !is_refused => return None,
+        (Command::DbSize | Command::FlushDb, _) => Some(partitions.slots(selected).0),
+        (Command::MSet, _) => {
+            let is_selected = args.rest().step_by(2).all(|key| partitions.of(slot_of(key)) == selected);
+            is_selected.then(|| slot_of(args.get(1)))
+        }
+        _ => None,
+    };
+    Some(match slot {
+        Some(slot) => Dispatch::Host(spec, Slots::One(slot)),
+        None => {
+            let error =
+                "ERR after RINGFORT SELECT, only plain commands on the keys of that partition are allowed";
+            Dispatch::Error(Some(spec), error.to_owned())
+        }
+    })
+}
