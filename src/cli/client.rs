@@ -94,6 +94,53 @@ impl Client {
         }
     }
 
+    /// Sends `len` encoded commands at once and reads their replies, which may be error replies.
+    ///
+    /// # Errors
+    /// The connection broke, the server neither reads nor answers for `silence`, or a reply is too long or malformed.
+    pub(super) fn pipeline(
+        &mut self,
+        commands: &[u8],
+        len: usize,
+        silence: Duration,
+    ) -> anyhow::Result<Vec<Value>> {
+        let failed = |error: std::io::Error| match is_timeout(&error) {
+            true => anyhow::anyhow!("no reply within {} s", silence.as_secs()),
+            false => plain(error),
+        };
+        self.stream.socket().set_write_timeout(Some(silence))?;
+        self.stream.socket().set_read_timeout(Some(silence))?;
+        self.stream.write_all(commands).and_then(|()| self.stream.flush()).map_err(failed)?;
+        let (mut replies, mut start, mut piece) = (Vec::with_capacity(len), 0, [0; 16 << 10]);
+        while replies.len() < len {
+            if let Some((reply, bytes)) =
+                parse(&self.input[start..]).context("it does not speak Redis's protocol")?
+            {
+                replies.push(reply);
+                start += bytes;
+                continue;
+            }
+            anyhow::ensure!(
+                self.input.len() < REPLY_BYTES_MAX,
+                "its replies are longer than {REPLY_BYTES_MAX} bytes"
+            );
+            match self.stream.read(&mut piece) {
+                Ok(0) => anyhow::bail!("it closed the connection"),
+                Ok(read) => self.input.extend_from_slice(&piece[..read]),
+                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(failed(error)),
+            }
+        }
+        self.input.drain(..start);
+        Ok(replies)
+    }
+
+    /// Closes the connection, and drops the bytes that the server has not received yet.
+    pub(super) fn reset(self) {
+        // This fails only if the connection has ended already.
+        let _ = socket2::SockRef::from(self.stream.socket()).set_linger(Some(Duration::ZERO));
+    }
+
     fn read_reply(&mut self) -> anyhow::Result<Value> {
         let until_us =
             SystemClock.now().boot_us + u64::try_from(self.timeout.as_micros()).unwrap_or(u64::MAX / 2);

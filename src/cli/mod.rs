@@ -9,6 +9,7 @@ mod client;
 mod completions;
 mod drain;
 mod find;
+mod load;
 mod log_level;
 mod man;
 mod meta_group;
@@ -22,6 +23,7 @@ mod program;
 mod progress;
 mod proxy;
 mod recover;
+mod restore;
 mod status;
 mod transfer;
 mod transport;
@@ -89,6 +91,7 @@ enum Command {
     Transfer(transfer::Args),
     Recover(recover::Args),
     Upgrade(upgrade::Args),
+    Restore(restore::Args),
     LogLevel(log_level::Args),
     CheckConfig(check_config::Args),
     Completions(completions::Args),
@@ -115,6 +118,7 @@ pub fn run(cli: Cli) -> ExitCode {
         Command::Transfer(args) => done(transfer::run(args)),
         Command::Recover(args) => done(recover::run(args)),
         Command::Upgrade(args) => done(upgrade::run(args)),
+        Command::Restore(args) => done(restore::run(args)),
         Command::LogLevel(args) => done(log_level::run(args)),
         Command::CheckConfig(args) => done(check_config::run(args)),
         Command::Completions(args) => done(completions::run(args)),

@@ -66,15 +66,18 @@ struct Shared {
     phase: Mutex<Option<Phase>>,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
-    Bar(ProgressBar),
+    Bar,
     Lines,
     Json,
 }
 
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Default)]
 struct Phase {
     name: &'static str,
+    /// The bar, once it has been drawn. Dropping it clears its line.
+    bar: Option<ProgressBar>,
     total: Total,
     started_us: u64,
     /// Text and JSON fields that describe the phase's state beyond its counts.
@@ -96,7 +99,7 @@ impl Progress {
             std::io::stderr().is_terminal() && std::env::var("TERM").is_ok_and(|term| term != "dumb");
         let (form, interval_ms) = match (options.json, is_terminal) {
             (true, _) => (Form::Json, 1000),
-            (false, true) => (Form::Bar(ProgressBar::new(STEPS)), 100),
+            (false, true) => (Form::Bar, 100),
             (false, false) => (Form::Lines, 5000),
         };
         let (keys, bytes, phase) = Default::default();
@@ -115,7 +118,7 @@ impl Progress {
     pub(super) fn phase(&self, name: &'static str, total: Total) {
         let mut phase = self.shared.phase.lock();
         self.set(0, 0);
-        *phase = Some(Phase { name, total, started_us: SystemClock.now().boot_us, detail: None });
+        *phase = Some(Phase { name, total, started_us: SystemClock.now().boot_us, ..Phase::default() });
     }
 
     /// Adds to the counts of the current phase.
@@ -153,17 +156,8 @@ impl Progress {
 
     /// Ends the current phase, removes the bar, and prints the final result as the event `done`.
     pub(super) fn finish(&self, text: &str, fields: Value) {
-        self.end_phase();
+        *self.shared.phase.lock() = None;
         self.say("done", text, fields);
-    }
-
-    /// Ends the current phase and removes the bar.
-    fn end_phase(&self) {
-        let mut phase = self.shared.phase.lock();
-        if let (Some(_), Form::Bar(bar)) = (phase.take(), &self.shared.form) {
-            bar.finish_and_clear();
-            bar.reset();
-        }
     }
 }
 
@@ -173,19 +167,21 @@ impl Drop for Progress {
             drop(stop);
             let _ = reporter.join();
         }
-        self.end_phase();
     }
 }
 
 impl Shared {
     fn report(&self) {
-        let phase = self.phase.lock();
-        let Some(phase) = &*phase else { return };
+        let mut phase = self.phase.lock();
+        let Some(phase) = &mut *phase else { return };
+        if self.form == Form::Bar {
+            phase.bar.get_or_insert_with(|| ProgressBar::new(STEPS).with_prefix(phase.name));
+        }
         let seconds = SystemClock.now().boot_us.saturating_sub(phase.started_us) as f64 / 1e6;
         let report =
             Report { phase, keys: self.keys.load(Relaxed), bytes: self.bytes.load(Relaxed), seconds };
-        match &self.form {
-            Form::Bar(bar) => report.draw(bar),
+        match self.form {
+            Form::Bar => phase.bar.iter().for_each(|bar| report.draw(bar)),
             Form::Lines => output::err(&report.line()),
             Form::Json => self.print_json(&report.json()),
         }
@@ -194,10 +190,10 @@ impl Shared {
     fn message(&self, event: &str, text: &str, fields: Value, to_stdout: bool) {
         let phase = self.phase.lock();
         let print = || if to_stdout { _ = output::out(text) } else { output::err(text) };
-        match &self.form {
-            Form::Bar(bar) if phase.is_some() => bar.suspend(print),
-            Form::Bar(_) | Form::Lines => print(),
-            Form::Json => self.print_json(&merged(json!({ "event": event, "message": text }), &fields)),
+        match (self.form, phase.as_ref().and_then(|phase| phase.bar.as_ref())) {
+            (Form::Bar, Some(bar)) => bar.suspend(print),
+            (Form::Bar | Form::Lines, _) => print(),
+            (Form::Json, _) => self.print_json(&merged(json!({ "event": event, "message": text }), &fields)),
         }
     }
 
@@ -229,13 +225,18 @@ impl Report<'_> {
     /// Formats the counts, as in `1,200 keys, 1.5 MiB, 600 keys/s, 6 s left`.
     fn counts(&self) -> String {
         let size = bytes(self.bytes);
-        let counts = if self.keys == 0 { size } else { format!("{} keys, {size}", grouped(self.keys)) };
+        let counts = match self.keys {
+            0 => size,
+            1 => format!("1 key, {size}"),
+            keys => format!("{} keys, {size}", grouped(keys)),
+        };
         if let Some((detail, _)) = &self.phase.detail {
             return format!("{counts}, {detail}");
         }
-        let rate = match self.keys {
-            0 => format!("{}/s", bytes(self.per_second(self.bytes))),
-            keys => format!("{} keys/s", grouped(self.per_second(keys))),
+        // For a few large keys, the bytes say more.
+        let rate = match self.per_second(self.keys) {
+            0..10 => format!("{}/s", bytes(self.per_second(self.bytes))),
+            keys => format!("{} keys/s", grouped(keys)),
         };
         match self.seconds_left() {
             Some(left) => format!("{counts}, {rate}, {} left", duration(left as f64)),
@@ -277,7 +278,6 @@ impl Report<'_> {
         if let Ok(style) = ProgressStyle::with_template(template) {
             bar.set_style(style.progress_chars("=> ").tick_chars("-\\|/ "));
         }
-        bar.set_prefix(self.phase.name);
         bar.set_message(self.counts());
         bar.set_position((fraction.unwrap_or(0.0) * STEPS as f64) as u64);
         bar.tick();
@@ -320,7 +320,7 @@ mod tests {
         assert_eq!(line(Total::Keys(4800), 1200), "loading: 25 %, 1,200 keys, 1.5 MiB, 600 keys/s, 6 s left");
         assert_eq!(line(Total::Bytes(3 << 20), 0), "loading: 50 %, 1.5 MiB, 768.0 KiB/s, 2 s left");
         assert_eq!(line(Total::Unknown, 1200), "loading: 1,200 keys, 1.5 MiB, 600 keys/s");
-        assert_eq!(line(Total::Keys(0), 2), "loading: 100 %, 2 keys, 1.5 MiB, 1 keys/s, 0 s left");
+        assert_eq!(line(Total::Keys(0), 1), "loading: 100 %, 1 key, 1.5 MiB, 768.0 KiB/s, 0 s left");
     }
 
     #[test]

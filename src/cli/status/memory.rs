@@ -9,17 +9,17 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(in crate::cli) struct DatabaseSize {
     database: u8,
-    keys: u64,
+    pub(in crate::cli) keys: u64,
     /// Logical bytes.
-    bytes: u64,
+    pub(in crate::cli) bytes: u64,
 }
 
 /// The status of an unsharded database that has keys.
 #[derive(Debug, Serialize)]
 pub(in crate::cli) struct DatabaseStatus {
     #[serde(flatten)]
-    pub(super) size: DatabaseSize,
-    pub(super) partition: PartitionId,
+    pub(in crate::cli) size: DatabaseSize,
+    pub(in crate::cli) partition: PartitionId,
     pub(super) leader: NodeId,
 }
 

@@ -1,0 +1,328 @@
+//! Loads RDB files into a running cluster, for `ringfort restore` and `ringfort import`.
+//!
+//! A file is read twice, so that nothing changes unless all of it can be loaded:
+//!
+//! 1. [`Loader::check`] reads it to the end ([`survey`]), and refuses it if it is damaged, has values that Ringfort
+//!    cannot hold ([`filter`]) or does not fit into memory ([`size`]), or if the cluster has keys.
+//! 2. [`Loader::prepare`] installs its functions, and with `--replace` deletes the keys.
+//! 3. [`Loader::load`] reads it again and writes its keys ([`writer`]) to the partitions' leaders ([`leaders`]).
+//!
+//! [`load_file`] does all three. Keys that come from no file go through [`Loader::check_keys`], [`Loader::delete_keys`]
+//! and [`Loader::writer`].
+
+mod commands;
+mod diagnose;
+mod filter;
+mod input;
+mod leaders;
+mod records;
+mod size;
+mod survey;
+mod writer;
+
+use std::collections::BTreeSet;
+use std::io::{Read, Seek};
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use ringfort_ring::{PartitionCount, PartitionId, unsharded_slot};
+use ringfort_store::DATABASES;
+use ringfort_wire::level;
+use serde_json::json;
+
+use super::find::Target;
+use super::output::{bytes, grouped};
+use super::progress::{Progress, Total, duration};
+use super::status::{Status, fetch_status};
+use crate::clock::{Clock as _, SystemClock};
+use commands::Batch;
+pub(super) use filter::{Expired, Filter, Mapping};
+use leaders::{Connections, Leaders};
+use records::Item;
+use size::Sizes;
+pub(super) use survey::Survey;
+pub(super) use writer::Writer;
+
+/// The arguments that say how data is loaded.
+#[derive(Debug, Clone, Default, clap::Args)]
+#[group(id = "load")]
+pub(super) struct Options {
+    /// Delete the existing keys first
+    #[arg(long, conflicts_with = "merge")]
+    pub(super) replace: bool,
+    /// Keep the existing keys, except those that are loaded again
+    #[arg(long)]
+    pub(super) merge: bool,
+    /// Leave out what Ringfort cannot hold, such as a module's values
+    #[arg(long)]
+    pub(super) skip_unsupported: bool,
+    /// Load database FROM into database TO; may be repeated
+    #[arg(long = "database", value_name = "FROM:TO")]
+    pub(super) databases: Vec<Mapping>,
+}
+
+/// What the refusal of existing keys and `--replace` apply to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// All databases, and the functions.
+    Cluster,
+    /// The databases in which the files have keys.
+    Written,
+}
+
+/// A connection to the cluster that is loaded.
+pub(super) struct Loader<'a> {
+    options: &'a Options,
+    progress: &'a Progress,
+    expired: Expired,
+    /// The cluster as it was before the load.
+    status: Status,
+    leaders: Arc<Leaders>,
+}
+
+/// The keys that some databases had before the load.
+pub(super) struct Existing {
+    /// Each database and partition that has keys, with their number.
+    counts: Vec<(u8, PartitionId, u64)>,
+}
+
+/// What [`Loader::check`] has accepted.
+pub(super) struct Plan {
+    pub(super) survey: Survey,
+    existing: Existing,
+    scope: Scope,
+}
+
+/// Loads the file at `path`, which may be `-` for stdin, and prints the result.
+///
+/// # Errors
+/// The file or the cluster is refused, and nothing has changed; or the cluster fails for long, as the message says.
+pub(super) fn load_file(
+    path: &Path,
+    target: &Target,
+    options: &Options,
+    scope: Scope,
+    progress: &Progress,
+) -> anyhow::Result<()> {
+    let started_us = SystemClock.now().boot_us;
+    let source = input::open(path)?;
+    let loader = Loader::connect(target, options, progress, Expired::Skip, &[])?;
+    let mut files = [source.into_file(progress)?];
+    let plan =
+        loader.check(&mut files, scope).map_err(|error| anyhow::anyhow!("{error:#}; nothing was changed"))?;
+    loader.prepare(&plan)?;
+    progress.phase("loading", Total::Bytes(plan.survey.file_bytes));
+    let keys = loader.load(&mut files[0]).map_err(|error| {
+        anyhow::anyhow!(
+            "{error:#}; the cluster has only a part of the file: load it again with --replace or --merge"
+        )
+    })?;
+    let (survey, seconds) = (&plan.survey, (SystemClock.now().boot_us - started_us) as f64 / 1e6);
+    let mut text = format!(
+        "loaded {} from {} in {}",
+        survey.contents(keys),
+        bytes(survey.file_bytes),
+        duration(seconds)
+    );
+    text.extend(survey.left_out().map(|left_out| format!("; left out {left_out}")));
+    let mut fields = survey.json();
+    (fields["keys"], fields["seconds"]) = (json!(keys), json!(seconds));
+    progress.finish(&text, fields);
+    Ok(())
+}
+
+/// Reads the file at `path`, which may be `-` for stdin, and prints what it holds. Needs no cluster.
+///
+/// # Errors
+/// No cluster would accept the file with these options.
+pub(super) fn check_file(path: &Path, options: &Options, progress: &Progress) -> anyhow::Result<()> {
+    let source = input::open(path)?;
+    progress.phase("checking", source.total());
+    // Only the sum of the sizes is shown, so any number of partitions will do.
+    let partitions = PartitionCount::try_from(16)?;
+    let mut survey = Survey::new(Sizes::exact(partitions, Default::default()), usize::MAX);
+    survey.add(source.file, &mut Filter::new(options, Expired::Skip)?, progress)?;
+    survey.warn_of_mappings(options, progress);
+    progress.finish(&survey.report(), survey.json());
+    survey.refuse_unsupported(options)
+}
+
+impl<'a> Loader<'a> {
+    /// Finds the cluster. Every connection to it starts with the commands of `greeting`.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or its feature level is too low.
+    pub(super) fn connect(
+        target: &Target,
+        options: &'a Options,
+        progress: &'a Progress,
+        expired: Expired,
+        greeting: &[&[&str]],
+    ) -> anyhow::Result<Self> {
+        let status = fetch_status(target)?;
+        anyhow::ensure!(
+            status.feature_level >= level::BOUNDS,
+            "the cluster is at feature level {}, and loading needs {}: run `ringfort upgrade`",
+            status.feature_level,
+            level::BOUNDS
+        );
+        let leaders = Arc::new(Leaders::new(&status, greeting)?);
+        Ok(Self { options, progress, expired, status, leaders })
+    }
+
+    /// Reads `files`, which hold different keys, and decides whether they can be loaded. Changes nothing, and leaves
+    /// each file at its start.
+    ///
+    /// # Errors
+    /// A file is damaged or has unsupported values, the cluster has keys, or the keys exceed its memory.
+    pub(super) fn check(&self, files: &mut [impl Read + Seek], scope: Scope) -> anyhow::Result<Plan> {
+        // Refuse a cluster with keys before a long file is read.
+        let of_cluster =
+            (scope == Scope::Cluster).then(|| self.check_keys(&(0..DATABASES).collect())).transpose()?;
+        let partitions = self.leaders.partitions;
+        let mut survey = self.survey(files, Survey::new(Sizes::bounded(partitions), survey::LISTED_MAX))?;
+        survey.warn_of_mappings(self.options, self.progress);
+        survey.refuse_unsupported(self.options)?;
+        let existing = of_cluster.map_or_else(|| self.check_keys(&survey.databases()), Ok)?;
+        let deleted = if self.options.replace { &existing.counts[..] } else { &[] };
+        let room = size::Room::new(&mut Connections::new(self.leaders.clone()), &self.status, deleted)?;
+        if !room.is_ample(&survey.sizes) && !survey.sizes.is_exact() {
+            survey = self.survey(files, Survey::silent(Sizes::exact(partitions, room.thresholds)))?;
+        }
+        room.admit(&survey.sizes, self.progress)?;
+        Ok(Plan { survey, existing, scope })
+    }
+
+    fn survey(&self, files: &mut [impl Read + Seek], mut survey: Survey) -> anyhow::Result<Survey> {
+        let lens = files.iter_mut().map(|file| file.seek(std::io::SeekFrom::End(0)));
+        let total = Total::Bytes(lens.sum::<Result<_, _>>()?);
+        self.progress.phase(if survey.is_silent { "measuring" } else { "checking" }, total);
+        let mut filter = self.filter()?;
+        for file in files {
+            file.rewind()?;
+            survey.add(&mut *file, &mut filter, self.progress)?;
+            file.rewind()?;
+        }
+        Ok(survey)
+    }
+
+    /// Counts the keys in `databases`.
+    ///
+    /// # Errors
+    /// There are some, and neither `--replace` nor `--merge` is given.
+    pub(super) fn check_keys(&self, databases: &BTreeSet<u8>) -> anyhow::Result<Existing> {
+        let (mut connections, mut counts) = (Connections::new(self.leaders.clone()), Vec::new());
+        let partitions = self.leaders.partitions;
+        for partition in partitions.iter() {
+            let is_here =
+                |database: &u8| unsharded_slot(*database).is_none_or(|slot| partitions.of(slot) == partition);
+            let (asked, mut batch) = (databases.iter().copied().filter(is_here), Batch::default());
+            for database in asked.clone() {
+                batch.select(database, partition);
+                batch.push(&[b"DBSIZE"]);
+            }
+            let replies = connections.run(partition, &batch)?;
+            for (database, keys) in asked.zip(replies.iter().skip(1).step_by(2)) {
+                let keys = keys.as_integer().context("DBSIZE returned no number")?.unsigned_abs();
+                counts.extend((keys != 0).then_some((database, partition, keys)));
+            }
+        }
+        let keys: u64 = counts.iter().map(|(.., keys)| keys).sum();
+        let filled: BTreeSet<u8> = counts.iter().map(|(database, ..)| *database).collect();
+        anyhow::ensure!(
+            keys == 0 || self.options.replace || self.options.merge,
+            "the cluster has {} in {} {}: add --replace to delete them, or --merge to keep them",
+            counted(keys, "key", "keys"),
+            if filled.len() == 1 { "database" } else { "databases" },
+            filled.iter().map(u8::to_string).collect::<Vec<_>>().join(", ")
+        );
+        Ok(Existing { counts })
+    }
+
+    /// Installs the functions of the checked files, and with `--replace` deletes the existing keys.
+    ///
+    /// # Errors
+    /// The functions conflict with those of the cluster, and nothing has changed; or the cluster fails for long.
+    pub(super) fn prepare(&self, plan: &Plan) -> anyhow::Result<()> {
+        // The functions go first, because the cluster may still refuse them.
+        let is_flushed = self.options.replace && plan.scope == Scope::Cluster;
+        if is_flushed || !plan.survey.libraries.is_empty() {
+            let payload =
+                ringfort_rdb::functions::dump(plan.survey.libraries.iter().map(|library| &*library.code));
+            let mut batch = Batch::default();
+            batch.push(&[b"FUNCTION", b"RESTORE", &payload, if is_flushed { b"FLUSH" } else { b"REPLACE" }]);
+            let restored = Connections::new(self.leaders.clone()).run(PartitionId(0), &batch);
+            restored.context("cannot load the functions, so no key was changed")?;
+        }
+        self.delete_keys(&plan.existing)
+    }
+
+    /// With `--replace`, empties the databases that have keys. Otherwise does nothing.
+    ///
+    /// # Errors
+    /// The cluster fails for long.
+    pub(super) fn delete_keys(&self, existing: &Existing) -> anyhow::Result<()> {
+        if !self.options.replace {
+            return Ok(());
+        }
+        self.progress.phase("deleting", Total::Keys(existing.counts.iter().map(|(.., keys)| keys).sum()));
+        let mut connections = Connections::new(self.leaders.clone());
+        for &(database, partition, keys) in &existing.counts {
+            let mut batch = Batch::of(database, partition);
+            batch.push(&[b"FLUSHDB"]);
+            connections.run(partition, &batch).context("cannot delete all existing keys")?;
+            self.progress.add(keys, 0);
+        }
+        Ok(())
+    }
+
+    /// Writes the keys of a checked file, and returns their number once all are acknowledged. `file` must end where the
+    /// RDB file ends. Keys and bytes are added to the current phase of the progress.
+    ///
+    /// # Errors
+    /// The file is invalid, or the cluster refuses a write or fails for long. Some keys may have been written.
+    pub(super) fn load(&self, file: impl Read) -> anyhow::Result<u64> {
+        let (mut writer, mut keys) = (self.writer()?, 0);
+        records::read(file, &mut self.filter()?, self.progress, |item| match item {
+            Item::Key(database, record) => {
+                keys += 1;
+                writer.put(database, record)
+            }
+            Item::Unsupported(what) if !self.options.skip_unsupported => anyhow::bail!("{what}"),
+            _ => Ok(()),
+        })?;
+        writer.finish()?;
+        Ok(keys)
+    }
+
+    /// Returns the filter that decides where a key goes.
+    ///
+    /// # Errors
+    /// The values of `--database` contradict each other.
+    pub(super) fn filter(&self) -> anyhow::Result<Filter> {
+        Filter::new(self.options, self.expired)
+    }
+
+    /// Starts the threads that write keys.
+    ///
+    /// # Errors
+    /// The system refuses a thread.
+    pub(super) fn writer(&self) -> anyhow::Result<Writer> {
+        Writer::start(&self.leaders)
+    }
+}
+
+/// Formats a number with its noun, as in `1 key` or `1,200 keys`.
+fn counted(count: u64, one: &str, many: &str) -> String {
+    format!("{} {}", grouped(count), if count == 1 { one } else { many })
+}
+
+/// Quotes a key for a message, shortened and with its special characters escaped.
+fn quoted(key: &[u8]) -> String {
+    const SHOWN_BYTES_MAX: usize = 200;
+    let shown = &key[..key.len().min(SHOWN_BYTES_MAX)];
+    let text = str::from_utf8(shown)
+        .map_or_else(|_| shown.escape_ascii().to_string(), ringfort_loadgen::terminal::escape);
+    format!("'{text}{}'", if shown.len() < key.len() { "..." } else { "" })
+}

@@ -1,0 +1,215 @@
+//! Collects keys into a batch for each partition, and writes the batches on several threads.
+//!
+//! Strings without an expiry share one MSET, so that the cluster does its work per command once for a thousand keys.
+//! Batches overtake each other, which is harmless because a source has each key once.
+//!
+//! Memory is bounded: the open batches hold about 16 MiB, and each thread has one batch with one more waiting.
+
+use std::sync::Arc;
+use std::thread::JoinHandle;
+
+use anyhow::Context as _;
+use crossbeam::channel::{Sender, bounded};
+use parking_lot::Mutex;
+use ringfort_rdb::{KeyRecord, Value};
+use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_ring::{PartitionCount, PartitionId, slot_in};
+
+use super::commands::{self, Batch, Sink};
+use super::leaders::{Connections, Leaders};
+use super::quoted;
+
+/// Batches in flight.
+const THREADS: usize = 8;
+/// Bytes of all open batches together, and of one, at which a batch is sent.
+const OPEN_BYTES: usize = 16 << 20;
+const BATCH_BYTES: usize = 256 << 10;
+/// Keys at which a batch is sent. A node takes that many commands of a connection at once.
+const BATCH_KEYS: usize = 1000;
+/// How often a value is written in pieces before its wrong length is an error.
+const ATTEMPTS_MAX: usize = 3;
+
+/// Writes keys to the cluster. A key is certain to be stored only once [`Writer::finish`] has succeeded.
+pub(in crate::cli) struct Writer {
+    partitions: PartitionCount,
+    /// The database of the open batches.
+    database: u8,
+    /// The open batch of each partition.
+    open: Vec<Open>,
+    /// `None` once the threads have been told to end.
+    queue: Option<Sender<(PartitionId, Batch)>>,
+    threads: Vec<JoinHandle<()>>,
+    /// The first error of any thread.
+    error: Arc<Mutex<Option<anyhow::Error>>>,
+    /// For large values, which the caller's thread writes itself.
+    connections: Connections,
+}
+
+/// A batch that is being filled.
+#[derive(Default)]
+struct Open {
+    keys: usize,
+    /// The encoded keys and values of the MSET, and their number.
+    strings: Vec<u8>,
+    strings_len: usize,
+    others: Batch,
+}
+
+/// Executes each piece of a large value before it takes the next.
+struct Direct<'a> {
+    connections: &'a mut Connections,
+    database: u8,
+    partition: PartitionId,
+    batch: Batch,
+    /// The reply to the last command, if it was an integer.
+    last_integer: Option<i64>,
+}
+
+impl Writer {
+    pub(super) fn start(leaders: &Arc<Leaders>) -> anyhow::Result<Self> {
+        let (queue, batches) = bounded::<(PartitionId, Batch)>(1);
+        let (error, own) = (Arc::new(Mutex::new(None)), Connections::new(leaders.clone()));
+        let spawn = |_| {
+            let (batches, mut connections, first_error) = (batches.clone(), own.sibling(), error.clone());
+            std::thread::Builder::new().name("load".to_owned()).spawn(move || {
+                if let Err(error) =
+                    batches.iter().try_for_each(|(to, batch)| connections.run(to, &batch).map(drop))
+                {
+                    // Record the cause before the other threads fail because of it.
+                    first_error.lock().get_or_insert(error);
+                    connections.abandon();
+                }
+            })
+        };
+        let threads = (0..THREADS).map(spawn).collect::<Result<_, _>>().context("cannot start a thread")?;
+        Ok(Self {
+            partitions: leaders.partitions,
+            database: 0,
+            open: leaders.partitions.iter().map(|_| Open::default()).collect(),
+            queue: Some(queue),
+            threads,
+            error,
+            connections: own,
+        })
+    }
+
+    /// Replaces a key in `database`. The [`Filter`](super::Filter) must have routed it there.
+    ///
+    /// # Errors
+    /// This key or an earlier one could not be written.
+    pub(in crate::cli) fn put(&mut self, database: u8, record: &KeyRecord) -> anyhow::Result<()> {
+        let partition = self.partitions.of(slot_in(database, &record.key));
+        if commands::is_large(&record.value) {
+            let written = self.put_large(database, partition, record);
+            return written
+                .map_err(|error| self.cause(error.context(format!("key {}", quoted(&record.key)))));
+        }
+        if database != self.database {
+            self.send_all()?;
+            self.database = database;
+        }
+        let bytes_max = BATCH_BYTES.min(OPEN_BYTES / self.open.len());
+        let open = &mut self.open[usize::from(partition.0)];
+        open.keys += 1;
+        if let (Value::String(string), None) = (&record.value, record.expires_ms) {
+            let mut out = ReplyWriter::new(&mut open.strings, Protocol::Resp2);
+            out.bulk(&record.key);
+            out.bulk(string);
+            open.strings_len += 2;
+        } else {
+            commands::write(record, &mut open.others)?;
+        }
+        if open.keys == BATCH_KEYS || open.strings.len() + open.others.bytes.len() >= bytes_max {
+            self.send(partition)?;
+        }
+        Ok(())
+    }
+
+    /// Waits until all keys are acknowledged.
+    ///
+    /// # Errors
+    /// A key could not be written.
+    pub(in crate::cli) fn finish(mut self) -> anyhow::Result<()> {
+        self.send_all()?;
+        self.join();
+        self.error.lock().take().map_or(Ok(()), Err)
+    }
+
+    fn send_all(&mut self) -> anyhow::Result<()> {
+        self.partitions.iter().try_for_each(|partition| self.send(partition))
+    }
+
+    fn send(&mut self, partition: PartitionId) -> anyhow::Result<()> {
+        let open = std::mem::take(&mut self.open[usize::from(partition.0)]);
+        if open.keys == 0 {
+            return Ok(());
+        }
+        let mut batch = Batch::of(self.database, partition);
+        if open.strings_len != 0 {
+            batch.start(1 + open.strings_len).bulk(b"MSET");
+        }
+        batch.bytes.extend_from_slice(&open.strings);
+        batch.bytes.extend_from_slice(&open.others.bytes);
+        batch.len += open.others.len;
+        // After an error every thread ends with its next batch, so the queue closes.
+        let is_queued = self.queue.as_ref().is_some_and(|queue| queue.send((partition, batch)).is_ok());
+        if is_queued { Ok(()) } else { Err(self.cause(anyhow::anyhow!("the load has failed"))) }
+    }
+
+    /// Returns the first error of the threads, which makes everything else fail, or else `error`.
+    fn cause(&self, error: anyhow::Error) -> anyhow::Error {
+        self.error.lock().take().unwrap_or(error)
+    }
+
+    fn put_large(&mut self, database: u8, partition: PartitionId, record: &KeyRecord) -> anyhow::Result<()> {
+        let (connections, batch) = (&mut self.connections, Batch::of(database, partition));
+        let mut direct = Direct { connections, database, partition, batch, last_integer: None };
+        let Some((count, len)) = commands::length(&record.value) else {
+            return commands::write(record, &mut direct).and_then(|()| direct.end_piece());
+        };
+        // Between two pieces the key may be evicted, and a stream's entry may be refused while a later one is added.
+        for _ in 0..ATTEMPTS_MAX {
+            commands::write_pieces(&record.key, &record.value, &mut direct)?;
+            direct.command(count, &[&record.key])?;
+            direct.end_piece()?;
+            if direct.last_integer == Some(len as i64) {
+                return commands::write_expiry(record, &mut direct).and_then(|()| direct.end_piece());
+            }
+        }
+        anyhow::bail!("the key was evicted or changed by a client while it was written")
+    }
+
+    fn join(&mut self) {
+        self.queue = None;
+        for thread in self.threads.drain(..) {
+            if thread.join().is_err() {
+                self.error.lock().get_or_insert_with(|| anyhow::anyhow!("a thread has panicked"));
+            }
+        }
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        if self.queue.is_some() {
+            self.connections.abandon();
+            self.join();
+        }
+    }
+}
+
+impl Sink for Direct<'_> {
+    fn command(&mut self, command: Command, args: &[&[u8]]) -> anyhow::Result<()> {
+        self.batch.command(command, args)
+    }
+
+    fn end_piece(&mut self) -> anyhow::Result<()> {
+        // A batch without a piece has only its RINGFORT SELECT.
+        if self.batch.len > 1 {
+            let batch = std::mem::replace(&mut self.batch, Batch::of(self.database, self.partition));
+            self.last_integer =
+                self.connections.run(self.partition, &batch)?.last().and_then(|reply| reply.as_integer());
+        }
+        Ok(())
+    }
+}
