@@ -4,8 +4,8 @@
 //! The worker drives these steps from `src/worker/core/rounds.rs`. `PartitionMachine::apply_entry` (`machine.rs`)
 //! executes the entry, and each reply goes through `Ports::reply` to the write's `Origin`, such as a proxy's link.
 //!
-//! At most [`INFLIGHT_MAX`](super::INFLIGHT_MAX) entries are in flight. The queue is bounded in bytes, and a write that
-//! does not fit is answered `Busy`.
+//! At most [`INFLIGHT_MAX`](super::INFLIGHT_MAX) entries are in flight, or more small ones under
+//! [`acknowledge leader`](super::acceptance). The queue is bounded in bytes, and a write that does not fit is answered `Busy`.
 
 use super::expiry::{Deletions, push_expire};
 use super::machine::Answers as _;

@@ -144,7 +144,7 @@ impl EntryForecast<'_> {
     /// Whether no write is refused with `OOM` at this place of the log.
     fn has_memory(&self) -> bool {
         let store = self.machine.store();
-        let MemoryLimit { quota_bytes, policy, .. } = self.forecast.limit.unwrap_or(*store.limit());
+        let MemoryLimit { quota_bytes, policy, .. } = self.forecast.limit.unwrap_or_else(|| *store.limit());
         // Many tiny keys add about twice their estimated growth.
         let is_below_quota = self.forecast.amplifying_index <= self.applied
             && store.logical_bytes().saturating_add(self.growth.saturating_mul(2)) <= quota_bytes;

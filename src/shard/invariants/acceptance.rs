@@ -36,11 +36,9 @@ mod tests {
 
     #[test]
     fn kept_acceptance_refuses_a_missed_write() {
+        assert_eq!(kept_acceptance(5, Assurance::None, 4), Ok(()));
         let missed = [Assurance::LeaderLives, Assurance::ProxyLives, Assurance::Confirmed]
             .map(|assurance| kept_acceptance(5, assurance, 4));
-        refuses(
-            kept_acceptance(5, Assurance::None, 4).and(kept_acceptance(5, Assurance::Confirmed, 5)),
-            &missed,
-        );
+        refuses(kept_acceptance(5, Assurance::Confirmed, 5), &missed);
     }
 }
