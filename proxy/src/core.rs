@@ -11,9 +11,13 @@
 
 mod accepted;
 mod hub;
+mod links;
+mod local_reads;
 mod questions;
 mod scans;
 mod transactions;
+
+pub use local_reads::LocalReplicas;
 
 use crate::gather::{Gather, Join};
 use crate::lane::LastWrites;
@@ -62,6 +66,8 @@ struct Client {
     is_blocked: bool,
     /// Whether the client's next command is a write that must wait for one of its earlier reads.
     is_held: bool,
+    /// Whether the client's next commands wait for [local reads](local_reads).
+    has_run: bool,
     /// Whether the client is in `Proxy::touched`.
     is_touched: bool,
     /// Whether the client is in `Proxy::to_decode`.
@@ -70,7 +76,15 @@ struct Client {
 
 impl Client {
     fn wants_next(&self) -> bool {
-        !self.is_blocked && !self.is_held && self.session.wants_next()
+        !self.is_blocked && !self.is_held && !self.has_run && self.session.wants_next()
+    }
+
+    #[inline]
+    fn forget_answered_writes(&mut self) {
+        // A new leader may lack an accepted write until the lane has resent it, so the client's reads must still name it.
+        if self.session.unanswered() == 0 && !self.session.has_unconfirmed_writes() {
+            self.last_writes.clear();
+        }
     }
 }
 
@@ -114,6 +128,7 @@ pub struct Proxy {
     /// The INFO commands of the coordinator's scripts that wait for key counts, by attempt.
     counting: BTreeMap<u64, questions::CountingInfo>,
     hub: Hub,
+    runs: local_reads::Runs,
     /// The length of each link's output before clients were decoded. Set only while a client uses CLIENT TRACKING.
     output_ends: Option<Vec<(LinkId, usize)>>,
     /// Clients whose sockets the shell should check; see [`Proxy::take_touched`].
@@ -143,6 +158,7 @@ impl Proxy {
             hub: Hub::new(seed, None, deadline_us, shared.clone()),
             coordinator: Coordinator::new(seed, deadline_us, shared.clone()),
             counting: BTreeMap::new(),
+            runs: local_reads::Runs::default(),
             shared,
             output_ends: None,
             gatherings: Slab::default(),
@@ -175,6 +191,7 @@ impl Proxy {
             reads: PendingReads::default(),
             is_blocked: false,
             is_held: false,
+            has_run: false,
             is_touched: false,
             is_to_decode: false,
         });
@@ -655,10 +672,7 @@ impl Proxy {
     fn decode(&mut self, id: u64) {
         let Some(client) = self.clients.get_mut(id) else { return };
         client.is_to_decode = false;
-        // A new leader may lack an accepted write until the lane has resent it, so the client's reads must still name it.
-        if client.session.unanswered() == 0 && !client.session.has_unconfirmed_writes() {
-            client.last_writes.clear();
-        }
+        client.forget_answered_writes();
         let mut has_transaction = false;
         while !client.is_blocked
             && let Some(command) = client.session.next(&self.upstream)

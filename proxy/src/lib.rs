@@ -33,7 +33,7 @@ pub mod server;
 mod transaction;
 mod upstream;
 
-pub use crate::core::{ClientId, Proxy};
+pub use crate::core::{ClientId, LocalReplicas, Proxy};
 pub use limits::Limits;
 pub use ringfort_session::link::LinkId;
 pub use server::{ProxyOptions, Running, ServerError, run, start};

@@ -7,7 +7,7 @@
 //!
 //! A worker is one thread with its own runtime, so its core needs no lock. A link's task feeds frames to the core and
 //! requests a turn. The turn reads from the clients that are ready, runs the core, and writes one buffer to each link
-//! and client.
+//! and client. Inside a node, the node's workers run those of the proxy on their own threads ([`start_hosted`]).
 
 mod client;
 mod control;
@@ -16,6 +16,7 @@ mod listen;
 mod worker;
 
 pub use listen::listen_among;
+pub use worker::{NewWorker, ProxyWorker};
 
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -250,6 +251,19 @@ pub fn start(options: ProxyOptions) -> Result<Running, ServerError> {
 /// # Errors
 /// The proxy cannot start; see [`ServerError`].
 pub fn start_with(options: ProxyOptions, front: Front) -> Result<Running, ServerError> {
+    let (mut running, workers) = start_hosted(options, front)?;
+    for worker in workers {
+        let runtime = runtime().map_err(ServerError::Start)?;
+        running.threads.push(thread(format!("proxy-{}", worker.number), move || worker.run(&runtime))?);
+    }
+    Ok(running)
+}
+
+/// Like [`start_with`], but leaves it to the caller to run each worker, as a [`ProxyWorker`].
+///
+/// # Errors
+/// The proxy cannot start; see [`ServerError`].
+pub fn start_hosted(options: ProxyOptions, front: Front) -> Result<(Running, Vec<NewWorker>), ServerError> {
     if options.seeds.is_empty() {
         return Err(ServerError::NoSeeds);
     }
@@ -274,15 +288,16 @@ pub fn start_with(options: ProxyOptions, front: Front) -> Result<Running, Server
     shared.clients.set_advertised(front.face);
     let (stop, stopped) = watch::channel(false);
     let mut running = Running { shared: Arc::clone(&shared), stop, threads: Vec::new() };
-    let mut workers = Vec::new();
-    for worker in 0..shared.options.workers.max(1) {
-        let (sockets_out, sockets_in) = mpsc::channel(HANDOVER_MAX);
-        workers.push(sockets_out);
-        let (shared, stopped) = (Arc::clone(&shared), stopped.clone());
-        let runtime = runtime().map_err(ServerError::Start)?;
-        running.threads.push(thread(format!("proxy-{worker}"), move || {
-            worker::run(&runtime, worker as u16, shared, sockets_in, stopped);
-        })?);
+    let (mut workers, mut new_workers) = (Vec::new(), Vec::new());
+    for number in 0..shared.options.workers.max(1) as u16 {
+        let (sender, sockets) = mpsc::channel(HANDOVER_MAX);
+        workers.push(sender);
+        new_workers.push(NewWorker {
+            number,
+            shared: Arc::clone(&shared),
+            sockets,
+            stopped: stopped.clone(),
+        });
     }
     if let Some((tls, (listeners, _))) = tls {
         let (shared, workers, stopped) = (Arc::clone(&shared), workers.clone(), stopped.clone());
@@ -302,7 +317,7 @@ pub fn start_with(options: ProxyOptions, front: Front) -> Result<Running, Server
     running.threads.push(thread("proxy-accept".to_owned(), move || {
         runtime.block_on(accept_and_fetch(&shared, listeners, &workers, stopped));
     })?);
-    Ok(running)
+    Ok((running, new_workers))
 }
 
 /// The body of the metrics thread. Runs until the proxy stops.

@@ -5,7 +5,8 @@
 //! prefetch their records together. It then answers each one straight from the input buffer ([`Session::answer_fast`])
 //! or takes it as a [`ClientCommand`] ([`Session::take_fast`]), and finishes with [`Session::end_run`].
 //!
-//! Only a node's worker takes such runs. A proxy calls `Session::next`, which uses the same test, `classify_fast`.
+//! Only a node's workers take such runs, on both of the node's ports. A separate proxy calls `Session::next`, which uses
+//! the same test, `classify_fast`.
 
 use crate::connection::{Connection, Silence};
 use crate::{Args, ClientCommand, Session, Slots, Ticket};
@@ -160,6 +161,14 @@ impl Session {
             self.start = fast.end;
         }
         is_answered
+    }
+
+    /// Shows a command that [`Session::look_ahead`] has found, without taking it. Its ticket means nothing.
+    #[inline]
+    pub fn peek_fast<'a>(&'a self, fast: &FastCommand, ranges: &'a [Range<usize>]) -> ClientCommand<'a> {
+        let (ranges, database) = (&ranges[fast.args.clone()], self.connection.database);
+        let args = Args { buf: &self.input, ranges, database, is_monitored: false, may_roam: false, is_acceptable: false };
+        self.client_command(Ticket(0), fast.spec, Slots::One(fast.slot), args)
     }
 
     /// Takes the next command as [`Session::next`] would, except that it cannot be put back.

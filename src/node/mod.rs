@@ -210,8 +210,11 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
             secret: control.secret.clone(),
             ..ProxyOptions::new(listen, seeds)
         };
-        ringfort_proxy::server::start_with(options, control.config.front_within(&node))
-            .context("the node's own proxy")
+        let (proxy, workers) =
+            ringfort_proxy::server::start_hosted(options, control.config.front_within(&node))
+                .context("the node's own proxy")?;
+        inboxes.iter().zip(workers).for_each(|(inbox, worker)| inbox.start_proxy(worker));
+        anyhow::Ok(proxy)
     });
     let proxy = proxy.transpose()?;
     if let Some(proxy) = &proxy {

@@ -52,10 +52,26 @@ impl Group {
         reply: &mut ReplyWriter<'_>,
         executed: &mut ExecutedReads,
     ) -> bool {
-        let FastRead { command, mut args, spot: location, room } = read;
-        let (true, Machine::Partition(machine)) = (self.can_use_fast_path(now), &self.machine) else {
+        if !self.can_use_fast_path(now) || !self.read_at_once(read, self.time_ms(now), reply, executed) {
             return false;
-        };
+        }
+        self.reads.is_used = true;
+        self.activity.lease_reads += 1;
+        true
+    }
+
+    /// Executes a read at `now_ms` on the present state. Returns `false`, with nothing written, if the read would have to
+    /// wait, to delete a key, or to send a large reply.
+    #[inline(always)]
+    pub(super) fn read_at_once<'a>(
+        &self,
+        read: FastRead<impl ExactSizeIterator<Item = &'a [u8]>>,
+        now_ms: u64,
+        reply: &mut ReplyWriter<'_>,
+        executed: &mut ExecutedReads,
+    ) -> bool {
+        let FastRead { command, mut args, spot: location, room } = read;
+        let Machine::Partition(machine) = &self.machine else { return false };
         // The general path waits for a slot that has a queue. The location tells the slot only if it is that of a key.
         if !machine.queues().is_empty()
             && (command.spec().keys.first != 1
@@ -74,8 +90,7 @@ impl Group {
                 return false;
             }
         }
-        let (store, now_ms, start) =
-            (machine.store(), self.floor.time_ms(machine.log_time_ms(), now), reply.len());
+        let (store, start) = (machine.store(), reply.len());
         let lookups = store.lookups();
         let is_answered = if command == Command::Get
             && args.len() == 1
@@ -95,8 +110,6 @@ impl Group {
             store.set_lookups(lookups);
             return false;
         }
-        self.reads.is_used = true;
-        self.activity.lease_reads += 1;
         true
     }
 }

@@ -13,6 +13,7 @@
 //! | [`commit_quorum`] | Raft §5.3, §5.4.2; of a joint configuration: Ongaro's thesis, 4.3 |
 //! | [`legal_change`] | Ongaro's thesis, 4.1 and 4.3; our own rule of epochs ([`super::membership`]) |
 //! | [`exclusive_lease`] | Ongaro's thesis, 6.4.1; [`super::lease`] |
+//! | [`current_read`] | Ongaro's thesis, 6.4: reads on a follower |
 //! | [`growing_log_time`] | our own: expiry never runs backwards |
 //! | [`whole_entries`] | our own: [`super::long`] |
 //! | [`replay_before_leading`] | our own: a leader that replays would hold writes that another replica can serve |
@@ -36,6 +37,7 @@ mod acceptance;
 mod distributed;
 mod locks;
 mod order;
+mod reads;
 
 pub use acceptance::{Assurance, kept_acceptance};
 pub use distributed::{
@@ -46,6 +48,7 @@ pub use locks::{TokenUse, growing_token};
 pub use order::{
     Proposal, client_order, global_primary_order, leader_reads, local_primary_order, primary_integrity,
 };
+pub use reads::current_read;
 
 use super::machine::{PARTITION_REPLY_BYTES_MAX, SessionBytes};
 use super::membership::{Change, Membership};

@@ -416,6 +416,13 @@ impl Raft {
         }
     }
 
+    /// Takes it from the leader of `term` that its entry at `index` is committed. Returns whether this follower has that
+    /// entry and did not know. By the Log Matching Property (Raft §5.3), all earlier entries are then the leader's too.
+    pub(super) fn learn_commit(&mut self, term: u64, index: u64) -> bool {
+        let raft = &mut self.engine;
+        raft.state == StateRole::Follower && raft.term == term && raft.raft_log.maybe_commit(index, term)
+    }
+
     fn read_message(&self, kind: MessageType, to: u64, round: u64, index: u64) -> Message {
         let mut m = eraftpb::Message::default();
         m.set_msg_type(kind);

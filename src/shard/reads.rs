@@ -14,6 +14,7 @@
 //! after its arrival.
 
 mod executed;
+mod follower;
 mod many;
 mod order;
 mod rounds;

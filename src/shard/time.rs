@@ -46,6 +46,13 @@ impl Group {
         }
     }
 
+    /// The partition's time in ms since 1970.
+    #[inline]
+    pub(crate) fn time_ms(&self, now: Now) -> u64 {
+        let Machine::Partition(machine) = &self.machine else { return now.wall_ms };
+        self.floor.time_ms(machine.log_time_ms(), now)
+    }
+
     /// The time of an entry that is proposed now.
     #[inline]
     pub(super) fn stamp(&mut self, now: Now) -> u64 {

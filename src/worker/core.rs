@@ -28,6 +28,7 @@
 //!      meta group). Entries that waited only for this write, as all entries of a single replica do, are applied at once.
 //! 5. **Execute the reads that waited** for those rounds.
 //! 6. **Read the clock again**, and answer the executed reads that the lease still covers or that a ReadIndex round confirmed.
+//!    Then end the waits of the proxy port's reads (`core/local_reads.rs`), and ask the leaders on behalf of new ones.
 //! 7. **Serve the hubs** (`core/hubs.rs`): publications, blocked clients, and the probes by which a hub checks that its
 //!    clients' caches have missed no invalidation.
 //! 8. **Do background work**: announce the partitions that this worker leads, build a piece of a snapshot, and restart a
@@ -50,6 +51,7 @@ mod kept_replies;
 mod lifecycle;
 mod links;
 mod local_hub;
+mod local_reads;
 mod log_writer;
 mod long;
 mod members;
@@ -199,6 +201,7 @@ pub struct WorkerCore<D: Disk> {
     fast_path: fast_path::FastPath,
     batch: ReadBatch,
     executed: ExecutedReads,
+    local_reads: local_reads::LocalReads,
     /// The setting `replica-max-staleness-ms`, in µs.
     read_age_us_max: u64,
     meta_requests: MetaRequests,
@@ -292,6 +295,7 @@ impl<D: Disk> WorkerCore<D> {
     pub fn peer_worker_down(&mut self, node: &NodeId, worker: u16) {
         self.mark_active();
         self.ports.forget_peer(node, worker);
+        self.lose_read_index_requests(node);
         // Only worker 0 exists on every node, so only its link shows that the node itself is gone.
         if worker == 0 {
             self.shared.leaders.forget(node);
@@ -311,6 +315,8 @@ impl<D: Disk> WorkerCore<D> {
         self.pass_time(now);
         match kind {
             Kind::Raft => self.raft_frame(body),
+            Kind::ReadMany => self.read_index_request(body, now),
+            Kind::Reply => self.read_index_reply(body),
             Kind::MetaReport => self.meta_report(body),
             Kind::Leads => Leads::decode(body).map(|leads| self.shared.leaders.receive(&leads)),
             other => Err(WireError::UnknownKind(other as u8)),
@@ -351,6 +357,7 @@ impl<D: Disk> WorkerCore<D> {
             || !self.batch.is_empty()
             || !self.fast_path.clients.is_empty()
             || !self.executed.is_empty()
+            || self.local_reads.has_news()
             || !self.ports.workers.is_empty()
             || self.local_hub.is_due
             || !self.ports.scan_replies.is_empty()
@@ -403,6 +410,7 @@ impl<D: Disk> WorkerCore<D> {
         // Check this before `finish_reads` drains the executed reads.
         let had_room = self.executed.has_room();
         self.finish_reads(after);
+        self.serve_local_reads(after);
 
         // 7. Serve the hubs.
         if self.hub_service.is_some() {

@@ -95,6 +95,10 @@ pub(super) enum Item {
     HubEvents { worker: u16 },
     /// The hub of `worker` has consumed `bytes` of the receiver's events.
     HubEventsTaken { worker: u16, bytes: usize },
+    /// The item's bytes are reads of `batch`, from the proxy of `worker`.
+    LocalReads { worker: u16, batch: u64 },
+    /// The item's bytes are the sender's replies for the receiver's `batch`.
+    LocalReplies { batch: u64 },
     /// A rare or large message.
     Message(Box<WorkerMessage>),
 }

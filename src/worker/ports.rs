@@ -267,6 +267,21 @@ impl PortTable {
         self.peers.get(node).map(|peer| peer.level).filter(|&level| level != 0)
     }
 
+    /// Number of workers of a node; `None` while it is not linked.
+    pub(super) fn linked_workers(&self, node: &NodeId) -> Option<u16> {
+        self.peers.get(node).filter(|peer| peer.level != 0).map(|peer| peer.workers)
+    }
+
+    /// Lets `write` append a frame for one worker of a node, unless the node has no such worker or is not reading.
+    pub(super) fn send_to_worker(&mut self, node: &NodeId, worker: u16, write: impl FnOnce(&mut Vec<u8>)) {
+        let Some(peer) = self.peers.get_mut(node).filter(|peer| worker < peer.workers) else { return };
+        peer.is_urgent = true;
+        let buffer = peer.buffer(worker);
+        if buffer.len() < PEER_BYTES_MAX {
+            write(buffer);
+        }
+    }
+
     /// Passes the frames for each worker of each node to `send`. With `holds_answers`, skips nodes for which there are
     /// only answers to heartbeats.
     pub(super) fn send_to_peers(&mut self, holds_answers: bool, mut send: impl FnMut(&NodeId, u16, &[u8])) {

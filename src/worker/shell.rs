@@ -10,6 +10,7 @@ mod hub;
 mod inbox;
 mod links;
 mod peers;
+mod proxy;
 pub(crate) mod refusals;
 mod snapshots;
 mod threads;
@@ -184,6 +185,7 @@ impl Shell {
     fn main(self: &Rc<Self>, runtime: &tokio::runtime::Runtime) -> anyhow::Result<()> {
         let _timers = runtime.enter();
         let (mut alarm, mut alarm_us) = (Alarm::new()?, 0);
+        let mut proxy = proxy::HostedProxy::default();
         self.inbox.turns.run(runtime, LocalSet::new(), |cx| {
             self.clients.receive();
             let now = self.clock.now();
@@ -192,8 +194,11 @@ impl Shell {
             if self.take_inputs()? {
                 return Poll::Ready(Ok(()));
             }
+            self.proxy_receive(&mut proxy);
             self.core.borrow_mut().turn(&self.clock)?;
+            // The peers come first: they work on their messages while the proxy answers its clients.
             self.flush();
+            self.proxy_send(&mut proxy, cx);
             let core = self.core.borrow();
             let next_us = core.next_tick_us();
             // Re-arm the alarm if the deadline has moved or passed, and use the occasion to open missing links.

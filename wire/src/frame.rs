@@ -25,7 +25,7 @@ pub enum Kind {
     Proof = 5,
     /// A command for a partition ([`crate::Request`]).
     Request = 10,
-    /// The reply to a request ([`crate::Reply`]).
+    /// The reply to a request ([`crate::Reply`]). On a Raft link, a [ReadIndex](crate::read_index) reply.
     Reply = 11,
     /// One part of a large reply ([`crate::request::ReplyPart`]).
     ReplyPart = 12,
@@ -37,7 +37,8 @@ pub enum Kind {
     RestUnwanted = 14,
     /// A node is working on requests that it has not answered ([`crate::working`]).
     Working = 15,
-    /// Reads of several partitions ([`crate::many`]). Only to nodes that know [`crate::many::LEVEL`].
+    /// Reads of several partitions ([`crate::many`]). Only to nodes that know [`crate::many::LEVEL`]. On a Raft link, a
+    /// [ReadIndex](crate::read_index) request.
     ReadMany = 16,
     /// The partitions that a worker leads ([`crate::leads`]), sent to proxies and nodes. On a control link, an empty
     /// body asks the node for its announcements.

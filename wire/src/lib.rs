@@ -16,7 +16,7 @@
 //!   several slots.
 //! - [`script`]: the commands about scripts; [`functions`]: libraries of functions; [`monitored`]: what MONITOR shows
 //!   of a script.
-//! - [`many`]: a read of several partitions in one request.
+//! - [`many`]: a read of several partitions in one request; [`read_index`]: how far followers must apply before they read.
 //! - [`leads`], [`worker_stats`], [`working`]: a worker's reports of its leadership, its counters and its progress.
 //! - [`hub`]: requests and events for pub/sub, blocking commands and tracking; [`carried`]: what a script publishes.
 //! - [`entry`]: what a Raft log entry of a partition holds.
@@ -39,6 +39,7 @@ pub mod many;
 pub mod map;
 pub mod meta;
 pub mod monitored;
+pub mod read_index;
 pub mod request;
 pub mod script;
 pub mod secret;

@@ -5,7 +5,7 @@
 //! queued again. None of their answers has arrived yet, because a node answers bundles first. The lane sends no read
 //! until all bundled reads have returned, and then resends them all in order.
 
-use super::{Call, Lane, Read, ReadNumber, ReadOrder};
+use super::{Call, Lane, Read, ReadNumber, ReadOrder, WriteNumber};
 
 impl<O> Lane<O> {
     /// Whether any read is waiting to be sent.
@@ -19,6 +19,11 @@ impl<O> Lane<O> {
         // A node answers bundles first, so the read would overtake any that its client has in flight in the lane.
         let follows_read = self.reads_sent.len() != 0 && self.connections_sent & 1 << (connection % 64) != 0;
         is_well && !follows_read && self.last_open(after).is_none()
+    }
+
+    /// Whether a read that bypasses the lane could miss a write of the client whose latest write is `last`.
+    pub(crate) fn has_open_write(&self, last: WriteNumber) -> bool {
+        self.last_open(last).is_some()
     }
 
     /// Records that a read is sent in a bundle, and returns its number.

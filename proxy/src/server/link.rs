@@ -8,9 +8,8 @@ use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 use ringfort_net::peer::{self, invalid};
+use ringfort_wire::FEATURE_LEVEL;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
-use ringfort_wire::request::ReplyPart;
-use ringfort_wire::{FEATURE_LEVEL, Kind, Reply, frame};
 use std::io;
 use std::rc::Rc;
 use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
@@ -240,30 +239,7 @@ fn poll_read(
 
 /// Handles the complete frames at the start of `bytes`. Returns the number of bytes consumed.
 fn take_frames(worker: &Worker, link: &LinkShell, bytes: &[u8]) -> io::Result<usize> {
-    let mut consumed = 0;
-    let now_us = worker.shared.now_us();
-    let core = &mut *worker.core.borrow_mut();
-    core.link_received(link.wanted.link, now_us);
-    while let Some(frame) = frame::next(&bytes[consumed..]).map_err(invalid)? {
-        match frame.kind {
-            Kind::Reply => {
-                let reply = Reply::decode(frame.body).map_err(invalid)?;
-                core.link_reply(link.wanted.link, &reply, now_us);
-            }
-            Kind::ReplyPart => {
-                let part = ReplyPart::decode(frame.body).map_err(invalid)?;
-                core.link_part(link.wanted.link, &part, now_us).map_err(invalid)?;
-            }
-            Kind::Leads => core.link_leads(link.wanted.link, frame.body, now_us).map_err(invalid)?,
-            // `Note` frames carry all events for the hub, such as the offer of an element to a blocked client.
-            Kind::Note => core.link_hub_event(link.wanted.link, frame.body, now_us).map_err(invalid)?,
-            Kind::Tally => core.link_worker_stats(link.wanted.link, frame.body).map_err(invalid)?,
-            Kind::Working => core.link_working(link.wanted.link, frame.body, now_us).map_err(invalid)?,
-            kind => return Err(invalid(format!("a frame of kind {kind:?} on a link for requests"))),
-        }
-        consumed += frame.consumed;
-    }
-    Ok(consumed)
+    worker.core.borrow_mut().link_data(link.wanted.link, bytes, worker.shared.now_us()).map_err(invalid)
 }
 
 /// Writes the output. Returns `Pending` while the socket is full.

@@ -1,15 +1,17 @@
-//! One worker thread: a core, its clients and its links.
+//! One worker: a core, its clients and its links. It has a thread of its own, or shares that of a node's worker.
 
 use super::link::{self, LinkShell};
 use super::{Accepted, STOP_GRACE, Shared, control, random, wall_us};
-use crate::Proxy;
-use core::cell::{Cell, RefCell};
+use crate::{Proxy, WantedLink};
+use core::cell::{Cell, RefCell, RefMut};
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 use ringfort_net::meta_request;
+use ringfort_net::pace::BulkPace;
 use ringfort_net::sockets::Sockets;
 use ringfort_net::turns::Turns;
+use ringfort_ring::NodeId;
 use ringfort_session::ProcessInfo;
 use ringfort_session::link::LinkId;
 use ringfort_wire::hello::Channel;
@@ -18,7 +20,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::sync::{mpsc, watch};
-use tokio::task::LocalSet;
+use tokio::task::{JoinHandle, LocalSet};
 use tokio::time::{Instant, Sleep};
 
 /// Maximum size of one read from a link, in bytes. Reads from clients are smaller.
@@ -34,6 +36,9 @@ pub(super) struct Worker {
     pub(super) turns: Arc<Turns>,
     pub(super) clients: Rc<Sockets<Proxy>>,
     pub(super) links: RefCell<BTreeMap<LinkId, Rc<LinkShell>>>,
+    /// The node that is reached without sockets, and the link to its worker 0 once the map has that node.
+    local_node: RefCell<Option<NodeId>>,
+    local_link: Cell<Option<LinkId>>,
     /// The read buffer that all link tasks share. It is never borrowed across an await.
     pub(super) read_buffer: RefCell<Box<[u8]>>,
     /// When the remaining clients are disconnected, in µs; `None` until the shutdown starts.
@@ -41,56 +46,134 @@ pub(super) struct Worker {
     process_info_due_us: Cell<u64>,
 }
 
-/// Runs a worker until the proxy stops.
-pub(super) fn run(
-    runtime: &tokio::runtime::Runtime,
-    number: u16,
-    shared: Arc<Shared>,
-    sockets: mpsc::Receiver<Accepted>,
-    stopped: watch::Receiver<bool>,
-) {
-    let deadline_us =
-        u64::try_from(shared.options.deadline.as_micros()).unwrap_or(u64::MAX / 4).min(u64::MAX / 4);
-    let turns = Arc::new(Turns::default());
-    let clients = shared.clients.worker(usize::from(number));
-    clients.set_wake({
-        let turns = Arc::clone(&turns);
-        move || turns.request()
-    });
-    let core = Rc::new(RefCell::new(Proxy::new(random(), deadline_us, clients)));
-    let worker = Rc::new(Worker {
-        number,
-        clients: Sockets::new(Rc::clone(&core), Arc::clone(&turns), Rc::default()),
-        core,
-        turns,
-        links: RefCell::default(),
-        read_buffer: RefCell::new(vec![0; READ_BYTES].into_boxed_slice()),
-        stop_at_us: Cell::new(None),
-        process_info_due_us: Cell::new(0),
-        shared,
-    });
-    let _timers = runtime.enter();
-    let mut wakeup = Wakeup { sleep: Box::pin(tokio::time::sleep(Duration::ZERO)), at_us: 0 };
-    let mut map = worker.shared.maps.subscribe();
-    worker.take_map(&mut map);
-    // Dropping the set cancels the tasks of the links, and of clients that did not finish in time.
-    let tasks = LocalSet::new();
-    tasks.spawn_local(Rc::clone(&worker).listen(sockets, map.clone(), stopped));
-    worker.turns.run(runtime, tasks, |cx| {
-        worker.clients.receive();
+/// A worker of a proxy before it is [started](ProxyWorker::start) on some thread.
+#[derive(Debug)]
+pub struct NewWorker {
+    pub(super) number: u16,
+    pub(super) shared: Arc<Shared>,
+    pub(super) sockets: mpsc::Receiver<Accepted>,
+    pub(super) stopped: watch::Receiver<bool>,
+}
+
+impl NewWorker {
+    /// Runs the worker on the calling thread until the proxy stops.
+    pub(super) fn run(self, runtime: &tokio::runtime::Runtime) {
+        let (turns, tasks) = (Arc::new(Turns::default()), LocalSet::new());
+        let _timers = runtime.enter();
+        let mut worker = {
+            let _may_spawn = tasks.enter();
+            ProxyWorker::start(self, Arc::clone(&turns), Rc::default(), None)
+        };
+        // Dropping the set cancels the tasks of the links, and of clients that did not finish in time.
+        turns.run(runtime, tasks, |cx| {
+            let now_us = worker.receive();
+            worker.core().turn(now_us);
+            worker.send(now_us, cx)
+        });
+    }
+}
+
+/// A running worker of a proxy. Each turn of its thread calls [`Self::receive`], runs the [core](Self::core), and calls
+/// [`Self::send`].
+pub struct ProxyWorker {
+    worker: Rc<Worker>,
+    map: watch::Receiver<Option<Arc<ClusterMap>>>,
+    wakeup: Wakeup,
+    listener: JoinHandle<()>,
+}
+
+impl core::fmt::Debug for ProxyWorker {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("ProxyWorker").field("number", &self.worker.number).finish_non_exhaustive()
+    }
+}
+
+impl ProxyWorker {
+    /// Starts a worker on the calling thread, which must be able to spawn local tasks. The worker opens no links to
+    /// `local_node`: the caller carries their frames.
+    pub fn start(new: NewWorker, turns: Arc<Turns>, pace: Rc<BulkPace>, local_node: Option<NodeId>) -> Self {
+        let NewWorker { number, shared, sockets, stopped } = new;
+        let deadline_us =
+            u64::try_from(shared.options.deadline.as_micros()).unwrap_or(u64::MAX / 4).min(u64::MAX / 4);
+        let clients = shared.clients.worker(usize::from(number));
+        clients.set_wake({
+            let turns = Arc::clone(&turns);
+            move || turns.request()
+        });
+        let core = Rc::new(RefCell::new(Proxy::new(random(), deadline_us, clients)));
+        let worker = Rc::new(Worker {
+            number,
+            clients: Sockets::new(Rc::clone(&core), Arc::clone(&turns), pace),
+            core,
+            turns,
+            links: RefCell::default(),
+            local_node: RefCell::new(local_node),
+            local_link: Cell::new(None),
+            read_buffer: RefCell::new(vec![0; READ_BYTES].into_boxed_slice()),
+            stop_at_us: Cell::new(None),
+            process_info_due_us: Cell::new(0),
+            shared,
+        });
+        let mut map = worker.shared.maps.subscribe();
+        worker.take_map(&mut map);
+        let listener = tokio::task::spawn_local(Rc::clone(&worker).listen(sockets, map.clone(), stopped));
+        let wakeup = Wakeup { sleep: Box::pin(tokio::time::sleep(Duration::ZERO)), at_us: 0 };
+        Self { worker, map, wakeup, listener }
+    }
+
+    /// The worker's core. It must not be borrowed across any other call.
+    pub fn core(&self) -> RefMut<'_, Proxy> {
+        self.worker.core.borrow_mut()
+    }
+
+    /// The time that the core takes, in µs.
+    pub fn now_us(&self) -> u64 {
+        self.worker.shared.now_us()
+    }
+
+    /// The link to worker 0 of the local node; `None` until the cluster map has that node.
+    pub fn local_link(&self) -> Option<LinkId> {
+        self.worker.local_link.get()
+    }
+
+    /// Reaches the local node over sockets from now on, like any other.
+    pub fn forget_local_node(&self) {
+        self.worker.local_node.take();
+        self.worker.local_link.take();
+        self.worker.hold_wanted_links();
+    }
+
+    /// Reads from the clients that are ready, and returns the time for the core's turn.
+    pub fn receive(&mut self) -> u64 {
+        self.worker.clients.receive();
         // Check for a map after reading and before decoding: a command must see a change that a client of another
         // worker has already had confirmed.
-        if map.has_changed().unwrap_or(false) {
-            worker.take_map(&mut map);
+        if self.map.has_changed().unwrap_or(false) {
+            self.worker.take_map(&mut self.map);
         }
-        let now_us = worker.shared.now_us();
-        worker.turn(now_us);
-        let next_us = worker.core.borrow().next_wakeup_us();
-        if let Some(at_us) = next_us.into_iter().chain(worker.stop_at_us.get()).min() {
-            wakeup.no_later_than(at_us, now_us, cx);
+        let now_us = self.now_us();
+        self.worker.update_process_info(now_us);
+        now_us
+    }
+
+    /// Sends what the core's turn has produced, and sets the timer for the next. Returns `Ready` once the proxy has
+    /// stopped, and the worker should be dropped.
+    pub fn send(&mut self, now_us: u64, cx: &mut Context<'_>) -> Poll<()> {
+        self.worker.send();
+        let next_us = self.worker.core.borrow().next_wakeup_us();
+        if let Some(at_us) = next_us.into_iter().chain(self.worker.stop_at_us.get()).min() {
+            self.wakeup.no_later_than(at_us, now_us, cx);
         }
-        if worker.has_stopped(now_us) { Poll::Ready(()) } else { Poll::Pending }
-    });
+        if self.worker.has_stopped(now_us) { Poll::Ready(()) } else { Poll::Pending }
+    }
+}
+
+impl Drop for ProxyWorker {
+    fn drop(&mut self) {
+        // `Running::finish` waits for the receivers that the listener holds.
+        self.listener.abort();
+        self.worker.links.borrow().values().for_each(|link| link.end());
+    }
 }
 
 /// A timer that requests a turn. It is never postponed, because a spare turn is cheaper than resetting it in every
@@ -182,10 +265,8 @@ impl Worker {
         self.turns.request();
     }
 
-    /// Runs one turn of the core, then sends each link and each client its output in one write.
-    fn turn(self: &Rc<Self>, now_us: u64) {
-        self.update_process_info(now_us);
-        self.core.borrow_mut().turn(now_us);
+    /// Sends each link and each client its output in one write.
+    fn send(self: &Rc<Self>) {
         let links = self.core.borrow().links_with_output();
         for id in links {
             let link = self.links.borrow().get(&id).cloned();
@@ -212,8 +293,15 @@ impl Worker {
 
     /// Opens the links that the core wants, and closes the others.
     fn hold_wanted_links(self: &Rc<Self>) {
-        let wanted: BTreeMap<_, _> =
-            self.core.borrow().wanted_links().into_iter().map(|wanted| (wanted.link, wanted)).collect();
+        let is_local = |wanted: &WantedLink| self.local_node.borrow().as_ref() == Some(&wanted.node);
+        let (local, others): (Vec<_>, Vec<_>) =
+            self.core.borrow().wanted_links().into_iter().partition(is_local);
+        if let Some(first) = local.first()
+            && self.local_link.replace(Some(first.link)).is_none()
+        {
+            self.turns.request();
+        }
+        let wanted: BTreeMap<_, _> = others.into_iter().map(|wanted| (wanted.link, wanted)).collect();
         let mut links = self.links.borrow_mut();
         links.retain(|id, link| {
             let keeps = wanted.get(id).is_some_and(|wanted| wanted.peer == link.peer);

@@ -6,7 +6,7 @@ use crate::gather::Join;
 use crate::lane::{Call, LastWrites, NO_DEADLINE, ReadOrder};
 use crate::route::{self, Key, Route, encode_part, encode_random, encode_whole, put_keys, route};
 use ringfort_resp::Command;
-use ringfort_ring::PartitionId;
+use ringfort_ring::{PartitionId, Slot};
 use ringfort_session::ClientCommand;
 use ringfort_session::hub::{HUB_CLIENT, InternalCommand};
 use ringfort_session::slab::Slab;
@@ -58,6 +58,14 @@ impl Upstream {
                 self.submit_parts(gather, command, &keys, sender)
             }
         }
+    }
+
+    /// Whether one of a client's writes to the partition of `slot` is still in its lane.
+    #[inline]
+    pub(crate) fn has_open_write(&self, slot: Slot, last_writes: &LastWrites) -> bool {
+        let Some(PartitionId(p)) = self.map.as_ref().map(|map| map.partitions.of(slot)) else { return true };
+        let last = last_writes.get(p);
+        last != 0 && self.partitions[usize::from(p)].lane.has_open_write(last)
     }
 
     /// Queues an internal command of the hub, even if its lane is full. The hub limits the number of such commands.

@@ -429,6 +429,8 @@ impl<D: Disk> WorkerCore<D> {
                 Item::HubEventsTaken { worker, bytes } => {
                     self.hub_service.iter_mut().for_each(|all| all.taken(worker, bytes))
                 }
+                Item::LocalReads { worker, batch } => self.take_crossing_reads(worker, batch, bytes),
+                Item::LocalReplies { batch } => self.take_crossing_replies(batch, bytes),
                 Item::Message(message) => self.worker_message(*message, now),
             }
         }

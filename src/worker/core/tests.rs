@@ -3,6 +3,7 @@
 mod bounds;
 mod clients;
 mod hubs;
+mod local_reads;
 mod many;
 mod replay;
 mod scans;

@@ -4,11 +4,13 @@ use super::super::core::JobDone;
 use super::super::ports::WorkerMessage;
 use super::super::shared::LinkPermit;
 use super::Shell;
+use super::proxy::ProxyInput;
 use crate::clock::Clock as _;
 use crate::log::FsDisk;
 use crossbeam::queue::SegQueue;
 use ringfort_net::stream::ClientSocket;
 use ringfort_net::turns::Turns;
+use ringfort_proxy::server::NewWorker;
 use ringfort_session::clients::ConnectionPermit;
 use ringfort_session::meta_requests::TOO_MANY;
 use ringfort_wire::MetaAnswer;
@@ -49,6 +51,7 @@ pub enum Input {
 #[derive(Debug, Default)]
 pub struct Inbox {
     pub(super) queue: SegQueue<Input>,
+    pub(super) proxy_queue: SegQueue<ProxyInput>,
     pub(super) turns: Arc<Turns>,
     pub(super) has_left: std::sync::atomic::AtomicBool,
 }
@@ -57,6 +60,16 @@ impl Inbox {
     /// Hands an input to the worker.
     pub fn push(&self, input: Input) {
         self.queue.push(input);
+        self.turns.request();
+    }
+
+    /// Hands the worker its part of the node's proxy.
+    pub(crate) fn start_proxy(&self, worker: NewWorker) {
+        self.push_for_proxy(ProxyInput::Start(worker));
+    }
+
+    pub(super) fn push_for_proxy(&self, input: ProxyInput) {
+        self.proxy_queue.push(input);
         self.turns.request();
     }
 

@@ -230,6 +230,15 @@ impl Usage {
         (old & NEW) | uses | self.used_time(old, now_ms)
     }
 
+    /// Whether a mark has counted all the uses that it can, the last within the present second or, under LFU, minute.
+    pub(crate) fn has_recent_uses(&self, mark: u32, now_ms: u64) -> bool {
+        uses(mark) == USES_MAX
+            && match self.limit.policy.is_lfu() {
+                true => minutes(now_ms).wrapping_sub(mark >> 8) & 0xffff == 0,
+                false => idle_seconds(mark, now_ms) == 0,
+            }
+    }
+
     /// Returns the mark `old` updated with the IDLETIME or FREQ of a RESTORE. The policy decides which of them applies.
     pub(crate) fn restored_mark(&self, old: u32, idle_s: Option<u64>, count: Option<u8>) -> u32 {
         let time = match self.limit.policy.is_lfu() {

@@ -118,6 +118,30 @@ impl Store {
         }
     }
 
+    /// Whether eviction would learn something from a use of the key now: the key exists, and has had few uses or no
+    /// recent one.
+    pub fn is_use_new(&self, KeyLocation(place): KeyLocation, key: &[u8], now_ms: u64) -> bool {
+        self.find(place, key).is_some_and(|record| !self.usage.has_recent_uses(record.mark(), now_ms))
+    }
+
+    /// Counts a read on another replica as a use of the key here.
+    pub fn record_use(&self, KeyLocation(place): KeyLocation, key: &[u8], now_ms: u64) {
+        if let Some(record) = self.find(place, key) {
+            record.set_mark(self.usage.used_mark(record.mark(), now_ms));
+        }
+    }
+
+    /// Whether a read counts as a use of its key. As in Redis, reading only a key's metadata does not.
+    pub fn counts_as_use(command: Command) -> bool {
+        Self::is_use(true, command)
+    }
+
+    /// Whether keys are evicted by their use, under an LRU or LFU policy with a limit.
+    #[inline]
+    pub fn evicts_by_use(&self) -> bool {
+        self.usage.limit.quota_bytes != 0 && self.usage.limit.policy.goes_by_use()
+    }
+
     #[inline]
     fn cache_location(&self, KeyLocation(place): KeyLocation, args: &[&[u8]]) {
         debug_assert!(

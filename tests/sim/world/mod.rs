@@ -14,6 +14,7 @@ mod hubs;
 mod leads;
 mod liveness;
 mod local_clients;
+mod local_reads;
 mod locks;
 mod members;
 mod memory;
@@ -227,6 +228,7 @@ impl World {
                 next_turn: u64::MAX,
                 conns: BTreeMap::new(),
                 known: Vec::new(),
+                local_batches: Default::default(),
             });
             for node in 0..self.nodes.len() {
                 for worker in 0..self.options.workers {

@@ -179,6 +179,7 @@ impl World {
         self.check(node, worker)?;
         self.check_leads(node, worker)?;
         self.check_budgets(node, worker)?;
+        self.wake_hosted_proxy(node, worker);
         if wants_turn {
             self.want_turn(node, worker);
         }

@@ -27,6 +27,7 @@ pub(super) struct ProxyHost {
     pub(super) conns: BTreeMap<(usize, u16), usize>,
     /// The world's index of each node, in the core's order, which is that of first appearance in a map.
     pub(super) known: Vec<usize>,
+    pub(super) local_batches: super::local_reads::LocalBatches,
 }
 
 impl World {
@@ -106,7 +107,8 @@ impl World {
             return Ok(()); // a stale event, superseded by an earlier turn
         }
         p.next_turn = u64::MAX;
-        p.core.turn(now);
+        self.run_proxy_core(proxy)?;
+        let p = &mut self.proxies[proxy];
         self.trace.record(now, 10, proxy as u64, p.core.unanswered() as u64);
         for link in p.core.links_with_output() {
             let mut bytes = Vec::new();
@@ -153,6 +155,7 @@ impl World {
             self.queues.lose_claims(proxy.core.unanswered());
         }
         proxy.core = core;
+        proxy.local_batches.clear();
         proxy.life += 1;
         proxy.next_turn = u64::MAX;
         proxy.paused_until = 0;

@@ -76,6 +76,10 @@ pub(crate) struct Report {
     pub(crate) refused: u64,
     /// Follower reads answered by the processes still running at the end.
     pub(crate) follower_reads: u64,
+    /// Reads of a proxy that its node answered as a follower, that another worker answered, and that were declined.
+    pub(crate) local_follower_reads: u64,
+    pub(crate) local_reads_crossed: u64,
+    pub(crate) local_reads_declined: u64,
     /// Parts of bundles that were answered. The next field counts those that were declined.
     pub(crate) parts_answered: u64,
     pub(crate) parts_declined: u64,
@@ -158,6 +162,9 @@ impl Report {
             ("levels_raised", self.raises),
             ("machines_suspect", self.suspects),
             ("follower_reads", self.follower_reads),
+            ("local_follower_reads", self.local_follower_reads),
+            ("local_reads_crossed", self.local_reads_crossed),
+            ("local_reads_declined", self.local_reads_declined),
             ("parts_answered", self.parts_answered),
             ("parts_declined", self.parts_declined),
             ("rests", self.rests),
@@ -238,6 +245,9 @@ impl Report {
         self.evicted += other.evicted;
         self.refused += other.refused;
         self.follower_reads += other.follower_reads;
+        self.local_follower_reads += other.local_follower_reads;
+        self.local_reads_crossed += other.local_reads_crossed;
+        self.local_reads_declined += other.local_reads_declined;
         self.parts_answered += other.parts_answered;
         self.parts_declined += other.parts_declined;
         self.rests += other.rests;

@@ -6,6 +6,7 @@ mod departures;
 mod guards;
 mod large_replies;
 mod limits;
+mod node_proxy;
 mod overload;
 mod secret;
 mod sockets;

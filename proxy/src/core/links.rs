@@ -1,0 +1,31 @@
+//! Decodes the frames that a node sends on a link.
+
+use super::Proxy;
+use ringfort_session::link::LinkId;
+use ringfort_wire::request::ReplyPart;
+use ringfort_wire::{Kind, Reply, WireError, frame};
+
+impl Proxy {
+    /// Handles the complete frames at the start of `bytes`, and returns their total length.
+    ///
+    /// # Errors
+    /// A frame is malformed, or does not belong on a link for requests. The caller should drop the link.
+    pub fn link_data(&mut self, link: LinkId, bytes: &[u8], now_us: u64) -> Result<usize, WireError> {
+        let mut consumed = 0;
+        self.link_received(link, now_us);
+        while let Some(frame) = frame::next(&bytes[consumed..])? {
+            match frame.kind {
+                Kind::Reply => self.link_reply(link, &Reply::decode(frame.body)?, now_us),
+                Kind::ReplyPart => drop(self.link_part(link, &ReplyPart::decode(frame.body)?, now_us)?),
+                Kind::Leads => self.link_leads(link, frame.body, now_us)?,
+                // `Note` frames carry all events for the hub, such as the offer of an element to a blocked client.
+                Kind::Note => self.link_hub_event(link, frame.body, now_us)?,
+                Kind::Tally => self.link_worker_stats(link, frame.body)?,
+                Kind::Working => self.link_working(link, frame.body, now_us)?,
+                kind => return Err(WireError::UnknownKind(kind as u8)),
+            }
+            consumed += frame.consumed;
+        }
+        Ok(consumed)
+    }
+}

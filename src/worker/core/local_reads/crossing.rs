@@ -1,0 +1,148 @@
+//! Takes the reads of a batch to the node's other workers that own their partitions, and brings the replies back.
+//!
+//! Reads and replies both travel as a list of parts: the read's index in its batch (2 bytes), and the encoded command or
+//! the reply (4 + n). A read that is declined has no part among the replies.
+
+use super::{Batch, Read, WorkerCore, fetch_ahead};
+use crate::log::Disk;
+use crate::shard::machine::parse;
+use crate::worker::exchange::Item;
+use ringfort_resp::ReplyWriter;
+use ringfort_ring::slot_in;
+use ringfort_session::ClientCommand;
+use ringfort_store::Name;
+use ringfort_wire::frame::Reader;
+
+/// Bytes of replies for one batch at which a worker declines the remaining reads. A lane sends large replies with less
+/// copying, and only as fast as the client takes them.
+const BATCH_BYTES_MAX: usize = 256 << 10;
+/// Most bytes of other workers' replies that wait here for the rest of their batches. Further replies are dropped.
+const HELD_BYTES_MAX: usize = 16 << 20;
+/// Capacity that the buffer for one worker keeps.
+const KEPT_BYTES: usize = 16 << 10;
+
+#[derive(Debug, Default)]
+pub(super) struct Crossing {
+    /// The open batch's reads for each worker, indexed by worker number.
+    parts: Vec<Vec<u8>>,
+    held_bytes: usize,
+}
+
+impl Crossing {
+    pub(super) fn add(&mut self, worker: u16, index: usize, read: &ClientCommand<'_>) {
+        let at = usize::from(worker);
+        if self.parts.len() <= at {
+            self.parts.resize_with(at + 1, Vec::new);
+        }
+        put_part(&mut self.parts[at], index as u16, |out| {
+            read.encode(out);
+            true
+        });
+    }
+
+    pub(super) fn free_replies(&mut self, bytes: usize) {
+        self.held_bytes -= bytes;
+    }
+}
+
+/// Appends a part, unless `write` returns `false`. Returns what `write` does.
+fn put_part(out: &mut Vec<u8>, index: u16, write: impl FnOnce(&mut Vec<u8>) -> bool) -> bool {
+    let start = out.len();
+    out.extend_from_slice(&index.to_le_bytes());
+    out.extend_from_slice(&[0; 4]);
+    let is_written = write(out);
+    match is_written {
+        true => {
+            let len = (out.len() - start - 6) as u32;
+            out[start + 2..start + 6].copy_from_slice(&len.to_le_bytes());
+        }
+        false => out.truncate(start),
+    }
+    is_written
+}
+
+fn parts(bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+    let mut r = Reader::new(bytes, "part");
+    std::iter::from_fn(move || Some((r.u16().ok()?, r.bytes().ok()?)))
+}
+
+impl<D: Disk> WorkerCore<D> {
+    /// Sends the other workers their reads of the batch that was submitted last.
+    pub(super) fn send_crossing_reads(&mut self) {
+        let Some(batch) = self.local_reads.waiting.last_mut() else { return };
+        for (to, parts) in
+            (0..).zip(&mut self.local_reads.crossing.parts).filter(|(_, parts)| !parts.is_empty())
+        {
+            self.ports.workers.put(
+                to,
+                Item::LocalReads { worker: self.options.worker, batch: batch.id },
+                parts,
+            );
+            batch.awaited_workers += 1;
+            parts.clear();
+            parts.shrink_to(KEPT_BYTES);
+        }
+    }
+
+    /// Takes the reads that `worker` has sent of its batch `id`, as a batch of this worker.
+    pub(in crate::worker::core) fn take_crossing_reads(&mut self, worker: u16, id: u64, bytes: &[u8]) {
+        for (index, body) in parts(bytes) {
+            let is_added = parse(body).is_some_and(|(body, command, args)| {
+                let (key, database) = (args.first().copied().unwrap_or_default(), body.database());
+                self.add_own_read(command.spec(), slot_in(database, key), Name { key, database })
+            });
+            put_part(&mut self.local_reads.open.bytes, index, |out| {
+                out.extend_from_slice(if is_added { body } else { &[] });
+                is_added
+            });
+        }
+        self.local_reads.submit(Some(worker), id);
+    }
+
+    /// Executes the ready batches of other workers, and sends the replies.
+    pub(super) fn answer_crossing_reads(&mut self, mut batches: Vec<Batch>) {
+        let mut replies = Vec::new();
+        for at in 0..batches.len() {
+            let bodies = std::mem::take(&mut batches[at].bytes);
+            for (number, (index, body)) in parts(&bodies).enumerate() {
+                if BATCH_BYTES_MAX <= replies.len() {
+                    break;
+                }
+                if batches[at].fetched <= number {
+                    fetch_ahead(batches[at..].iter_mut(), number, |group| self.groups.get(group));
+                }
+                let batch = &batches[at];
+                if let (Read::Here(read), Some((body, _, args))) = (&batch.reads[number], parse(body)) {
+                    put_part(&mut replies, index, |out| {
+                        let reply = &mut ReplyWriter::new(out, body.protocol);
+                        self.execute_local_read(*read, batch.request, args.iter().copied(), reply)
+                    });
+                }
+            }
+            if let Batch { sender: Some(worker), tag, .. } = batches[at] {
+                self.ports.workers.put(worker, Item::LocalReplies { batch: tag }, &replies);
+            }
+            replies.clear();
+        }
+        batches.into_iter().for_each(|batch| self.local_reads.reuse(batch));
+    }
+
+    /// Takes another worker's replies for the batch `id`, unless that batch has stopped waiting.
+    pub(in crate::worker::core) fn take_crossing_replies(&mut self, id: u64, bytes: &[u8]) {
+        let local = &mut self.local_reads;
+        let Ok(at) = local.waiting.binary_search_by_key(&id, |batch| batch.id) else { return };
+        let batch = &mut local.waiting[at];
+        batch.awaited_workers -= 1;
+        local.has_news = true;
+        if HELD_BYTES_MAX < local.crossing.held_bytes + bytes.len() {
+            return;
+        }
+        batch.bytes.reserve(bytes.len());
+        for (index, reply) in parts(bytes) {
+            let start = batch.bytes.len();
+            batch.bytes.extend_from_slice(reply);
+            local.crossing.held_bytes += reply.len();
+            batch.reads[usize::from(index)] = Read::Elsewhere(Some(start..batch.bytes.len()));
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! A proxy inside the first of three nodes.
+
+use super::*;
+use ringfort_proxy::{ClientId, LinkId, Proxy};
+use ringfort_ring::slot_of;
+use ringfort_session::clients::{Address, Clients};
+
+struct Hosted {
+    cluster: Cluster,
+    proxy: Proxy,
+    /// The id of the proxy's link on each node.
+    links: [u64; 3],
+    /// Number of bytes that the proxy has sent on its links.
+    sent_bytes: usize,
+}
+
+impl Hosted {
+    fn new() -> Self {
+        let map = ClusterMap { feature_level: FEATURE_LEVEL, ..sample_map() };
+        let mut cluster = Cluster::new(&map, 1_000_000);
+        cluster.run(2_000_000, |_| false);
+        let mut proxy = Proxy::new(1, 5_000_000, Clients::new(1).worker(0));
+        proxy.update_map(map);
+        (0..3).for_each(|node| assert!(proxy.link_up_at(LinkId { node, worker: 0 }, 1, FEATURE_LEVEL, 0)));
+        let links = [0, 1, 2].map(|node| cluster.nodes[node].link_open());
+        Self { cluster, proxy, links, sent_bytes: 0 }
+    }
+
+    fn connect(&mut self) -> ClientId {
+        self.proxy.client_open(Clients::new(1).accept(u64::MAX).unwrap(), &Address::default())
+    }
+
+    fn group_of(&self, node: usize, key: &str) -> &Group {
+        let partition = sample_map().partitions.of(slot_of(key.as_bytes()));
+        self.cluster.nodes[node].group(GroupId::of(partition)).unwrap()
+    }
+
+    /// A key whose partition `node` leads, and whose leader has a lease and a session.
+    fn key_led_by(&mut self, node: usize) -> String {
+        let key =
+            (0..).map(|n| format!("k{n}")).find(|key| self.group_of(node, key).raft().is_leader()).unwrap();
+        assert_eq!(self.ask(&[&format!("SET {key} old")], |_| false), "+OK\r\n");
+        assert_eq!(self.ask(&[&format!("GET {key}")], |_| false), "$3\r\nold\r\n");
+        key
+    }
+
+    /// Runs the proxy and then the nodes for 1 ms. A node for which `is_off` holds gets no messages from its peers.
+    fn step(&mut self, is_off: impl Fn(usize) -> bool) {
+        let now = at(self.cluster.now_us);
+        self.proxy.turn_with(now.boot_us, &mut self.cluster.nodes[0]);
+        for node in 0..3 {
+            let (link, mut bytes) = (LinkId { node, worker: 0 }, Vec::new());
+            self.proxy.take_link_output(link, &mut bytes);
+            self.sent_bytes += bytes.len();
+            self.cluster.nodes[node].link_data(self.links[node], &bytes, now).unwrap();
+            self.cluster.nodes[node].turn(&At(now)).unwrap();
+            self.cluster.settle(node, now);
+        }
+        self.cluster.run(1_000, is_off);
+        for (node, core) in self.cluster.nodes.iter_mut().enumerate() {
+            while let (bytes @ [_, ..], _) = core.link_output(self.links[node]) {
+                let count = self.proxy.link_data(LinkId { node, worker: 0 }, bytes, now.boot_us).unwrap();
+                core.link_sent(self.links[node], count, now);
+            }
+        }
+    }
+
+    fn send(&mut self, client: ClientId, commands: &[&str]) {
+        for command in commands.iter().chain(&["PING"]) {
+            let words: Vec<_> =
+                command.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+            self.proxy.client_data(client, format!("*{}\r\n{}", words.len(), words.concat()).as_bytes());
+        }
+    }
+
+    /// Runs until a client has the replies to what [`Self::send`] has sent.
+    fn replies(&mut self, client: ClientId, is_off: impl Fn(usize) -> bool) -> String {
+        for _ in 0..5_000 {
+            self.step(&is_off);
+            let output = String::from_utf8_lossy(self.proxy.client_output(client)).into_owned();
+            if let Some(replies) = output.strip_suffix("+PONG\r\n") {
+                return replies.to_owned();
+            }
+        }
+        panic!("no replies after 5 s");
+    }
+
+    /// Sends a pipeline on a new connection, and returns its replies.
+    fn ask(&mut self, commands: &[&str], is_off: impl Fn(usize) -> bool) -> String {
+        let client = self.connect();
+        self.send(client, commands);
+        self.replies(client, is_off)
+    }
+
+    /// Like [`Self::ask`], and also returns whether the node answered without any request on a link.
+    fn ask_locally(&mut self, commands: &[&str]) -> (String, bool) {
+        let before = self.sent_bytes;
+        (self.ask(commands, |_| false), self.sent_bytes == before)
+    }
+}
+
+#[test]
+fn a_node_answers_as_leader_and_as_follower_without_a_request_on_a_link() {
+    let mut hosted = Hosted::new();
+    let reads = [0, 1, 2].map(|node| format!("GET {}", hosted.key_led_by(node)));
+    let asked = |hosted: &Hosted| hosted.cluster.nodes[0].local_reads.requests_sent();
+    let before = asked(&hosted);
+    let pipeline: Vec<&str> = reads.iter().cycle().take(30).map(String::as_str).collect();
+    assert_eq!(hosted.ask_locally(&pipeline), ("$3\r\nold\r\n".repeat(30), true));
+    assert!(asked(&hosted) - before <= 4, "each leader is asked once, and gets the report of the keys");
+}
+
+#[test]
+fn a_follower_shows_a_write_whose_commit_it_has_not_heard_of() {
+    let mut hosted = Hosted::new();
+    let key = hosted.key_led_by(1);
+    assert_eq!(hosted.ask(&[&format!("SET {key} new")], |_| false), "+OK\r\n");
+    let [follower, leader] = [0, 1].map(|node| hosted.group_of(node, &key).raft().commit_index());
+    assert!(follower < leader);
+    assert_eq!(hosted.ask_locally(&[&format!("GET {key}")]), ("$3\r\nnew\r\n".to_owned(), true));
+}
+
+#[test]
+fn a_follower_that_lacks_a_write_leaves_the_read_to_the_leader() {
+    let mut hosted = Hosted::new();
+    let key = hosted.key_led_by(1);
+    assert_eq!(hosted.ask(&[&format!("SET {key} new")], |node| node == 0), "+OK\r\n");
+    assert_eq!(hosted.ask_locally(&[&format!("GET {key}")]), ("$3\r\nnew\r\n".to_owned(), false));
+}
+
+#[test]
+fn a_follower_never_answers_by_an_index_from_before_the_read() {
+    let mut hosted = Hosted::new();
+    let key = hosted.key_led_by(1);
+    let read = format!("GET {key}");
+    assert_eq!(hosted.ask_locally(&[&read]), ("$3\r\nold\r\n".to_owned(), true));
+    // The follower is cut off from its peers, so it misses both the write and the reply to its next request.
+    assert_eq!(hosted.ask(&[&format!("SET {key} new")], |node| node == 0), "+OK\r\n");
+    let client = hosted.connect();
+    hosted.send(client, &[&read]);
+    for _ in 0..150 {
+        hosted.step(|node| node == 0);
+        hosted.cluster.nodes[0].send_raft_output(|_, _, _| ());
+    }
+    assert_eq!(hosted.replies(client, |node| node == 0), "$3\r\nnew\r\n");
+}
+
+#[test]
+fn a_leader_without_a_lease_gives_no_index() {
+    let mut hosted = Hosted::new();
+    let key = hosted.key_led_by(1);
+    let (id, now_us) = (hosted.group_of(1, &key).id(), hosted.cluster.now_us);
+    let leader = hosted.cluster.nodes[1].groups.get_mut(id.0).unwrap();
+    assert!(leader.read_index(at(now_us)).is_some());
+    assert!(leader.read_index(at(now_us + crate::shard::lease::LEASE_US)).is_none());
+}
+
+#[test]
+fn a_key_is_due_by_the_leaders_time_and_then_left_to_the_leader() {
+    let mut hosted = Hosted::new();
+    let key = hosted.key_led_by(1);
+    assert_eq!(hosted.ask(&[&format!("SET {key} new PX 20")], |_| false), "+OK\r\n");
+    assert_eq!(hosted.ask_locally(&[&format!("GET {key}")]), ("$3\r\nnew\r\n".to_owned(), true));
+    // Time jumps without a tick, so no leader has removed the key yet.
+    hosted.cluster.now_us += 25_000;
+    assert_eq!(hosted.ask_locally(&[&format!("GET {key}")]), ("$-1\r\n".to_owned(), false));
+}
+
+#[test]
+fn a_pipeline_keeps_its_order_across_local_reads_and_lanes() {
+    let mut hosted = Hosted::new();
+    for node in 0..2 {
+        let key = hosted.key_led_by(node);
+        let (get, append) = (format!("GET {key}"), format!("APPEND {key} x"));
+        assert_eq!(
+            hosted.ask(&[&get, &append, &get, &append, &get], |_| false),
+            "$3\r\nold\r\n:4\r\n$4\r\noldx\r\n:5\r\n$5\r\noldxx\r\n"
+        );
+        assert_eq!(hosted.ask(&[&append, &get], |_| false), ":6\r\n$6\r\noldxxx\r\n");
+    }
+}
+
+#[test]
+fn a_followers_read_counts_as_a_use_on_the_leader() {
+    let mut hosted = Hosted::new();
+    let key = hosted.key_led_by(1);
+    // EXISTS keeps the lease in use, but is no use of the key.
+    for _ in 0..30 {
+        hosted.ask(&[&format!("EXISTS {key}")], |_| false);
+        hosted.cluster.run(100_000, |_| false);
+    }
+    let idle_time = format!("OBJECT IDLETIME {key}");
+    assert_ne!(hosted.ask(&[&idle_time], |_| false), ":0\r\n");
+    assert_eq!(hosted.ask_locally(&[&format!("GET {key}")]), ("$3\r\nold\r\n".to_owned(), true));
+    hosted.cluster.run(30_000, |_| false);
+    assert!([":0\r\n", ":1\r\n"].contains(&&*hosted.ask(&[&idle_time], |_| false)));
+}
+
+#[test]
+fn a_client_that_is_killed_while_its_reads_wait_gets_no_reply() {
+    let mut hosted = Hosted::new();
+    let key = hosted.key_led_by(1);
+    let client = hosted.connect();
+    hosted.send(client, &[&format!("GET {key}")]);
+    hosted.proxy.turn_with(hosted.cluster.now_us, &mut hosted.cluster.nodes[0]);
+    hosted.proxy.client_finish(client);
+    (0..5).for_each(|_| hosted.step(|_| false));
+    assert!(hosted.proxy.client_output(client).is_empty() && hosted.proxy.client_is_over(client));
+}

@@ -1,0 +1,147 @@
+//! Lets a proxy read from the replicas of one node, as the proxy inside a node does.
+//!
+//! The proxy's links stay simulated connections, and its process has faults of its own. That covers more than a real
+//! node can do: the proxy may pause between a leader's answer and its reads. While the node is down or paused, all
+//! reads are declined.
+
+use super::World;
+use crate::options::PARTITIONS;
+use ringfort::log::MemDisk;
+use ringfort::shard::invariants::{CheckResult, current_read};
+use ringfort::worker::WorkerCore;
+use ringfort_proxy::LocalReplicas;
+use ringfort_resp::ReplyWriter;
+use ringfort_session::{Args, ClientCommand, Slots};
+use ringfort_wire::GroupId;
+use std::collections::BTreeMap;
+
+/// The node in whose first worker the first proxy runs, in three runs of seven.
+fn host_node(seed: u64) -> Option<usize> {
+    Some((seed % 7) as usize).filter(|node| *node < 3)
+}
+
+/// A read's group, with the incarnation and the highest commit index that any of its replicas had at the read's arrival.
+type Arrival = (GroupId, (u32, u64));
+
+/// The batches that a proxy has handed to its node.
+#[derive(Default)]
+pub(super) struct LocalBatches {
+    /// The node's process that has the batches.
+    life: u64,
+    last_tag: u64,
+    /// The proxy's tag and the reads of each batch, by the tag that the node has. That tag is never reused.
+    waiting: BTreeMap<u64, (u64, Vec<Arrival>)>,
+    /// The proxy's tags of the batches that the node will not answer.
+    lost: Vec<u64>,
+    open: Vec<Arrival>,
+    answering: Vec<Arrival>,
+}
+
+impl LocalBatches {
+    /// Forgets the batches of a proxy that has died.
+    pub(super) fn clear(&mut self) {
+        *self = Self { last_tag: self.last_tag, ..Self::default() };
+    }
+}
+
+/// A node's replicas, which check each read that they answer.
+struct CheckedReplicas<'a> {
+    core: Option<&'a mut WorkerCore<MemDisk>>,
+    batches: &'a mut LocalBatches,
+    commits: [(u32, u64); PARTITIONS as usize],
+    report: &'a mut super::Report,
+    result: CheckResult,
+}
+
+impl LocalReplicas for CheckedReplicas<'_> {
+    fn add_read(&mut self, read: &ClientCommand<'_>) -> bool {
+        let is_added = self.core.as_mut().is_some_and(|core| core.add_read(read));
+        if let (true, Slots::One(slot)) = (is_added, read.slots) {
+            let p = slot.0 / (ringfort_ring::SLOTS / PARTITIONS);
+            self.batches.open.push((GroupId(p + 1), self.commits[usize::from(p)]));
+        }
+        is_added
+    }
+
+    fn submit_reads(&mut self, tag: u64) {
+        let batches = &mut *self.batches;
+        batches.last_tag += 1;
+        batches.waiting.insert(batches.last_tag, (tag, std::mem::take(&mut batches.open)));
+        self.core.as_mut().expect("a read was added").submit_reads(batches.last_tag);
+    }
+
+    fn take_ready(&mut self) -> Option<u64> {
+        self.batches.answering.clear();
+        if let Some(tag) = self.batches.lost.pop() {
+            return Some(tag);
+        }
+        loop {
+            if let Some((tag, reads)) = self.batches.waiting.remove(&self.core.as_mut()?.take_ready()?) {
+                self.batches.answering = reads;
+                return Some(tag);
+            }
+        }
+    }
+
+    fn answer_read(&mut self, index: usize, args: Args<'_>, reply: &mut ReplyWriter<'_>) -> bool {
+        let (Some(core), Some(&(id, (incarnation, commit)))) =
+            (&mut self.core, self.batches.answering.get(index))
+        else {
+            return false;
+        };
+        let is_answered = core.answer_read(index, args, reply);
+        match (is_answered, core.group(id)) {
+            (false, _) => self.report.local_reads_declined += 1,
+            (true, None) => self.report.local_reads_crossed += 1,
+            (true, Some(group)) => {
+                self.report.local_follower_reads += u64::from(!group.raft().is_leader());
+                if group.incarnation() == incarnation && self.result.is_ok() {
+                    self.result = current_read(id, group.raft().applied_index(), commit);
+                }
+            }
+        }
+        is_answered
+    }
+}
+
+impl World {
+    /// Runs a turn of a proxy's core.
+    pub(super) fn run_proxy_core(&mut self, proxy: usize) -> Result<(), String> {
+        let Some(node) = host_node(self.options.seed).filter(|_| proxy == 0) else {
+            self.proxies[proxy].core.turn(self.now);
+            return Ok(());
+        };
+        let mut commits = [(0, 0); PARTITIONS as usize];
+        let cores = self.nodes.iter().flat_map(|node| &node.workers).flat_map(|worker| &worker.core);
+        for group in cores.flat_map(WorkerCore::groups) {
+            if let Some(p) = group.id().partition() {
+                let highest = &mut commits[usize::from(p.0)];
+                *highest = (group.incarnation(), group.raft().commit_index()).max(*highest);
+            }
+        }
+        let (state, host) = (&mut self.nodes[node], &mut self.proxies[proxy]);
+        let core = state.workers[0].core.as_mut().filter(|_| state.paused_until <= self.now);
+        let batches = &mut host.local_batches;
+        if core.is_none() || std::mem::replace(&mut batches.life, state.life) != state.life {
+            batches.lost.extend(std::mem::take(&mut batches.waiting).into_values().map(|(tag, _)| tag));
+        }
+        let mut replicas =
+            CheckedReplicas { core, batches, commits, report: &mut self.report, result: Ok(()) };
+        host.core.turn_with(self.now, &mut replicas);
+        let wants_turn = replicas.core.is_some_and(|core| core.wants_turn());
+        replicas.result.map_err(|violation| format!("n{}: {violation}", node + 1))?;
+        if wants_turn {
+            self.want_turn(node, 0);
+        }
+        Ok(())
+    }
+
+    /// Wakes the proxy that waits for reads of a worker, after that worker's turn.
+    pub(super) fn wake_hosted_proxy(&mut self, node: usize, worker: usize) {
+        if (host_node(self.options.seed), worker) == (Some(node), 0)
+            && !self.proxies[0].local_batches.waiting.is_empty()
+        {
+            self.want_proxy_turn(0, 10);
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! The proxy port of a node, which the node's own workers serve.
+
+use crate::operations::metrics::ask;
+use crate::support::client::{Client, encode};
+use crate::support::cluster::{Cluster, Options, START, assert_clean};
+use crate::support::wait::eventually;
+use ringfort_loadgen::check;
+use std::time::Duration;
+
+fn follower_reads(cluster: &Cluster) -> Result<u64, String> {
+    let (_, page) = ask(cluster.addresses[0].metrics, "GET /metrics")?;
+    let count = page.lines().find_map(|line| line.strip_prefix("ringfort_reads_total{by=\"follower\"} "));
+    count.and_then(|count| count.parse().ok()).ok_or(page.clone())
+}
+
+/// Waits until the first node has answered 500 more reads as a follower.
+fn wait_for_follower_reads(cluster: &Cluster) {
+    let goal = eventually("metrics", START, || follower_reads(cluster)) + 500;
+    eventually("reads by followers", START, || match follower_reads(cluster)? {
+        count if count < goal => Err(format!("{count} of {goal}")),
+        _ => Ok(()),
+    });
+}
+
+#[test]
+fn a_nodes_workers_serve_everything_on_its_proxy_port_while_another_node_is_killed() {
+    let mut cluster = Cluster::start(Options { workers: 2, ..Options::default() });
+    let address = cluster.addresses[0].proxy;
+    assert!(!cluster.node(0).threads().contains("proxy-0"), "{}", cluster.node(0).threads());
+
+    // Consecutive connections go to different workers, and the keys cover every worker of every node.
+    let (mut one, mut other) = (Client::connect(address), Client::connect(address));
+    let large = vec![b'v'; 1_500_000];
+    for partition in 0..6 {
+        let key = cluster.key_in(partition, "large");
+        one.send(&encode(&[b"SET", key.as_bytes(), &large])).unwrap();
+        assert_eq!(one.reply(), "+OK\r\n");
+        assert_eq!(other.call(&format!("GET {key}")).len(), large.len() + "$1500000\r\n\r\n".len());
+        other.send(&encode(&[b"BLPOP", format!("{key}:list").as_bytes(), b"30"])).unwrap();
+        assert_eq!(one.call(&format!("RPUSH {key}:list job")), ":1\r\n");
+        assert!(other.reply().ends_with("$3\r\njob\r\n"));
+    }
+    assert!(other.call("SUBSCRIBE news").ends_with(":1\r\n"));
+    assert_eq!(one.call("PUBLISH news hello"), ":1\r\n");
+    assert!(other.reply().ends_with("$5\r\nhello\r\n"));
+
+    let targets = vec![address.to_string()];
+    let options = check::Options { targets, keys: 64, ..cluster.check_options(Duration::from_secs(120)) };
+    let (end, ended) = tokio::sync::oneshot::channel::<()>();
+    let checking = std::thread::spawn(move || {
+        check::run_with_transactions(&options, async { ended.await.unwrap_or(()) })
+    });
+    wait_for_follower_reads(&cluster);
+    cluster.kill(1);
+    cluster.wait_until_proxy_serves(address);
+    cluster.start_node(1);
+    wait_for_follower_reads(&cluster);
+    drop(end);
+    let (report, _) = checking.join().expect("the check ends").expect("the check can run");
+    assert_clean(&report);
+}
