@@ -1,7 +1,7 @@
 //! The proxy port of a node, which the node's own workers serve.
 
 use crate::operations::metrics::ask;
-use crate::support::client::{Client, encode};
+use crate::support::client::{Client, encode, encode_line};
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
 use crate::support::wait::eventually;
 use ringfort_loadgen::check;
@@ -13,12 +13,18 @@ fn follower_reads(cluster: &Cluster) -> Result<u64, String> {
     count.and_then(|count| count.parse().ok()).ok_or(page.clone())
 }
 
-/// Waits until the first node has answered 500 more reads as a follower.
+/// Reads through the first node's proxy port until that node has answered 100 more reads as a follower.
 fn wait_for_follower_reads(cluster: &Cluster) {
-    let goal = eventually("metrics", START, || follower_reads(cluster)) + 500;
-    eventually("reads by followers", START, || match follower_reads(cluster)? {
-        count if count < goal => Err(format!("{count} of {goal}")),
-        _ => Ok(()),
+    let goal = eventually("metrics", START, || follower_reads(cluster)) + 100;
+    let mut client = Client::connect(cluster.addresses[0].proxy);
+    let reads: Vec<u8> = (0..200).flat_map(|n| encode_line(&format!("GET absent{n}"))).collect();
+    eventually("reads by followers", START, || {
+        client.send(&reads).expect("the proxy takes a pipeline");
+        (0..200).for_each(|_| drop(client.reply()));
+        match follower_reads(cluster)? {
+            count if count < goal => Err(format!("{count} of {goal}")),
+            _ => Ok(()),
+        }
     });
 }
 

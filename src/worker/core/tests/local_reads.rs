@@ -27,7 +27,12 @@ impl Hosted {
     }
 
     fn connect(&mut self) -> ClientId {
-        self.proxy.client_open(Clients::new(1).accept(u64::MAX).unwrap(), &Address::default())
+        let client = self.proxy.client_open(Clients::new(1).accept(u64::MAX).unwrap(), &Address::default());
+        // A connection's first command checks for a password, on the general path.
+        self.send(client, &[]);
+        self.proxy.turn(self.cluster.now_us);
+        self.proxy.client_sent(client, "+PONG\r\n".len());
+        client
     }
 
     fn group_of(&self, node: usize, key: &str) -> &Group {
