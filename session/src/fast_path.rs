@@ -167,7 +167,14 @@ impl Session {
     #[inline]
     pub fn peek_fast<'a>(&'a self, fast: &FastCommand, ranges: &'a [Range<usize>]) -> ClientCommand<'a> {
         let (ranges, database) = (&ranges[fast.args.clone()], self.connection.database);
-        let args = Args { buf: &self.input, ranges, database, is_monitored: false, may_roam: false, is_acceptable: false };
+        let args = Args {
+            buf: &self.input,
+            ranges,
+            database,
+            is_monitored: false,
+            may_roam: false,
+            is_acceptable: false,
+        };
         self.client_command(Ticket(0), fast.spec, Slots::One(fast.slot), args)
     }
 

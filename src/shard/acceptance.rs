@@ -69,6 +69,12 @@ impl Group {
         self.acceptance.as_ref().map_or(0, |acceptance| acceptance.last_in(slot).index)
     }
 
+    /// The slots with a write that this leader has answered, and that is not yet committed.
+    pub(super) fn uncommitted_accepted_slots(&self) -> impl Iterator<Item = u16> {
+        let slots = self.acceptance.iter().flat_map(|acceptance| &acceptance.by_slot);
+        slots.filter(|(_, entry)| entry.index > self.raft.commit_index()).map(|(slot, _)| *slot)
+    }
+
     /// The batch that must be applied before an encoded read is executed, so that it sees all accepted writes; 0 if none.
     #[inline]
     pub(super) fn accepted_batch_for(&self, read: &[u8]) -> u64 {

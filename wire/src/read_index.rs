@@ -11,7 +11,8 @@
 //! | 4 + n | the groups, 2 bytes each |
 //! | .. | keys that the follower has read, for eviction: each a database (1) and a key (4 + n) |
 //!
-//! A reply is a [`Kind::Reply`]: the request's number (8), then a [`ReadIndex`] for each group that the follower may read.
+//! A reply is a [`Kind::Reply`]: the request's number (8), then a [`ReadIndex`] for each group that the follower may read,
+//! with its fields in their order (46 bytes).
 
 use crate::frame::{self, Kind, Reader, WireError};
 
@@ -88,12 +89,25 @@ pub struct ReadIndex {
     pub index: u64,
     /// The leader's time, by which keys are due, in ms since 1970.
     pub time_ms: u64,
+    /// Bit `slot % 128` is set for each slot with a write that the leader has acknowledged before its commit.
+    accepted: u128,
 }
 
 impl ReadIndex {
     /// Creates the answer for an incarnation of a group, whose last committed entry has this term and index.
     pub const fn new(group: u16, incarnation: u32, (term, index): (u64, u64), time_ms: u64) -> Self {
-        Self { group, incarnation, term, index, time_ms }
+        Self { group, incarnation, term, index, time_ms, accepted: 0 }
+    }
+
+    /// Adds a slot with a write that the leader has acknowledged, and that is not yet committed.
+    pub const fn add_accepted(&mut self, slot: u16) {
+        self.accepted |= 1 << (slot % 128);
+    }
+
+    /// Whether the slot may have an acknowledged write beyond `index`, so that only the leader can read it.
+    #[inline]
+    pub const fn may_have_accepted(&self, slot: u16) -> bool {
+        self.accepted != 0 && self.accepted & 1 << (slot % 128) != 0
     }
 
     /// Appends the frame that answers request `number`.
@@ -106,6 +120,7 @@ impl ReadIndex {
                 out.extend_from_slice(&answer.term.to_le_bytes());
                 out.extend_from_slice(&answer.index.to_le_bytes());
                 out.extend_from_slice(&answer.time_ms.to_le_bytes());
+                out.extend_from_slice(&answer.accepted.to_le_bytes());
             }
         });
     }
@@ -118,7 +133,8 @@ impl ReadIndex {
         let mut r = Reader::new(body, "ReadIndex reply");
         let number = r.u64()?;
         let mut next = move || -> Result<Self, WireError> {
-            Ok(Self::new(r.u16()?, r.u32()?, (r.u64()?, r.u64()?), r.u64()?))
+            let answer = Self::new(r.u16()?, r.u32()?, (r.u64()?, r.u64()?), r.u64()?);
+            Ok(Self { accepted: r.u128()?, ..answer })
         };
         Ok((number, core::iter::from_fn(move || next().ok())))
     }
@@ -137,7 +153,8 @@ mod tests {
         assert_eq!((request.number, request.node, request.worker), (7, "n2", 1));
         assert!(request.groups().eq([4, 1024]) && request.uses().eq([(3, &b"key"[..])]));
 
-        let (mut out, answers) = (Vec::new(), [ReadIndex::new(4, 1, (2, 30), 400), ReadIndex::default()]);
+        let (mut out, mut answers) = (Vec::new(), [ReadIndex::new(4, 1, (2, 30), 400), ReadIndex::default()]);
+        answers[0].add_accepted(16_383);
         ReadIndex::encode_reply(&mut out, 7, answers.into_iter());
         let (number, decoded) = ReadIndex::decode_reply(frame::next(&out).unwrap().unwrap().body).unwrap();
         assert!(number == 7 && decoded.eq(answers));

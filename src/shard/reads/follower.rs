@@ -3,7 +3,8 @@
 //! The leader reports its commit index at a moment when it holds the lease. A follower that has applied that index has
 //! every write that was acknowledged before then. Its state is the group's committed state at that moment or a later
 //! one, so it may answer the reads that arrived before it asked. It answers only those that a leader's fast path would:
-//! it leaves to the leader a slot that has a queue, and a key that is due by the leader's time.
+//! it leaves to the leader a slot that has a queue or an [accepted](crate::shard::acceptance) write, and a key that is
+//! due by the leader's time.
 
 use super::ExecutedReads;
 use crate::clock::Now;
@@ -21,8 +22,12 @@ impl Group {
         // The follower's reads keep the lease in use, as the leader's own would.
         self.reads.is_used = true;
         let (term, index) = (self.raft.term(), self.raft.commit_index());
-        let is_covered = self.lease.covers(term, now.boot_us);
-        is_covered.then(|| ReadIndex::new(self.id.0, self.incarnation, (term, index), self.time_ms(now)))
+        if !self.lease.covers(term, now.boot_us) {
+            return None;
+        }
+        let mut answer = ReadIndex::new(self.id.0, self.incarnation, (term, index), self.time_ms(now));
+        self.uncommitted_accepted_slots().for_each(|slot| answer.add_accepted(slot));
+        Some(answer)
     }
 
     /// Learns the commit index from the leader's answer. Returns whether that gives the group work.
@@ -44,7 +49,9 @@ impl Group {
         let Machine::Partition(machine) = &self.machine else { return false };
         // The follower's own clock plays no part: if it were behind, the read would show a key that has expired.
         let now_ms = answer.time_ms.max(machine.log_time_ms());
-        let is_current = answer.incarnation == self.incarnation && answer.index <= self.raft.applied_index();
+        let is_current = answer.incarnation == self.incarnation
+            && answer.index <= self.raft.applied_index()
+            && !answer.may_have_accepted(machine.store().slot_at(read.spot));
         let is_answered = is_current && !self.is_busy() && self.read_at_once(read, now_ms, reply, executed);
         self.activity.follower_reads += u64::from(is_answered);
         is_answered

@@ -151,6 +151,42 @@ fn a_follower_never_answers_by_an_index_from_before_the_read() {
 }
 
 #[test]
+fn a_follower_leaves_a_slot_with_an_accepted_write_to_the_leader() {
+    let mut hosted = Hosted::new();
+    let key = hosted.key_led_by(1);
+    // The leader's appends reach nobody, so the write stays uncommitted.
+    let writer = hosted.connect();
+    hosted.send(writer, &["CLIENT ACKNOWLEDGE LEADER", &format!("SET {key} new")]);
+    assert_eq!(hosted.replies(writer, |node| node == 1), "+OK\r\n+OK\r\n");
+    hosted.cluster.nodes[1].send_raft_output(|_, _, _| ());
+    assert_eq!(hosted.ask_locally(&[&format!("GET {key}")]), ("$3\r\nnew\r\n".to_owned(), false));
+}
+
+#[test]
+fn no_read_shows_half_of_a_transaction() {
+    let mut hosted = Hosted::new();
+    let (one, other) = (hosted.key_led_by(1), hosted.key_led_by(2));
+    let writer = hosted.connect();
+    hosted.send(writer, &["MULTI", &format!("SET {one} new"), &format!("SET {other} new"), "EXEC"]);
+    // Each step starts a reader of each key. Once any reader has seen the transaction, all later ones must.
+    let mut readers = Vec::new();
+    for _ in 0..20 {
+        for key in [&one, &other] {
+            let has_seen = |reader: &ClientId| hosted.proxy.client_output(*reader).starts_with(b"$3\r\nnew");
+            let is_committed = readers.iter().map(|(reader, _)| reader).any(has_seen);
+            let reader = hosted.connect();
+            hosted.send(reader, &[&format!("GET {key}")]);
+            readers.push((reader, is_committed));
+        }
+        hosted.step(|_| false);
+    }
+    assert!(readers.iter().any(|(_, is_committed)| *is_committed));
+    for (reader, _) in readers.into_iter().filter(|(_, is_committed)| *is_committed) {
+        assert_eq!(hosted.replies(reader, |_| false), "$3\r\nnew\r\n");
+    }
+}
+
+#[test]
 fn a_leader_without_a_lease_gives_no_index() {
     let mut hosted = Hosted::new();
     let key = hosted.key_led_by(1);
