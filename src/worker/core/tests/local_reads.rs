@@ -225,13 +225,11 @@ fn a_pipeline_keeps_its_order_across_local_reads_and_lanes() {
 fn a_followers_read_counts_as_a_use_on_the_leader() {
     let mut hosted = Hosted::new();
     let key = hosted.key_led_by(1);
-    // EXISTS keeps the lease in use, but is no use of the key.
-    for _ in 0..30 {
-        hosted.ask(&[&format!("EXISTS {key}")], |_| false);
-        hosted.cluster.run(100_000, |_| false);
-    }
+    hosted.cluster.run(3_000_000, |_| false);
+    // EXISTS renews the lease, but is no use of the key.
+    (0..2).for_each(|_| drop(hosted.ask(&[&format!("EXISTS {key}")], |_| false)));
     let idle_time = format!("OBJECT IDLETIME {key}");
-    assert_ne!(hosted.ask(&[&idle_time], |_| false), ":0\r\n");
+    assert_eq!(hosted.ask(&[&idle_time], |_| false), ":3\r\n");
     assert_eq!(hosted.ask_locally(&[&format!("GET {key}")]), ("$3\r\nold\r\n".to_owned(), true));
     hosted.cluster.run(30_000, |_| false);
     assert!([":0\r\n", ":1\r\n"].contains(&&*hosted.ask(&[&idle_time], |_| false)));
