@@ -90,6 +90,12 @@ impl<'a> Element<'a> {
     /// If `bytes` does not start with a valid element. Validate bytes from outside with [`check`] first.
     #[inline]
     pub(crate) fn read(bytes: &'a [u8]) -> (Self, usize) {
+        Self::read_inline(bytes)
+    }
+
+    /// Like [`Element::read`], for the innermost loop of a search.
+    #[inline(always)]
+    pub(crate) fn read_inline(bytes: &'a [u8]) -> (Self, usize) {
         let first = bytes[0];
         if first <= SHORT_MAX {
             let end = 1 + usize::from(first);

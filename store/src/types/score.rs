@@ -75,6 +75,11 @@ fn read(text: &[u8]) -> Option<Read> {
         [b'+', rest @ ..] => (false, rest),
         rest => (false, rest),
     };
+    // Most scores are whole numbers, and a double holds each of up to 15 digits exactly.
+    if (1..=15).contains(&magnitude.len()) && magnitude.iter().all(u8::is_ascii_digit) {
+        let number = magnitude.iter().fold(0, |number, digit| number * 10 + i64::from(digit - b'0')) as f64;
+        return Some(Read::Number(if is_negative { -number } else { number }));
+    }
     let is_word = magnitude.first().is_some_and(u8::is_ascii_alphabetic);
     let (number, is_zero) = match magnitude {
         [b'0', b'x' | b'X', digits @ ..] => parse_hexadecimal_double(digits)?,
@@ -124,6 +129,13 @@ pub(crate) fn of(element: Element<'_>) -> f64 {
             f64::from_be_bytes(bytes)
         }
     }
+}
+
+/// Decodes the score at the start of `bytes`, and returns it with its encoded length.
+#[inline(always)]
+pub(crate) fn decode(bytes: &[u8]) -> (f64, usize) {
+    let (element, len) = Element::read_inline(bytes);
+    (of(element), len)
 }
 
 /// Like [`of`], but validates an element that comes from outside.
@@ -240,6 +252,11 @@ mod tests {
                 assert_round_trip(any);
             }
             assert_round_trip((whole >> shift) as f64);
+        }
+
+        #[test]
+        fn whole_numbers_are_read_like_any_other(text in "[-+]?0{0,3}[0-9]{1,18}") {
+            prop_assert_eq!(parse(text.as_bytes()).map(f64::to_bits), text.parse().ok().map(f64::to_bits));
         }
     }
 }
