@@ -15,6 +15,7 @@ mod in_place;
 pub(crate) mod location;
 pub(crate) mod lookups;
 pub(crate) mod poppable;
+mod prefetch;
 mod reader;
 pub(crate) mod reclaim;
 mod scratch;
@@ -68,7 +69,7 @@ const SORTED_SLOT_KEYS_MAX: usize = if cfg!(test) { 1 << 10 } else { 1 << 16 };
 /// - `len`, `logical_bytes`, `expires_len` and the counts of each table are the sums over the records.
 /// - A range of hashes that a running snapshot has not written yet still holds what it held when the snapshot started.
 ///
-/// Only `put`, `update`, `remove`, `flush` and `swap`, and their variants for large collections, change the tables.
+/// Only `put`, `update`, `remove`, `flush` and `swap`, and their variants for collections, change the tables.
 #[derive(Debug)]
 pub struct Store {
     /// First slot of the partition.
@@ -93,6 +94,9 @@ pub struct Store {
     pub(crate) refusal: Cell<Option<Limit>>,
     /// Reusable buffer in which compact collections are edited.
     pub(crate) memory: Vec<u8>,
+    /// An empty collection that fills the place of a large one while that is edited. It is reused, because creating and
+    /// dropping one changes a reference count that all threads share.
+    placeholder: Option<Body>,
     /// Work budget per turn for the command that is being applied, in steps.
     pub(crate) steps: usize,
     pub(crate) work: WorkCounters,
@@ -167,6 +171,7 @@ impl Store {
             tokens: LockTokens::default(),
             refusal: Cell::new(None),
             memory: Vec::new(),
+            placeholder: None,
             steps: usize::MAX,
             work: WorkCounters::default(),
             counters: Counters::default(),

@@ -488,6 +488,12 @@ impl<'a> Record<'a> {
         &self.body[self.value_start()..]
     }
 
+    /// Whether the body has its own allocation outside the arena.
+    #[inline]
+    pub(crate) fn is_boxed(self) -> bool {
+        self.packed.is_some()
+    }
+
     /// The bytes that a change in place would copy first, because they are currently shared.
     #[inline]
     pub(crate) fn copy_on_write_bytes(self) -> usize {

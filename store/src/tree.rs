@@ -36,7 +36,7 @@ mod walk;
 
 use core::fmt;
 
-pub(crate) use by_hash::{Builder, ByHash, Iter, OutOfOrder, Text, Value};
+pub(crate) use by_hash::{Builder, ByHash, Iter, OutOfOrder, Text, UpcomingLookups, Value};
 pub(crate) use by_id::ById;
 pub(crate) use by_index::ByIndex;
 pub(crate) use by_key::{ByKey, Row};

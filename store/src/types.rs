@@ -43,7 +43,7 @@ pub(crate) use list::{List, ListMut};
 pub(crate) use set::{Set, SetMut, integer};
 pub(crate) use sorted_set::{Entry, SortedSet, SortedSetMut};
 
-/// Maximum size of a compact collection in bytes, whatever the thresholds say, because each change copies it.
+/// Maximum size of a compact collection in bytes, whatever the thresholds say, because a change may copy it.
 pub(crate) const COMPACT_BYTES_MAX: usize = 1 << 20;
 
 /// Maximum length of an integer in decimal.

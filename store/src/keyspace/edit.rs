@@ -2,6 +2,11 @@
 //!
 //! The code here handles what all such commands share: the type check, conversion between the compact and the large
 //! form, deletion of a collection that has become empty, keyspace events, and the counting of work.
+//!
+//! A large collection is changed in place, and so is a compact one [whose record has its own allocation](in_record). A
+//! record in the arena is at most 1 KiB long, and is changed in a copy.
+
+mod in_record;
 
 use crate::{
     Event, Store,
@@ -84,21 +89,31 @@ impl Store {
         pass: Pass,
         change: impl FnOnce(&mut C) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
-        let memory = core::mem::take(&mut self.memory);
-        let (mut collection, expires_at_ms) = match at.map(|at| self.record(place, at)) {
-            None => (C::new(*self.thresholds(), memory), None),
-            Some(record) => {
-                let run = RunBuf::of(Run::new(record.stored()), memory);
-                (C::open(record.kind(), Form::Compact(run), *self.thresholds()), record.expires_at_ms())
+        let (thresholds, mut taken_at) = (*self.thresholds(), None);
+        let (mut collection, expires_at_ms, (old_len, old_bytes)) = match at {
+            None => (C::new(thresholds, core::mem::take(&mut self.memory)), None, (0, 0)),
+            Some(at) => {
+                let memory = core::mem::take(&mut self.memory);
+                let record = self.record(place, at);
+                let (kind, expires_at_ms) = (record.kind(), record.expires_at_ms());
+                // The undo log must save the old value, but only if the command turns out to change it.
+                let run = if record.is_boxed() && !self.undo.is_recording() {
+                    (self.memory, taken_at) = (memory, Some(at));
+                    self.take_run(place, at)
+                } else {
+                    RunBuf::of(Run::new(record.stored()), memory)
+                };
+                let size = (run.as_run().len(), run.as_run().bytes_len());
+                (C::open(kind, Form::Compact(run), thresholds), expires_at_ms, size)
             }
         };
-        let (old_len, old_bytes) = at.map_or((0, 0), |at| self.record(place, at).value().size());
         if pass == Pass::First {
             self.count_work(collection.scan_steps() + old_bytes / BYTES_PER_STEP);
         }
         let done = change(&mut collection);
-        debug_assert!(done.is_ok() || !collection.is_changed(), "a command that is refused changes nothing");
-        if collection.is_changed() {
+        let is_changed = collection.is_changed();
+        debug_assert!(done.is_ok() || !is_changed, "a command that is refused changes nothing");
+        if is_changed {
             if at.is_some() && collection.is_empty() {
                 // The key is about to be deleted. As in Redis, the command's own event precedes the `del` event.
                 self.changes.push_written(place.name(key));
@@ -109,14 +124,25 @@ impl Store {
                 self.changes.push_written(place.name(key));
                 self.changes.push(Event::Del, place.name(key));
             }
-            let (kind, form) = collection.close();
-            if let Form::Large(_) = form {
-                // The collection has outgrown its compact form, and all its old entries were inserted into a tree.
-                self.count_work(old_len * SEARCH / 2);
+        }
+        match (collection.close(), taken_at) {
+            ((kind, Form::Compact(run)), Some(at)) if run.as_run().len() != 0 => {
+                self.return_run(place, at, key, (kind, run));
+                if is_changed {
+                    self.count_change(place, key);
+                }
             }
-            self.put_form(place, at, key, (kind, form), expires_at_ms);
-        } else {
-            self.keep(collection.close().1);
+            ((kind, form), _) if is_changed => {
+                if let Form::Large(_) = form {
+                    // The collection has outgrown its compact form, and all its old entries were inserted into a tree.
+                    self.count_work(old_len * SEARCH / 2);
+                }
+                self.put_form(place, at, key, (kind, form), expires_at_ms);
+            }
+            ((_, form), _) => {
+                debug_assert!(taken_at.is_none(), "an unchanged collection is still compact, and not empty");
+                self.keep(form);
+            }
         }
         done
     }
@@ -131,17 +157,20 @@ impl Store {
         let (thresholds, expires_at_ms) = (*self.thresholds(), self.record(place, at).expires_at_ms());
         let (mut done, mut is_changed, mut is_empty) = (Err(CommandError::WrongType), false, false);
         let (mut compact, now_ms) = (None, self.usage.log_time_ms);
+        let mut placeholder = self.placeholder.take();
         self.update_large(place, at, |body| {
-            let mut collection = C::open(body.kind(), Form::Large(core::mem::take(body)), thresholds);
+            let taken = core::mem::replace(body, placeholder.take().unwrap_or_default());
+            let mut collection = C::open(taken.kind(), Form::Large(taken), thresholds);
             collection.set_time(now_ms);
             done = change(&mut collection);
             (is_changed, is_empty) = (collection.is_changed(), collection.is_empty());
             match collection.close() {
-                (_, Form::Large(changed)) => *body = changed,
+                (_, Form::Large(changed)) => placeholder = Some(core::mem::replace(body, changed)),
                 small => compact = Some(small),
             }
             is_changed
         });
+        self.placeholder = placeholder;
         if let Some(form) = compact {
             if let (_, Form::Compact(run)) = &form {
                 // The collection has become compact, and all its entries were copied out of the tree.

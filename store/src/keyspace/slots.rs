@@ -260,6 +260,18 @@ impl SlotTables {
         }
     }
 
+    /// Whether any record is boxed, or has a large collection.
+    #[inline]
+    pub(crate) fn has_values_outside_arena(&self) -> bool {
+        self.boxed.len() != 0 || self.larges.len() != 0
+    }
+
+    /// The first record that the lookup of a hash would compare, without reading its key. It is rarely another key's.
+    #[inline]
+    pub(crate) fn first_match(&self, slot: usize, hash: u64) -> Option<Record<'_>> {
+        self.probe(slot, hash, |_| true).map(|at| self.record(at))
+    }
+
     /// Preallocates an empty slot for `keys` keys, up to the capacity of one segment.
     pub(crate) fn reserve(&mut self, slot: usize, keys: u32) {
         debug_assert_eq!(self.slots[slot].len, 0, "only an empty slot");
@@ -341,13 +353,19 @@ impl SlotTables {
         }
     }
 
-    /// Takes the allocation of a long record that is about to be removed or overwritten, and leaves the record with an
+    /// Takes the allocation of a long record that is about to be changed or removed, and leaves the record with an
     /// empty value. Returns `None`, and changes nothing, for a record in the arena.
     pub(crate) fn take_boxed(&mut self, at: RecordPosition) -> Option<Packed> {
         let record = (at.item & BOXED != 0).then(|| self.record(at))?;
         let head = &record.body()[..record.body().len() - record.stored().len()];
         let emptied = Packed::new(head.to_vec(), record.mark());
         Some(core::mem::replace(self.boxed.get_mut(at.item & !BOXED), emptied))
+    }
+
+    /// Gives a record the body that [`SlotTables::take_boxed`] took from it. Only the value may have changed.
+    pub(crate) fn return_boxed(&mut self, at: RecordPosition, body: Vec<u8>) {
+        let packed = self.boxed.get_mut(at.item & !BOXED);
+        *packed = Packed::new(body, packed.tag());
     }
 
     /// Stores a large collection, and returns the number by which its record will refer to it.

@@ -213,7 +213,7 @@ impl Store {
 
 impl Undo {
     #[inline(always)]
-    fn is_recording(&self) -> bool {
+    pub(super) fn is_recording(&self) -> bool {
         self.phase == Phase::Recording
     }
 }

@@ -54,6 +54,9 @@ const EMPTY_KEPT: usize = 1;
 const EMPTY_KEPT_RATIO: usize = 128;
 /// Defragmentation does not start for fewer free bytes than this.
 const WASTE_BYTES_MIN: usize = if cfg!(test) { 2 } else { 4 } * PAGE_BYTES;
+/// Number of writes that do not check again after defragmentation was found not to be worthwhile. The check visits every
+/// size class, and an arena with few records of many sizes would otherwise repeat it for each write.
+const SKIPPED_CHECKS: u8 = 32;
 
 const fn record_sizes() -> [u16; 43] {
     let mut sizes = [0; 43];
@@ -124,6 +127,8 @@ pub(crate) struct Arena {
     free_bytes: usize,
     /// The next page that [`Arena::choose`] examines.
     choosing: usize,
+    /// Number of calls of [`Arena::start_defrag`] in busy mode that return at once.
+    skipped_checks: u8,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -160,6 +165,7 @@ impl Default for Arena {
             live_bytes: 0,
             free_bytes: 0,
             choosing: 0,
+            skipped_checks: 0,
         }
     }
 }
@@ -227,8 +233,11 @@ impl Arena {
 
     /// Whether a record with a body of `body_len` bytes has the same size class as `object`, and can replace it in
     /// place.
+    #[inline]
     pub(crate) fn fits(&self, object: Ref, body_len: usize) -> bool {
-        body_len <= BODY_BYTES_MAX && usize::from(self.pages[object.page()].class) == class_of(body_len)
+        // The caller has just read the record, whereas its page's entry is rarely in the cache.
+        let old_len = self.record(object).1.len();
+        body_len == old_len || body_len <= BODY_BYTES_MAX && class_of(body_len) == class_of(old_len)
     }
 
     /// The mark and the body of a record.
@@ -251,7 +260,11 @@ impl Arena {
 
     /// Writes a record: its mark, and a body of the length for which it was allocated.
     pub(crate) fn write(&mut self, object: Ref, mark: u32, body_len: usize, body: impl FnOnce(&mut [u8])) {
-        debug_assert!(self.fits(object, body_len), "a record is as long as its place");
+        debug_assert_eq!(
+            usize::from(self.pages[object.page()].class),
+            class_of(body_len),
+            "a record is as long as its place"
+        );
         let bytes = self.bytes_mut(object, HEAD_BYTES + body_len);
         let (head, rest) = bytes.split_at_mut(HEAD_BYTES);
         head[..4].copy_from_slice(&mark.to_ne_bytes());
@@ -300,6 +313,10 @@ impl Arena {
         if self.free_bytes < WASTE_BYTES_MIN || self.free_bytes * part <= self.live_bytes {
             return false;
         }
+        if mode == DefragMode::Busy && self.skipped_checks > 0 {
+            self.skipped_checks -= 1;
+            return false;
+        }
         let mut excess = 0;
         for (i, class) in self.classes.iter_mut().enumerate() {
             let capacity = capacity_of_class(i) as u32;
@@ -308,7 +325,9 @@ impl Arena {
         }
         self.choosing = 0;
         // Worthwhile only if at least half of the free bytes can be regained as whole pages.
-        excess * PAGE_BYTES * 2 >= self.free_bytes
+        let is_worthwhile = excess * PAGE_BYTES * 2 >= self.free_bytes;
+        self.skipped_checks = if is_worthwhile { 0 } else { SKIPPED_CHECKS };
+        is_worthwhile
     }
 
     /// Examines the next `max` pages, and marks the sparse ones for evacuation. Returns whether all pages have been
@@ -564,6 +583,17 @@ pub(crate) fn prefetch<T>(address: *const T) {
     }
     #[cfg(not(all(target_arch = "x86_64", not(miri))))]
     let _ = address;
+}
+
+/// Prefetches all cache lines of `len` bytes. Any address is allowed.
+#[inline]
+pub(crate) fn prefetch_bytes(start: *const u8, len: usize) {
+    const LINE_BYTES: usize = 64;
+    let (mut line, end) = (start.map_addr(|address| address & !(LINE_BYTES - 1)), start.wrapping_add(len));
+    while line < end {
+        prefetch(line);
+        line = line.wrapping_add(LINE_BYTES);
+    }
 }
 
 /// A mapping of [`CHUNK_BYTES`] zeroed bytes. Each page consumes memory only once it is written.

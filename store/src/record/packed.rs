@@ -139,6 +139,13 @@ pub(crate) fn reserve_more(bytes: &mut Vec<u8>, more: usize) {
     }
 }
 
+/// The size of the block that an allocation takes. Both mimalloc and jemalloc have four size classes
+/// per doubling.
+#[inline]
+pub(crate) fn size_class(bytes: usize) -> usize {
+    bytes.next_multiple_of((bytes.next_power_of_two() / 8).max(16))
+}
+
 /// Appends `more` zero bytes to a vector that will be packed. Amortised O(`more`) for long vectors.
 pub(crate) fn lengthen(bytes: &mut Vec<u8>, more: usize) {
     reserve_more(bytes, more);

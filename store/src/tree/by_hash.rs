@@ -8,11 +8,13 @@ mod build;
 mod groups;
 mod iter;
 mod pack;
+mod prefetch;
 
 use core::{cmp::Ordering, marker::PhantomData, ops::Range};
 
 pub(crate) use build::{Builder, OutOfOrder};
 pub(crate) use iter::Iter;
+pub(crate) use prefetch::UpcomingLookups;
 
 use super::{Child, Inner, Leaf, Node, Order, Path, Sum, Tree};
 use crate::types::element::{self, Element};

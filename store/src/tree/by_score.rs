@@ -181,11 +181,14 @@ impl Tree<ByScore> {
     fn find_boundary(&self, boundary: Boundary<'_>) -> (Path, usize, bool) {
         let (mut is_first, mut is_last) = (true, true);
         let (path, leaf) = self.seek(|inner| {
+            inner.prefetch();
             let at = inner.bounds().partition_point(|bound| boundary.is_after_separator(bound));
             is_first &= at == 0;
             is_last &= at + 1 == inner.children().len();
             at
         });
+        // The search reads the leaf up to the boundary, and the change moves the rest.
+        leaf.prefetch(LEAF_BYTES_MAX);
         let at = place_of(leaf.content(), boundary).0;
         (path, at, (is_first && at == 0) || (is_last && at == leaf.content().len()))
     }
@@ -194,24 +197,20 @@ impl Tree<ByScore> {
 /// Locates a boundary among encoded entries. Returns its byte offset and the number of entries before it.
 #[inline]
 pub(crate) fn place_of(entries: &[u8], boundary: Boundary<'_>) -> (usize, u64) {
-    let (mut at, mut len) = (0, 0);
-    while at < entries.len() {
-        let score_at = at + element::skip(&entries[at..]);
-        let (score, score_len) = Element::read(&entries[score_at..]);
-        let score = score::of(score);
+    let (mut rest, mut len) = (entries, 0);
+    while !rest.is_empty() {
+        let from_score = &rest[element::skip(rest)..];
+        let (score, score_len) = score::decode(from_score);
         // Decode the member only if the scores are equal.
-        let is_before = match score::compare(score, boundary.score) {
-            Ordering::Less => true,
-            Ordering::Equal => boundary.is_behind(Element::read(&entries[at..]).0, score),
-            Ordering::Greater => false,
-        };
-        if !is_before {
+        if score >= boundary.score
+            && (score > boundary.score || !boundary.is_behind(Element::read(rest).0, score))
+        {
             break;
         }
-        at = score_at + score_len;
+        rest = &from_score[score_len..];
         len += 1;
     }
-    (at, len)
+    (entries.len() - rest.len(), len)
 }
 
 impl Appender<ByScore> {

@@ -3,6 +3,8 @@
 use core::{fmt, ops::Range};
 use std::sync::Arc;
 
+use crate::record::{arena::prefetch_bytes, packed::size_class};
+
 /// Size of the reference counts that an `Arc` stores in front of the bytes.
 const ARC_HEADER_BYTES: usize = 16;
 /// Size of the field that holds the number of spare bytes.
@@ -62,6 +64,13 @@ impl Leaf {
         }
     }
 
+    /// Prefetches what a change of the leaf reads first, and up to `len` bytes of its content.
+    #[inline]
+    pub(super) fn prefetch(&self, len: usize) {
+        let start = self.0.as_ptr().wrapping_sub(ARC_HEADER_BYTES);
+        prefetch_bytes(start, ARC_HEADER_BYTES + self.0.len().min(FREE_BYTES + len));
+    }
+
     /// Replaces the byte range `place` by `len` bytes, and returns the whole content. The new bytes have arbitrary
     /// values, and the caller must write them.
     pub(crate) fn splice(&mut self, place: Range<usize>, len: usize) -> &mut [u8] {
@@ -103,12 +112,12 @@ fn set_free(room: &mut [u8], len: usize) {
 }
 
 /// The bytes to allocate for content of length `len`, not counting the `Arc`'s header, so that the allocation exactly
-/// fills a size class. Both mimalloc and jemalloc have four classes per doubling.
+/// fills a size class.
 fn room_for(len: usize) -> usize {
     let bytes = ARC_HEADER_BYTES + FREE_BYTES + len;
-    let step =
-        if CLASSED_BYTES_MAX < bytes { LONG_STEP_BYTES } else { ((1 << (bytes - 1).ilog2()) / 4).max(16) };
-    bytes.next_multiple_of(step) - ARC_HEADER_BYTES
+    let block =
+        if CLASSED_BYTES_MAX < bytes { bytes.next_multiple_of(LONG_STEP_BYTES) } else { size_class(bytes) };
+    block - ARC_HEADER_BYTES
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use core::ops::{AddAssign, SubAssign};
 use std::sync::Arc;
 
 use super::{Leaf, Order};
+use crate::record::arena::prefetch_bytes;
 
 /// Maximum number of children of an inner node. That many fill a size class of the allocator.
 pub(super) const CHILDREN_MAX: usize = 32;
@@ -236,6 +237,12 @@ impl<O: Order> Inner<O> {
     #[inline]
     pub(super) fn bounds(&self) -> &[O::Bound] {
         &self.bounds[1..self.children.len()]
+    }
+
+    /// Prefetches the bounds, so that the steps of a binary search do not wait for memory one after the other.
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        prefetch_bytes(core::ptr::from_ref(self).cast(), size_of::<Self>());
     }
 
     #[inline]

@@ -11,7 +11,10 @@
 
 use core::ops::Range;
 
-use crate::types::element::{Element, Malformed, check, skip};
+use crate::{
+    record::packed::size_class,
+    types::element::{Element, Malformed, check, skip},
+};
 
 /// Size of the entry count at the start of a run.
 const HEAD_BYTES: usize = 2;
@@ -28,7 +31,11 @@ pub(crate) struct Run<'a>(&'a [u8]);
 
 /// An owned run that is being built or changed. Positions in it are byte offsets.
 #[derive(Debug, Clone)]
-pub(crate) struct RunBuf(Vec<u8>);
+pub(crate) struct RunBuf {
+    bytes: Vec<u8>,
+    /// Offset of the run in `bytes`. Above 0 only if `bytes` is the body of a record, whose header and key come first.
+    start: usize,
+}
 
 /// An iterator over encoded elements.
 #[derive(Debug, Clone)]
@@ -146,38 +153,54 @@ impl<'a> Run<'a> {
 
 impl RunBuf {
     /// Creates an empty run, reusing the buffer `memory`.
-    pub(crate) fn new(mut memory: Vec<u8>) -> Self {
-        memory.clear();
-        memory.extend_from_slice(&[0; HEAD_BYTES]);
-        Self(memory)
+    pub(crate) fn new(memory: Vec<u8>) -> Self {
+        Self::of(Run::EMPTY, memory)
     }
 
     /// Copies a run into the buffer `memory`.
+    #[inline]
     pub(crate) fn of(run: Run<'_>, mut memory: Vec<u8>) -> Self {
         memory.clear();
         memory.extend_from_slice(run.0);
-        Self(memory)
+        Self { bytes: memory, start: 0 }
+    }
+
+    /// Takes over the body of a record, in order to change its value in place. The value begins at offset `start`.
+    pub(crate) fn in_body(body: Vec<u8>, start: usize) -> Self {
+        Self { bytes: body, start }
     }
 
     /// A read-only view.
+    #[inline]
     pub(crate) fn as_run(&self) -> Run<'_> {
-        Run(&self.0)
+        Run(self.as_bytes())
     }
 
     /// The encoded run, including the header.
+    #[inline]
     pub(crate) fn as_bytes(&self) -> &[u8] {
-        &self.0
+        &self.bytes[self.start..]
     }
 
-    /// Returns the buffer for reuse.
+    /// Size of the buffer's allocation, in bytes.
+    pub(crate) fn capacity(&self) -> usize {
+        self.bytes.capacity()
+    }
+
+    /// Length of the record's body that holds the run; `None` unless the run is from [`RunBuf::in_body`].
+    pub(crate) fn body_len(&self) -> Option<usize> {
+        (self.start != 0).then_some(self.bytes.len())
+    }
+
+    /// Returns the whole buffer.
     pub(crate) fn into_memory(self) -> Vec<u8> {
-        self.0
+        self.bytes
     }
 
     /// Appends an entry.
+    #[inline]
     pub(crate) fn push(&mut self, entry: &[Element<'_>]) {
-        entry.iter().for_each(|element| element.push(&mut self.0));
-        self.set_len(self.as_run().len() + 1);
+        self.insert(self.as_bytes().len(), entry);
     }
 
     /// Inserts an entry at offset `at`.
@@ -193,7 +216,7 @@ impl RunBuf {
 
     /// Removes the entry of `width` elements at offset `at`.
     pub(crate) fn remove(&mut self, at: usize, width: usize) {
-        self.0.drain(at..self.as_run().skip_elements(at, width));
+        self.splice(at..self.as_run().skip_elements(at, width), &[]);
         self.set_len(self.as_run().len() - 1);
     }
 
@@ -202,8 +225,8 @@ impl RunBuf {
         let run = self.as_run();
         let start = run.skip_elements(HEAD_BYTES, numbers.start);
         let end = run.skip_elements(start, numbers.len());
-        self.0.truncate(end);
-        self.0.drain(HEAD_BYTES..start);
+        self.bytes.truncate(self.start + end);
+        self.splice(HEAD_BYTES..start, &[]);
         self.set_len(numbers.len());
     }
 
@@ -211,23 +234,47 @@ impl RunBuf {
     pub(crate) fn cut(&mut self, numbers: Range<usize>, width: usize) {
         let run = self.as_run();
         let (len, start) = (run.len(), run.skip_elements(HEAD_BYTES, width * numbers.start));
-        let end = run.skip_elements(start, width * numbers.len());
-        self.0.drain(start..end);
+        self.splice(start..run.skip_elements(start, width * numbers.len()), &[]);
         self.set_len(len - numbers.len());
     }
 
+    /// Replaces the bytes `old` of the run by these elements.
+    #[inline(always)]
     fn splice(&mut self, old: Range<usize>, entry: &[Element<'_>]) {
-        let (bytes, len) = (&mut self.0, entry.iter().map(Element::encoded_len).sum::<usize>());
-        let (end, new_end) = (bytes.len(), old.start + len);
-        bytes.resize(end.max(end + len - old.len()), 0);
-        bytes.copy_within(old.end..end, new_end);
-        bytes.truncate(end + len - old.len());
-        entry.iter().fold(old.start, |at, element| at + element.write(&mut bytes[at..new_end]));
+        let len = entry.iter().map(Element::encoded_len).sum::<usize>();
+        let old = self.start + old.start..self.start + old.end;
+        if len != old.len() {
+            self.move_tail(old.end, old.start + len);
+        }
+        entry.iter().fold(old.start, |at, element| at + element.write(&mut self.bytes[at..]));
     }
 
+    /// Moves the end of the buffer from offset `from` to offset `to`, which lengthens or shortens the buffer.
+    fn move_tail(&mut self, from: usize, to: usize) {
+        let (end, new_end) = (self.bytes.len(), self.bytes.len() + to - from);
+        if self.start != 0 && new_end > self.bytes.capacity() {
+            // A body goes back into the store, so it must not double. It is not reallocated either: bodies that stay in
+            // their blocks while others move on leave the allocator's pages half empty, at up to 10 % more memory.
+            let mut body = Vec::with_capacity(size_class(new_end));
+            body.extend_from_slice(&self.bytes[..from]);
+            body.resize(to, 0);
+            body.extend_from_slice(&self.bytes[from..]);
+            self.bytes = body;
+            return;
+        }
+        if new_end > end {
+            self.bytes.resize(new_end, 0);
+        }
+        if from < end {
+            self.bytes.copy_within(from..end, to);
+        }
+        self.bytes.truncate(new_end);
+    }
+
+    #[inline]
     fn set_len(&mut self, len: usize) {
         debug_assert!(len <= ENTRIES_MAX, "a collection becomes large before");
-        self.0[..HEAD_BYTES].copy_from_slice(&(len as u16).to_le_bytes());
+        self.bytes[self.start..][..HEAD_BYTES].copy_from_slice(&(len as u16).to_le_bytes());
     }
 }
 
@@ -245,8 +292,9 @@ mod tests {
         #[test]
         fn holds_what_a_list_holds(
             ops in prop::collection::vec((0_u8..5, 0_usize..20, "[a-z0-9]{0,300}"), 0..40),
+            start in 0_usize..3,
         ) {
-            let mut run = RunBuf::new(vec![7; 9]);
+            let mut run = RunBuf::in_body([&[7; 2][..start], Run::EMPTY.0].concat(), start);
             let mut model: Vec<String> = Vec::new();
             for (op, n, text) in &ops {
                 let n = n % (model.len() + 1);
@@ -289,6 +337,7 @@ mod tests {
                 prop_assert_eq!(run.as_run().element(at), element(text));
             }
             prop_assert_eq!(run.as_run().find(element("never added"), 1), None);
+            prop_assert_eq!(&run.into_memory()[..start], &[7; 2][..start]);
         }
     }
 
