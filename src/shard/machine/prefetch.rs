@@ -1,19 +1,29 @@
 //! Prefetches the keys of upcoming operations, so that their cache misses overlap. Each key's location is computed
 //! once, and reused when the operation is applied.
 
-use super::locate_key;
+use super::{locate_key, parse};
+use ringfort_resp::Command;
 use ringfort_store::{KeyLocation, PrefetchStage, Store};
 use ringfort_wire::entry::{Op, OpKind};
 
 /// Number of operations whose records are prefetched together.
 const PREFETCH_OPS: usize = 16;
 
-/// Key locations in log order, each with its entry's index and its position in that entry.
+/// The key locations of upcoming operations, in log order.
 #[derive(Debug, Default)]
 pub(super) struct PrefetchedKeys {
-    locations: Vec<(u64, usize, Option<KeyLocation>)>,
+    locations: Vec<UpcomingOp>,
     /// Number of `locations` already consumed.
     taken: usize,
+}
+
+#[derive(Debug)]
+struct UpcomingOp {
+    /// The index of the operation's entry, and its position in that entry.
+    at: (u64, usize),
+    location: Option<KeyLocation>,
+    /// Whether the operation changes a collection that has not been prefetched yet.
+    needs_collection: bool,
 }
 
 impl PrefetchedKeys {
@@ -38,7 +48,8 @@ impl PrefetchedKeys {
                 store.prefetch(location, PrefetchStage::Slot);
                 visit(location);
             }
-            self.locations.push((index, position, location));
+            let needs_collection = changes_collection(op.body) && location.is_some();
+            self.locations.push(UpcomingOp { at: (index, position), location, needs_collection });
         }
     }
 
@@ -49,24 +60,56 @@ impl PrefetchedKeys {
         &mut self,
         store: &Store,
         at: (u64, usize),
-        ops: impl Iterator<Item = Op<'a>>,
+        ops: impl Iterator<Item = Op<'a>> + Clone,
     ) -> Option<KeyLocation> {
-        if self.locations.get(self.taken).is_none_or(|&(index, position, _)| (index, position) != at) {
-            self.refill(store, at, ops);
+        match self.locations.get(self.taken) {
+            Some(next) if next.at == at && !next.needs_collection => {}
+            _ => self.prefetch(store, at, ops),
         }
         self.taken += 1;
-        self.locations.get(self.taken - 1)?.2
+        self.locations.get(self.taken - 1)?.location
     }
 
+    /// Prefetches what is still missing for the first of `ops`, and for the operations that were added with it.
     #[inline(never)]
+    fn prefetch<'a>(&mut self, store: &Store, at: (u64, usize), ops: impl Iterator<Item = Op<'a>> + Clone) {
+        if self.locations.get(self.taken).is_none_or(|next| next.at != at) {
+            self.refill(store, at, ops.clone());
+        }
+        if self.locations.get(self.taken).is_some_and(|next| next.needs_collection) {
+            let writes =
+                self.locations[self.taken..].iter_mut().take_while(|next| next.at.0 == at.0).zip(ops);
+            store.prefetch_collections(writes.filter_map(|(next, op)| {
+                let location = next.location.filter(|_| std::mem::take(&mut next.needs_collection))?;
+                Some((location, move || parse(op.body).map(|(.., args)| args)))
+            }));
+        }
+    }
+
     fn refill<'a>(&mut self, store: &Store, at: (u64, usize), ops: impl Iterator<Item = Op<'a>>) {
         self.clear();
         self.add(store, at, ops, |_| ());
         // A single lookup has nothing to overlap with.
         if self.locations.len() > 1 {
-            fetch_records(self.locations.iter().filter_map(|&(.., location)| Some((store, location?))));
+            fetch_records(self.locations.iter().filter_map(|next| Some((store, next.location?))));
         }
     }
+}
+
+/// Whether an encoded command is one of the common writes of a hash, set, list or sorted set.
+#[inline]
+fn changes_collection(command: &[u8]) -> bool {
+    use Command::{
+        HDel, HIncrBy, HIncrByFloat, HMSet, HSet, HSetNx, LPop, LPush, LPushX, LTrim, RPop, RPush, RPushX,
+        SAdd, SRem, ZAdd, ZIncrBy, ZPopMax, ZPopMin, ZRem,
+    };
+    let command = command.first_chunk().and_then(|number| Command::from_u16(u16::from_le_bytes(*number)));
+    matches!(
+        command,
+        Some(HSet | HMSet | HSetNx | HDel | HIncrBy | HIncrByFloat | SAdd | SRem)
+            | Some(LPush | LPushX | RPush | RPushX | LPop | RPop | LTrim)
+            | Some(ZAdd | ZIncrBy | ZRem | ZPopMin | ZPopMax)
+    )
 }
 
 /// Prefetches the records at `locations`, whose slots must already have been prefetched. It goes stage by stage, so
