@@ -204,6 +204,8 @@ pub(crate) struct Upstream {
     map: Option<ClusterMap>,
     /// The setting `atomic-multikey` of `map`.
     is_multikey_atomic: bool,
+    /// Whether the client whose commands are being submitted is an import.
+    pub(crate) is_import: bool,
     nodes: Vec<Node>,
     partitions: Vec<Partition>,
     limits: Limits,
@@ -240,6 +242,7 @@ impl Upstream {
             announcements: announcements::Announcements::default(),
             map: None,
             is_multikey_atomic: false,
+            is_import: false,
             nodes: Vec::new(),
             partitions: Vec::new(),
             limits: Limits::default(),

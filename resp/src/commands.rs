@@ -268,6 +268,8 @@ pub enum Command {
     LockRelease = 263,
     LockInfo = 264,
     LockFence = 265,
+    // Internal: sets the databases that follow an import; see `ringfort_wire::following`.
+    Follow = 275,
     // Commands from 1000 on are answered by the client's session, and never enter a log.
     Ping = 1000,
     Echo = 1001,
@@ -311,6 +313,10 @@ pub enum Command {
     Unsubscribe = 1044,
     Module = 1045,
 }
+
+/// The error of a client's write to a database that follows an import.
+pub const READ_ONLY_ERROR: &str =
+    "READONLY You can't write against a database that is following an import; `ringfort promote` ends that.";
 
 /// Finds a command by its name, ignoring case.
 ///

@@ -136,7 +136,12 @@ impl Connection {
             Some(chosen) => chosen == Acknowledger::Leader && shared.is_supported.load(Relaxed),
         };
         // A client that caches must get the invalidation of its own write with the reply, and that comes from the commit.
-        if is_leader && !self.is_tracking() { Acknowledger::Leader } else { Acknowledger::Majority }
+        // An import must not lose a write in a failover.
+        if is_leader && !self.is_tracking() && !self.is_import {
+            Acknowledger::Leader
+        } else {
+            Acknowledger::Majority
+        }
     }
 
     /// Whether the leader alone may acknowledge this command, which is about to be handed to the host.

@@ -12,6 +12,7 @@ pub(crate) mod cluster;
 pub(crate) mod command;
 pub(crate) mod config;
 pub(crate) mod function;
+pub(crate) mod import;
 pub(crate) mod info;
 pub(crate) mod latency;
 pub(crate) mod memory;

@@ -50,6 +50,8 @@ pub(crate) struct Connection {
     pub(crate) partition: Option<PartitionId>,
     pub(crate) order: Order,
     pub(crate) acknowledgement: Acknowledgement,
+    /// Whether the client has sent [RINGFORT IMPORT WRITES](crate::commands::import).
+    pub(crate) is_import: bool,
     is_readonly: bool,
     /// Whether the client connected over TLS, so that it is redirected to TLS addresses.
     pub(crate) is_tls: bool,
@@ -82,6 +84,7 @@ impl Connection {
             partition: None,
             order: Order::default(),
             acknowledgement: Acknowledgement::default(),
+            is_import: false,
             is_readonly: false,
             is_tls: false,
             is_monitor: false,
@@ -320,6 +323,11 @@ impl Connection {
                 self.partition = Some(partition);
                 out.ok();
             }
+            // Only the action WRITES is a command of the connection.
+            Command::Ringfort if spec.name == "ringfort|import" => {
+                self.is_import = true;
+                out.ok();
+            }
             Command::Ringfort => return ringfort(spec, args, host, out),
             _ => return Err(format!("ERR '{}' is not a command of a connection", spec.name)),
         }
@@ -331,7 +339,7 @@ impl Connection {
         self.set_protocol(Protocol::Resp2);
         self.set_name(String::new());
         self.select(0);
-        self.order = Order::default();
+        (self.order, self.is_import) = (Order::default(), false);
         self.acknowledgement.reset();
         self.set_readonly(false);
         self.stop_tracking();

@@ -2,12 +2,12 @@
 //!
 //! Nothing is executed here. `Session::dispatch_classified` acts on the resulting [`Dispatch`].
 
-use crate::commands::{cluster, config, function, info, partition, script, transfer};
+use crate::commands::{cluster, config, function, import, info, partition, script, transfer};
 use crate::connection::{Connection, NO_UNSHARDED_DATABASES, integer};
 use crate::distributed::can_distribute;
 use crate::session::NO_MAP;
 use crate::{Args, Host, Mode, Slots};
-use ringfort_resp::commands::unknown_command_error;
+use ringfort_resp::commands::{READ_ONLY_ERROR, unknown_command_error};
 use ringfort_resp::scan::check_cursor;
 use ringfort_resp::{Command, CommandSpec, ScanArgs, Scope};
 use ringfort_ring::{SLOTS, Slot, UNSHARDED_DATABASES, slot_of, unsharded_slot};
@@ -133,6 +133,10 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
     if connection.is_monitor {
         return Dispatch::Error(Some(spec), "ERR Replica can't interact with the keyspace".to_owned());
     }
+    // The partitions refuse every other write. A blocking one would reach them only after its wait.
+    if import::waits_in_vain(spec, args.database, host) {
+        return Dispatch::Error(Some(spec), READ_ONLY_ERROR.to_owned());
+    }
     if spec.command.is_function_call() {
         return function::classify_call(spec, args, host);
     }
@@ -214,6 +218,9 @@ fn classify_connection_command(
             Some(spec),
             "ERR RINGFORT SELECT is for a node's own port; use SELECT".to_owned(),
         );
+    }
+    if spec.name == "ringfort|import" {
+        return import::classify(mode, spec, args, host);
     }
     let change = match spec.name {
         "ringfort|transfer" => Some(transfer::change(args, host)),

@@ -81,10 +81,11 @@ impl Session {
     #[inline]
     pub fn can_use_fast_path(&self) -> bool {
         let connection = &self.connection;
-        // The fast path does not handle NO-TOUCH, a slow log that records every command, or a transaction. A command
-        // that was put back and due work must go through `next` first.
+        // The fast path does not handle NO-TOUCH, an import, a slow log that records every command, or a transaction. A
+        // command that was put back and due work must go through `next` first.
         connection.can_use_fast_path()
             && !connection.is_no_touch()
+            && !connection.is_import
             && !connection.clients.is_slow(0)
             && !self.is_put_back
             && self.multi.is_none()

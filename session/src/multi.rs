@@ -124,7 +124,9 @@ impl Session {
                 let error = "ERR SSUBSCRIBE isn't allowed for a DENY BLOCKING client";
                 multi.push_own(spec, Step::Failure(error.into()), error.len())
             }
-            Dispatch::Host(..) if matches!(spec.command, Command::Script | Command::Function) => {
+            Dispatch::Host(..)
+                if matches!(spec.command, Command::Script | Command::Function | Command::Follow) =>
+            {
                 Err(NOT_ALLOWED.to_owned())
             }
             // The other commands would run whether or not the lock was granted.

@@ -23,7 +23,7 @@ use ringfort_wire::frame::WireError;
 use ringfort_wire::map::{ACCESS_SETTINGS, WorkerPorts};
 use ringfort_wire::meta::{SETTINGS_BYTES_MAX, SETTINGS_MAX};
 use ringfort_wire::request::Status;
-use ringfort_wire::{ClusterMap, MetaWrite, level};
+use ringfort_wire::{ClusterMap, MetaWrite, following, level};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -179,6 +179,12 @@ impl MetaMachine {
     /// settings must still apply the entry identically.
     fn set(&mut self, pairs: BTreeMap<String, String>, log_time_ms: u64) -> Result<(), &'static [u8]> {
         let map = self.map.as_mut().ok_or(NO_MAP)?;
+        if let Some(change) =
+            following::Change::from_pairs(&pairs).filter(|_| map.feature_level >= level::BOUNDS)
+        {
+            map.change_following(change);
+            return Ok(());
+        }
         let mut settings = map.settings.clone();
         settings.extend(pairs);
         let bytes: usize = settings.iter().map(|(name, value)| name.len() + value.len()).sum();

@@ -28,6 +28,7 @@
 //! | [`client_order`], [`connection_order`] | what Redis promises of a pipeline |
 //! | [`growing_token`] | fencing tokens: the sequencers of Chubby (Burrows 2006) |
 //! | [`kept_acceptance`] | our own: what `acknowledge leader` promises |
+//! | [`changed_by_import_alone`], [`follows_as_mapped`] | a Redis replica, which leaves expiry to its primary |
 //! | [`growing_map`], [`minted_once`] | our own: the meta group's map |
 //! | [`held_slots_rest`], [`one_outcome`], [`nothing_left`] | two-phase commit with strict two-phase locking (Bernstein et al. 1987, 3.5 and 7.3) |
 //! | [`one_place`] | what Redis promises of LMOVE, SMOVE and RENAME |
@@ -35,6 +36,7 @@
 
 mod acceptance;
 mod distributed;
+mod following;
 mod locks;
 mod order;
 mod reads;
@@ -44,6 +46,7 @@ pub use distributed::{
     HoldView, ascending_waits, held_slots_rest, nothing_left, nothing_returns, one_outcome, one_place,
     run_as_tried, unchanged_elsewhere,
 };
+pub use following::{changed_by_import_alone, follows_as_mapped};
 pub use locks::{TokenUse, growing_token};
 pub use order::{
     Proposal, client_order, global_primary_order, leader_reads, local_primary_order, primary_integrity,

@@ -10,6 +10,7 @@
 
 mod deferred;
 pub(crate) mod distributed;
+mod following;
 pub(super) mod out_of_memory;
 mod prefetch;
 mod put_back;
@@ -96,6 +97,8 @@ pub struct PartitionMachine {
     reserved_bytes: u64,
     /// The partition's logical bytes when the store's undo log was last opened.
     bytes_before_run: u64,
+    /// The version of the store's set of following databases.
+    following_version: u64,
     /// Reusable reply buffer. Empty between entries.
     reply: Vec<u8>,
 }
@@ -165,6 +168,7 @@ fn apply_fast_set(
     let (Some(location), Ok(body)) = (location, CommandBody::decode(command)) else { return false };
     body.command == Command::Set as u16
         && store.has_database(body.database())
+        && store.following() == 0
         && body.two_args().is_some_and(|args| store.set_at(location, context, args))
 }
 
@@ -197,6 +201,7 @@ impl PartitionMachine {
             full_node: String::new(),
             reserved_bytes: 0,
             bytes_before_run: 0,
+            following_version: 0,
             reply: Vec::new(),
         }
     }
@@ -544,6 +549,7 @@ impl PartitionMachine {
                     "a failpoint"
                 );
                 self.store.select(body.database());
+                self.store.set_importing(body.is_import());
                 let mut writer = ReplyWriter::new(reply, body.protocol);
                 let known = Command::from_u16(body.command);
                 // Go by the log's feature level, not this binary's, so that old and new replicas give the same reply.
@@ -576,7 +582,15 @@ impl PartitionMachine {
                                 self.store.acquire_lock(&context, &args, &mut writer);
                                 None
                             }
-                            Command::PutBack => self.put_back(context, &args, steps, &mut writer),
+                            Command::PutBack => {
+                                // The elements were popped before the database began to follow, and must not be lost.
+                                self.store.set_importing(self.store.is_following(body.database()));
+                                self.put_back(context, &args, steps, &mut writer)
+                            }
+                            Command::Follow => {
+                                self.apply_follow(&args, &mut writer);
+                                None
+                            }
                             _ if let Some(location) = location => {
                                 self.store.apply_at(location, &context, command, &args, steps, &mut writer)
                             }

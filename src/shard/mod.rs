@@ -21,6 +21,7 @@ mod acceptance;
 mod backpressure;
 mod expiry;
 pub mod fast_path;
+mod following;
 pub(crate) mod functions;
 mod handover;
 mod hubs;
@@ -297,6 +298,8 @@ pub struct Group {
     /// Round number and log index of the snapshot that is being installed.
     installing: Option<(u64, u64)>,
     expiry: expiry::Expiry,
+    /// The batch with this replica's last proposal of the following databases.
+    following_batch: u64,
     memory: Memory,
     /// Index and term of the snapshot that is being written.
     snapshot: Option<(u64, u64)>,
@@ -366,6 +369,7 @@ impl Group {
             acceptance: None,
             installing: None,
             expiry: expiry::Expiry::default(),
+            following_batch: 0,
             memory: Memory::new(seed, start.id),
             snapshot: None,
             led_ticks: 0,

@@ -612,6 +612,7 @@ impl<D: Disk> WorkerCore<D> {
                 scripts.into_iter().for_each(|scripts| group.follow_script_settings(scripts));
                 group.evict_excess();
                 if !is_disk_degraded {
+                    self.view.cluster_map().into_iter().for_each(|map| group.follow_imports(map.following()));
                     scans::follow_level(group, self.shared.level(), &mut self.ports);
                 }
                 is_busy |= group.has_proposable();

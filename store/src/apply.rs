@@ -121,7 +121,7 @@ impl Store {
         let started = if commands::is_read(command) {
             self.apply_read(ctx, command, args, reply)
         } else {
-            commands::write(self, ctx, command, args, reply)
+            self.check_writer(command, args).and_then(|()| commands::write(self, ctx, command, args, reply))
         };
         let mut task = started.unwrap_or_else(|error| {
             self.note_refusal(error.limit());
@@ -244,7 +244,7 @@ impl Store {
         let mut is_use = commands::is_use(command);
         let lookups = self.lookups();
         loop {
-            let mut reader = Reader::new(self, self.database, ctx.log_time_ms, is_use)
+            let mut reader = Reader::new(self, self.database, self.expiry_time_ms(), is_use)
                 .with_seed(ctx.seed)
                 .in_turns(self.steps);
             commands::read(&mut reader, command, args, reply)?;

@@ -307,6 +307,12 @@ pub(crate) enum CommandError {
     /// LOCK.ACQUIRE as a part of another command.
     #[error("ERR LOCK.ACQUIRE is not allowed inside a transaction or a script")]
     NestedAcquire,
+    /// A client writes to a following database.
+    #[error("{}", crate::Store::READ_ONLY)]
+    ReadOnly,
+    /// An import writes to a database that is not following.
+    #[error("ERR the database is not following an import")]
+    NotFollowing,
     /// A record or a change of a [guest](crate::guests) is malformed. This is never the client's mistake.
     #[error("ERR malformed record of a key from another slot")]
     MalformedRecord,

@@ -141,7 +141,7 @@ impl Store {
     /// The condition lets a write win that was committed after the leader chose the key.
     pub fn evict<'a>(&mut self, name: impl Into<Name<'a>>, version: u64) -> bool {
         let name = name.into();
-        let Ok(place) = self.locate(name) else { return false };
+        let (Ok(place), false) = (self.locate(name), self.is_following(name.database)) else { return false };
         self.find(place, name.key)
             .is_some_and(|record| !record.is_lock() && record.version(name.database) == version)
             && self.remove_as(Event::Evicted, place, name.key)
@@ -307,6 +307,7 @@ impl Store {
         let is_evictable = !self.limit().policy.is_volatile() || named.record.expires_at_ms().is_some();
         (is_evictable
             && !named.record.is_lock()
+            && !self.is_following(named.database)
             && !evictor.chosen.contains(&hash)
             && !evictor.spares(named.name()))
         .then_some(hash)
@@ -320,7 +321,9 @@ impl Store {
             let record = databases.get(*database)?.tables.walk(hand, policy.is_volatile())?;
             Some(NamedRecord { database: *database, record })
         };
-        let has_candidates = |database: &u8| databases.totals(*database).candidates(policy) != 0;
+        let has_candidates = |database: &u8| {
+            databases.totals(*database).candidates(policy) != 0 && !self.is_following(*database)
+        };
         if has_candidates(&evictor.database) {
             let next = step(evictor);
             if !evictor.hand.has_wrapped {

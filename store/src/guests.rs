@@ -78,7 +78,7 @@ pub(crate) fn put(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>
     let (place, key) = (store.place_for_write(key)?, key.to_vec());
     store.count_work(events.len());
     // The command has seen an expired key as absent, so the event of its expiry must come first.
-    let now_ms = store.usage.log_time_ms;
+    let now_ms = store.expiry_time_ms();
     store.touch(place, &key, now_ms);
     let decode = async |_: Inputs<'_>, call: &mut Call<'_>| {
         let decoded = DecodedRecord::decode(call.args[0], &mut call.pace).await?;

@@ -11,6 +11,7 @@ pub(crate) mod databases;
 pub(crate) mod digest;
 pub(crate) mod edit;
 pub(crate) mod expiry;
+mod following;
 mod in_place;
 pub(crate) mod location;
 pub(crate) mod lookups;
@@ -78,6 +79,8 @@ pub struct Store {
     pub(crate) database: u8,
     /// The feature level of the entry that is being applied.
     pub(crate) level: u16,
+    /// Whether the command that is being applied comes from an [import](following).
+    is_importing: bool,
     /// Seed of the operation that is being applied. It becomes the version of the large collections that it changes.
     pub(crate) stamp: u64,
     databases: Databases,
@@ -159,6 +162,7 @@ impl Store {
             first,
             database: 0,
             level: level::NEWEST,
+            is_importing: false,
             stamp: 0,
             databases: Databases::new(slots),
             totals: Totals::default(),
@@ -317,7 +321,7 @@ impl Store {
     /// The condition lets a SET, EXPIRE or PERSIST win that was committed after the leader found the key expired.
     pub fn expire<'a>(&mut self, name: impl Into<Name<'a>>, expires_at_ms: u64) -> bool {
         let name = name.into();
-        let Ok(place) = self.locate(name) else { return false };
+        let (Ok(place), false) = (self.locate(name), self.is_following(name.database)) else { return false };
         let is_same = self.find(place, name.key).is_some_and(|r| r.expires_at_ms() == Some(expires_at_ms));
         is_same && self.remove_as(Event::Expired, place, name.key)
             || self.find_at(place, name.key).is_some_and(|at| self.sweep(place, name.key, at, expires_at_ms))

@@ -285,7 +285,7 @@ impl Store {
     ) -> Task {
         let value = self.find(place, key).map(Record::value).unwrap_or_default();
         let (mut copy, key) = (value.open::<C>(*self.thresholds()), key.to_vec());
-        copy.set_time(self.usage.log_time_ms);
+        copy.set_time(self.expiry_time_ms());
         Task::new(args, protocol, self.steps, async move |store, call| {
             change(&mut copy, call).await?;
             let old = store

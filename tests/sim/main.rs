@@ -233,6 +233,17 @@ fn accepted_writes() {
     run_until_seen((variable("FIRST").unwrap_or(0)..).map(|n| first + every * n), 2, &events);
 }
 
+/// Runs only seeds with a database that follows an import; see `world/imports.rs`.
+#[test]
+fn imports() {
+    let events: [Event; 2] = [
+        ("a write of an import", |report| report.imported_writes),
+        ("a client's write that got READONLY", |report| report.read_only_writes),
+    ];
+    let (first, every) = world::IMPORT_SEEDS;
+    run_until_seen((variable("FIRST").unwrap_or(0)..).map(|n| first + every * n), 2, &events);
+}
+
 /// Runs only seeds with client-side caches and keyspace events; see `world/caches.rs`.
 #[test]
 fn caches() {

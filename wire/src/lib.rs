@@ -22,6 +22,7 @@
 //! - [`entry`]: what a Raft log entry of a partition holds.
 //! - [`map`]: the cluster map with its epoch; [`budget`]: how much memory it gives each node.
 //! - [`meta`]: changes to the cluster map, which the meta group makes.
+//! - [`following`]: the databases that an import keeps equal to another server's.
 //! - [`secret`]: the peer secret and its proofs.
 //! - [`settings`]: the table of the cluster's settings.
 
@@ -30,6 +31,7 @@ pub mod carried;
 mod compat;
 pub mod distributed;
 pub mod entry;
+pub mod following;
 pub mod frame;
 pub mod functions;
 pub mod hello;

@@ -10,6 +10,7 @@ mod worker_ports;
 pub use access::ACCESS_SETTINGS;
 pub use worker_ports::WorkerPorts;
 
+use crate::following::{self, Following};
 use crate::{GroupId, level};
 use ringfort_ring::{NodeId, PartitionCount, PartitionId, Seats};
 use serde::{Deserialize, Serialize};
@@ -192,6 +193,9 @@ pub struct MapGroup {
     /// Recent changes of the access settings ([`ClusterMap::access_outdated_ms`]), oldest first. Meta group only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     access_changes: Vec<access::AccessChange>,
+    /// The running imports ([`ClusterMap::following`]). Meta group only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    following: Option<Box<Following>>,
 }
 
 /// A quarantined replica, and the end of its log.
@@ -255,6 +259,21 @@ impl ClusterMap {
     /// A member by its id.
     pub fn node(&self, id: &NodeId) -> Option<&MapNode> {
         self.nodes.iter().find(|n| n.id == *id)
+    }
+
+    /// The running imports, and the databases that follow their sources.
+    pub fn following(&self) -> &Following {
+        self.meta.following.as_deref().unwrap_or(Following::NONE)
+    }
+
+    /// Changes the running imports, and raises the epoch if that has an effect. From [`level::BOUNDS`] on.
+    pub fn change_following(&mut self, change: following::Change) {
+        let mut following = self.following().clone();
+        following.apply(change);
+        if following != *self.following() {
+            self.meta.following = Some(Box::new(following));
+            self.epoch += 1;
+        }
     }
 
     /// Serialises the map as JSON, in the format of its feature level.
@@ -350,6 +369,7 @@ impl MapGroup {
             worker_ports: Vec::new(),
             functions: None,
             access_changes: Vec::new(),
+            following: None,
         }
     }
 

@@ -23,7 +23,8 @@ pub const SETTINGS_BYTES_MAX: usize = 64 << 10;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MetaWrite {
-    /// Changes the given [settings](crate::settings), and keeps the others.
+    /// Changes the given [settings](crate::settings), and keeps the others. From
+    /// [`level::BOUNDS`](crate::level::BOUNDS) on, it may carry a [change of an import](crate::following::Change) instead.
     Set(BTreeMap<String, String>),
     /// Sets a node's address for TLS clients; `None` if it has none.
     TlsClient(NodeId, Option<SocketAddr>),

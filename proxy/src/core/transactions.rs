@@ -47,9 +47,19 @@ impl Proxy {
     /// Queues the coordinator's steps, and answers the transactions that have ended.
     pub(super) fn follow_coordinator(&mut self) {
         self.coordinator.observer.report(self.shared.all().transactions());
-        for (origin, step) in self.coordinator.output.requests.drain(..) {
+        let mut requests = core::mem::take(&mut self.coordinator.output.requests);
+        for (origin, mut step) in requests.drain(..) {
+            // A partition executes all commands under the hold of an import as that import's.
+            if origin.step == ringfort_resp::Command::Hold
+                && let Some(client) =
+                    self.coordinator.client_of(origin.attempt).and_then(|id| self.clients.get(id))
+                && client.session.is_import()
+            {
+                ringfort_wire::request::CommandBody::mark_import(&mut step);
+            }
             self.upstream.submit_step(origin, step, None);
         }
+        self.coordinator.output.requests = requests;
         for (client, ticket, reply) in core::mem::take(&mut self.coordinator.output.replies) {
             self.answer(client, ticket, Answer::Copied(&reply));
         }

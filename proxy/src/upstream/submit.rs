@@ -10,6 +10,7 @@ use ringfort_ring::{PartitionId, Slot};
 use ringfort_session::ClientCommand;
 use ringfort_session::hub::{HUB_CLIENT, InternalCommand};
 use ringfort_session::slab::Slab;
+use ringfort_wire::request::CommandBody;
 
 /// The client whose command is submitted.
 struct Sender<'a> {
@@ -113,6 +114,7 @@ impl Upstream {
         for p in 0..self.partitions.len() as u16 {
             let body = match command.spec.command {
                 Command::RandomKey => encode_random(command, self.random.next()),
+                Command::Follow => self.map.as_ref()?.following().encode_command(),
                 _ => encode_whole(command, Vec::new()),
             };
             let origin = Origin::Part { gather, part: u32::from(p) };
@@ -163,9 +165,12 @@ impl Upstream {
         command: &ClientCommand<'_>,
         sender: &mut Sender<'_>,
     ) -> Option<u16> {
-        let call = Call { origin, deadline_us: self.now_us + self.deadline_us, body };
+        let mut call = Call { origin, deadline_us: self.now_us + self.deadline_us, body };
         let lane = &mut self.partitions[usize::from(p)].lane;
         if command.spec.is_write {
+            if self.is_import {
+                CommandBody::mark_import(&mut call.body);
+            }
             sender.last_writes.insert(p, lane.push_write(call));
         } else {
             lane.push_read(call, sender.order(p));

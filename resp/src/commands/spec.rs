@@ -343,6 +343,7 @@ impl CommandSpec {
             Command::PutBack => Command::LPush,
             Command::SlotCount | Command::SlotKeys => Command::Cluster,
             Command::Keyspace => Command::Info,
+            Command::Follow => Command::Ringfort,
             Command::FunctionKeep | Command::FunctionStats => Command::Function,
             command if command.is_about_scripts() => Command::Script,
             command if (Command::Hold..=Command::Put).contains(&command) => Command::Exec,

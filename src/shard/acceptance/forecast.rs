@@ -6,6 +6,7 @@
 //! | `apply` would | after | so nothing is promised |
 //! | --- | --- | --- |
 //! | let the write wait for a slot | a `Hold` | while the partition has a hold, applied or not |
+//! | answer `READONLY` | a `Follow` | behind any `Follow`, and in a database that follows an import |
 //! | answer `OOM` | a `Limit`, or growth up to the quota | near a quota that can refuse, or behind a write of unknown growth |
 //! | find a gap in the session | a refused or deferred write | unless all earlier seqs are sure to be executed |
 //! | find the session full | large replies | behind a write of the session that may return data |
@@ -107,7 +108,8 @@ impl EntryForecast<'_> {
     }
 
     fn follow_write(&mut self, op: &Op<'_>) -> bool {
-        if step_of(op.body) == Some(Command::Hold) {
+        let is_follow = op.body.starts_with(&(Command::Follow as u16).to_le_bytes());
+        if is_follow || step_of(op.body) == Some(Command::Hold) {
             self.forecast.unsure_until = self.index;
         }
         if may_amplify(op.body) {
@@ -116,7 +118,8 @@ impl EntryForecast<'_> {
         let is_ok = op.kind == OpKind::Command && is_always_ok(op.body);
         let is_undisturbed = self.forecast.unsure_until <= self.applied
             && self.machine.queues().is_empty()
-            && self.has_memory();
+            && self.has_memory()
+            && self.is_writable(op.body);
         let reply_bytes = match op.kind {
             _ if is_ok && is_undisturbed => Some(0),
             OpKind::Command if may_return_data(op.body) || may_amplify(op.body) => None,
@@ -139,6 +142,12 @@ impl EntryForecast<'_> {
         let op = SessionOp { index: self.index, seq: op.seq, reply_bytes };
         ops.push_back(op);
         state.as_mut().is_some_and(|state| state.follow(op))
+    }
+
+    /// Whether an encoded command is a client's, in a database that follows no import.
+    fn is_writable(&self, command: &[u8]) -> bool {
+        CommandBody::decode(command)
+            .is_ok_and(|body| !body.is_import() && !self.machine.store().is_following(body.database()))
     }
 
     /// Whether no write is refused with `OOM` at this place of the log.

@@ -43,6 +43,7 @@ use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::Slot;
 use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Decision, Step, StepAnswer, Writes};
 use ringfort_wire::entry::Op;
+use ringfort_wire::request::CommandBody;
 use run::Grants;
 
 /// Steps charged to the turn for each slot of a hold.
@@ -64,7 +65,8 @@ impl PartitionMachine {
                     ReplyWriter::new(reply, Protocol::Resp2).error(EXEC_OUT_OF_MEMORY);
                     return Outcome::Replied;
                 } else {
-                    let hold = Hold { attempt: id, number, home, growth, grant: None };
+                    let is_import = CommandBody::decode(op.body).is_ok_and(|body| body.is_import());
+                    let hold = Hold { attempt: id, number, home, growth, is_import, grant: None };
                     return self.hold(op, op_context, hold, &slots, may_wait, reply);
                 }
             }
@@ -115,7 +117,7 @@ impl PartitionMachine {
         let (id, slots) = (self.op_id(op_context), slots.iter().map(|slot| slot.0).collect::<Vec<_>>());
         match slots.iter().copied().find(|slot| self.queues.has_queue(*slot)) {
             None => {
-                hold.grant = Some(self.conditions());
+                hold.grant(self.conditions());
                 self.join(op, id, slots, Operation::Hold(hold));
                 StepAnswer::Granted(self.index).encode(reply);
             }

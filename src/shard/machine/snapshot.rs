@@ -68,6 +68,7 @@ impl PartitionMachine {
     ///   their length (4) and the watch versions;
     /// - from [`level::SCRIPTS`] on, the scripts ([`Scripts::encode`]);
     /// - from [`level::BOUNDS`] on, the size that is reserved for scripts and transactions (8), the
+    ///   version (8) and the set (4) of the following databases, the
     ///   tokens of locks ([`LockTokens::encode`]), the queues ([`Queues::encode`]) and the decisions ([`Decisions::encode`]);
     /// - the memory limit, unless it is the default.
     fn encode_head(&self, purpose: Purpose) -> Vec<Bytes> {
@@ -90,6 +91,8 @@ impl PartitionMachine {
         }
         if level::BOUNDS <= self.level {
             out.extend_from_slice(&self.reserved_bytes.to_le_bytes());
+            out.extend_from_slice(&self.following_version.to_le_bytes());
+            out.extend_from_slice(&self.store.following().to_le_bytes());
             self.store.lock_tokens().encode(out);
             self.queues.encode(out, &mut pieces);
             self.decisions.encode(out, &mut pieces);
@@ -123,7 +126,8 @@ impl PartitionMachine {
             self.scripts = Scripts::decode(self.level, &mut r)?;
         }
         if level::BOUNDS <= self.level {
-            self.reserved_bytes = r.u64()?;
+            (self.reserved_bytes, self.following_version) = (r.u64()?, r.u64()?);
+            self.store.set_following(r.u32()?);
             let tokens = LockTokens::decode(&r.array::<{ LockTokens::BYTES }>()?);
             self.store.set_lock_tokens(tokens.ok_or_else(|| r.malformed())?);
             (self.queues, self.decisions) =
@@ -185,9 +189,10 @@ impl MachineRestorer {
     /// The snapshot is incomplete or malformed.
     pub fn finish(self) -> Result<PartitionMachine, String> {
         let (mut machine, store) = self.body.ok_or("the snapshot ends before its sessions do")?;
-        let tokens = *machine.store.lock_tokens();
+        let (tokens, following) = (*machine.store.lock_tokens(), machine.store.following());
         machine.store = store.finish().map_err(|e| e.to_string())?;
         machine.store.set_lock_tokens(tokens);
+        machine.store.set_following(following);
         machine.store.set_index(machine.index);
         machine.store.set_level(machine.level);
         match machine.store.decode_watch_versions(&self.watch_versions) {

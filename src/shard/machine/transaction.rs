@@ -145,6 +145,13 @@ impl PartitionMachine {
             match is_logged {
                 true if self.level < command.spec().feature_level => return Err(LEVEL_TOO_LOW),
                 true if self.is_out_of_memory(command, &body) => return Err(OUT_OF_MEMORY),
+                true if self.store.is_following(body.database())
+                    && !self.store.is_importing()
+                    && !Store::is_read(command)
+                    && !command.is_script() =>
+                {
+                    return Err(Store::READ_ONLY);
+                }
                 true if command.is_function_call()
                     && self.level >= level::BOUNDS
                     && self.lacks_functions(&body) =>
@@ -222,7 +229,7 @@ pub(super) fn apply_one(
 ) -> Option<Task> {
     // From `level::BOUNDS` on this is never true, because the command that passes the limit aborts the transaction.
     let is_overdrawn = bytes_max < store.logical_bytes();
-    if !is_overdrawn && apply_fast_set(store, location, context, command) {
+    if !is_overdrawn && !store.is_importing() && apply_fast_set(store, location, context, command) {
         reply.ok();
         return None;
     }

@@ -160,9 +160,9 @@ impl Group {
             return Some((capacity.bytes - machine.queues().growth().cast_signed()).max(1).cast_unsigned());
         }
         // The victims are in held slots, where the writes may add more, or are too few for eviction to keep up.
-        // Locks are no victims either, and would pile up without a bound.
-        let may_have_locks = machine.store().lock_tokens().last() != 0;
-        (policy.is_volatile() || self.has_queues() || may_have_locks).then_some(MemoryLimit::NO_ROOM)
+        // Locks and the keys of following databases are no victims either, and would pile up without a bound.
+        let may_have_spared = machine.store().lock_tokens().last() != 0 || machine.store().following() != 0;
+        (policy.is_volatile() || self.has_queues() || may_have_spared).then_some(MemoryLimit::NO_ROOM)
     }
 
     fn has_queues(&self) -> bool {

@@ -123,6 +123,9 @@ impl<D: Disk> WorkerCore<D> {
 /// Decodes and validates a change before it is logged. Once it is in the log, every version must accept it.
 fn checked(body: &[u8]) -> Result<MetaWrite, String> {
     match MetaWrite::from_json(body).map_err(|error| format!("ERR {error}"))? {
+        MetaWrite::Set(pairs) if let Some(change) = ringfort_wire::following::Change::from_pairs(&pairs) => {
+            Ok(change.to_write())
+        }
         MetaWrite::Set(pairs) => {
             let args: Vec<&[u8]> =
                 pairs.iter().flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]).collect();

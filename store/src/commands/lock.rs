@@ -31,7 +31,7 @@ impl Store {
         assert!(!self.is_undo_open(), "a token cannot be taken back");
         self.prepare(ctx, Command::LockAcquire, args);
         self.count_args(args);
-        match self.grant(ctx.log_time_ms, args) {
+        match self.check_writer(Command::LockAcquire, args).and_then(|()| self.grant(ctx.log_time_ms, args)) {
             Ok(Some(token)) => reply.integer(token.cast_signed()),
             Ok(None) => reply.null(),
             Err(error) => error.write(reply),

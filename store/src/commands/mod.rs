@@ -76,7 +76,7 @@ pub(crate) fn write(
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
 ) -> Started {
-    let now_ms = ctx.log_time_ms;
+    let now_ms = store.expiry_time_ms();
     let done = match command {
         Command::Set => string::set::set(store, now_ms, args, reply),
         Command::SetNx => string::set::setnx(store, now_ms, args, reply),
@@ -128,7 +128,7 @@ fn begin(
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
 ) -> Started {
-    let now_ms = ctx.log_time_ms;
+    let now_ms = store.expiry_time_ms();
     match command {
         Command::HSet | Command::HMSet => hash::hset(store, command, args, reply),
         Command::HDel => hash::hdel(store, args, reply),

@@ -106,7 +106,9 @@ impl<'a> Scratch<'a> {
         let record = self.store.record_of(name);
         // Each hold has the time of its own grant. A key that exists for the transaction's other commands must not expire
         // on its way here, so the command runs just before that expiry.
-        if let Some(record) = record.filter(|record| record.is_expired(self.ctx.log_time_ms)) {
+        if let Some(record) =
+            record.filter(|record| !self.store.is_importing() && record.is_expired(self.ctx.log_time_ms))
+        {
             let first_expiry = record.expires_at_ms().into_iter().chain(record.field_expiry()).min();
             self.ctx.log_time_ms = first_expiry.unwrap_or(0).saturating_sub(1);
         }
@@ -121,7 +123,7 @@ impl<'a> Scratch<'a> {
         let host = self.host.borrow();
         host.count_key(name.key);
         let record = host.find(host.locate(name)?, name.key);
-        let record = record.filter(|record| !record.is_expired(host.usage.log_time_ms));
+        let record = record.filter(|record| !record.is_expired(host.expiry_time_ms()));
         stamp.insert(stamp_of(record));
         if let Some(record) = record {
             host.count_use(record);

@@ -14,6 +14,8 @@ const SPARE_SEGMENTS: usize = 512;
 #[derive(Debug)]
 pub(crate) struct Databases {
     slots_len: usize,
+    /// The [following](super::following) databases, with bit n for database n.
+    pub(super) following: u32,
     all: [Option<Box<Database>>; DATABASES as usize],
 }
 
@@ -44,7 +46,7 @@ pub(crate) struct NamedRecord<'a> {
 impl Databases {
     /// Creates empty databases with `slots_len` slots each.
     pub(crate) fn new(slots_len: usize) -> Self {
-        Self { slots_len, all: Default::default() }
+        Self { slots_len, following: 0, all: Default::default() }
     }
 
     /// Number of slots.
@@ -82,6 +84,16 @@ impl Databases {
         (0..DATABASES).filter_map(|number| Some((number, self.get(number)?)))
     }
 
+    /// Like [`Databases::iter`], without the following databases, in which nothing expires.
+    pub(crate) fn expiring(&self) -> impl Iterator<Item = (u8, &Database)> {
+        self.iter().filter(|(number, _)| !self.is_following(*number))
+    }
+
+    #[inline]
+    pub(crate) fn is_following(&self, number: u8) -> bool {
+        self.following.wrapping_shr(number.into()) & 1 == 1
+    }
+
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Database> {
         self.all.iter_mut().filter_map(Option::as_deref_mut)
     }
@@ -109,7 +121,7 @@ impl Databases {
         spared: &[u16],
     ) -> Vec<(u64, NamedRecord<'_>)> {
         let mut found = Vec::new();
-        for (database, Database { tables, .. }) in self.iter() {
+        for (database, Database { tables, .. }) in self.expiring() {
             let spared = if ringfort_ring::UNSHARDED_DATABASES.contains(&database) { &[] } else { spared };
             let soonest = tables.soonest(until_ms, max, segments_max, spared).into_iter();
             found.extend(

@@ -58,7 +58,7 @@ impl Store {
         pass: Pass,
         change: impl FnOnce(&mut C) -> Result<T, CommandError>,
     ) -> Result<T, CommandError> {
-        let now_ms = self.usage.log_time_ms;
+        let now_ms = self.expiry_time_ms();
         let at = match pass {
             Pass::First => self.touch_at(place, key, now_ms),
             // The first pass has removed the key if it had expired, and nothing was applied since.
@@ -156,7 +156,7 @@ impl Store {
     ) -> Result<T, CommandError> {
         let (thresholds, expires_at_ms) = (*self.thresholds(), self.record(place, at).expires_at_ms());
         let (mut done, mut is_changed, mut is_empty) = (Err(CommandError::WrongType), false, false);
-        let (mut compact, now_ms) = (None, self.usage.log_time_ms);
+        let (mut compact, now_ms) = (None, self.expiry_time_ms());
         let mut placeholder = self.placeholder.take();
         self.update_large(place, at, |body| {
             let taken = core::mem::replace(body, placeholder.take().unwrap_or_default());

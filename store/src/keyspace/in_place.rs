@@ -28,7 +28,7 @@ impl Store {
         key: &'k [u8],
     ) -> Result<(FoundString<'k>, Option<&[u8]>), CommandError> {
         let place = self.place_for_write(key)?;
-        let at = self.touch_at(place, key, self.usage.log_time_ms);
+        let at = self.touch_at(place, key, self.expiry_time_ms());
         let record = at.map(|at| self.record(place, at)).inspect(|record| self.count_use(*record));
         Ok((FoundString { place, key, at }, record.map(|record| record.string()).transpose()?))
     }

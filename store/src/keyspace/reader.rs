@@ -34,7 +34,7 @@ impl<'a> Reader<'a> {
             now_ms,
             is_use,
             seed: None,
-            hides_expired: false,
+            hides_expired: store.is_following(database),
             expired: Vec::new(),
             takes_large: false,
             large: None,

@@ -136,7 +136,8 @@ impl Store {
     /// The calls of [`Store::expire`] that remove all fields of a hash that have expired at `now_ms`. A field that
     /// stays would count as a later change.
     pub fn field_deletions(&self, name: Name<'_>, now_ms: u64) -> impl Iterator<Item = ExpiredKey> {
-        let hash = self.record_of(name).and_then(|record| record.timed_hash());
+        let record = self.record_of(name).filter(|_| !self.is_following(name.database));
+        let hash = record.and_then(|record| record.timed_hash());
         let sweeps = hash.map_or(0, |hash| hash.due_len(now_ms).div_ceil(SWEPT_MAX));
         (0..sweeps).map(move |_| ExpiredKey::new(name, now_ms))
     }

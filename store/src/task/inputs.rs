@@ -173,7 +173,7 @@ impl Store {
         body: impl AsyncFn(Inputs<'_>, &mut Call<'_>) -> Result<T, CommandError> + 'static,
         finish: impl FnOnce(&mut Self, T) + 'static,
     ) -> Started {
-        let now_ms = self.usage.log_time_ms;
+        let now_ms = self.expiry_time_ms();
         // Remove expired keys first, so that the reader below has none to report.
         for key in keys {
             self.touch(self.place(key)?, key, now_ms);
@@ -199,7 +199,7 @@ impl Store {
         body: impl AsyncFn(Inputs<'_>, &mut Call<'_>) -> Result<C, CommandError> + 'static,
     ) -> Started {
         let (place, target) = (self.place_for_write(target)?, target.to_vec());
-        self.touch(place, &target, self.usage.log_time_ms);
+        self.touch(place, &target, self.expiry_time_ms());
         self.compute(keys, args, reply, body, move |store, made| store.put_collection(place, &target, made))
     }
 }

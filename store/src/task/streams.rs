@@ -24,7 +24,7 @@ impl Store {
     pub(crate) fn touch_stream(&mut self, key: &[u8]) -> Result<Option<&Stream>, CommandError> {
         // Every caller next searches for a group or an entry, so count that search here.
         self.count_work(SEARCH);
-        let record = self.touch(self.place(key)?, key, self.usage.log_time_ms);
+        let record = self.touch(self.place(key)?, key, self.expiry_time_ms());
         Ok(record.map(Record::value).unwrap_or_default().stream()?)
     }
 
@@ -111,7 +111,7 @@ impl Store {
             return Ok(Some(self.edit_streams_later(&[key], args, reply.protocol(), check, change)));
         }
         let mut pace = Pace::UNLIMITED;
-        let stream = self.stream_at(Name { key, database: self.database }, self.usage.log_time_ms);
+        let stream = self.stream_at(Name { key, database: self.database }, self.expiry_time_ms());
         let checked = stream.map_or(Ok(()), |stream| at_once(check(stream, &mut pace)));
         // A task is charged for a failed check too, and all replicas must charge the same.
         self.count_work(pace.spent());
@@ -132,7 +132,7 @@ impl Store {
         check: impl AsyncFn(&Stream, &mut Pace) -> Result<(), CommandError> + 'static,
         mut change: impl AsyncFnMut(&mut Stream, &mut Call<'_>) -> Option<Event> + 'static,
     ) -> Task {
-        let (database, now_ms) = (self.database, self.usage.log_time_ms);
+        let (database, now_ms) = (self.database, self.expiry_time_ms());
         let keys: Vec<_> = keys.iter().map(|key| key.to_vec()).collect();
         Task::new(args, protocol, self.steps, async move |store, call| {
             // Work on copies, so that the store holds no partial change between turns. A key that is named twice has

@@ -57,7 +57,7 @@ impl Store {
     ) -> Started {
         for key in keys {
             let place = self.place(key)?;
-            let at = self.touch_at(place, key, self.usage.log_time_ms);
+            let at = self.touch_at(place, key, self.expiry_time_ms());
             self.count_lookup(at.is_some());
             at.into_iter().for_each(|at| self.count_use(self.record(place, at)));
         }

@@ -101,6 +101,8 @@ pub(super) enum Event {
     Locks,
     /// The clients with `acknowledge leader` take a step.
     AcceptedWrites,
+    /// An import, or a client of its database, takes a step.
+    Import,
     /// Proxies ask for a newer map.
     ProxyMaps,
     /// An operator installs another version on some host.

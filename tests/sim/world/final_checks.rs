@@ -9,6 +9,7 @@ use crate::invariants::Invariants;
 use crate::options::{PARTITIONS, SECOND};
 use crate::transaction::{Pair, Step, Watch};
 use crate::{settings, unsharded};
+use ringfort::shard::invariants::follows_as_mapped;
 use ringfort::shard::{Group, Machine};
 use ringfort_loadgen::linear::Op;
 use ringfort_ring::{PartitionId, slot_of};
@@ -170,7 +171,9 @@ impl World {
                     if let Some(group) = worker.core.as_ref().and_then(|c| c.group(GroupId(g))) {
                         self.invariants.check_digest(node, group)?;
                         tops.push(group.raft().applied_index());
-                        expired = expired.and_then(|()| Invariants::check_expired(group));
+                        expired = expired
+                            .and_then(|()| follows_as_mapped(group, self.newest_map().following()))
+                            .and_then(|()| Invariants::check_expired(group));
                     }
                 }
             }
@@ -193,6 +196,14 @@ impl World {
         let level = self.newest_map().feature_level;
         if level != FEATURE_LEVEL {
             return Err(format!("liveness: the feature level stays at {level}; {}", self.leaders()));
+        }
+        if self.newest_map().following().import(super::imports::ID).is_some() {
+            self.checks += 1;
+            if self.checks < CHECKS_MAX {
+                self.after(100_000, Event::FinalCheck);
+                return Ok(());
+            }
+            return Err(format!("liveness: the import is not promoted; {}", self.leaders()));
         }
         if let Err(excess) = self.check_idle_budgets() {
             self.checks += 1;

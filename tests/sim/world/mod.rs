@@ -11,6 +11,7 @@ mod final_checks;
 mod folders;
 mod functions;
 mod hubs;
+mod imports;
 mod leads;
 mod liveness;
 mod local_clients;
@@ -31,6 +32,7 @@ mod upgrades;
 pub(crate) use accepted::ACCEPTED_SEEDS;
 pub(crate) use caches::CACHE_SEEDS;
 pub(crate) use channels::CHANNEL_SEEDS;
+pub(crate) use imports::IMPORT_SEEDS;
 pub(crate) use locks::LOCK_SEEDS;
 pub(crate) use pipelines::is_in as has_pipelines;
 pub(crate) use queues::QUEUE_SEEDS;
@@ -86,6 +88,7 @@ pub(crate) struct World {
     queues: queues::Queues,
     locks: locks::Locks,
     accepted: accepted::AcceptedWrites,
+    imports: imports::Imports,
     caches: caches::Caches,
     local_clients: local_clients::LocalClients,
     channels: channels::Channels,
@@ -138,6 +141,9 @@ impl World {
         if caches::is_in(options.seed) {
             map.settings.insert(NOTIFY_KEYSPACE_EVENTS.to_owned(), caches::LETTERS.to_owned());
         }
+        if imports::is_in(&options) {
+            map.change_following(imports::BEGIN);
+        }
         if has_collections(options.seed) {
             // Lower the thresholds, so that collections soon leave their compact encodings.
             let small = [
@@ -174,6 +180,7 @@ impl World {
             queues: Default::default(),
             locks: Default::default(),
             accepted: Default::default(),
+            imports: Default::default(),
             caches: Default::default(),
             local_clients: Default::default(),
             channels: Default::default(),
@@ -286,6 +293,9 @@ impl World {
         }
         if accepted::is_in(self.options.seed) {
             self.after(0, Event::AcceptedWrites);
+        }
+        if imports::is_in(&self.options) {
+            self.after(0, Event::Import);
         }
         if has_channels {
             self.after(0, Event::Channels);
@@ -401,6 +411,7 @@ impl World {
             | Event::Queues
             | Event::Locks
             | Event::AcceptedWrites
+            | Event::Import
             | Event::Setting
             | Event::Caches
             | Event::Channels
@@ -517,6 +528,7 @@ impl World {
             Event::Queues => self.use_queues(),
             Event::Locks => self.use_locks(),
             Event::AcceptedWrites => self.use_accepted_writes(),
+            Event::Import => self.use_import(),
             Event::Fault => self.fault(),
             Event::Block { from, to } => {
                 let names = (self.host_name(from), self.host_name(to));

@@ -252,6 +252,7 @@ impl World {
                 upgrades::LEVELS => {
                     self.report.raises += u64::from(matches!(answer, MetaAnswer::Done(_)));
                 }
+                super::imports::IMPORTS => {}
                 super::functions::FUNCTIONS => of_functions.push(answer),
                 members::CHANGES.. => {
                     self.report.changes += u64::from(matches!(answer, MetaAnswer::Done(_)));

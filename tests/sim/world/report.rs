@@ -97,6 +97,9 @@ pub(crate) struct Report {
     pub(crate) accepted_failovers: u64,
     /// WAITs that confirmed such a write.
     pub(crate) accepted_waits: u64,
+    /// Transactions of an import, and clients' writes that its database refused.
+    pub(crate) imported_writes: u64,
+    pub(crate) read_only_writes: u64,
     /// Reads answered from a client's cache. The next field counts keyspace events received.
     pub(crate) cache_hits: u64,
     pub(crate) key_events: u64,
@@ -174,6 +177,8 @@ impl Report {
             ("accepted_reads", self.accepted_reads),
             ("accepted_failovers", self.accepted_failovers),
             ("accepted_waits", self.accepted_waits),
+            ("imported_writes", self.imported_writes),
+            ("read_only_writes", self.read_only_writes),
             ("cache_hits", self.cache_hits),
             ("key_events", self.key_events),
             ("messages", self.messages),
@@ -257,6 +262,8 @@ impl Report {
         self.accepted_reads += other.accepted_reads;
         self.accepted_failovers += other.accepted_failovers;
         self.accepted_waits += other.accepted_waits;
+        self.imported_writes += other.imported_writes;
+        self.read_only_writes += other.read_only_writes;
         self.cache_hits += other.cache_hits;
         self.key_events += other.key_events;
         self.messages += other.messages;

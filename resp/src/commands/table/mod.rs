@@ -53,7 +53,7 @@ const GROUPS: &[&[CommandSpec]] = &[
 
 /// Internal commands, which a partition executes on behalf of a session or its leader. `lookup` does not find them, so
 /// clients cannot call them.
-pub(super) static INTERNAL: [CommandSpec; 24] = [
+pub(super) static INTERNAL: [CommandSpec; 25] = [
     row(Command::PutBack, "lpush", -4, Scope::Slot).flags(&["write"]).level(SCRIPTS),
     row(Command::SlotCount, "cluster|countkeysinslot", 3, Scope::Slot).flags(&["stale"]),
     row(Command::SlotKeys, "cluster|getkeysinslot", 4, Scope::Slot).flags(&["stale"]),
@@ -67,6 +67,7 @@ pub(super) static INTERNAL: [CommandSpec; 24] = [
     row(Command::ScriptTime, "script", 2, Scope::AllPartitions).flags(&["write"]).level(BOUNDS),
     row(Command::FunctionKeep, "function|load", 2, Scope::AllPartitions).flags(&["write"]).level(SCRIPTS),
     row(Command::FunctionStats, "function|stats", 1, Scope::AllPartitions).level(SCRIPTS),
+    row(Command::Follow, "ringfort|import", 3, Scope::AllPartitions).flags(&["write"]).level(BOUNDS),
     row(Command::Hold, "exec", 1, Scope::Slot).flags(&["write"]).level(BOUNDS),
     row(Command::Try, "exec", 1, Scope::Slot).level(BOUNDS),
     row(Command::Commit, "exec", 1, Scope::Slot).flags(&["write"]).level(BOUNDS),

@@ -286,6 +286,11 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .flags(&["loading", "stale"])
                 .about("server", "0.1.0", "Show helpful text about the different subcommands")
                 .complexity("O(1)"),
+            row(Command::Ringfort, "ringfort|import", -3, Scope::Connection)
+                .flags(&["admin", "stale"])
+                .about("server", "0.3.0", "Change the databases that follow an import; for the tools")
+                .complexity("O(P) where P is the number of partitions")
+                .arguments("action:string id:integer? databases:integer?"),
             row(Command::Ringfort, "ringfort|log", -2, Scope::Connection)
                 .flags(&["admin", "loading", "stale"])
                 .about("server", "0.1.0", "Get or change what the log of this process shows")

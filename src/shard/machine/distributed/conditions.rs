@@ -11,12 +11,19 @@ pub(crate) struct Conditions {
     pub(in crate::shard::machine) time_ms: u64,
     pub(in crate::shard::machine) level: u16,
     thresholds: Thresholds,
+    /// Whether the hold is that of an import.
+    pub(in crate::shard::machine) is_import: bool,
 }
 
 impl PartitionMachine {
     /// The conditions of a command that is applied now.
     pub(in crate::shard::machine) fn conditions(&self) -> Conditions {
-        Conditions { time_ms: self.log_time_ms, level: self.level, thresholds: *self.store.thresholds() }
+        Conditions {
+            time_ms: self.log_time_ms,
+            level: self.level,
+            thresholds: *self.store.thresholds(),
+            is_import: false,
+        }
     }
 }
 
@@ -37,6 +44,7 @@ impl Conditions {
     pub(super) fn set(self, store: &mut Store) {
         store.set_log_time(self.time_ms);
         store.set_level(self.level);
+        store.set_importing(self.is_import);
         store.set_limit(MemoryLimit { thresholds: self.thresholds, ..*store.limit() });
     }
 
@@ -47,9 +55,9 @@ impl Conditions {
         put_bytes(out, &MemoryLimit { thresholds: self.thresholds, ..MemoryLimit::default() }.encode());
     }
 
-    pub(super) fn decode(r: &mut Reader<'_>) -> Result<Self, WireError> {
+    pub(super) fn decode(r: &mut Reader<'_>, is_import: bool) -> Result<Self, WireError> {
         let (time_ms, level) = (r.u64()?, r.u16()?);
         let limit = MemoryLimit::decode(r.bytes()?).ok_or_else(|| r.malformed())?;
-        Ok(Self { time_ms, level, thresholds: limit.thresholds })
+        Ok(Self { time_ms, level, thresholds: limit.thresholds, is_import })
     }
 }

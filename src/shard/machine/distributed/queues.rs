@@ -71,8 +71,18 @@ pub(super) struct Hold {
     pub(super) home: PartitionId,
     /// The logical bytes that the attempt has announced for these slots.
     pub(super) growth: u64,
+    /// Whether the attempt is that of an import.
+    pub(super) is_import: bool,
     /// `None` while the hold waits.
     pub(super) grant: Option<Conditions>,
+}
+
+impl Hold {
+    /// Grants the hold under the partition's `present` conditions.
+    pub(super) fn grant(&mut self, mut present: Conditions) {
+        present.is_import = self.is_import;
+        self.grant = Some(present);
+    }
 }
 
 #[derive(Debug)]
@@ -281,6 +291,13 @@ impl Queues {
             .flat_map(|member| member.slots.iter().copied())
     }
 
+    /// Whether a `Follow` command waits for held slots.
+    pub(crate) fn has_waiting_follow(&self) -> bool {
+        let follow = (ringfort_resp::Command::Follow as u16).to_le_bytes();
+        let is_follow = |member: &Member| matches!(&member.operation, Operation::Write(command) if command.starts_with(&follow));
+        self.members.values().any(is_follow)
+    }
+
     /// Counts a granted hold with the `growth` that its `Try` steps have found.
     pub(in crate::shard::machine) fn set_growth(&mut self, hold: OpId, growth: u64) {
         if let Some(member) = self.members.get_mut(&hold) {
@@ -339,7 +356,7 @@ impl Queues {
         if let Some(member) = self.members.get_mut(&id)
             && let Operation::Hold(hold) = &mut member.operation
         {
-            hold.grant = Some(conditions);
+            hold.grant(conditions);
             self.by_sender.remove(&(member.sender, id));
             self.waiting_bytes -= member.bytes();
             self.by_grant.insert((conditions.time_ms, id));
@@ -419,6 +436,7 @@ impl Queues {
     /// - 0, a write: the length of its command (4). The command itself goes to `bodies`.
     /// - 1, a waiting hold: attempt (16), number (1), home (2), growth (8).
     /// - 2, a granted hold: the same, and its [conditions](Conditions::encode).
+    /// - 3 and 4: like 1 and 2, for the hold of an import.
     pub(in crate::shard::machine) fn encode(&self, out: &mut Vec<u8>, bodies: &mut Vec<Bytes>) {
         out.extend_from_slice(&(self.members.len() as u32).to_le_bytes());
         for (id, Member { sender, slots, operation, claim, .. }) in &self.members {
@@ -431,8 +449,8 @@ impl Queues {
                     out.push(0);
                     put_body(command, out, bodies);
                 }
-                Operation::Hold(Hold { attempt, number, home, growth, grant }) => {
-                    out.push(1 + u8::from(grant.is_some()));
+                Operation::Hold(Hold { attempt, number, home, growth, is_import, grant }) => {
+                    out.push(1 + u8::from(grant.is_some()) + 2 * u8::from(*is_import));
                     attempt.encode(out);
                     out.push(*number);
                     out.extend_from_slice(&home.0.to_le_bytes());
@@ -457,12 +475,13 @@ impl Queues {
             let slots = (0..r.u16()?).map(|_| r.u16()).collect::<Result<Vec<_>, _>>()?;
             let operation = match r.u8()? {
                 0 => Operation::Write(Bytes::copy_from_slice(take_body(r, bodies)?)),
-                kind @ (1 | 2) => Operation::Hold(Hold {
+                kind @ 1..=4 => Operation::Hold(Hold {
                     attempt: AttemptId::decode(r)?,
                     number: r.u8()?,
                     home: PartitionId(r.u16()?),
                     growth: r.u64()?,
-                    grant: (kind == 2).then(|| Conditions::decode(r)).transpose()?,
+                    is_import: kind > 2,
+                    grant: matches!(kind, 2 | 4).then(|| Conditions::decode(r, kind > 2)).transpose()?,
                 }),
                 _ => return Err(r.malformed()),
             };

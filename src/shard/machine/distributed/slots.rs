@@ -38,9 +38,11 @@ pub(in crate::shard) fn slots_of(command: &[u8], (first, last): (u16, u16)) -> V
 /// Adds the slots of a command that is no EXEC. Returns whether the command also changes all slots of its partition.
 fn add_slots(command: &[u8], slots: &mut Vec<u16>) -> bool {
     let Some((body, command, args)) = parse(command) else { return false };
-    if command == Command::FlushAll || UNSHARDED_DATABASES.contains(&body.database()) {
+    if matches!(command, Command::FlushAll | Command::Follow)
+        || UNSHARDED_DATABASES.contains(&body.database())
+    {
         slots.push(UNSHARDED);
-        return matches!(command, Command::FlushAll | Command::SwapDb);
+        return matches!(command, Command::FlushAll | Command::Follow | Command::SwapDb);
     }
     let arg = |i: usize| i.checked_sub(1).and_then(|i| args.get(i)).copied().unwrap_or_default();
     if command == Command::PutBack {

@@ -181,6 +181,7 @@ impl PartitionMachine {
             deciding.quota_bytes = 0;
         }
         let (mut out, protocol) = (Vec::new(), body.protocol);
+        self.store.set_importing(granted.is_import);
         let run = self.under_limit(deciding, |machine| {
             machine.begin_exec(&args, granted.time_ms, true, &mut ReplyWriter::new(&mut out, protocol))?;
             let context = ApplyContext { log_time_ms: granted.time_ms, seed };

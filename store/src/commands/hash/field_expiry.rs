@@ -69,7 +69,7 @@ pub(crate) fn write(
     reply: &mut ReplyWriter<'_>,
 ) -> Started {
     let [key, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
-    let (now_ms, is_set) = (store.usage.log_time_ms, command == Command::HSetEx);
+    let (now_ms, is_set) = (store.expiry_time_ms(), command == Command::HSetEx);
     let place = if is_set { store.place_for_write(key)? } else { store.place(key)? };
     let query = Query::parse(command, args, now_ms);
     // Except in HSETEX, a key of another type is reported before an error in the arguments.

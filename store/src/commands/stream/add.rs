@@ -122,7 +122,7 @@ pub(super) fn xadd(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWrite
         Some(wanted) => wanted,
     };
     let (place, now_ms) = (store.place_for_write(key)?, store.usage.log_time_ms);
-    let at = store.touch_at(place, key, now_ms);
+    let at = store.touch_at(place, key, store.expiry_time_ms());
     let stream = at.map(|at| store.record(place, at).value()).unwrap_or_default().stream()?;
     if stream.is_none() && options.needs_stream {
         reply.null();

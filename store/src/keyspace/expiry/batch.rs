@@ -43,7 +43,7 @@ impl Store {
     #[inline]
     pub fn may_have_expired(&self, now_ms: u64) -> bool {
         (self.expires_len() != 0 || self.counters.timed_fields_added != 0)
-            && self.databases().iter().any(|(_, keys)| keys.tables.first_expiry_bound() <= now_ms)
+            && self.databases().expiring().any(|(_, keys)| keys.tables.first_expiry_bound() <= now_ms)
     }
 
     /// Collects about `deletions_max` keys and fields that have expired at `now_ms`, from all databases. O(`deletions_max`).
@@ -77,7 +77,7 @@ impl Store {
             segments_left: deletions_max.div_ceil(2),
             name_bytes: 0,
         };
-        let outcome = self.databases().iter().try_for_each(|(database, keys)| {
+        let outcome = self.databases().expiring().try_for_each(|(database, keys)| {
             let held_since_ms = time.held_since_ms.filter(|_| !UNSHARDED_DATABASES.contains(&database));
             let time = SearchTime { held_since_ms, ..time };
             search.visit(keys.tables.due_keys(time), |search, key| search.add_key(database, key))?;

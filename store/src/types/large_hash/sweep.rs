@@ -38,7 +38,7 @@ impl Store {
 
     /// Iterates over the hashes with expired fields. Each is repeated as often as it must be swept.
     pub(crate) fn due_hashes(&self, now_ms: u64) -> impl Iterator<Item = ExpiredKey> {
-        let databases = self.databases().iter().filter(|(_, keys)| keys.tables.timed_len() != 0);
+        let databases = self.databases().expiring().filter(|(_, keys)| keys.tables.timed_len() != 0);
         databases.flat_map(move |(database, keys)| {
             keys.tables.with_due_fields(now_ms).flat_map(move |record| {
                 let hash = record.timed_hash().filter(|hash| !hash.is_fully_expired(now_ms));

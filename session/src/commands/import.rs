@@ -1,0 +1,54 @@
+//! RINGFORT IMPORT, with which `ringfort import` and `ringfort promote` change the
+//! [following](ringfort_wire::following) databases.
+
+use crate::dispatch::Dispatch;
+use crate::session::NO_MAP;
+use crate::{Args, Host, Mode, Session, Slots};
+use ringfort_resp::{Command, CommandSpec, parse_i64};
+use ringfort_wire::following::Change;
+use ringfort_wire::level;
+
+const LEVEL_TOO_LOW: &str = "ERR a live import needs feature level 7: run `ringfort upgrade --finish`";
+
+/// Classifies `RINGFORT IMPORT <BEGIN id databases | REQUEST id | ACKNOWLEDGE id | PROMOTE id | FORGET id | SYNC | WRITES>`.
+///
+/// SYNC is answered once every partition has logged the following databases of the proxy's map. After the reply to
+/// WRITES, the connection's writes are those of an import. The other actions change the map.
+pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
+    let refuse = |error: &str| Dispatch::Error(Some(spec), error.to_owned());
+    match host.map() {
+        None => return refuse(NO_MAP),
+        Some(map) if map.feature_level < level::BOUNDS => return refuse(LEVEL_TOO_LOW),
+        Some(_) => {}
+    }
+    let numbers: Option<Vec<u32>> = args.iter().skip(3).map(|arg| parse_i64(arg)?.try_into().ok()).collect();
+    let change = match (&args.get(2).to_ascii_lowercase()[..], numbers.as_deref()) {
+        (b"begin", Some(&[id, databases])) => Change::Begin(id, databases),
+        (b"request", Some(&[id])) => Change::Request(id),
+        (b"acknowledge", Some(&[id])) => Change::Acknowledge(id),
+        (b"promote", Some(&[id])) => Change::Promote(id),
+        (b"forget", Some(&[id])) => Change::Forget(id),
+        (b"sync", Some([])) if mode == Mode::Proxy => {
+            return Dispatch::Host(Command::Follow.spec(), Slots::None);
+        }
+        (b"sync", Some([])) => return refuse("ERR RINGFORT IMPORT SYNC needs a proxy"),
+        (b"writes", Some([])) => return Dispatch::Connection(spec),
+        _ => return refuse("ERR syntax error"),
+    };
+    Dispatch::MetaRequest(spec, change.to_write())
+}
+
+impl Session {
+    /// Whether the host must [mark](ringfort_wire::request::CommandBody::mark_import) the client's writes and holds.
+    #[inline]
+    pub fn is_import(&self) -> bool {
+        self.connection.is_import
+    }
+}
+
+/// Whether a blocking command would wait for a write that a following database refuses.
+pub(crate) fn waits_in_vain(spec: &CommandSpec, database: u8, host: &dyn Host) -> bool {
+    spec.is_blocking
+        && spec.is_write
+        && host.map().is_some_and(|map| map.following().databases() >> database & 1 == 1)
+}

@@ -1,0 +1,26 @@
+//! Copies the set of [following](ringfort_wire::following) databases from the cluster map into a partition's log.
+//!
+//! An import does the same through its proxy, because it must know when all partitions have the set. The leaders do it for
+//! a promotion without an import, and for a partition that has lost the end of its log.
+
+use super::{Group, Machine, Origin};
+use ringfort_wire::entry::{Op, OpKind};
+use ringfort_wire::following::Following;
+
+impl Group {
+    /// Proposes `following` if it is newer than the partition's. Level-triggered: call it periodically.
+    pub(crate) fn follow_imports(&mut self, following: &Following) {
+        let Machine::Partition(machine) = &self.machine else { return };
+        // A proposal that is applied may still wait for a held slot.
+        let is_proposed =
+            || !self.is_batch_done(self.following_batch) || machine.queues().has_waiting_follow();
+        if following.version() > machine.following_version() && self.raft.is_leader() && !is_proposed() {
+            let body = following.encode_command();
+            self.push(
+                Origin::None,
+                &Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &body },
+            );
+            self.following_batch = self.last_batch;
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! The invariants of databases that follow an import.
+
+use super::{CheckResult, require};
+use crate::shard::{Group, Machine};
+use core::ops::RangeInclusive;
+use ringfort_wire::following::Following;
+
+/// Only its import changes a following database. A counter that is long past its expiry therefore has a value in
+/// `increments`, which reaches from the import's acknowledged increments to all that it has sent.
+///
+/// # Errors
+/// The counter has expired, or a client has changed it.
+pub fn changed_by_import_alone(counter: u64, increments: RangeInclusive<u64>) -> CheckResult {
+    require("only its import changes a following database", increments.contains(&counter), || {
+        format!("the counter is {counter} after {increments:?} increments")
+    })
+}
+
+/// A partition that has been healthy for a while has the following databases of the cluster map.
+///
+/// # Errors
+/// The partition has another set.
+pub fn follows_as_mapped(group: &Group, mapped: &Following) -> CheckResult {
+    let Machine::Partition(machine) = group.machine() else { return Ok(()) };
+    let logged = (machine.following_version(), machine.store().following());
+    require("partitions follow as the map says", logged == (mapped.version(), mapped.databases()), || {
+        format!("group {} has {logged:?}, and the map {mapped:?}", group.id())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::refuses;
+    use super::*;
+
+    #[test]
+    fn changed_by_import_alone_refuses_lost_and_foreign_increments() {
+        let check = |counter| changed_by_import_alone(counter, 5..=7);
+        refuses(check(6), &[check(1), check(8)]);
+    }
+}

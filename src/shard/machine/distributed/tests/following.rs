@@ -1,0 +1,82 @@
+//! Following databases in the state machine: who may write, by which path, and when the set changes.
+
+use super::*;
+use crate::shard::invariants::changed_by_import_alone;
+
+fn follow(version: u64, databases: u32) -> Vec<u8> {
+    encode(Command::Follow, &[&version.to_le_bytes()[..], &databases.to_le_bytes()])
+}
+
+fn imported(mut body: Vec<u8>) -> Vec<u8> {
+    CommandBody::mark_import(&mut body);
+    body
+}
+
+fn following() -> Partition {
+    let mut p = Partition::new();
+    assert_eq!(p.send(&follow(1, 1)), "+OK");
+    p
+}
+
+#[test]
+fn a_due_key_is_hidden_from_clients_and_kept_for_the_import() {
+    let mut p = following();
+    p.send(&imported(command("SET f 0 PXAT 5")));
+    for n in 1..4 {
+        assert_eq!(p.peek("GET f"), "$-1");
+        assert_eq!(p.send(&exec(&[], &["GET f"])), "*1|$-1");
+        p.log(&[op(OpKind::Expire, &[&5_u64.to_le_bytes()[..], b"f"].concat())]);
+        let counter = p.send(&imported(command("INCR f")))[1..].parse().unwrap();
+        changed_by_import_alone(counter, n..=n).unwrap();
+    }
+    p.send(&follow(2, 0));
+    assert!(p.send(&imported(command("INCR f"))).contains("is not following"));
+    assert!(p.send(&imported(exec(&[], &["SET f 1"]))).contains("is not following"));
+    assert_eq!(p.write("INCR f"), ":1");
+}
+
+#[test]
+fn every_write_of_a_client_is_refused() {
+    let mut p = following();
+    p.send(&imported(command("RPUSH b element")));
+    for line in [
+        "SET f v",
+        "BLPOP b 0",
+        "LOCK.ACQUIRE f ann 1000",
+        "EVAL return~redis.call('SET',KEYS[1],1) 1 f",
+        "FLUSHALL",
+    ] {
+        assert!(p.write(line).contains("READONLY"), "{line}");
+    }
+    let refused = "-EXECABORT Transaction discarded because of: READONLY";
+    assert!(p.send(&exec(&[], &["GET f", "SET f v"])).starts_with(refused));
+    assert_eq!(p.send(&hold(1, "f")), "Granted");
+    assert!(p.try_commands(1, &["SET f v"]).0.starts_with(refused));
+    assert_eq!(p.send(&in_database(UNSHARDED_DATABASE, "SET f v")), "+OK");
+    assert_eq!(p.leader.store().len(), 2);
+}
+
+#[test]
+fn a_hold_of_the_import_that_has_waited_writes_due_keys() {
+    let mut p = following();
+    p.send(&imported(command("SET f 7 PXAT 5")));
+    assert_eq!(p.send(&hold(1, "f")), "Granted");
+    assert_eq!(p.send(&imported(hold(2, "f"))), WAITS);
+    p.send(&release(1, ALL_HOLDS));
+    let (replies, writes) = p.try_commands(2, &["INCR f", "PERSIST f"]);
+    assert_eq!(replies, "*2|:8|:1");
+    // The set must not change between a `Try` and its `Run`.
+    assert_eq!(p.send(&follow(2, 0)), WAITS);
+    assert!(p.leader.queues().has_waiting_follow());
+    p.send(&run(2, &writes));
+    assert_eq!((p.peek("GET f"), p.leader.differing_writes()), ("$1|8".to_owned(), 0));
+    assert_eq!(p.write("INCR f"), ":9");
+}
+
+#[test]
+fn an_older_set_does_not_replace_a_newer_one() {
+    let mut p = following();
+    p.send(&follow(2, 0));
+    assert_eq!(p.send(&follow(1, 1)), "+OK");
+    assert_eq!(p.write("SET f v"), "+OK");
+}

@@ -1,0 +1,157 @@
+//! Databases that are *following* another server, whose commands an import repeats here with some delay.
+//!
+//! Only that server may decide that a key has expired: it may have renewed the key in a command that is still on its way.
+//! So the import's commands run at the time 0, at which nothing has expired, and reads only hide what is due.
+//!
+//! # Invariants
+//! - Nothing but the import changes a following database: no client, no expiry and no eviction.
+//! - The import changes no other database.
+
+use ringfort_resp::{Command, parse_i64};
+
+use crate::{Store, commands::CopyOptions, error::CommandError};
+
+impl Store {
+    /// The error of a client's write to a following database.
+    pub const READ_ONLY: &str = ringfort_resp::commands::READ_ONLY_ERROR;
+
+    /// The set of following databases, with bit n for database n.
+    #[inline]
+    pub fn following(&self) -> u32 {
+        self.databases.following
+    }
+
+    /// Sets the following databases. They are not part of the digest or of a snapshot, so the caller must persist them.
+    pub fn set_following(&mut self, databases: u32) {
+        self.databases.following = databases;
+    }
+
+    /// Whether a database is following.
+    #[inline]
+    pub fn is_following(&self, database: u8) -> bool {
+        self.databases.is_following(database)
+    }
+
+    /// Sets whether the commands that are applied from now on come from an import.
+    #[inline]
+    pub fn set_importing(&mut self, is_importing: bool) {
+        self.is_importing = is_importing;
+    }
+
+    /// Whether the commands that are applied now come from an import.
+    #[inline]
+    pub fn is_importing(&self) -> bool {
+        self.is_importing
+    }
+
+    /// The time by which the command that is being applied judges expiries, in milliseconds since 1970.
+    #[inline]
+    pub(crate) fn expiry_time_ms(&self) -> u64 {
+        if self.is_importing { 0 } else { self.usage.log_time_ms }
+    }
+
+    /// Checks that the sender of a write may change all databases that the write concerns.
+    #[inline]
+    pub(crate) fn check_writer(&self, command: Command, args: &[&[u8]]) -> Result<(), CommandError> {
+        if self.following() == 0 && !self.is_importing { Ok(()) } else { self.check_databases(command, args) }
+    }
+
+    #[cold]
+    fn check_databases(&self, command: Command, args: &[&[u8]]) -> Result<(), CommandError> {
+        // An invalid number names no database, and the command itself then refuses it.
+        let named =
+            |arg: &[u8]| parse_i64(arg).and_then(|n| 1_u32.checked_shl(n.try_into().ok()?)).unwrap_or(0);
+        let selected = 1_u32 << self.database;
+        let written = match (command, args) {
+            (Command::FlushAll, _) => u32::MAX,
+            (Command::SwapDb, [one, other]) => named(one) | named(other),
+            (Command::Move, [_, target]) => selected | named(target),
+            // COPY counts as a write of its source too, because it would remove a source that is due.
+            (Command::Copy, [_, _, options @ ..]) => {
+                let options = CopyOptions::parse(options, self.database, self.level);
+                selected | options.map_or(0, |options| 1 << options.database)
+            }
+            _ => selected,
+        };
+        match self.is_importing {
+            true if written & !self.following() != 0 => Err(CommandError::NotFollowing),
+            false if written & self.following() != 0 => Err(CommandError::ReadOnly),
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::commands::testing::{START_MS, Session};
+    use crate::{Evictor, MemoryLimit, Name, Policy};
+
+    fn importing() -> Session {
+        let mut session = Session::new();
+        session.store.set_following(1);
+        session.store.set_importing(true);
+        session
+    }
+
+    #[test]
+    fn an_import_renews_what_is_long_past_its_expiry() {
+        let (mut session, later) = (importing(), START_MS + 1000);
+        session.script(&format!(
+            "SET string a PXAT 5 -> +OK
+             APPEND string b -> :2
+             RENAME string renamed -> +OK
+             RPUSH list a -> :1
+             PEXPIREAT list 5 -> :1
+             RPUSH list b -> :2
+             SADD set a -> :1
+             PEXPIREAT set 5 -> :1
+             SUNIONSTORE union set -> :1
+             HSETEX hash PXAT 5 FIELDS 1 field 1 -> :1
+             HINCRBY hash field 1 -> :2
+             PEXPIREAT renamed {later} -> :1"
+        ));
+        session.store.set_importing(false);
+        session.script("STRLEN renamed -> :2\nEXISTS list set hash -> :0\nHLEN hash -> :0\nDBSIZE -> :5");
+        assert!(!session.store.may_have_expired(u64::MAX));
+        assert_eq!(session.store.expired_batch(u64::MAX, 100).keys, []);
+        assert_eq!(session.store.due(u64::MAX, 100), []);
+        assert!(!session.store.expire(Name::of_first(b"list"), 5));
+
+        session.store.set_following(0);
+        assert_eq!(session.store.expired_batch(START_MS, 100).keys.len(), 3);
+    }
+
+    #[test]
+    fn each_database_takes_the_writes_of_either_the_import_or_the_clients() {
+        let mut session = importing();
+        session.script("SET k v -> +OK");
+        for line in ["MOVE k 1", "COPY k k DB 1", "SWAPDB 0 1", "FLUSHALL"] {
+            assert!(session.run(line).contains("is not following"), "{line}");
+        }
+        session.store.set_importing(false);
+        for line in ["SET k w", "DEL k", "FLUSHDB", "XGROUP DESTROY k g", "MOVE k 1", "COPY k k DB 1"] {
+            assert!(session.run(line).starts_with("-READONLY"), "{line}");
+        }
+        session.store.select(1);
+        session.script("SET k v -> +OK\nMOVE k 2 -> :1\nSWAPDB 1 2 -> +OK");
+        for line in ["MOVE k 0", "COPY k k DB 0 REPLACE", "SWAPDB 2 0", "FLUSHALL"] {
+            assert!(session.run(line).starts_with("-READONLY"), "{line}");
+        }
+    }
+
+    #[test]
+    fn only_the_other_databases_give_victims() {
+        for (_, policy) in Policy::ALL.into_iter().filter(|(_, policy)| policy.evicts()) {
+            let mut session = importing();
+            session.store.set_limit(MemoryLimit { quota_bytes: 1 << 20, policy, ..MemoryLimit::default() });
+            session.script("SET followed v PXAT 5 -> +OK");
+            session.store.set_importing(false);
+            session.store.select(1);
+            session.script("SET own v EX 100 -> +OK");
+            let victims = session.store.victims(&mut Evictor::new(1), u64::MAX, 10);
+            assert_eq!(victims.iter().map(|victim| victim.database).collect::<Vec<_>>(), [1], "{policy:?}");
+            session.store.set_following(0b11);
+            assert!(!session.store.evict(victims[0].name(), victims[0].digest));
+        }
+    }
+}

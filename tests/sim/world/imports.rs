@@ -1,0 +1,169 @@
+//! Checks `changed_by_import_alone`: an import increments counters that are long past their expiry, while clients try to
+//! change them. A second database begins and ends to follow all the time, so that `Follow` meets holds and faults.
+//!
+//! Each request has a connection of its own. After the faults the import is promoted, and the final checks demand that every
+//! partition learns of that and removes the counters.
+
+use super::local_clients::LocalClient;
+use super::{Event, World};
+use crate::options::{Options, has_memory_limit};
+use ringfort::shard::invariants::changed_by_import_alone;
+use ringfort_resp::reply::Value;
+use ringfort_wire::following::Change;
+
+/// The first seed that runs this workload, and the distance to the next. The default seeds of other tests are lower.
+pub(crate) const IMPORT_SEEDS: (u64, u64) = (1001, 23);
+/// The request number of all changes of the map, which identifies their answers.
+pub(super) const IMPORTS: u64 = (1 << 42) + 1;
+/// The import's database, which no other workload uses.
+const DATABASE: u8 = 11;
+pub(super) const ID: u32 = 1;
+/// The change that the first map already has.
+pub(super) const BEGIN: Change = Change::Begin(ID, 1 << DATABASE);
+/// Keys in two partitions.
+const COUNTERS: [&str; 2] = ["lock", "far"];
+/// Writes of clients. Each has one reply.
+const CLIENT_WRITES: [&str; 5] = [
+    "SET lock 1000000",
+    "DEL far",
+    "RENAME lock far",
+    "FLUSHDB",
+    "EVAL \"return redis.call('DEL', 'far')\" 0",
+];
+
+pub(super) fn is_in(options: &Options) -> bool {
+    let after_first = (options.seed % (1 << 31)).checked_sub(IMPORT_SEEDS.0);
+    after_first.is_some_and(|n| n.is_multiple_of(IMPORT_SEEDS.1))
+        && !has_memory_limit(options.seed)
+        && !options.is_upgrading
+        && (options.follows_map() || options.nodes <= 3)
+}
+
+#[derive(Clone, Copy)]
+enum Action {
+    Sync,
+    Announce,
+    /// Increments the first so many counters.
+    Increment(usize),
+    ClientWrite,
+}
+
+#[derive(Clone, Copy)]
+struct Call {
+    local: LocalClient,
+    action: Action,
+    /// The replies that precede the last one.
+    skipped: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Imports {
+    call: Option<Call>,
+    /// Whether every partition is known to follow.
+    is_synced: bool,
+    /// The last value of each counter that the import has seen.
+    seen: [u64; 2],
+    /// The increments of each counter that the import has sent.
+    sent: [u64; 2],
+}
+
+impl World {
+    /// Handles the last reply or sends the next request. After the faults, asks for the promotion until the map shows it.
+    pub(super) fn use_import(&mut self) -> Result<(), String> {
+        self.imports.call = match self.imports.call {
+            Some(call) if self.is_local_client_paused(call.local) => Some(call),
+            Some(call) => self.follow_import_call(call)?,
+            None if self.is_healed => None,
+            None => self.begin_import_call(),
+        };
+        if self.is_healed && self.imports.call.is_none() {
+            if self.newest_map().following().import(ID).is_none() {
+                return Ok(());
+            }
+            self.change_imports(Change::Forget(ID));
+        } else if self.rng.one_in(30) {
+            let change = if self.rng.one_in(2) { Change::Begin(2, 2 << DATABASE) } else { Change::Forget(2) };
+            self.change_imports(change);
+        }
+        let after = self.rng.spread(200, 50_000);
+        self.after(after, Event::Import);
+        Ok(())
+    }
+
+    /// Sends a change to every node, of which only the meta group's leader takes it.
+    fn change_imports(&mut self, change: Change) {
+        for node in 0..self.nodes.len() {
+            let Some(core) = &mut self.nodes[node].workers[0].core else { continue };
+            core.meta_write(IMPORTS, &change.to_write().to_json());
+            self.want_turn(node, 0);
+            self.want_flush(node, 0);
+        }
+    }
+
+    fn begin_import_call(&mut self) -> Option<Call> {
+        let local = self.open_local_client()?;
+        // A node's own port has no SELECT.
+        if matches!(local, LocalClient::Node { .. }) {
+            self.close_local_client(local);
+            return None;
+        }
+        Some(if !self.imports.is_synced {
+            self.send_import_call(local, Action::Sync, "RINGFORT IMPORT SYNC")
+        } else if self.rng.one_in(3) {
+            let write = CLIENT_WRITES[self.rng.index(CLIENT_WRITES.len())];
+            self.send_import_call(local, Action::ClientWrite, &format!("SELECT {DATABASE}\r\n{write}"))
+        } else {
+            self.send_import_call(
+                local,
+                Action::Announce,
+                &format!("SELECT {DATABASE}\r\nRINGFORT IMPORT WRITES"),
+            )
+        })
+    }
+
+    fn send_import_call(&mut self, local: LocalClient, action: Action, lines: &str) -> Call {
+        self.send_as(local, lines);
+        Call { local, action, skipped: lines.lines().count() - 1 }
+    }
+
+    /// Checks the reply to a call, if it has come. Returns the call that the client now waits for.
+    fn follow_import_call(&mut self, mut call: Call) -> Result<Option<Call>, String> {
+        while call.skipped > 0 && self.local_clients.read(call.local)?.is_some() {
+            call.skipped -= 1;
+        }
+        let reply = self.local_clients.read(call.local)?;
+        // A client's write must be answered before the promotion, which would let it succeed.
+        if reply.is_none() && !self.is_local_client_closed(call.local) {
+            return Ok(Some(call));
+        }
+        self.line(|| format!("{:?} <- {reply:?}", call.local));
+        match (call.action, reply) {
+            (Action::Sync, Some(Value::Simple(_))) => self.imports.is_synced = true,
+            (Action::Announce, Some(Value::Simple(_))) => {
+                let len = 1 + self.rng.index(COUNTERS.len());
+                self.imports.sent[..len].iter_mut().for_each(|sent| *sent += 1);
+                let writes = COUNTERS.map(|key| format!("INCR {key}\r\nPEXPIREAT {key} 1\r\n"));
+                let lines = format!("MULTI\r\n{}EXEC", writes[..len].concat());
+                return Ok(Some(self.send_import_call(call.local, Action::Increment(len), &lines)));
+            }
+            (Action::Increment(len), Some(Value::Array(replies))) => {
+                for n in 0..len {
+                    let counter = replies[2 * n].as_integer().unwrap_or(0).cast_unsigned();
+                    changed_by_import_alone(counter, self.imports.seen[n] + 1..=self.imports.sent[n])
+                        .map_err(|violation| violation.to_string())?;
+                    self.imports.seen[n] = counter;
+                }
+                self.report.imported_writes += 1;
+            }
+            (Action::ClientWrite, Some(Value::Error(error))) => {
+                self.report.read_only_writes += u64::from(error.contains("READONLY"));
+            }
+            (Action::ClientWrite, Some(reply)) => {
+                return Err(format!("a client's write to a following database is answered {reply:?}"));
+            }
+            _ => {}
+        }
+        self.close_local_client(call.local);
+        Ok(None)
+    }
+}

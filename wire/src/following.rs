@@ -1,0 +1,159 @@
+//! The databases that are *following* another server while `ringfort import` copies it (`docs/internals/following.md`).
+//!
+//! The cluster map lists the running imports. Each partition gets the set of their databases through its log, by the
+//! internal command `Follow`, whose arguments are the version (8 bytes) and the set (4). A set of databases has bit n for
+//! database n.
+
+use crate::MetaWrite;
+use crate::request::CommandBody;
+use ringfort_resp::{Command, Protocol};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The name under which a [`Change`] travels in [`MetaWrite::Set`]. No setting has this name.
+const CHANGE_NAME: &str = "ringfort import";
+
+/// The running imports of a cluster.
+///
+/// # Invariants
+/// - A database belongs to at most one import.
+/// - `version` grows whenever the set of all their databases changes, so a partition can tell an old set from a new one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Following {
+    version: u64,
+    imports: Vec<Import>,
+}
+
+/// One run of `ringfort import`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Import {
+    /// A random number that the run has drawn.
+    pub id: u32,
+    /// The databases that follow its source. Empty between [`Change::Promote`] and [`Change::Forget`].
+    pub databases: u32,
+    /// Whether `ringfort promote` has asked for the cut-over, and the run has not answered yet.
+    pub is_promotion_requested: bool,
+}
+
+/// A change of the import with the given id. Each is idempotent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Change {
+    /// Adds a set of databases to the import, and takes them from any other.
+    Begin(u32, u32),
+    /// Asks the import to cut over.
+    Request(u32),
+    /// Answers or withdraws that request.
+    Acknowledge(u32),
+    /// Ends the state of the import's databases.
+    Promote(u32),
+    /// Ends that state too, and removes the import from the map.
+    Forget(u32),
+}
+
+impl Following {
+    /// The state of a cluster that has never had an import.
+    pub(crate) const NONE: &Self = &Self { version: 0, imports: Vec::new() };
+
+    /// The number of changes of [`Following::databases`] so far.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// The imports, the oldest first.
+    pub fn imports(&self) -> &[Import] {
+        &self.imports
+    }
+
+    /// The import with this id.
+    pub fn import(&self, id: u32) -> Option<Import> {
+        self.imports.iter().copied().find(|import| import.id == id)
+    }
+
+    /// The set of all databases that are following.
+    pub fn databases(&self) -> u32 {
+        self.imports.iter().fold(0, |all, import| all | import.databases)
+    }
+
+    /// Applies a change.
+    pub fn apply(&mut self, change: Change) {
+        let before = self.databases();
+        match change {
+            Change::Begin(id, databases) => self.begin(id, databases),
+            Change::Request(id) => self.edit(id, |import| import.is_promotion_requested = true),
+            Change::Acknowledge(id) => self.edit(id, |import| import.is_promotion_requested = false),
+            Change::Promote(id) => self.edit(id, |import| import.databases = 0),
+            Change::Forget(id) => self.imports.retain(|import| import.id != id),
+        }
+        self.version += u64::from(self.databases() != before);
+    }
+
+    /// Encodes the `Follow` command that gives a partition this state.
+    pub fn encode_command(&self) -> Vec<u8> {
+        let args: [&[u8]; 2] = [&self.version.to_le_bytes(), &self.databases().to_le_bytes()];
+        let mut body = Vec::new();
+        CommandBody::encode(&mut body, Command::Follow as u16, Protocol::Resp2, args.iter());
+        body
+    }
+
+    fn begin(&mut self, id: u32, databases: u32) {
+        let own = self.import(id);
+        self.imports.iter_mut().for_each(|import| import.databases &= !databases);
+        match own {
+            Some(own) => self.edit(id, |import| import.databases = own.databases | databases),
+            None => self.imports.push(Import { id, databases, is_promotion_requested: false }),
+        }
+        // Each import that stays has a database of its own, which bounds their number.
+        self.imports.retain(|import| import.databases != 0);
+    }
+
+    fn edit(&mut self, id: u32, edit: impl FnMut(&mut Import)) {
+        self.imports.iter_mut().filter(|import| import.id == id).for_each(edit);
+    }
+}
+
+impl Change {
+    /// The request to the meta group.
+    pub fn to_write(self) -> MetaWrite {
+        let json = serde_json::to_string(&self).expect("a change has only plain values");
+        MetaWrite::Set([(CHANGE_NAME.to_owned(), json)].into())
+    }
+
+    /// The change that the pairs of a [`MetaWrite::Set`] stand for; `None` if they are settings.
+    pub fn from_pairs(pairs: &BTreeMap<String, String>) -> Option<Self> {
+        serde_json::from_str(pairs.get(CHANGE_NAME)?).ok()
+    }
+}
+
+/// Iterates over the databases of a set, ascending.
+pub fn databases_in(set: u32) -> impl Iterator<Item = u8> {
+    (0..crate::request::DATABASES).filter(move |database| set >> database & 1 == 1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_counts_changes_of_the_set_and_repeats_change_nothing() {
+        let mut following = Following::default();
+        for (change, version, databases, imports) in [
+            (Change::Begin(7, 0b011), 1, 0b011, 1),
+            (Change::Begin(8, 0b110), 2, 0b111, 2),
+            (Change::Request(7), 2, 0b111, 2),
+            (Change::Begin(8, 0b001), 2, 0b111, 1),
+            (Change::Forget(7), 2, 0b111, 1),
+            (Change::Promote(8), 3, 0, 1),
+            (Change::Forget(8), 3, 0, 0),
+        ] {
+            let MetaWrite::Set(pairs) = change.to_write() else { panic!("another kind of write") };
+            for _ in 0..2 {
+                following.apply(Change::from_pairs(&pairs).unwrap());
+                let state = (following.version(), following.databases(), following.imports().len());
+                assert_eq!(state, (version, databases, imports), "{change:?}");
+            }
+        }
+    }
+}
