@@ -7,6 +7,7 @@
 //! - [`shard`], [`log`] and [`meta`]: the Raft groups, their log on disk, and the meta group's state machine.
 //! - [`worker`]: one thread that drives many groups.
 //! - [`node`]: the process that starts and connects the workers.
+//! - [`replication`]: the reader of a Redis primary's stream, for `ringfort import`.
 
 pub mod cli;
 pub mod clock;
@@ -17,5 +18,6 @@ mod files;
 pub mod log;
 pub mod meta;
 pub mod node;
+pub mod replication;
 pub mod shard;
 pub mod worker;

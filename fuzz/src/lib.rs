@@ -12,6 +12,7 @@ pub mod frames;
 pub mod input;
 pub mod log;
 pub mod machine;
+pub mod replication;
 pub mod reply;
 pub mod resp;
 pub mod snapshot;
@@ -21,7 +22,7 @@ pub mod text;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// The fuzz targets in this crate.
-pub const TARGETS: [Target; 7] = [
+pub const TARGETS: [Target; 8] = [
     ("resp", resp::run),
     ("reply", reply::run),
     ("log", log::run),
@@ -29,4 +30,5 @@ pub const TARGETS: [Target; 7] = [
     ("frames", frames::run),
     ("machine", machine::run),
     ("text", text::run),
+    ("replication", replication::run),
 ];

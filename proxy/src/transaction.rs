@@ -206,11 +206,6 @@ impl Coordinator {
         self.start_queued();
     }
 
-    /// The client of an attempt that is under way.
-    pub(crate) fn client_of(&self, attempt: u64) -> Option<u64> {
-        self.attempts.get(&attempt).map(|running| running.0.client)
-    }
-
     fn start_queued(&mut self) {
         while self.attempts.len() < TRANSACTIONS_MAX
             && let Some(transaction) = self.queued.pop_front()

@@ -39,6 +39,7 @@ pub(crate) fn all() -> Vec<(&'static str, Seeds)> {
         ("frames", of(frames())),
         ("machine", of(machine())),
         ("text", of(text())),
+        ("replication", of(replication())),
     ]
 }
 
@@ -61,6 +62,28 @@ fn resp() -> Vec<(&'static str, Vec<u8>)> {
         ("empty", with(&[0, 9], b"*0\r\n\r\n*-1\r\n*2\r\n$0\r\n\r\n$1\r\nx\r\n")),
         ("inline", with(&[1, 1], b"SET k \"a\\x41\\n b\" 'it\\'s'\r\nPING\nGET  k \r\n")),
         ("limits", with(&[0, 5], b"*7\r\n$41\r\n*1048577\r\n$33554433\r\n")),
+    ]
+}
+
+fn replication() -> Vec<(&'static str, Vec<u8>)> {
+    let stream = |lines: &str| {
+        let mut out = Vec::new();
+        lines
+            .split(';')
+            .for_each(|line| ringfort_resp::write_command(&line.split(' ').collect::<Vec<_>>(), &mut out));
+        out
+    };
+    let marked = format!("\x03\n+FULLRESYNC 0a 70\r\n\n$EOF:{0}\r\nREDIS0010{0}", "ab".repeat(20));
+    let strings =
+        "SELECT 1;MULTI;SET a 1 NX EX 5;SETEX b 5 1;EXEC;MSETEX 2 a 1 b 2 XX PX 7;RENAME a b;DEL a b;PING";
+    let databases =
+        "MOVE a 2;COPY a b DB 3;SWAPDB 0 1;FLUSHDB;SELECT 16;SMOVE a b c;FUNCTION LOAD f;RESTORE a 5 p";
+    let others =
+        "XADD s IDMP 1 2 MAXLEN = 7 LIMIT 9 1-1 f v;XDELEX s KEEPREF IDS 1 1-1;HSETEX h EX 5 FIELDS 1 f v";
+    vec![
+        ("marked", with(marked.as_bytes(), &stream(strings))),
+        ("counted", with(b"\x05+FULLRESYNC 0a 0\r\n$5\r\nREDIS", &stream(databases))),
+        ("continued", with(b"\x07+CONTINUE 0a\r\n", &stream(others))),
     ]
 }
 

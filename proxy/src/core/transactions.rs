@@ -5,6 +5,7 @@ use crate::transaction::StepOrigin;
 use ringfort_resp::Command;
 use ringfort_session::hub::HUB_CLIENT;
 use ringfort_session::{Answer, Host as _, OwnedCommand, Ticket};
+use ringfort_wire::request::CommandBody;
 
 impl Proxy {
     /// Whether a distributed transaction is unfinished, or its home has yet to be told that it is finished.
@@ -50,12 +51,12 @@ impl Proxy {
         let mut requests = core::mem::take(&mut self.coordinator.output.requests);
         for (origin, mut step) in requests.drain(..) {
             // A partition executes all commands under the hold of an import as that import's.
-            if origin.step == ringfort_resp::Command::Hold
+            if origin.step == Command::Hold
                 && let Some(client) =
                     self.coordinator.client_of(origin.attempt).and_then(|id| self.clients.get(id))
                 && client.session.is_import()
             {
-                ringfort_wire::request::CommandBody::mark_import(&mut step);
+                CommandBody::mark_import(&mut step);
             }
             self.upstream.submit_step(origin, step, None);
         }

@@ -1,0 +1,13 @@
+//! Reads what a Redis or Valkey primary sends to a replica, for `ringfort import`. Does no I/O.
+//!
+//! - [`Transfer`] divides the answer to PSYNC into the RDB file and the stream of commands.
+//! - [`Rewriter`] decodes that stream, and turns its commands into ones that have the same effect in Ringfort.
+//! - [`Round`] collects those that may be sent at the same time.
+
+mod rewrite;
+mod round;
+mod transfer;
+
+pub use rewrite::{Action, Rewriter, StreamError, Write};
+pub use round::Round;
+pub use transfer::{Piece, Transfer, TransferError};

@@ -1,0 +1,396 @@
+//! Turns the commands of a replication stream into commands that have the same effect in a following database.
+//!
+//! A primary sends only writes that have succeeded, and has already replaced what is random. What is left to do:
+//!
+//! - Relative expiries, which Redis sends up to version 6.2, become absolute, because an import's commands run at the time 0.
+//! - Conditions that have held, and options that Ringfort lacks and that change no key, are dropped.
+//! - Commands that treat their keys one by one are divided, so that they need no transaction.
+//! - MULTI and EXEC are dropped. The final state depends only on the order of each key's commands.
+//!
+//! # Invariants
+//! - Whatever the source sends, an [`Action`] changes only keys or functions, and never blocks.
+
+use ringfort_resp::{
+    Command, CommandDecoder, CommandSpec, Limits, ProtocolError, Status, commands, parse_i64,
+};
+
+/// Most bytes of a key or a name that an error quotes.
+const QUOTED_BYTES_MAX: usize = 128;
+
+/// Commands that change nothing that Ringfort keeps. PFCOUNT and PFDEBUG change only how a value is stored.
+const IGNORED: [&str; 11] = [
+    "ping",
+    "replconf",
+    "multi",
+    "exec",
+    "publish",
+    "spublish",
+    "script",
+    "pfcount",
+    "pfdebug",
+    "xcfgset",
+    "xidmprecord",
+];
+
+type Args = Vec<Vec<u8>>;
+
+/// What the import must do for a command of the source. Databases have the source's numbers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Action {
+    /// Executes a command on keys.
+    Write(Write),
+    /// Removes the source's keys from one database, or with `None` from all.
+    Flush(Option<u64>),
+    /// Swaps two databases.
+    Swap(u64, u64),
+    /// Executes FUNCTION with these arguments, its name first.
+    Function(Args),
+    /// The command has no counterpart. Holds its name and its first argument, fit for printing.
+    Unsupported(String),
+}
+
+/// A command on keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Write {
+    /// The selected database.
+    pub database: u64,
+    /// The name and the arguments. The arity is right, and there is at least one key.
+    pub args: Args,
+    /// The index of the argument that names a second database, in MOVE and COPY.
+    pub target_at: Option<usize>,
+    spec: &'static CommandSpec,
+}
+
+/// Why a stream cannot be followed any further.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StreamError {
+    /// The bytes are no command, or one beyond Ringfort's limits.
+    #[error("a command is malformed, or above the limits of 32 MiB for an argument and 48 MiB in all ({0})")]
+    Protocol(#[from] ProtocolError),
+    /// A command names a database by something other than a number.
+    #[error("a command names an invalid database")]
+    Database,
+    /// A key arrives from another primary, whose stream has no order with this one.
+    #[error("slots are moving between the primaries of the source")]
+    Resharding,
+}
+
+/// The incremental reader of one stream.
+#[derive(Debug, Default)]
+pub struct Rewriter {
+    decoder: CommandDecoder,
+    buffer: Vec<u8>,
+    /// The bytes of `buffer` that are decoded.
+    taken: usize,
+    decoded_bytes: u64,
+    database: u64,
+}
+
+impl Write {
+    /// Iterates over the command's keys.
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.spec.keys_among(self.args.len(), |i| &self.args[i]).map(|i| &self.args[i][..])
+    }
+
+    /// The command's name and first key, fit for printing.
+    pub fn describe(&self) -> String {
+        describe(&self.args[0], self.keys().next())
+    }
+}
+
+impl Rewriter {
+    /// Creates a reader that refuses commands beyond `limits`. The default has the limits of Ringfort's clients.
+    pub fn new(limits: Limits) -> Self {
+        Self { decoder: CommandDecoder::new(limits), ..Self::default() }
+    }
+
+    /// Appends received bytes.
+    pub fn push(&mut self, bytes: &[u8]) {
+        self.buffer.drain(..std::mem::take(&mut self.taken));
+        self.buffer.extend_from_slice(bytes);
+    }
+
+    /// The length of all commands that have been returned, by which they have advanced the replication offset.
+    pub fn decoded_bytes(&self) -> u64 {
+        self.decoded_bytes
+    }
+
+    /// Returns the actions for the next command; `None` if more bytes are needed. Relative expiries count from `now_ms`.
+    ///
+    /// # Errors
+    /// The stream cannot be followed any further.
+    pub fn next_command(&mut self, now_ms: u64) -> Result<Option<Vec<Action>>, StreamError> {
+        let rest = &self.buffer[self.taken..];
+        let Status::Complete { consumed } = self.decoder.decode(rest)? else { return Ok(None) };
+        let args: Args = self.decoder.iter(rest).map(<[u8]>::to_vec).collect();
+        (self.taken, self.decoded_bytes) = (self.taken + consumed, self.decoded_bytes + consumed as u64);
+        self.rewrite(args, now_ms).map(Some)
+    }
+
+    fn rewrite(&mut self, mut args: Args, now_ms: u64) -> Result<Vec<Action>, StreamError> {
+        let Some(name) = args.first_mut() else { return Ok(Vec::new()) };
+        name.make_ascii_lowercase();
+        let action = match (&args[0][..], &args[1..]) {
+            (name, _) if IGNORED.iter().any(|ignored| ignored.as_bytes() == name) => return Ok(Vec::new()),
+            (b"select", [number]) => {
+                self.database = database(number)?;
+                return Ok(Vec::new());
+            }
+            (b"flushall", _) => Action::Flush(None),
+            (b"flushdb", _) => Action::Flush(Some(self.database)),
+            (b"swapdb", [one, other]) => Action::Swap(database(one)?, database(other)?),
+            (b"restore-asking", _) => return Err(StreamError::Resharding),
+            // The cluster may already have the library, and the import may have to send the command again.
+            (b"function", [load, .., code]) if is(load, "load") => {
+                Action::Function(words(&[b"function", b"load", b"replace", code]))
+            }
+            (b"function", [change, ..])
+                if ["delete", "flush", "restore"].iter().any(|word| is(change, word)) =>
+            {
+                Action::Function(args)
+            }
+            _ => return divide(args).into_iter().map(|args| self.write(simplify(args, now_ms))).collect(),
+        };
+        Ok(vec![action])
+    }
+
+    fn write(&self, args: Args) -> Result<Action, StreamError> {
+        let spec = commands::lookup(&args[0])
+            .and_then(|spec| spec.validate(args[1..].iter().map(|arg| &arg[..])).ok());
+        let is_plain_write = |spec: &&CommandSpec| {
+            spec.is_write
+                && !spec.is_blocking
+                && !spec.command.is_script()
+                && !spec.name.starts_with("lock.")
+                && spec.keys_among(args.len(), |i| &args[i]).next().is_some()
+        };
+        let Some(spec) = spec.filter(is_plain_write) else {
+            return Ok(Action::Unsupported(describe(&args[0], args.get(1).map(|key| &key[..]))));
+        };
+        let target_at = match spec.command {
+            Command::Move => Some(2),
+            Command::Copy => (4..args.len()).rfind(|i| is(&args[i - 1], "db")),
+            _ => None,
+        };
+        target_at.map(|at| database(&args[at])).transpose()?;
+        Ok(Action::Write(Write { database: self.database, args, target_at, spec }))
+    }
+}
+
+/// Divides a command into one for each key, if that has the same effect.
+fn divide(args: Args) -> Vec<Args> {
+    let set_all = |pairs: &[Vec<u8>], options: &[Vec<u8>]| {
+        pairs.chunks(2).map(|pair| [&[b"set".to_vec()], pair, options].concat()).collect()
+    };
+    match (&args[0][..], &args[1..]) {
+        (b"mset" | b"msetnx", pairs @ [_, _, ..]) => set_all(pairs, &[]),
+        (b"msetex", [count, rest @ ..]) => {
+            let len = parse_i64(count).and_then(|count| usize::try_from(count).ok()?.checked_mul(2));
+            // Each key gets a copy of the options, which are never longer than a condition and an expiry.
+            let is_short =
+                |options: &[Vec<u8>]| options.len() <= 3 && options.iter().all(|option| option.len() <= 32);
+            match len.and_then(|len| rest.split_at_checked(len)).filter(|(_, options)| is_short(options)) {
+                Some((pairs, options)) => set_all(pairs, options),
+                None => vec![args],
+            }
+        }
+        (b"del" | b"unlink", keys @ [_, _, ..]) => keys.iter().map(|key| words(&[b"del", key])).collect(),
+        (b"smove", [from, to, member]) => {
+            vec![words(&[b"srem", from, member]), words(&[b"sadd", to, member])]
+        }
+        _ => vec![args],
+    }
+}
+
+/// Makes expiries absolute, and drops conditions and options.
+fn simplify(mut args: Args, now_ms: u64) -> Args {
+    let rename = |args: &mut Args, name: &str, unit_ms| {
+        (args[0], args[2]) = (name.into(), absolute(&args[2], unit_ms, now_ms));
+    };
+    match (&args[0].clone()[..], args.len()) {
+        (b"expire", 3..) => rename(&mut args, "pexpireat", 1000),
+        (b"pexpire", 3..) => rename(&mut args, "pexpireat", 1),
+        (b"hexpire", 3..) => rename(&mut args, "hpexpireat", 1000),
+        (b"hpexpire", 3..) => rename(&mut args, "hpexpireat", 1),
+        (name @ (b"setex" | b"psetex"), 4) => {
+            rename(&mut args, "set", if name == b"setex" { 1000 } else { 1 });
+            args.swap(2, 3);
+            args.insert(3, b"pxat".to_vec());
+        }
+        (b"setnx", 3) => args[0] = b"set".to_vec(),
+        (b"set", 4..) => {
+            let conditions =
+                [("nx", 0), ("xx", 0), ("get", 0), ("ifeq", 1), ("ifne", 1), ("ifdeq", 1), ("ifdne", 1)];
+            drop_options(&mut args, 3, &conditions, |_| true);
+            make_absolute(&mut args[3..], now_ms);
+        }
+        (b"getex" | b"hgetex" | b"hsetex", 3..) => make_absolute(&mut args[2..], now_ms),
+        (b"restore", 4..) => {
+            if args[2] != b"0" && !args[4..].iter().any(|option| is(option, "absttl")) {
+                args[2] = absolute(&args[2], 1, now_ms);
+            }
+            args.extend(words(&[b"absttl", b"replace"]));
+        }
+        // The primary has replaced `~` by the exact result, but has left the LIMIT that belongs to it.
+        (b"xadd" | b"xtrim", 3..) => {
+            let dropped = [("keepref", 0), ("idmpauto", 1), ("idmp", 2), ("limit", 1)];
+            // An id ends the options of XADD. The only other argument like it is the threshold of MAXLEN or MINID.
+            let is_option = |before: &[Vec<u8>]| match before {
+                [.., previous, word]
+                    if word.first().is_some_and(|byte| byte.is_ascii_digit() || *byte == b'*') =>
+                {
+                    before.len() > 3 && ["maxlen", "minid", "=", "~"].iter().any(|name| is(previous, name))
+                }
+                _ => true,
+            };
+            drop_options(&mut args, 2, &dropped, is_option);
+        }
+        (b"xdelex", 5..) => {
+            drop_options(&mut args, 2, &[("keepref", 0)], |before| before.len() == 3);
+            if is(&args[2], "ids") {
+                args[0] = b"xdel".to_vec();
+                args.drain(2..4);
+            }
+        }
+        _ => {}
+    }
+    args
+}
+
+/// Removes options, each given with its number of values, from index `at` on. `is_option` gets the arguments up to and
+/// including one, and ends the search by returning `false`.
+fn drop_options(
+    args: &mut Args,
+    at: usize,
+    dropped: &[(&str, usize)],
+    is_option: impl Fn(&[Vec<u8>]) -> bool,
+) {
+    let mut rest = args.split_off(at).into_iter();
+    while let Some(word) = rest.next() {
+        let values = dropped.iter().find(|(name, _)| is(&word, name)).map(|(_, values)| *values);
+        args.push(word);
+        if !is_option(args) {
+            break;
+        }
+        if let Some(values) = values {
+            args.pop();
+            rest.by_ref().take(values).for_each(drop);
+        }
+    }
+    args.extend(rest);
+}
+
+/// Replaces the option EX or PX by PXAT. The fields of a hash are no options.
+fn make_absolute(options: &mut [Vec<u8>], now_ms: u64) {
+    let at = options.iter().position(|word| ["ex", "px", "fields"].iter().any(|name| is(word, name)));
+    if let Some([name, number, ..]) = at.map(|at| &mut options[at..])
+        && !is(name, "fields")
+    {
+        *number = absolute(number, if is(name, "ex") { 1000 } else { 1 }, now_ms);
+        *name = b"pxat".to_vec();
+    }
+}
+
+/// The end of a time to live, as text. What is no number stays as it is, for the cluster to refuse.
+fn absolute(number: &[u8], unit_ms: i64, now_ms: u64) -> Vec<u8> {
+    let at_ms =
+        parse_i64(number).map(|number| number.saturating_mul(unit_ms).saturating_add_unsigned(now_ms));
+    at_ms.map_or_else(|| number.to_vec(), |at_ms| at_ms.to_string().into_bytes())
+}
+
+fn database(number: &[u8]) -> Result<u64, StreamError> {
+    parse_i64(number).and_then(|number| number.try_into().ok()).ok_or(StreamError::Database)
+}
+
+fn is(word: &[u8], name: &str) -> bool {
+    word.eq_ignore_ascii_case(name.as_bytes())
+}
+
+fn words(words: &[&[u8]]) -> Args {
+    words.iter().map(|word| word.to_vec()).collect()
+}
+
+fn describe(name: &[u8], key: Option<&[u8]>) -> String {
+    let quoted = |bytes: &[u8]| bytes[..bytes.len().min(QUOTED_BYTES_MAX)].escape_ascii().to_string();
+    let name = quoted(&name.to_ascii_uppercase());
+    key.map_or_else(|| name.clone(), |key| format!("{name} '{}'", quoted(key)))
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    /// The actions for inline commands, at the time 1,000,000.
+    pub(in crate::replication) fn actions(lines: &str) -> Result<Vec<Action>, StreamError> {
+        let (mut rewriter, mut all) = (Rewriter::default(), Vec::new());
+        rewriter.push(format!("{lines}\n").as_bytes());
+        while let Some(actions) = rewriter.next_command(1_000_000)? {
+            all.extend(actions);
+        }
+        assert_eq!(rewriter.decoded_bytes(), lines.len() as u64 + 1);
+        Ok(all)
+    }
+
+    fn shown(action: &Action) -> String {
+        match action {
+            Action::Write(Write { args, .. }) | Action::Function(args) => {
+                String::from_utf8(args.join(&b' ')).unwrap()
+            }
+            other => format!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn commands_are_rewritten() {
+        let table = r#"
+            MULTI ->
+            PUBLISH channel message ->
+            SET nx get NX GET EX 5 -> set nx get pxat 1005000
+            SET k v IFNE px KEEPTTL -> set k v KEEPTTL
+            SETEX k 5 v -> set k v pxat 1005000
+            PEXPIRE k 5 GT -> pexpireat k 1000005 GT
+            HSETEX k FNX PX 5 FIELDS 1 ex 7 -> hsetex k FNX pxat 1000005 FIELDS 1 ex 7
+            HSETEX k FIELDS 1 ex 7 -> hsetex k FIELDS 1 ex 7
+            RESTORE k 5 payload -> restore k 1000005 payload absttl replace
+            RESTORE k 5 payload ABSTTL -> restore k 5 payload ABSTTL absttl replace
+            MSETNX a 1 b 2 -> set a 1; set b 2
+            MSETEX 2 a 1 b 2 NX PXAT 7 -> set a 1 PXAT 7; set b 2 PXAT 7
+            UNLINK a b -> del a; del b
+            SMOVE a b member -> srem a member; sadd b member
+            XADD k KEEPREF IDMP 1 2 MAXLEN = 7 LIMIT 9 1-1 limit keepref -> xadd k MAXLEN = 7 1-1 limit keepref
+            XADD maxlen 1-1 limit 5 -> xadd maxlen 1-1 limit 5
+            XTRIM k MINID = 5-0 LIMIT 100 -> xtrim k MINID = 5-0
+            XDELEX k KEEPREF IDS 2 1-1 2-2 -> xdel k 1-1 2-2
+            XGROUP CREATE k g 0 -> xgroup CREATE k g 0
+            FUNCTION LOAD code -> function load replace code
+            FLUSHDB ASYNC -> Flush(Some(0))
+            XDELEX k ACKED IDS 1 1-1 -> Unsupported("XDELEX 'k'")
+            JSON.SET k . 1 -> Unsupported("JSON.SET 'k'")
+            EVAL code 1 k -> Unsupported("EVAL 'code'")
+            BLPOP k 0 -> Unsupported("BLPOP 'k'")
+            CONFIG SET requirepass x -> Unsupported("CONFIG 'SET'")"#;
+        for (sent, expected) in table.lines().filter_map(|line| line.split_once("->")) {
+            let rewritten: Vec<String> = actions(sent).unwrap().iter().map(shown).collect();
+            assert_eq!(rewritten.join("; "), expected.trim(), "{sent}");
+        }
+    }
+
+    #[test]
+    fn writes_know_their_databases() {
+        let databases = |action: &Action| match action {
+            Action::Write(write) => (write.database, write.target_at),
+            other => panic!("{other:?}"),
+        };
+        let all =
+            actions("SET k v\nSELECT 40\nMOVE k 1\nCOPY db db REPLACE DB 2\nCOPY a db REPLACE").unwrap();
+        assert_eq!(
+            all.iter().map(databases).collect::<Vec<_>>(),
+            [(0, None), (40, Some(2)), (40, Some(5)), (40, None)]
+        );
+        assert_eq!(actions("SELECT -1"), Err(StreamError::Database));
+        assert_eq!(actions("RESTORE-ASKING k 0 payload"), Err(StreamError::Resharding));
+    }
+}
