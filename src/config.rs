@@ -20,6 +20,7 @@ mod write;
 pub use hosts::Hosts;
 pub use place::Place;
 pub use read::KEYS;
+pub(crate) use secret::read as read_peer_secret;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

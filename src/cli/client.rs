@@ -14,7 +14,7 @@ use crate::clock::{Clock as _, SystemClock};
 use crate::config::reason;
 
 /// Environment variable with the cluster's password (`requirepass`). A cluster without a password accepts any value.
-const PASSWORD: &str = "RINGFORT_PASSWORD";
+pub(super) const PASSWORD: &str = "RINGFORT_PASSWORD";
 
 /// Timeout for connecting, for a write, and for receiving a whole reply.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -21,6 +21,7 @@ mod survey;
 mod writer;
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io::{Read, Seek};
 use std::path::Path;
 use std::sync::Arc;
@@ -38,6 +39,7 @@ use super::status::{Status, fetch_status};
 use crate::clock::{Clock as _, SystemClock};
 use commands::Batch;
 pub(super) use filter::{Expired, Filter, Mapping};
+pub(super) use input::{no_room, spool_file};
 use leaders::{Connections, Leaders};
 use records::Item;
 use size::Sizes;
@@ -105,31 +107,9 @@ pub(super) fn load_file(
     scope: Scope,
     progress: &Progress,
 ) -> anyhow::Result<()> {
-    let started_us = SystemClock.now().boot_us;
     let source = input::open(path)?;
     let loader = Loader::connect(target, options, progress, Expired::Skip, &[])?;
-    let mut files = [source.into_file(progress)?];
-    let plan =
-        loader.check(&mut files, scope).map_err(|error| anyhow::anyhow!("{error:#}; nothing was changed"))?;
-    loader.prepare(&plan)?;
-    progress.phase("loading", Total::Bytes(plan.survey.file_bytes));
-    let keys = loader.load(&mut files[0]).map_err(|error| {
-        anyhow::anyhow!(
-            "{error:#}; the cluster has only a part of the file: load it again with --replace or --merge"
-        )
-    })?;
-    let (survey, seconds) = (&plan.survey, (SystemClock.now().boot_us - started_us) as f64 / 1e6);
-    let mut text = format!(
-        "loaded {} from {} in {}",
-        survey.contents(keys),
-        bytes(survey.file_bytes),
-        duration(seconds)
-    );
-    text.extend(survey.left_out().map(|left_out| format!("; left out {left_out}")));
-    let mut fields = survey.json();
-    (fields["keys"], fields["seconds"]) = (json!(keys), json!(seconds));
-    progress.finish(&text, fields);
-    Ok(())
+    loader.load_all(scope, || Ok(vec![source.into_file(progress)?]))
 }
 
 /// Reads the file at `path`, which may be `-` for stdin, and prints what it holds. Needs no cluster.
@@ -139,10 +119,19 @@ pub(super) fn load_file(
 pub(super) fn check_file(path: &Path, options: &Options, progress: &Progress) -> anyhow::Result<()> {
     let source = input::open(path)?;
     progress.phase("checking", source.total());
+    check_files(vec![source.file], options, progress)
+}
+
+/// Like [`check_file`], for open files that hold different keys. Their bytes are added to the current phase.
+///
+/// # Errors
+/// No cluster would accept the files with these options.
+pub(super) fn check_files(files: Vec<File>, options: &Options, progress: &Progress) -> anyhow::Result<()> {
     // Only the sum of the sizes is shown, so any number of partitions will do.
     let partitions = PartitionCount::try_from(16)?;
     let mut survey = Survey::new(Sizes::exact(partitions, Default::default()), usize::MAX);
-    survey.add(source.file, &mut Filter::new(options, Expired::Skip)?, progress)?;
+    let mut filter = Filter::new(options, Expired::Skip)?;
+    files.into_iter().try_for_each(|file| survey.add(file, &mut filter, progress))?;
     survey.warn_of_mappings(options, progress);
     progress.finish(&survey.report(), survey.json());
     survey.refuse_unsupported(options)
@@ -169,6 +158,41 @@ impl<'a> Loader<'a> {
         );
         let leaders = Arc::new(Leaders::new(&status, greeting)?);
         Ok(Self { options, progress, expired, status, leaders })
+    }
+
+    /// Checks and loads the files that `receive` returns, and prints the result.
+    ///
+    /// # Errors
+    /// See [`load_file`].
+    pub(super) fn load_all(
+        &self,
+        scope: Scope,
+        receive: impl FnOnce() -> anyhow::Result<Vec<File>>,
+    ) -> anyhow::Result<()> {
+        let started_us = SystemClock.now().boot_us;
+        let (mut files, progress) = (receive()?, self.progress);
+        let plan = self
+            .check(&mut files, scope)
+            .map_err(|error| anyhow::anyhow!("{error:#}; nothing was changed"))?;
+        self.prepare(&plan)?;
+        progress.phase("loading", Total::Bytes(plan.survey.file_bytes));
+        let keys = files.into_iter().map(|file| self.load(file)).sum::<anyhow::Result<u64>>().map_err(|error| {
+        anyhow::anyhow!(
+            "{error:#}; the cluster has only a part of the file: load it again with --replace or --merge"
+        )
+    })?;
+        let (survey, seconds) = (&plan.survey, (SystemClock.now().boot_us - started_us) as f64 / 1e6);
+        let mut text = format!(
+            "loaded {} from {} in {}",
+            survey.contents(keys),
+            bytes(survey.file_bytes),
+            duration(seconds)
+        );
+        text.extend(survey.left_out().map(|left_out| format!("; left out {left_out}")));
+        let mut fields = survey.json();
+        (fields["keys"], fields["seconds"]) = (json!(keys), json!(seconds));
+        progress.finish(&text, fields);
+        Ok(())
     }
 
     /// Reads `files`, which hold different keys, and decides whether they can be loaded. Changes nothing, and leaves
@@ -246,6 +270,15 @@ impl<'a> Loader<'a> {
     /// The functions conflict with those of the cluster, and nothing has changed; or the cluster fails for long.
     pub(super) fn prepare(&self, plan: &Plan) -> anyhow::Result<()> {
         // The functions go first, because the cluster may still refuse them.
+        self.install_functions(plan)?;
+        self.delete_keys(&plan.existing)
+    }
+
+    /// Installs the functions of the checked files.
+    ///
+    /// # Errors
+    /// The functions conflict with those of the cluster, or the cluster fails for long.
+    pub(super) fn install_functions(&self, plan: &Plan) -> anyhow::Result<()> {
         let is_flushed = self.options.replace && plan.scope == Scope::Cluster;
         if is_flushed || !plan.survey.libraries.is_empty() {
             let payload =
@@ -255,7 +288,12 @@ impl<'a> Loader<'a> {
             let restored = Connections::new(self.leaders.clone()).run(PartitionId(0), &batch);
             restored.context("cannot load the functions, so no key was changed")?;
         }
-        self.delete_keys(&plan.existing)
+        Ok(())
+    }
+
+    /// Makes all further requests to the cluster fail, those of other threads too.
+    pub(super) fn abandon(&self) {
+        self.leaders.abandon();
     }
 
     /// With `--replace`, empties the databases that have keys. Otherwise does nothing.

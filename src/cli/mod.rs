@@ -9,6 +9,7 @@ mod client;
 mod completions;
 mod drain;
 mod find;
+mod import;
 mod load;
 mod log_level;
 mod man;
@@ -21,6 +22,7 @@ mod port_offset;
 mod process;
 mod program;
 mod progress;
+mod promote;
 mod proxy;
 mod recover;
 mod restore;
@@ -90,6 +92,8 @@ enum Command {
     Undrain(drain::UndrainArgs),
     Transfer(transfer::Args),
     Recover(recover::Args),
+    Import(import::Args),
+    Promote(promote::Args),
     Upgrade(upgrade::Args),
     Restore(restore::Args),
     LogLevel(log_level::Args),
@@ -117,6 +121,8 @@ pub fn run(cli: Cli) -> ExitCode {
         Command::Undrain(args) => done(drain::undrain(args)),
         Command::Transfer(args) => done(transfer::run(args)),
         Command::Recover(args) => done(recover::run(args)),
+        Command::Import(args) => done(import::run(args)),
+        Command::Promote(args) => done(promote::run(args)),
         Command::Upgrade(args) => done(upgrade::run(args)),
         Command::Restore(args) => done(restore::run(args)),
         Command::LogLevel(args) => done(log_level::run(args)),

@@ -121,6 +121,11 @@ impl Progress {
         *phase = Some(Phase { name, total, started_us: SystemClock.now().boot_us, ..Phase::default() });
     }
 
+    /// Whether the current phase has this name.
+    pub(super) fn is_in(&self, name: &str) -> bool {
+        self.shared.phase.lock().as_ref().is_some_and(|phase| phase.name == name)
+    }
+
     /// Adds to the counts of the current phase.
     pub(super) fn add(&self, keys: u64, bytes: u64) {
         self.shared.keys.fetch_add(keys, Relaxed);
@@ -231,7 +236,11 @@ impl Report<'_> {
             keys => format!("{} keys, {size}", grouped(keys)),
         };
         if let Some((detail, _)) = &self.phase.detail {
-            return format!("{counts}, {detail}");
+            return if self.keys == 0 && self.bytes == 0 {
+                detail.clone()
+            } else {
+                format!("{counts}, {detail}")
+            };
         }
         // For a few large keys, the bytes say more.
         let rate = match self.per_second(self.keys) {

@@ -21,7 +21,8 @@ impl Config {
     }
 }
 
-fn read(path: &Path) -> anyhow::Result<PeerSecret> {
+/// Reads a peer secret from its file.
+pub(crate) fn read(path: &Path) -> anyhow::Result<PeerSecret> {
     let shown = path.display();
     let unreadable = |error: std::io::Error| {
         anyhow::anyhow!("the peer secret {shown} (peer_secret_file) cannot be read: {}", reason(&error))

@@ -17,10 +17,13 @@ mod client;
 #[expect(dead_code, reason = "written for the system tests")]
 mod cluster;
 mod connection;
+#[path = "../system/support/contents.rs"]
+mod contents;
 mod functions;
 #[path = "../../store/tests/differential/generator.rs"]
 mod generator;
 mod global;
+mod imports;
 mod link;
 #[path = "../system/support/process.rs"]
 #[expect(dead_code, reason = "written for the system tests")]

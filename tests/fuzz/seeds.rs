@@ -68,9 +68,7 @@ fn resp() -> Vec<(&'static str, Vec<u8>)> {
 fn replication() -> Vec<(&'static str, Vec<u8>)> {
     let stream = |lines: &str| {
         let mut out = Vec::new();
-        lines
-            .split(';')
-            .for_each(|line| ringfort_resp::write_command(&line.split(' ').collect::<Vec<_>>(), &mut out));
+        lines.split(';').for_each(|line| write_command(&line.split(' ').collect::<Vec<_>>(), &mut out));
         out
     };
     let marked = format!("\x03\n+FULLRESYNC 0a 70\r\n\n$EOF:{0}\r\nREDIS0010{0}", "ab".repeat(20));

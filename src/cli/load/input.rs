@@ -54,22 +54,14 @@ impl Source {
         if self.len.is_some() {
             return Ok(self.file);
         }
-        let folder = std::env::var_os("TMPDIR").filter(|folder| !folder.is_empty());
-        let folder = folder.map_or_else(|| PathBuf::from(SPOOL_FOLDER), PathBuf::from);
-        let no_copy = |error: std::io::Error| {
-            let (folder, reason) = (folder.display(), reason(&error));
-            anyhow::anyhow!(
-                "cannot copy the input to {folder}: {reason}; set TMPDIR to a folder with room for it"
-            )
-        };
         let unread = |error: std::io::Error| anyhow::anyhow!("cannot read the input: {}", reason(&error));
         progress.phase("receiving", Total::Unknown);
         let mut buffer = diagnose::read_head(&mut self.file).map_err(unread)?;
         diagnose::check_head(&buffer)?;
-        let (mut copy, mut len) = (unnamed_file(&folder).map_err(no_copy)?, buffer.len());
+        let (mut copy, mut len) = (spool_file()?, buffer.len());
         buffer.resize(len.max(256 << 10), 0);
         while len != 0 {
-            copy.write_all(&buffer[..len]).map_err(no_copy)?;
+            copy.write_all(&buffer[..len]).map_err(|error| no_room(&error))?;
             progress.add(0, len as u64);
             len = loop {
                 match self.file.read(&mut buffer) {
@@ -82,10 +74,26 @@ impl Source {
     }
 }
 
-/// Creates a file in `folder` that only this process can reach, and that disappears however the process ends.
-fn unnamed_file(folder: &Path) -> std::io::Result<File> {
-    let path = folder.join(format!("ringfort-{:016x}.rdb", ringfort_net::system::random()));
-    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
-    std::fs::remove_file(&path)?;
-    Ok(file)
+/// Creates a temporary file that only this process can reach, and that disappears however the process ends.
+///
+/// # Errors
+/// The folder takes no file.
+pub(in crate::cli) fn spool_file() -> anyhow::Result<File> {
+    let path = spool_folder().join(format!("ringfort-{:016x}.rdb", ringfort_net::system::random()));
+    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&path);
+    file.and_then(|file| std::fs::remove_file(&path).map(|()| file)).map_err(|error| no_room(&error))
+}
+
+/// The error for a failed write to a [`spool_file`].
+pub(in crate::cli) fn no_room(error: &std::io::Error) -> anyhow::Error {
+    let (folder, reason) = (spool_folder(), reason(error));
+    anyhow::anyhow!(
+        "cannot copy the input to {}: {reason}; set TMPDIR to a folder with room for it",
+        folder.display()
+    )
+}
+
+fn spool_folder() -> PathBuf {
+    let folder = std::env::var_os("TMPDIR").filter(|folder| !folder.is_empty());
+    folder.map_or_else(|| PathBuf::from(SPOOL_FOLDER), PathBuf::from)
 }

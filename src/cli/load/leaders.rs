@@ -46,6 +46,8 @@ pub(super) struct Leaders {
     addresses: Mutex<Vec<String>>,
     /// The commands that start each connection.
     greeting: Vec<Vec<String>>,
+    /// Whether the work that all connections share has failed, so that no batch is sent any more.
+    is_abandoned: AtomicBool,
 }
 
 /// The connections of one thread.
@@ -104,7 +106,13 @@ impl Leaders {
             nodes: status.nodes.iter().map(|node| node.client.clone()).collect(),
             addresses: Mutex::new(leaders.map(|leader| leader.unwrap_or(running).client.clone()).collect()),
             greeting: greeting.iter().map(words).collect(),
+            is_abandoned: AtomicBool::new(false),
         })
+    }
+
+    /// Makes every batch fail at its next attempt.
+    pub(super) fn abandon(&self) {
+        self.is_abandoned.store(true, Relaxed);
     }
 
     fn connect(&self, address: &str) -> anyhow::Result<Connection> {
@@ -147,7 +155,8 @@ impl Connections {
         let (started_s, mut full_since_s, mut lost) = (now_s(), None, Vec::new());
         let (at, mut has_moved) = (usize::from(partition.0), false);
         loop {
-            anyhow::ensure!(!self.is_abandoned.load(Relaxed), "the load has failed");
+            let is_abandoned = self.is_abandoned.load(Relaxed) || self.leaders.is_abandoned.load(Relaxed);
+            anyhow::ensure!(!is_abandoned, "the load has failed");
             let address = self.leaders.addresses.lock()[at].clone();
             let error = match self.attempt(&address, batch, &mut lost) {
                 Ok(replies) => return Ok(replies),

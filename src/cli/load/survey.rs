@@ -217,13 +217,18 @@ impl Survey {
         self.databases.keys().copied().collect()
     }
 
+    /// The files' numbers of the databases that have keys to load.
+    pub(in crate::cli) fn source_databases(&self) -> impl Iterator<Item = u64> {
+        self.databases.values().map(|counts| counts.from)
+    }
+
     /// The number of keys to load.
     pub(in crate::cli) fn keys(&self) -> u64 {
         self.databases.values().map(|counts| counts.keys).sum()
     }
 
     /// Formats `keys` and the libraries, as in `28 keys and 1 function library`.
-    pub(super) fn contents(&self, keys: u64) -> String {
+    pub(in crate::cli) fn contents(&self, keys: u64) -> String {
         let keys = counted(keys, "key", "keys");
         match self.libraries.len() as u64 {
             0 => keys,

@@ -2,6 +2,7 @@
 
 use anyhow::Context as _;
 use ringfort_ring::{NodeId, PartitionCount, PartitionId, Seats};
+use ringfort_wire::following::{Following, databases_in};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -36,6 +37,15 @@ pub(in crate::cli) struct ClusterMap {
     pub(super) feature_level: u16,
     #[serde(default)]
     pub(in crate::cli) open_addresses: Vec<String>,
+    #[serde(default)]
+    meta: MetaGroup,
+}
+
+/// The part of the meta group's entry in the map that the status shows.
+#[derive(Debug, Default, Deserialize)]
+struct MetaGroup {
+    #[serde(default)]
+    following: Following,
 }
 
 /// A node in the map.
@@ -158,6 +168,9 @@ pub(in crate::cli) struct Status {
     /// Non-loopback addresses that serve clients without a password.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(in crate::cli) open_addresses: Vec<String>,
+    /// The databases that follow an import.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(in crate::cli) following: Vec<u8>,
     /// The node that leads the meta group, which owns the map and the settings.
     pub(in crate::cli) meta_leader: Option<NodeId>,
     /// Nodes whose replicas of the meta group are in sync with its leader.
@@ -423,6 +436,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
         summary,
         problems,
         open_addresses: map.open_addresses.clone(),
+        following: databases_in(map.meta.following.databases()).collect(),
         meta_leader,
         meta_live,
         keys: leaders.iter().flatten().map(|leader| leader.group.keys).sum(),

@@ -66,6 +66,7 @@ pub(super) fn render(status: &Status, style: Style, width: usize) -> String {
         ),
     ];
     let sections = [
+        ("import", crate::cli::promote::sentences(&status.following)),
         ("memory", memory::sentences(status)),
         ("transactions", status.transactions.sentences()),
         ("acknowledge", status.leader_acknowledged.sentences()),

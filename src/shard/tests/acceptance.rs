@@ -192,3 +192,18 @@ fn accepted_writes_have_more_entries_in_flight_but_a_bounded_number() {
     let accepted = (0..1000).filter(|_| trio.accepts(&marked("SET k v"))).count();
     assert_eq!(accepted, 64 * INFLIGHT_MAX);
 }
+
+#[test]
+fn no_write_is_accepted_that_a_following_database_would_refuse() {
+    let follow = |version: u64, databases: u32| {
+        body(Command::Follow, &[&version.to_le_bytes(), &databases.to_le_bytes()])
+    };
+    let mut trio = Trio::new().with_distant_followers();
+    trio.accepts(&follow(1, 1));
+    assert!(!trio.accepts(&marked("SET k v")), "the state is proposed");
+    trio.commit();
+    assert!(!trio.accepts(&marked("SET k v")), "the state is applied");
+    trio.accepts(&follow(2, 2));
+    trio.commit();
+    assert!(trio.accepts(&marked("SET k v")), "only another database follows");
+}

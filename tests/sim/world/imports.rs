@@ -12,7 +12,7 @@ use ringfort_resp::reply::Value;
 use ringfort_wire::following::Change;
 
 /// The first seed that runs this workload, and the distance to the next. The default seeds of other tests are lower.
-pub(crate) const IMPORT_SEEDS: (u64, u64) = (1001, 23);
+pub(crate) const IMPORT_SEEDS: (u64, u64) = (1002, 23);
 /// The request number of all changes of the map, which identifies their answers.
 pub(super) const IMPORTS: u64 = (1 << 42) + 1;
 /// The import's database, which no other workload uses.

@@ -2,6 +2,7 @@
 
 mod cli;
 mod first_hour;
+mod import;
 pub(crate) mod metrics;
 pub(crate) mod operator;
 mod transactions;

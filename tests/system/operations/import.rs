@@ -1,0 +1,153 @@
+//! `ringfort import` and `ringfort promote` with a real `redis-server` as the source. Without one, the tests are skipped.
+//!
+//! `tests/differential/imports.rs` imports under random commands, and while a node is killed.
+
+use std::process::Command;
+
+use rustix::process::Signal;
+
+use crate::support::client::{Client, encode};
+use crate::support::cluster::{Cluster, Options, START};
+use crate::support::contents::contents;
+use crate::support::process::Process;
+use crate::support::redis::Redis;
+use crate::support::wait::eventually;
+
+const PASSWORD: &str = "pass@word";
+const LIBRARY: &[u8] = b"#!lua name=imported\nredis.register_function('seven', function() return 7 end)";
+
+/// A cluster of one node, and a Redis with a password.
+struct Pair {
+    cluster: Cluster,
+    redis: Redis,
+    source: Client,
+    runs: u32,
+}
+
+impl Pair {
+    fn start() -> Option<Self> {
+        let redis = Redis::start(&["--requirepass", PASSWORD, "--repl-diskless-sync-delay", "0"])?;
+        let mut source = Client::connect(redis.address);
+        assert_eq!(source.call(&format!("AUTH {PASSWORD}")), "+OK\r\n");
+        let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+        Some(Self { cluster, redis, source, runs: 0 })
+    }
+
+    /// Starts a subcommand, in whose words `URL` stands for the source.
+    fn spawn(&mut self, words: &str) -> Process {
+        let url = format!("redis://:pass%40word@{}", self.redis.address);
+        let mut command = Command::new(Process::binary());
+        command.args(words.replace("URL", &url).split(' ')).arg("--config").arg(self.cluster.config_path());
+        self.runs += 1;
+        let log = self.cluster.folder.0.join(format!("tool-{}.log", self.runs));
+        Process::spawn(command.env("TMPDIR", &self.cluster.folder.0), &log)
+    }
+
+    /// Runs a subcommand to its end, and checks its success and a part of its output.
+    #[track_caller]
+    fn expect(&mut self, words: &str, is_success: bool, text: &str) {
+        ends(self.spawn(words), is_success, text);
+    }
+
+    /// Sends commands, which are separated by semicolons, to the source.
+    #[track_caller]
+    fn write(&mut self, lines: &str) {
+        for line in lines.split("; ") {
+            assert!(!self.source.call(line).starts_with('-'), "{line}");
+        }
+    }
+}
+
+#[track_caller]
+fn ends(mut process: Process, is_success: bool, text: &str) {
+    let (status, output) = (process.exit_status(START), process.output());
+    assert!(status.success() == is_success && output.contains(text), "{status}: {output}");
+    assert!(!output.contains(PASSWORD) && !output.contains("pass%40"), "{output}");
+}
+
+#[track_caller]
+fn wait_for(client: &mut Client, line: &str, expected: &str) {
+    eventually(line, START, || Some(client.call(line)).filter(|reply| reply != expected).map_or(Ok(()), Err));
+}
+
+#[test]
+fn a_live_import_follows_until_it_is_promoted() {
+    let Some(mut pair) = Pair::start() else { return println!("skipped: there is no redis-server") };
+    pair.write("SET copied 1; RPUSH list a b; HSET hash field value; EXPIRE hash 1000");
+    let (mut client, mut other) = (pair.cluster.client(), pair.cluster.client());
+    assert_eq!(
+        client.call("SET old 1") + &other.call("SELECT 5") + &other.call("SET own 1"),
+        "+OK\r\n".repeat(3)
+    );
+    pair.expect("import URL", false, "has 1 key in database 0: add --replace");
+    pair.expect("promote", false, "nothing to promote");
+    let import = pair.spawn("import URL --replace --hold 0");
+    import.wait_until_it_says("copied 3 keys; following the source in database 0");
+
+    assert_eq!(client.call("MGET copied old"), "*2\r\n$1\r\n1\r\n$-1\r\n");
+    for line in ["SET k v", "INCR copied", "BLPOP empty 0", "RENAME copied list", "FLUSHALL"] {
+        assert!(client.call(line).contains("READONLY"), "{line}");
+    }
+    assert!(client.exec("SET a 1;SET b 2").contains("READONLY"));
+    assert!(pair.cluster.node_client(0).call("SET k v").starts_with("-READONLY"));
+    assert_eq!(other.call("INCR own"), ":2\r\n");
+    pair.expect("status", true, "database 0: following an import");
+
+    // The import applies the first expiry when that has passed, and the renewal only afterwards.
+    import.signal(Signal::STOP);
+    pair.write("MULTI; SET renewed 1 PX 20; PEXPIRE renewed 1000000; SET brief 1 PX 20; EXEC");
+    wait_for(&mut pair.source, "EXISTS brief", ":0\r\n");
+    pair.write("INCR copied; CLIENT KILL TYPE replica; INCR copied");
+    import.signal(Signal::CONT);
+    pair.write(
+        "RENAME list queue; LMOVE queue done LEFT RIGHT; COPY hash hash DB 1; SELECT 2; SET gone 1; FLUSHDB",
+    );
+    pair.write("SET swapped 1; SWAPDB 1 2");
+    pair.source.send(&encode(&[b"FUNCTION", b"LOAD", LIBRARY])).unwrap();
+    assert_eq!(pair.source.reply(), "$8\r\nimported\r\n");
+    wait_for(&mut client, "FCALL seven 0", ":7\r\n");
+
+    pair.expect("promote", true, "switch now: clients can write to databases 0, 1, 2");
+    ends(import, true, "the cut-over paused writes for");
+    assert_eq!(client.call("MGET renewed copied"), "*2\r\n$1\r\n1\r\n$1\r\n3\r\n");
+    assert_eq!(other.call("DEL own"), ":1\r\n");
+    assert_eq!(contents(&mut pair.cluster.client(), ""), contents(&mut pair.source, ""));
+    assert_eq!(client.call("INCR copied"), ":4\r\n");
+}
+
+#[test]
+fn a_failed_import_leaves_its_databases_read_only_until_that_is_forced() {
+    let Some(mut pair) = Pair::start() else { return println!("skipped: there is no redis-server") };
+    pair.write("SET kept 1; RPUSH list 1 2");
+    let import = pair.spawn("import URL --database 0:16 --json");
+    import.wait_until_it_says(r#""databases":[16]"#);
+    pair.write("SORT list BY weight_* STORE sorted; MOVE list 1");
+    ends(import, false, "MOVE 'list' in database 16");
+
+    let mut client = pair.cluster.client();
+    assert_eq!(client.call("SELECT 16") + &client.call("LLEN sorted"), "+OK\r\n:2\r\n");
+    assert!(client.call("INCR kept").starts_with("-READONLY"));
+    pair.expect("promote --force", true, "clients can write to databases 1, 16");
+    wait_for(&mut client, "INCR kept", ":2\r\n");
+}
+
+#[test]
+fn a_server_that_refuses_psync_is_scanned() {
+    let Some(mut pair) = Pair::start() else { return println!("skipped: there is no redis-server") };
+    pair.write("SET string 1; XADD stream 1-1 field value; SELECT 3; SADD set a b; ZADD sorted 1.5 a");
+    pair.source.send(&encode(&[b"FUNCTION", b"LOAD", LIBRARY])).unwrap();
+    pair.source.reply();
+    pair.expect("import URL --check", true, "4 keys and 1 function library");
+    pair.write("ACL SETUSER default -psync");
+    pair.expect("import URL", false, "--scan copies a server without PSYNC; no key was changed");
+    pair.expect("import URL --scan", true, "loaded 4 keys and 1 function library");
+    let mut client = pair.cluster.client();
+    assert_eq!(contents(&mut client, "entries"), contents(&mut pair.source, "entries"));
+
+    pair.write("EXPIRE set 1000");
+    pair.expect("import URL --scan --merge", true, "loaded 4 keys");
+    assert!((900..=1000).contains(&client.value("TTL set").as_integer().unwrap()));
+    pair.write("CONFIG SET requirepass other");
+    pair.expect("import URL --scan", false, "it refuses the user and password");
+    pair.expect("import URL URL", false, "name one source");
+}
