@@ -109,6 +109,10 @@ pub(super) fn load_file(
 ) -> anyhow::Result<()> {
     let source = input::open(path)?;
     let loader = Loader::connect(target, options, progress, Expired::Skip, &[])?;
+    if scope == Scope::Cluster && source.total() == Total::Unknown {
+        // Refuse a cluster with keys before a long pipe is copied.
+        loader.check_keys(&(0..DATABASES).collect())?;
+    }
     loader.load_all(scope, || Ok(vec![source.into_file(progress)?]))
 }
 

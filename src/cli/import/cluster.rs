@@ -169,5 +169,7 @@ fn open(proxy: SocketAddr) -> anyhow::Result<Connection> {
     connection.call(&["RINGFORT", "IMPORT", "WRITES"])?;
     // The setting `pipeline-order` could otherwise make each command wait for the one before.
     connection.call(&["CLIENT", "ORDER", "KEY"])?;
+    // Under the setting `acknowledge leader`, an answered write could be lost when this proxy ends.
+    connection.call(&["CLIENT", "ACKNOWLEDGE", "MAJORITY"])?;
     Ok(connection)
 }

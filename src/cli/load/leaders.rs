@@ -124,6 +124,8 @@ impl Leaders {
             field("id=").zip(field("addr=")).context("CLIENT INFO does not name the connection")?;
         // The setting `pipeline-order` could otherwise make each command wait for the one before.
         client.call(&["CLIENT", "ORDER", "KEY"])?;
+        // Under the setting `acknowledge leader`, a failover could lose a batch that has been answered.
+        client.call(&["CLIENT", "ACKNOWLEDGE", "MAJORITY"])?;
         for command in &self.greeting {
             client.call(&command.iter().map(String::as_str).collect::<Vec<_>>())?;
         }
