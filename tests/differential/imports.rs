@@ -21,8 +21,8 @@ use std::time::Duration;
 
 /// Default number of commands of each import.
 const COMMANDS_LEN: u64 = 2000;
-/// Commands after which the writer waits for the import, so that a slow machine catches up too.
-const WAIT_EVERY: u64 = 1000;
+/// How often the writer waits for the import within its commands, so that a slow machine catches up too.
+const WAITS: u64 = 20;
 /// The fields of a stream that a Redis replica keeps equal. A primary does not send every change of the others.
 const STREAM_FIELDS: &str = "length last-generated-id max-deleted-entry-id entries-added entries groups name last-delivered-id pel-count";
 const LONG: Duration = Duration::from_secs(600);
@@ -86,7 +86,7 @@ fn import(kind: Kind, source: Vec<Redis>, cluster: &mut Cluster, node: usize) {
     std::thread::scope(|scope| {
         // The writer ends when the servers do, also if this thread panics.
         let source = source;
-        let writer = scope.spawn(|| write(kind, seed, &addresses, sent, is_over));
+        let writer = scope.spawn(|| write(kind, (seed, len), &addresses, sent, is_over));
         let wait_for_more = |more: u64| {
             let until = sent.load(SeqCst) + more;
             eventually("commands", LONG, || {
@@ -131,7 +131,7 @@ fn tool(cluster: &Cluster, kind: Kind, args: &[&str]) -> Process {
 /// Sends random commands to every server, of which only the one with their keys executes them, until one goes away.
 fn write(
     kind: Kind,
-    seed: u64,
+    (seed, len): (u64, u64),
     servers: &[SocketAddr],
     sent: &AtomicU64,
     is_over: &AtomicBool,
@@ -158,7 +158,10 @@ fn write(
             all = [vec![words("MULTI")], all, vec![words("EXEC")]].concat();
         }
         let before = sent.fetch_add(all.len() as u64, SeqCst);
-        all.extend((before / WAIT_EVERY != sent.load(SeqCst) / WAIT_EVERY).then(|| words("WAIT 1 1000")));
+        // The import starts after a quarter of the commands.
+        if before > len / 4 && before * WAITS / len != sent.load(SeqCst) * WAITS / len {
+            all.push(words("WAIT 1 9000"));
+        }
         let encoded = all.iter().map(|words| encode(&words.iter().map(Vec::as_slice).collect::<Vec<_>>()));
         let pipeline: Vec<u8> = encoded.flatten().collect();
         // A server that has been stopped or paused for long fails the connection.

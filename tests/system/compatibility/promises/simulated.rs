@@ -21,6 +21,7 @@ use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::{Host as _, RingfortQuery};
 use ringfort_store::{ApplyContext, MemoryLimit, Store};
+use ringfort_wire::following::Change;
 use ringfort_wire::functions::{ChangeOutcome, Functions};
 use ringfort_wire::map::{MapChange, MapQuarantine, MapRecovery, MapSeat, WorkerPorts};
 use ringfort_wire::{ClusterMap, GroupId};
@@ -112,6 +113,8 @@ fn full_map(config: &Config) -> ClusterMap {
     second.recovery = recovery(None);
     map.meta.clone_from(first);
     map.record_access_change(1);
+    map.change_following(Change::Begin(1, 1));
+    map.change_following(Change::Request(1));
     for (node, tls_first) in [("n2", None), ("n3", Some(7))] {
         map.set_worker_ports(&NodeId(node.to_owned()), Some(WorkerPorts { workers: 2, first: 5, tls_first }));
     }
