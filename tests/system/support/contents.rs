@@ -80,10 +80,13 @@ fn value(client: &mut Client, kind: &str, key: &[u8], compared: &str) -> Option<
 /// Formats the `compared` fields of a stream, a group or a consumer.
 fn stream_fields(info: &Value, compared: &str) -> Vec<String> {
     let field = |pair: &[Value]| match text(&pair[0]) {
-        name if name == "groups" || name == "consumers" => Some(format!(
-            "{name} {:?}",
-            elements(&pair[1]).iter().map(|it| stream_fields(it, compared)).collect::<Vec<_>>()
-        )),
+        name if name == "groups" || name == "consumers" => {
+            let all = elements(&pair[1]).iter().map(|it| stream_fields(it, compared));
+            // A primary does not tell its replicas of a consumer that a claim has created and given nothing.
+            let is_compared =
+                |it: &Vec<String>| name == "groups" || !it.iter().any(|text| text == "pel-count Integer(0)");
+            Some(format!("{name} {:?}", all.filter(is_compared).collect::<Vec<_>>()))
+        }
         name => compared.split(' ').any(|known| known == name).then(|| format!("{name} {}", text(&pair[1]))),
     };
     elements(info).chunks(2).filter_map(field).collect()
