@@ -7,8 +7,8 @@
 //! - A value decodes the same from a file as from a payload, and reading it in parts loses no data.
 
 use ringfort_rdb::{
-    Dialect, FileError, FileLimits, FileReader, Record, Value, dump,
-    payload::{Foreign, Parts},
+    Dialect, FileError, FileLimits, FileReader, ReadError, Record, Value, dump,
+    payload::{Foreign, Parts, restore_extended},
     restore, write,
 };
 
@@ -49,12 +49,14 @@ fn payload(body: &[u8], version: u16, dialect: Dialect, header: &[u8]) {
         parts.map(|part| Ok(text_bytes(&part?))).sum()
     });
     let foreign = Foreign::of(&payload);
+    if let Ok(value) = restore_extended(&payload, EXPANDED_BYTES_MAX) {
+        again(&value, dialect);
+    }
     if let Ok(value) = restore(&payload, EXPANDED_BYTES_MAX) {
         assert_eq!((extended, foreign), (in_parts, None), "read in smaller parts");
         assert_eq!(in_parts, Ok(text_bytes(&value)), "read in parts");
         // An encoded integer expands to up to five times its size as decimal digits.
         assert!(text_bytes(&value) <= 5 * (body.len() + EXPANDED_BYTES_MAX), "{} bytes", text_bytes(&value));
-        again(&value, dialect);
         let limits = FileLimits { record_bytes_max: usize::MAX, ..LIMITS };
         let found = records(&[header, &body[..1], b"\x01k", &body[1..]], limits);
         let is_same = matches!(&found[..], [Ok(Record::Key(key)), ..] if key.value == value);
@@ -73,18 +75,22 @@ fn text_bytes(value: &Value) -> usize {
 }
 
 fn again(value: &Value, dialect: Dialect) {
-    let again = restore(&dump(value, dialect), usize::MAX);
+    let again = restore_extended(&dump(value, dialect), usize::MAX);
     assert_eq!(again.as_ref(), Ok(value), "written and read again");
 }
 
 fn records(pieces: &[&[u8]], limits: FileLimits) -> Vec<Result<Record, FileError>> {
-    let mut reader = FileReader::new(limits);
+    let mut reader = FileReader::extended(limits);
     let mut records = Vec::new();
     for piece in pieces {
         reader.push(piece);
         while let Some(record) = reader.next_record().transpose() {
+            // Whatever a reader calls unsupported, it must be able to name.
+            let is_foreign = matches!(record, Err(FileError::Key { error: ReadError::Unsupported(_), .. }));
+            assert!(!is_foreign || reader.foreign().is_some(), "{record:?}");
             records.push(record);
         }
     }
+    assert!(reader.position() <= pieces.iter().map(|piece| piece.len() as u64).sum());
     records
 }

@@ -82,11 +82,12 @@ fn an_unreadable_record_ends_the_file() {
     let ended = |at, error| [Err(FileError::Record { at, error })];
     for (file, found) in [
         (&b"REDIS0015\0\x01a\x01b"[..], [Err(FileError::Version(15))]),
-        (b"REDIS0004\0\x01a\x01b", [Err(FileError::Version(4))]),
+        (b"REDIS0000\0\x01a\x01b", [Err(FileError::Version(0))]),
         (b"VALKEY081\0\x01a\x01b", [Err(FileError::Version(81))]),
         (b"RUBIS0009\0\x01a\x01b", [Err(FileError::NoRdbFile)]),
         (b"REDIS\x30\x30\x30x\0\x01a\x01b", [Err(FileError::NoRdbFile)]),
-        (b"REDIS0009\x1c\x01a\x01b", ended(9, ReadError::Unsupported(28))),
+        (b"REDIS0009\x1d\x01a\x01b", ended(9, ReadError::Unsupported(29))),
+        (b"REDIS0014\x1c\x01a\x01\0\0\x04", ended(9, ReadError::Damaged("an element of an array"))),
         (b"REDIS0009\0\x01a\x82b", ended(9, ReadError::Damaged("a length"))),
         (b"REDIS0009\xff\x01\x02\x03\x04\x05\x06\x07\x08", [Err(FileError::Checksum)]),
     ] {
@@ -110,4 +111,47 @@ fn an_oversized_record_is_refused_whatever_follows() {
     // A list whose fourth element is corrupt, far past the size limit.
     let file = [&b"REDIS0009\x01\x01k\x04"[..], &text, &text, &text, &[0xff]].concat();
     assert_eq!(read_all(&file), [Err(FileError::Record { at: 9, error: ReadError::TooLarge })]);
+}
+
+#[test]
+fn a_file_of_redis_2_ends_without_a_checksum() {
+    assert_eq!(read_all(b"REDIS0001\xfe\0\0\x01a\x01b\xff"), [key(0, "a", "b", None), Ok(Record::End)]);
+    assert_eq!(read_all(b"REDIS0005\0\x01a\x01b\xff"), [key(0, "a", "b", None)]);
+}
+
+#[test]
+fn foreign_values_are_named_and_skipped() {
+    let file = [
+        &b"REDIS0014\xfe\x05"[..],
+        // An array with the cursor of ARINSERT, and an element of each kind.
+        b"\x1c\x01r\x04\x01\x09\x01\0\x02ab\x02\x01abcdefgh\x03\x02abcdefgh\x40\x80\x03\x01x",
+        // Metadata that must not be dropped, metadata that may, and the idle time of Redis Enterprise.
+        b"\xf3\x01\0\0\0\0\x02\x07\0\0\x01m\x01v",
+        b"\xf3\x01\x01\0\0\0\x02\x07\0\x6b\x40\x43\0\x01a\x01b",
+        b"\xf7\0\x02\x01\0\xff\0\0\0\0\0\0\0\0",
+    ]
+    .concat();
+    let refused =
+        |key: &str, code| Err(FileError::Key { key: key.into(), error: ReadError::Unsupported(code) });
+    assert_eq!(
+        read_all(&file),
+        [refused("r", 28), refused("m", 243), key(5, "a", "b", None), Ok(Record::End)]
+    );
+    let mut reader = FileReader::new(LIMITS);
+    reader.push(&file);
+    for expected in ["an array", "key metadata of the module class 'AAAA'"] {
+        assert!(reader.next_record().is_err());
+        assert_eq!((reader.database(), reader.foreign().unwrap().to_string()), (5, expected.to_owned()));
+    }
+    while reader.next_record() != Ok(Some(Record::End)) {}
+    assert_eq!(reader.skipped_modules(), ["AAAAAAAAA"]);
+    assert_eq!((reader.position(), reader.has_checksum()), (file.len() as u64, false));
+}
+
+#[test]
+fn the_slots_that_valkey_imports_are_reported() {
+    let mut reader = FileReader::new(LIMITS);
+    reader.push(b"VALKEY080\xf3\x03job\x02\x01\x02\x07\x7f\xff\0\x01a\x01b");
+    assert_eq!(reader.next_record().transpose(), Some(key(0, "a", "b", None)));
+    assert_eq!(reader.imported_slots(), [1..=2, 7..=16_383]);
 }

@@ -343,3 +343,6 @@ pub(super) fn skeleton_bytes(stream: &Stream) -> usize {
     };
     HEAD_BYTES + stream.groups.iter().map(of_group).sum::<usize>()
 }
+
+#[cfg(test)]
+pub(super) mod tests;

@@ -165,3 +165,40 @@ fn fault(error: ReadError) -> String {
         other => other.to_string(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_file_is_named_with_its_cure() {
+        let tar = [&[0; 257][..], b"ustar\0"].concat();
+        for (head, expected) in [
+            (&b""[..], "the file is empty"),
+            (b"\x1f\x8b\x08\0", "`gzip -dc FILE | ringfort restore -`"),
+            (b"\x28\xb5\x2f\xfd\x24", "`zstd -dc FILE"),
+            (b"\xfd7zXZ\0\0", "`xz -dc FILE"),
+            (b"BZh91AY", "`bzip2 -dc FILE"),
+            (b"\x04\x22\x4d\x18\x64", "`lz4 -dc FILE"),
+            (b"VCS\x01", "rdbcompression yes"),
+            (b"*2\r\n$6\r\nSELECT\r\n", "append-only file (AOF), not"),
+            (b"#TS:1700000000\r\n", "append-only file (AOF), not"),
+            (b"file appendonly.aof.1.base.rdb seq 1 type b\n", "the manifest"),
+            (b"age-encryption.org/v1\n", "encrypted"),
+            (&tar, "tar -xOf"),
+            (b"\xff\xfeR\0E\0D\0", "PowerShell"),
+            (b"<?xml \x1b[2J", r"starts with '<?xml \u{1b}[2J'"),
+        ] {
+            let error = check_head(head).unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+        assert!([&b"RED"[..], b"REDIS0011", b"VALKEY080"].iter().all(|head| check_head(head).is_ok()));
+    }
+
+    #[test]
+    fn data_after_the_end_is_refused() {
+        assert!(check_tail(b"*2\r\n$6\r\nSELECT").unwrap_err().to_string().contains("AOF"));
+        assert!(check_tail(b"REDIS0011").unwrap_err().to_string().contains("second RDB file"));
+        assert!(check_tail(b"6ce932509f837be3").is_ok());
+    }
+}

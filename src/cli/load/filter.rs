@@ -149,3 +149,41 @@ fn excess(key: &[u8], value: &Value) -> Option<String> {
         }
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn filter(mappings: &[&str], expired: Expired) -> anyhow::Result<Filter> {
+        let databases = mappings.iter().map(|text| text.parse().unwrap()).collect();
+        Filter::new(&Options { databases, ..Options::default() }, expired)
+    }
+
+    fn record(database: u64, value_bytes: usize, expires_ms: Option<u64>) -> KeyRecord {
+        let value = Value::String(vec![0; value_bytes]);
+        KeyRecord { database, key: b"k".to_vec(), value, expires_ms, idle_s: None, frequency: None }
+    }
+
+    #[test]
+    fn databases_are_mapped_but_never_joined() {
+        let mut filter = filter(&["0:16", "99:1"], Expired::Skip).unwrap();
+        let mut route =
+            |database| filter.route(&record(database, 1, None)).map_err(|error| error.to_string());
+        assert_eq!([0, 99, 31].map(&mut route), [16, 1, 31].map(|to| Ok(Destination::Database(to))));
+        assert!(matches!(route(32), Ok(Destination::Unsupported(why)) if why.contains("--database 32:TO")));
+        assert!(route(16).unwrap_err().starts_with("databases 0 and 16 would both"));
+        assert!(self::filter(&["0:1", "0:2"], Expired::Skip).is_err());
+        assert!(["0:32", "0", "a:1", "-1:1"].iter().all(|text| text.parse::<Mapping>().is_err()));
+    }
+
+    #[test]
+    fn expired_and_oversized_keys_are_left_out() {
+        let route = |expired, record| filter(&[], expired).unwrap().route(&record).unwrap();
+        assert_eq!(route(Expired::Skip, record(0, 1, Some(5))), Destination::Expired);
+        assert_eq!(route(Expired::Write, record(0, 1, Some(5))), Destination::Database(0));
+        assert_eq!(route(Expired::Write, record(0, 1, Some(u64::MAX))), Destination::Expired);
+        assert_eq!(route(Expired::Skip, record(0, VALUE_BYTES_MAX, None)), Destination::Database(0));
+        let why = "key 'k' of database 0 has a string of 33.0 MiB, and the limit is 32.0 MiB";
+        assert_eq!(route(Expired::Skip, record(0, 33 << 20, None)), Destination::Unsupported(why.to_owned()));
+    }
+}

@@ -247,3 +247,52 @@ impl Room {
 fn kept_bytes((keys, bytes): (u64, u64), deleted: u64) -> u64 {
     (u128::from(bytes) * u128::from(keys.saturating_sub(deleted)) / u128::from(keys.max(1))) as u64
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::load::commands::tests::{record, values};
+
+    fn size(mut sizes: Sizes, record: &KeyRecord) -> u64 {
+        sizes.add(0, record).unwrap();
+        sizes.total()
+    }
+
+    #[test]
+    fn the_bound_is_never_below_the_size_in_a_store() {
+        let partitions = PartitionCount::new(16).unwrap();
+        let tables = Thresholds {
+            hash_entries: 0,
+            set_integers: 0,
+            set_entries: 0,
+            sorted_set_entries: 0,
+            ..Thresholds::default()
+        };
+        for thresholds in [Thresholds::default(), tables] {
+            let mut scratch = Sizes::exact(partitions, thresholds).scratch.unwrap();
+            for value in [(1, 0), (3, 100), (700, 1)].into_iter().flat_map(|(len, bytes)| values(len, bytes))
+            {
+                let record = record(value);
+                let (bound, exact) =
+                    (size(Sizes::bounded(partitions), &record), scratch.measure(&record).unwrap());
+                let is_string = matches!(record.value, Value::String(_));
+                assert!(exact <= bound && is_string == (exact == bound), "{exact} and {bound}: {record:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_fullest_node_decides() {
+        let node = |id: &str| vec![NodeId(id.to_owned())];
+        let partitions = vec![(node("a"), 100), (node("b"), 600)];
+        let room =
+            Room { maxmemory: 2000, is_evicting: false, thresholds: Thresholds::default(), partitions };
+        let sizes = |bytes: [u64; 2]| Sizes {
+            bytes: bytes.into(),
+            ..Sizes::bounded(PartitionCount::new(16).unwrap())
+        };
+        assert!(room.is_ample(&sizes([800, 300])) && !room.is_ample(&sizes([0, 390])));
+        assert_eq!(room.fullest(&sizes([800, 401])).unwrap().0.0, "b");
+        assert!(Room { maxmemory: 0, ..room }.is_ample(&sizes([1 << 40, 0])));
+    }
+}

@@ -304,3 +304,12 @@ fn utc(unix_s: u64) -> String {
     let (year, month) = (era * 400 + year + u64::from(month >= 10), (month + 2) % 12 + 1);
     format!("{year}-{month:02}-{day:02} {:02}:{:02} UTC", unix_s / 3600 % 24, unix_s / 60 % 60)
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn times_are_shown_in_utc() {
+        let times = ["1970-01-01 00:00 UTC", "2024-02-29 23:59 UTC", "2100-01-01 00:00 UTC"];
+        assert_eq!([0, 1_709_251_199, 4_102_444_800].map(super::utc), times);
+    }
+}

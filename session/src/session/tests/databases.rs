@@ -133,3 +133,40 @@ fn keys_of_two_slots_are_named_with_their_cure() {
         assert!(output.starts_with("-CROSSSLOT ") && output.ends_with(&format!("{cure}\r\n")), "{output}");
     }
 }
+
+#[test]
+fn a_node_takes_any_keys_of_a_selected_partition() {
+    let host = upgraded(node());
+    let partitions = host.map.as_ref().unwrap().partitions;
+    let (a, here) = (slot_of(b"a"), partitions.of(slot_of(b"a")));
+    let key = |is_here: bool| {
+        let is_wanted = |slot| slot != a && (partitions.of(slot) == here) == is_here;
+        (0..).map(|n| format!("k{n}")).find(|key| is_wanted(slot_of(key.as_bytes()))).unwrap()
+    };
+    let run = |commands: &str| {
+        let (mut session, mut sent) = (session(Mode::Node), Vec::new());
+        session.push_input(
+            format!("RINGFORT SELECT 3 {}\r\n{}\r\n", here.0, commands.replace(';', "\r\n")).as_bytes(),
+        );
+        while let Some(command) = session.next(&host) {
+            sent.push((command.database(), command.slots));
+        }
+        (sent, String::from_utf8(session.output().to_vec()).unwrap())
+    };
+    let (together, apart) = (format!("MSET a 1 {} 2", key(true)), format!("MSET a 1 {} 2", key(false)));
+    let whole = (3, Slots::One(partitions.slots(here).0));
+    assert_eq!(run(&format!("{together};DBSIZE;FLUSHDB")).0, [(3, Slots::One(a)), whole, whole]);
+    assert_eq!(run(&format!("RINGFORT SELECT 17 0;{apart};FLUSHDB")).0, [(17, slot(17)); 2]);
+    assert_eq!(run("SELECT 0;DBSIZE").0, [(0, Slots::None)]);
+    for command in
+        [&apart, "MULTI", "WATCH a", "KEYS *", "SCAN 0", "FLUSHALL", "BLPOP a 0", "EVAL return 1 a"]
+    {
+        let (sent, output) = run(command);
+        assert!(sent.is_empty() && output.contains("only plain commands"), "{command}: {output}");
+    }
+    for command in ["RINGFORT SELECT 32 0", "RINGFORT SELECT 0 1024", "RINGFORT SELECT -1 0"] {
+        assert!(run(command).1.contains("out of range"), "{command}");
+    }
+    assert!(reply(&upgraded(proxy()), "RINGFORT SELECT 0 0").contains("use SELECT"));
+    assert!(reply(&node(), "RINGFORT SELECT 0 0").contains("ringfort upgrade"));
+}
