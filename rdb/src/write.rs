@@ -6,6 +6,7 @@
 
 use crate::{Dialect, Hash, Value, crc::crc64, number::parse_i64};
 
+pub mod file;
 pub mod stream;
 
 /// The RDB type codes that this crate writes.
@@ -23,7 +24,8 @@ pub mod code {
     pub(crate) const STREAM_OF_7_0: u8 = 19;
     pub(crate) const STREAM: u8 = 21;
     pub(crate) const STREAM_OF_8_8: u8 = 27;
-    pub(crate) const EXPIRING_HASH_VALKEY: u8 = 22;
+    /// A length, then each field, its value and its expiry (8 bytes; all bits set for none).
+    pub const EXPIRING_HASH_VALKEY: u8 = 22;
     /// The earliest expiry (8 bytes) and a length. Each field and value is then preceded by its expiry, encoded as a
     /// length: 0 for none, or 1 plus the milliseconds since the earliest.
     pub const EXPIRING_HASH_REDIS: u8 = 24;

@@ -5,6 +5,7 @@
 //! [`config`], [`function`] and [`transfer`] for the meta group, and [`script`] for one or more partitions.
 
 pub(crate) mod auth;
+pub(crate) mod backup;
 pub(crate) mod blocking;
 pub(crate) mod client;
 pub(crate) mod client_list;

@@ -2,7 +2,7 @@
 //!
 //! Nothing is executed here. `Session::dispatch_classified` acts on the resulting [`Dispatch`].
 
-use crate::commands::{cluster, config, function, import, info, partition, script, transfer};
+use crate::commands::{backup, cluster, config, function, import, info, partition, script, transfer};
 use crate::connection::{Connection, NO_UNSHARDED_DATABASES, integer};
 use crate::distributed::can_distribute;
 use crate::session::NO_MAP;
@@ -221,6 +221,9 @@ fn classify_connection_command(
     }
     if spec.name == "ringfort|import" {
         return import::classify(mode, spec, args, host);
+    }
+    if spec.name == "ringfort|backup" {
+        return backup::classify(mode, spec, args, host);
     }
     let change = match spec.name {
         "ringfort|transfer" => Some(transfer::change(args, host)),

@@ -125,7 +125,10 @@ impl Session {
                 multi.push_own(spec, Step::Failure(error.into()), error.len())
             }
             Dispatch::Host(..)
-                if matches!(spec.command, Command::Script | Command::Function | Command::Follow) =>
+                if matches!(
+                    spec.command,
+                    Command::Script | Command::Function | Command::Follow | Command::Ringfort
+                ) =>
             {
                 Err(NOT_ALLOWED.to_owned())
             }

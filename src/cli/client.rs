@@ -141,11 +141,32 @@ impl Client {
         let _ = socket2::SockRef::from(self.stream.socket()).set_linger(Some(Duration::ZERO));
     }
 
-    fn read_reply(&mut self) -> anyhow::Result<Value> {
+    /// Sets the timeout for receiving a whole reply.
+    pub(super) fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = timeout;
+    }
+
+    /// Sends commands with one write, and leaves their replies to [`Client::read_reply`].
+    ///
+    /// # Errors
+    /// The connection broke.
+    pub(super) fn send_all<'a>(
+        &mut self,
+        commands: impl Iterator<Item = Vec<&'a str>>,
+    ) -> anyhow::Result<()> {
+        let bytes: Vec<u8> = commands.flat_map(|args| encode(&args)).collect();
+        self.stream.write_all(&bytes).and_then(|()| self.stream.flush()).map_err(plain)
+    }
+
+    /// Reads the next reply, which may be an error reply.
+    ///
+    /// # Errors
+    /// The connection broke, or the reply is late, too long or malformed.
+    pub(super) fn read_reply(&mut self) -> anyhow::Result<Value> {
         let until_us =
             SystemClock.now().boot_us + u64::try_from(self.timeout.as_micros()).unwrap_or(u64::MAX / 2);
         let mut scanner = FrameScanner::default();
-        let mut piece = [0; 16 << 10];
+        let mut piece = [0; 64 << 10];
         loop {
             if scanner.scan(&self.input).context("it does not speak Redis's protocol")?.is_some() {
                 let (value, len) = parse(&self.input)?.context("it does not speak Redis's protocol")?;

@@ -4,6 +4,7 @@
 //! An error is one line on stderr that starts with `error: `.
 
 mod apply;
+mod backup;
 mod check_config;
 mod client;
 mod completions;
@@ -95,6 +96,7 @@ enum Command {
     Import(import::Args),
     Promote(promote::Args),
     Upgrade(upgrade::Args),
+    Backup(backup::Args),
     Restore(restore::Args),
     LogLevel(log_level::Args),
     CheckConfig(check_config::Args),
@@ -124,6 +126,7 @@ pub fn run(cli: Cli) -> ExitCode {
         Command::Import(args) => done(import::run(args)),
         Command::Promote(args) => done(promote::run(args)),
         Command::Upgrade(args) => done(upgrade::run(args)),
+        Command::Backup(args) => done(backup::run(args)),
         Command::Restore(args) => done(restore::run(args)),
         Command::LogLevel(args) => done(log_level::run(args)),
         Command::CheckConfig(args) => done(check_config::run(args)),

@@ -87,6 +87,7 @@ mod error;
 mod index;
 mod mem_disk;
 pub(crate) mod names;
+mod pinned;
 mod record;
 mod recover;
 mod rewrite;
@@ -106,6 +107,7 @@ use bytes::{Bytes, BytesMut};
 pub use disk::{Disk, DiskFile, FsDisk, FsFile};
 pub use error::LogError;
 pub use mem_disk::{CrashImage, MemDisk, MemFile};
+pub(crate) use pinned::{Pinned, PinnedDecoder, PinnedPart};
 pub use rewrite::{REWRITE_BYTES_MAX, REWRITE_SCAN_MAX, RewriteJob, RewriteRead};
 pub use snapshot::{
     CHUNK_BYTES_MAX, CONF_BYTES_MAX, IncomingSnapshot, SnapshotFiles, SnapshotHeader, SnapshotJob,

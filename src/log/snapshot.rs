@@ -555,6 +555,11 @@ impl<D: Disk> SnapshotReader<D> {
         &self.header
     }
 
+    /// Returns the open file and its size.
+    pub(super) fn into_file(self) -> (D::File, u64) {
+        (self.file, self.bytes)
+    }
+
     /// Appends up to `bytes` further raw bytes of the file to `out`, verifying them on the way. Returns their number,
     /// or 0 at the end of the file. After an error, `out` may hold damaged bytes.
     ///
@@ -633,7 +638,7 @@ impl<D: Disk> SnapshotReader<D> {
 
 /// Verifies a snapshot as a stream, in pieces of any size, without keeping a chunk in memory.
 #[derive(Debug)]
-struct Verifier {
+pub(super) struct Verifier {
     group: u16,
     header: Option<SnapshotHeader>,
     state: State,
@@ -659,8 +664,22 @@ enum State {
 }
 
 impl Verifier {
-    fn new(group: u16) -> Self {
+    pub(super) fn new(group: u16) -> Self {
         Self { group, header: None, state: State::Fixed, pending: Vec::new(), totals: Totals::default() }
+    }
+
+    /// Like [`Verifier::feed`], for a reader that has no file to name.
+    pub(super) fn verify(&mut self, bytes: &[u8], content: impl FnMut(&[u8])) -> Result<(), String> {
+        self.feed(bytes, content).map_err(|fault| match fault {
+            Fault::Damaged(what) => format!("the snapshot is damaged: {what}"),
+            Fault::Version => "the snapshot is of a later version of Ringfort".to_owned(),
+            Fault::Draft(other) => other.data_message(),
+        })
+    }
+
+    /// The snapshot's index, once all its bytes have been verified.
+    pub(super) fn complete_index(&self) -> Option<u64> {
+        self.header.as_ref().filter(|_| self.state == State::Done).map(|header| header.index)
     }
 
     /// Verifies the next bytes, and passes the chunk data in them to `content`.

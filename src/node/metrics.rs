@@ -98,6 +98,12 @@ impl Metrics {
             "Logical bytes that all replicas on this node may hold together; 0 is no limit.",
             shared.budget_bytes(),
         );
+        out.single(
+            "ringfort_last_backup_timestamp_seconds",
+            Kind::Gauge,
+            "The moment that the cluster's last complete backup shows, in Unix time; 0 if there has been none.",
+            shared.map().map_or(0, |map| map.last_backup_s()),
+        );
         write_workers(&shared.worker_statuses(), &mut out);
         out.family(
             "ringfort_snapshot_bytes_total",

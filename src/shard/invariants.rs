@@ -31,10 +31,12 @@
 //! | [`changed_by_import_alone`], [`follows_as_mapped`] | a Redis replica, which leaves expiry to its primary |
 //! | [`growing_map`], [`minted_once`] | our own: the meta group's map |
 //! | [`held_slots_rest`], [`one_outcome`], [`nothing_left`] | two-phase commit with strict two-phase locking (Bernstein et al. 1987, 3.5 and 7.3) |
+//! | [`undivided_transactions`], [`exact_backup`] | our own: `docs/internals/backup.md` |
 //! | [`one_place`] | what Redis promises of LMOVE, SMOVE and RENAME |
 //! | [`run_as_tried`], [`unchanged_elsewhere`], [`ascending_waits`], [`nothing_returns`] | our own: `docs/internals/distributed-transactions.md` |
 
 mod acceptance;
+mod backups;
 mod distributed;
 mod following;
 mod locks;
@@ -42,6 +44,7 @@ mod order;
 mod reads;
 
 pub use acceptance::{Assurance, kept_acceptance};
+pub use backups::{exact_backup, undivided_transactions};
 pub use distributed::{
     HoldView, ascending_waits, held_slots_rest, nothing_left, nothing_returns, one_outcome, one_place,
     run_as_tried, unchanged_elsewhere,

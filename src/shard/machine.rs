@@ -89,6 +89,9 @@ pub struct PartitionMachine {
     evicted_keys: u64,
     /// Decisions that the group has not counted yet. Not replicated state.
     new_commits: u64,
+    /// No entry above this index has run the writes of a distributed transaction. Not replicated: a snapshot restores it
+    /// as its own index.
+    run_index: u64,
     /// The node that the current entry's `OOM` replies name; empty if none. No snapshot starts within an entry, so none
     /// needs to hold this.
     full_node: String,
@@ -198,6 +201,7 @@ impl PartitionMachine {
             snapshot_head: VecDeque::new(),
             evicted_keys: 0,
             new_commits: 0,
+            run_index: 0,
             full_node: String::new(),
             reserved_bytes: 0,
             bytes_before_run: 0,

@@ -19,6 +19,7 @@
 
 mod acceptance;
 mod backpressure;
+pub mod backup;
 mod expiry;
 pub mod fast_path;
 mod following;

@@ -23,6 +23,7 @@ pub(super) use executed::BYTES_PER_STEP;
 pub use executed::{ExecutedRead, ExecutedReads};
 pub(crate) use many::PartRead;
 
+use super::backup::{Probe, is_backup_request};
 use super::long::LongRead;
 use super::machine::ReadOutcome;
 use super::machine::distributed::{QueuedRead, ReadTurn, SLOT_STUCK};
@@ -408,6 +409,10 @@ impl Group {
             Origin::Follower { replica, .. } => {
                 self.raft.send_commit(replica);
                 scratch.extend_from_slice(&self.raft.applied_index().to_le_bytes());
+                (ReadOutcome::Done, None)
+            }
+            _ if is_backup_request(read.body) => {
+                Probe::write(machine, self.incarnation, self.raft.applied_index(), scratch);
                 (ReadOutcome::Done, None)
             }
             _ if !is_followers && !machine.is_applied(read.session, read.seq) => {

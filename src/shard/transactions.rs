@@ -6,6 +6,7 @@ pub(super) mod overtaking;
 pub(super) mod stats;
 mod tries;
 
+use super::backup::CommitPause;
 use super::machine::Answers;
 use super::machine::distributed::OpId;
 use super::raft::TICK_MS;
@@ -30,6 +31,8 @@ pub(super) struct Transactions {
     steps_from_batch: Option<u64>,
     tries: Tries,
     finisher: Finisher,
+    /// `Some` while a backup keeps this leader from committing.
+    pub(super) pause: Option<CommitPause>,
     /// What this replica has counted as a leader.
     pub(super) counts: PartitionStats,
 }
@@ -79,6 +82,7 @@ impl Group {
         matches!(&self.machine, Machine::Partition(machine) if machine.has_transactions())
             || !self.transactions.waiting.is_empty()
             || self.has_waiting_tries()
+            || self.transactions.pause.is_some()
     }
 
     /// The recipients of the writes and reads that wait for a slot.
@@ -90,6 +94,7 @@ impl Group {
     #[inline(never)]
     pub(super) fn age_transactions(&mut self, ticks: u64, ports: &mut impl Ports) {
         self.age_tries(ticks, ports);
+        self.age_commit_pause(ticks, ports);
         let state = &mut self.transactions;
         if self.raft.is_leader() || state.waiting.is_empty() {
             state.following_ticks = 0;
@@ -107,6 +112,7 @@ impl Group {
     /// Answers all that waits because of a transaction, since the state is about to be replaced or dropped.
     pub(super) fn give_up_transactions(&mut self, ports: &mut impl Ports) {
         self.give_up_tries(ports);
+        self.transactions.pause.take().into_iter().for_each(|pause| pause.give_up(ports));
         for origin in std::mem::take(&mut self.transactions.waiting).into_values() {
             ports.reply(origin, Status::Retry);
         }

@@ -62,6 +62,9 @@ impl Group {
         }
         // The steps that end a hold must not be turned away because of writes that may be waiting for that hold.
         let ends_hold = ends_hold(kind, s.body);
+        if ends_hold && self.transactions.pause.as_mut().is_some_and(|pause| pause.keep(&s)) {
+            return;
+        }
         if let Some(busy) = self.busy_error().filter(|_| kind == OpKind::Command && !ends_hold) {
             ports.reply(s.origin, Status::Refused(busy));
             return;

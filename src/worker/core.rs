@@ -37,6 +37,7 @@
 //! The shell then sends one buffer to each peer, link and client.
 
 mod announcements;
+mod backups;
 mod clients;
 mod digests;
 mod disk_health;
@@ -68,6 +69,7 @@ mod start;
 mod time;
 mod transactions;
 
+pub use backups::{BackupPiece, BackupRead};
 use groups::Groups;
 pub use jobs::{Job, JobDone};
 use lifecycle::Lifecycle;
@@ -191,6 +193,7 @@ pub struct WorkerCore<D: Disk> {
     log: Rc<RefCell<Log<D>>>,
     log_writer: LogWriter,
     snapshots: Snapshots<D>,
+    backups: backups::Backups<D>,
     /// Blocking work that the shell has not taken yet.
     jobs: Vec<Job<D>>,
 
@@ -691,6 +694,7 @@ impl<D: Disk> WorkerCore<D> {
     fn housekeeping(&mut self) -> anyhow::Result<()> {
         let free = self.log.borrow().disk_free();
         self.log_writer.check_free_space(free.ok(), self.options.disk_free_min);
+        self.expire_pins();
         self.process_idle_clients();
         self.run_failure_detector();
         for group in self.groups.iter() {

@@ -256,6 +256,9 @@ impl Shell {
         for (request, write) in self.core.borrow_mut().take_meta_requests() {
             spawn_local(Rc::clone(self).run_meta_request(request, write));
         }
+        for read in self.core.borrow_mut().take_backup_reads() {
+            spawn_local(Rc::clone(self).read_for_backup(read));
+        }
         for send in sends {
             spawn_local(Rc::clone(self).send_snapshot(send));
         }

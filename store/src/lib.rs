@@ -26,6 +26,7 @@
 //! | `types`, `tree` | the collection types, and the B+tree that holds large collections |
 //! | `eviction` | `maxmemory` and its policies |
 //! | `snapshot` | writing and restoring snapshots |
+//! | `export` | all keys as the records of an RDB file |
 //! | `guests` | commands whose keys lie in several stores |
 //! | `task` | commands that run over several turns, and the counting of work |
 //! | `number` | parsing and formatting of numbers exactly as in Redis |
@@ -35,6 +36,7 @@ mod commands;
 mod compat;
 mod error;
 mod eviction;
+mod export;
 mod guests;
 mod keyspace;
 mod number;
@@ -51,6 +53,7 @@ pub use compat::{Reach, Spot, Supply};
 pub use error::Limit;
 pub use eviction::memory::{MemoryLimit, Policy};
 pub use eviction::{Evictor, Victim};
+pub use export::Exported;
 pub use keyspace::changes::{Change, Event, EventClass};
 pub use keyspace::digest::PartialDigest;
 pub use keyspace::expiry::ExpiredBatch;

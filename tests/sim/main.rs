@@ -277,6 +277,18 @@ fn distributed_transactions() {
     run_until_seen(seeds, 2, &events);
 }
 
+/// Runs only seeds with backups; see `world/backups.rs`. FIRST may name a seed of any mode.
+#[test]
+fn backups() {
+    let events: [Event; 3] = [
+        ("a cut that paused commits", |report| report.paused_cuts),
+        ("a pinned snapshot", |report| report.pinned_snapshots),
+        ("a partition that a backup rebuilt", |report| report.rebuilt),
+    ];
+    let seeds = (variable("FIRST").unwrap_or(world::BACKUP_SEEDS)..).filter(|seed| world::has_backups(*seed));
+    run_until_seen(seeds, 2, &events);
+}
+
 /// Under a memory limit, replicas stay equal whatever is evicted, and nodes stay near their budgets; see
 /// `world/memory.rs`. Under `noeviction`, nothing is lost.
 #[test]

@@ -23,9 +23,11 @@
 //! - [`map`]: the cluster map with its epoch; [`budget`]: how much memory it gives each node.
 //! - [`meta`]: changes to the cluster map, which the meta group makes.
 //! - [`following`]: the databases that an import keeps equal to another server's.
+//! - [`backup`]: what `ringfort backup` asks of a node.
 //! - [`secret`]: the peer secret and its proofs.
 //! - [`settings`]: the table of the cluster's settings.
 
+pub mod backup;
 pub mod budget;
 pub mod carried;
 mod compat;

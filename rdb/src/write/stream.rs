@@ -62,6 +62,12 @@ pub fn consumer(name: &[u8], seen_ms: u64, active_ms: Option<u64>, out: &mut Vec
     out.extend_from_slice(&active_ms.unwrap_or(u64::MAX).to_le_bytes());
 }
 
+/// Writes the header of a consumer as Redis 7.0 does, for a stream of the type `code(false)`.
+pub fn consumer_of_7_0(name: &[u8], seen_ms: u64, out: &mut Vec<u8>) {
+    text(name, out);
+    out.extend_from_slice(&seen_ms.to_le_bytes());
+}
+
 /// Writes the state of idempotent XADD for a stream that has never seen one.
 pub fn no_producers(out: &mut Vec<u8>) {
     // Redis's defaults of 100 seconds and 100 IDs, then the numbers of producers, additions and duplicates.

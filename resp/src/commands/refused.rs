@@ -13,7 +13,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("acl|save", USERS),
     ("acl|setuser", USERS),
     ("bgrewriteaof", WRITTEN),
-    ("bgsave", WRITTEN),
+    ("bgsave", BACKUP),
     ("cluster|addslots", PLACEMENT),
     ("cluster|addslotsrange", PLACEMENT),
     ("cluster|bumpepoch", "the meta group raises the epoch with each change of the map"),
@@ -43,7 +43,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("replconf", REPLICATION),
     ("replicaof", "each partition has its own replicas, as many as `replicas` in the config file says"),
     ("restore-asking", "slots do not migrate one by one; use RESTORE"),
-    ("save", WRITTEN),
+    ("save", BACKUP),
     (
         "shutdown",
         "end the process by SIGTERM, or `ringfort up` by Ctrl-C: it hands its leaderships over first",
@@ -56,6 +56,7 @@ const USERS: &str = "there is one user, `default`, with the password of the sett
 const SELF_TEST: &str = "it serves the tests of Redis itself";
 const WRITTEN: &str =
     "a write is in the logs of a majority before it is answered, and logs are compacted by themselves";
+const BACKUP: &str = "every write is in the logs already; `ringfort backup FILE` writes an RDB file";
 const PLACEMENT: &str = "the meta group decides which nodes hold which slots; `ringfort status` shows it";
 const MEMBERS: &str =
     "the nodes are those of the cluster's config file; `ringfort check-config` explains its mistakes";

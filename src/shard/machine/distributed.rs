@@ -163,6 +163,7 @@ impl PartitionMachine {
         reply: &mut Vec<u8>,
     ) -> Outcome {
         if let Some(granted) = Grants::of(self.queues.grants_of(id)) {
+            self.run_index = self.index;
             let claimed: u64 = self.queues.grants_of(id).map(|grant| grant.claim.growth).sum();
             let bytes = self.store.logical_bytes() + claimed;
             // The slots' waiting writes and holds go on only after this operation, even if it takes several turns.
@@ -195,6 +196,11 @@ impl PartitionMachine {
     /// The committed attempts that this partition keeps as their home, each with the writes of its other partitions.
     pub(crate) fn decisions(&self) -> impl Iterator<Item = (AttemptId, Decision<'_>)> {
         self.decisions.iter()
+    }
+
+    /// An index above which no entry has run the writes of a transaction.
+    pub(in crate::shard) fn run_index(&self) -> u64 {
+        self.run_index
     }
 
     /// Takes the number of attempts that this partition has committed as their home since the last call.

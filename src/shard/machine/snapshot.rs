@@ -121,6 +121,7 @@ impl PartitionMachine {
         let mut watch_versions = &[][..];
         if level::TRANSACTIONS <= self.level {
             (self.index, self.tracked_until_ms, watch_versions) = (r.u64()?, r.u64()?, r.bytes()?);
+            self.run_index = self.index;
         }
         if level::SCRIPTS <= self.level {
             self.scripts = Scripts::decode(self.level, &mut r)?;

@@ -1,6 +1,7 @@
 //! Distributed transactions in a group: requests that wait for a slot, long `Try` steps, changes of leader and the finisher.
 
 use super::*;
+use crate::shard::backup::{Probe, is_cut};
 use crate::shard::fast_path::FastRead;
 use crate::shard::machine::distributed::testing::*;
 use crate::shard::reads::PartRead;
@@ -349,4 +350,62 @@ fn a_home_delivers_an_old_decision_and_keeps_it_until_every_partition_has_run() 
     trio.log(1, 1, &step);
     assert_eq!(trio.answers(1), ["U"]);
     assert!(!trio.groups[0].has_transactions());
+}
+
+impl Trio {
+    /// Sends a backup's probe to the first replica. It waits for the queued writes if `is_after_queued` is set.
+    fn send_probe(&mut self, is_after_queued: bool) {
+        let (body, origin) = (body(Command::Ringfort, &[b"backup"]), Origin::Link { link: RAW_LINK, id: 0 });
+        let probe = Submission { origin, is_after_queued, ..Self::submission(0, &body) };
+        self.groups[0].read(probe, self.now, &mut self.ports[0], &mut self.executed[0]);
+    }
+
+    fn take_probe(&mut self) -> Option<[Probe; 1]> {
+        self.serve_reads(1);
+        self.finish_reads(1);
+        let (_, reply) = self.ports[0].raw_replies.pop()?;
+        Some([Probe::of_reply(&ringfort_resp::reply::parse(&reply).unwrap().unwrap().0).unwrap()])
+    }
+
+    fn probe(&mut self) -> [Probe; 1] {
+        self.send_probe(false);
+        self.take_probe().unwrap()
+    }
+}
+
+#[test]
+fn a_run_between_two_probes_spoils_a_cut_but_a_plain_write_does_not() {
+    let mut trio = Trio::with_a_hold();
+    let first = trio.probe();
+    trio.log(1, 1, &command("SET c 1"));
+    let second = trio.probe();
+    trio.log(1, STEP, &run(1, &writes("SET b 1")));
+    let third = trio.probe();
+    assert_eq!([first[0].keys, second[0].keys, third[0].keys], [0, 1, 2]);
+    assert!(is_cut(&first, &second) && !is_cut(&second, &third) && is_cut(&third, &trio.probe()));
+}
+
+#[test]
+fn only_the_first_probe_waits_for_a_write_behind_a_hold() {
+    let mut trio = Trio::with_a_hold();
+    trio.log(1, 1, &command("SET b 1"));
+    assert_eq!(trio.probe()[0].keys, 0);
+    trio.send_probe(true);
+    assert_eq!(trio.take_probe(), None);
+    trio.log(1, STEP, &release(1, ALL_HOLDS));
+    assert_eq!(trio.take_probe().unwrap()[0].keys, 1);
+}
+
+#[test]
+fn a_pause_holds_only_commits_back_and_ends_by_itself() {
+    let mut trio = Trio::with_a_hold();
+    let step = commit(1, trio.groups[0].raft().last_index(), &[], &[]);
+    trio.groups[0].pause_commits();
+    trio.log(1, 1, &step);
+    trio.log(1, 2, &command("INCR c"));
+    trio.tick((900 / TICK_MS) as usize);
+    assert_eq!((trio.answers(1), trio.answers(2)), (vec![], vec![":1"]));
+    trio.groups[0].pause_commits();
+    trio.tick((200 / TICK_MS) as usize);
+    assert_eq!(trio.answers(1), ["C"]);
 }

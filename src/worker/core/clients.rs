@@ -4,6 +4,7 @@
 use super::{WorkerCore, scans};
 use crate::clock::Now;
 use crate::log::Disk;
+use crate::shard::backup::is_backup_request;
 use crate::shard::{Access, Group, Origin, Ports as _, Submission};
 use crate::worker::exchange::{Batch, Item};
 use crate::worker::ports::{Client, LOADING, WorkerMessage, worker_of};
@@ -286,6 +287,8 @@ impl<D: Disk> WorkerCore<D> {
         let submission = Submission { origin, session: 0, seq: 0, acked: 0, is_after_queued, body };
         if access == Access::Write {
             self.submit_write(group, OpKind::Command, submission);
+        } else if is_backup_request(body) {
+            self.serve_backup(group, submission, now);
         } else {
             self.queue_read(group, submission, access == Access::ReadReplica, now);
         }

@@ -126,6 +126,7 @@ fn checked(body: &[u8]) -> Result<MetaWrite, String> {
         MetaWrite::Set(pairs) if let Some(change) = ringfort_wire::following::Change::from_pairs(&pairs) => {
             Ok(change.to_write())
         }
+        MetaWrite::Set(pairs) if ringfort_wire::backup::is_report(&pairs) => Ok(MetaWrite::Set(pairs)),
         MetaWrite::Set(pairs) => {
             let args: Vec<&[u8]> =
                 pairs.iter().flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]).collect();

@@ -59,6 +59,7 @@ impl<D: Disk> WorkerCore<D> {
             log,
             log_writer: Default::default(),
             snapshots: Snapshots::new(snapshots),
+            backups: Default::default(),
             ports,
             run_queue: RunQueue::new(usize::from(map.partitions.get()) + 1),
             lifecycle: Lifecycle::new(is_log_lost),

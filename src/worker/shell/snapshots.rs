@@ -1,7 +1,7 @@
 //! Sends and receives snapshots between nodes, each on its own connection and limited to `move_rate`. The worker opens
 //! the connection and validates the result. The bytes move on a separate thread, so that turns continue meanwhile.
 
-use super::super::core::{SnapshotReceive, SnapshotSend};
+use super::super::core::{BackupRead, SnapshotReceive, SnapshotSend};
 use super::super::ports::worker_of;
 use super::super::shared::{Pace, Shared};
 use super::Shell;
@@ -108,6 +108,15 @@ impl Shell {
         self.transfers
             .run(async move { send_bytes(TcpStream::from_std(stream)?, begin, reader, &shared).await })
             .await
+    }
+
+    /// Reads a piece of a backup's pinned files on the transfer thread, and answers the backup.
+    pub(super) async fn read_for_backup(self: Rc<Self>, read: BackupRead<FsDisk>) {
+        // The task fails only if the thread has ended, and then the worker is stopping.
+        if let Ok(piece) = self.transfers.run(async move { Ok(read.run()) }).await {
+            self.core.borrow_mut().backup_read_done(piece);
+            self.inbox.turns.request();
+        }
     }
 
     pub(super) async fn serve_snapshot(self: Rc<Self>, stream: TcpStream) {

@@ -30,7 +30,7 @@ use ringfort_resp::{Command, ReplyWriter, level};
 pub(crate) use bitmap::bitfield::Accesses as BitAccesses;
 pub(crate) use bitmap::{BitError, parse_bit_offset};
 pub(crate) use generic::CopyOptions;
-pub(crate) use generic::dump::{open_payload, open_stream};
+pub(crate) use generic::dump::{Encoding, open_payload, open_stream, serialize};
 pub(crate) use generic::sort::Query as SortQuery;
 pub(crate) use geo::{GeoError, Query as GeoQuery};
 pub(crate) use string::StringError;

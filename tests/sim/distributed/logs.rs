@@ -49,6 +49,8 @@ struct Partition {
     holds: Vec<HoldView>,
     /// The indexes after which the partition had holds.
     held_at: BTreeSet<u64>,
+    /// Every entry so far, with its index.
+    entries: Vec<(u64, Vec<u8>)>,
 }
 
 #[derive(Debug, Default)]
@@ -59,6 +61,8 @@ struct Attempt {
     is_aborted: bool,
     /// How often each partition has run the writes. Once committed, it lists all partitions of the attempt.
     runs: BTreeMap<PartitionId, u32>,
+    /// The index at which each partition has run the writes.
+    run_at: BTreeMap<PartitionId, u64>,
     /// For each hold, by partition and number, the lowest partition in which another hold of the attempt has waited
     /// meanwhile.
     waited: BTreeMap<(PartitionId, u8), PartitionId>,
@@ -81,6 +85,7 @@ impl Logs {
             index: 0,
             holds: Vec::new(),
             held_at: BTreeSet::new(),
+            entries: Vec::new(),
         });
         Self {
             partitions: partitions.collect(),
@@ -95,6 +100,35 @@ impl Logs {
         &self.partitions[usize::from(p.0)].machine
     }
 
+    /// The index of a partition's last committed entry.
+    pub(crate) fn index(&self, p: PartitionId) -> u64 {
+        self.partitions[usize::from(p.0)].index
+    }
+
+    /// The digest that a partition had at `index`. Applies its whole log again.
+    pub(crate) fn digest_at(&self, count: PartitionCount, p: PartitionId, index: u64) -> u64 {
+        let (first, last) = count.slots(p);
+        let (mut machine, mut turns) = (PartitionMachine::new(first.0, last.0), Turns::new(usize::MAX));
+        for (at, data) in self.partitions[usize::from(p.0)].entries.iter().take_while(|(at, _)| *at <= index)
+        {
+            machine.apply_in_turns(&mut turns, *at, data, |_, _| {}).unwrap();
+            while turns.is_stopped() {
+                machine.apply_in_turns(&mut turns, *at, data, |_, _| {}).unwrap();
+            }
+        }
+        machine.digest()
+    }
+
+    /// Checks that a backup's `indexes`, one for each partition, divide no attempt.
+    pub(crate) fn check_cut(&self, indexes: &[u64]) -> laws::CheckResult {
+        self.attempts.iter().try_for_each(|(id, attempt)| {
+            let included = attempt.run_at.iter().filter(|(p, at)| **at <= indexes[usize::from(p.0)]);
+            laws::undivided_transactions(included.count(), attempt.runs.len()).map_err(|violation| {
+                laws::Violation { what: format!("{}: {id}", violation.what), ..violation }
+            })
+        })
+    }
+
     /// Applies the next committed entry of a partition. `data` is empty for an entry that only concerns Raft.
     pub(crate) fn apply(&mut self, p: PartitionId, index: u64, data: &[u8]) -> laws::CheckResult {
         let partition = &mut self.partitions[usize::from(p.0)];
@@ -103,6 +137,7 @@ impl Logs {
             "entry {index} of {p:?} is out of order"
         );
         let ops: Vec<Op<'_>> = Entry::decode(data).iter().flat_map(Entry::ops).map(Result::unwrap).collect();
+        partition.entries.push((index, data.to_vec()));
         let before = partition.holds.clone();
         let answers = partition.apply(index, data, &ops)?;
         let mut granted: Vec<_> = before.iter().filter(|hold| hold.granted_ms.is_some()).collect();
@@ -172,6 +207,7 @@ impl Logs {
         };
         if !ran.is_empty() {
             *attempt.runs.entry(p).or_default() += 1;
+            attempt.run_at.insert(p, self.partitions[usize::from(p.0)].index);
         }
         for hold in ran {
             laws::ascending_waits(p, attempt.waited.get(&(p, hold.number)).copied())?;

@@ -103,6 +103,8 @@ pub(super) enum Event {
     AcceptedWrites,
     /// An import, or a client of its database, takes a step.
     Import,
+    /// The tool that takes backups takes a step.
+    Backups,
     /// Proxies ask for a newer map.
     ProxyMaps,
     /// An operator installs another version on some host.

@@ -158,6 +158,7 @@ impl World {
             || !self.are_queues_done()?
             || !self.are_transactions_finished()?
             || !self.are_accepted_writes_verified()?
+            || !self.are_pins_gone()?
         {
             self.after(100_000, Event::FinalCheck);
             return Ok(());

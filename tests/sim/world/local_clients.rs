@@ -38,19 +38,24 @@ impl LocalClients {
 impl World {
     /// Connects to a random proxy or node. Returns `None` if the chosen one is down or paused.
     pub(super) fn open_local_client(&mut self) -> Option<LocalClient> {
-        let local = if self.rng.one_in(3) {
-            let (node, worker) =
-                (self.rng.index(self.nodes.len()), self.rng.index(self.options.workers.into()));
-            let state = &mut self.nodes[node];
-            let core = state.workers[worker].core.as_mut().filter(|_| state.paused_until <= self.now)?;
-            let id = core.client_open(core.shared().clients.accept(u64::MAX)?, &Address::default());
-            LocalClient::Node { node, worker, life: state.life, id }
-        } else {
-            let proxy = self.rng.index(self.proxies.len());
-            let state = self.proxies.get_mut(proxy).filter(|state| state.paused_until <= self.now)?;
-            let id = state.core.client_open(Clients::new(1).accept(u64::MAX)?, &Address::default());
-            LocalClient::Proxy { proxy, life: state.life, id }
-        };
+        if self.rng.one_in(3) {
+            let node = self.rng.index(self.nodes.len());
+            return self.open_node_client(node);
+        }
+        let proxy = self.rng.index(self.proxies.len());
+        let state = self.proxies.get_mut(proxy).filter(|state| state.paused_until <= self.now)?;
+        let id = state.core.client_open(Clients::new(1).accept(u64::MAX)?, &Address::default());
+        let local = LocalClient::Proxy { proxy, life: state.life, id };
+        self.local_clients.0.insert(local, Vec::new());
+        Some(local)
+    }
+
+    /// Connects to a random worker of a node. Returns `None` if the node is down or paused.
+    pub(super) fn open_node_client(&mut self, node: usize) -> Option<LocalClient> {
+        let (worker, state) = (self.rng.index(self.options.workers.into()), &mut self.nodes[node]);
+        let core = state.workers[worker].core.as_mut().filter(|_| state.paused_until <= self.now)?;
+        let id = core.client_open(core.shared().clients.accept(u64::MAX)?, &Address::default());
+        let local = LocalClient::Node { node, worker, life: state.life, id };
         self.local_clients.0.insert(local, Vec::new());
         Some(local)
     }

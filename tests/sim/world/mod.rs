@@ -1,6 +1,7 @@
 //! The simulated world: a queue of timed events, drawn from the seed and handled in order on one thread.
 
 mod accepted;
+mod backups;
 mod caches;
 mod channels;
 mod clients;
@@ -30,6 +31,7 @@ mod snapshots;
 mod upgrades;
 
 pub(crate) use accepted::ACCEPTED_SEEDS;
+pub(crate) use backups::{BACKUP_SEEDS, is_in as has_backups};
 pub(crate) use caches::CACHE_SEEDS;
 pub(crate) use channels::CHANNEL_SEEDS;
 pub(crate) use imports::IMPORT_SEEDS;
@@ -89,6 +91,7 @@ pub(crate) struct World {
     locks: locks::Locks,
     accepted: accepted::AcceptedWrites,
     imports: imports::Imports,
+    backups: backups::Backups,
     caches: caches::Caches,
     local_clients: local_clients::LocalClients,
     channels: channels::Channels,
@@ -181,6 +184,7 @@ impl World {
             locks: Default::default(),
             accepted: Default::default(),
             imports: Default::default(),
+            backups: Default::default(),
             caches: Default::default(),
             local_clients: Default::default(),
             channels: Default::default(),
@@ -297,6 +301,9 @@ impl World {
         if imports::is_in(&self.options) {
             self.after(0, Event::Import);
         }
+        if backups::is_in(self.options.seed) {
+            self.after(0, Event::Backups);
+        }
         if has_channels {
             self.after(0, Event::Channels);
         }
@@ -412,6 +419,7 @@ impl World {
             | Event::Locks
             | Event::AcceptedWrites
             | Event::Import
+            | Event::Backups
             | Event::Setting
             | Event::Caches
             | Event::Channels
@@ -529,6 +537,7 @@ impl World {
             Event::Locks => self.use_locks(),
             Event::AcceptedWrites => self.use_accepted_writes(),
             Event::Import => self.use_import(),
+            Event::Backups => self.use_backups(),
             Event::Fault => self.fault(),
             Event::Block { from, to } => {
                 let names = (self.host_name(from), self.host_name(to));

@@ -244,6 +244,9 @@ impl World {
         core.send_raft_output(|to, worker, bytes| raft.push((to.0.clone(), worker, bytes.to_vec())));
         let snapshots = core.take_snapshot_sends();
         let jobs = core.take_jobs();
+        for read in core.take_backup_reads() {
+            core.backup_read_done(read.run());
+        }
         let mail = core.take_worker_output();
         let mut of_functions = Vec::new();
         for (number, answer) in core.take_meta_answers() {

@@ -87,6 +87,12 @@ pub(crate) struct Report {
     pub(crate) rests: u64,
     /// Jobs delivered to blocking commands.
     pub(crate) jobs: u64,
+    /// Cuts of backups that needed a pause of commits.
+    pub(crate) paused_cuts: u64,
+    /// Pins of backups that began with a snapshot.
+    pub(crate) pinned_snapshots: u64,
+    /// Partitions that a backup has rebuilt.
+    pub(crate) rebuilt: u64,
     /// Writes that passed the fence of a lock.
     pub(crate) fenced_writes: u64,
     /// Writes that a fence refused, and that were sent after a later grant.
@@ -172,6 +178,9 @@ impl Report {
             ("parts_declined", self.parts_declined),
             ("rests", self.rests),
             ("jobs", self.jobs),
+            ("paused_cuts", self.paused_cuts),
+            ("pinned_snapshots", self.pinned_snapshots),
+            ("rebuilt", self.rebuilt),
             ("fenced_writes", self.fenced_writes),
             ("old_tokens", self.old_tokens),
             ("accepted_reads", self.accepted_reads),
@@ -257,6 +266,9 @@ impl Report {
         self.parts_declined += other.parts_declined;
         self.rests += other.rests;
         self.jobs += other.jobs;
+        self.paused_cuts += other.paused_cuts;
+        self.pinned_snapshots += other.pinned_snapshots;
+        self.rebuilt += other.rebuilt;
         self.fenced_writes += other.fenced_writes;
         self.old_tokens += other.old_tokens;
         self.accepted_reads += other.accepted_reads;

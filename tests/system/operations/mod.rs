@@ -1,5 +1,6 @@
 //! What an operator uses: the command line, `ringfort up`, status reports and metrics.
 
+mod backup;
 mod cli;
 mod first_hour;
 mod import;

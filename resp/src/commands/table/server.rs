@@ -257,6 +257,11 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .about("server", "0.1.0", "A container for Ringfort's own commands")
         .complexity("Depends on subcommand.")
         .subcommands(&[
+            row(Command::Ringfort, "ringfort|backup", -4, Scope::Connection)
+                .flags(&["admin", "noscript", "stale"])
+                .about("server", "0.3.0", "Cut, pin and read a partition for `ringfort backup`")
+                .complexity("O(N) where N is the length of the partition's log")
+                .arguments("request:string number:integer*"),
             row(Command::Ringfort, "ringfort|digest", 2, Scope::Connection)
                 .about(
                     "server",

@@ -229,6 +229,11 @@ impl Queues {
         self.members.values().filter_map(Member::hold).map(|hold| (hold.attempt, hold.home))
     }
 
+    /// The write that has waited longest.
+    pub(super) fn first_waiting_write(&self) -> Option<OpId> {
+        self.members.iter().find(|(_, member)| member.hold().is_none()).map(|(id, _)| *id)
+    }
+
     /// The number of waiting writes and holds.
     pub(crate) fn waiting_len(&self) -> usize {
         self.by_sender.len()

@@ -8,6 +8,7 @@ use super::queues::{Dismissal, Due, Operation};
 use super::slots::slots_of;
 use super::{LongClaim, OpId, Sender};
 use crate::shard::backpressure::may_return_data;
+use crate::shard::backup::is_backup_request;
 use crate::shard::machine::sessions::KeptReply;
 use crate::shard::machine::{
     Answers, OpContext, Outcome, PartitionMachine, REPLY_GONE, ReadOutcome, Runner, Turns, may_run_script,
@@ -60,6 +61,8 @@ pub(in crate::shard) struct QueuedRead {
     /// The read waits for the members up to this log index.
     last_index: u64,
     slots: Vec<u16>,
+    /// Whether the read is the probe of a backup, which is behind the writes of all clients.
+    is_probe: bool,
 }
 
 /// Whether a [`QueuedRead`] may be executed.
@@ -288,7 +291,11 @@ impl PartitionMachine {
         // A read can come just before a hold in one slot. A transaction must be in one place of the serial order for all
         // its slots, so it waits until they are all free.
         let is_strict = slots.len() > 1 && command.starts_with(&(Command::Exec as u16).to_le_bytes());
-        QueuedRead { last_index: if is_strict { u64::MAX } else { self.index }, slots }
+        QueuedRead {
+            last_index: if is_strict { u64::MAX } else { self.index },
+            slots,
+            is_probe: is_backup_request(command),
+        }
     }
 
     /// Whether a read may be executed at `now_ms`. `after` holds the session and the seq of the last write that it must see,
@@ -302,7 +309,10 @@ impl PartitionMachine {
         let is_earlier = |id: OpId| id.index <= read.last_index;
         // A read without slots stands in no queue, so it must look for the writes of its client itself.
         if read.slots.is_empty() {
-            let write = after.and_then(|(session, seq)| self.queues.waiting_of(session, 0..=seq));
+            let write = after.and_then(|(session, seq)| match read.is_probe {
+                true => self.queues.first_waiting_write(),
+                false => self.queues.waiting_of(session, 0..=seq),
+            });
             return if write.is_some_and(is_earlier) { ReadTurn::Wait } else { ReadTurn::Now };
         }
         if read.slots.iter().any(|slot| self.queues.first(*slot).is_some_and(is_earlier)) {

@@ -3,7 +3,7 @@
 use ringfort_rdb::{
     self as rdb, PayloadError, ReadError,
     payload::{Checksum, Foreign, Parts, StreamPieces},
-    write::{self, code},
+    write::{self, code, file::Format},
 };
 use ringfort_resp::{ReplyWriter, level};
 
@@ -43,7 +43,9 @@ const DUPLICATE: CommandError = CommandError::Payload(PayloadError::Value(ReadEr
 pub(crate) fn dump(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key] = args else { return Err(CommandError::Arity("dump")) };
     reader.walk(&[key], &[], reply, async |inputs, call| {
-        let Some(mut payload) = serialize(inputs.first(), inputs.now_ms, &mut call.pace).await? else {
+        let Some(mut payload) =
+            serialize(inputs.first(), inputs.now_ms, Encoding::Payload, &mut call.pace).await?
+        else {
             call.reply.null();
             return Ok(());
         };
@@ -56,27 +58,75 @@ pub(crate) fn dump(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
     })
 }
 
-/// Serialises a value as its RDB type code and content. Returns `None` for a missing key.
-async fn serialize(value: Value<'_>, now_ms: u64, pace: &mut Pace) -> Result<Option<Vec<u8>>, CommandError> {
+/// What a value is serialised for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Encoding {
+    /// A payload of DUMP, in the oldest format that loses nothing. It must fit in a reply.
+    Payload,
+    /// A file of this format. The value may have any size.
+    File(Format),
+}
+
+impl Encoding {
+    /// Fails if `out` has become too long.
+    pub(in crate::commands) fn check_len(self, out: &[u8]) -> Done {
+        if self == Self::Payload && REPLY_BYTES_MAX < out.len() {
+            Err(CommandError::DumpTooLong)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// A buffer for a value with this size in the store. A growing buffer is copied, which for a moment would double the
+    /// memory of a huge value in a file, whereas unused capacity takes none.
+    pub(in crate::commands) fn buffer(self, (len, bytes): (usize, usize)) -> Vec<u8> {
+        if self == Self::Payload { Vec::new() } else { Vec::with_capacity(bytes + 24 * (len + 1)) }
+    }
+}
+
+/// Serialises a value as its RDB type code and content. Returns `None` for a missing key or a lock.
+pub(crate) async fn serialize(
+    value: Value<'_>,
+    now_ms: u64,
+    encoding: Encoding,
+    pace: &mut Pace,
+) -> Result<Option<Vec<u8>>, CommandError> {
     fn text(element: Element<'_>, out: &mut Vec<u8>) {
         write::text(element.text(&mut Digits::default()), out);
     }
     let (len, bytes) = value.size();
     pace.expect(len + bytes / BYTES_PER_STEP).await;
+    let start = |head: &[u8], len: usize| {
+        let mut out = encoding.buffer(value.size());
+        out.extend_from_slice(head);
+        write::len(len as u64, &mut out);
+        (out, encoding)
+    };
     let out = match value {
         // A restored lock would bring back a token that may have been superseded.
         Value::Missing | Value::Stored(Kind::Stream | Kind::Lock, _) => return Ok(None),
-        Value::Large(Body::Stream(stream)) => stream::serialize(stream, pace).await,
+        Value::Large(Body::Stream(stream)) => stream::serialize(stream, encoding, pace).await,
         Value::Stored(Kind::String, string) => {
             let mut out = vec![code::STRING];
             write::text(string, &mut out);
             Ok(out)
         }
         Value::Stored(Kind::List, _) | Value::Large(Body::List(_)) => {
-            serialize_all(&[code::LIST], len, value.list()?.iter_at(0), text, pace).await
+            serialize_all(start(&[code::LIST], len), value.list()?.iter_at(0), text, pace).await
         }
         Value::Stored(Kind::Set | Kind::Integers, _) | Value::Large(Body::Set(_)) => {
-            serialize_all(&[code::SET], len, value.set()?.iter(), text, pace).await
+            serialize_all(start(&[code::SET], len), value.set()?.iter(), text, pace).await
+        }
+        Value::Large(Body::Hash(hash))
+            if hash.first_expiry().is_some() && encoding == Encoding::File(Format::Valkey) =>
+        {
+            let entry = |(field, value, expiry): Field<'_>, out: &mut Vec<u8>| {
+                text(field, out);
+                text(value, out);
+                out.extend_from_slice(&expiry.unwrap_or(u64::MAX).to_le_bytes());
+            };
+            let out = start(&[code::EXPIRING_HASH_VALKEY], value.hash()?.at(now_ms).len());
+            serialize_all(out, hash.iter(now_ms), entry, pace).await
         }
         Value::Large(Body::Hash(hash)) if hash.first_expiry().is_some() => {
             pace.spend(value.hash()?.at(now_ms).due_steps()).await;
@@ -94,11 +144,11 @@ async fn serialize(value: Value<'_>, now_ms: u64, pace: &mut Pace) -> Result<Opt
                 || vec![code::HASH],
                 |first| [&[code::EXPIRING_HASH_REDIS][..], &first.to_le_bytes()].concat(),
             );
-            serialize_all(&head, value.hash()?.at(now_ms).len(), hash.iter(now_ms), entry, pace).await
+            serialize_all(start(&head, value.hash()?.at(now_ms).len()), hash.iter(now_ms), entry, pace).await
         }
         Value::Stored(Kind::Hash, _) | Value::Large(Body::Hash(_)) => {
             let elements = value.hash()?.iter().flat_map(<[_; 2]>::from);
-            serialize_all(&[code::HASH], len, elements, text, pace).await
+            serialize_all(start(&[code::HASH], len), elements, text, pace).await
         }
         Value::Stored(Kind::SortedSet, _) | Value::Large(Body::SortedSet(_)) => {
             let entry = |(member, score), out: &mut Vec<u8>| {
@@ -106,29 +156,29 @@ async fn serialize(value: Value<'_>, now_ms: u64, pace: &mut Pace) -> Result<Opt
                 write::score(score, out);
             };
             // Highest score first, as Redis writes them, so that a loader inserts each member at the front.
-            serialize_all(&[code::SORTED_SET], len, value.sorted_set()?.range(0..len, true), entry, pace)
-                .await
+            serialize_all(
+                start(&[code::SORTED_SET], len),
+                value.sorted_set()?.range(0..len, true),
+                entry,
+                pace,
+            )
+            .await
         }
     };
     out.map(Some)
 }
 
-/// Serialises a collection as `head`, its length and its parts. Fails as soon as the output exceeds the reply limit.
+/// Appends the parts of a collection to its head. Fails as soon as the output is too long for its encoding.
 async fn serialize_all<T>(
-    head: &[u8],
-    len: usize,
+    (mut out, encoding): (Vec<u8>, Encoding),
     parts: impl Iterator<Item = T>,
     write_part: impl Fn(T, &mut Vec<u8>),
     pace: &mut Pace,
 ) -> Result<Vec<u8>, CommandError> {
-    let mut out = head.to_vec();
-    write::len(len as u64, &mut out);
     for part in parts {
         let before = out.len();
         write_part(part, &mut out);
-        if REPLY_BYTES_MAX < out.len() {
-            return Err(CommandError::DumpTooLong);
-        }
+        encoding.check_len(&out)?;
         pace.spend(1 + (out.len() - before) / BYTES_PER_STEP).await;
     }
     Ok(out)

@@ -4,13 +4,13 @@ use ringfort_rdb::{
     PayloadError, ReadError, StreamEntries, StreamPending, Texts,
     payload::StreamPieces,
     stream::Piece,
-    write::{self, stream as form},
+    write::{self, file::Format, stream as form},
 };
 
 use super::StreamError;
 use crate::{
-    MADE_BYTES_MAX, REPLY_BYTES_MAX, VALUE_BYTES_MAX,
-    commands::Done,
+    MADE_BYTES_MAX, VALUE_BYTES_MAX,
+    commands::{Done, Encoding},
     error::CommandError,
     task::{BYTES_PER_STEP, CHANGE, Call, Pace, Pause, SEARCH},
     types::{
@@ -29,16 +29,18 @@ const READ_BYTES_PER_STEP: usize = 8;
 
 const INCONSISTENT: CommandError = CommandError::Payload(PayloadError::Value(ReadError::Damaged("a stream")));
 
-/// Serialises a stream as its RDB type code and content, in the oldest format that loses nothing.
+/// Serialises a stream as its RDB type code and content.
 ///
 /// # Errors
 /// The payload does not fit in a reply.
 pub(in crate::commands) async fn serialize(
     stream: &Stream,
+    encoding: Encoding,
     pace: &mut Pace,
 ) -> Result<Vec<u8>, CommandError> {
     pace.expect(stream.sum().len as usize * SEARCH).await;
-    let (mut out, mut blocks) = (Vec::new(), 0);
+    let (mut out, mut blocks) =
+        (encoding.buffer((stream.sum().len as usize, stream.sum().bytes as usize)), 0);
     let mut entries = stream.entries.entries_at(0).peekable();
     while entries.peek().is_some() {
         let (mut batch, mut bytes) = (StreamEntries::default(), 0);
@@ -53,12 +55,13 @@ pub(in crate::commands) async fn serialize(
             bytes += entry.sum().bytes;
         }
         blocks += form::blocks(&batch, &mut out);
-        spend(&out, batch.len() * SEARCH + bytes as usize / BYTES_PER_STEP, pace)?.await;
+        spend(encoding, &out, batch.len() * SEARCH + bytes as usize / BYTES_PER_STEP, pace)?.await;
     }
     // The number of blocks is known only now, so the header is inserted in front of them.
-    let has_released = stream.groups.has_released();
-    let mut head =
-        vec![if has_released { form::CODE_WITH_RELEASED } else { form::code(stream.groups.has_consumers()) }];
+    let has_released = stream.groups.has_released() && encoding == Encoding::Payload;
+    let has_active_times = stream.groups.has_consumers() || stream.groups.has_released();
+    let has_active_times = has_active_times && encoding != Encoding::File(Format::Common);
+    let mut head = vec![if has_released { form::CODE_WITH_RELEASED } else { form::code(has_active_times) }];
     write::len(blocks, &mut head);
     out.splice(..0, head);
     form::counters(
@@ -71,10 +74,10 @@ pub(in crate::commands) async fn serialize(
     write::len(len as u64, &mut out);
     for (name, group) in groups {
         form::group(name, group.last_id, group.entries_read, &mut out);
-        spend(&out, 4 * SEARCH, pace)?.await;
-        serialize_group(&stream.groups, &group, &mut out, pace).await?;
+        spend(encoding, &out, 4 * SEARCH, pace)?.await;
+        serialize_group(&stream.groups, &group, encoding, &mut out, pace).await?;
         if has_released {
-            serialize_owned(&stream.groups, &group, &Consumer::NOBODY, &mut out, pace).await?;
+            serialize_owned(&stream.groups, &group, &Consumer::NOBODY, encoding, &mut out, pace).await?;
         }
     }
     if has_released {
@@ -83,21 +86,40 @@ pub(in crate::commands) async fn serialize(
     Ok(out)
 }
 
-async fn serialize_group(groups: &Groups, group: &Group, out: &mut Vec<u8>, pace: &mut Pace) -> Done {
+async fn serialize_group(
+    groups: &Groups,
+    group: &Group,
+    encoding: Encoding,
+    out: &mut Vec<u8>,
+    pace: &mut Pace,
+) -> Done {
     let (len, all) = groups.pending_from(group, None, StreamId::MIN);
     write::len(len as u64, out);
     for pending in all {
         form::pending(pending.id, pending.delivered_ms, pending.deliveries, out);
-        spend(out, 1, pace)?.await;
+        spend(encoding, out, 1, pace)?.await;
     }
+    let owner = if encoding == Encoding::Payload { None } else { owner_of_released(groups, group) };
     let (len, consumers) = groups.consumers(group);
-    write::len(len as u64, out);
-    for (name, consumer) in consumers {
-        form::consumer(name, consumer.seen_ms, consumer.active_ms, out);
-        spend(out, 2 * SEARCH, pace)?.await;
-        serialize_owned(groups, group, &consumer, out, pace).await?;
+    write::len(len as u64 + u64::from(owner.is_some()), out);
+    for (name, consumer) in consumers.chain(owner.as_deref().map(|name| (name, Consumer::NOBODY))) {
+        match encoding {
+            Encoding::File(Format::Common) => form::consumer_of_7_0(name, consumer.seen_ms, out),
+            _ => form::consumer(name, consumer.seen_ms, consumer.active_ms, out),
+        }
+        spend(encoding, out, 2 * SEARCH, pace)?.await;
+        serialize_owned(groups, group, &consumer, encoding, out, pace).await?;
     }
     Ok(())
+}
+
+/// The name of a consumer that the group does not have, if the group has released entries. Only Redis 8.8 reads a pending
+/// entry without a consumer, so a file gives them to that one.
+fn owner_of_released(groups: &Groups, group: &Group) -> Option<Vec<u8>> {
+    let (released, _) = groups.pending_from(group, Some(&Consumer::NOBODY), StreamId::MIN);
+    let numbered = (2_u64..).map(|number| format!("released-{number}"));
+    let mut names = ["released".to_owned()].into_iter().chain(numbered).map(String::into_bytes);
+    (released != 0).then(|| names.find(|name| groups.consumer(group, name).is_none()))?
 }
 
 /// Writes the IDs of a consumer's pending entries.
@@ -105,6 +127,7 @@ async fn serialize_owned(
     groups: &Groups,
     group: &Group,
     consumer: &Consumer,
+    encoding: Encoding,
     out: &mut Vec<u8>,
     pace: &mut Pace,
 ) -> Done {
@@ -112,13 +135,13 @@ async fn serialize_owned(
     write::len(len as u64, out);
     for pending in owned {
         out.extend_from_slice(&pending.id.to_be_bytes());
-        spend(out, SEARCH, pace)?.await;
+        spend(encoding, out, SEARCH, pace)?.await;
     }
     Ok(())
 }
 
-fn spend(out: &[u8], steps: usize, pace: &mut Pace) -> Result<Pause, CommandError> {
-    if out.len() <= REPLY_BYTES_MAX { Ok(pace.spend(steps)) } else { Err(CommandError::DumpTooLong) }
+fn spend(encoding: Encoding, out: &[u8], steps: usize, pace: &mut Pace) -> Result<Pause, CommandError> {
+    encoding.check_len(out).map(|()| pace.spend(steps))
 }
 
 /// Rebuilds a stream from the pieces of a payload.

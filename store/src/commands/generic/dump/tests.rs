@@ -124,6 +124,28 @@ fn a_released_entry_stays_pending_until_any_consumer_claims_it() {
 }
 
 #[test]
+fn a_file_gives_released_entries_to_a_consumer_of_their_own() {
+    let mut session = at_level(level::BOUNDS);
+    assert_eq!(restore(&mut session, "0", &bytes_of(RELEASED), ""), "+OK");
+    session.script("XGROUP CREATECONSUMER k senders released -> :1");
+    for format in [write::file::Format::Common, write::file::Format::Redis] {
+        let mut file = Vec::new();
+        write::file::header(format, &mut file);
+        session.store.export(format, START_MS, &mut Default::default(), &mut file).unwrap();
+        let mut reader =
+            FileReader::new(FileLimits { record_bytes_max: 1 << 20, expanded_bytes_max: 1 << 20 });
+        reader.push(&file);
+        let Ok(Some(Record::Key(key))) = reader.next_record() else { panic!("no key") };
+        let Value::Stream(stream) = key.value else { panic!("no stream") };
+        let group = &stream.groups[0];
+        assert_eq!(
+            (group.consumers.len(), &group.consumers[group.pending[0].consumer].name[..]),
+            (3, &b"released-2"[..])
+        );
+    }
+}
+
+#[test]
 fn the_list_of_released_entries_must_match_the_pending_ones() {
     let payload = bytes_of(RELEASED);
     // The list, of one ID, is followed by 7 bytes about producers and by the trailer.

@@ -1,0 +1,72 @@
+//! Lets a leader hold `Commit` steps back for a moment, so that a backup finds a [cut](super::cut) under a steady stream
+//! of transactions.
+//!
+//! No guarantee depends on the pause: a step may be late for any other reason, and the tool checks its cut itself. So the
+//! pause is not replicated, and ends by itself if the tool dies.
+
+use crate::shard::raft::TICK_MS;
+use crate::shard::{Group, Origin, Ports, Submission};
+use ringfort_resp::Command;
+use ringfort_wire::distributed::step_of;
+use ringfort_wire::entry::OpKind;
+use ringfort_wire::request::Status;
+
+/// Longest pause. It is far below the time after which the commands that wait for a held slot are refused.
+const PAUSE_TICKS: u64 = 1000 / TICK_MS;
+/// Most bytes of steps that are held back. Further steps pass.
+const STEP_BYTES_MAX: usize = 4 << 20;
+
+/// A running pause.
+#[derive(Debug, Default)]
+pub(in crate::shard) struct CommitPause {
+    ticks: u64,
+    steps: Vec<(Origin, Vec<u8>)>,
+    step_bytes: usize,
+}
+
+impl CommitPause {
+    /// Holds a step back if it is a `Commit`. Returns whether it did.
+    #[cold]
+    pub(in crate::shard) fn keep(&mut self, step: &Submission<'_>) -> bool {
+        let bytes = self.step_bytes + step.body.len();
+        let is_kept =
+            step_of(step.body) == Some(Command::Commit) && step.session == 0 && bytes <= STEP_BYTES_MAX;
+        if is_kept {
+            self.steps.push((step.origin, step.body.to_vec()));
+            self.step_bytes = bytes;
+        }
+        is_kept
+    }
+
+    /// Tells the senders of the steps to send them again.
+    pub(in crate::shard) fn give_up(self, ports: &mut impl Ports) {
+        self.steps.into_iter().for_each(|(origin, _)| ports.reply(origin, Status::Retry));
+    }
+}
+
+impl Group {
+    /// Starts a pause, if this replica leads. A pause that is running does not get longer.
+    pub(crate) fn pause_commits(&mut self) {
+        if self.raft.is_leader() {
+            self.transactions.pause.get_or_insert_default();
+        }
+    }
+
+    /// Ends the pause, and queues the steps that it has held back.
+    pub(crate) fn resume_commits(&mut self, ports: &mut impl Ports) {
+        for (origin, body) in self.transactions.pause.take().into_iter().flat_map(|pause| pause.steps) {
+            let step =
+                Submission { origin, session: 0, seq: 0, acked: 0, is_after_queued: false, body: &body };
+            self.write(OpKind::Command, step, ports);
+        }
+    }
+
+    /// Lets time pass for the pause, and ends it if it is over or this replica no longer leads.
+    pub(in crate::shard) fn age_commit_pause(&mut self, ticks: u64, ports: &mut impl Ports) {
+        let Some(pause) = &mut self.transactions.pause else { return };
+        pause.ticks += ticks;
+        if pause.ticks > PAUSE_TICKS || !self.raft.is_leader() {
+            self.resume_commits(ports);
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Rebuilds a partition's state at a cut from a replica's snapshot and log, as a node does when it starts.
+
+use super::Probe;
+use crate::log::{PinnedDecoder, PinnedPart};
+use crate::shard::machine::{MachineRestorer, PartitionMachine, Turns};
+use crate::shard::raft::ENTRY_NORMAL;
+use ringfort_ring::{PartitionCount, PartitionId};
+use ringfort_wire::entry::Entry;
+use ringfort_wire::{GroupId, level};
+
+/// Steps of freeing deleted keys for each piece, which a replica would take between its turns.
+const RECLAIM_STEPS: usize = 64;
+
+/// Builds a partition from the bytes that `RINGFORT BACKUP READ` returns.
+#[derive(Debug)]
+pub struct Replay {
+    decoder: PinnedDecoder,
+    /// `Some` until the snapshot has ended.
+    restorer: Option<MachineRestorer>,
+    machine: PartitionMachine,
+}
+
+impl Replay {
+    /// Starts with an empty partition. `snapshot_bytes` is the reply to `RINGFORT BACKUP PIN`.
+    pub fn new(count: PartitionCount, partition: PartitionId, snapshot_bytes: u64) -> Self {
+        let (first, last) = count.slots(partition);
+        let machine = PartitionMachine::new(first.0, last.0);
+        let decoder = PinnedDecoder::new(GroupId::of(partition).0, snapshot_bytes);
+        Self { decoder, restorer: (snapshot_bytes != 0).then(|| machine.restorer()), machine }
+    }
+
+    /// Consumes the next bytes, which may be split anywhere.
+    ///
+    /// # Errors
+    /// The bytes are damaged, or were written by a version that this one does not know.
+    pub fn push(&mut self, bytes: &[u8]) -> Result<(), String> {
+        let Self { decoder, restorer, machine } = self;
+        machine.reclaim(RECLAIM_STEPS);
+        let mut turns = Turns::new(usize::MAX);
+        decoder.push(bytes, |part| match part {
+            PinnedPart::State(state) => restorer.as_mut().map_or(Ok(()), |restorer| restorer.push(state)),
+            PinnedPart::SnapshotEnd => {
+                *machine = restorer.take().ok_or("there are two snapshots")?.finish()?;
+                Ok(())
+            }
+            PinnedPart::Entry { index, kind: ENTRY_NORMAL, data } => apply(machine, &mut turns, index, data)
+                .map_err(|error| format!("entry {index} cannot be applied: {error}")),
+            PinnedPart::Entry { .. } => Ok(()),
+        })
+    }
+
+    /// Returns the partition's state at the index of `cut`.
+    ///
+    /// # Errors
+    /// The bytes have led to another state than the leader has reported.
+    pub fn finish(self, cut: &Probe) -> Result<PartitionMachine, String> {
+        let keys = self.machine.store().len() as u64;
+        match self.decoder.index() {
+            Some(index) if (index, keys) == (cut.index, cut.keys) => Ok(self.machine),
+            Some(index) => Err(format!(
+                "it has {keys} keys at entry {index}, instead of {} at entry {}",
+                cut.keys, cut.index
+            )),
+            None => Err("its end is missing".to_owned()),
+        }
+    }
+}
+
+fn apply(machine: &mut PartitionMachine, turns: &mut Turns, index: u64, data: &[u8]) -> Result<(), String> {
+    if Entry::level_of(data) > level::NEWEST {
+        return Err(level::too_old("this program", level::NEWEST, Entry::level_of(data)));
+    }
+    Entry::check_draft(data).map_err(|other| other.data_message())?;
+    loop {
+        turns.begin();
+        machine.apply_in_turns(turns, index, data, |_, _| {}).map_err(|error| error.to_string())?;
+        if !turns.is_stopped() {
+            return Ok(());
+        }
+    }
+}
