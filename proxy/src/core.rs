@@ -47,6 +47,9 @@ use std::collections::BTreeMap;
 pub(crate) const SWEEP_US: u64 = 10_000;
 /// Interval between checks for idle clients and unused buffers, in µs.
 const IDLE_CHECK_US: u64 = 1_000_000;
+/// Arguments after which further clients wait for the next turn: about 20 ms of splitting. Inside a node the proxy shares
+/// its thread with Raft, whose heartbeats must not wait for many huge commands at once.
+const TURN_ARGS_MAX: usize = 100_000;
 /// The placeholder for a large reply that was discarded because no client needs it.
 const UNWANTED: &[u8] = b"-ERR the client is gone\r\n";
 
@@ -139,6 +142,8 @@ pub struct Proxy {
     paused: Vec<u64>,
     /// Clients whose connection is closed, and whose sessions still have commands to execute.
     departed: Vec<u64>,
+    /// Number of arguments that this turn has decoded.
+    turn_args: usize,
     next_idle_check_us: u64,
     next_sweep_us: u64,
     /// Maximum number of unanswered commands of a client.
@@ -168,6 +173,7 @@ impl Proxy {
             to_decode: Vec::new(),
             paused: Vec::new(),
             departed: Vec::new(),
+            turn_args: 0,
             next_idle_check_us: 0,
             next_sweep_us: 0,
             pipeline_max: PIPELINE_MAX,
@@ -573,6 +579,7 @@ impl Proxy {
         }
         self.process_signalled_clients(now_us);
         let mut unblocked = Vec::new();
+        self.turn_args = 0;
         // Sending makes room in the lanes, which unblocks clients that have more to decode. Repeat until none is left.
         loop {
             if self.hub.has_trackers() {
@@ -580,10 +587,12 @@ impl Proxy {
             }
             // Decoding may append to `to_decode`. Those clients are handled in the next pass.
             let count = self.to_decode.len();
-            for i in 0..count {
-                self.decode(self.to_decode[i]);
+            let mut done = 0;
+            while done < count && self.turn_args < TURN_ARGS_MAX {
+                self.decode(self.to_decode[done]);
+                done += 1;
             }
-            self.to_decode.drain(..count);
+            self.to_decode.drain(..done);
             if !self.departed.is_empty() {
                 self.process_departed_clients();
             }
@@ -599,7 +608,7 @@ impl Proxy {
                     self.touch(id);
                 }
             }
-            if self.to_decode.is_empty() {
+            if self.to_decode.is_empty() || TURN_ARGS_MAX <= self.turn_args {
                 return;
             }
         }
@@ -678,6 +687,7 @@ impl Proxy {
         while !client.is_blocked
             && let Some(command) = client.session.next(&self.upstream)
         {
+            self.turn_args += command.args.len();
             if command.is_distributed(&self.upstream) {
                 if let Some(map) = ringfort_session::Host::map(&self.upstream) {
                     self.coordinator.begin(id, &command, map, self.upstream.now_us());

@@ -37,6 +37,10 @@ const ALL_KEYS: u32 = 0;
 /// Most keys of a command that are compared one by one. A command with more counts as touching its whole slot, which
 /// bounds the work of a comparison.
 const COMPARED_KEYS_MAX: usize = 16;
+/// Most accesses that are recorded one by one. Beyond them, a read of several slots counts as touching all.
+const RECORDED_MAX: usize = 4096;
+/// Most comparisons for one write. A write of several slots that would need more waits for all reads.
+const COMPARISONS_MAX: usize = 1 << 16;
 
 impl Access {
     fn overlaps(self, other: Self) -> bool {
@@ -48,7 +52,15 @@ impl Access {
 impl PendingReads {
     /// Records a read that was handed to the host.
     pub fn add(&mut self, command: &ClientCommand<'_>) {
-        each_access(command, self.compares_keys, |access| self.reads.push_back((command.ticket, access)));
+        let recorded = self.reads.len();
+        each_access(
+            command,
+            self.compares_keys,
+            |keys| recorded + keys <= RECORDED_MAX,
+            |access| {
+                self.reads.push_back((command.ticket, access));
+            },
+        );
     }
 
     /// Forgets an answered command. Does nothing if the ticket is not a recorded read.
@@ -76,13 +88,18 @@ impl PendingReads {
     pub fn conflicts_with(&self, write: &ClientCommand<'_>) -> bool {
         let mut is_conflict = false;
         if !self.reads.is_empty() {
-            each_access(write, self.compares_keys, |access| {
-                is_conflict = is_conflict
-                    || match access {
-                        Access { slot, key: ALL_KEYS } if slot != ALL_SLOTS => self.has(Slot(slot)),
-                        _ => self.reads.iter().any(|(_, read)| read.overlaps(access)),
-                    };
-            });
+            each_access(
+                write,
+                self.compares_keys,
+                |keys| keys * self.reads.len() <= COMPARISONS_MAX,
+                |access| {
+                    is_conflict = is_conflict
+                        || match access {
+                            Access { slot, key: ALL_KEYS } if slot != ALL_SLOTS => self.has(Slot(slot)),
+                            _ => self.reads.iter().any(|(_, read)| read.overlaps(access)),
+                        };
+                },
+            );
         }
         is_conflict
     }
@@ -97,8 +114,14 @@ impl PendingReads {
     }
 }
 
+/// Visits what a command may touch. `is_affordable` says whether so many keys of several slots are visited one by one.
 #[inline]
-fn each_access(command: &ClientCommand<'_>, compares_keys: bool, mut visit: impl FnMut(Access)) {
+fn each_access(
+    command: &ClientCommand<'_>,
+    compares_keys: bool,
+    is_affordable: impl FnOnce(usize) -> bool,
+    mut visit: impl FnMut(Access),
+) {
     let whole = |slot| Access { slot, key: ALL_KEYS };
     match command.slots {
         Slots::None => visit(whole(ALL_SLOTS)),
@@ -110,6 +133,9 @@ fn each_access(command: &ClientCommand<'_>, compares_keys: bool, mut visit: impl
         Slots::One(slot) if compares_keys => each_key(command, slot, &mut visit),
         Slots::One(slot) => visit(whole(slot.0)),
         Slots::Many => {
+            if !is_affordable(command.args.len()) {
+                return visit(whole(ALL_SLOTS));
+            }
             let keys = command.spec.keys_among(command.args.len(), |i| command.args.get(i));
             keys.for_each(|key| visit(whole(slot_of(command.args.get(key)).0)));
         }

@@ -7,7 +7,8 @@
 //!
 //! # Invariants
 //! - A client with a run decodes nothing else, so no later command overtakes a local read.
-//! - A read is local only if no earlier command of its client on that slot is in a lane, so it overtakes none.
+//! - A read is local only if no earlier command of its client on that slot is in a lane, and no earlier script
+//!   is unanswered, so it overtakes none.
 
 use super::{Client, Gathering, Proxy};
 use crate::upstream::Upstream;
@@ -112,9 +113,11 @@ impl Proxy {
         client
             .session
             .look_ahead(RUN_COMMANDS_MAX, &mut run.args, |fast, _| run.commands.push((fast, false)));
-        let mut has_reads = false;
+        let (mut has_reads, mut may_roam) = (false, None);
         for (fast, is_local) in &mut run.commands {
+            // A script that roams runs later, on any keys, and a local read would overtake it unnoticed.
             *is_local = client.may_read_locally(fast, &self.upstream)
+                && !*may_roam.get_or_insert_with(|| client.session.may_roam())
                 && replicas.add_read(&client.session.peek_fast(fast, &run.args));
             has_reads |= *is_local;
             if !has_reads {

@@ -16,6 +16,7 @@ use crate::log::Disk;
 use crate::shard::Group;
 use crate::shard::fast_path::FastRead;
 use crate::shard::machine::fetch_records;
+use crate::shard::reads::ExecutedReads;
 use crate::worker::ports::worker_of;
 use ringfort_proxy::LocalReplicas;
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
@@ -53,6 +54,8 @@ pub(super) struct LocalReads {
     /// Whether this node has a replica of each partition, in the map of `seats_epoch`.
     seats: Vec<bool>,
     seats_epoch: u64,
+    /// Counts the work of one turn's local reads, apart from that of other reads, which they must not starve.
+    work: ExecutedReads,
     requests: read_index::Requests,
     crossing: crossing::Crossing,
 }
@@ -255,6 +258,7 @@ impl<D: Disk> WorkerCore<D> {
 
     fn end_local_waits(&mut self, now: Now) {
         let local = &mut self.local_reads;
+        local.work = ExecutedReads::default();
         local.requests.expire(now.boot_us);
         local.requests.send(&self.options, &mut self.ports, now.boot_us);
         let mut crossed = Vec::new();
@@ -276,10 +280,10 @@ impl<D: Disk> WorkerCore<D> {
         args: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
         reply: &mut ReplyWriter<'_>,
     ) -> bool {
-        let Some(group) = self.groups.get_mut(read.group).filter(|_| self.executed.has_room()) else {
+        let Some(group) = self.groups.get_mut(read.group).filter(|_| self.local_reads.work.has_room()) else {
             return false;
         };
-        let LocalReads { requests, now, .. } = &mut self.local_reads;
+        let LocalReads { requests, now, work, .. } = &mut self.local_reads;
         let fast = FastRead {
             command: read.command,
             args: args.clone(),
@@ -287,7 +291,7 @@ impl<D: Disk> WorkerCore<D> {
             room: OUTPUT_PAUSE_BYTES,
         };
         if group.raft().is_leader() {
-            let is_answered = group.read_fast_path(fast, *now, reply, &mut self.executed);
+            let is_answered = group.read_fast_path(fast, *now, reply, work);
             if group.must_renew(*now) {
                 self.run_queue.push(read.group);
             }
@@ -298,7 +302,7 @@ impl<D: Disk> WorkerCore<D> {
         if let (Some(store), Some(key)) = (group.store(), args.clone().next()) {
             requests.sample_use(&read, key, store, answer.time_ms);
         }
-        group.read_as_follower(fast, &answer, reply, &mut self.executed)
+        group.read_as_follower(fast, &answer, reply, work)
     }
 }
 

@@ -52,6 +52,8 @@ pub enum Input {
 pub struct Inbox {
     pub(super) queue: SegQueue<Input>,
     pub(super) proxy_queue: SegQueue<ProxyInput>,
+    /// Bytes of replies in `proxy_queue`.
+    pub(super) proxy_reply_bytes: std::sync::atomic::AtomicUsize,
     pub(super) turns: Arc<Turns>,
     pub(super) has_left: std::sync::atomic::AtomicBool,
 }

@@ -2,7 +2,7 @@
 //!
 //! The proxy reads from the node's replicas directly ([`LocalReplicas`](ringfort_proxy::LocalReplicas)). Everything else
 //! takes its usual way through lanes and links, except that the links to this node's workers are buffers in memory.
-//! Credit bounds those buffers, as it does on a socket.
+//! Credit bounds the requests in those buffers, as it does on a socket.
 
 use super::Shell;
 use crate::clock::Clock as _;
@@ -12,7 +12,11 @@ use ringfort_wire::FEATURE_LEVEL;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::Context;
+
+/// Bytes of replies in a worker's inbox at which the other workers keep further ones, as they would for a full socket.
+const QUEUED_BYTES_MAX: usize = 1 << 20;
 
 /// What a worker receives for its proxy, or from that of any worker.
 #[derive(Debug)]
@@ -61,8 +65,15 @@ impl Shell {
         let mut next = 0;
         while let Some((&to, &link)) = proxy.served.range(next..).next() {
             next = to + 1;
+            let Some(queued) = self.inboxes.get(usize::from(to)).map(|inbox| &inbox.proxy_reply_bytes) else {
+                continue;
+            };
+            if QUEUED_BYTES_MAX <= queued.load(Relaxed) {
+                continue;
+            }
             let replies = self.take_link_output(link);
             if !replies.is_empty() {
+                queued.fetch_add(replies.len(), Relaxed);
                 self.send_local(proxy, to, ProxyInput::Replies(self.worker, replies));
             }
         }
@@ -130,6 +141,10 @@ impl Shell {
                 }
             }
             ProxyInput::Replies(from, bytes) => {
+                let queued = self.inbox.proxy_reply_bytes.fetch_sub(bytes.len(), Relaxed);
+                if QUEUED_BYTES_MAX <= queued && queued - bytes.len() < QUEUED_BYTES_MAX {
+                    self.inboxes.iter().for_each(|inbox| inbox.turns.request());
+                }
                 let (Some(worker), Some(first)) = (&proxy.worker, proxy.link) else { return };
                 let input = &mut proxy.input[usize::from(from)];
                 match input.is_empty() {

@@ -156,6 +156,16 @@ impl Session {
         }
     }
 
+    /// Whether an unanswered command may still roam. A later command must then take a ticket, by which the session notices
+    /// that it has overtaken that command.
+    pub fn may_roam(&self) -> bool {
+        let is_script =
+            |ticket| self.replies.asked(ticket).is_some_and(|asked| asked.spec.command.is_script());
+        let first = self.replies.first_ticket().0;
+        !self.pending.is_empty()
+            || (first..first + self.replies.unanswered() as u64).map(Ticket).any(is_script)
+    }
+
     /// Whether a script is in flight that the session would have to send again if it roams, and whose writes would
     /// otherwise be lost.
     pub(crate) fn has_pipelined_script(&self) -> bool {

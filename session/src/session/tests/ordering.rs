@@ -37,6 +37,18 @@ fn a_write_waits_for_a_scan() {
 }
 
 #[test]
+fn a_write_of_many_keys_waits_for_a_read_of_many_without_comparing_them() {
+    for (keys, waits) in [(10, false), (1_000, true), (5_000, true)] {
+        let mut session = session(Mode::Proxy);
+        let (read, written) = (" a b".repeat(keys / 2), " c d".repeat(keys / 2));
+        session.push_input(format!("MGET{read}\r\nDEL{written}\r\n").as_bytes());
+        let mut reads = PendingReads::default();
+        reads.add(&session.next(&proxy()).unwrap());
+        assert_eq!(reads.conflicts_with(&session.next(&proxy()).unwrap()), waits, "{keys} keys");
+    }
+}
+
+#[test]
 fn info_of_a_proxy_waits_for_the_number_of_keys() {
     let mut session = session(Mode::Proxy);
     session.push_input(b"INFO keyspace\r\nINFO server\r\nINFO\r\nINFO\r\n");

@@ -25,7 +25,8 @@ use std::collections::VecDeque;
 /// Time after which a request counts as lost, µs. Its reads then go to their lanes, which find a new leader.
 pub(super) const TIMEOUT_US: u64 = 100_000;
 /// Time for which a request in flight holds back the next one to the same worker, µs. Between close nodes, reads thus
-/// gather while one request is in flight. Between distant ones, they wait little more than one round trip.
+/// gather while one request is in flight. Between distant ones, the next request leaves in the first turn after this
+/// time, at the next tick at the latest.
 const HOLD_US: u64 = 1_000;
 /// Time without a read after which a partition's next read goes straight to the leader, µs. The leader's lease has
 /// probably ended, and asking in vain would add a round trip.

@@ -70,12 +70,14 @@ impl Hosted {
         }
     }
 
+    fn push(&mut self, client: ClientId, command: &str) {
+        let words: Vec<_> = command.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
+        self.proxy.client_data(client, format!("*{}\r\n{}", words.len(), words.concat()).as_bytes());
+    }
+
+    /// Sends a pipeline, with a PING that marks the end of its replies.
     fn send(&mut self, client: ClientId, commands: &[&str]) {
-        for command in commands.iter().chain(&["PING"]) {
-            let words: Vec<_> =
-                command.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len())).collect();
-            self.proxy.client_data(client, format!("*{}\r\n{}", words.len(), words.concat()).as_bytes());
-        }
+        commands.iter().chain(&["PING"]).for_each(|command| self.push(client, command));
     }
 
     /// Runs until a client has the replies to what [`Self::send`] has sent.
@@ -219,6 +221,37 @@ fn a_pipeline_keeps_its_order_across_local_reads_and_lanes() {
         );
         assert_eq!(hosted.ask(&[&append, &get], |_| false), ":6\r\n$6\r\noldxxx\r\n");
     }
+}
+
+#[test]
+fn no_read_is_local_behind_a_script_that_may_roam() {
+    let mut hosted = Hosted::new();
+    let (own, other) = (hosted.key_led_by(0), hosted.key_led_by(1));
+    let script = "if(ARGV[1]~='none')then\tredis.call('set',ARGV[1],'new')end";
+    // Runs that stay in their slot make the proxy pipeline the script.
+    for _ in 0..20 {
+        hosted.ask(&[&format!("EVAL {script} 1 {{{other}}}x none")], |_| false);
+    }
+    let client = hosted.connect();
+    hosted.push(client, &format!("EVAL {script} 1 {{{other}}}x {own}"));
+    hosted.proxy.turn_with(hosted.cluster.now_us, &mut hosted.cluster.nodes[0]);
+    hosted.send(client, &[&format!("GET {own}")]);
+    let replies = hosted.replies(client, |_| false);
+    assert!(replies.starts_with("-TRYAGAIN") && replies.ends_with("old\r\n"), "{replies}");
+}
+
+#[test]
+fn huge_commands_of_several_clients_are_split_in_separate_turns() {
+    let mut hosted = Hosted::new();
+    let command = format!("EXISTS{}", " a b".repeat(50_000));
+    for client in [hosted.connect(), hosted.connect()] {
+        hosted.push(client, &command);
+    }
+    hosted.proxy.turn(hosted.cluster.now_us);
+    let parts = hosted.proxy.unanswered();
+    assert!(hosted.proxy.has_work());
+    hosted.proxy.turn(hosted.cluster.now_us);
+    assert_eq!(hosted.proxy.unanswered(), 2 * parts);
 }
 
 #[test]
