@@ -176,6 +176,7 @@ fn help_shows_only_what_exists() {
         "drain",
         "undrain",
         "upgrade",
+        "restore",
         "transfer",
         "log-level",
         "check-config",

@@ -6,4 +6,5 @@ mod first_hour;
 mod import;
 pub(crate) mod metrics;
 pub(crate) mod operator;
+mod restore;
 mod transactions;
