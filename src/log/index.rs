@@ -132,6 +132,15 @@ impl Group {
         self.terms.get(run.checked_sub(1)?).map(|&(_, term)| term)
     }
 
+    /// Prefetches what the next append reads and writes.
+    #[inline]
+    pub(super) fn prefetch_end(&self) {
+        if let Some((place, run)) = self.places.back().zip(self.terms.back()) {
+            ringfort_store::prefetch(std::ptr::from_ref(place), 2);
+            ringfort_store::prefetch(std::ptr::from_ref(run), 1);
+        }
+    }
+
     fn append(&mut self, index: u64, term: u64, place: Location, ledger: &mut Ledger) {
         // An entry at an existing index replaces that entry and all later ones (Raft §5.3).
         while index <= self.last() && self.pop_last(ledger) {}

@@ -347,12 +347,22 @@ impl<D: Disk> Log<D> {
                 .saturating_add(entry.data.len());
         }
         self.check_room(bytes)?;
+        self.index.groups.get(group).into_iter().for_each(Group::prefetch_end);
         for entry in entries {
             record::put_entry(&mut self.staging, group, entry, false);
             self.staged_records += 1;
         }
         self.set_staged_range(group, mark, next - 1);
         Ok(())
+    }
+
+    /// Prefetches what staging an entry of `group` reads.
+    #[inline]
+    pub(crate) fn prefetch(&self, group: u16) {
+        if let Some((live, staged)) = self.index.groups.get(group).zip(self.staged_ranges.get(group)) {
+            ringfort_store::prefetch(std::ptr::from_ref(live), 1);
+            ringfort_store::prefetch(std::ptr::from_ref(staged), 1);
+        }
     }
 
     /// Stages the hard state of `group`.

@@ -160,7 +160,8 @@ fn may_run_script(command: &[u8]) -> bool {
     number.is_some_and(|number| number == Command::Exec as u16 || script::is_script(number))
 }
 
-/// Applies the command if it is a SET without options. Returns whether it did, in which case the reply is OK.
+/// Applies the command if it is a SET without options, or an MSET of one key, as most parts of a split MSET are.
+/// Returns whether it did, in which case the reply is OK.
 #[inline(always)]
 fn apply_fast_set(
     store: &mut Store,
@@ -169,10 +170,14 @@ fn apply_fast_set(
     command: &[u8],
 ) -> bool {
     let (Some(location), Ok(body)) = (location, CommandBody::decode(command)) else { return false };
-    body.command == Command::Set as u16
+    let is_set = body.command == Command::Set as u16;
+    (is_set || body.command == Command::MSet as u16)
         && store.has_database(body.database())
         && store.following() == 0
-        && body.two_args().is_some_and(|args| store.set_at(location, context, args))
+        && body.two_args().is_some_and(|args| match is_set {
+            true => store.set_at(location, context, args),
+            false => store.mset_at(location, context, args),
+        })
 }
 
 /// Derives an operation's random seed from that of the previous operation.

@@ -33,6 +33,7 @@ pub mod long;
 pub mod machine;
 pub mod membership;
 pub mod memory;
+mod prefetch;
 pub mod raft;
 pub mod reads;
 mod replay;
@@ -54,7 +55,7 @@ use limits::Limits;
 use machine::PartitionMachine;
 use membership::{Membership, Step, Wanted};
 use memory::Memory;
-use raft::{EntryReader, Message, Raft, Start};
+use raft::{EntryReader, FastMessage, Message, Raft, Start};
 use reads::Reads;
 use ringfort_ring::{NodeId, Slot};
 use ringfort_session::Ticket;
@@ -64,6 +65,7 @@ use ringfort_wire::entry::{EntryBuilder, OPS_MAX};
 use ringfort_wire::request::Status;
 pub use rounds::Work;
 use rounds::{Taken, Unpersisted};
+use smallvec::SmallVec;
 pub use status::{Activity, FollowerStatus, GroupStatus};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -176,6 +178,10 @@ pub trait Ports {
     }
     /// Sends a Raft message to a replica on node `to`.
     fn send(&mut self, group: GroupId, incarnation: u32, to: &NodeId, message: &Message);
+    /// Like [`Ports::send`], for an ordinary entry or its acknowledgement.
+    fn send_fast(&mut self, group: GroupId, incarnation: u32, to: &NodeId, message: &FastMessage<'_>) {
+        self.send(group, incarnation, to, &message.to_message());
+    }
 }
 
 /// The replicated state machine of a group.
@@ -316,7 +322,7 @@ pub struct Group {
     transferee: Option<u64>,
     activity: Activity,
     /// Proposal times (µs) of this leader's applied entries. Drained every turn, so it stays short.
-    applied_proposals: Vec<u64>,
+    applied_proposals: SmallVec<[u64; 2]>,
     seed: u64,
     limits: Limits,
 }
@@ -379,7 +385,7 @@ impl Group {
             known_leader: 0,
             transferee: None,
             activity: Activity::default(),
-            applied_proposals: Vec::new(),
+            applied_proposals: SmallVec::new(),
             seed,
             limits,
         })

@@ -6,11 +6,13 @@
 //! - a restarted voter that withholds its vote for one election timeout, since a leader's lease may still rely on it;
 //! - our own codec for messages (the crate's protobuf parser never sees outside bytes);
 //! - a driver that lends entries and keeps its buffers (`rounds`), in place of the crate's `RawNode`;
+//! - a path around the crate for ordinary entries and their acknowledgements (`fast_path`);
 //! - a storage that keeps recent entries in memory and reads older ones back from the log.
 //!
 //! `batch_append` stays off, because it can attach entries to a message with a different previous index.
 
 mod convert;
+mod fast_path;
 mod members;
 mod message;
 mod replay;
@@ -30,9 +32,10 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
+pub use fast_path::FastMessage;
 pub use message::Message;
 pub use rounds::Ready;
-pub(crate) use rounds::Round;
+pub(crate) use rounds::{Committed, Round};
 pub use state::Follower;
 
 use convert::conf_state;
@@ -53,7 +56,7 @@ pub(super) const INFLIGHT_MESSAGES_MAX: usize = 64;
 pub(super) const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 /// Most bytes of committed entries that one round returns.
 pub(super) const COMMITTED_BYTES_MAX: u64 = 4 << 20;
-/// Bytes of recent entries that a leader keeps in memory for its followers.
+/// Most bytes of applied entries that a leader keeps in memory for the followers that lack them.
 pub(super) const CACHE_BYTES_MAX: usize = 1 << 20;
 /// Log size up to which an empty replica is sent the log instead of a snapshot, which costs two syncs.
 pub(super) const SEED_LOG_BYTES_MAX: u64 = 64 << 10;
@@ -209,6 +212,7 @@ impl Raft {
             mark_index: start.mark_index,
             mark_term: start.mark_term,
             last_index: start.last_index,
+            last_run: start.terms.last().copied(),
             terms: start.terms,
             cache: VecDeque::new(),
             cache_bytes: 0,

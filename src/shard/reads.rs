@@ -504,6 +504,10 @@ impl Group {
     /// Executes the waiting reads that can run now, and issues a round for the others.
     pub fn serve_reads(&mut self, now: Now, ports: &mut impl Ports, executed: &mut ExecutedReads) {
         self.check_role(ports);
+        let Reads { waiting, rounds, follower_requests, is_used, .. } = &self.reads;
+        if !is_used && waiting.is_empty() && rounds.is_empty() && follower_requests.is_empty() {
+            return;
+        }
         // A follower's request is served as a read, so that a deposed leader cannot return a stale index.
         for (replica, round) in std::mem::take(&mut self.reads.follower_requests) {
             let origin = Origin::Follower { replica, round };

@@ -1,12 +1,12 @@
 //! A group's share of one worker round: what is appended to the log, what is sent and when, and what is applied.
 
-use super::raft::{self, Message, Round};
+use super::raft::{self, Committed, FastMessage, Message, Round};
 use super::{Group, Machine, Ports};
 use crate::log::{HardState, LogEntry};
 use ringfort_store::{KeyLocation, Store};
 use std::collections::VecDeque;
 
-/// Capacity of the entry and message buffers that a group retains between rounds.
+/// Capacity of the message buffer that a group retains between rounds.
 const KEPT_LEN: usize = 8;
 
 /// What the worker must persist for one round of a group.
@@ -30,7 +30,7 @@ impl Work {
 /// What [`Group::take_ready`] took for [`Group::apply_taken`].
 #[derive(Debug, Default)]
 pub(super) struct Taken {
-    committed: Vec<LogEntry>,
+    committed: Committed,
     /// Number and index of each ReadIndex round that a quorum confirmed.
     reads: Vec<(u64, u64)>,
 }
@@ -45,6 +45,26 @@ pub(super) struct Unpersisted {
 }
 
 impl Group {
+    /// Handles a message like [`Group::step`]. Returns `false`, and changes nothing, if only that can handle it.
+    #[inline]
+    pub(crate) fn step_fast(&mut self, message: &FastMessage<'_>) -> bool {
+        let is_response = message.data.is_none();
+        let is_handled = (is_response || !self.is_backlog_full()) && self.raft.step_fast(message);
+        if is_handled {
+            self.take_report(message.from, is_response, message.memory_figure);
+        }
+        is_handled
+    }
+
+    /// Sends the entry that was just proposed on the fast path.
+    pub(super) fn replicate(&mut self, ports: &mut impl Ports) {
+        self.raft.replicate(|append| {
+            if let Some(node) = self.seats.node_of(append.to) {
+                ports.send_fast(self.id, self.incarnation, node, append);
+            }
+        });
+    }
+
     /// Takes one round of work, and sends the messages that need not wait for the disk. Returns `None` if there is
     /// nothing to do.
     ///
@@ -123,6 +143,11 @@ impl Group {
         !self.unpersisted.messages.is_empty()
     }
 
+    /// The committed entries that [`Group::apply_taken`] is about to apply.
+    pub(super) fn taken_entries(&self) -> &[LogEntry] {
+        &self.taken.committed
+    }
+
     /// Visits the key locations of roughly the next `max` operations to be applied, and prefetches the first step of
     /// each lookup. The caller prefetches the rest.
     pub fn upcoming_locations<'a>(&'a self, max: usize, visit: &mut impl FnMut(&'a Store, KeyLocation)) {
@@ -141,11 +166,11 @@ impl Group {
     /// # Errors
     /// An entry cannot be applied: the replica stops.
     pub fn apply_taken(&mut self, ports: &mut impl Ports) -> Result<(), String> {
-        let mut committed = std::mem::take(&mut self.taken.committed);
+        let committed = std::mem::take(&mut self.taken.committed);
         self.apply(&committed, ports)?;
-        committed.clear();
-        committed.shrink_to(KEPT_LEN);
-        self.taken.committed = committed;
+        if self.holds_entries() {
+            self.raft.keep_cached(&committed);
+        }
         // A ReadIndex round that a quorum confirmed also renews the lease.
         for &(round, index) in &self.taken.reads {
             if let Some(issued_us) = self.reads.confirm(round, index) {
@@ -168,7 +193,11 @@ impl Group {
         if KEPT_LEN < self.unpersisted.messages.capacity() && !self.holds_messages() {
             self.unpersisted.messages.shrink_to(KEPT_LEN);
         }
-        self.raft.persisted(number);
+        if let Some(acknowledgement) = self.raft.acknowledge_persisted(number)
+            && let Some(node) = self.seats.node_of(acknowledgement.to)
+        {
+            ports.send_fast(self.id, self.incarnation, node, &acknowledgement);
+        }
         if let Some((_, index)) = self.installing.take_if(|(round, _)| *round <= number) {
             // Report the snapshot as applied only now: the engine requires it to be persisted first.
             self.raft.applied(index);

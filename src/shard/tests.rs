@@ -20,13 +20,15 @@ mod writes;
 use super::machine::PartitionMachine;
 use super::membership::Change;
 use super::raft::tests::{NoDisk, start};
-use super::raft::{ELECTION_TICKS_MAX, HEARTBEAT_TICKS, Message, ProposeError, TICK_MS};
+use super::raft::{ELECTION_TICKS_MAX, FastMessage, HEARTBEAT_TICKS, Message, ProposeError, TICK_MS};
 use super::reads::ExecutedReads;
 use super::*;
 use ringfort_resp::{Command, Protocol};
 use ringfort_store::{LargeValue, MemoryLimit, Policy};
 use ringfort_wire::entry::{EntryBuilder, OpKind};
 use ringfort_wire::request::CommandBody;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 /// The link whose replies are kept as bytes.
 const RAW_LINK: u64 = 9;
@@ -95,8 +97,27 @@ impl Ports for Captured {
     }
 }
 
+/// The entries that a replica has written, by index.
+#[derive(Default)]
+struct Written(RefCell<BTreeMap<u64, LogEntry>>);
+
+impl EntryReader for Written {
+    fn read(&self, _: u16, lo: u64, hi: u64, _: usize) -> Result<Vec<LogEntry>, String> {
+        let entry = |index| {
+            self.0.borrow().get(&index).cloned().ok_or_else(|| format!("entry {index} is not written"))
+        };
+        (lo..hi).map(entry).collect()
+    }
+
+    fn bytes(&self, _: u16) -> u64 {
+        0
+    }
+}
+
 struct Trio {
     groups: Vec<Group>,
+    /// The logs of the first three replicas.
+    logs: [Rc<Written>; 3],
     ports: Vec<Captured>,
     executed: Vec<ExecutedReads>,
     /// The ages at which followers answered, µs.
@@ -116,10 +137,15 @@ struct Trio {
 
 impl Trio {
     fn new() -> Self {
-        let groups = (1..=3).map(|replica| replica_of(replica, seats(1, &[1, 2, 3]))).collect();
+        let logs = <[Rc<Written>; 3]>::default();
+        let start = |(replica, log): (u64, &Rc<Written>)| {
+            replica_with(replica, seats(1, &[1, 2, 3]), Rc::<Written>::clone(log))
+        };
+        let groups = (1..).zip(&logs).map(start).collect();
         let ports = (0..3).map(|_| Captured::default()).collect();
         let mut trio = Self {
             groups,
+            logs,
             ports,
             executed: (0..3).map(|_| ExecutedReads::default()).collect(),
             ages: Vec::new(),
@@ -175,7 +201,10 @@ impl Trio {
                 if !self.holds_writes {
                     group.propose(self.now, ports);
                 }
-                while let Some((number, _)) = group.take_ready(ports) {
+                while let Some((number, work)) = group.take_ready(ports) {
+                    if let Some(log) = self.logs.get(n) {
+                        log.0.borrow_mut().extend(work.entries.into_iter().map(|entry| (entry.index, entry)));
+                    }
                     group.apply_taken(ports).unwrap();
                     if n == 0 && self.has_slow_disk {
                         self.unpersisted.push(number);
@@ -196,7 +225,11 @@ impl Trio {
                         || self.cut.contains(&to)
                         || (self.full.contains(&to) && message.is_append());
                     if !is_lost && let Some(group) = self.groups.get_mut(to as usize - 1) {
-                        group.step(message, &mut self.ports[to as usize - 1]);
+                        let mut bytes = Vec::new();
+                        message.encode(&mut bytes);
+                        if !FastMessage::decode(&bytes).is_some_and(|fast| group.step_fast(&fast)) {
+                            group.step(message, &mut self.ports[to as usize - 1]);
+                        }
                     }
                 }
             }
@@ -309,10 +342,14 @@ fn seats(epoch: u64, wanted: &[u64]) -> Seats {
 }
 
 fn replica_of(replica: u64, seats: Seats) -> Group {
+    replica_with(replica, seats, Rc::new(NoDisk))
+}
+
+fn replica_with(replica: u64, seats: Seats, log: Rc<dyn EntryReader>) -> Group {
     let seats = Seats { rank: replica as usize - 1, ..seats };
     let machine = Machine::Partition(Box::new(PartitionMachine::new(0, 16383)));
     let raft = start(replica, &[1, 2, 3]);
-    Group::new(GroupStart { id: GroupId(1), incarnation: 1, seats, raft, machine }, Rc::new(NoDisk)).unwrap()
+    Group::new(GroupStart { id: GroupId(1), incarnation: 1, seats, raft, machine }, log).unwrap()
 }
 
 fn body(command: Command, args: &[&[u8]]) -> Vec<u8> {

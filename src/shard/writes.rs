@@ -180,7 +180,8 @@ impl Group {
             self.spare_builder = batch.builder;
             let is_measured = change.is_measured;
             let copy = self.acceptance.is_some().then(|| data.clone());
-            match self.raft.propose(data) {
+            let is_fast = self.raft.can_propose_fast();
+            match if is_fast { Ok(self.raft.propose_fast(data)) } else { self.raft.propose(data) } {
                 Ok(index) => {
                     self.inflight.push_back(Inflight {
                         batch: batch.number,
@@ -205,6 +206,9 @@ impl Group {
             // The next entry of any partition on this node must see the growth, and the append message carries it.
             if is_measured {
                 self.update_account();
+            }
+            if is_fast {
+                self.replicate(ports);
             }
         }
     }

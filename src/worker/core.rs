@@ -88,7 +88,7 @@ use super::status::{DatabaseSizes, WorkerStatus};
 use crate::clock::{Clock, Now};
 use crate::log::{Disk, Log, LogEntry, LogError, LogOptions, SyncJob};
 use crate::shard::limits::Limits;
-use crate::shard::raft::{EntryReader, Message, TICK_MS};
+use crate::shard::raft::{EntryReader, FastMessage, Message, TICK_MS};
 use crate::shard::reads::ExecutedReads;
 use crate::shard::scripts::ScriptSettings;
 use crate::shard::{Group, memory};
@@ -329,7 +329,11 @@ impl<D: Disk> WorkerCore<D> {
     fn raft_frame(&mut self, body: &[u8]) -> Result<(), WireError> {
         let mut r = Reader::new(body, "Raft frame");
         let (id, incarnation) = (r.u16()?, r.u32()?);
-        let message = Message::decode(r.rest())?;
+        let bytes = r.rest();
+        if FastMessage::decode(bytes).is_some_and(|message| self.step_fast(id, incarnation, &message)) {
+            return Ok(());
+        }
+        let message = Message::decode(bytes)?;
         if message.snapshot_index().is_some() {
             return Err(r.malformed()); // a snapshot must come on its own connection, with its bytes
         }

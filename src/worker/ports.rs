@@ -7,7 +7,7 @@ use super::leaders::Leaders;
 use super::replies::{LargeReply, LinkReplies, ParkedRead};
 use crate::clock::Now;
 use crate::shard::limits::Limits;
-use crate::shard::raft::Message;
+use crate::shard::raft::{FastMessage, Message};
 use crate::shard::{Origin, Ports, Submission};
 use bytes::Bytes;
 use ringfort_proxy::gather::Gather;
@@ -124,6 +124,31 @@ impl Peer {
             self.buffers.resize_with(worker + 1, Vec::new);
         }
         &mut self.buffers[worker]
+    }
+
+    /// Appends a frame with the Raft message that `encode` writes.
+    #[inline]
+    fn put_raft(
+        &mut self,
+        group: GroupId,
+        incarnation: u32,
+        is_urgent: bool,
+        encode: impl FnOnce(&mut Vec<u8>),
+    ) {
+        // The receiving worker depends on the peer's worker count. Until that is known the message is dropped, and Raft
+        // resends it.
+        if self.workers == 0 {
+            return;
+        }
+        self.is_urgent |= is_urgent;
+        let buffer = self.buffer(worker_of(group, self.workers));
+        if buffer.len() < PEER_BYTES_MAX {
+            frame::put(buffer, Kind::Raft, |out| {
+                out.extend_from_slice(&group.0.to_le_bytes());
+                out.extend_from_slice(&incarnation.to_le_bytes());
+                encode(out);
+            });
+        }
     }
 }
 
@@ -710,18 +735,13 @@ impl Ports for PortTable {
             self.snapshots.push((to.clone(), group, message.clone()));
             return;
         }
-        // The receiving worker depends on the peer's worker count. Until that is known the message is dropped, and Raft
-        // resends it.
-        let Some(peer) = self.peers.get_mut(to).filter(|peer| peer.workers > 0) else { return };
-        peer.is_urgent |= !message.is_idle_answer();
-        let buffer = peer.buffer(worker_of(group, peer.workers));
-        if buffer.len() < PEER_BYTES_MAX {
-            frame::put(buffer, Kind::Raft, |out| {
-                out.extend_from_slice(&group.0.to_le_bytes());
-                out.extend_from_slice(&incarnation.to_le_bytes());
-                message.encode(out);
-            });
-        }
+        let Some(peer) = self.peers.get_mut(to) else { return };
+        peer.put_raft(group, incarnation, !message.is_idle_answer(), |out| message.encode(out));
+    }
+
+    fn send_fast(&mut self, group: GroupId, incarnation: u32, to: &NodeId, message: &FastMessage<'_>) {
+        let Some(peer) = self.peers.get_mut(to) else { return };
+        peer.put_raft(group, incarnation, true, |out| message.encode(out));
     }
 }
 

@@ -1,9 +1,9 @@
 //! Prefetches the keys of upcoming operations, so that their cache misses overlap. Each key's location is computed
 //! once, and reused when the operation is applied.
 
-use super::{locate_key, parse};
+use super::{PartitionMachine, Turns, locate_key, parse};
 use ringfort_resp::Command;
-use ringfort_store::{KeyLocation, PrefetchStage, Store};
+use ringfort_store::{KeyLocation, PrefetchStage, Store, prefetch};
 use ringfort_wire::entry::{Op, OpKind};
 
 /// Number of operations whose records are prefetched together.
@@ -110,6 +110,16 @@ fn changes_collection(command: &[u8]) -> bool {
             | Some(LPush | LPushX | RPush | RPushX | LPop | RPop | LTrim)
             | Some(ZAdd | ZIncrBy | ZRem | ZPopMin | ZPopMax)
     )
+}
+
+impl PartitionMachine {
+    /// Prefetches the parts of the state that every write uses, whatever its key.
+    pub(in crate::shard) fn prefetch_parts(&self, turns: &Turns) {
+        self.store.prefetch_database();
+        prefetch(self.reply.as_ptr(), 1);
+        prefetch(turns.prefetched.borrow().locations.as_ptr(), 2);
+        self.sessions.prefetch();
+    }
 }
 
 /// Prefetches the records at `locations`, whose slots must already have been prefetched. It goes stage by stage, so

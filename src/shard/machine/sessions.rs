@@ -182,6 +182,14 @@ impl Sessions {
         self.held_bytes -= self.by_id.remove(&id).map_or(0, |session| session.held_bytes());
     }
 
+    /// Prefetches the first session, which every entry checks, and its oldest reply.
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        if let Some((_, session)) = self.by_id.first_key_value() {
+            ringfort_store::prefetch(session.replies.as_slices().0.as_ptr(), 2);
+        }
+    }
+
     /// Forgets the session with the lowest id if it was last used before `idle_before_ms`.
     #[inline]
     pub(super) fn forget_if_idle(&mut self, idle_before_ms: u64) {

@@ -4,7 +4,7 @@
 //! and appends, but does not campaign. It could not serve as leader, and at each attempt the crate would scan the rest
 //! of the log for membership changes.
 
-use super::Raft;
+use super::{Committed, Raft};
 use crate::log::LogEntry;
 
 impl Raft {
@@ -22,13 +22,13 @@ impl Raft {
     /// Takes the next committed entries, about `bytes_max` of them; all that were taken before must be applied. If there are none,
     /// the replay ends. It also ends if they cannot be read, and the replica then asks its leader for a snapshot.
     pub(crate) fn take_replay_batch(&mut self, bytes_max: u64) -> Vec<LogEntry> {
-        let mut entries = Vec::new();
+        let mut entries = Committed::new();
         // An accepted snapshot replaces the entries that are left.
         if !self.has_accepted_snapshot() {
             self.take_applicable_up_to(bytes_max, &mut entries);
         }
         self.is_replaying = !entries.is_empty();
-        entries
+        entries.into_vec()
     }
 
     /// Ends the replay if every entry that is committed, and durable here, is applied.

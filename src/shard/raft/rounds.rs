@@ -16,10 +16,14 @@
 //! 6. A new leader has no entry or snapshot waiting for the disk, because its vote requests waited for them.
 
 use super::convert::{from_raft, membership_of, take_from_raft};
-use super::{GroupStorage, Membership, Message, Raft, message};
+use super::{FastMessage, GroupStorage, Membership, Message, Raft, message};
 use crate::log::{HardState, LogEntry};
 use raft::StateRole;
-use std::collections::VecDeque;
+use ringfort_store::prefetch;
+use smallvec::SmallVec;
+
+/// Committed entries that are to be applied. A round rarely has more than two.
+pub(crate) type Committed = SmallVec<[LogEntry; 2]>;
 
 /// What one round asks of the caller, in the order of the fields.
 #[derive(Debug, Default)]
@@ -64,7 +68,11 @@ pub(super) struct Rounds {
     /// Index of the last entry that was returned for applying, or is covered by a snapshot.
     handed_index: u64,
     /// The rounds with entries or a snapshot that are not durable yet.
-    unpersisted: VecDeque<Unpersisted>,
+    unpersisted: SmallVec<[Unpersisted; 1]>,
+    /// Index of the first entry that the fast path has stored since the last round.
+    pub(super) first_unwritten: Option<u64>,
+    /// Whether the fast path has taken an append since the last round.
+    pub(super) owes_acknowledgement: bool,
     committed_bytes_max: u64,
 }
 
@@ -81,6 +89,8 @@ struct Unpersisted {
     snapshot_index: Option<u64>,
     /// Index and term of the round's last entry.
     last_entry: Option<(u64, u64)>,
+    /// Whether the round has an entry from the fast path, for which the crate sends no acknowledgement.
+    owes_acknowledgement: bool,
 }
 
 impl Round {
@@ -97,7 +107,9 @@ impl Rounds {
             role_state: RoleState::of(engine),
             commit_index: engine.raft_log.committed,
             handed_index: applied,
-            unpersisted: VecDeque::new(),
+            unpersisted: SmallVec::new(),
+            first_unwritten: None,
+            owes_acknowledgement: false,
             committed_bytes_max,
         }
     }
@@ -122,7 +134,8 @@ impl Raft {
     /// Whether there is work other than applying entries.
     #[inline]
     fn needs_round(&self) -> bool {
-        !self.engine.raft_log.unstable_entries().is_empty()
+        self.rounds.first_unwritten.is_some()
+            || !self.engine.raft_log.unstable_entries().is_empty()
             || !self.engine.msgs.is_empty()
             || !self.engine.read_states.is_empty()
             || self.has_accepted_snapshot()
@@ -149,8 +162,9 @@ impl Raft {
 
     /// Takes the next round, if there is one. Its entries are readable from then on; see [`Raft::persisted`].
     pub fn take_ready(&mut self) -> Option<Ready> {
-        let mut ready = Ready::default();
-        let round = self.take_round(&mut ready.committed, &mut ready.reads)?;
+        let (mut ready, mut committed) = (Ready::default(), Committed::new());
+        let round = self.take_round(&mut committed, &mut ready.reads)?;
+        ready.committed = committed.into_vec();
         match round.holds_messages {
             true => ready.persisted_messages.extend(self.take_messages()),
             false => ready.messages.extend(self.take_messages()),
@@ -163,7 +177,7 @@ impl Raft {
     /// follow before any other call on this replica.
     pub(crate) fn take_round(
         &mut self,
-        committed: &mut Vec<LogEntry>,
+        committed: &mut Committed,
         reads: &mut Vec<(u64, u64)>,
     ) -> Option<Round> {
         if !self.has_ready() {
@@ -182,12 +196,19 @@ impl Raft {
         // Take the snapshot first: it resets the log that the new entries extend.
         let snapshot = self.take_snapshot();
         self.take_applicable(committed);
-        let entries_len = self.engine.raft_log.unstable_entries().len();
-        let last_entry = self.store_entries();
+        let entries_len = self.store_entries();
+        let store = self.engine.store();
+        let last_entry = (entries_len != 0).then(|| (store.last_index, store.last_term()));
+        let owes_acknowledgement = std::mem::take(&mut self.rounds.owes_acknowledgement);
         let has_grown = snapshot.is_some() || last_entry.is_some();
         if has_grown {
             let snapshot_index = snapshot.map(|(index, _)| index);
-            self.rounds.unpersisted.push_back(Unpersisted { number, snapshot_index, last_entry });
+            self.rounds.unpersisted.push(Unpersisted {
+                number,
+                snapshot_index,
+                last_entry,
+                owes_acknowledgement,
+            });
         }
         // A new commit index alone is not worth a write. But it is always written with entries, even if an earlier
         // round saw it: a replica that holds the end of a joint configuration must durably know that its start is
@@ -216,7 +237,7 @@ impl Raft {
 
     /// Takes the committed entries without a full round, if they are cached and there is no other work. Returns whether
     /// it did.
-    pub(crate) fn take_committed(&mut self, committed: &mut Vec<LogEntry>) -> bool {
+    pub(crate) fn take_committed(&mut self, committed: &mut Committed) -> bool {
         let is_all = self.rounds.handed_index < self.applicable_index()
             && self.engine.store().is_cached(self.rounds.handed_index + 1)
             && !self.needs_round()
@@ -260,23 +281,28 @@ impl Raft {
         self.membership = membership_of(metadata.get_conf_state(), epoch);
         self.engine.mut_store().install(index, term, self.membership.clone());
         self.engine.raft_log.stable_snap(index);
+        self.rounds.first_unwritten = None;
         self.installing = Some(index);
         Some((index, term))
     }
 
-    /// Moves the engine's new entries to its storage; returns index and term of the last.
-    fn store_entries(&mut self) -> Option<(u64, u64)> {
+    /// Moves the engine's new entries to its storage; returns how many entries at the end of the log are to be written.
+    fn store_entries(&mut self) -> usize {
         let log = &mut self.engine.raft_log;
-        let (index, term) = log.unstable.entries.last().map(|last| (last.index, last.term))?;
-        for entry in &mut log.unstable.entries {
-            log.store.append(take_from_raft(entry));
+        let mut first = self.rounds.first_unwritten.take().unwrap_or(u64::MAX);
+        if let Some((index, term)) = log.unstable.entries.last().map(|last| (last.index, last.term)) {
+            // The engine's entries may replace those of the fast path, and earlier ones.
+            first = first.min(log.unstable.offset);
+            for entry in &mut log.unstable.entries {
+                log.store.append(take_from_raft(entry));
+            }
+            log.stable_entries(index, term);
         }
-        log.stable_entries(index, term);
-        Some((index, term))
+        (log.store.last_index + 1).saturating_sub(first) as usize
     }
 
     /// Puts the next entries to be applied into `committed`, which is empty. During a replay there are none.
-    fn take_applicable(&mut self, committed: &mut Vec<LogEntry>) {
+    fn take_applicable(&mut self, committed: &mut Committed) {
         self.rounds.commit_index = self.commit_index();
         if !self.is_replaying {
             self.take_applicable_up_to(self.rounds.committed_bytes_max, committed);
@@ -285,7 +311,7 @@ impl Raft {
 
     /// Puts about `bytes_max` of the next entries to be applied into `committed`, which is empty; at least one, if there is any.
     #[inline]
-    pub(super) fn take_applicable_up_to(&mut self, bytes_max: u64, committed: &mut Vec<LogEntry>) {
+    pub(super) fn take_applicable_up_to(&mut self, bytes_max: u64, committed: &mut Committed) {
         debug_assert!(committed.is_empty(), "what was taken before is applied");
         let (handed, last) = (self.rounds.handed_index, self.applicable_index());
         if last <= handed {
@@ -293,7 +319,8 @@ impl Raft {
         }
         let log = &self.engine.raft_log;
         if log.store.is_cached(handed + 1) {
-            log.store.share(handed + 1..last + 1, bytes_max, committed);
+            let replicated = self.replicated_index();
+            self.engine.mut_store().hand_out(handed + 1..last + 1, bytes_max, replicated, committed);
         } else {
             committed
                 .extend(log.next_entries_since(handed, Some(bytes_max)).into_iter().flatten().map(from_raft));
@@ -306,18 +333,24 @@ impl Raft {
 
     /// Reports that all rounds up to `number` are as durable as the mode requires.
     pub fn persisted(&mut self, number: u64) {
-        let (mut snapshot_index, mut last_entry) = (None, None);
-        while let Some(round) = self.rounds.unpersisted.front().filter(|round| round.number <= number) {
+        self.acknowledge_persisted(number);
+    }
+
+    /// Like [`Raft::persisted`], and returns the acknowledgement of the entries that the fast path has taken.
+    pub(in crate::shard) fn acknowledge_persisted(&mut self, number: u64) -> Option<FastMessage<'static>> {
+        let (mut snapshot_index, mut last_entry, mut owes_acknowledgement) = (None, None, false);
+        while let Some(round) = self.rounds.unpersisted.first().filter(|round| round.number <= number) {
+            owes_acknowledgement |= round.owes_acknowledgement;
             snapshot_index = round.snapshot_index.or(snapshot_index);
             // A round without entries has a snapshot, which voids the entries of earlier rounds.
             last_entry = round.last_entry;
-            self.rounds.unpersisted.pop_front();
+            self.rounds.unpersisted.remove(0);
         }
         if let Some(index) = snapshot_index {
             self.engine.on_persist_snap(index);
         }
         if let Some((index, term)) = last_entry {
-            self.engine.on_persist_entries(index, term);
+            self.entries_persisted(index, term);
             if self.is_replaying {
                 // Drop them from the cache, where they would pile up during the replay. It reads them back when it gets
                 // there.
@@ -326,6 +359,8 @@ impl Raft {
             }
         }
         self.set_timeout();
+        let (index, term) = last_entry.filter(|_| owes_acknowledgement)?;
+        self.acknowledgement(index, term)
     }
 
     /// Reports that all entries up to `index` are applied.
@@ -334,10 +369,29 @@ impl Raft {
             self.installing = None;
         }
         self.engine.commit_apply(index);
-        // Only a leader with followers caches applied entries. Any other replica reads them from disk if it becomes
-        // leader.
-        let has_followers = self.is_leader() && !self.is_singleton();
-        let store = self.engine.mut_store();
-        store.applied(index, if has_followers { store.cache_bytes_max } else { 0 });
+        let replicated = self.replicated_index();
+        self.engine.mut_store().applied(index, replicated);
+    }
+
+    /// Keeps entries in memory that a round has returned, and that are applied only later. A campaign reads them.
+    pub(in crate::shard) fn keep_cached(&mut self, entries: &[LogEntry]) {
+        self.engine.mut_store().recache(entries);
+    }
+
+    /// The index up to which no follower needs this replica's entries, so that they need not stay in memory. A replica
+    /// that becomes leader, or gets a new follower, reads them from disk.
+    fn replicated_index(&self) -> u64 {
+        if !self.is_leader() {
+            return u64::MAX;
+        }
+        let followers = self.engine.prs().iter().filter(|(replica, _)| **replica != self.engine.id);
+        followers.map(|(_, follower)| follower.matched).min().unwrap_or(u64::MAX)
+    }
+
+    /// Prefetches the parts of the entry cache that the next round uses.
+    #[inline]
+    pub(in crate::shard) fn prefetch(&self) {
+        let (oldest, _) = self.engine.store().cache.as_slices();
+        prefetch(oldest.as_ptr(), 2);
     }
 }

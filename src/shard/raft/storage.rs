@@ -1,7 +1,7 @@
 //! The `raft` crate's `Storage` trait, implemented over a group's log.
 
 use super::convert::{conf_state, to_raft};
-use super::{EntryReader, Membership};
+use super::{Committed, EntryReader, Membership};
 use crate::log::LogEntry;
 use raft::eraftpb;
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
@@ -18,7 +18,10 @@ pub(super) struct GroupStorage {
     pub(super) mark_index: u64,
     pub(super) mark_term: u64,
     pub(super) last_index: u64,
+    /// First index and term of each run of entries with the same term.
     pub(super) terms: Vec<(u64, u64)>,
+    /// A copy of the last of `terms`, which saves every entry a cache miss.
+    pub(super) last_run: Option<(u64, u64)>,
     pub(super) cache: VecDeque<LogEntry>,
     pub(super) cache_bytes: usize,
     pub(super) cache_bytes_max: usize,
@@ -40,12 +43,24 @@ pub(super) struct GroupStorage {
 
 impl GroupStorage {
     /// Appends an entry, replacing any entries from its index on.
+    #[inline]
     pub(super) fn append(&mut self, entry: LogEntry) {
         assert!(entry.index > self.mark_index, "an entry before the log's start was appended");
         assert!(entry.index <= self.last_index + 1, "a gap in the log was appended");
         if entry.index <= self.unreadable.get() {
             self.unreadable.set(0);
         }
+        if entry.index <= self.last_index || self.last_run.is_none_or(|(_, term)| term != entry.term) {
+            self.start_run(&entry);
+        }
+        self.cache_bytes += entry.data.len();
+        self.last_index = entry.index;
+        self.cache.push_back(entry);
+    }
+
+    /// Prepares for an entry that replaces others, or has a new term.
+    #[cold]
+    fn start_run(&mut self, entry: &LogEntry) {
         // Truncate the conflicting suffix (Raft §5.3), in the cache and in the runs of terms.
         while self.cache.back().is_some_and(|e| e.index >= entry.index) {
             let dropped = self.cache.pop_back().expect("the loop saw an entry");
@@ -57,9 +72,13 @@ impl GroupStorage {
         if self.terms.last().is_none_or(|&(_, term)| term != entry.term) {
             self.terms.push((entry.index, entry.term));
         }
-        self.cache_bytes += entry.data.len();
-        self.last_index = entry.index;
-        self.cache.push_back(entry);
+        self.last_run = self.terms.last().copied();
+    }
+
+    /// Term of the last entry, or of the snapshot point if there is no entry.
+    #[inline]
+    pub(super) fn last_term(&self) -> u64 {
+        self.last_run.map_or(self.mark_term, |(_, term)| term)
     }
 
     /// Index of the first cached entry. The cache always extends to the end of the log.
@@ -80,31 +99,55 @@ impl GroupStorage {
     }
 
     /// Appends cached entries to `out` without copying their data: at least one, and otherwise at most `bytes_max`
-    /// bytes.
-    pub(super) fn share(&self, indexes: Range<u64>, bytes_max: u64, out: &mut Vec<LogEntry>) {
+    /// bytes. Entries up to `replicated` leave the cache, because sharing one costs an allocation and atomic operations.
+    pub(super) fn hand_out(
+        &mut self,
+        indexes: Range<u64>,
+        bytes_max: u64,
+        replicated: u64,
+        out: &mut Committed,
+    ) {
+        self.uncache(replicated.min(self.applied), 0);
         let mut bytes = 0;
         for index in indexes {
-            let entry = &self.cache[(index - self.cache_first()) as usize];
+            let position = (index - self.cache_first()) as usize;
+            let entry = &self.cache[position];
             assert_eq!(entry.index, index, "the entries in memory have a gap");
             bytes += entry.data.len() as u64;
             if bytes_max < bytes && !out.is_empty() {
                 break;
             }
-            out.push(entry.clone());
+            if position != 0 || replicated < index {
+                out.push(entry.clone());
+            } else if let Some(entry) = self.cache.pop_front() {
+                self.cache_bytes -= entry.data.len();
+                out.push(entry);
+            }
         }
     }
 
-    /// Records the applied index, and drops the oldest applied entries while the cache exceeds `bytes_max`.
-    pub(super) fn applied(&mut self, applied: u64, bytes_max: usize) {
+    /// Puts those of the consecutive `entries` back into the cache that [`Self::hand_out`] has taken from it.
+    pub(super) fn recache(&mut self, entries: &[LogEntry]) {
+        for entry in entries.iter().rev() {
+            if entry.index + 1 == self.cache_first() && self.mark_index < entry.index {
+                self.cache_bytes += entry.data.len();
+                self.cache.push_front(entry.clone());
+            }
+        }
+    }
+
+    /// Records the applied index. Drops the applied entries up to `replicated`, and further ones while the cache is too large.
+    pub(super) fn applied(&mut self, applied: u64, replicated: u64) {
         self.applied = applied;
-        self.uncache(applied, bytes_max);
+        self.uncache(applied.min(replicated), 0);
+        self.uncache(applied, self.cache_bytes_max);
     }
 
     /// Drops the oldest entries up to `index`, which are on disk, from memory while it holds more than `bytes_max`.
     #[inline]
     pub(super) fn uncache(&mut self, index: u64, bytes_max: usize) {
-        while self.cache_bytes > bytes_max && self.cache.front().is_some_and(|e| e.index <= index) {
-            let dropped = self.cache.pop_front().expect("the loop saw an entry");
+        while self.cache_bytes > bytes_max && self.cache_first() <= index {
+            let dropped = self.cache.pop_front().expect("the cache holds bytes");
             self.cache_bytes -= dropped.data.len();
         }
     }
@@ -128,6 +171,7 @@ impl GroupStorage {
             self.terms.clear();
             self.last_index = index;
         }
+        self.last_run = self.terms.last().copied();
         (self.mark_index, self.mark_term) = (index, term);
         self.snapshot = Some((index, term, membership));
         // A follower for which this snapshot is not enough will ask again.
@@ -139,6 +183,7 @@ impl GroupStorage {
         self.cache.clear();
         self.cache_bytes = 0;
         self.terms.clear();
+        self.last_run = None;
         self.unreadable.set(0);
         self.stuck.set(0);
         (self.mark_index, self.mark_term, self.last_index) = (index, term, index);
@@ -252,7 +297,7 @@ impl Storage for GroupStorage {
         if index > self.last_index {
             return Err(StorageError::Unavailable.into());
         }
-        if let Some(&(start, term)) = self.terms.last()
+        if let Some((start, term)) = self.last_run
             && start <= index
         {
             return Ok(term);

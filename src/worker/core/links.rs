@@ -56,9 +56,13 @@ impl<D: Disk> WorkerCore<D> {
         self.ports.now_us = now.boot_us;
         let Some(state) = self.ports.links.get_mut(link) else { return Ok(()) };
         let mut input = std::mem::take(&mut state.input);
-        input.extend_from_slice(bytes);
-        let taken = self.requests(link, &input, now);
-        input.drain(..taken?);
+        if input.is_empty() {
+            let taken = self.requests(link, bytes, now)?;
+            input.extend_from_slice(&bytes[taken..]);
+        } else {
+            input.extend_from_slice(bytes);
+            input.drain(..self.requests(link, &input, now)?);
+        }
         if let Some(state) = self.ports.links.get_mut(link) {
             state.input = input;
         }
@@ -165,6 +169,7 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Queues a write at its group, or refuses it. The path continues in `Group::write` (`src/shard/writes.rs`).
     pub(super) fn submit_write(&mut self, id: GroupId, kind: OpKind, submission: Submission<'_>) {
+        self.prefetch_group(id.0);
         let level = self.view.map().map_or(0, |map| map.feature_level);
         // Operations of the meta group are not client commands.
         let is_command = kind == OpKind::Command && id != GroupId::META;

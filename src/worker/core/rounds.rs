@@ -10,18 +10,45 @@ use crate::failpoint::{self, Point};
 use crate::log::{Disk, LogError};
 use crate::shard::Group;
 use crate::shard::machine::fetch_records;
+use crate::shard::raft::FastMessage;
 use ringfort_session::Host as _;
 use ringfort_store::{KeyLocation, Store};
 use ringfort_wire::GroupId;
 use smallvec::SmallVec;
 
-/// Most operations, over all groups of a round, whose records are prefetched together. That is a few hundred KiB of CPU
+/// Number of groups whose next operations are prefetched together, and then applied.
+const FETCH_GROUPS: usize = 16;
+/// Most operations, over all of those groups, whose records are prefetched together. That is a few hundred KiB of CPU
 /// cache.
 const FETCH_OPS: usize = 256;
 /// Most rounds in one turn. A turn needs several, because applying entries may allow more to be proposed.
 const ROUNDS_MAX: usize = 16;
 
 impl<D: Disk> WorkerCore<D> {
+    /// Passes an ordinary entry or acknowledgement to its group. Returns `false` if the message needs the general path.
+    #[inline]
+    pub(super) fn step_fast(&mut self, id: u16, incarnation: u32, message: &FastMessage<'_>) -> bool {
+        self.prefetch_group(id);
+        let is_recipient =
+            |group: &&mut Group| (group.incarnation(), group.raft().replica()) == (incarnation, message.to);
+        let Some(group) = self.groups.get_mut(id).filter(is_recipient) else { return false };
+        let is_handled = !self.log_writer.is_failing() && group.step_fast(message);
+        // The acknowledgement of an entry that is already committed needs no round.
+        if is_handled && group.has_work() {
+            self.run_queue.push(id);
+        }
+        is_handled
+    }
+
+    /// Prefetches the state of a group at its first input of a turn.
+    #[inline]
+    pub(super) fn prefetch_group(&self, id: u16) {
+        if let Some(group) = self.groups.get(id).filter(|_| !self.run_queue.contains(id)) {
+            self.log.borrow().prefetch(id);
+            group.prefetch();
+        }
+    }
+
     /// Runs Raft rounds until no group has work or the limit is reached. Appends the groups that ran to `driven`.
     pub(super) fn run_rounds(
         &mut self,
@@ -112,8 +139,10 @@ impl<D: Disk> WorkerCore<D> {
     /// Applies the committed entries that the groups have taken from Raft.
     pub(super) fn apply_taken(&mut self) -> anyhow::Result<()> {
         let Some(mut taken) = self.run_queue.take_to_apply() else { return Ok(()) };
-        self.fetch_ahead(&taken);
-        for id in taken.drain(..) {
+        for (position, &id) in taken.iter().enumerate() {
+            if position.is_multiple_of(FETCH_GROUPS) {
+                self.fetch_ahead(&taken[position..taken.len().min(position + FETCH_GROUPS)]);
+            }
             let Some(group) = self.groups.get_mut(id) else { continue };
             if let Some(hub_service) = &mut self.hub_service {
                 hub_service.before_apply(group, &mut self.ports);
@@ -137,6 +166,7 @@ impl<D: Disk> WorkerCore<D> {
                 self.follow_meta();
             }
         }
+        taken.clear();
         self.run_queue.reuse_to_apply(taken);
         Ok(())
     }
@@ -144,7 +174,13 @@ impl<D: Disk> WorkerCore<D> {
     /// Prefetches the records that the next operations of these groups will touch, so that their cache misses overlap.
     fn fetch_ahead(&mut self, ids: &[u16]) {
         let mut locations: SmallVec<[(&Store, KeyLocation); 64]> = SmallVec::new();
-        for group in ids.iter().filter_map(|&id| self.groups.get(id)) {
+        let groups = ids.iter().filter_map(|&id| self.groups.get(id));
+        // Each pass reads the addresses that it needs from what the pass before it has prefetched.
+        if ids.len() > 1 {
+            groups.clone().for_each(Group::prefetch_machine);
+            groups.clone().for_each(Group::prefetch_machine_parts);
+        }
+        for group in groups {
             let room = FETCH_OPS.saturating_sub(locations.len());
             group.upcoming_locations(room, &mut |store, location| locations.push((store, location)));
         }

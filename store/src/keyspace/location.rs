@@ -66,6 +66,31 @@ impl Store {
         true
     }
 
+    /// Like [`Store::set_at`], for an MSET of one key.
+    pub fn mset_at(
+        &mut self,
+        KeyLocation(place): KeyLocation,
+        ctx: &ApplyContext,
+        [key, value]: [&[u8]; 2],
+    ) -> bool {
+        debug_assert_eq!(self.key_location(place.name(key)), Some(KeyLocation(place)));
+        if KEY_BYTES_MAX < key.len() || VALUE_BYTES_MAX < value.len() {
+            return false;
+        }
+        self.prepare(ctx, Command::MSet, &[key, value]);
+        self.count_args(&[key, value]);
+        self.put(place, Content::new(place.name(key), value, None));
+        true
+    }
+
+    /// Prefetches the part of database 0 that every key's lookup reads.
+    #[inline]
+    pub fn prefetch_database(&self) {
+        if let Some(tables) = self.tables(0) {
+            crate::prefetch(core::ptr::from_ref(tables), 1);
+        }
+    }
+
     /// Executes a read, given the location of its first argument, which also selects the database. Returns `false` and
     /// writes nothing if a key has expired, the value is large, or the read needs several turns.
     pub fn read_at(
