@@ -10,7 +10,7 @@ use std::time::Duration;
 fn follower_reads(cluster: &Cluster) -> Result<u64, String> {
     let (_, page) = ask(cluster.addresses[0].metrics, "GET /metrics")?;
     let count = page.lines().find_map(|line| line.strip_prefix("ringfort_reads_total{by=\"follower\"} "));
-    count.and_then(|count| count.parse().ok()).ok_or(page.clone())
+    count.and_then(|count| count.parse().ok()).ok_or_else(|| page.clone())
 }
 
 /// Reads through the first node's proxy port until that node has answered 100 more reads as a follower.

@@ -264,7 +264,7 @@ fn a_followers_read_counts_as_a_use_on_the_leader() {
     let idle_time = format!("OBJECT IDLETIME {key}");
     assert_eq!(hosted.ask(&[&idle_time], |_| false), ":3\r\n");
     assert_eq!(hosted.ask_locally(&[&format!("GET {key}")]), ("$3\r\nold\r\n".to_owned(), true));
-    hosted.cluster.run(30_000, |_| false);
+    (0..30).for_each(|_| hosted.step(|_| false));
     assert!([":0\r\n", ":1\r\n"].contains(&&*hosted.ask(&[&idle_time], |_| false)));
 }
 
