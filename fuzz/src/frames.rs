@@ -227,6 +227,11 @@ fn command(bytes: &[u8]) {
         if body.may_roam() {
             CommandBody::mark_roaming(&mut again);
         }
+        // The bit of `acknowledge leader` is asked for without decoding, and has no meaning in a step of a transaction.
+        if bytes[6] & 0x40 != 0 {
+            CommandBody::mark_acceptable(&mut again);
+        }
+        CommandBody::mark_import(&mut again, body.import_mark());
         assert_eq!(again, bytes);
     }
 }

@@ -682,7 +682,7 @@ impl Proxy {
         let Some(client) = self.clients.get_mut(id) else { return };
         client.is_to_decode = false;
         client.forget_answered_writes();
-        self.upstream.is_import = client.session.is_import();
+        self.upstream.import_mark = client.session.import_mark();
         let mut has_transaction = false;
         while !client.is_blocked
             && let Some(command) = client.session.next(&self.upstream)
@@ -719,7 +719,7 @@ impl Proxy {
                 self.upstream.block(p, id);
             }
         }
-        self.upstream.is_import = false;
+        self.upstream.import_mark = 0;
         if client.session.has_hub_ops() {
             self.hub.schedule(id);
         }

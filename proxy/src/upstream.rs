@@ -204,8 +204,8 @@ pub(crate) struct Upstream {
     map: Option<ClusterMap>,
     /// The setting `atomic-multikey` of `map`.
     is_multikey_atomic: bool,
-    /// Whether the client whose commands are being submitted is an import.
-    pub(crate) is_import: bool,
+    /// The mark of the import whose commands are being submitted; 0 for any other client.
+    pub(crate) import_mark: u8,
     nodes: Vec<Node>,
     partitions: Vec<Partition>,
     limits: Limits,
@@ -242,7 +242,7 @@ impl Upstream {
             announcements: announcements::Announcements::default(),
             map: None,
             is_multikey_atomic: false,
-            is_import: false,
+            import_mark: 0,
             nodes: Vec::new(),
             partitions: Vec::new(),
             limits: Limits::default(),

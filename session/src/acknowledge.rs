@@ -137,7 +137,7 @@ impl Connection {
         };
         // A client that caches must get the invalidation of its own write with the reply, and that comes from the commit.
         // An import must not lose a write in a failover.
-        if is_leader && !self.is_tracking() && !self.is_import {
+        if is_leader && !self.is_tracking() && self.import_mark == 0 {
             Acknowledger::Leader
         } else {
             Acknowledger::Majority

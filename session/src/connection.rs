@@ -50,8 +50,8 @@ pub(crate) struct Connection {
     pub(crate) partition: Option<PartitionId>,
     pub(crate) order: Order,
     pub(crate) acknowledgement: Acknowledgement,
-    /// Whether the client has sent [RINGFORT IMPORT WRITES](crate::commands::import).
-    pub(crate) is_import: bool,
+    /// The mark of the import that the client has named in [RINGFORT IMPORT WRITES](crate::commands::import); 0 if none.
+    pub(crate) import_mark: u8,
     is_readonly: bool,
     /// Whether the client connected over TLS, so that it is redirected to TLS addresses.
     pub(crate) is_tls: bool,
@@ -84,7 +84,7 @@ impl Connection {
             partition: None,
             order: Order::default(),
             acknowledgement: Acknowledgement::default(),
-            is_import: false,
+            import_mark: 0,
             is_readonly: false,
             is_tls: false,
             is_monitor: false,
@@ -325,7 +325,8 @@ impl Connection {
             }
             // Only the action WRITES is a command of the connection.
             Command::Ringfort if spec.name == "ringfort|import" => {
-                self.is_import = true;
+                let id = integer(args.get(3)).and_then(|id| u32::try_from(id).ok());
+                self.import_mark = id.map_or(0, ringfort_wire::following::mark_of);
                 out.ok();
             }
             Command::Ringfort => return ringfort(spec, args, host, out),
@@ -339,7 +340,7 @@ impl Connection {
         self.set_protocol(Protocol::Resp2);
         self.set_name(String::new());
         self.select(0);
-        (self.order, self.is_import) = (Order::default(), false);
+        (self.order, self.import_mark) = (Order::default(), 0);
         self.acknowledgement.reset();
         self.set_readonly(false);
         self.stop_tracking();

@@ -85,7 +85,7 @@ impl Session {
         // command that was put back and due work must go through `next` first.
         connection.can_use_fast_path()
             && !connection.is_no_touch()
-            && !connection.is_import
+            && connection.import_mark == 0
             && !connection.clients.is_slow(0)
             && !self.is_put_back
             && self.multi.is_none()

@@ -83,6 +83,16 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         (true, Server::Valkey) => Format::Valkey,
     };
     let libraries = libraries(&cluster)?;
+    let uses_server = |code: &Vec<u8>| code.windows(24).any(|text| text == b"server.register_function");
+    if args.server == Server::Redis && libraries.iter().any(uses_server) {
+        progress.warn(
+            "only Valkey will open this file: a function library uses `server`, which Redis calls `redis`",
+        );
+    }
+    if let databases @ 1.. = cluster.map.following().databases() {
+        let named = super::promote::databases_named(databases);
+        progress.warn(&format!("{named}: following an import, so the file may hold only a part of the keys"));
+    }
     file.write_all(&head(format, &cluster, &cut, &libraries)).map_err(cannot_write)?;
 
     lower_priority();

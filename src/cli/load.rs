@@ -35,7 +35,7 @@ use serde_json::json;
 use super::find::Target;
 use super::output::{bytes, grouped};
 use super::progress::{Progress, Total, duration};
-use super::status::{Status, fetch_status};
+use super::status::fetch_status;
 use crate::clock::{Clock as _, SystemClock};
 use commands::Batch;
 pub(super) use filter::{Expired, Filter, Mapping};
@@ -78,8 +78,7 @@ pub(super) struct Loader<'a> {
     options: &'a Options,
     progress: &'a Progress,
     expired: Expired,
-    /// The cluster as it was before the load.
-    status: Status,
+    target: &'a Target,
     leaders: Arc<Leaders>,
 }
 
@@ -89,10 +88,15 @@ pub(super) struct Existing {
     counts: Vec<(u8, PartitionId, u64)>,
 }
 
+impl Existing {
+    pub(super) fn is_empty(&self) -> bool {
+        self.counts.is_empty()
+    }
+}
+
 /// What [`Loader::check`] has accepted.
 pub(super) struct Plan {
     pub(super) survey: Survey,
-    existing: Existing,
     scope: Scope,
 }
 
@@ -147,7 +151,7 @@ impl<'a> Loader<'a> {
     /// # Errors
     /// The cluster does not answer, or its feature level is too low.
     pub(super) fn connect(
-        target: &Target,
+        target: &'a Target,
         options: &'a Options,
         progress: &'a Progress,
         expired: Expired,
@@ -161,7 +165,7 @@ impl<'a> Loader<'a> {
             level::BOUNDS
         );
         let leaders = Arc::new(Leaders::new(&status, greeting)?);
-        Ok(Self { options, progress, expired, status, leaders })
+        Ok(Self { options, progress, expired, target, leaders })
     }
 
     /// Checks and loads the files that `receive` returns, and prints the result.
@@ -214,12 +218,14 @@ impl<'a> Loader<'a> {
         survey.refuse_unsupported(self.options)?;
         let existing = of_cluster.map_or_else(|| self.check_keys(&survey.databases()), Ok)?;
         let deleted = if self.options.replace { &existing.counts[..] } else { &[] };
-        let room = size::Room::new(&mut Connections::new(self.leaders.clone()), &self.status, deleted)?;
+        // Ask only now, since the cluster may have changed while a long file was read.
+        let status = fetch_status(self.target)?;
+        let room = size::Room::new(&mut Connections::new(self.leaders.clone()), &status, deleted)?;
         if !room.is_ample(&survey.sizes) && !survey.sizes.is_exact() {
             survey = self.survey(files, Survey::silent(Sizes::exact(partitions, room.thresholds)))?;
         }
         room.admit(&survey.sizes, self.progress)?;
-        Ok(Plan { survey, existing, scope })
+        Ok(Plan { survey, scope })
     }
 
     fn survey(&self, files: &mut [impl Read + Seek], mut survey: Survey) -> anyhow::Result<Survey> {
@@ -271,11 +277,24 @@ impl<'a> Loader<'a> {
     /// Installs the functions of the checked files, and with `--replace` deletes the existing keys.
     ///
     /// # Errors
-    /// The functions conflict with those of the cluster, and nothing has changed; or the cluster fails for long.
+    /// A database follows an import or has got keys, or the functions conflict with those of the cluster, and nothing has
+    /// changed; or the cluster fails for long.
     pub(super) fn prepare(&self, plan: &Plan) -> anyhow::Result<()> {
+        let written = plan.survey.databases();
+        let databases = if plan.scope == Scope::Cluster { (0..DATABASES).collect() } else { written.clone() };
+        let changed = if self.options.replace { &databases } else { &written };
+        // Such a database would refuse its first write, after others were emptied.
+        if let Some(database) = fetch_status(self.target)?.following.iter().find(|it| changed.contains(it)) {
+            anyhow::bail!(
+                "database {database} is following an import: end that by `ringfort promote --database {database}`, with \
+                 --force if the import has died; nothing was changed"
+            );
+        }
+        // Count again, since clients could write while the files were checked.
+        let existing = self.check_keys(&databases)?;
         // The functions go first, because the cluster may still refuse them.
         self.install_functions(plan)?;
-        self.delete_keys(&plan.existing)
+        self.delete_keys(&existing)
     }
 
     /// Installs the functions of the checked files.

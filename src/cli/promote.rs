@@ -50,6 +50,10 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let asked =
         args.database.map_or_else(|| "the cluster".to_owned(), |database| format!("database {database}"));
     anyhow::ensure!(!imports.is_empty(), "no live import is writing {asked}, so there is nothing to promote");
+    anyhow::ensure!(
+        !args.force || imports.len() == 1,
+        "several imports are listed: name a database of the one that has died by --database"
+    );
     for import in imports {
         let databases = databases_named(import.databases);
         if args.force {
@@ -59,7 +63,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
             ));
         } else {
             let databases = databases_named(cut_over(&args.target, *import)?);
-            out(&format!("switch now: clients can write to {databases}, with every write of the source"));
+            out(&format!("switch now: clients can write to {databases}"));
         }
     }
     Ok(())

@@ -71,6 +71,11 @@ pub trait Disk: Clone + fmt::Debug + Send + 'static {
 
 /// An open file of a [`Disk`]. A clone is another handle to the same file.
 pub trait DiskFile: Clone + fmt::Debug + Send + 'static {
+    /// Whether the handle has one of the descriptors that are [reserved](ringfort_session::open_files) for logs and links.
+    fn is_reserved(&self) -> bool {
+        false
+    }
+
     /// Writes all of `bytes` at `offset`, which must not be beyond the end of the file.
     ///
     /// # Errors
@@ -298,6 +303,10 @@ pub struct FsFile {
 }
 
 impl DiskFile for FsFile {
+    fn is_reserved(&self) -> bool {
+        ringfort_session::open_files::is_reserved(&*self.file)
+    }
+
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         refuse_when_full().and_then(|()| self.file.write_all_at(bytes, offset)).at("write", &self.path)?;
         note_write(&self.path, offset, bytes);

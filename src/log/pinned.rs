@@ -74,6 +74,11 @@ impl<D: Disk> Log<D> {
 }
 
 impl<D: Disk> Pinned<D> {
+    /// Whether the snapshot's handle has a reserved descriptor.
+    pub(crate) fn is_reserved(&self) -> bool {
+        self.files.lock().snapshot.as_ref().is_some_and(|file| file.is_reserved())
+    }
+
     /// The size of the snapshot file with which the stream starts; 0 if there is none.
     pub(crate) fn snapshot_bytes(&self) -> u64 {
         self.snapshot_bytes

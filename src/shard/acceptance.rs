@@ -98,8 +98,8 @@ impl Group {
 
     /// Notes that the write which was queued last is marked.
     pub(crate) fn note_acceptable_write(&mut self) {
-        // A single replica is its own majority.
-        if self.raft.is_singleton() {
+        // A single replica is its own majority. The meta group's writes are JSON, whose letters look like the mark.
+        if self.raft.is_singleton() || !matches!(self.machine, Machine::Partition(_)) {
             return;
         }
         let last_index = self.raft.last_index();

@@ -102,6 +102,8 @@ pub struct PartitionMachine {
     bytes_before_run: u64,
     /// The version of the store's set of following databases.
     following_version: u64,
+    /// The [imports that may write](ringfort_wire::following::Following::writers) those databases.
+    import_writers: u64,
     /// Reusable reply buffer. Empty between entries.
     reply: Vec<u8>,
 }
@@ -211,6 +213,7 @@ impl PartitionMachine {
             reserved_bytes: 0,
             bytes_before_run: 0,
             following_version: 0,
+            import_writers: 0,
             reply: Vec::new(),
         }
     }
@@ -563,6 +566,7 @@ impl PartitionMachine {
                 let known = Command::from_u16(body.command);
                 // Go by the log's feature level, not this binary's, so that old and new replicas give the same reply.
                 match known.filter(|command| command.spec().feature_level <= self.level) {
+                    Some(_) if self.is_of_ended_import(&body) => writer.error(following::ENDED_IMPORT),
                     Some(command) if self.is_out_of_memory(command, &body) => {
                         writer.error(OUT_OF_MEMORY);
                     }

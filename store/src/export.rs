@@ -51,13 +51,17 @@ impl Store {
         }
         let mut buffer = Vec::with_capacity(2 * BUFFER_BYTES);
         for (number, database) in self.databases().iter() {
-            file::database(number, &mut buffer);
+            // A server refuses a file that selects a database above its `databases`, even an empty one.
+            let mut unselected = Some(number);
+            let mut select =
+                |out: &mut Vec<u8>| unselected.take().into_iter().for_each(|it| file::database(it, out));
             let tables = &database.tables;
             let records = (0..tables.slots_len()).flat_map(|slot| tables.records_of(slot));
             for record in records.filter(|record| !record.is_expired(now_ms)) {
                 let (key, expires_ms) = (record.key(), record.expires_at_ms());
                 // Strings are most keys, and need no buffer of their own.
                 if let Value::Stored(Kind::String, string) = record.value() {
+                    select(&mut buffer);
                     file::key(expires_ms, code::STRING, key, &mut buffer);
                     write::text(string, &mut buffer);
                 } else {
@@ -69,6 +73,7 @@ impl Store {
                         totals.locks += 1;
                         continue;
                     };
+                    select(&mut buffer);
                     file::key(expires_ms, code, key, &mut buffer);
                     if value.len() < BUFFER_BYTES {
                         buffer.extend_from_slice(value);

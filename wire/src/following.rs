@@ -1,8 +1,8 @@
 //! The databases that are *following* another server while `ringfort import` copies it (`docs/internals/following.md`).
 //!
 //! The cluster map lists the running imports. Each partition gets the set of their databases through its log, by the
-//! internal command `Follow`, whose arguments are the version (8 bytes) and the set (4). A set of databases has bit n for
-//! database n.
+//! internal command `Follow`, whose arguments are the version (8 bytes), and the set (4) with the
+//! [writers](Following::writers) (8). A set of databases has bit n for database n.
 
 use crate::MetaWrite;
 use crate::request::CommandBody;
@@ -13,11 +13,14 @@ use std::collections::BTreeMap;
 /// The name under which a [`Change`] travels in [`MetaWrite::Set`]. No setting has this name.
 const CHANGE_NAME: &str = "ringfort import";
 
+/// Number of marks by which the log tells imports apart.
+const MARKS: u32 = 63;
+
 /// The running imports of a cluster.
 ///
 /// # Invariants
 /// - A database belongs to at most one import.
-/// - `version` grows whenever the set of all their databases changes, so a partition can tell an old set from a new one.
+/// - `version` grows whenever the set of all their databases or the writers change, so a partition can tell an old set from a new one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Following {
     version: u64,
@@ -34,6 +37,8 @@ pub struct Import {
     pub databases: u32,
     /// Whether `ringfort promote` has asked for the cut-over, and the run has not answered yet.
     pub is_promotion_requested: bool,
+    /// Whether another run has taken one of its databases. This run may then write none.
+    pub is_replaced: bool,
 }
 
 /// A change of the import with the given id. Each is idempotent.
@@ -57,7 +62,7 @@ impl Following {
     /// The state of a cluster that has never had an import.
     pub(crate) const NONE: &Self = &Self { version: 0, imports: Vec::new() };
 
-    /// The number of changes of [`Following::databases`] so far.
+    /// The number of changes of [`Following::databases`] and [`Following::writers`] so far.
     pub fn version(&self) -> u64 {
         self.version
     }
@@ -77,9 +82,23 @@ impl Following {
         self.imports.iter().fold(0, |all, import| all | import.databases)
     }
 
+    /// The imports that may write, with bit n for the [mark](mark_of) n.
+    pub fn writers(&self) -> u64 {
+        let writers = self.imports.iter().filter(|import| import.databases != 0 && !import.is_replaced);
+        writers.fold(0, |all, import| all | 1 << mark_of(import.id))
+    }
+
+    /// An id for a new import, near `random`. Its mark differs from those of the listed imports. Marks rotate with the
+    /// version, so it also differs from that of an import which was forgotten lately, and may only be stalled.
+    pub fn new_id(&self, random: u32) -> u32 {
+        let first = (random >> 8) * MARKS + (self.version % u64::from(MARKS)) as u32;
+        let is_free = |id: &u32| self.imports.iter().all(|import| mark_of(import.id) != mark_of(*id));
+        (first..first + MARKS).find(is_free).unwrap_or(first)
+    }
+
     /// Applies a change.
     pub fn apply(&mut self, change: Change) {
-        let before = self.databases();
+        let before = (self.databases(), self.writers());
         match change {
             Change::Begin(id, databases) => self.begin(id, databases),
             Change::Request(id) => self.edit(id, |import| import.is_promotion_requested = true),
@@ -87,12 +106,13 @@ impl Following {
             Change::Promote(id) => self.edit(id, |import| import.databases = 0),
             Change::Forget(id) => self.imports.retain(|import| import.id != id),
         }
-        self.version += u64::from(self.databases() != before);
+        self.version += u64::from((self.databases(), self.writers()) != before);
     }
 
     /// Encodes the `Follow` command that gives a partition this state.
     pub fn encode_command(&self) -> Vec<u8> {
-        let args: [&[u8]; 2] = [&self.version.to_le_bytes(), &self.databases().to_le_bytes()];
+        let state = [&self.databases().to_le_bytes()[..], &self.writers().to_le_bytes()].concat();
+        let args: [&[u8]; 2] = [&self.version.to_le_bytes(), &state];
         let mut body = Vec::new();
         CommandBody::encode(&mut body, Command::Follow as u16, Protocol::Resp2, args.iter());
         body
@@ -100,10 +120,15 @@ impl Following {
 
     fn begin(&mut self, id: u32, databases: u32) {
         let own = self.import(id);
-        self.imports.iter_mut().for_each(|import| import.databases &= !databases);
+        for import in &mut self.imports {
+            import.is_replaced |= import.id != id && import.databases & databases != 0;
+            import.databases &= !databases;
+        }
         match own {
             Some(own) => self.edit(id, |import| import.databases = own.databases | databases),
-            None => self.imports.push(Import { id, databases, is_promotion_requested: false }),
+            None => {
+                self.imports.push(Import { id, databases, is_promotion_requested: false, is_replaced: false })
+            }
         }
         // Each import that stays has a database of its own, which bounds their number.
         self.imports.retain(|import| import.databases != 0);
@@ -127,6 +152,11 @@ impl Change {
     }
 }
 
+/// The mark, from 1 to 63, that the writes of an import carry in the log.
+pub fn mark_of(id: u32) -> u8 {
+    1 + (id % MARKS) as u8
+}
+
 /// Iterates over the databases of a set, ascending.
 pub fn databases_in(set: u32) -> impl Iterator<Item = u8> {
     (0..crate::request::DATABASES).filter(move |database| set >> database & 1 == 1)
@@ -135,6 +165,17 @@ pub fn databases_in(set: u32) -> impl Iterator<Item = u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_import_that_loses_a_database_writes_no_more() {
+        let mut following = Following::default();
+        let old = following.new_id(5);
+        following.apply(Change::Begin(old, 0b11));
+        let (new, version) = (following.new_id(5), following.version());
+        following.apply(Change::Begin(new, 0b01));
+        assert_ne!(mark_of(old), mark_of(new));
+        assert_eq!((following.writers(), following.version()), (1 << mark_of(new), version + 1));
+    }
 
     #[test]
     fn the_version_counts_changes_of_the_set_and_repeats_change_nothing() {

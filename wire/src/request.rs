@@ -28,7 +28,7 @@
 //! | --- | --- | --- |
 //! | 0 | 2 | number of the command |
 //! | 2 | 1 | bits 0 and 1: protocol of the reply, 2 or 3, or 0 or 1 for a [monitored](crate::monitored) script; bits 2 to 6: the database; bit 7: no touch |
-//! | 3 | 4 | count of arguments, the name not included; bit 31: a script that [may roam](CommandBody::mark_roaming); bit 30: a write that [may be accepted](CommandBody::mark_acceptable); bit 29: a write of an [import](CommandBody::mark_import) |
+//! | 3 | 4 | count of arguments, the name not included; bit 31: a script that [may roam](CommandBody::mark_roaming); bit 30: a write that [may be accepted](CommandBody::mark_acceptable); bits 24 to 29: the mark of an [import](CommandBody::mark_import) |
 //! | 7 | .. | each argument: length (4), bytes |
 //!
 //! **Credit.** A sender has at most [`CREDIT_REQUESTS`] unanswered requests on a link, totalling at most
@@ -291,9 +291,9 @@ const ARGC_TOP_AT: usize = 6;
 const MAY_ROAM: u32 = 1 << 31;
 /// The bit of the count of arguments that marks a write which the leader alone may acknowledge.
 const ACCEPTABLE: u32 = 1 << 30;
-/// The bit of the count of arguments that marks a write of an import.
-const IS_IMPORT: u32 = 1 << 29;
-const ARGC_BITS: u32 = !(MAY_ROAM | ACCEPTABLE | IS_IMPORT);
+/// The bits of the count of arguments that hold the mark of an import.
+const IMPORT_MARK: u32 = 63 << 24;
+const ARGC_BITS: u32 = !(MAY_ROAM | ACCEPTABLE | IMPORT_MARK);
 /// Position of the database in the protocol byte, from [`level::TRANSACTIONS`](crate::level::TRANSACTIONS) on.
 const DATABASE_SHIFT: u8 = 2;
 const DATABASE_BITS: u8 = (DATABASES - 1) << DATABASE_SHIFT;
@@ -376,18 +376,24 @@ impl<'a> CommandBody<'a> {
             && crate::distributed::step_of(body).is_none()
     }
 
-    /// Marks an encoded write or `Hold` as that of an import, which alone may change the [following](crate::following)
+    /// Gives an encoded write or `Hold` the [mark](crate::following::mark_of) of an import, which alone may change the [following](crate::following)
     /// databases. Processes that lack [`level::BOUNDS`](crate::level::BOUNDS) take such a command for malformed.
-    pub fn mark_import(body: &mut [u8]) {
+    pub fn mark_import(body: &mut [u8], mark: u8) {
         if let Some(byte) = body.get_mut(ARGC_TOP_AT) {
-            *byte |= IS_IMPORT.to_le_bytes()[3];
+            *byte |= mark & IMPORT_MARK.to_le_bytes()[3];
         }
     }
 
     /// Whether the command has the [mark](Self::mark_import) of an import.
     #[inline]
     pub fn is_import(&self) -> bool {
-        self.argc & IS_IMPORT != 0
+        self.argc & IMPORT_MARK != 0
+    }
+
+    /// The command's [mark](Self::mark_import) of an import; 0 if it has none.
+    #[inline]
+    pub fn import_mark(&self) -> u8 {
+        (self.argc & IMPORT_MARK).to_le_bytes()[3]
     }
 
     /// Sets the database of an encoded command, which must still be 0.

@@ -54,9 +54,8 @@ impl Proxy {
             if origin.step == Command::Hold
                 && let Some(client) =
                     self.coordinator.client_of(origin.attempt).and_then(|id| self.clients.get(id))
-                && client.session.is_import()
             {
-                CommandBody::mark_import(&mut step);
+                CommandBody::mark_import(&mut step, client.session.import_mark());
             }
             self.upstream.submit_step(origin, step, None);
         }

@@ -168,8 +168,8 @@ impl Upstream {
         let mut call = Call { origin, deadline_us: self.now_us + self.deadline_us, body };
         let lane = &mut self.partitions[usize::from(p)].lane;
         if command.spec.is_write {
-            if self.is_import {
-                CommandBody::mark_import(&mut call.body);
+            if self.import_mark != 0 {
+                CommandBody::mark_import(&mut call.body, self.import_mark);
             }
             sender.last_writes.insert(p, lane.push_write(call));
         } else {

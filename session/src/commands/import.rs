@@ -10,10 +10,10 @@ use ringfort_wire::level;
 
 const LEVEL_TOO_LOW: &str = "ERR a live import needs feature level 7: run `ringfort upgrade --finish`";
 
-/// Classifies `RINGFORT IMPORT <BEGIN id databases | REQUEST id | ACKNOWLEDGE id | PROMOTE id | FORGET id | SYNC | WRITES>`.
+/// Classifies `RINGFORT IMPORT <BEGIN id databases | REQUEST id | ACKNOWLEDGE id | PROMOTE id | FORGET id | SYNC | WRITES id>`.
 ///
 /// SYNC is answered once every partition has logged the following databases of the proxy's map. After the reply to
-/// WRITES, the connection's writes are those of an import. The other actions change the map.
+/// WRITES, the connection's writes are those of that import. The other actions change the map.
 pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
     let refuse = |error: &str| Dispatch::Error(Some(spec), error.to_owned());
     match host.map() {
@@ -32,17 +32,18 @@ pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, h
             return Dispatch::Host(Command::Follow.spec(), Slots::None);
         }
         (b"sync", Some([])) => return refuse("ERR RINGFORT IMPORT SYNC needs a proxy"),
-        (b"writes", Some([])) => return Dispatch::Connection(spec),
+        (b"writes", Some([_])) => return Dispatch::Connection(spec),
         _ => return refuse("ERR syntax error"),
     };
     Dispatch::MetaRequest(spec, change.to_write())
 }
 
 impl Session {
-    /// Whether the host must [mark](ringfort_wire::request::CommandBody::mark_import) the client's writes and holds.
+    /// The [mark](ringfort_wire::request::CommandBody::mark_import) that the host must give the client's writes and holds;
+    /// 0 if the client is no import.
     #[inline]
-    pub fn is_import(&self) -> bool {
-        self.connection.is_import
+    pub fn import_mark(&self) -> u8 {
+        self.connection.import_mark
     }
 }
 

@@ -61,7 +61,9 @@ impl<'a> Applier<'a> {
             let len =
                 self.feed.spool.read(&mut buffer, READ_WAIT).context("cannot read the spooled stream")?;
             rewriter.push(&buffer[..len]);
-            let (now_ms, mut commands) = (SystemClock.now().wall_ms, 0);
+            // Redis before 7.0 sends relative expiries, which count from about the time of their arrival.
+            let (now_ms, mut commands) =
+                (SystemClock.now().wall_ms.saturating_sub(self.feed.lag().1 / 1000), 0);
             while let Some(actions) = rewriter.next_command(now_ms)? {
                 commands += u64::from(!actions.is_empty());
                 actions.into_iter().try_for_each(|action| self.take(action))?;

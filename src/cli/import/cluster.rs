@@ -42,11 +42,20 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts the proxy, and waits until it has reached the cluster.
+    /// Draws the id of a new import.
+    ///
+    /// # Errors
+    /// The cluster does not answer.
+    pub(super) fn new_id(args: &Args) -> anyhow::Result<u32> {
+        let map: ClusterMap = args.target.map(|map: &ClusterMap| map.epoch)?;
+        Ok(map.following().new_id(ringfort_net::system::random() as u32))
+    }
+
+    /// Starts the proxy of import `id`, and waits until it has reached the cluster.
     ///
     /// # Errors
     /// The cluster does not answer, or its peer ports do not.
-    pub(super) fn connect(args: &Args) -> anyhow::Result<Self> {
+    pub(super) fn connect(args: &Args, id: u32) -> anyhow::Result<Self> {
         let map: ClusterMap = args.target.map(|map: &ClusterMap| map.epoch)?;
         let secret = match &args.target.at {
             None => args.target.file()?.0.load_peer_secret()?,
@@ -58,7 +67,7 @@ impl Cluster {
             .context("the import's proxy")?;
         let until_us = SystemClock.now().boot_us + START_US;
         let control = loop {
-            match open(proxy.addr()) {
+            match open(proxy.addr(), id) {
                 Ok(connection) => break connection,
                 Err(_) if SystemClock.now().boot_us < until_us => pause(RETRY_PAUSE),
                 Err(error) => anyhow::bail!(
@@ -67,7 +76,6 @@ impl Cluster {
                 ),
             }
         };
-        let id = ringfort_net::system::random() as u32;
         Ok(Self { proxy, id, databases: AtomicU32::new(0), control: Mutex::new(control) })
     }
 
@@ -76,7 +84,7 @@ impl Cluster {
     /// # Errors
     /// The system refuses the connection.
     pub(super) fn open(&self) -> anyhow::Result<Connection> {
-        open(self.proxy.addr())
+        open(self.proxy.addr(), self.id)
     }
 
     /// The databases that follow this import, with bit n for database n.
@@ -84,17 +92,15 @@ impl Cluster {
         self.databases.load(SeqCst)
     }
 
-    /// Makes databases follow this import, and waits until every partition knows. Returns whether one of them has followed
-    /// another import.
+    /// Makes databases follow this import, and waits until every partition knows. An import that one of them has
+    /// followed can write no more from then on.
     ///
     /// # Errors
     /// The cluster fails for long.
-    pub(super) fn follow(&self, databases: u32) -> anyhow::Result<bool> {
-        let is_taken_over = self.following()?.databases() & databases != 0;
+    pub(super) fn follow(&self, databases: u32) -> anyhow::Result<()> {
         self.change(&["BEGIN", &self.id.to_string(), &databases.to_string()])?;
         self.databases.fetch_or(databases, SeqCst);
-        self.change(&["SYNC"])?;
-        Ok(is_taken_over)
+        self.change(&["SYNC"])
     }
 
     /// Whether `ringfort promote` has asked for the cut-over since the last call. Shows it that the import is alive.
@@ -130,7 +136,11 @@ impl Cluster {
         self.change(&["FORGET", &self.id.to_string()])
     }
 
-    fn following(&self) -> anyhow::Result<Following> {
+    /// The imports in the map.
+    ///
+    /// # Errors
+    /// The proxy does not answer.
+    pub(super) fn following(&self) -> anyhow::Result<Following> {
         let reply = self.control.lock().call(&["RINGFORT", "MAP"])?;
         let map: ClusterMap = serde_json::from_slice(reply.as_bytes().unwrap_or_default())?;
         Ok(map.following().clone())
@@ -161,12 +171,12 @@ pub(super) fn may_pass(error: &str, started_us: u64) -> bool {
         && Duration::from_micros(SystemClock.now().boot_us - started_us) < DEADLINE
 }
 
-fn open(proxy: SocketAddr) -> anyhow::Result<Connection> {
+fn open(proxy: SocketAddr, id: u32) -> anyhow::Result<Connection> {
     let mut connection = Connection::open(&proxy.to_string(), None, 2 * DEADLINE)?;
     if let Ok(password) = std::env::var(PASSWORD) {
         connection.call(&ringfort_session::tool_login(&password))?;
     }
-    connection.call(&["RINGFORT", "IMPORT", "WRITES"])?;
+    connection.call(&["RINGFORT", "IMPORT", "WRITES", &id.to_string()])?;
     // The setting `pipeline-order` could otherwise make each command wait for the one before.
     connection.call(&["CLIENT", "ORDER", "KEY"])?;
     // Under the setting `acknowledge leader`, an answered write could be lost when this proxy ends.

@@ -45,9 +45,15 @@ pub(super) fn run<'a>(live: &'a Live<'a>) -> anyhow::Result<()> {
     primaries.while_paused(paused_at.is_some(), || live.cluster.promote())?;
     let pause_ms = paused_at.map(|at| (uptime() - at).as_millis() as u64);
     let pause = pause_ms.map_or_else(String::new, |ms| format!("; the cut-over paused writes for {ms} ms"));
+    let except = match live.skipped.load(SeqCst) {
+        0 => String::new(),
+        skipped => format!(" except {} that were skipped", grouped(skipped)),
+    };
     live.progress.say(
         "switch",
-        &format!("switch now: the cluster has every write of the source, and takes those of clients{pause}"),
+        &format!(
+            "switch now: the cluster has every write of the source{except}, and takes those of clients{pause}"
+        ),
         json!({ "pause_ms": pause_ms }),
     );
     live.cluster.forget()?;
@@ -100,7 +106,13 @@ impl Primaries<'_> {
                 *connection = live.source.connect(&feed.primary.address)?;
                 Info::of(connection, "replication")
             });
-            let offset = info.and_then(|info| info.primary_offset());
+            let offset = info.and_then(|info| {
+                // After a restart the offset is small again, and would count as reached.
+                let is_same =
+                    info.get("master_replid").is_none_or(|id| feed.id.lock().as_deref() == Some(id));
+                anyhow::ensure!(is_same, "it has restarted or failed over");
+                info.primary_offset()
+            });
             offsets.push(offset.with_context(|| format!("the source {}", feed.primary.address))?);
         }
         let is_reached =
@@ -177,7 +189,7 @@ impl Primaries<'_> {
         let mut text = format!("followed {} commands", grouped(commands));
         text.extend((skipped != 0).then(|| format!(", of which {} were skipped", grouped(skipped))));
         text.extend(
-            (is_paused && !has_gone()).then_some("; the source takes writes again in 30 s, so shut it down"),
+            is_paused.then_some("; if the source still runs, it takes writes again in 30 s, so shut it down"),
         );
         live.progress.finish(&text, json!({ "commands": commands, "skipped": skipped }));
         Ok(())

@@ -30,8 +30,6 @@ use crate::clock::{Clock as _, SystemClock};
 
 /// Time between two looks at the cluster map.
 const POLL: Duration = Duration::from_millis(250);
-/// Time in which an import notices that another has taken its databases, and stops writing.
-const TAKEOVER: Duration = Duration::from_secs(1);
 /// Most skipped commands, and most writes after the cut-over, that are listed.
 const LISTED_MAX: u64 = 20;
 
@@ -69,11 +67,15 @@ pub(super) struct Live<'a> {
 /// # Errors
 /// The source or the cluster refuses or fails. The message says in which state that leaves the cluster.
 pub(super) fn run(args: &Args, source: &Source, progress: &Progress) -> anyhow::Result<()> {
-    let greeting: [&[&str]; 1] = [&["RINGFORT", "IMPORT", "WRITES"]];
+    let id = Cluster::new_id(args)?;
+    let greeting: [&[&str]; 1] = [&["RINGFORT", "IMPORT", "WRITES", &id.to_string()]];
     let loader = Loader::connect(&args.target, &args.load, progress, Expired::Write, &greeting)?;
     let filter = loader.filter()?;
     // Refuse what is known now, before the source forks for nothing.
     loader.check_keys(&source.databases(&filter)?)?;
+    if args.load.merge {
+        progress.warn("with --merge, a key that the source creates later is changed on top of the cluster's key of that name");
+    }
     for primary in &source.primaries {
         source.ask(&primary.address, |mut connection| {
             Info::of(&mut connection, "replication")?.primary_offset()
@@ -85,7 +87,7 @@ pub(super) fn run(args: &Args, source: &Source, progress: &Progress) -> anyhow::
         args,
         source,
         progress,
-        cluster: Cluster::connect(args)?,
+        cluster: Cluster::connect(args, id)?,
         feeds: source.primaries.iter().map(Feed::new).collect(),
         loader,
         filter,
@@ -164,9 +166,7 @@ impl<'a> Live<'a> {
         // A refusal must not leave a database of other clients read-only.
         self.loader.check_keys(&databases)?;
         before_deleting()?;
-        if self.cluster.follow(databases.iter().fold(0, |set, database| set | 1 << database))? {
-            pause(TAKEOVER);
-        }
+        self.cluster.follow(databases.iter().fold(0, |set, database| set | 1 << database))?;
         // Count again, since clients could write until now.
         self.loader.delete_keys(&self.loader.check_keys(&databases)?)?;
         for source in new {
@@ -193,6 +193,16 @@ impl<'a> Live<'a> {
                 "databases {known} and {source} would both go into database {database}: move one elsewhere with --database"
             ),
             None => {
+                // `--replace` was given for the databases that the source had, and this one may belong to another
+                // application. Keys that an earlier import has left in a following database may go.
+                let is_following = self.cluster.following()?.databases() >> database & 1 == 1;
+                anyhow::ensure!(
+                    !self.args.load.replace
+                        || is_following
+                        || self.loader.check_keys(&[database].into())?.is_empty(),
+                    "the source has begun to write database {source}, and the cluster's database {database} has keys: \
+                     empty it, or use --database {source}:TO"
+                );
                 self.prepare(&[source], &mut sources, || Ok(()))?;
                 self.progress.phase("following", Total::Unknown);
             }

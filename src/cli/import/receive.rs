@@ -37,6 +37,8 @@ pub(super) struct Feed<'a> {
     pub(super) spool: Spool,
     /// The complete RDB file, until it is taken.
     pub(super) file: Mutex<Option<File>>,
+    /// The replication id to which the offsets refer.
+    pub(super) id: Mutex<Option<String>>,
     /// The offset that the file corresponds to.
     pub(super) start: AtomicU64,
     pub(super) received: AtomicU64,
@@ -82,8 +84,8 @@ pub(super) fn copy(source: &Source, progress: &Progress) -> anyhow::Result<Vec<F
 
 impl<'a> Feed<'a> {
     pub(super) fn new(primary: &'a Primary) -> Self {
-        let (spool, file, start, received, applied, arrivals) = Default::default();
-        Self { primary, spool, file, start, received, applied, arrivals }
+        let (spool, file, id, start, received, applied, arrivals) = Default::default();
+        Self { primary, spool, file, id, start, received, applied, arrivals }
     }
 
     /// The bytes that are received but not applied, and for how many µs the oldest of them have waited.
@@ -210,12 +212,14 @@ impl<'a> Receiver<'a> {
             (Piece::Full { id, offset }, _) => {
                 (self.id, self.file) = (Some(id), Some(spool_file()?));
                 let feed = self.feed;
+                feed.id.lock().clone_from(&self.id);
                 [&feed.start, &feed.received, &feed.applied]
                     .iter()
                     .for_each(|counter| counter.store(offset, SeqCst));
             }
             (Piece::Continued(id), _) if self.id.is_some() => {
                 (self.id, self.broken_us) = (id.or_else(|| self.id.take()), None);
+                self.feed.id.lock().clone_from(&self.id);
             }
             (Piece::File(bytes), Some(file)) => {
                 file.write_all(bytes).map_err(|error| no_room(&error))?;

@@ -50,7 +50,9 @@ pub(super) fn copy(source: &Source, progress: &Progress) -> anyhow::Result<Vec<F
     let copies = in_parallel(&source.primaries, |primary| {
         source.ask(&primary.address, |mut connection| copy_server(&mut connection, progress))
     });
-    copies.into_iter().collect()
+    let files = copies.into_iter().collect::<anyhow::Result<_>>()?;
+    source.check_unchanged()?;
+    Ok(files)
 }
 
 fn copy_server(connection: &mut Connection, progress: &Progress) -> anyhow::Result<File> {

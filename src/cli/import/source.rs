@@ -126,16 +126,23 @@ impl Source {
     /// # Errors
     /// A server does not answer, or the cluster has changed.
     pub(super) fn check_unchanged(&self) -> anyhow::Result<()> {
-        let Some(first) = self.primaries.first().filter(|primary| primary.slots.is_some()) else {
-            return Ok(());
-        };
-        let now = self.ask(&first.address, |connection| self.find_primaries(connection))?;
-        let slots =
-            |primaries: &[Primary]| primaries.iter().map(|primary| primary.slots.clone()).collect::<Vec<_>>();
-        anyhow::ensure!(
-            slots(&now) == slots(&self.primaries),
-            "slots have moved between the primaries of the source"
-        );
+        for Primary { address, .. } in self.primaries.iter().filter(|primary| primary.slots.is_some()) {
+            self.ask(address, |mut connection| {
+                // The keys of a slot that is still moving may be on a new primary, which this import does not follow.
+                let nodes = connection.call(&["CLUSTER", "NODES"])?;
+                let nodes = String::from_utf8_lossy(nodes.as_bytes().unwrap_or_default()).into_owned();
+                anyhow::ensure!(
+                    !nodes.contains("->-") && !nodes.contains("-<-"),
+                    "slots are moving between its primaries"
+                );
+                let is_same = self.find_primaries(connection)? == self.primaries;
+                anyhow::ensure!(
+                    is_same,
+                    "slots have moved between the primaries of the source, or one has failed over"
+                );
+                Ok(())
+            })?;
+        }
         Ok(())
     }
 

@@ -61,6 +61,9 @@ impl PartitionMachine {
                 // is asked with a fence; other partitions get the highest one.
                 if known_fence < self.decisions.fence() {
                     StepAnswer::Fenced(self.decisions.fence())
+                } else if let Some(error) = self.refusal_of_import_hold(op.body) {
+                    ReplyWriter::new(reply, Protocol::Resp2).error(error);
+                    return Outcome::Replied;
                 } else if growth != 0 && self.is_eviction_stalled() {
                     ReplyWriter::new(reply, Protocol::Resp2).error(EXEC_OUT_OF_MEMORY);
                     return Outcome::Replied;

@@ -5,6 +5,10 @@
 
 use super::{MALFORMED, PartitionMachine};
 use ringfort_resp::ReplyWriter;
+use ringfort_wire::frame::Reader;
+use ringfort_wire::request::CommandBody;
+
+pub(super) const ENDED_IMPORT: &str = "ERR the database is not following an import with this id";
 
 impl PartitionMachine {
     /// The version of the set of following databases; 0 if none was ever logged.
@@ -12,16 +16,34 @@ impl PartitionMachine {
         self.following_version
     }
 
+    /// Whether a command comes from an import that has lost its databases. Such an import may only have been stalled, and
+    /// its writes would repeat those of the import that has replaced it.
+    #[inline]
+    pub(super) fn is_of_ended_import(&self, body: &CommandBody<'_>) -> bool {
+        body.is_import() && self.import_writers >> body.import_mark() & 1 == 0
+    }
+
+    /// The error for a `Hold` of an import that must not join the queues.
+    pub(super) fn refusal_of_import_hold(&self, hold: &[u8]) -> Option<&'static str> {
+        let body = CommandBody::decode(hold).ok().filter(CommandBody::is_import)?;
+        // A hold behind a waiting `Follow` would be granted after that command may have ended its import.
+        let is_early =
+            || self.queues.has_waiting_follow().then_some("TRYAGAIN The following databases are changing");
+        if self.is_of_ended_import(&body) { Some(ENDED_IMPORT) } else { is_early() }
+    }
+
     #[cold]
     pub(super) fn apply_follow(&mut self, args: &[&[u8]], reply: &mut ReplyWriter<'_>) {
-        let [version, databases] = *args else { return reply.error(MALFORMED) };
-        let (Ok(version), Ok(databases)) = (version.try_into(), databases.try_into()) else {
+        let [version, state] = *args else { return reply.error(MALFORMED) };
+        let mut state = Reader::new(state, "following databases");
+        let (Ok(version), Ok(databases), Ok(writers)) = (version.try_into(), state.u32(), state.u64()) else {
             return reply.error(MALFORMED);
         };
         // The sender's map may be older than that of an earlier leader or proxy.
         if u64::from_le_bytes(version) > self.following_version {
             self.following_version = u64::from_le_bytes(version);
-            self.store.set_following(u32::from_le_bytes(databases));
+            self.store.set_following(databases);
+            self.import_writers = writers;
         }
         reply.ok();
     }

@@ -68,7 +68,7 @@ impl PartitionMachine {
     ///   their length (4) and the watch versions;
     /// - from [`level::SCRIPTS`] on, the scripts ([`Scripts::encode`]);
     /// - from [`level::BOUNDS`] on, the size that is reserved for scripts and transactions (8), the
-    ///   version (8) and the set (4) of the following databases, the
+    ///   version (8), the set (4) and the writers (8) of the following databases, the
     ///   tokens of locks ([`LockTokens::encode`]), the queues ([`Queues::encode`]) and the decisions ([`Decisions::encode`]);
     /// - the memory limit, unless it is the default.
     fn encode_head(&self, purpose: Purpose) -> Vec<Bytes> {
@@ -93,6 +93,7 @@ impl PartitionMachine {
             out.extend_from_slice(&self.reserved_bytes.to_le_bytes());
             out.extend_from_slice(&self.following_version.to_le_bytes());
             out.extend_from_slice(&self.store.following().to_le_bytes());
+            out.extend_from_slice(&self.import_writers.to_le_bytes());
             self.store.lock_tokens().encode(out);
             self.queues.encode(out, &mut pieces);
             self.decisions.encode(out, &mut pieces);
@@ -129,6 +130,7 @@ impl PartitionMachine {
         if level::BOUNDS <= self.level {
             (self.reserved_bytes, self.following_version) = (r.u64()?, r.u64()?);
             self.store.set_following(r.u32()?);
+            self.import_writers = r.u64()?;
             let tokens = LockTokens::decode(&r.array::<{ LockTokens::BYTES }>()?);
             self.store.set_lock_tokens(tokens.ok_or_else(|| r.malformed())?);
             (self.queues, self.decisions) =

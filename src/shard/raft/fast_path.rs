@@ -6,7 +6,8 @@
 //!
 //! A [`FastMessage`] has the same bytes as the crate's message, so either side may use the crate instead. Each step
 //! here checks that the crate would do nothing else, and otherwise leaves the step to the crate: after an election, for
-//! a follower that lags, and during a snapshot, a transfer or a change of the members.
+//! a follower that lags, and during a snapshot or a transfer. A joint configuration stays on this path, so only the
+//! crate may count a quorum.
 //!
 //! The one difference is that a follower acknowledges only the last of the entries that become durable together.
 

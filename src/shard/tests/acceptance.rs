@@ -196,7 +196,7 @@ fn accepted_writes_have_more_entries_in_flight_but_a_bounded_number() {
 #[test]
 fn no_write_is_accepted_that_a_following_database_would_refuse() {
     let follow = |version: u64, databases: u32| {
-        body(Command::Follow, &[&version.to_le_bytes(), &databases.to_le_bytes()])
+        body(Command::Follow, &[&version.to_le_bytes(), &[&databases.to_le_bytes()[..], &[0; 8]].concat()])
     };
     let mut trio = Trio::new().with_distant_followers();
     trio.accepts(&follow(1, 1));

@@ -17,8 +17,8 @@ use ringfort_wire::backup::{PIECE_BYTES_MAX, Request};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Ticks after which a pin that was not renewed is dropped.
-const PIN_TICKS: u64 = 30_000 / TICK_MS;
+/// Time after which a pin that was not renewed is dropped.
+const PIN_MS: u64 = 30_000;
 /// Most backups that may have pinned one replica.
 const BACKUPS_MAX: usize = 4;
 /// Most reads of pinned bytes in flight for one worker.
@@ -174,6 +174,10 @@ impl<D: Disk> WorkerCore<D> {
         let snapshot = self.snapshots.files().open(id);
         let snapshot = snapshot.map_err(|error| format!("ERR {}", super::snapshots::cause(&error)))?;
         let files = Arc::new(log.pin(id, snapshot, index).ok_or(GONE)?);
+        // A node that cannot open its next log segment must stop.
+        if files.is_reserved() {
+            return Err("ERR this node is short of file descriptors: raise `ulimit -n`".to_owned());
+        }
         let snapshot_bytes = files.snapshot_bytes();
         self.backups.pins.insert((id, backup), Pin { files, used_ticks: self.ticks });
         Ok(snapshot_bytes)
@@ -206,7 +210,7 @@ impl<D: Disk> WorkerCore<D> {
     /// Drops the pins of backups that have died, and on a full disk those that keep removed files.
     pub(super) fn expire_pins(&mut self) {
         let is_over = |&(&(id, _), pin): &(&(u16, u64), &Pin<D>)| {
-            self.ticks > pin.used_ticks + PIN_TICKS
+            self.ticks > pin.used_ticks + PIN_MS / TICK_MS
                 || self.log_writer.is_disk_full()
                     && pin
                         .files

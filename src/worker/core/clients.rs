@@ -132,8 +132,8 @@ impl<D: Disk> WorkerCore<D> {
             }
             let target = encode(&command, &self.view, &mut self.random, &mut self.scratch);
             let accepted = AcceptedCommand::record(&command, target, &mut state.reads, &mut state.in_flight);
-            if state.session.is_import() {
-                CommandBody::mark_import(&mut self.scratch);
+            if let mark @ 1.. = state.session.import_mark() {
+                CommandBody::mark_import(&mut self.scratch, mark);
             }
             // Track the keys before the read is sent, so that no change between the two is missed.
             if state.session.has_tracked() {

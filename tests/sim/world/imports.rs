@@ -116,7 +116,7 @@ impl World {
             self.send_import_call(
                 local,
                 Action::Announce,
-                &format!("SELECT {DATABASE}\r\nRINGFORT IMPORT WRITES"),
+                &format!("SELECT {DATABASE}\r\nRINGFORT IMPORT WRITES {ID}"),
             )
         })
     }

@@ -104,7 +104,7 @@ impl World {
                 self.die(node, death);
                 Ok(())
             }
-            None if self.nodes[node].level < FEATURE_LEVEL && error.to_string().contains(TOO_OLD) => {
+            None if self.nodes[node].level < FEATURE_LEVEL && format!("{error:#}").contains(TOO_OLD) => {
                 self.handle_refusal(node);
                 self.die(node, Death::Kill);
                 Ok(())

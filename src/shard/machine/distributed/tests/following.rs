@@ -4,11 +4,16 @@ use super::*;
 use crate::shard::invariants::changed_by_import_alone;
 
 fn follow(version: u64, databases: u32) -> Vec<u8> {
-    encode(Command::Follow, &[&version.to_le_bytes()[..], &databases.to_le_bytes()])
+    follow_for(version, databases, 1)
+}
+
+fn follow_for(version: u64, databases: u32, mark: u8) -> Vec<u8> {
+    let state = [&databases.to_le_bytes()[..], &(1_u64 << mark).to_le_bytes()].concat();
+    encode(Command::Follow, &[&version.to_le_bytes()[..], &state])
 }
 
 fn imported(mut body: Vec<u8>) -> Vec<u8> {
-    CommandBody::mark_import(&mut body);
+    CommandBody::mark_import(&mut body, 1);
     body
 }
 
@@ -16,6 +21,17 @@ fn following() -> Partition {
     let mut p = Partition::new();
     assert_eq!(p.send(&follow(1, 1)), "+OK");
     p
+}
+
+#[test]
+fn an_import_that_was_replaced_changes_nothing() {
+    let mut p = following();
+    assert_eq!(p.send(&imported(command("INCR f"))), ":1");
+    assert_eq!(p.send(&follow_for(2, 1, 2)), "+OK");
+    for write in [command("INCR f"), command("SET f 5"), exec(&[], &["INCR f"])] {
+        assert!(p.send(&imported(write)).contains("not following an import"));
+    }
+    assert_eq!(p.peek("GET f"), "$1|1");
 }
 
 #[test]
