@@ -83,6 +83,7 @@ fn a_live_import_follows_until_it_is_promoted() {
     pair.expect("promote", false, "nothing to promote");
     let import = pair.spawn("import URL --replace --hold 0");
     import.wait_until_it_says("copied 3 keys; following the source in database 0");
+    pair.cluster.wait_until_the_map_has_spread();
 
     assert_eq!(client.call("MGET copied old"), "*2\r\n$1\r\n1\r\n$-1\r\n");
     for line in ["SET k v", "INCR copied", "BLPOP empty 0", "RENAME copied list", "FLUSHALL"] {
@@ -92,6 +93,7 @@ fn a_live_import_follows_until_it_is_promoted() {
     assert!(pair.cluster.node_client(0).call("SET k v").starts_with("-READONLY"));
     assert_eq!(other.call("INCR own"), ":2\r\n");
     pair.expect("status", true, "database 0: following an import");
+    pair.expect("import URL --scan --replace", false, "database 0 is following an import");
 
     // The import applies the first expiry when that has passed, and the renewal only afterwards.
     import.signal(Signal::STOP);
@@ -141,6 +143,7 @@ fn a_server_that_refuses_psync_is_scanned() {
     pair.write("ACL SETUSER default -psync");
     pair.expect("import URL", false, "--scan copies a server without PSYNC; no key was changed");
     pair.expect("import URL --scan", true, "loaded 4 keys and 1 function library");
+    pair.cluster.wait_until_the_map_has_spread();
     let mut client = pair.cluster.client();
     assert_eq!(contents(&mut client, "entries"), contents(&mut pair.source, "entries"));
 

@@ -165,6 +165,7 @@ fn replace_and_merge_touch_what_they_promise() {
         (&second, "--replace", "0:keys=2", false),
     ] {
         restore(&cluster, file, flags).unwrap();
+        cluster.wait_until_the_map_has_spread();
         assert_eq!(state(), (keys.to_owned(), has_library), "{flags}");
     }
 }

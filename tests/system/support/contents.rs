@@ -53,8 +53,9 @@ fn value(client: &mut Client, kind: &str, key: &[u8], compared: &str) -> Option<
         "set" => elements(&call(client, "SMEMBERS", key, &[])).iter().map(text).collect(),
         "zset" => {
             let all = call(client, "ZRANGE", key, &[b"0", b"-1", b"WITHSCORES"]);
-            // Redis 7.0 prints more digits of the same score.
-            let entry = |pair: &[Value]| format!("{} {:?}", text(&pair[0]), text(&pair[1]).parse::<f64>());
+            // Redis 7.0 prints more digits of the same score, and keeps the sign of a zero that an old file has.
+            let score = |reply: &Value| text(reply).parse::<f64>().map(|score| score + 0.0);
+            let entry = |pair: &[Value]| format!("{} {:?}", text(&pair[0]), score(&pair[1]));
             elements(&all).chunks(2).map(entry).collect()
         }
         "hash" => {

@@ -4,16 +4,14 @@
 //! `redis-server` in the path, which is asked about the files that it can load. `REDIS_8_BIN` and `VALKEY_9_BIN` name the
 //! folders of newer servers; with both, every file is compared that loads without a module.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use ringfort_resp::reply::{Value, parse};
-
 use super::{one_node, restore};
-use crate::support::client::{Client, encode};
+use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options, START};
+use crate::support::contents::contents;
 use crate::support::process::Process;
 use crate::support::wait::eventually;
 
@@ -56,7 +54,8 @@ fn each_sample_file_gives_the_keys_of_a_real_server() {
         let (file, name) = (std::fs::read(&path).unwrap(), path.file_stem().unwrap().to_str().unwrap());
         restore(&cluster, &file, "--replace --skip-unsupported")
             .unwrap_or_else(|error| panic!("{name}: {error}"));
-        let ours = contents(&mut cluster.client());
+        cluster.wait_until_the_map_has_spread();
+        let ours = contents(&mut cluster.client(), STREAM_FIELDS);
         if let Some((_, keys)) = FOREIGN.iter().find(|(foreign, _)| *foreign == name) {
             assert_eq!(ours.len(), *keys, "{name}");
             continue;
@@ -67,7 +66,7 @@ fn each_sample_file_gives_the_keys_of_a_real_server() {
             assert!(!has_both, "{name}: {}", std::fs::read_to_string(log).unwrap());
             continue;
         };
-        let theirs = contents(&mut client);
+        let theirs = contents(&mut client, STREAM_FIELDS);
         assert_eq!(ours.keys().collect::<Vec<_>>(), theirs.keys().collect::<Vec<_>>(), "{name}");
         ours.iter().for_each(|(key, value)| assert_eq!(*value, theirs[key], "{name}: {key}"));
         compared += 1;
@@ -87,85 +86,4 @@ fn start(server: &Path, file: &Path, address: SocketAddr, log: &Path) -> Option<
         (true, output) => Err(output),
     });
     is_ready.then(|| (server, Client::connect(address)))
-}
-
-fn call(client: &mut Client, command: &str, key: &[u8], rest: &[&[u8]]) -> Value {
-    let words: Vec<&[u8]> =
-        command.split(' ').map(str::as_bytes).chain([key]).chain(rest.iter().copied()).collect();
-    client.send(&encode(&words)).expect("sent");
-    parse(&client.try_reply().expect("a reply")).expect("RESP").expect("all of it").0
-}
-
-fn elements(reply: &Value) -> &[Value] {
-    reply.elements().unwrap_or_else(|| panic!("no list: {reply:?}"))
-}
-
-fn text(reply: &Value) -> String {
-    match (reply.as_bytes(), reply.elements()) {
-        (Some(bytes), _) => bytes.escape_ascii().to_string(),
-        (_, Some(all)) => format!("{:?}", all.iter().map(text).collect::<Vec<_>>()),
-        _ => format!("{reply:?}"),
-    }
-}
-
-/// Reads all libraries, and all keys of the types that Ringfort has, with ordinary commands.
-fn contents(client: &mut Client) -> BTreeMap<String, Vec<String>> {
-    let mut all = BTreeMap::new();
-    for library in elements(&call(client, "FUNCTION LIST", b"WITHCODE", &[])) {
-        all.insert(format!("library {}", text(&elements(library)[1])), vec![text(&elements(library)[7])]);
-    }
-    let keyspace = client.call("INFO keyspace");
-    for database in keyspace.lines().filter_map(|line| Some(line.strip_prefix("db")?.split_once(':')?.0)) {
-        assert_eq!(client.call(&format!("SELECT {database}")), "+OK\r\n");
-        for key in elements(&call(client, "KEYS", b"*", &[])) {
-            let (name, key) = (format!("{database} {}", text(key)), key.as_bytes().expect("a key"));
-            let head = ["TYPE", "PEXPIRETIME"].map(|command| text(&call(client, command, key, &[])));
-            all.extend(value(client, &head[0], key).map(|value| (name, [head.into(), value].concat())));
-        }
-    }
-    all
-}
-
-fn value(client: &mut Client, kind: &str, key: &[u8]) -> Option<Vec<String>> {
-    let mut texts = match kind {
-        "string" => vec![text(&call(client, "GET", key, &[]))],
-        "list" => vec![text(&call(client, "LRANGE", key, &[b"0", b"-1"]))],
-        "set" => elements(&call(client, "SMEMBERS", key, &[])).iter().map(text).collect(),
-        "zset" => {
-            let all = call(client, "ZRANGE", key, &[b"0", b"-1", b"WITHSCORES"]);
-            // Redis 7.0 prints more digits of the same score.
-            let entry = |pair: &[Value]| format!("{} {:?}", text(&pair[0]), text(&pair[1]).parse::<f64>());
-            elements(&all).chunks(2).map(entry).collect()
-        }
-        "hash" => {
-            let all = call(client, "HGETALL", key, &[]);
-            let fields: Vec<&[u8]> = elements(&all).iter().step_by(2).filter_map(Value::as_bytes).collect();
-            let len = fields.len().to_string();
-            let expiries =
-                call(client, "HPEXPIRETIME", key, &[&[&b"FIELDS"[..], len.as_bytes()][..], &fields].concat());
-            // A server without that command has no field that expires.
-            let expiry = |at: usize| expiries.elements().map_or(Some(-1), |all| all[at].as_integer());
-            let entry = |(at, pair): (usize, &[Value])| {
-                format!("{} {} {:?}", text(&pair[0]), text(&pair[1]), expiry(at))
-            };
-            elements(&all).chunks(2).enumerate().map(entry).collect()
-        }
-        "stream" => stream_fields(&call(client, "XINFO STREAM", key, &[b"FULL", b"COUNT", b"0"])),
-        _ => return None,
-    };
-    texts.sort();
-    Some(texts)
-}
-
-/// Formats the [`STREAM_FIELDS`] of a stream, a group or a consumer.
-fn stream_fields(info: &Value) -> Vec<String> {
-    let field = |pair: &[Value]| match text(&pair[0]) {
-        name if name == "groups" || name == "consumers" => {
-            Some(format!("{name} {:?}", elements(&pair[1]).iter().map(stream_fields).collect::<Vec<_>>()))
-        }
-        name => {
-            STREAM_FIELDS.split(' ').any(|known| known == name).then(|| format!("{name} {}", text(&pair[1])))
-        }
-    };
-    elements(info).chunks(2).filter_map(field).collect()
 }
