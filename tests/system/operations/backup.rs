@@ -156,6 +156,10 @@ fn redis_opens_a_backup_with_every_type() {
     client.send(&encode(&[b"FUNCTION", b"LOAD", library.as_bytes()])).expect("sent");
     assert_eq!(client.reply(), "$3\r\nlib\r\n");
     assert!(client.call("LOCK.ACQUIRE lock me 600000").starts_with(':'));
+    assert_eq!(
+        ["SELECT 20", "SET gone 1", "DEL gone", "SELECT 0"].map(|line| client.call(line))[2],
+        ":1\r\n"
+    );
     KEYS.iter().for_each(|(write, _)| assert!(!client.call(write).starts_with('-'), "{write}"));
     let show = |client: &mut Client| {
         let reads = ["SELECT 0", "FCALL one 0"].into_iter().chain(KEYS.iter().map(|(_, read)| *read));
@@ -168,7 +172,12 @@ fn redis_opens_a_backup_with_every_type() {
     for part in ["wrote 9 keys", "Redis 7.0", "--databases 32", "locks are not backed up: 1"] {
         assert!(said.contains(part), "{said}");
     }
-    let content = Content::of(&std::fs::read(&path).expect("the file"));
+    let file = std::fs::read(&path).expect("the file");
+    // A server with fewer databases would refuse the opcode that selects the emptied one. A selection is followed by a
+    // key's type, an expiry, another selection or the end.
+    let selects_emptied = |bytes: &[u8]| matches!(bytes, [254, 20, 0..=24 | 252 | 254 | 255]);
+    assert!(!file[..file.len() - 8].windows(3).any(selects_emptied));
+    let content = Content::of(&file);
     assert_eq!((content.keys.len(), content.libraries), (9, vec![library.as_bytes().to_vec()]));
 
     // Redis and Valkey each have their own form for a field that expires.

@@ -140,6 +140,7 @@ fn a_refused_file_changes_nothing() {
         said.starts_with("loaded 1 key and 1 function library") && said.contains("1 unsupported value"),
         "{said}"
     );
+    cluster.wait_until_the_map_has_spread();
     assert_eq!(["EXISTS old", "FCALL seven 0"].map(|line| client.call(line)), [":0\r\n", ":7\r\n"]);
 }
 
