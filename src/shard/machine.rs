@@ -566,7 +566,10 @@ impl PartitionMachine {
                 let known = Command::from_u16(body.command);
                 // Go by the log's feature level, not this binary's, so that old and new replicas give the same reply.
                 match known.filter(|command| command.spec().feature_level <= self.level) {
-                    Some(_) if self.is_of_ended_import(&body) => writer.error(following::ENDED_IMPORT),
+                    // An import sends `Follow` before it may write, and again when it has ended.
+                    Some(command) if self.is_of_ended_import(&body) && command != Command::Follow => {
+                        writer.error(following::ENDED_IMPORT);
+                    }
                     Some(command) if self.is_out_of_memory(command, &body) => {
                         writer.error(OUT_OF_MEMORY);
                     }

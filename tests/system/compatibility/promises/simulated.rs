@@ -113,7 +113,8 @@ fn full_map(config: &Config) -> ClusterMap {
     second.recovery = recovery(None);
     map.meta.clone_from(first);
     map.record_access_change(1);
-    map.change_following(Change::Begin(1, 1));
+    map.change_following(Change::Begin(1, 3));
+    map.change_following(Change::Begin(2, 2));
     map.change_following(Change::Request(1));
     for (node, tls_first) in [("n2", None), ("n3", Some(7))] {
         map.set_worker_ports(&NodeId(node.to_owned()), Some(WorkerPorts { workers: 2, first: 5, tls_first }));

@@ -28,6 +28,7 @@ fn an_import_that_was_replaced_changes_nothing() {
     let mut p = following();
     assert_eq!(p.send(&imported(command("INCR f"))), ":1");
     assert_eq!(p.send(&follow_for(2, 1, 2)), "+OK");
+    assert_eq!(p.send(&imported(follow_for(2, 1, 2))), "+OK");
     for write in [command("INCR f"), command("SET f 5"), exec(&[], &["INCR f"])] {
         assert!(p.send(&imported(write)).contains("not following an import"));
     }
