@@ -19,4 +19,4 @@ mod scan;
 pub(crate) mod scripts;
 mod settings;
 mod strings;
-mod transactions;
+pub(crate) mod transactions;

@@ -195,7 +195,7 @@ fn transfers_keep_their_sum_while_a_node_is_killed() {
 }
 
 /// Waits until the process that `client` is connected to has executed 100 more EXECs.
-fn wait_for_execs(client: &mut Client) {
+pub(crate) fn wait_for_execs(client: &mut Client) {
     let mut execs = || {
         let stats = client.call("INFO commandstats");
         let calls = stats.split_once("cmdstat_exec:calls=").and_then(|(_, rest)| rest.split(',').next());

@@ -1,8 +1,9 @@
 //! The proxy port of a node, which the node's own workers serve.
 
+use crate::commands::transactions::wait_for_execs;
 use crate::operations::metrics::ask;
 use crate::support::client::{Client, encode, encode_line};
-use crate::support::cluster::{Cluster, Options, START, assert_clean};
+use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::eventually;
 use ringfort_loadgen::check;
 use std::time::Duration;
@@ -57,11 +58,13 @@ fn a_nodes_workers_serve_everything_on_its_proxy_port_while_another_node_is_kill
         check::run_with_transactions(&options, async { ended.await.unwrap_or(()) })
     });
     wait_for_follower_reads(&cluster);
+    wait_for_execs(&mut one);
     cluster.kill(1);
     cluster.wait_until_proxy_serves(address);
     cluster.start_node(1);
     wait_for_follower_reads(&cluster);
+    wait_for_execs(&mut one);
     drop(end);
     let (report, _) = checking.join().expect("the check ends").expect("the check can run");
-    assert_clean(&report);
+    assert!(report.is_clean() && report.acknowledged > 0, "{report}\n{:#?}", report.violations);
 }
