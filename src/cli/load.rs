@@ -22,7 +22,7 @@ mod writer;
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{Read, Seek};
+use std::io::Seek as _;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ use super::progress::{Progress, Total, duration};
 use super::status::fetch_status;
 use crate::clock::{Clock as _, SystemClock};
 use commands::Batch;
-pub(super) use filter::{Expired, Filter, Mapping};
+pub(super) use filter::{Expired, Filter, Mapping, Slots};
 pub(super) use input::{no_room, spool_file};
 use leaders::{Connections, Leaders};
 use records::Item;
@@ -71,6 +71,18 @@ pub(super) enum Scope {
     Cluster,
     /// The databases in which the files have keys.
     Written,
+}
+
+/// An open RDB file, of which the keys in `slots` are loaded.
+pub(super) struct Input {
+    pub(super) file: File,
+    pub(super) slots: Slots,
+}
+
+impl From<File> for Input {
+    fn from(file: File) -> Self {
+        Self { file, slots: Slots::default() }
+    }
 }
 
 /// A connection to the cluster that is loaded.
@@ -117,7 +129,7 @@ pub(super) fn load_file(
         // Refuse a cluster with keys before a long pipe is copied.
         loader.check_keys(&(0..DATABASES).collect())?;
     }
-    loader.load_all(scope, || Ok(vec![source.into_file(progress)?]))
+    loader.load_all(scope, || Ok(vec![source.into_file(progress)?.into()]))
 }
 
 /// Reads the file at `path`, which may be `-` for stdin, and prints what it holds. Needs no cluster.
@@ -127,19 +139,19 @@ pub(super) fn load_file(
 pub(super) fn check_file(path: &Path, options: &Options, progress: &Progress) -> anyhow::Result<()> {
     let source = input::open(path)?;
     progress.phase("checking", source.total());
-    check_files(vec![source.file], options, progress)
+    check_files(vec![source.file.into()], options, progress)
 }
 
 /// Like [`check_file`], for open files that hold different keys. Their bytes are added to the current phase.
 ///
 /// # Errors
 /// No cluster would accept the files with these options.
-pub(super) fn check_files(files: Vec<File>, options: &Options, progress: &Progress) -> anyhow::Result<()> {
+pub(super) fn check_files(files: Vec<Input>, options: &Options, progress: &Progress) -> anyhow::Result<()> {
     // Only the sum of the sizes is shown, so any number of partitions will do.
     let partitions = PartitionCount::try_from(16)?;
     let mut survey = Survey::new(Sizes::exact(partitions, Default::default()), usize::MAX);
     let mut filter = Filter::new(options, Expired::Skip)?;
-    files.into_iter().try_for_each(|file| survey.add(file, &mut filter, progress))?;
+    files.iter().try_for_each(|file| survey.add(file, &mut filter, progress))?;
     survey.warn_of_mappings(options, progress);
     progress.finish(&survey.report(), survey.json());
     survey.refuse_unsupported(options)
@@ -175,7 +187,7 @@ impl<'a> Loader<'a> {
     pub(super) fn load_all(
         &self,
         scope: Scope,
-        receive: impl FnOnce() -> anyhow::Result<Vec<File>>,
+        receive: impl FnOnce() -> anyhow::Result<Vec<Input>>,
     ) -> anyhow::Result<()> {
         let started_us = SystemClock.now().boot_us;
         let (mut files, progress) = (receive()?, self.progress);
@@ -208,7 +220,7 @@ impl<'a> Loader<'a> {
     ///
     /// # Errors
     /// A file is damaged or has unsupported values, the cluster has keys, or the keys exceed its memory.
-    pub(super) fn check(&self, files: &mut [impl Read + Seek], scope: Scope) -> anyhow::Result<Plan> {
+    pub(super) fn check(&self, files: &mut [Input], scope: Scope) -> anyhow::Result<Plan> {
         // Refuse a cluster with keys before a long file is read.
         let of_cluster =
             (scope == Scope::Cluster).then(|| self.check_keys(&(0..DATABASES).collect())).transpose()?;
@@ -228,15 +240,15 @@ impl<'a> Loader<'a> {
         Ok(Plan { survey, scope })
     }
 
-    fn survey(&self, files: &mut [impl Read + Seek], mut survey: Survey) -> anyhow::Result<Survey> {
-        let lens = files.iter_mut().map(|file| file.seek(std::io::SeekFrom::End(0)));
+    fn survey(&self, files: &mut [Input], mut survey: Survey) -> anyhow::Result<Survey> {
+        let lens = files.iter_mut().map(|input| input.file.seek(std::io::SeekFrom::End(0)));
         let total = Total::Bytes(lens.sum::<Result<_, _>>()?);
         self.progress.phase(if survey.is_silent { "measuring" } else { "checking" }, total);
         let mut filter = self.filter()?;
-        for file in files {
-            file.rewind()?;
-            survey.add(&mut *file, &mut filter, self.progress)?;
-            file.rewind()?;
+        for input in files {
+            input.file.rewind()?;
+            survey.add(input, &mut filter, self.progress)?;
+            input.file.rewind()?;
         }
         Ok(survey)
     }
@@ -338,14 +350,14 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    /// Writes the keys of a checked file, and returns their number once all are acknowledged. `file` must end where the
-    /// RDB file ends. Keys and bytes are added to the current phase of the progress.
+    /// Writes the keys of a checked file, and returns their number once all are acknowledged. Keys
+    /// and bytes are added to the current phase of the progress.
     ///
     /// # Errors
     /// The file is invalid, or the cluster refuses a write or fails for long. Some keys may have been written.
-    pub(super) fn load(&self, file: impl Read) -> anyhow::Result<u64> {
+    pub(super) fn load(&self, input: Input) -> anyhow::Result<u64> {
         let (mut writer, mut keys) = (self.writer()?, 0);
-        records::read(file, &mut self.filter()?, self.progress, |item| match item {
+        records::read(input.file, &input.slots, &mut self.filter()?, self.progress, |item| match item {
             Item::Key(database, record) => {
                 keys += 1;
                 writer.put(database, record)

@@ -56,7 +56,9 @@ fn a_live_import_ends_equal() {
 
 fn start_source(kind: Kind) -> Option<Vec<Redis>> {
     let is_cluster = if kind == Kind::Cluster { "yes" } else { "no" };
-    let start = |_| Redis::start(&["--repl-diskless-sync-delay", "0", "--cluster-enabled", is_cluster]);
+    let flags =
+        ["--repl-diskless-sync-delay", "0", "--enable-debug-command", "yes", "--cluster-enabled", is_cluster];
+    let start = |_| Redis::start(&flags);
     let servers: Vec<Redis> =
         (0..if kind == Kind::Cluster { 3 } else { 1 }).map(start).collect::<Option<_>>()?;
     if kind == Kind::Cluster {
@@ -72,6 +74,9 @@ fn start_source(kind: Kind) -> Option<Vec<Redis>> {
                     .filter(|info| !info.contains("cluster_state:ok"))
                     .map_or(Ok(()), Err)
             });
+            // Every primary gets these keys, and only their owner executes the APPEND. The other copies must not count.
+            assert_eq!(client.call("DEBUG POPULATE 9 misplaced"), "+OK\r\n");
+            (0..9).for_each(|n| drop(client.call(&format!("APPEND misplaced:{n} owned"))));
         }
     }
     Some(servers)

@@ -12,7 +12,7 @@ use anyhow::Context as _;
 use ringfort_loadgen::terminal::escape;
 use ringfort_resp::reply::Value;
 use ringfort_resp::{parse_i64, write_command};
-use ringfort_ring::{SLOTS, UNSHARDED_DATABASES, slot_of};
+use ringfort_ring::{SLOTS, UNSHARDED_DATABASES};
 use ringfort_wire::following::databases_in;
 
 use super::cluster::{RETRY_PAUSE, may_pass};
@@ -22,7 +22,7 @@ use super::receive::Feed;
 use crate::cli::find::in_parallel;
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
-use crate::replication::{Action, Rewriter, Round, StreamError, Write};
+use crate::replication::{Action, Rewriter, Round, Write};
 
 /// Bytes of the stream that are read at once.
 const READ_BYTES: usize = 256 << 10;
@@ -44,11 +44,13 @@ pub(super) struct Applier<'a> {
     live: &'a Live<'a>,
     feed: &'a Feed<'a>,
     round: Round,
+    /// The writes so far to keys outside the primary's slots.
+    misplaced: u64,
 }
 
 impl<'a> Applier<'a> {
     pub(super) fn new(live: &'a Live<'a>, feed: &'a Feed<'a>) -> Self {
-        Self { live, feed, round: Round::default() }
+        Self { live, feed, round: Round::default(), misplaced: 0 }
     }
 
     /// Applies the stream until the import ends.
@@ -109,10 +111,9 @@ impl<'a> Applier<'a> {
 
     /// Gives a write the cluster's databases, and adds it to the round.
     fn add(&mut self, mut write: Write) -> anyhow::Result<()> {
-        if self.feed.primary.slots.is_some()
-            && !write.keys().all(|key| self.feed.primary.has_slot(slot_of(key).0))
-        {
-            return Err(StreamError::Resharding.into());
+        // A server refuses a command whose keys are in several slots, except MSETEX, which is divided by now.
+        if !write.keys().all(|key| self.feed.primary.slots.serves(key)) {
+            return self.leave_out(&write);
         }
         let Some(database) = self.live.database(write.database)? else { return Ok(()) };
         write.database = database.into();
@@ -124,6 +125,22 @@ impl<'a> Applier<'a> {
         while let Err(refused) = self.round.add(write) {
             self.end_round()?;
             write = refused;
+        }
+        Ok(())
+    }
+
+    /// Passes over a write outside the primary's slots. No client sees its result, unless the slot is moving here.
+    fn leave_out(&mut self, write: &Write) -> anyhow::Result<()> {
+        self.misplaced += 1;
+        // The cut-over checks the slots in any case. These checks only end a doomed import sooner.
+        if self.misplaced.is_power_of_two() {
+            self.live.source.check_unchanged()?;
+        }
+        if self.misplaced == 1 {
+            let (address, what) = (&self.feed.primary.address, write.describe());
+            self.live.progress.warn(&format!(
+                "the source {address} has executed {what} outside its slots, hidden from clients: such writes are left out"
+            ));
         }
         Ok(())
     }
@@ -211,7 +228,7 @@ impl<'a> Applier<'a> {
             if is_only_primary {
                 return repeat(connection, &[b"FLUSHDB"]).map(drop);
             }
-            let slots: Vec<u16> = (0..SLOTS).filter(|slot| self.feed.primary.has_slot(*slot)).collect();
+            let slots: Vec<u16> = (0..SLOTS).filter(|slot| self.feed.primary.slots.contains(*slot)).collect();
             slots.chunks(FLUSHED_SLOTS).try_for_each(|slots| empty_slots(connection, slots))
         })
     }

@@ -134,7 +134,8 @@ impl<'a> Live<'a> {
 
     /// Checks the received files, makes their databases follow, and loads them.
     fn load<'s>(&'s self, threads: &'s Threads<'s, '_>) -> anyhow::Result<()> {
-        let mut files: Vec<_> = self.feeds.iter().filter_map(|feed| feed.file.lock().take()).collect();
+        let input = |feed: &Feed<'_>| Some(feed.primary.input(feed.file.lock().take()?));
+        let mut files: Vec<_> = self.feeds.iter().filter_map(input).collect();
         let plan = self.loader.check(&mut files, Scope::Written)?;
         let mut sources: Vec<u64> = plan.survey.source_databases().collect();
         // An import without a database would not be in the map, where `ringfort promote` finds it.

@@ -15,7 +15,7 @@ use super::connection::Connection;
 use super::source::{Primary, Source};
 use super::spool::Spool;
 use crate::cli::find::in_parallel;
-use crate::cli::load::{no_room, spool_file};
+use crate::cli::load::{Input, no_room, spool_file};
 use crate::cli::process::pause;
 use crate::cli::progress::{Progress, Total};
 use crate::clock::{Clock as _, SystemClock};
@@ -72,12 +72,12 @@ enum Failure {
 ///
 /// # Errors
 /// A primary refuses or fails, or there is no room for the files.
-pub(super) fn copy(source: &Source, progress: &Progress) -> anyhow::Result<Vec<File>> {
+pub(super) fn copy(source: &Source, progress: &Progress) -> anyhow::Result<Vec<Input>> {
     progress.phase("receiving", Total::Unknown);
     let copies = in_parallel(&source.primaries, |primary| {
         let feed = Feed::new(primary);
         Receiver::new(source, &feed, progress).run(|| feed.file.lock().is_some())?;
-        feed.file.into_inner().context("the transfer has ended early")
+        feed.file.into_inner().map(|file| primary.input(file)).context("the transfer has ended early")
     });
     copies.into_iter().collect()
 }

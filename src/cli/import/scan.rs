@@ -16,7 +16,7 @@ use ringfort_resp::write_command;
 use super::connection::Connection;
 use super::source::{Info, Source};
 use crate::cli::find::in_parallel;
-use crate::cli::load::{no_room, spool_file};
+use crate::cli::load::{Input, Slots, no_room, spool_file};
 use crate::cli::progress::{Progress, Total};
 use crate::clock::{Clock as _, SystemClock};
 
@@ -45,17 +45,18 @@ struct Copy {
 ///
 /// # Errors
 /// A primary refuses or fails, or there is no room for the files.
-pub(super) fn copy(source: &Source, progress: &Progress) -> anyhow::Result<Vec<File>> {
+pub(super) fn copy(source: &Source, progress: &Progress) -> anyhow::Result<Vec<Input>> {
     progress.phase("scanning", Total::Unknown);
     let copies = in_parallel(&source.primaries, |primary| {
-        source.ask(&primary.address, |mut connection| copy_server(&mut connection, progress))
+        let copy = |mut connection| copy_server(&mut connection, &primary.slots, progress);
+        source.ask(&primary.address, copy).map(|file| primary.input(file))
     });
     let files = copies.into_iter().collect::<anyhow::Result<_>>()?;
     source.check_unchanged()?;
     Ok(files)
 }
 
-fn copy_server(connection: &mut Connection, progress: &Progress) -> anyhow::Result<File> {
+fn copy_server(connection: &mut Connection, slots: &Slots, progress: &Progress) -> anyhow::Result<File> {
     let mut copy =
         Copy { file: BufWriter::new(spool_file()?), checksum: Checksum::default(), has_header: false };
     let changes = |connection: &mut Connection| {
@@ -70,7 +71,7 @@ fn copy_server(connection: &mut Connection, progress: &Progress) -> anyhow::Resu
         if (n, database) != (0, 0) {
             connection.call(&["SELECT", &database.to_string()])?;
         }
-        copy_database(connection, database, &mut copy, progress)?;
+        copy_database(connection, database, slots, &mut copy, progress)?;
     }
     // The payload of FUNCTION DUMP has the very records of a file. Servers before 7.0 refuse the command.
     if let Ok(Value::Bulk(payload)) = connection.try_call(&["FUNCTION", "DUMP"])? {
@@ -87,6 +88,7 @@ fn copy_server(connection: &mut Connection, progress: &Progress) -> anyhow::Resu
 fn copy_database(
     connection: &mut Connection,
     database: u64,
+    slots: &Slots,
     copy: &mut Copy,
     progress: &Progress,
 ) -> anyhow::Result<()> {
@@ -97,7 +99,7 @@ fn copy_database(
         let Some([Value::Bulk(next), Value::Array(keys)]) = reply.elements() else {
             anyhow::bail!("its reply to SCAN is malformed")
         };
-        let mut keys = keys.iter().filter_map(Value::as_bytes).peekable();
+        let mut keys = keys.iter().filter_map(Value::as_bytes).filter(|key| slots.serves(key)).peekable();
         while keys.peek().is_some() {
             let (mut requests, mut asked) = (Vec::new(), Vec::new());
             while let Some(key) = keys.next_if(|_| requests.len() < REQUEST_BYTES) {

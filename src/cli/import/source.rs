@@ -1,6 +1,7 @@
 //! The running server or cluster that is imported: its primaries, how to log in, and what they say about themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::ops::RangeInclusive;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::PathBuf;
@@ -14,7 +15,7 @@ use ringfort_ring::SLOTS;
 
 use super::connection::Connection;
 use super::url::Url;
-use crate::cli::load::Filter;
+use crate::cli::load::{Filter, Input, Slots};
 
 /// Environment variable with the source's password. Unlike a URL, other users of the machine cannot see it.
 const PASSWORD: &str = "RINGFORT_SOURCE_PASSWORD";
@@ -55,8 +56,7 @@ pub(super) struct Source {
 pub(super) struct Primary {
     /// `HOST:PORT`, fit for printing.
     pub(super) address: String,
-    /// The slots that the server has in its cluster, ascending; `None` if it has all keys.
-    pub(super) slots: Option<Vec<RangeInclusive<u16>>>,
+    pub(super) slots: Slots,
 }
 
 /// The fields of a reply to INFO.
@@ -126,7 +126,7 @@ impl Source {
     /// # Errors
     /// A server does not answer, or the cluster has changed.
     pub(super) fn check_unchanged(&self) -> anyhow::Result<()> {
-        for Primary { address, .. } in self.primaries.iter().filter(|primary| primary.slots.is_some()) {
+        for Primary { address, .. } in self.primaries.iter().filter(|primary| primary.slots.0.is_some()) {
             self.ask(address, |mut connection| {
                 // The keys of a slot that is still moving may be on a new primary, which this import does not follow.
                 let nodes = connection.call(&["CLUSTER", "NODES"])?;
@@ -190,7 +190,7 @@ impl Source {
 
     fn find_primaries(&self, mut connection: Connection) -> anyhow::Result<Vec<Primary>> {
         if Info::of(&mut connection, "cluster")?.get("cluster_enabled") != Some("1") {
-            return Ok(vec![Primary { address: self.url.address.clone(), slots: None }]);
+            return Ok(vec![Primary { address: self.url.address.clone(), slots: Slots(None) }]);
         }
         let reply = connection.call(&["CLUSTER", "SLOTS"])?;
         let rows: Option<Vec<_>> =
@@ -202,8 +202,8 @@ impl Source {
             anyhow::ensure!(*slots.start() == next, "no primary of its cluster has slot {next}");
             next = slots.end() + 1;
             match primaries.iter_mut().find(|primary| primary.address == address) {
-                Some(primary) => primary.slots.get_or_insert_default().push(slots),
-                None => primaries.push(Primary { address, slots: Some(vec![slots]) }),
+                Some(primary) => primary.slots.0.get_or_insert_default().push(slots),
+                None => primaries.push(Primary { address, slots: Slots(Some(vec![slots])) }),
             }
         }
         anyhow::ensure!(next == SLOTS, "no primary of its cluster has slot {next}");
@@ -230,9 +230,9 @@ impl Source {
 }
 
 impl Primary {
-    /// Whether a slot is this server's.
-    pub(super) fn has_slot(&self, slot: u16) -> bool {
-        self.slots.as_ref().is_none_or(|ranges| ranges.iter().any(|range| range.contains(&slot)))
+    /// Returns this server's RDB `file` as the loader takes it.
+    pub(super) fn input(&self, file: File) -> Input {
+        Input { file, slots: self.slots.clone() }
     }
 }
 

@@ -1,8 +1,10 @@
 //! Decides into which database a key goes, or why it is left out. Does no I/O.
 
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use ringfort_rdb::{KeyRecord, Value};
+use ringfort_ring::slot_of;
 use ringfort_store::{DATABASES, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::commands::{ENTRY_BYTES_MAX, skeleton_bytes};
@@ -30,6 +32,10 @@ pub(in crate::cli) enum Expired {
     Write,
 }
 
+/// The slots that a server has in its cluster, ascending; `None` if the server has all keys.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(in crate::cli) struct Slots(pub(in crate::cli) Option<Vec<RangeInclusive<u16>>>);
+
 /// Where a key goes.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::cli) enum Destination {
@@ -47,6 +53,18 @@ pub(in crate::cli) struct Filter {
     sources: [Option<u64>; DATABASES as usize],
     /// Keys that expire until then are left out, in ms since 1970.
     expired_ms: u64,
+}
+
+impl Slots {
+    pub(in crate::cli) fn contains(&self, slot: u16) -> bool {
+        self.0.as_ref().is_none_or(|ranges| ranges.iter().any(|range| range.contains(&slot)))
+    }
+
+    /// Whether clients can reach `key` on this server. A primary may hold keys of other primaries' slots, since Valkey 9.1
+    /// executes MSETEX on any primary.
+    pub(in crate::cli) fn serves(&self, key: &[u8]) -> bool {
+        self.0.is_none() || self.contains(slot_of(key).0)
+    }
 }
 
 impl FromStr for Mapping {

@@ -6,7 +6,7 @@ use ringfort_rdb::{FileError, FileLimits, FileReader, KeyRecord, ReadError, Reco
 use ringfort_ring::slot_of;
 
 use super::diagnose;
-use super::filter::{Destination, Filter, describe};
+use super::filter::{Destination, Filter, Slots, describe};
 use crate::cli::progress::Progress;
 use crate::config::reason;
 
@@ -25,18 +25,21 @@ pub(super) enum Item<'a> {
     /// An auxiliary field and its value.
     Aux(&'a [u8], &'a [u8]),
     Expired,
+    /// A key outside the slots of the file's server.
+    Misplaced,
     /// A key that Ringfort cannot hold, as a sentence.
     Unsupported(String),
     /// The end of the file, with the reader's findings and whether more bytes follow.
     End(&'a FileReader, bool),
 }
 
-/// Passes each item of `file` to `take`, and counts keys and bytes in `progress`.
+/// Passes each item of `file`, whose server has `slots`, to `take`, and counts keys and bytes in `progress`.
 ///
 /// # Errors
 /// The file is unreadable, invalid or incomplete, or `take` fails.
 pub(super) fn read(
     mut file: impl Read,
+    slots: &Slots,
     filter: &mut Filter,
     progress: &Progress,
     mut take: impl FnMut(Item<'_>) -> anyhow::Result<()>,
@@ -52,7 +55,7 @@ pub(super) fn read(
         reader.push(&buffer[..len]);
         pushed += len as u64;
         let mut keys = 0;
-        let has_ended = take_records(&mut reader, filter, |item| {
+        let has_ended = take_records(&mut reader, slots, filter, |item| {
             keys += u64::from(matches!(item, Item::Key(..)));
             take(item)
         })?;
@@ -76,6 +79,7 @@ pub(super) fn read(
 /// Passes on the records that are complete. Returns whether the file has ended.
 fn take_records(
     reader: &mut FileReader,
+    slots: &Slots,
     filter: &mut Filter,
     mut take: impl FnMut(Item<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<bool> {
@@ -86,6 +90,7 @@ fn take_records(
             Ok(Some(Record::Aux(name, value))) => take(Item::Aux(&name, &value))?,
             Ok(Some(Record::Function(code))) => take(Item::Library(&code))?,
             Ok(Some(Record::Key(record))) if is_partial_copy(reader, &record.key) => {}
+            Ok(Some(Record::Key(record))) if !slots.serves(&record.key) => take(Item::Misplaced)?,
             Ok(Some(Record::Key(record))) => take(match filter.route(&record)? {
                 Destination::Database(database) => Item::Key(database, &record),
                 Destination::Expired => Item::Expired,

@@ -1,7 +1,6 @@
 //! The first pass over RDB files, which counts what they hold and lists what cannot be loaded.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
 
 use ringfort_loadgen::terminal::escape;
 use ringfort_rdb::{FileReader, KeyRecord, Value};
@@ -12,7 +11,7 @@ use serde_json::json;
 
 use super::records::{self, Item};
 use super::size::Sizes;
-use super::{Filter, Options, counted, quoted};
+use super::{Filter, Input, Options, counted, quoted};
 use crate::cli::output::{self, Cell, Style, bytes, grouped};
 use crate::cli::progress::Progress;
 
@@ -81,11 +80,12 @@ impl Survey {
     /// The file is unreadable, invalid or incomplete.
     pub(super) fn add(
         &mut self,
-        file: impl Read,
+        input: &Input,
         filter: &mut Filter,
         progress: &Progress,
     ) -> anyhow::Result<()> {
-        records::read(file, filter, progress, |item| {
+        let mut misplaced = 0;
+        records::read(&input.file, &input.slots, filter, progress, |item| {
             match item {
                 Item::Key(database, record) => return self.add_key(database, record),
                 Item::Library(code) => {
@@ -96,11 +96,20 @@ impl Survey {
                 }
                 Item::Aux(name, value) => self.add_aux(name, value, progress),
                 Item::Expired => self.expired += 1,
+                Item::Misplaced => misplaced += 1,
                 Item::Unsupported(what) => self.list(&what, progress),
                 Item::End(reader, has_tail) => self.end_file(reader, has_tail, progress),
             }
             Ok(())
-        })
+        })?;
+        if misplaced != 0 {
+            let keys = counted(misplaced, "key", "keys");
+            self.warn(
+                &format!("left out {keys} that a primary holds outside its slots, hidden from clients"),
+                progress,
+            );
+        }
+        Ok(())
     }
 
     fn add_key(&mut self, database: u8, record: &KeyRecord) -> anyhow::Result<()> {
