@@ -98,7 +98,7 @@ fn send_command(target: &Target, command: &str, node: &str) -> anyhow::Result<St
 }
 
 /// Fails, suggesting the closest id, unless `node` is one of `nodes`.
-fn check_node_exists(nodes: &[NodeStatus], node: &str) -> anyhow::Result<()> {
+pub(super) fn check_node_exists(nodes: &[NodeStatus], node: &str) -> anyhow::Result<()> {
     let ids = || nodes.iter().map(|node| node.id.0.as_str());
     if ids().any(|id| id == node) {
         return Ok(());
@@ -109,7 +109,7 @@ fn check_node_exists(nodes: &[NodeStatus], node: &str) -> anyhow::Result<()> {
 }
 
 /// Counts the groups that a node leads, including the meta group.
-fn leads(status: &Status, node: &str) -> usize {
+pub(super) fn leads(status: &Status, node: &str) -> usize {
     let partitions = status.nodes.iter().find(|known| known.id.0 == node).map_or(0, |known| known.leaders);
     let has_meta = status.meta_leader.as_ref().is_some_and(|leader| leader.0 == node);
     partitions + usize::from(has_meta)

@@ -49,6 +49,12 @@ pub(super) struct Proposal {
     /// data/CLUSTER]
     #[arg(long, value_name = "N")]
     port: Option<NonZeroU16>,
+    /// Let new nodes take the ids of nodes that have left; stop the old processes and delete their folders first
+    #[arg(long)]
+    pub(super) reuse_ids: bool,
+    /// Leave out the file's nodes that have not joined yet, and keep `replicas` from growing
+    #[arg(long)]
+    pub(super) without_new_nodes: bool,
     #[command(flatten)]
     tls: tls::Flags,
 }

@@ -26,6 +26,7 @@ mod progress;
 mod promote;
 mod proxy;
 mod recover;
+mod restart_all;
 mod restore;
 mod status;
 mod transfer;
@@ -91,6 +92,7 @@ enum Command {
     Abort(apply::AbortArgs),
     Drain(drain::Args),
     Undrain(drain::UndrainArgs),
+    RestartAll(restart_all::Args),
     Transfer(transfer::Args),
     Recover(recover::Args),
     Import(import::Args),
@@ -121,6 +123,7 @@ pub fn run(cli: Cli) -> ExitCode {
         Command::Abort(args) => done(apply::abort(args)),
         Command::Drain(args) => done(drain::run(args)),
         Command::Undrain(args) => done(drain::undrain(args)),
+        Command::RestartAll(args) => done(restart_all::run(args)),
         Command::Transfer(args) => done(transfer::run(args)),
         Command::Recover(args) => done(recover::run(args)),
         Command::Import(args) => done(import::run(args)),

@@ -79,8 +79,15 @@ impl Planned {
         let config = proposal.config()?;
         let mut attempt = 1;
         loop {
-            let cluster = fetch_cluster(&config, &proposal.target())?;
-            match Self::new(config.clone(), &file.display().to_string(), cluster) {
+            let (mut map, status) = fetch_cluster(&config, &proposal.target())?;
+            let mut wanted = Wanted::of_config(&config);
+            if proposal.without_new_nodes {
+                leave_out_new_nodes(&mut wanted, &map)?;
+            }
+            if proposal.reuse_ids {
+                map.former_nodes.retain(|id| !wanted.nodes.contains_key(id));
+            }
+            match Self::with(config.clone(), wanted, &file.display().to_string(), (map, status)) {
                 Ok(planned) => return Ok(planned),
                 Err(refusals) if attempt < ATTEMPTS && refusals.iter().all(|refusal| refusal.may_pass) => {
                     attempt += 1;
@@ -117,7 +124,7 @@ impl Planned {
         file: &str,
         (mut map, status): (ClusterMap, Status),
     ) -> Result<Self, Vec<Refusal>> {
-        // The map still lists a node that `up` has added again among the former nodes.
+        // The map still lists a node that was added again among the former nodes.
         for member in &map.nodes {
             map.former_nodes.remove(&member.id);
         }
@@ -143,6 +150,22 @@ impl Planned {
         let removed = self.plan.changes.iter().filter(|change| change.node.is_some() && change.to.is_none());
         removed.filter_map(|change| change.node.as_ref()).map(|id| id.0.as_str()).collect()
     }
+}
+
+/// Reduces a wanted membership to the first of two steps, which needs no node that is not running yet.
+///
+/// # Errors
+/// The members that stay cannot hold all replicas.
+fn leave_out_new_nodes(wanted: &mut Wanted, map: &ClusterMap) -> anyhow::Result<()> {
+    wanted.nodes.retain(|id, _| map.node(id).is_some_and(|node| node.store_id != 0));
+    wanted.replicas = wanted.replicas.min(map.replicas);
+    anyhow::ensure!(
+        wanted.nodes.len() >= usize::from(wanted.replicas),
+        "only {} of the cluster's nodes would stay, for {} replicas: add the new nodes first, then remove the old ones",
+        wanted.nodes.len(),
+        wanted.replicas
+    );
+    Ok(())
 }
 
 /// Fetches the newest map of the cluster of `config`, and the status that its nodes report.

@@ -47,7 +47,7 @@ pub(super) fn identity(map: &ClusterMap, wanted: &Wanted) -> Vec<Refusal> {
         refuse(
             Place::Node(id.clone(), "id"),
             format!(
-                "id '{id}' was that of a node that left: give the new one another id, ids are never reused"
+                "id '{id}' was that of a node that left: give the new one another id, or delete the old one's folder and add --reuse-ids"
             ),
         );
     }

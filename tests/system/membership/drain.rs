@@ -2,6 +2,7 @@
 
 use crate::membership::moves::{apply, command, healthy_cluster, shares};
 use crate::support::cluster::{Addresses, Cluster, HAND_OVER, START, assert_clean};
+use crate::support::process::Process;
 use crate::support::wait::eventually;
 use ringfort_loadgen::check::{self, Report};
 use std::fs;
@@ -107,14 +108,31 @@ fn a_drained_node_leads_nothing_until_it_is_undrained() {
 fn every_node_is_restarted_without_a_failed_request() {
     let mut cluster = healthy_cluster();
     let checking = load(&cluster, 25);
+    let is_drained = |cluster: &Cluster, n: usize| cluster.status()["nodes"][n]["drained"] == true;
+    let (code, said) =
+        command(&cluster, &["restart-all", "--config", "FILE", "--from", "n2", "--with", "false {id}"]);
+    assert!(
+        code == Some(1) && said.contains("stopped at n2 (go on with --from n2): the command has failed"),
+        "{said}"
+    );
+    assert!(!is_drained(&cluster, 1));
+
+    // The command only asks this test for the restart, and so returns while the old process still runs.
+    let folder = cluster.folder.0.clone();
+    let (with, at) =
+        (format!("touch {}/{{id}}.restart", folder.display()), cluster.addresses[0].client.to_string());
+    let mut tool =
+        Process::start(&["restart-all", "--at", &at, "--with", &with], &folder.join("restart-all.log"));
     for n in 0..3 {
-        let id = format!("n{}", n + 1);
-        done(&cluster, &["drain", &id]);
+        let asked = |n: usize| folder.join(format!("n{}.restart", n + 1)).exists();
+        eventually("the command", HAND_OVER, || if asked(n) { Ok(()) } else { Err(tool.output()) });
+        assert!(is_drained(&cluster, n) && leads(&cluster)[n] == 0);
         cluster.node(n).stop();
+        assert!(!asked(n + 1), "two nodes at once: {}", tool.output());
         cluster.start_node(n);
-        wait_until_healthy(&cluster);
-        done(&cluster, &["undrain", &id]);
     }
+    assert!(tool.exit_status(HAND_OVER).success(), "{}", tool.output());
+    assert!((0..3).all(|n| !is_drained(&cluster, n)));
     // SIGTERM without a drain also transfers the leaderships.
     for n in 0..3 {
         cluster.node(n).stop();

@@ -57,6 +57,27 @@ pub(crate) fn without_last(cluster: &Cluster) {
 }
 
 #[test]
+fn the_id_of_a_node_that_left_is_reused_only_on_request() {
+    let mut cluster = healthy_cluster_of(Options { nodes: 2, replicas: 1, ..Options::default() });
+    let mut client = cluster.client();
+    (0..50).for_each(|n| assert_eq!(client.call(&format!("SET key{n} value")), "+OK\r\n"));
+    without_last(&cluster);
+    apply(&cluster, &[]);
+    cluster.kill(1);
+    fs::remove_dir_all(cluster.node_folder(1)).expect("the folder is deleted");
+
+    fs::write(cluster.config_path(), cluster.config_text()).expect("the config file is written");
+    let (code, said) = command(&cluster, &["apply", "FILE"]);
+    assert!(code == Some(1) && said.contains("add --reuse-ids"), "{said}");
+    let (code, said) = command(&cluster, &["plan", "FILE", "--without-new-nodes"]);
+    assert_eq!(code, Some(0), "{said}");
+    cluster.start_node(1);
+    apply(&cluster, &["--reuse-ids"]);
+    assert_eq!(shares(&cluster).iter().map(|(replicas, _)| *replicas).collect::<Vec<_>>(), [8, 8]);
+    assert_eq!(client.call("DBSIZE"), ":50\r\n");
+}
+
+#[test]
 fn a_node_comes_and_goes_under_load() {
     let mut cluster = healthy_cluster();
     let n4 = cluster.add_node();
