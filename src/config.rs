@@ -169,7 +169,7 @@ impl Default for LogConfig {
 /// One `[[node]]` section.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeConfig {
-    /// The node's id, which is never reused. It allows the same characters as the cluster's name.
+    /// The node's id. It allows the same characters as the cluster's name.
     pub id: NodeId,
     /// The listen address for cluster-aware clients. The advertised address is [`Self::advertised_client`].
     pub client: SocketAddr,

@@ -13,7 +13,9 @@ mod pem;
 mod session;
 
 pub use accept::{HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, serve};
-pub use files::{AuthClients, PEM_BYTES_MAX, RELOAD_INTERVAL, Tls, TlsError, TlsFile, TlsFiles};
+pub use files::{
+    AuthClients, PEM_BYTES_MAX, RELOAD_INTERVAL, Tls, TlsError, TlsFile, TlsFiles, write_metrics,
+};
 pub(crate) use session::TlsSession;
 pub use session::UNSENT_BYTES_MAX;
 

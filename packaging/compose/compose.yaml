@@ -23,7 +23,7 @@ services:
   proxy:
     <<: *process
     command: proxy --config /etc/ringfort/cluster.toml
-    ports: ["127.0.0.1:6379:6379"]
+    ports: ["127.0.0.1:6379:6379", "127.0.0.1:7380:7380"]
     volumes: ["secret:/run/ringfort:ro"]
 
   n1:

@@ -340,6 +340,7 @@ fn answer_http(shared: &Shared, path: &str) -> Option<Response> {
         "/metrics" => {
             let mut out = Exposition::default();
             metrics::write_process("proxy", shared.now_us() / 1_000_000, epoch, &mut out);
+            tls::write_metrics(shared.options.tls.as_ref().map(|options| &*options.tls), &mut out);
             metrics::write_clients(&[("proxy", &shared.clients)], &mut out);
             Some(Response { status: 200, content_type: metrics::CONTENT_TYPE, body: out.finish() })
         }

@@ -19,11 +19,20 @@ const ADVERTISED: [&str; 5] = ["client", "tls_client", "peer", "announce", "tls_
 pub struct Hosts {
     pub(super) bind: Option<IpAddr>,
     by_key: BTreeMap<&'static str, String>,
+    /// The listen address of a node's Sentinel port. It is kept here because the fields of [`NodeConfig`] are released.
+    pub(crate) sentinel: Option<SocketAddr>,
+    /// The listen address of a node's Sentinel port for TLS clients.
+    pub(crate) tls_sentinel: Option<SocketAddr>,
 }
 
 impl Hosts {
     pub(super) fn bound_to(bind: Option<IpAddr>) -> Self {
-        Self { bind, by_key: BTreeMap::new() }
+        Self { bind, ..Self::default() }
+    }
+
+    /// Whether the section listens at exactly the addresses that it has written.
+    pub(crate) fn is_literal(&self) -> bool {
+        self.bind.is_none() && self.by_key.is_empty()
     }
 
     /// Parses the `HOST:PORT` of a key, remembers its host, and returns the listen address. The error text is meant to
@@ -140,6 +149,8 @@ impl NodeConfig {
             ("peer", Some(&mut node.peer)),
             ("proxy", node.proxy.as_mut()),
             ("tls_proxy", node.tls_proxy.as_mut()),
+            ("sentinel", node.hosts.sentinel.as_mut()),
+            ("tls_sentinel", node.hosts.tls_sentinel.as_mut()),
             ("metrics", node.metrics.as_mut()),
         ];
         self.hosts.look_up(keys, "correct the name, or say where to listen with 'bind' in [[node]]")?;

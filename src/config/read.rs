@@ -60,6 +60,8 @@ pub const KEYS: [(&str, &[&str]); 6] = [
             "peer",
             "proxy",
             "tls_proxy",
+            "sentinel",
+            "tls_sentinel",
             "metrics",
             "bind",
             "weight",
@@ -313,7 +315,7 @@ impl Reader<'_> {
             };
             if let Some(first) = nodes.iter().find(|other| other.value.id == node.value.id) {
                 let text = format!(
-                    "duplicate id '{}' in [[node]]: line {} has it; ids are unique and never reused",
+                    "duplicate id '{}' in [[node]]: line {} has it; ids are unique",
                     node.value.id, first.line
                 );
                 let _: Option<()> = self.problem(node.line, text);
@@ -349,6 +351,8 @@ impl Reader<'_> {
         let peer = self.required(section, "peer", |value| hosts.read("peer", &string(value)?));
         let proxy = self.address(section, "proxy", &mut hosts);
         let tls_proxy = self.address(section, "tls_proxy", &mut hosts);
+        let sentinel = self.address(section, "sentinel", &mut hosts);
+        let tls_sentinel = self.address(section, "tls_sentinel", &mut hosts);
         let metrics = self.address(section, "metrics", &mut hosts);
         let weight = self.optional(section, "weight", weight, || Ok(1));
         let zone = self.optional(section, "zone", zone, || Ok(String::new()));
@@ -363,6 +367,8 @@ impl Reader<'_> {
             ("peer", peer),
             ("proxy", given(proxy)),
             ("tls_proxy", given(tls_proxy)),
+            ("sentinel", given(sentinel)),
+            ("tls_sentinel", given(tls_sentinel)),
             ("metrics", given(metrics)),
         ] {
             self.record_address(key, &of, machine.clone(), &hosts, address);
@@ -379,6 +385,17 @@ impl Reader<'_> {
             let text = "'tls_worker_port' in [[node]] needs 'tls_client' and 'worker_port': add them";
             return self.problem(line, text.to_owned());
         }
+        if let (Some(At { line, .. }), None) = (given(sentinel), given(proxy)) {
+            return self
+                .problem(line, "'sentinel' in [[node]] needs 'proxy': it sends clients there".to_owned());
+        }
+        if let (Some(At { line, .. }), None) = (given(tls_sentinel), given(sentinel).zip(given(tls_proxy))) {
+            return self.problem(
+                line,
+                "'tls_sentinel' in [[node]] needs 'sentinel' and 'tls_proxy': add them".to_owned(),
+            );
+        }
+        (hosts.sentinel, hosts.tls_sentinel) = (sentinel?.value, tls_sentinel?.value);
         let id = id?;
         let value = NodeConfig {
             id: NodeId(id.value),

@@ -92,7 +92,12 @@ fn one_clear_line_for_each_mistake() {
             "weight = 1",
             "colour = 1",
             "x.toml:12: unknown key 'colour' in [[node]]; keys: id, client, tls_client, worker_port, tls_worker_port, \
-             peer, proxy, tls_proxy, metrics, bind, weight, zone",
+             peer, proxy, tls_proxy, sentinel, tls_sentinel, metrics, bind, weight, zone",
+        ),
+        (
+            "weight = 1",
+            "sentinel = '127.0.0.1:1'",
+            "x.toml:12: 'sentinel' in [[node]] needs 'proxy': it sends clients there",
         ),
         ("[proxy]", "[prxy]", "x.toml:5: unknown key 'prxy' in the file; did you mean 'proxy'?"),
         ("weight = 1", "weight = \"1\"", "x.toml:12: 'weight' in [[node]] must be a whole number, not text"),
@@ -113,7 +118,7 @@ fn one_clear_line_for_each_mistake() {
         (
             "id = \"n2\"",
             "id = \"n1\"",
-            "x.toml:15: duplicate id 'n1' in [[node]]: line 9 has it; ids are unique and never reused",
+            "x.toml:15: duplicate id 'n1' in [[node]]: line 9 has it; ids are unique",
         ),
         (
             "127.0.0.1:7002",

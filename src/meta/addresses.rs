@@ -5,6 +5,15 @@ use super::moves::{aim_of, member_of};
 use ringfort_wire::map::MapNode;
 use ringfort_wire::meta::Addresses;
 use ringfort_wire::{Apply, ClusterMap, MetaWrite, level};
+use std::collections::BTreeMap;
+
+/// The entry of the map's settings in which nodes keep the table of their Sentinel ports. CONFIG does not know it.
+pub(crate) const SENTINELS: &str = "sentinels";
+
+/// Whether a [`MetaWrite::Set`] only replaces the table of Sentinel ports.
+pub(crate) fn is_sentinel_report(pairs: &BTreeMap<String, String>) -> bool {
+    pairs.len() == 1 && pairs.contains_key(SENTINELS)
+}
 
 /// Whether the report comes from `node`, running on the data folder that the cluster knows it by.
 pub(crate) fn is_from_member(reported: &Addresses, node: &MapNode) -> bool {

@@ -7,6 +7,7 @@ use crate::worker::shared::{NodeState, Shared};
 use crate::worker::status::{Durations, WorkerStatus};
 use crate::worker::totals::Totals;
 use ringfort_net::http::{Response, health};
+use ringfort_net::tls::{self, Tls};
 use ringfort_session::clients::Clients;
 use ringfort_session::metrics::{CONTENT_TYPE, Exposition, Kind, write_clients, write_process};
 use ringfort_session::transaction_stats::PartitionStats;
@@ -21,6 +22,8 @@ pub(super) struct Metrics {
     pub(super) shared: Arc<Shared>,
     /// The clients of the node's built-in proxy, once it runs.
     pub(super) proxy: OnceLock<Arc<Clients>>,
+    /// The certificate for TLS clients, if the node has any.
+    pub(super) tls: Option<Arc<Tls>>,
     pub(super) started_us: u64,
     pub(super) unsettled: Unsettled,
 }
@@ -78,6 +81,7 @@ impl Metrics {
         let shared = &self.shared;
         let uptime_us = SystemClock.now().boot_us.saturating_sub(self.started_us);
         write_process("node", uptime_us / 1_000_000, shared.epoch(), &mut out);
+        tls::write_metrics(self.tls.as_deref(), &mut out);
         let is_serving = u8::from(self.not_ready().is_none());
         out.single("ringfort_serving", Kind::Gauge, "1 when /health is 200, else 0.", is_serving);
         let mut ports = vec![("node", &*shared.clients)];

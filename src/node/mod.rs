@@ -9,6 +9,7 @@ mod folder;
 mod leaders;
 mod listeners;
 mod metrics;
+mod sentinel;
 mod settle;
 pub(crate) mod skips;
 mod waiting;
@@ -117,6 +118,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
         unsettled: Arc::clone(&unsettled),
         shared: Arc::clone(&shared),
         proxy: OnceLock::new(),
+        tls: tls.clone(),
         started_us: SystemClock.now().boot_us,
     });
     if let Some(address) = node.metrics {
@@ -124,6 +126,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
         let metrics = Arc::clone(&metrics);
         spawn_local(http::serve(listener, Arc::new(move |path| metrics.answer(path))));
     }
+    sentinel::start(&node, tls.as_ref(), &shared).await?;
     let control = Rc::new(Control {
         config,
         node: id.clone(),
@@ -187,6 +190,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     spawn_local(Rc::clone(&control).report_addresses());
     spawn_local(Rc::clone(&control).settle());
     spawn_local(Rc::clone(&control).report_worker_ports());
+    spawn_local(Rc::clone(&control).report_sentinel());
     let acceptor = Arc::new(listeners::ClientAcceptor::new(Arc::clone(&shared), inboxes.clone()));
     for listener in listeners {
         spawn_local(listeners::accept_clients(listener, Arc::clone(&acceptor)));

@@ -51,7 +51,8 @@ pub(super) async fn serve(
     .await
 }
 
-async fn accept(
+/// Accepts clients, by TLS if there is a certificate, and passes them to `admit`.
+pub(super) async fn accept(
     listener: &TcpListener,
     tls: Option<&Tls>,
     admit: &impl Fn(ClientSocket, SocketAddr),
@@ -125,7 +126,8 @@ fn moved(ask: &ClientCommand<'_>, shared: &Shared, is_tls: bool) -> Option<Strin
     Some(format!("MOVED {} {address}", slot.0))
 }
 
-fn unless_blocked(result: io::Result<usize>) -> io::Result<Option<usize>> {
+/// Turns the error of a socket that is merely not ready into `None`.
+pub(super) fn unless_blocked(result: io::Result<usize>) -> io::Result<Option<usize>> {
     result.map(Some).or_else(|error| if stream::is_fatal(&error) { Err(error) } else { Ok(None) })
 }
 

@@ -62,7 +62,7 @@ impl Leaders {
     }
 
     /// The leader of a partition, or `None` if it is unknown.
-    pub(super) fn of<'a>(&self, partition: PartitionId, map: &'a ClusterMap) -> Option<&'a NodeId> {
+    pub(crate) fn of<'a>(&self, partition: PartitionId, map: &'a ClusterMap) -> Option<&'a NodeId> {
         let all = self.known.read();
         let known = all.get(usize::from(partition.0))?;
         match known.leader() {

@@ -65,6 +65,8 @@ pub const PROTECTED_MODE: &str = "protected-mode";
 pub const TIMEOUT: &str = "timeout";
 /// Maximum number of client connections of one process.
 pub const MAXCLIENTS: &str = "maxclients";
+/// The names of masters that the nodes' Sentinel ports know besides the cluster's name, with blanks between them.
+pub const SENTINEL_NAMES: &str = "sentinel-names";
 /// Commands that take at least this many µs enter the slow log; 0 = all, negative = none.
 pub const SLOWLOG_LOG_SLOWER_THAN: &str = "slowlog-log-slower-than";
 /// Entries that the slow log keeps.

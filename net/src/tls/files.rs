@@ -2,6 +2,7 @@
 
 use super::pem;
 use core::convert::Infallible;
+use ringfort_session::metrics::{Exposition, Kind};
 use rustls::crypto::ring::default_provider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -76,7 +77,25 @@ pub struct Tls {
     files: TlsFiles,
     /// The files' stamps at the first load.
     loaded: Stamps,
-    current: RwLock<Arc<ServerConfig>>,
+    current: RwLock<Current>,
+}
+
+/// The result of reading the files.
+#[derive(Debug)]
+struct Current {
+    config: Arc<ServerConfig>,
+    /// When the first certificate of the chain expires, in seconds since 1970; 0 if that cannot be read.
+    expiry_s: u64,
+}
+
+/// Writes the metric that says when the certificate in use expires. `tls` is `None` for a process without TLS.
+pub fn write_metrics(tls: Option<&Tls>, out: &mut Exposition) {
+    out.single(
+        "ringfort_tls_certificate_expiry_timestamp_seconds",
+        Kind::Gauge,
+        "When the certificate that TLS clients get expires, in Unix time; 0 without TLS.",
+        tls.map_or(0, |tls| tls.current.read().unwrap_or_else(PoisonError::into_inner).expiry_s),
+    );
 }
 
 impl Tls {
@@ -88,8 +107,8 @@ impl Tls {
     pub fn load(files: TlsFiles) -> Result<Self, TlsError> {
         // Take the stamps first, so that a change during the read is noticed later.
         let loaded = files.stamps();
-        let config = files.read()?;
-        Ok(Self { files, loaded, current: RwLock::new(Arc::new(config)) })
+        let current = RwLock::new(files.read()?);
+        Ok(Self { files, loaded, current })
     }
 
     /// Whether the certificate in the file is for the host of this `HOST:PORT`.
@@ -103,7 +122,7 @@ impl Tls {
     }
 
     pub(super) fn current(&self) -> Arc<ServerConfig> {
-        Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner).config)
     }
 
     /// Reloads the files on SIGHUP and when they change. If one is invalid, the previous configuration stays. Never
@@ -133,8 +152,8 @@ impl Tls {
 
     fn reload(&self) {
         match self.files.read() {
-            Ok(config) => {
-                *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(config);
+            Ok(current) => {
+                *self.current.write().unwrap_or_else(PoisonError::into_inner) = current;
                 tracing::info!(cert = %self.files.cert.display(), "reloaded the TLS certificate for new connections");
             }
             Err(error) => {
@@ -171,9 +190,10 @@ impl TlsFiles {
         TlsError { file, path: path.clone(), what: what.into() }
     }
 
-    fn read(&self) -> Result<ServerConfig, TlsError> {
+    fn read(&self) -> Result<Current, TlsError> {
         let provider = Arc::new(default_provider());
         let cert = self.certificate(&provider)?;
+        let expiry_s = cert.cert.first().and_then(expiry_of).unwrap_or(0);
         let clients: Arc<dyn ClientCertVerifier> = match self.auth_clients {
             AuthClients::No => Arc::new(NoClientAuth),
             AuthClients::Optional | AuthClients::Yes => {
@@ -191,7 +211,7 @@ impl TlsFiles {
             .map_err(|error| self.error(TlsFile::Cert, error.to_string()))?
             .with_client_cert_verifier(clients)
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(cert)));
-        Ok(config)
+        Ok(Current { config: Arc::new(config), expiry_s })
     }
 
     fn certificate(&self, provider: &rustls::crypto::CryptoProvider) -> Result<CertifiedKey, TlsError> {
@@ -282,6 +302,16 @@ fn warn_of_end(path: &Path, cert: &CertificateDer<'_>) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Returns when a certificate expires, in seconds since 1970.
+fn expiry_of(cert: &CertificateDer<'_>) -> Option<u64> {
+    // The library reveals the date only in the error for an expired certificate.
+    let after_all = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
+    match end_of(&webpki::EndEntityCert::try_from(cert).ok()?, after_all)? {
+        Invalid::Until(end) => Some(end),
+        Invalid::From(_) => None,
+    }
 }
 
 /// The start or end of the validity of a certificate that is not valid, in seconds since 1970.

@@ -323,6 +323,19 @@ fn a_changed_certificate_is_used_and_a_broken_one_is_not() {
     ping(&mut old).unwrap();
 }
 
+#[test]
+fn the_metric_has_the_expiry_of_the_certificate() {
+    let text = |tls| {
+        let mut out = ringfort_session::metrics::Exposition::default();
+        write_metrics(tls, &mut out);
+        out.finish()
+    };
+    let tls = load(&Authority::new("expiry"), AuthClients::No);
+    // The test certificates last until the year 4096.
+    assert!(text(Some(&*tls)).ends_with("_seconds 67090118400\n"));
+    assert!(text(None).ends_with("_seconds 0\n"));
+}
+
 #[expect(clippy::disallowed_methods, reason = "a shell: waits for another thread")]
 fn eventually(mut is_so: impl FnMut() -> bool) {
     let until = std::time::Instant::now() + PATIENCE;

@@ -72,7 +72,7 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>)
             ..now.clone()
         };
         if new != *node {
-            let text = "names, bind, worker ports, proxy, metrics and TLS addresses of a node take effect when \
+            let text = "names, bind, worker ports, proxy, Sentinel, metrics and TLS addresses of a node take effect when \
                         `ringfort up` starts again";
             ignore(Place::Node(node.id.clone(), "id"), text);
             *node = new;
@@ -140,7 +140,7 @@ pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(Socket
     running.nodes.retain(|node| map.node(&node.id).is_some() || !map.former_nodes.contains(&node.id));
     // Start members at the addresses in the map, if those are free. They move to the file's addresses later, one at a
     // time.
-    for node in running.nodes.iter_mut().filter(|node| node.hosts == Hosts::default()) {
+    for node in running.nodes.iter_mut().filter(|node| node.hosts.is_literal()) {
         let Some((client, peer)) = map.node(&node.id).and_then(addresses) else { continue };
         if (client == node.client || !is_taken(client)) && (peer == node.peer || !is_taken(peer)) {
             (node.client, node.peer) = (client, peer);

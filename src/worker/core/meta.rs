@@ -127,6 +127,9 @@ fn checked(body: &[u8]) -> Result<MetaWrite, String> {
             Ok(change.to_write())
         }
         MetaWrite::Set(pairs) if ringfort_wire::backup::is_report(&pairs) => Ok(MetaWrite::Set(pairs)),
+        MetaWrite::Set(pairs) if crate::meta::addresses::is_sentinel_report(&pairs) => {
+            Ok(MetaWrite::Set(pairs))
+        }
         MetaWrite::Set(pairs) => {
             let args: Vec<&[u8]> =
                 pairs.iter().flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]).collect();

@@ -7,4 +7,5 @@ mod import;
 pub(crate) mod metrics;
 pub(crate) mod operator;
 mod restore;
+mod sentinel;
 mod transactions;

@@ -244,6 +244,12 @@ pub static ALL: &[Setting] = &[
         "50000000",
         "Units of work that one script or transaction may use.",
     ),
+    own(
+        "sentinel-names",
+        Kind::Text,
+        "mymaster",
+        "The names of masters that Sentinel ports answer for, besides the cluster's name.",
+    ),
     compact(
         "set-max-intset-entries",
         ENTRIES,

@@ -1,0 +1,109 @@
+# Alert rules for Ringfort. Every target needs the label `cluster`, and a job whose name begins with "ringfort".
+# alerts_test.yml tests them: promtool test rules alerts_test.yml
+groups:
+  - name: ringfort
+    rules:
+      - alert: RingfortProcessDown
+        expr: up{job=~"ringfort.*"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer. Start it, and see `ringfort status`."
+
+      - alert: RingfortClusterDown
+        expr: group by (cluster) (up{job=~"ringfort.*"}) unless group by (cluster) (ringfort_serving == 1)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of {{ $labels.cluster }} serves all its partitions. See `ringfort status`."
+
+      - alert: RingfortNoLeader
+        expr: ringfort_leaderless_replicas > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} replicas on {{ $labels.instance }} have no leader. Start the nodes that are down, or see `ringfort recover`."
+
+      - alert: RingfortNodeNotServing
+        expr: ringfort_serving == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} runs but does not serve. Its /health says why."
+
+      - alert: RingfortReplicaLagging
+        expr: ringfort_follower_lag_entries > 1000
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A follower of {{ $labels.instance }} stays behind. `ringfort status` names it; stop no other node."
+
+      # A restart of another node changes each leader at most twice, and usually a third of them.
+      - alert: RingfortLeadersChanging
+        expr: increase(ringfort_leader_changes_total[30m]) > 10 * (ringfort_replicas > 0)
+        labels: {severity: warning}
+        annotations:
+          summary: "Leaders keep changing, as {{ $labels.instance }} sees it. Look for a node short of CPU, or for packet loss."
+
+      - alert: RingfortDiskFull
+        expr: ringfort_disk_full == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full. Free some space, or grow the volume."
+
+      - alert: RingfortDiskSlow
+        expr: ringfort_disk_slow == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is so slow that other nodes lead. Check it, or replace the node."
+
+      # A cache that evicts is meant to be full.
+      - alert: RingfortMemoryNearlyFull
+        expr: >
+          ringfort_replica_data_bytes / (ringfort_budget_bytes > 0) > 0.9
+          unless on (cluster) increase(ringfort_evicted_keys_total[1h]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its budget. Raise maxmemory, or choose a policy that evicts."
+
+      - alert: RingfortConnectionsRejected
+        expr: increase(ringfort_connections_rejected_total[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} turns clients away. Look for leaks in CLIENT LIST, or raise maxclients and the limit of open files."
+
+      - alert: RingfortSlowCommands
+        expr: >
+          histogram_quantile(0.99, sum by (cluster, instance, le) (rate(
+            ringfort_command_duration_seconds_bucket{command!~"b[lrz].*|xread.*|wait.*|lock.acquire|config.*|ringfort.*"}[5m]
+          ))) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "One command in a hundred takes over 100 ms at {{ $labels.instance }}. See SLOWLOG GET there."
+
+      - alert: RingfortTransactionsUnknown
+        expr: increase(ringfort_transactions_total{outcome="unknown"}[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Clients of {{ $labels.instance }} did not learn whether transactions committed. See `ringfort status`."
+
+      - alert: RingfortWritesLost
+        expr: increase(ringfort_leader_acknowledged_lost_total[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Writes that {{ $labels.instance }} acknowledged may be lost. `CONFIG SET acknowledge majority` prevents that."
+
+      - alert: RingfortCertificateExpiring
+        expr: (ringfort_tls_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within 14 days, or has expired. Overwrite its files; no restart is needed."
+
+      - alert: RingfortBackupOld
+        expr: time() - max by (cluster) (ringfort_last_backup_timestamp_seconds > 0) > 26 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup of {{ $labels.cluster }} is over 26 hours old. Run `ringfort backup`, and check its timer."

@@ -1,0 +1,149 @@
+# For each rule of alerts.yml, the instance "bad" must fire and "good", a near miss, must not.
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: a process that restarts, and one that stays down
+    interval: 1m
+    input_series:
+      - {series: 'up{cluster="c", instance="bad", job="ringfort"}', values: 0x5}
+      - {series: 'up{cluster="c", instance="good", job="ringfort"}', values: 1 1 1 0 0 1}
+      - {series: 'up{cluster="c", instance="other", job="postgres"}', values: 0x5}
+    promql_expr_test:
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortProcessDown", alertstate="firing"})
+        eval_time: 4m
+        exp_samples: [{labels: '{cluster="c", instance="bad"}', value: 1}]
+
+  - name: a cluster of which only the proxy is left
+    interval: 1m
+    input_series:
+      - {series: 'up{cluster="c", instance="proxy", job="ringfort"}', values: 1x5}
+      - {series: 'up{cluster="d", instance="good", job="ringfort"}', values: 1x5}
+      - {series: 'ringfort_serving{cluster="d", instance="good"}', values: 1x5}
+    promql_expr_test:
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortClusterDown", alertstate="firing"})
+        eval_time: 4m
+        exp_samples: [{labels: '{cluster="c"}', value: 1}]
+
+  - name: an election, and a lost majority
+    interval: 1m
+    input_series:
+      - {series: 'ringfort_leaderless_replicas{cluster="c", instance="bad"}', values: 0 5 5}
+      - {series: 'ringfort_leaderless_replicas{cluster="c", instance="good"}', values: 0 0 5}
+    promql_expr_test:
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortNoLeader", alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{labels: '{cluster="c", instance="bad"}', value: 1}]
+
+  - name: states that last, and those that pass
+    interval: 1m
+    input_series:
+      - {series: 'ringfort_serving{cluster="c", instance="bad"}', values: 0x12}
+      - {series: 'ringfort_serving{cluster="c", instance="good"}', values: 1x5 0x6}
+      - {series: 'ringfort_follower_lag_entries{cluster="c", instance="bad"}', values: 5000x12}
+      - {series: 'ringfort_follower_lag_entries{cluster="c", instance="good"}', values: 200x12}
+      - {series: 'ringfort_disk_slow{cluster="c", instance="bad"}', values: 1x12}
+      - {series: 'ringfort_disk_slow{cluster="c", instance="good"}', values: 0x9 1x2}
+      - {series: 'ringfort_disk_full{cluster="c", instance="bad"}', values: 0x11 1}
+      - {series: 'ringfort_disk_full{cluster="c", instance="good"}', values: 0x12}
+    promql_expr_test:
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortNodeNotServing", alertstate="firing"})
+        eval_time: 12m
+        exp_samples: [{labels: '{cluster="c", instance="bad"}', value: 1}]
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortReplicaLagging", alertstate="firing"})
+        eval_time: 12m
+        exp_samples: [{labels: '{cluster="c", instance="bad"}', value: 1}]
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortDiskSlow", alertstate="firing"})
+        eval_time: 12m
+        exp_samples: [{labels: '{cluster="c", instance="bad"}', value: 1}]
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortDiskFull", alertstate="firing"})
+        eval_time: 12m
+        exp_samples: [{labels: '{cluster="c", instance="bad"}', value: 1}]
+
+  - name: a rolling restart, and constant elections
+    interval: 1m
+    input_series:
+      - {series: 'ringfort_leader_changes_total{cluster="c", instance="bad"}', values: 0+30x30}
+      - {series: 'ringfort_leader_changes_total{cluster="c", instance="good"}', values: 0x20 200x9}
+      - {series: 'ringfort_replicas{cluster="c", instance="bad"}', values: 64x30}
+      - {series: 'ringfort_replicas{cluster="c", instance="good"}', values: 64x30}
+    promql_expr_test:
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortLeadersChanging", alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{cluster="c", instance="bad"}', value: 1}]
+
+  - name: a full node, one without a limit, and a cache that evicts
+    interval: 1m
+    input_series:
+      - {series: 'ringfort_replica_data_bytes{cluster="c", instance="bad"}', values: 95x15}
+      - {series: 'ringfort_budget_bytes{cluster="c", instance="bad"}', values: 100x15}
+      - {series: 'ringfort_evicted_keys_total{cluster="c", instance="bad"}', values: 0x15}
+      - {series: 'ringfort_replica_data_bytes{cluster="c", instance="good"}', values: 95x15}
+      - {series: 'ringfort_budget_bytes{cluster="c", instance="good"}', values: 0x15}
+      - {series: 'ringfort_replica_data_bytes{cluster="d", instance="cache"}', values: 97x15}
+      - {series: 'ringfort_budget_bytes{cluster="d", instance="cache"}', values: 100x15}
+      - {series: 'ringfort_evicted_keys_total{cluster="d", instance="cache"}', values: 0+10x15}
+    promql_expr_test:
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortMemoryNearlyFull", alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{cluster="c", instance="bad"}', value: 1}]
+
+  - name: counters that rise now, and those that rose long ago
+    interval: 1m
+    input_series:
+      - {series: 'ringfort_connections_rejected_total{cluster="c", instance="bad"}', values: 0x18 1 1}
+      - {series: 'ringfort_connections_rejected_total{cluster="c", instance="good"}', values: 0 1x19}
+      - {series: 'ringfort_transactions_total{cluster="c", instance="bad", outcome="unknown"}', values: 0x18 1 1}
+      - {series: 'ringfort_transactions_total{cluster="c", instance="good", outcome="unknown"}', values: 0 1x19}
+      - {series: 'ringfort_leader_acknowledged_lost_total{cluster="c", instance="bad"}', values: 0x18 1 1}
+      - {series: 'ringfort_leader_acknowledged_lost_total{cluster="c", instance="good"}', values: 0 1x19}
+    promql_expr_test:
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortConnectionsRejected", alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{cluster="c", instance="bad"}', value: 1}]
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortTransactionsUnknown", alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{cluster="c", instance="bad"}', value: 1}]
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortWritesLost", alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{cluster="c", instance="bad"}', value: 1}]
+
+  - name: a slow GET, and a BLPOP that waits
+    interval: 1m
+    input_series:
+      - {series: 'ringfort_command_duration_seconds_bucket{cluster="c", instance="bad", command="get", le="0.065536"}', values: 0+90x20}
+      - {series: 'ringfort_command_duration_seconds_bucket{cluster="c", instance="bad", command="get", le="1.048576"}', values: 0+100x20}
+      - {series: 'ringfort_command_duration_seconds_bucket{cluster="c", instance="bad", command="get", le="+Inf"}', values: 0+100x20}
+      - {series: 'ringfort_command_duration_seconds_bucket{cluster="c", instance="good", command="get", le="0.065536"}', values: 0+100x20}
+      - {series: 'ringfort_command_duration_seconds_bucket{cluster="c", instance="good", command="get", le="1.048576"}', values: 0+100x20}
+      - {series: 'ringfort_command_duration_seconds_bucket{cluster="c", instance="good", command="get", le="+Inf"}', values: 0+100x20}
+      - {series: 'ringfort_command_duration_seconds_bucket{cluster="c", instance="good", command="blpop", le="0.065536"}', values: 0+0x20}
+      - {series: 'ringfort_command_duration_seconds_bucket{cluster="c", instance="good", command="blpop", le="1.048576"}', values: 0+100x20}
+      - {series: 'ringfort_command_duration_seconds_bucket{cluster="c", instance="good", command="blpop", le="+Inf"}', values: 0+100x20}
+    promql_expr_test:
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortSlowCommands", alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{cluster="c", instance="bad"}', value: 1}]
+
+  - name: certificates that last 13 and 15 days, and no TLS
+    interval: 1m
+    input_series:
+      - {series: 'ringfort_tls_certificate_expiry_timestamp_seconds{cluster="c", instance="bad"}', values: 1123200x1}
+      - {series: 'ringfort_tls_certificate_expiry_timestamp_seconds{cluster="c", instance="good"}', values: 1296000x1}
+      - {series: 'ringfort_tls_certificate_expiry_timestamp_seconds{cluster="c", instance="plain"}', values: 0x1}
+    promql_expr_test:
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortCertificateExpiring", alertstate="firing"})
+        eval_time: 1m
+        exp_samples: [{labels: '{cluster="c", instance="bad"}', value: 1}]
+
+  - name: a backup that is overdue, and a cluster that never had one
+    interval: 1m
+    input_series:
+      - {series: 'ringfort_last_backup_timestamp_seconds{cluster="c", instance="bad"}', values: 1x1620}
+      - {series: 'ringfort_last_backup_timestamp_seconds{cluster="d", instance="good"}', values: 0x1620}
+    promql_expr_test:
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortBackupOld", alertstate="firing"})
+        eval_time: 25h
+        exp_samples: []
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortBackupOld", alertstate="firing"})
+        eval_time: 27h
+        exp_samples: [{labels: '{cluster="c"}', value: 1}]

@@ -1,0 +1,148 @@
+//! The node's `sentinel` port, through which clients that know Redis Sentinel find a living proxy.
+//!
+//! The "master" of a name is the proxy of the node that leads the partition of the name's slot. Every node already
+//! knows the leaders, so all agree without a failure detector of their own. An outdated answer loses no data, because
+//! every proxy serves every key.
+//!
+//! This file is the shell. [`addresses`] keeps the nodes' addresses in the cluster map, [`masters`] chooses among
+//! them, and [`connection`] answers a client.
+
+mod addresses;
+mod connection;
+mod masters;
+
+use super::control::Control;
+use super::waiting::{accept, unless_blocked};
+use super::{CLIENTS_MAX, bind};
+use crate::clock::{Clock as _, SystemClock};
+use crate::config::NodeConfig;
+use crate::worker::shared::{NodeState, Shared};
+use connection::{Connection, Step};
+use masters::{Masters, View};
+use ringfort_net::stream::{ClientSocket, ClientStream};
+use ringfort_net::tls::Tls;
+use ringfort_session::open_files;
+use std::cell::RefCell;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::task::{JoinSet, spawn_local};
+
+/// How often the masters are compared with the leaders. It adds to the time that a client needs for a failover.
+const POLL: Duration = Duration::from_millis(50);
+/// Pause between two attempts to report this node's addresses.
+const REPORT_PAUSE: Duration = Duration::from_millis(500);
+
+type Views = watch::Receiver<Rc<View>>;
+
+/// Opens the node's Sentinel ports, if it has any, and serves them for as long as the node runs.
+///
+/// While the node loads its data, the ports name no master, so that a client goes on to its next Sentinel.
+///
+/// # Errors
+/// A port cannot be bound.
+pub(super) async fn start(
+    node: &NodeConfig,
+    tls: Option<&Arc<Tls>>,
+    shared: &Arc<Shared>,
+) -> anyhow::Result<()> {
+    let Some(address) = node.hosts.sentinel else { return Ok(()) };
+    let (sender, views) = watch::channel(Rc::default());
+    spawn_local(serve(bind(address, "sentinel").await?, None, views.clone()));
+    if let Some((address, tls)) = node.hosts.tls_sentinel.zip(tls) {
+        spawn_local(serve(bind(address, "tls_sentinel").await?, Some(Arc::clone(tls)), views));
+    }
+    spawn_local(follow_leaders(Arc::clone(shared), sender));
+    Ok(())
+}
+
+impl Control {
+    /// Reports this node's Sentinel and proxy addresses to the meta group whenever the map has different ones.
+    pub(super) async fn report_sentinel(self: Rc<Self>) {
+        while let Some(map) = self.shared.map() {
+            let Some(write) = addresses::next_write(&map, &self.node, &self.config) else {
+                self.shared.newer_than(map.epoch).await;
+                continue;
+            };
+            if let Err(error) = self.change_map(&map, &write).await {
+                tracing::debug!(%error, "the cluster map does not name this node's Sentinel address yet");
+            }
+            tokio::time::sleep(REPORT_PAUSE).await;
+        }
+    }
+}
+
+/// Publishes a new view whenever the answers change.
+async fn follow_leaders(shared: Arc<Shared>, views: watch::Sender<Rc<View>>) {
+    let mut masters = Masters::new(shared.node.clone());
+    loop {
+        if let Some(map) = shared.map().filter(|_| shared.state() != NodeState::Loading) {
+            let view = masters.update(
+                &map,
+                |partition| shared.leaders.of(partition, &map),
+                SystemClock.now().boot_us,
+            );
+            if **views.borrow() != *view {
+                views.send_replace(Rc::new(view.clone()));
+            }
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, views: Views) {
+    let clients = RefCell::new(JoinSet::new());
+    let admit = |socket: ClientSocket, _| {
+        let mut clients = clients.borrow_mut();
+        while clients.try_join_next().is_some() {}
+        if (clients.len() as u64) < CLIENTS_MAX && !open_files::is_reserved(&socket) {
+            clients.spawn_local(answer(socket, views.clone()));
+        } else {
+            socket.turn_away(b"-ERR max number of clients reached\r\n");
+        }
+    };
+    accept(&listener, tls.as_deref(), &admit).await;
+}
+
+/// Serves one client until it disconnects. A client that does not read is not read from either, and its events are
+/// not queued: it later gets the difference to the newest view.
+async fn answer(socket: ClientSocket, mut views: Views) -> io::Result<()> {
+    let stream = ClientStream::new(socket)?;
+    let mut connection = Connection::new(Rc::clone(&views.borrow()), stream.is_tls());
+    loop {
+        let mut out = Vec::new();
+        connection.follow(Rc::clone(&views.borrow_and_update()), &mut out);
+        let step = connection.next(&mut out);
+        let mut unsent = &out[..];
+        while !unsent.is_empty() {
+            stream.ready(false, true).await?;
+            unsent = &unsent[unless_blocked(stream.try_write(unsent))?.unwrap_or(0)..];
+        }
+        // This thread also accepts the node's clients and peers, which a client that never pauses must not block.
+        tokio::task::yield_now().await;
+        match step {
+            Step::Answered => continue,
+            Step::NeedsInput => {}
+            Step::Close => {
+                stream.finish().await;
+                stream.linger().await;
+                return Ok(());
+            }
+        }
+        tokio::select! {
+            changed = views.changed() => changed.map_err(io::Error::other)?,
+            ready = stream.ready(true, false) => {
+                ready?;
+                let mut buffer = vec![0; ClientStream::READ_BYTES_MIN];
+                match unless_blocked(stream.try_read(&mut buffer))? {
+                    Some(0) => return Ok(()),
+                    Some(count) => connection.push_input(&buffer[..count]),
+                    None => {}
+                }
+            }
+        }
+    }
+}
