@@ -12,6 +12,7 @@ mod place;
 mod proxies;
 mod read;
 mod secret;
+mod size;
 mod tls;
 mod warnings;
 mod worker_ports;
@@ -75,7 +76,7 @@ pub struct ClusterConfig {
     pub name: String,
     /// Number of partitions. It never changes.
     pub partitions: PartitionCount,
-    /// Replicas of each partition, 1 or 3, at most the number of nodes.
+    /// Replicas of each partition, 1, 3 or 5, at most the number of nodes.
     pub replicas: u16,
     /// What an acknowledged write survives.
     pub durability: Durability,
@@ -105,6 +106,11 @@ pub enum Durability {
 }
 
 impl Durability {
+    /// Converts the flag `fsync` of a cluster map.
+    pub(crate) const fn of(fsync: bool) -> Self {
+        if fsync { Self::Fsync } else { Self::Buffered }
+    }
+
     /// Returns the value as it is spelled in the config file.
     pub const fn as_str(self) -> &'static str {
         match self {

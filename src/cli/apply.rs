@@ -4,6 +4,7 @@
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
+use ringfort_wire::map::DurabilityStep;
 use ringfort_wire::{ClusterMap, MetaWrite};
 
 use super::find::{Proposal, Target, address_of, connect, query_json};
@@ -11,7 +12,7 @@ use super::meta_group::MetaGroup;
 use super::output::{ColorChoice, Style, bar, bytes, cut, out, out_in_place, width};
 use super::plan::{Planned, fetch_cluster};
 use super::poller::Poller;
-use super::status::Moves;
+use super::status::{Moves, durability_sentence};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
 
@@ -32,7 +33,7 @@ struct MapProbe {
 ///
 /// Prints the plan, submits it to the cluster and shows the progress until it is done. Clients are served throughout.
 /// You can interrupt the command: the cluster continues by itself, and running the command again shows the progress.
-/// Applying a different file replaces the change in progress; `ringfort abort` reverts it.
+/// Applying a different file replaces the change in progress; `ringfort abort` reverts it, except for `durability`.
 ///
 /// New nodes can be started before or after this command: nothing moves to them until they have joined.
 #[derive(Debug, clap::Args)]
@@ -127,7 +128,14 @@ pub(super) fn abort(args: AbortArgs) -> anyhow::Result<()> {
 /// The peer secret cannot be read.
 pub(super) fn propose(planned: &Planned) -> anyhow::Result<Result<u64, String>> {
     let change = MetaWrite::Apply(Box::new(planned.plan.request(&planned.map, &planned.wanted)));
-    let map = MetaGroup::of(&planned.config, "apply")?.write(&planned.map, &change);
+    let meta_group = MetaGroup::of(&planned.config, "apply")?;
+    let map = meta_group.write(&planned.map, &change).and_then(|map| match planned.wanted.fsync {
+        fsync if fsync == planned.map.wants_fsync() => Ok(map),
+        fsync => {
+            let request = DurabilityStep::Request { fsync, planned_epoch: map.planned_epoch };
+            meta_group.write(&map, &request.to_write())
+        }
+    });
     Ok(map.map(|map| map.planned_epoch))
 }
 
@@ -143,7 +151,7 @@ fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::R
         // A lagging node may answer with a map from before the change. That map must not be mistaken for completion.
         let is_old = map.planned_epoch < epoch;
         let seconds = SystemClock.now().boot_us.saturating_sub(started_us) as f64 / 1e6;
-        if !is_old && map.change.is_none() {
+        if !is_old && !is_changing(&map) {
             if is_terminal && !last.is_empty() {
                 out_in_place("");
             }
@@ -159,8 +167,7 @@ fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::R
         if !is_old {
             let moves = &status.moves;
             let first = *bytes_first.get_or_insert(moves.bytes_left);
-            let line =
-                progress(moves, first.saturating_sub(moves.bytes_left), seconds, &waits(&map), width());
+            let line = progress_of(&map, moves, first.saturating_sub(moves.bytes_left), seconds, width());
             if is_terminal {
                 out_in_place(&line);
             } else if line != last {
@@ -186,8 +193,21 @@ fn pause(map: &ClusterMap, map_polls: u32) {
     }
 }
 
+/// Whether replicas are moving, or nodes have yet to sync their logs for a change to `fsync`.
+pub(super) fn is_changing(map: &ClusterMap) -> bool {
+    map.change.is_some() || map.wants_fsync() != map.fsync
+}
+
+/// Formats the progress of the moves or, once they are done, of the change to `fsync`.
+pub(super) fn progress_of(map: &ClusterMap, moves: &Moves, sent: u64, seconds: f64, width: usize) -> String {
+    match durability_sentence(map.durability_change().awaited()) {
+        Some(sentence) if map.change.is_none() => cut(&sentence, width.saturating_sub(1)),
+        _ => progress(moves, sent, seconds, &waits(map), width),
+    }
+}
+
 /// Returns a suffix for the progress line that names the new nodes which have not joined yet. Empty if there are none.
-pub(super) fn waits(map: &ClusterMap) -> String {
+fn waits(map: &ClusterMap) -> String {
     let absent: Vec<&str> =
         map.nodes.iter().filter(|n| n.store_id == 0 && !n.is_leaving).map(|n| n.id.0.as_str()).collect();
     if absent.is_empty() { String::new() } else { format!("; waiting for {} to start", absent.join(", ")) }
@@ -195,7 +215,7 @@ pub(super) fn waits(map: &ClusterMap) -> String {
 
 /// Formats a progress line such as `[=====>    ] 12 of 48 replicas, 2 in progress, 1.2 MiB left, 3.1 MiB/s, 4 s left`.
 /// Parts are omitted to fit `width`.
-pub(super) fn progress(moves: &Moves, sent: u64, seconds: f64, waits: &str, width: usize) -> String {
+fn progress(moves: &Moves, sent: u64, seconds: f64, waits: &str, width: usize) -> String {
     let rate = if seconds > 0.0 { sent as f64 / seconds } else { 0.0 };
     let (speed, time) = if rate > 0.0 {
         (format!(", {}/s", bytes(rate as u64)), format!(", {:.0} s left", moves.bytes_left as f64 / rate))

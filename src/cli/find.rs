@@ -15,6 +15,7 @@ use ringfort_wire::map::MapNode;
 use serde::de::DeserializeOwned;
 
 use crate::config::{Config, LOCAL_TOML};
+use crate::meta::form::{NOT_FORMED, NOT_JOINED};
 
 use super::client::{AccessDenied, Client};
 use super::port_offset::PortOffset;
@@ -170,6 +171,11 @@ pub(super) fn map_of<T: DeserializeOwned + Send, K: Ord>(
     {
         return Err(denied.into());
     }
+    if answers.iter().all(Result::is_err)
+        && let Some(text) = answers.iter().find_map(|answer| forming(answer.as_ref().err()?))
+    {
+        anyhow::bail!(text);
+    }
     // An error from a process that listens but cannot answer is more useful than "connection refused".
     let refused = |error: &anyhow::Error| error.to_string() == "connection refused";
     let first_error = addresses.iter().zip(&answers).find_map(|(address, answer)| match answer {
@@ -185,11 +191,21 @@ pub(super) fn map_of<T: DeserializeOwned + Send, K: Ord>(
 fn map_at<T: DeserializeOwned>(at: &str) -> anyhow::Result<T> {
     resolve(at)?;
     match try_each_address(at, |mut client| query_json(&mut client, "MAP")) {
+        Err(error) if let Some(text) = forming(&error) => anyhow::bail!(text),
         Err(error) if !error.is::<AccessDenied>() => {
             anyhow::bail!("{at} does not answer: {error:#}; {IS_IT_RUNNING}")
         }
         outcome => outcome,
     }
+}
+
+/// If `error` is the reply of a node that is still forming or joining its cluster, returns what that node waits for.
+fn forming(error: &anyhow::Error) -> Option<String> {
+    let text = format!("{error:#}");
+    let said = &text[text.find(NOT_FORMED).or_else(|| text.find(NOT_JOINED))?..];
+    let advice =
+        "; every node in the file must run, and reach the others' `peer` addresses with the same peer secret";
+    Some(format!("{}{}", escape(said), if said.ends_with("answer yet") { advice } else { "" }))
 }
 
 /// Resolves `HOST:PORT`. The first slow lookup of this process prints a warning on stderr while it is still running.

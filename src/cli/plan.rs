@@ -27,8 +27,8 @@ const CHANGES: u8 = 2;
 
 /// Show what applying a config file would do, without changing anything.
 ///
-/// Compares the file's nodes, their weights, zones and addresses, `replicas` and the limits on moves with the running
-/// cluster. Prints what would move where, what that costs, and any warnings.
+/// Compares the file's nodes, their weights, zones and addresses, `replicas`, `durability` and the limits on moves
+/// with the running cluster. Prints what would move where, what that costs, and any warnings.
 ///
 /// HOLDS counts the partitions of which a node has a replica, and LEADS those that it should lead. PEAK is the data
 /// that the node receives while the replicas that it gives up may still be there. Exits with 0 if there is nothing to

@@ -15,6 +15,7 @@ use std::time::Duration;
 use super::find::{Target, in_parallel, query_json, try_each_address};
 use super::output::{ColorChoice, Style, WIDTH_UNLIMITED, cut, out, terminal_size};
 use crate::clock::{Clock as _, SystemClock};
+pub(super) use health::durability_sentence;
 pub(super) use merge::{ClusterMap, Moves, NodeState, NodeStatus, PartitionStatus, Status};
 use merge::{check_id, merge};
 

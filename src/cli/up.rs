@@ -16,6 +16,7 @@ mod ports;
 mod prepare;
 mod ready;
 mod relay;
+mod single;
 
 use std::ffi::OsString;
 use std::num::NonZeroU16;
@@ -28,7 +29,7 @@ use tokio::sync::watch;
 
 use ringfort_net::logging::{self, Format};
 
-use crate::config::Config;
+use crate::config::{Config, Durability};
 
 use super::output::{ColorChoice, Style, labelled, out};
 use super::port_offset::PortOffset;
@@ -59,6 +60,7 @@ Examples:
   ringfort up                             everything from configs/local.toml
   ringfort up --port 16379                the same on other ports
   ringfort up --config my.toml --data-dir /tmp/demo
+  ringfort up --single --port 0           one process without copies, for tests
   redis-cli -p 6379 set greeting hello    in another terminal")]
 pub(super) struct Args {
     /// The file that describes the cluster [default: configs/local.toml, or a built-in copy of it]
@@ -69,7 +71,11 @@ pub(super) struct Args {
     data_dir: Option<PathBuf>,
     /// Port of the proxy; all other ports in the file move by the same offset
     #[arg(long, value_name = "N")]
-    port: Option<NonZeroU16>,
+    port: Option<u16>,
+    /// Run one process with one replica, whose data is deleted when it stops: for an application's tests. With --port 0
+    /// it takes a free port. It prints its address once it serves
+    #[arg(long, conflicts_with_all = ["config", "data_dir", "faults", "log_to"], required_if_eq("port", "0"))]
+    single: bool,
     /// Let `ringfort check --nemesis` simulate broken links and full disks; for tests only
     #[arg(long)]
     faults: bool,
@@ -106,8 +112,12 @@ struct Plan {
 }
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
+    if args.single {
+        return single::run(args.port, &args.log);
+    }
+    let port = args.port.map(NonZeroU16::try_from).transpose().context("--port 0 needs --single")?;
     let (config, file, stamp) = prepare::config(args.config, args.data_dir.as_deref())?;
-    let offset = args.port.map_or(Ok(PortOffset::NONE), |port| PortOffset::to(port, &config))?;
+    let offset = port.map_or(Ok(PortOffset::NONE), |port| PortOffset::to(port, &config))?;
     let config = offset.apply(config)?;
     let proxy = config.proxy.as_ref().with_context(|| {
         format!("{} has no [proxy] section: add it with listen = \"127.0.0.1:6379\"", file.display())
@@ -202,7 +212,9 @@ async fn announce<'a>(plan: &Plan, nodes: impl Iterator<Item = &'a Child>) {
     ready::wait(plan.listen, |problem| report(&format!("still waiting for the cluster: {problem}"))).await;
     let pids: Vec<(String, Option<u32>)> = nodes.map(|node| (node.label().to_owned(), node.pid())).collect();
     let default = super::find::config_file(None);
+    let map = prepare::newest_map(&plan.data_dir).ok().flatten();
     let banner = ready::Banner {
+        durability: map.map_or(plan.config.cluster.durability, |map| Durability::of(map.fsync)),
         config: &plan.config,
         file: &plan.file,
         data_dir: &plan.data_dir,

@@ -494,7 +494,8 @@ impl Reader<'_> {
         let default = if key.is_none() { " (the default)" } else { "" };
         let text = format!(
             "replicas = {replicas}{default} in [cluster] needs {replicas} nodes, the file has {nodes}: add [[node]] \
-             sections or set replicas = 1"
+             sections or set replicas = {}",
+            if nodes < 3 { 1 } else { 3 }
         );
         let _: Option<()> = self.problem(line, text);
     }
@@ -728,7 +729,8 @@ fn replicas(value: &DeValue<'_>) -> Result<u16, String> {
     match integer(value)? {
         1 => Ok(1),
         3 => Ok(3),
-        other => Err(format!("is {other}: use 1 (no copy) or 3 (survives the loss of a node)")),
+        5 => Ok(5),
+        other => Err(format!("is {other}: use 1 (no copy), 3 (survives the loss of a node) or 5 (of two)")),
     }
 }
 
@@ -784,8 +786,7 @@ fn log_format(value: &DeValue<'_>) -> Result<Format, String> {
     Format::parse(&name).ok_or_else(|| format!("is '{}': use \"text\" or \"json\"", printable(&name)))
 }
 
-/// Parses a size: a number of bytes, or text with Redis's units (`k` = 1000, `kb` = 1024, and likewise for `m` and
-/// `g`).
+/// Parses a size: a number of bytes, or text with a unit.
 fn memory(value: &DeValue<'_>) -> Result<u64, String> {
     if matches!(value, DeValue::Integer(_)) {
         return integer(value);
@@ -793,21 +794,7 @@ fn memory(value: &DeValue<'_>) -> Result<u64, String> {
     let DeValue::String(text) = value else {
         return Err(format!("must be text such as \"1gb\" or a number of bytes, not {}", kind(value)));
     };
-    let lower = text.to_ascii_lowercase();
-    let digits = lower.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = lower.split_at(digits);
-    let factor: Option<u64> = match unit {
-        "" | "b" => Some(1),
-        "k" => Some(1_000),
-        "kb" => Some(1 << 10),
-        "m" => Some(1_000_000),
-        "mb" => Some(1 << 20),
-        "g" => Some(1_000_000_000),
-        "gb" => Some(1 << 30),
-        _ => None,
-    };
-    let bytes = factor.and_then(|factor| number.parse::<u64>().ok()?.checked_mul(factor));
-    bytes.ok_or_else(|| {
+    super::size::parse(text).ok_or_else(|| {
         format!("is '{}': write bytes with kb, mb or gb, for example \"1gb\"; 0 = no limit", printable(text))
     })
 }

@@ -150,7 +150,7 @@ fn one_clear_line_for_each_mistake() {
         (
             "replicas = 3",
             "replicas = 2",
-            "x.toml:3: 'replicas' in [cluster] is 2: use 1 (no copy) or 3 (survives the loss of a node)",
+            "x.toml:3: 'replicas' in [cluster] is 2: use 1 (no copy), 3 (survives the loss of a node) or 5 (of two)",
         ),
         (
             "replicas = 3",
@@ -169,8 +169,8 @@ fn one_clear_line_for_each_mistake() {
         ),
         (
             "replicas = 3",
-            "maxmemory = \"1tb\"",
-            "x.toml:3: 'maxmemory' in [cluster] is '1tb': write bytes with kb, mb or gb, for example \"1gb\"; 0 = no limit",
+            "maxmemory = \"1pb\"",
+            "x.toml:3: 'maxmemory' in [cluster] is '1pb': write bytes with kb, mb or gb, for example \"1gb\"; 0 = no limit",
         ),
         (
             "replicas = 3",
@@ -211,6 +211,11 @@ fn too_few_nodes_for_the_replicas_says_what_to_do() {
     assert_eq!(lines(first_node_only), [format!("x.toml:3: replicas = 3 {expected}")]);
     let default = first_node_only.replace("replicas = 3\n", "");
     assert_eq!(lines(&default), [format!("x.toml:1: replicas = 3 (the default) {expected}")]);
+    let five = lines(&GOOD.replace("replicas = 3", "replicas = 5"));
+    assert!(
+        five[0].ends_with("needs 5 nodes, the file has 3: add [[node]] sections or set replicas = 3"),
+        "{five:?}"
+    );
     let one = first_node_only.replace("replicas = 3", "replicas = 1");
     assert_eq!(Config::parse(&one, "x.toml").unwrap().nodes.len(), 1);
 }
@@ -252,7 +257,7 @@ fn missing_sections_are_named() {
 
 #[test]
 fn all_problems_are_reported_in_the_order_of_the_file() {
-    let text = GOOD.replace("weight = 1", "wieght = 1").replace("replicas = 3", "replicas = 5");
+    let text = GOOD.replace("weight = 1", "wieght = 1").replace("replicas = 3", "replicas = 4");
     let all = lines(&text);
     assert_eq!(all.len(), 2, "{all:?}");
     assert!(all[0].starts_with("x.toml:3: ") && all[1].starts_with("x.toml:12: "), "{all:?}");

@@ -17,6 +17,11 @@ use ringfort_wire::hello::ProbeAck;
 use ringfort_wire::map::{ClusterMap, MapGroup, MapNode, MapSeat};
 use ringfort_wire::settings::{MAXMEMORY, MAXMEMORY_POLICY};
 
+/// The start of the error of `RINGFORT MAP` on a node that has found no cluster. The reason follows after a colon.
+pub(crate) const NOT_FORMED: &str = "the cluster has not formed yet";
+/// The start of the error of `RINGFORT MAP` on an empty node that has found its cluster.
+pub(crate) const NOT_JOINED: &str = "this node has not joined the cluster yet";
+
 /// What an empty node does next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
@@ -69,17 +74,19 @@ pub fn step(
         });
     }
     // Every node must answer: a silent one might belong to an existing cluster.
+    let silent: Vec<&str> =
+        answers.iter().filter(|(_, answer)| answer.is_none()).map(|(id, _)| id.0.as_str()).collect();
     let hash = config.hash();
-    for (id, answer) in answers {
-        match answer {
-            None => return Ok(Step::Wait(format!("node {id} does not answer yet"))),
-            Some(a) if a.config_hash != hash => {
-                return Ok(Step::Wait(format!(
-                    "node {id} was started with another config: give every node the same [cluster] and [[node]] blocks"
-                )));
-            }
-            Some(_) => {}
+    let differing = answers.iter().find(|(_, answer)| answer.as_ref().is_some_and(|a| a.config_hash != hash));
+    match (differing, &silent[..]) {
+        (Some((id, _)), _) => {
+            return Ok(Step::Wait(format!(
+                "node {id} was started with another config: give every node the same [cluster] and [[node]] blocks"
+            )));
         }
+        (None, [id]) => return Ok(Step::Wait(format!("node {id} does not answer yet"))),
+        (None, [_, ..]) => return Ok(Step::Wait(format!("nodes {} do not answer yet", silent.join(", ")))),
+        (None, []) => {}
     }
     if answers.iter().any(|(id, _)| id < own.id) {
         return Ok(Step::Wait("the node with the lowest id forms the cluster".into()));

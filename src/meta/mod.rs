@@ -20,7 +20,7 @@ pub mod replace;
 use ringfort_ring::NodeId;
 use ringfort_wire::entry::{Entry, OpKind};
 use ringfort_wire::frame::WireError;
-use ringfort_wire::map::{ACCESS_SETTINGS, WorkerPorts};
+use ringfort_wire::map::{ACCESS_SETTINGS, DurabilityStep, WorkerPorts};
 use ringfort_wire::meta::{SETTINGS_BYTES_MAX, SETTINGS_MAX};
 use ringfort_wire::request::Status;
 use ringfort_wire::{ClusterMap, MetaWrite, following, level};
@@ -156,6 +156,7 @@ impl MetaMachine {
             // now.
             if let Some(map) = &mut self.map {
                 moves::advance(map);
+                map.advance_durability();
                 // A changed map needs a new epoch, unless this operation has already raised it.
                 if drain::deputize(map) && map.epoch == epoch {
                     map.epoch += 1;
@@ -179,6 +180,10 @@ impl MetaMachine {
     /// settings must still apply the entry identically.
     fn set(&mut self, pairs: BTreeMap<String, String>, log_time_ms: u64) -> Result<(), &'static [u8]> {
         let map = self.map.as_mut().ok_or(NO_MAP)?;
+        if let Some(step) = DurabilityStep::from_pairs(&pairs).filter(|_| map.feature_level >= level::BOUNDS)
+        {
+            return map.change_durability(&step);
+        }
         if let Some(change) =
             following::Change::from_pairs(&pairs).filter(|_| map.feature_level >= level::BOUNDS)
         {
@@ -378,6 +383,41 @@ mod tests {
             assert_eq!([1, 2, 3].map(|epoch| map.access_outdated_ms(epoch)), [expected, expected, None]);
             assert_eq!(String::from_utf8(json).unwrap().contains("access_changes"), expected.is_some());
         }
+    }
+
+    fn take_step(machine: &mut MetaMachine, step: &DurabilityStep) -> bool {
+        let MetaWrite::Set(pairs) = step.to_write() else { panic!("another kind of write") };
+        is_done(machine, &set(&pairs.iter().map(|(name, json)| (&**name, &**json)).collect::<Vec<_>>()))
+    }
+
+    #[test]
+    fn fsync_is_promised_once_every_holder_has_reported_on_the_last_request() {
+        let mut machine = MetaMachine::default();
+        assert!(is_done(&mut machine, &entry(0, 1)));
+        let request = |fsync, planned_epoch| DurabilityStep::Request { fsync, planned_epoch };
+        let synced = |node: &str, epoch| DurabilityStep::Synced { node: NodeId(node.into()), epoch };
+        for (step, is_accepted, (epoch, wants_fsync, awaited)) in [
+            (request(true, 1), true, (2, true, 3)),
+            (request(true, 1), true, (2, true, 3)),
+            (synced("n1", 2), true, (3, true, 2)),
+            (request(false, 1), false, (3, true, 2)),
+            (request(false, 2), true, (4, false, 0)),
+            (synced("n2", 4), true, (4, false, 0)),
+            (request(true, 4), true, (5, true, 3)),
+            (synced("n2", 2), true, (5, true, 3)),
+            (synced("n1", 5), true, (6, true, 2)),
+            (synced("n2", 5), true, (7, true, 1)),
+        ] {
+            assert_eq!(take_step(&mut machine, &step), is_accepted, "{step:?}");
+            let map = ClusterMap::from_json(&machine.map().unwrap().to_json()).unwrap();
+            let state = (map.epoch, map.wants_fsync(), map.durability_change().awaited().len());
+            assert_eq!((state, map.fsync), ((epoch, wants_fsync, awaited), false), "{step:?}");
+        }
+        // The last node never reports, but its replicas leave.
+        machine.map.as_mut().unwrap().groups.iter_mut().for_each(|group| group.seats.truncate(2));
+        assert!(is_done(&mut machine, &set(&[])));
+        assert!(machine.map().unwrap().fsync);
+        assert!(take_step(&mut machine, &request(false, 5)) && !machine.map().unwrap().wants_fsync());
     }
 
     #[test]

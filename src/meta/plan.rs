@@ -42,7 +42,7 @@ pub struct Wanted {
     pub partitions: PartitionCount,
     /// Replicas of each partition.
     pub replicas: u16,
-    /// Whether an acknowledged write is on disk.
+    /// Whether an acknowledged write is to be on disk.
     pub fsync: bool,
     /// Limits and timing of replica moves.
     pub moving: Moving,
@@ -94,7 +94,7 @@ impl Wanted {
             name: map.name.clone(),
             partitions: map.partitions,
             replicas: map.replicas,
-            fsync: map.fsync,
+            fsync: map.wants_fsync(),
             moving: map.moving,
             nodes: map.nodes.iter().filter(|n| !n.is_leaving).map(|n| (n.id.clone(), member(n))).collect(),
         }
@@ -369,6 +369,8 @@ fn differences(now: &Wanted, wanted: &Wanted) -> Vec<Difference> {
         }
     };
     note(None, "replicas", now.replicas.to_string(), wanted.replicas.to_string());
+    let durability = |of: &Wanted| Durability::of(of.fsync).as_str().to_owned();
+    note(None, "durability", durability(now), durability(wanted));
     let (old, new) = (now.moving, wanted.moving);
     note(None, "move_rate", old.bytes_per_s.to_string(), new.bytes_per_s.to_string());
     note(None, "moves_at_once", old.at_once.to_string(), new.at_once.to_string());

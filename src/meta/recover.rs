@@ -18,7 +18,8 @@
 //! election, the most up-to-date log (by term, then index) holds every committed entry that has survived.
 
 use ringfort_wire::map::{MapGroup, MapQuarantine, MapRecovery, MapSeat};
-use ringfort_wire::{ClusterMap, GroupId, QuarantineReport};
+use ringfort_wire::{ClusterMap, GroupId, QuarantineReport, level};
+use std::collections::BTreeSet;
 
 /// How long replicas have to report their logs after an operator accepts data loss. This is twice the time that they
 /// need to quarantine themselves.
@@ -51,10 +52,34 @@ pub fn record_quarantined(map: &mut ClusterMap, reports: &[QuarantineReport], at
         map.epoch += 1;
         // Wait for all replicas: one that has not reported may have the most up-to-date log.
         let is_whole = group.counted().all(|seat| group.quarantined(seat.replica).is_some());
-        if is_whole && group.lacks_majority() {
+        if is_whole && lacks_majority(group, map.feature_level) {
             start_next_incarnation(group, &mut map.next_replica, at_ms);
         }
     }
+}
+
+/// Whether so many replicas are suspect or lost that the rest may not be a majority of the voters.
+///
+/// During a membership change the voters may still be the old ones: two suspects of three stop a group that is to have five.
+pub(crate) fn lacks_majority(group: &MapGroup, feature_level: u16) -> bool {
+    group.lacks_majority() || feature_level >= level::BOUNDS && old_voters_lack_majority(group)
+}
+
+fn old_voters_lack_majority(group: &MapGroup) -> bool {
+    // A growing group promotes its new replicas one by one, so a suspect among them may vote although the others do not.
+    let may_vote = |seat: &&MapSeat| {
+        !group.is_unproven(seat.replica) || group.leaving.is_empty() && is_suspect(group, seat)
+    };
+    let voters = || group.seats.iter().filter(may_vote).chain(&group.leaving);
+    let is_healthy = |seat: &&MapSeat| !is_suspect(group, seat) && !group.lost.contains(&seat.replica);
+    // Count nodes: a replica that was replaced twice leaves two ids, of which at most one votes.
+    let all: BTreeSet<_> = voters().map(|seat| &seat.node).collect();
+    let healthy: BTreeSet<_> = voters().filter(is_healthy).map(|seat| &seat.node).collect();
+    group.asides.iter().any(|aside| aside.is_suspect) && healthy.len() * 2 <= all.len()
+}
+
+fn is_suspect(group: &MapGroup, seat: &MapSeat) -> bool {
+    group.quarantined(seat.replica).is_some_and(|aside| aside.is_suspect)
 }
 
 /// Gives the seats of quarantined replicas to new replicas, in groups that still have a leader.
@@ -80,6 +105,16 @@ pub fn has_majority_reported(group: &MapGroup) -> bool {
     let all = group.seats.len();
     let suspects = group.asides.iter().filter(|aside| aside.is_suspect).count();
     group.leaving.is_empty() && (all - suspects.min(all)) * 2 <= all && group.asides.len() * 2 > all
+}
+
+/// Like [`has_majority_reported`], whichever of the group's new replicas vote already. Otherwise two new replicas and one old
+/// one could restart a group whose other two voters still commit writes.
+pub(crate) fn can_restart_without_the_rest(group: &MapGroup) -> bool {
+    // In the worst case, exactly those new replicas vote that are not suspect.
+    let voters =
+        || group.seats.iter().filter(|seat| !group.is_unproven(seat.replica) || !is_suspect(group, seat));
+    has_majority_reported(group)
+        && voters().filter(|seat| is_suspect(group, seat)).count() * 2 >= voters().count()
 }
 
 /// Restarts a group without waiting for all replicas, because a majority has reported or an operator accepts data loss.
@@ -168,6 +203,7 @@ pub use crate::compat::recover::*;
 mod tests {
     use super::*;
     use crate::meta::form::tests::sample_map;
+    use ringfort_wire::map::MapChange;
 
     /// Partition 2 of the sample has three seats.
     const GROUP: u16 = 3;
@@ -282,6 +318,66 @@ mod tests {
         );
         quarantine(&mut map, 0, false, (0, 0));
         assert_eq!(group(&map).incarnation, 2);
+    }
+
+    /// A map in which partition 2 has just been given a fourth and a fifth seat.
+    fn growing_to_five() -> ClusterMap {
+        let mut map = sample_map();
+        let new =
+            (4..=5).map(|n| MapSeat { node: ringfort_ring::NodeId(format!("n{n}")), replica: 1000 + n });
+        let seats = group(&map).seats.iter().cloned().chain(new).collect();
+        map.groups[2].set_seats(seats);
+        map
+    }
+
+    #[test]
+    fn five_voters_go_on_with_two_suspects_and_restart_with_three() {
+        let mut map = growing_to_five();
+        map.groups[2].joining.clear();
+        (0..2).for_each(|seat| quarantine(&mut map, seat, true, (3, 9)));
+        assert!(!lacks_majority(group(&map), level::BOUNDS));
+        quarantine(&mut map, 4, true, (3, 8));
+        assert!(lacks_majority(group(&map), level::BOUNDS) && can_restart_without_the_rest(group(&map)));
+    }
+
+    #[test]
+    fn a_growing_group_restarts_when_its_old_voters_have_no_majority() {
+        let mut map = growing_to_five();
+        quarantine(&mut map, 0, true, (3, 9));
+        assert!(!lacks_majority(group(&map), level::BOUNDS));
+        quarantine(&mut map, 1, true, (3, 9));
+        assert!(!lacks_majority(group(&map), level::SCRIPTS), "as the released version decides");
+        (2..5).for_each(|seat| quarantine(&mut map, seat, false, (3, 8)));
+        assert_eq!(group(&map).incarnation, 2);
+    }
+
+    #[test]
+    fn new_replicas_do_not_restart_a_group_whose_old_voters_may_still_work() {
+        let mut map = growing_to_five();
+        [0, 3, 4].into_iter().for_each(|seat| quarantine(&mut map, seat, true, (3, 9)));
+        assert!(!can_restart_without_the_rest(group(&map)));
+        quarantine(&mut map, 1, true, (3, 9));
+        assert!(can_restart_without_the_rest(group(&map)));
+    }
+
+    #[test]
+    fn wait_counts_no_follower_that_does_not_vote_yet() {
+        let mut map = ClusterMap { replicas: 5, ..growing_to_five() };
+        map.groups.drain(..2);
+        map.groups.truncate(1);
+        let (nodes, moving) = (Vec::new(), map.moving);
+        map.change = Some(MapChange {
+            at_ms: 0,
+            total: 2,
+            is_abort: false,
+            is_repair: false,
+            nodes,
+            replicas: 3,
+            moving,
+        });
+        assert_eq!(map.sure_followers(), 1);
+        map.groups[0].joining.pop();
+        assert_eq!(map.sure_followers(), 2);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use super::settle::{LOADING, Unsettled};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
 use crate::failpoint::{self, Point};
-use crate::meta::form::{self, Own, Step};
+use crate::meta::form::{self, NOT_FORMED, NOT_JOINED, Own, Step};
 use crate::worker::WorkerMessage;
 use crate::worker::shared::{LINKS_MAX, Links, Shared};
 use crate::worker::shell::refusals::STARTING;
@@ -278,7 +278,7 @@ impl Control {
         let MetaWrite::Replace { node, new_store, .. } = &write else {
             return Err("a data folder was expected".into());
         };
-        let map = self.shared.map().ok_or("the cluster has not formed yet")?;
+        let map = self.shared.map().ok_or(NOT_FORMED)?;
         let known = map.node(node).ok_or_else(|| format!("node {node} is not a member"))?;
         // Only one process can listen at the node's address. If it has the new folder, nothing is serving the old one.
         let answer = self.probe(node, &known.peer).await.ok();
@@ -394,8 +394,9 @@ impl Control {
         }
         // The folder is empty. Probe the other nodes in rounds, until `form::step` says to form or join.
         let mut last_wait = String::new();
-        let mut wait = |why: String| {
+        let mut wait = |state: &str, why: String| {
             if why != last_wait {
+                *self.shared.join_obstacle.lock() = Some(format!("{state}: {why}"));
                 tracing::info!("{why}");
                 last_wait = why;
             }
@@ -459,7 +460,7 @@ impl Control {
                 Step::Stranger(why) => anyhow::bail!("{why}"),
                 Step::Rejoin { old_store, cluster } => {
                     let why = self.request_rejoin(old_store).await;
-                    wait(why.unwrap_or_else(|| match old_store {
+                    wait(NOT_JOINED, why.unwrap_or_else(|| match old_store {
                         0 => format!("cluster '{cluster}' expects node {}: it joins", self.node),
                         _ => format!(
                             "cluster '{cluster}' knows node {} by another data folder: it will copy its data from the other nodes",
@@ -467,7 +468,7 @@ impl Control {
                         ),
                     }));
                 }
-                Step::Wait(why) => wait(why),
+                Step::Wait(why) => wait(if has_cluster { NOT_JOINED } else { NOT_FORMED }, why),
             }
             tokio::time::sleep(if has_cluster { JOIN_INTERVAL } else { PROBE_INTERVAL }).await;
         }
@@ -574,7 +575,7 @@ impl Control {
     }
 
     /// Waits for a map that must be stored at once, because the next start depends on it: this node has left, the
-    /// password has changed, or the feature level has risen so that an older version must refuse to start.
+    /// password or the durability has changed, or the feature level has risen so that an older version must refuse to start.
     async fn urgent_map(&self, kept: &ClusterMap) {
         let mut epoch = kept.epoch;
         loop {
@@ -583,6 +584,7 @@ impl Control {
                 Some(map)
                     if map.node(&self.node).is_some()
                         && map.feature_level == kept.feature_level
+                        && (map.fsync, map.wants_fsync()) == (kept.fsync, kept.wants_fsync())
                         && map.has_access_of(kept) =>
                 {
                     epoch = map.epoch;

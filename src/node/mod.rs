@@ -85,6 +85,8 @@ type Ended = (u16, anyhow::Result<()>);
 
 async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     let NodeOptions { config, id, data_dir, workers, tls, rebuild } = options;
+    // Ignore SIGHUP from the start, since `systemctl reload` may come at any time. The handler outlives the stream.
+    drop(tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup())?);
     config.nodes.iter().for_each(|node| ringfort_net::resolver().prefetch(&node.advertised_peer()));
     let node = config.node(&id).with_context(|| format!("no node '{id}' in the config file"))?.looked_up()?;
     let secret = config.load_peer_secret()?;
@@ -166,6 +168,7 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
     }
     let kept = Arc::new(map.clone());
     // In `buffered` mode, a machine crash may have lost acknowledged entries, so the replicas must be quarantined.
+    // The stored map decides, not a newer one: the workers kept their promises by this one.
     let is_suspect =
         !map.fsync && control.folder.has_run() && control.folder.last_stop() == LastStop::Machine;
     // The workers write nothing until this is set. If the start fails before that, the next start still classifies the
@@ -413,8 +416,6 @@ struct Stop {
 impl Stop {
     fn new() -> anyhow::Result<Self> {
         use tokio::signal::unix::{SignalKind, signal};
-        // Ignore SIGHUP. Tokio's handler stays installed after the stream is dropped.
-        drop(signal(SignalKind::hangup())?);
         Ok(Self { term: signal(SignalKind::terminate())?, int: signal(SignalKind::interrupt())? })
     }
 

@@ -10,6 +10,7 @@
 //! | [`election_safety`], [`leader_append_only`], [`log_matching`], [`leader_completeness`], [`state_machine_safety`], [`equal_states`] | Raft (Ongaro and Ousterhout 2014), figure 3 |
 //! | [`ordered_indices`], [`growing_state`], [`one_vote`] | Raft, figure 2 |
 //! | [`kept_promise`] | Raft, figure 2: "updated on stable storage before responding to RPCs" |
+//! | [`synced_under_fsync`] | our own: `docs/internals/durability.md` |
 //! | [`commit_quorum`] | Raft §5.3, §5.4.2; of a joint configuration: Ongaro's thesis, 4.3 |
 //! | [`legal_change`] | Ongaro's thesis, 4.1 and 4.3; our own rule of epochs ([`super::membership`]) |
 //! | [`exclusive_lease`] | Ongaro's thesis, 6.4.1; [`super::lease`] |
@@ -38,6 +39,7 @@
 mod acceptance;
 mod backups;
 mod distributed;
+mod durability;
 mod following;
 mod locks;
 mod order;
@@ -49,6 +51,7 @@ pub use distributed::{
     HoldView, ascending_waits, held_slots_rest, nothing_left, nothing_returns, one_outcome, one_place,
     run_as_tried, unchanged_elsewhere,
 };
+pub use durability::synced_under_fsync;
 pub use following::{changed_by_import_alone, follows_as_mapped};
 pub use locks::{TokenUse, growing_token};
 pub use order::{

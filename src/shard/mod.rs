@@ -348,7 +348,9 @@ impl Group {
     /// # Errors
     /// The log and the snapshot contradict each other.
     pub fn new(start: GroupStart, reader: Rc<dyn EntryReader>) -> Result<Self, String> {
-        let (seed, limits) = (start.raft.seed, start.raft.limits);
+        let (seed, limits, rank) = (start.raft.seed, start.raft.limits, start.raft.rank);
+        let mut raft = Raft::new(start.raft, reader)?;
+        raft.set_rank_among(rank, start.seats.wanted.len());
         Ok(Self {
             id: start.id,
             incarnation: start.incarnation,
@@ -357,7 +359,7 @@ impl Group {
             floor: time::Floor::NONE,
             expired_keys: 0,
             expired_fields: 0,
-            raft: Raft::new(start.raft, reader)?,
+            raft,
             machine: start.machine,
             led_term: 0,
             queue: VecDeque::new(),
@@ -445,7 +447,7 @@ impl Group {
 
     /// Updates the group's view of the cluster map.
     pub fn set_seats(&mut self, seats: Seats) {
-        self.raft.set_rank(seats.rank);
+        self.raft.set_rank_among(seats.rank, seats.wanted.len());
         self.seats = seats;
     }
 

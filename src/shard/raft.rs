@@ -129,6 +129,8 @@ pub struct Raft {
     rounds: Rounds,
     seed: u64,
     rank: usize,
+    /// Number of replicas that have a rank.
+    ranks: usize,
     /// This replica's election timeout in ticks, and the term for which it was drawn.
     timeout: (usize, u64),
     /// Ticks for which a restarted voter still ignores vote requests.
@@ -235,6 +237,7 @@ impl Raft {
             engine,
             seed: start.seed,
             rank: start.rank,
+            ranks: start.membership.voters.len(),
             timeout: (0, 0), // drawn below, whatever the term
             silent_ticks,
             membership: start.membership,

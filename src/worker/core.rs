@@ -41,6 +41,7 @@ mod backups;
 mod clients;
 mod digests;
 mod disk_health;
+mod durability;
 mod expiry;
 mod failure_detector;
 mod fast_path;
@@ -93,7 +94,6 @@ use crate::shard::reads::ExecutedReads;
 use crate::shard::scripts::ScriptSettings;
 use crate::shard::{Group, memory};
 use ringfort_ring::NodeId;
-use ringfort_session::Host as _;
 use ringfort_session::clients::WorkerClients;
 use ringfort_session::meta_requests::MetaRequests;
 use ringfort_session::random::Random;
@@ -192,6 +192,7 @@ pub struct WorkerCore<D: Disk> {
     // The disk.
     log: Rc<RefCell<Log<D>>>,
     log_writer: LogWriter,
+    durability: durability::Durability,
     snapshots: Snapshots<D>,
     backups: backups::Backups<D>,
     /// Blocking work that the shell has not taken yet.
@@ -598,8 +599,7 @@ impl<D: Disk> WorkerCore<D> {
         let share = || self.view.cluster_map().map(|map| memory::share(map)).unwrap_or_default();
         let limit = self.ticks.is_multiple_of(EXPIRE_TICKS).then(share);
         let scripts = limit.and_then(|_| self.view.cluster_map()).map(|map| ScriptSettings::of(map));
-        let is_fsync = self.view.map().is_some_and(|map| map.fsync);
-        self.log_writer.check_sync_time(self.ticks, is_fsync);
+        self.log_writer.check_sync_time(self.ticks, self.durability.is_fsync());
         let is_disk_degraded = self.log_writer.is_disk_full() || self.log_writer.is_disk_slow();
         // Tick every replica. Every 100 ms, also let it expire keys and follow the memory limit and script settings.
         for &id in &ids {
@@ -655,6 +655,7 @@ impl<D: Disk> WorkerCore<D> {
         }
         if self.ticks.is_multiple_of(PUBLISH_TICKS) {
             self.process_quarantined()?;
+            self.advance_durability();
             self.report_working();
             self.finish_transactions(PUBLISH_TICKS * TICK_MS, now);
             self.ports.check_progress();

@@ -5,6 +5,7 @@ use super::leaders::Leaders;
 use super::status::{DatabaseSizes, WorkerStatus};
 use super::totals::Totals;
 use super::worker_of;
+use crate::meta::form::NOT_FORMED;
 use crate::shard::GroupStatus;
 use crate::shard::StuckSlots;
 use crate::shard::memory::budget::NodeMemory;
@@ -105,6 +106,10 @@ pub struct Shared {
     level: AtomicU16,
     /// Epoch of the map in the data folder. A restart never sees an older one.
     kept_epoch: AtomicU64,
+    /// For each worker, the epoch of the last request for `fsync` for which it has synced its log.
+    synced_epochs: Vec<AtomicU64>,
+    /// Why the node has no map yet, once it has asked the other nodes.
+    pub(crate) join_obstacle: Mutex<Option<String>>,
     pub(crate) leaders: Arc<Leaders>,
     pub(super) memory: Arc<NodeMemory>,
     totals: Vec<Mutex<Totals>>,
@@ -188,6 +193,8 @@ impl Shared {
             epochs: watch::Sender::new(0),
             level: AtomicU16::new(0),
             kept_epoch: AtomicU64::new(0),
+            synced_epochs: (0..workers).map(|_| AtomicU64::new(0)).collect(),
+            join_obstacle: Mutex::default(),
             memory: Arc::default(),
             totals: (0..workers).map(|_| Mutex::default()).collect(),
             statuses: (0..workers).map(|_| Mutex::new(Vec::new())).collect(),
@@ -266,6 +273,18 @@ impl Shared {
     /// The epoch of the map in the data folder; 0 if there is none. A restart never sees an older one.
     pub fn kept_epoch(&self) -> u64 {
         self.kept_epoch.load(Ordering::Acquire)
+    }
+
+    /// Records that a worker has done its part of the change to `fsync` that was requested at `epoch`.
+    pub(super) fn set_synced(&self, worker: u16, epoch: u64) {
+        if let Some(synced) = self.synced_epochs.get(usize::from(worker)) {
+            synced.store(epoch, Ordering::Release);
+        }
+    }
+
+    /// Whether every worker has done its part of the change to `fsync` that was requested at `epoch`.
+    pub(super) fn are_all_synced(&self, epoch: u64) -> bool {
+        self.synced_epochs.iter().all(|synced| synced.load(Ordering::Acquire) == epoch)
     }
 
     /// The logical bytes that the node's replicas may hold together; 0 if there is no limit.
@@ -516,7 +535,9 @@ impl Host for View {
     fn ringfort(&self, query: RingfortQuery) -> Result<String, String> {
         match query {
             RingfortQuery::Map => {
-                let map = self.map.as_ref().ok_or("the cluster has not formed yet")?;
+                let map = self.map.as_ref().ok_or_else(|| {
+                    self.shared.join_obstacle.lock().clone().unwrap_or_else(|| NOT_FORMED.to_owned())
+                })?;
                 Ok(map_json(map, |partition| self.leader_of(partition)))
             }
             RingfortQuery::Node => Ok(self.node_json().to_string()),

@@ -4,10 +4,12 @@
 //! actually vote, and the group reports its progress to the meta group.
 
 mod access;
+mod durability;
 mod functions;
 mod worker_ports;
 
 pub use access::ACCESS_SETTINGS;
+pub use durability::{DurabilityChange, DurabilityStep};
 pub use worker_ports::WorkerPorts;
 
 use crate::following::{self, Following};
@@ -56,8 +58,8 @@ pub struct ClusterMap {
     /// Ids of the nodes that have left the cluster. They can never rejoin.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub former_nodes: BTreeSet<NodeId>,
-    /// The epoch of the last requested change to members, weights or targets. A plan names it, so that a stale plan is
-    /// refused.
+    /// The epoch of the last requested change to members, weights, targets or durability. A plan names it, so that a
+    /// stale plan is refused.
     #[serde(default)]
     pub planned_epoch: u64,
     /// The membership change in progress, if any.
@@ -184,6 +186,9 @@ pub struct MapGroup {
     /// When an operator accepted data loss so that the group can restart, in ms since 1970. Cleared by the restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss_accepted_ms: Option<u64>,
+    /// The last change of the durability ([`ClusterMap::durability_change`]). Meta group only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    durability: Option<Box<DurabilityChange>>,
     /// The worker ports that nodes have reported ([`ClusterMap::worker_ports`]). Meta group only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     worker_ports: Vec<worker_ports::NodePorts>,
@@ -259,6 +264,15 @@ impl ClusterMap {
     /// A member by its id.
     pub fn node(&self, id: &NodeId) -> Option<&MapNode> {
         self.nodes.iter().find(|n| n.id == *id)
+    }
+
+    /// How many followers are sure to hold each committed write: a majority of the voters, less the leader. While
+    /// `replicas` grows, the partition with the fewest voters decides.
+    pub fn sure_followers(&self) -> u16 {
+        let growing = self.change.iter().flat_map(|_| &self.groups);
+        let voters =
+            growing.map(|group| group.seats.iter().filter(|seat| !group.is_unproven(seat.replica)).count());
+        voters.fold(usize::from(self.replicas), usize::min) as u16 / 2
     }
 
     /// The running imports, and the databases that follow their sources.
@@ -366,6 +380,7 @@ impl MapGroup {
             asides: Vec::new(),
             recovery: None,
             loss_accepted_ms: None,
+            durability: None,
             worker_ports: Vec::new(),
             functions: None,
             access_changes: Vec::new(),

@@ -247,7 +247,7 @@ fn commits(spec: &CommandSpec, args: Args<'_>, host: &dyn Host) -> Option<(Shape
     let numbers: Vec<i64> = args.rest().map(integer).collect::<Option<_>>()?;
     let (ms, counts) = numbers.split_last()?;
     let timeout = Timeout::of_ms(*ms)?;
-    let sure = (i64::from(host.map()?.replicas) / 2) as u16;
+    let sure = host.map()?.sure_followers();
     let goal = match spec.command {
         Command::Wait => Goal::Followers { wanted: sure, sure },
         _ => Goal::Disks(super::server::wait_aof(args, host).ok()?),
@@ -262,8 +262,7 @@ fn commits(spec: &CommandSpec, args: Args<'_>, host: &dyn Host) -> Option<(Shape
 fn followers(args: Args<'_>, host: &dyn Host) -> Option<(Shape, Vec<Slot>)> {
     let map = host.map().filter(|map| LEVEL <= map.feature_level)?;
     let replicas = i64::from(map.replicas);
-    let (wanted, sure) =
-        (u16::try_from(integer(args.get(1))?.min(replicas - 1)).ok()?, (replicas / 2) as u16);
+    let (wanted, sure) = (u16::try_from(integer(args.get(1))?.min(replicas - 1)).ok()?, map.sure_followers());
     let timeout = Timeout::of_ms(integer(args.get(2))?).filter(|_| sure < wanted)?;
     let is_served = |p: &PartitionId| host.my_node().is_none_or(|me| host.leader_of(*p) == Some(me));
     let served = (0..map.partitions.get()).map(PartitionId).filter(is_served);

@@ -45,7 +45,7 @@ pub(crate) fn execute(
 
 /// Returns how many followers are sure to hold each committed write: a majority of the replicas, less the leader.
 fn followers(host: &dyn Host) -> i64 {
-    host.map().map_or(0, |map| i64::from(map.replicas / 2))
+    host.map().map_or(0, |map| i64::from(map.sure_followers()))
 }
 
 /// Validates the timeout argument of WAIT or WAITAOF.

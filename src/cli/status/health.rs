@@ -78,6 +78,12 @@ pub(super) fn absences(
     nodes.iter().filter_map(sentence).collect()
 }
 
+/// Names the nodes for which a change to `fsync` waits, if there are any.
+pub(in crate::cli) fn durability_sentence(awaited: &BTreeSet<NodeId>) -> Option<String> {
+    let names: Vec<&str> = awaited.iter().map(|id| id.0.as_str()).collect();
+    (!names.is_empty()).then(|| format!("\"fsync\" holds once the logs of {} are synced", names.join(", ")))
+}
+
 /// Names the partitions whose logs a restarted node still replays, if there are any.
 pub(super) fn replay(node: &NodeId, partitions: &[u16]) -> Option<String> {
     (!partitions.is_empty())

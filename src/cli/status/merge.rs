@@ -12,9 +12,10 @@ use super::lookups;
 use super::memory::{DatabaseSize, DatabaseStatus};
 use super::recovery::{self, Recovery, Waiting};
 use super::transactions::Transactions;
+use crate::config::Durability;
 use crate::meta::moves::{aim_of, received};
 use crate::shard::scripts::LongScript;
-use ringfort_wire::map::{MapChange, MapGroup, Moving};
+use ringfort_wire::map::{DurabilityChange, MapChange, MapGroup, Moving};
 use ringfort_wire::{budget, level};
 
 /// Reply of `RINGFORT MAP`.
@@ -23,6 +24,8 @@ pub(in crate::cli) struct ClusterMap {
     pub(super) name: String,
     pub(super) epoch: u64,
     pub(super) partitions: u16,
+    #[serde(default)]
+    fsync: bool,
     pub(super) nodes: Vec<MapNode>,
     pub(super) placement: Vec<Seats>,
     /// The shard group of each partition. Empty in the reply of an older node.
@@ -46,6 +49,8 @@ pub(in crate::cli) struct ClusterMap {
 struct MetaGroup {
     #[serde(default)]
     following: Following,
+    #[serde(default)]
+    durability: DurabilityChange,
 }
 
 /// A node in the map.
@@ -159,6 +164,11 @@ pub(in crate::cli) struct Status {
     pub(in crate::cli) epoch: u64,
     /// The cluster's feature level, which `ringfort upgrade` raises.
     pub(in crate::cli) feature_level: u16,
+    /// The durability that the cluster promises: `buffered` or `fsync`.
+    pub(in crate::cli) durability: &'static str,
+    /// The nodes for which a change to `fsync` waits.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(in crate::cli) awaited_for_fsync: BTreeSet<NodeId>,
     /// The overall health.
     pub(in crate::cli) health: Health,
     /// The state of the partitions, in one sentence.
@@ -432,6 +442,8 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
         name: map.name.clone(),
         epoch: map.epoch,
         feature_level: map.feature_level,
+        durability: Durability::of(map.fsync).as_str(),
+        awaited_for_fsync: map.meta.durability.awaited().clone(),
         health,
         summary,
         problems,

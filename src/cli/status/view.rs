@@ -1,6 +1,6 @@
 //! Formats a [`Status`] as text. Does no I/O.
 
-use super::health::Health;
+use super::health::{Health, durability_sentence};
 use super::merge::{NodeState, NodeStatus, Status};
 use super::{memory, recovery};
 use crate::cli::output::{Cell, Column, Paint, Style, bytes, cut, fitted_table, grouped, wrap};
@@ -67,6 +67,7 @@ pub(super) fn render(status: &Status, style: Style, width: usize) -> String {
     ];
     let sections = [
         ("import", crate::cli::promote::sentences(&status.following)),
+        ("durability", Vec::from_iter(durability_sentence(&status.awaited_for_fsync))),
         ("memory", memory::sentences(status)),
         ("transactions", status.transactions.sentences()),
         ("acknowledge", status.leader_acknowledged.sentences()),

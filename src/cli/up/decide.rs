@@ -9,7 +9,7 @@ use ringfort_wire::ClusterMap;
 use ringfort_wire::map::MapNode;
 use std::net::SocketAddr;
 
-use crate::config::{ClusterConfig, Config, Durability, Hosts, NodeConfig, Place, TlsConfig};
+use crate::config::{ClusterConfig, Config, Hosts, NodeConfig, Place, TlsConfig};
 
 /// A config key whose new value is ignored, and the reason.
 pub(super) type Ignored = (Place, String);
@@ -81,8 +81,7 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>)
     (file, ignored)
 }
 
-/// Resets the settings in `new` that are fixed when a cluster forms: name, partitions and durability. Returns those
-/// that differed.
+/// Resets the settings in `new` that are fixed when a cluster forms: name and partitions. Returns those that differed.
 fn keep_identity(now: &ClusterConfig, new: &mut ClusterConfig) -> Vec<Ignored> {
     let mut ignored = Vec::new();
     if now.name != new.name {
@@ -94,14 +93,8 @@ fn keep_identity(now: &ClusterConfig, new: &mut ClusterConfig) -> Vec<Ignored> {
         let text = format!("partitions is {is}, the cluster has {was}: the number never changes");
         ignored.push((Place::Cluster("partitions"), text));
     }
-    if now.durability != new.durability {
-        let (is, was) = (new.durability.as_str(), now.durability.as_str());
-        let text = format!("durability is \"{is}\", the cluster's is \"{was}\": it cannot be changed yet");
-        ignored.push((Place::Cluster("durability"), text));
-    }
     new.name.clone_from(&now.name);
     new.partitions = now.partitions;
-    new.durability = now.durability;
     ignored
 }
 
@@ -127,13 +120,7 @@ pub(super) struct Start {
 /// Compares the file with the last known map. `is_taken` reports whether another process listens on an address, so that
 /// no node can run there.
 pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(SocketAddr) -> bool) -> Start {
-    let durability = if map.fsync { Durability::Fsync } else { Durability::Buffered };
-    let now = ClusterConfig {
-        name: map.name.clone(),
-        partitions: map.partitions,
-        durability,
-        ..file.cluster.clone()
-    };
+    let now = ClusterConfig { name: map.name.clone(), partitions: map.partitions, ..file.cluster.clone() };
     let ignored = keep_identity(&now, &mut file.cluster);
     let mut running = file.clone();
     // A former node that returns is started later, after its old data has been deleted.
@@ -322,7 +309,6 @@ mod tests {
             [
                 &Place::Cluster("name"),
                 &Place::Cluster("partitions"),
-                &Place::Cluster("durability"),
                 &Place::Cluster("maxmemory"),
                 &Place::File,
                 &Place::Node(id(2), "id")
@@ -332,6 +318,7 @@ mod tests {
         assert_eq!(ignored[0].1, "name is 'other', the cluster's is 'demo': it never changes");
         let mut expected = local();
         expected.nodes[0].weight = 2;
+        expected.cluster.durability = crate::config::Durability::Fsync;
         expected.cluster.maxmemory_bytes = 2 << 30;
         assert_eq!(file, expected, "the rest counts");
         assert_eq!(keep(&file, file.clone()).1, []);

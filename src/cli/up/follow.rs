@@ -324,7 +324,7 @@ impl<'a> Reconciler<'a> {
         };
         if planned.plan.is_empty() {
             // The map already matches the file, but its moves may be unfinished, for example after a restart of `up`.
-            if planned.map.change.is_some() {
+            if apply::is_changing(&planned.map) {
                 self.state = State::in_progress(planned.map.planned_epoch);
                 return;
             }
@@ -505,7 +505,7 @@ impl<'a> Reconciler<'a> {
             self.state = State::REFUSED;
             return;
         }
-        if map.change.is_none() {
+        if !apply::is_changing(map) {
             report(&format!(
                 "done in {seconds:.1} s: cluster {} is as {file} says, at epoch {}",
                 map.name, map.epoch
@@ -515,13 +515,7 @@ impl<'a> Reconciler<'a> {
         }
         *bytes = (*bytes).max(status.moves.bytes_left);
         let sent = bytes.saturating_sub(status.moves.bytes_left);
-        let line = apply::progress(
-            &status.moves,
-            sent,
-            seconds,
-            &apply::waits(map),
-            width().saturating_sub(LABEL.len()),
-        );
+        let line = apply::progress_of(map, &status.moves, sent, seconds, width().saturating_sub(LABEL.len()));
         if line != *shown && *shown_us + PROGRESS_US <= now_us {
             report(&line);
             (*shown, *shown_us) = (line, now_us);

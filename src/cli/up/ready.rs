@@ -61,7 +61,7 @@ fn reached_at(listen: SocketAddr) -> SocketAddr {
 }
 
 /// Sends DBSIZE to the proxy, which needs an answer from every partition's leader.
-fn probe(listen: SocketAddr) -> anyhow::Result<()> {
+pub(super) fn probe(listen: SocketAddr) -> anyhow::Result<()> {
     match Client::connect(listen).and_then(|mut client| client.call(&["DBSIZE"])) {
         // An unauthenticated client can learn nothing more, so a cluster that demands a password counts as ready.
         Err(error) if error.is::<AccessDenied>() => Ok(()),
@@ -74,6 +74,8 @@ pub(super) struct Banner<'a> {
     pub(super) config: &'a Config,
     pub(super) file: &'a Path,
     pub(super) data_dir: &'a Path,
+    /// The durability that the cluster has, which a changed file does not alter until it is applied.
+    pub(super) durability: Durability,
     /// The proxy's address.
     pub(super) listen: SocketAddr,
     /// Names and process ids of the nodes.
@@ -139,11 +141,16 @@ impl Banner<'_> {
 
     /// Explains what an acknowledged write survives when all replicas are on one machine.
     fn durability(&self) -> String {
-        match self.config.cluster.durability {
+        match self.durability {
+            now if now != self.config.cluster.durability => format!(
+                "Durability is \"{}\", and will change to \"{}\" as {} says.",
+                now.as_str(),
+                self.config.cluster.durability.as_str(),
+                self.file.display()
+            ),
             Durability::Buffered => format!(
                 "Durability is \"buffered\": acknowledged writes survive crashes of processes, but a power cut of this \
-                 machine can lose the last second. To survive that too, set durability = \"fsync\" in {} and start with a \
-                 new data folder: it cannot be changed later.",
+                 machine can lose the last second. To survive that too, set durability = \"fsync\" in {} and save it.",
                 self.file.display()
             ),
             Durability::Fsync => {
@@ -171,6 +178,7 @@ mod tests {
             config: &config,
             file: Path::new("configs/local.toml"),
             data_dir: Path::new("data/demo"),
+            durability: Durability::Buffered,
             listen: "0.0.0.0:6379".parse().unwrap(),
             pids: &pids,
             program: "target/release/ringfort",
@@ -193,8 +201,7 @@ cluster "demo" is ready on 127.0.0.1:6379
 
   Durability is "buffered": acknowledged writes survive crashes of processes,
   but a power cut of this machine can lose the last second. To survive that too,
-  set durability = "fsync" in configs/local.toml and start with a new data
-  folder: it cannot be changed later.
+  set durability = "fsync" in configs/local.toml and save it.
 
   64 partitions, 3 replicas each; node pids: n1 11, n2 12
 "#;
@@ -203,7 +210,9 @@ cluster "demo" is ready on 127.0.0.1:6379
         let mut config = config.clone();
         config.cluster.durability = Durability::Fsync;
         let program = "/opt/ringfort/current/bin/ringfort";
-        let text = Banner { config: &config, program, is_default: false, ..banner }.text(Style::PLAIN);
+        let banner = Banner { config: &config, program, is_default: false, ..banner };
+        assert!(banner.text(Style::PLAIN).contains("\"buffered\", and will change to \"fsync\""));
+        let text = Banner { durability: Durability::Fsync, ..banner }.text(Style::PLAIN);
         assert!(
             text.contains(&format!("inside\n    {program} status --watch --at 127.0.0.1:6379\n")),
             "{text}"

@@ -2,11 +2,11 @@
 
 use super::cost::NodePlan;
 use super::{FORMER_NODES_MAX, ObservedCluster, ObservedGroup, Refusal, Wanted};
-use crate::config::Place;
+use crate::config::{Durability, Place};
 use crate::meta::partitions_named;
 use ringfort_ring::{NodeId, Placement, Seats};
-use ringfort_wire::{ClusterMap, budget};
-use std::collections::{BTreeMap, BTreeSet};
+use ringfort_wire::{ClusterMap, budget, level};
+use std::collections::BTreeMap;
 
 /// With fewer partitions per node than this, nodes get noticeably uneven shares.
 const PARTITIONS_PER_NODE: usize = 8;
@@ -15,7 +15,8 @@ const PARTITIONS_PER_WORKER: usize = 4;
 /// A full cache exceeds a new budget by up to the budget divided by this, because no two partitions are equal.
 const BUDGET_NOISE_RATIO: u64 = 32;
 
-/// Refuses changes to the cluster's name, partition count and durability, and checks the ids of removed nodes.
+/// Refuses changes to the cluster's name and partition count, and to its durability at an old feature level. Also checks
+/// the ids of removed nodes.
 pub(super) fn identity(map: &ClusterMap, wanted: &Wanted) -> Vec<Refusal> {
     let mut refusals = Vec::new();
     let mut refuse = |place, text| refusals.push(Refusal::new(place, text));
@@ -32,14 +33,12 @@ pub(super) fn identity(map: &ClusterMap, wanted: &Wanted) -> Vec<Refusal> {
             format!("partitions is {is}, the cluster has {was}: the number never changes"),
         );
     }
-    if map.fsync != wanted.fsync {
-        let name = |fsync| if fsync { "fsync" } else { "buffered" };
+    if map.wants_fsync() != wanted.fsync && map.feature_level < level::BOUNDS {
+        let [is, was] = [wanted.fsync, map.fsync].map(|fsync| Durability::of(fsync).as_str());
         refuse(
             Place::Cluster("durability"),
             format!(
-                "durability is \"{}\", the cluster's is \"{}\": it cannot be changed yet",
-                name(wanted.fsync),
-                name(map.fsync)
+                "durability is \"{is}\", the cluster's is \"{was}\": run `ringfort upgrade --finish` before you change it"
             ),
         );
     }
@@ -182,6 +181,7 @@ pub(super) fn warnings(
         ));
     }
     warnings.extend(zones(wanted, next));
+    warnings.extend(absent_for_fsync(map, wanted, observed));
     warnings.extend(memory(map, wanted, observed, nodes));
     warnings.extend(nodes.iter().filter_map(|node| over_budget(map, node)));
     let waiting = |node: &&NodePlan| {
@@ -217,7 +217,7 @@ pub(super) fn warnings(
     warnings
 }
 
-/// Warns if replicas of a partition will share a zone. A cluster with a single zone gets no warning.
+/// Warns if a partition will have a majority of its replicas in one zone. A cluster with a single zone gets no warning.
 fn zones(wanted: &Wanted, next: &Placement) -> Option<String> {
     let mut weights: BTreeMap<&str, u32> = BTreeMap::new();
     for node in wanted.nodes.values().filter(|node| node.weight > 0) {
@@ -225,8 +225,8 @@ fn zones(wanted: &Wanted, next: &Placement) -> Option<String> {
     }
     let zone = |id: &NodeId| wanted.nodes.get(id).map(|node| node.zone.as_str());
     let is_shared = |seats: &&Seats| {
-        let zones: BTreeSet<_> = seats.replicas.iter().map(zone).collect();
-        zones.len() < seats.replicas.len()
+        let in_zone_of = |id| seats.replicas.iter().filter(|other| zone(other) == zone(id)).count();
+        seats.replicas.iter().map(in_zone_of).any(|count| count > 1 && count * 2 > seats.replicas.len())
     };
     let shared = next.partitions.iter().filter(is_shared).count();
     if weights.len() < 2 || shared == 0 {
@@ -235,11 +235,19 @@ fn zones(wanted: &Wanted, next: &Placement) -> Option<String> {
     let name = |zone: &str| if zone.is_empty() { "(none)".to_owned() } else { zone.to_owned() };
     let all: Vec<String> = weights.iter().map(|(zone, weight)| format!("{} {weight}", name(zone))).collect();
     Some(format!(
-        "{} will have replicas that share a zone (weights of the zones: {}): give {} zones or more about the same weight",
+        "{} will have a majority of replicas that share a zone (weights of the zones: {}): give 3 zones or more about the same weight",
         counted(shared, "partition"),
-        all.join(", "),
-        wanted.replicas
+        all.join(", ")
     ))
+}
+
+/// Warns if a change to `fsync` will have to wait for nodes that do not answer.
+fn absent_for_fsync(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster) -> Option<String> {
+    let holds = |id: &NodeId| map.groups.iter().any(|group| group.replica_on(id).is_some());
+    let is_absent = |id: &&NodeId| observed.nodes.get(*id).is_some_and(|node| !node.is_up) && holds(id);
+    let absent: Vec<&str> = wanted.nodes.keys().filter(is_absent).map(|id| id.0.as_str()).collect();
+    (wanted.fsync && !map.fsync && !absent.is_empty())
+        .then(|| format!("the change to \"fsync\" waits for nodes that do not answer: {}", absent.join(", ")))
 }
 
 /// Warns about machines that may run out of memory during the moves. Nodes whose peer addresses have the same host

@@ -266,13 +266,43 @@ fn every_difference_is_named() {
 }
 
 #[test]
+fn a_change_of_durability_moves_nothing_and_names_the_nodes_that_it_waits_for() {
+    let map = sample_map();
+    let wanted = Wanted { fsync: true, ..Wanted::of_map(&map) };
+    let mut observed = observe(&map, 0, 0);
+    observed.nodes.insert(id(2), ObservedNode::default());
+    let plan = plan(&map, &wanted, &observed).unwrap();
+    let (from, to) = (Some("buffered".to_owned()), Some("fsync".to_owned()));
+    assert_eq!(plan.changes, [Difference { node: None, key: "durability", from, to }]);
+    assert!(plan.moves.is_empty() && plan.leaders.is_empty());
+    assert_eq!(plan.warnings, ["the change to \"fsync\" waits for nodes that do not answer: n2"]);
+}
+
+#[test]
+fn five_replicas_in_three_zones_survive_a_zone_and_in_two_do_not() {
+    for (zones, is_warned) in [(["a", "a", "b", "b", "c"], false), (["a", "a", "a", "b", "b"], true)] {
+        let map = sample_map();
+        let mut wanted = Wanted { replicas: 5, ..Wanted::of_map(&map) };
+        (4..=5).for_each(|n| add(&mut wanted, n, ""));
+        wanted.nodes.values_mut().zip(zones).for_each(|(node, zone)| node.zone = zone.to_owned());
+        let plan = plan(&map, &wanted, &observe(&map, 0, 0)).unwrap();
+        assert_eq!((plan.replicas_moved, plan.meta.replicas.len()), (2 * 64, 5));
+        assert_eq!(
+            plan.warnings.iter().any(|warning| warning.contains("share a zone")),
+            is_warned,
+            "{zones:?}"
+        );
+    }
+}
+
+#[test]
 fn what_never_changes_and_ids_of_nodes_that_left_are_refused_together() {
     let mut map = sample_map();
     map.former_nodes.insert(id(4));
     let mut wanted = Wanted::of_map(&map);
     wanted.name = "other".to_owned();
     wanted.partitions = PartitionCount::new(128).unwrap();
-    wanted.fsync = true;
+    (wanted.fsync, map.feature_level) = (true, ringfort_wire::level::SCRIPTS);
     add(&mut wanted, 4, "");
     let refusals = plan(&map, &wanted, &observe(&map, 0, 0)).unwrap_err();
     let places: Vec<Place> = refusals.iter().map(|r| r.place.clone()).collect();

@@ -81,6 +81,11 @@ impl Raft {
         self.engine.raft_log.last_index()
     }
 
+    /// Last entry that is as durable as the mode requires, and that this replica therefore counts or acknowledges.
+    pub(in crate::shard) fn persisted_index(&self) -> u64 {
+        self.engine.raft_log.persisted
+    }
+
     /// Last committed entry.
     pub fn commit_index(&self) -> u64 {
         self.engine.raft_log.committed

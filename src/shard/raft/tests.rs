@@ -46,6 +46,19 @@ fn single_voter_commits_once_persisted() {
 }
 
 #[test]
+fn voters_campaign_in_the_order_of_their_ranks_and_never_together() {
+    for voters in [&[1, 2, 3][..], &[1, 2, 3, 4, 5]] {
+        for seed in 0..50 {
+            let timeout = |replica: &u64| {
+                Raft::new(Start { seed, ..start(*replica, voters) }, Rc::new(NoDisk)).unwrap().timeout.0
+            };
+            let timeouts: Vec<usize> = voters.iter().map(timeout).collect();
+            assert!(timeouts.windows(2).all(|pair| pair[0] + 3 <= pair[1]), "{timeouts:?}");
+        }
+    }
+}
+
+#[test]
 fn a_follower_that_answers_never_looks_dead() {
     let respond = |kind: MessageType, term: u64| {
         let mut m = eraftpb::Message::default();

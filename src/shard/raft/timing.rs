@@ -6,6 +6,11 @@ use raft::StateRole;
 /// Ticks without a message from the leader after which a follower no longer counts as quiescent.
 const QUIESCENT_TICKS_MAX: usize = 5 * HEARTBEAT_TICKS;
 
+/// The first tick and the length of each rank's window for campaigning, in a group of up to three replicas.
+const WINDOWS_OF_THREE: [(usize, usize); 3] = [(43, 7), (53, 7), (63, 8)];
+/// The windows of a larger group. They lie within the same time, so that it fails over as quickly.
+const WINDOWS_OF_FIVE: [(usize, usize); 5] = [(43, 4), (49, 4), (55, 4), (61, 4), (67, 4)];
+
 impl Raft {
     /// Overrides the crate's random election timeout. Call it after anything that may have made the crate draw a new
     /// one.
@@ -30,11 +35,10 @@ impl Raft {
         key[8..16].copy_from_slice(&self.engine.id.to_le_bytes());
         key[16..].copy_from_slice(&self.engine.term.to_le_bytes());
         let draw = twox_hash::XxHash3_64::oneshot(&key) as usize;
-        let timeout = match self.rank % 3 {
-            0 => 43 + draw % 7,
-            1 => 53 + draw % 7,
-            _ => 63 + draw % 8,
-        };
+        let windows: &[_] =
+            if self.ranks > WINDOWS_OF_THREE.len() { &WINDOWS_OF_FIVE } else { &WINDOWS_OF_THREE };
+        let (first, len) = windows[self.rank % windows.len()];
+        let timeout = first + draw % len;
         debug_assert!((ELECTION_TICKS_MIN..ELECTION_TICKS_MAX).contains(&timeout));
         self.timeout = (timeout, self.engine.term);
         self.engine.set_randomized_election_timeout(timeout);
@@ -44,6 +48,12 @@ impl Raft {
     pub fn set_rank(&mut self, rank: usize) {
         self.rank = rank;
         self.draw_timeout();
+    }
+
+    /// Sets this replica's rank, and the number of replicas that have one.
+    pub(in crate::shard) fn set_rank_among(&mut self, rank: usize, ranks: usize) {
+        self.ranks = ranks;
+        self.set_rank(rank);
     }
 
     /// Advances the clock by `ticks`. A leader sends heartbeats if `is_beat` is set.

@@ -12,6 +12,7 @@ use crate::shard::{Group, Machine, Origin, Submission};
 use crate::worker::WorkerMessage;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::frame::WireError;
+use ringfort_wire::map::DurabilityStep;
 use ringfort_wire::{ClusterMap, GroupId, MetaWrite};
 
 /// Most new replicas that the leaders of one worker seed with state at a time.
@@ -25,6 +26,7 @@ impl<D: Disk> WorkerCore<D> {
         self.ports.map.iter().for_each(|map| self.local_hub.follow_map(map));
         let Some(map) = self.ports.map.clone() else { return Ok(()) };
         self.read_age_us_max = read_age_us_max(&map);
+        self.durability.follow_map(&map, self.shared.kept_epoch());
         self.budget.follow_map(&map, &self.options.node, self.shared.workers);
         // If the map knows this node by another data folder, its seats belong to the replicas in that folder, and
         // running them here would let them vote twice. A node that has left the cluster just removes its replicas and
@@ -193,6 +195,11 @@ impl<D: Disk> WorkerCore<D> {
     pub fn meta_report(&mut self, body: &[u8]) -> Result<(), WireError> {
         match MetaWrite::from_json(body) {
             Ok(MetaWrite::Arrived(_) | MetaWrite::Left(_) | MetaWrite::Aside(_) | MetaWrite::Reseat(_)) => {
+                self.propose_meta_write(body)
+            }
+            Ok(MetaWrite::Set(pairs))
+                if let Some(DurabilityStep::Synced { .. }) = DurabilityStep::from_pairs(&pairs) =>
+            {
                 self.propose_meta_write(body)
             }
             Ok(MetaWrite::Here(node)) => self.receive_node_heartbeat(node),

@@ -7,8 +7,10 @@ use crate::meta::Change;
 use crate::shard::{Machine, Origin, Submission};
 use ringfort_session::meta_requests;
 use ringfort_wire::entry::OpKind;
+use ringfort_wire::map::DurabilityStep;
 use ringfort_wire::settings;
 use ringfort_wire::{GroupId, MetaAnswer, MetaWrite, level};
+use std::collections::BTreeMap;
 
 impl<D: Disk> WorkerCore<D> {
     /// Submits a cluster map change. [`Self::take_meta_answers`] returns its answer under `number`.
@@ -32,10 +34,15 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// On the meta group's leader, refuses to raise the feature level beyond what any node or linked proxy knows.
+    /// On the meta group's leader, refuses to raise the feature level beyond what any node or linked proxy knows, and
+    /// to change the durability at a level whose nodes would not follow.
     fn check_level(&self, write: MetaWrite) -> Result<MetaWrite, String> {
-        let (&MetaWrite::Level(level), Some(map)) = (&write, &self.ports.map) else { return Ok(write) };
         let leads = self.groups.get(GroupId::META.0).is_some_and(|group| group.raft().is_leader());
+        let is_durability = matches!(&write, MetaWrite::Set(pairs) if is_durability_request(pairs));
+        if leads && is_durability && self.shared.level() < level::BOUNDS {
+            return Err("ERR run `ringfort upgrade --finish` before you change the durability".to_owned());
+        }
+        let (&MetaWrite::Level(level), Some(map)) = (&write, &self.ports.map) else { return Ok(write) };
         if !leads || level <= map.feature_level {
             return Ok(write);
         }
@@ -120,12 +127,17 @@ impl<D: Disk> WorkerCore<D> {
     }
 }
 
+fn is_durability_request(pairs: &BTreeMap<String, String>) -> bool {
+    matches!(DurabilityStep::from_pairs(pairs), Some(DurabilityStep::Request { .. }))
+}
+
 /// Decodes and validates a change before it is logged. Once it is in the log, every version must accept it.
 fn checked(body: &[u8]) -> Result<MetaWrite, String> {
     match MetaWrite::from_json(body).map_err(|error| format!("ERR {error}"))? {
         MetaWrite::Set(pairs) if let Some(change) = ringfort_wire::following::Change::from_pairs(&pairs) => {
             Ok(change.to_write())
         }
+        MetaWrite::Set(pairs) if is_durability_request(&pairs) => Ok(MetaWrite::Set(pairs)),
         MetaWrite::Set(pairs) if ringfort_wire::backup::is_report(&pairs) => Ok(MetaWrite::Set(pairs)),
         MetaWrite::Set(pairs) if crate::meta::addresses::is_sentinel_report(&pairs) => {
             Ok(MetaWrite::Set(pairs))

@@ -228,7 +228,9 @@ impl<D: Disk> WorkerCore<D> {
             if group.raft().is_leader() && group.raft().is_own_term_applied() {
                 reseats.extend(spec.asides.iter().map(|aside| (id, aside.replica)));
             }
-            if !spec.is_given_up() || !group.raft().is_leaderless() {
+            let is_given_up =
+                spec.loss_accepted_ms.is_some() || recover::lacks_majority(spec, map.feature_level);
+            if !is_given_up || !group.raft().is_leaderless() {
                 self.quarantine.leaderless.remove(&id);
             } else if ticks >= *self.quarantine.leaderless.entry(id).or_insert(ticks) + LEADERLESS_TICKS {
                 withdrawn.push(id);
@@ -263,12 +265,12 @@ impl<D: Disk> WorkerCore<D> {
         let waiting: Vec<(u16, u32, bool)> = map
             .all_groups()
             .filter(|(_, group)| leads && !group.asides.is_empty())
-            .map(|(id, group)| (id.0, group.incarnation, recover::has_majority_reported(group)))
+            .map(|(id, group)| (id.0, group.incarnation, recover::can_restart_without_the_rest(group)))
             .collect();
         self.quarantine.unreported.retain(|id, _| waiting.iter().any(|(waits, ..)| waits == id));
-        for (group, incarnation, has_majority_reported) in waiting {
+        for (group, incarnation, can_restart) in waiting {
             let since = *self.quarantine.unreported.entry(group).or_insert(self.ticks);
-            if has_majority_reported && self.ticks >= since + RECOVERY_WAIT_TICKS {
+            if can_restart && self.ticks >= since + RECOVERY_WAIT_TICKS {
                 self.propose_meta_write(
                     &MetaWrite::Recover { group, incarnation, accept_loss: false }.to_json(),
                 );

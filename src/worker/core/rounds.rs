@@ -11,7 +11,6 @@ use crate::log::{Disk, LogError};
 use crate::shard::Group;
 use crate::shard::machine::fetch_records;
 use crate::shard::raft::FastMessage;
-use ringfort_session::Host as _;
 use ringfort_store::{KeyLocation, Store};
 use ringfort_wire::GroupId;
 use smallvec::SmallVec;
@@ -227,8 +226,7 @@ impl<D: Disk> WorkerCore<D> {
     /// Notifies the groups of the rounds that are now as durable as their mode requires.
     pub(super) fn release(&mut self) {
         let synced = self.log.borrow().synced();
-        let is_fsync = self.view.map().is_some_and(|m| m.fsync);
-        self.log_writer.release(synced, is_fsync, |id, number| {
+        self.log_writer.release(synced, self.durability.is_fsync(), |id, number| {
             if let Some(group) = self.groups.get_mut(id) {
                 group.persisted(number, &mut self.ports);
                 if group.has_work() {

@@ -1,5 +1,6 @@
 //! Starts a worker: opens its log and snapshots, repairs what a crash left half done, and starts its replicas.
 
+use super::durability::Durability;
 use super::fast_path::FastPath;
 use super::groups::Groups;
 use super::lifecycle::Lifecycle;
@@ -58,6 +59,7 @@ impl<D: Disk> WorkerCore<D> {
             groups: Groups::default(),
             log,
             log_writer: Default::default(),
+            durability: Durability::new(map),
             snapshots: Snapshots::new(snapshots),
             backups: Default::default(),
             ports,

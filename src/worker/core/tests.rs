@@ -2,6 +2,7 @@
 
 mod bounds;
 mod clients;
+mod durability;
 mod hubs;
 mod local_reads;
 mod many;

@@ -1,0 +1,140 @@
+//! Changes `durability` on a running cluster (`docs/internals/durability.md`).
+//!
+//! After a power loss, a node trusts its log if the map in its data folder says `fsync`. So a change to `fsync` sets
+//! [`ClusterMap::fsync`] last, once every node has synced its log and waits for syncs. A change to `buffered` clears it
+//! first, and each node goes on waiting for syncs until it has stored that map.
+
+use super::ClusterMap;
+use crate::MetaWrite;
+use ringfort_ring::NodeId;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The name under which a [`DurabilityStep`] travels in [`MetaWrite::Set`]. No setting has this name.
+const STEP_NAME: &str = "ringfort durability";
+
+/// The last change of the durability.
+///
+/// # Invariants
+/// - `awaited` is empty while [`ClusterMap::fsync`] is set.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DurabilityChange {
+    epoch: u64,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    awaited: BTreeSet<NodeId>,
+}
+
+/// A step of a change of the durability. Each is idempotent, and needs [`level::BOUNDS`](crate::level::BOUNDS).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum DurabilityStep {
+    /// An operator asks for a durability.
+    Request {
+        /// Whether it is `fsync`.
+        fsync: bool,
+        /// The [`planned_epoch`](ClusterMap::planned_epoch) of the map that the request is based on, for compare-and-set.
+        planned_epoch: u64,
+    },
+    /// A node has stored the request for `fsync`, waits for syncs, and has synced all that it acknowledged before.
+    Synced {
+        /// The node.
+        node: NodeId,
+        /// The [epoch](DurabilityChange::epoch) of the request.
+        epoch: u64,
+    },
+}
+
+impl DurabilityChange {
+    /// The state of a cluster that still has its first durability.
+    const NONE: &Self = &Self { epoch: 0, awaited: BTreeSet::new() };
+
+    /// The epoch at which the change was requested; 0 if there has been none.
+    pub fn epoch(&self) -> u64 {
+        self.epoch
+    }
+
+    /// The nodes that have yet to sync their logs before the cluster promises `fsync`. Empty once the change is over.
+    pub fn awaited(&self) -> &BTreeSet<NodeId> {
+        &self.awaited
+    }
+}
+
+impl DurabilityStep {
+    /// The request to the meta group.
+    pub fn to_write(&self) -> MetaWrite {
+        let json = serde_json::to_string(self).expect("a step has only plain values");
+        MetaWrite::Set([(STEP_NAME.to_owned(), json)].into())
+    }
+
+    /// The step that the pairs of a [`MetaWrite::Set`] stand for; `None` if they are anything else.
+    pub fn from_pairs(pairs: &BTreeMap<String, String>) -> Option<Self> {
+        serde_json::from_str(pairs.get(STEP_NAME).filter(|_| pairs.len() == 1)?).ok()
+    }
+}
+
+impl ClusterMap {
+    /// The last change of the durability.
+    pub fn durability_change(&self) -> &DurabilityChange {
+        self.meta.durability.as_deref().unwrap_or(DurabilityChange::NONE)
+    }
+
+    /// Whether the durability is `fsync`, or is changing to it.
+    pub fn wants_fsync(&self) -> bool {
+        self.fsync || !self.durability_change().awaited.is_empty()
+    }
+
+    /// Applies a step, and raises the epoch if it has an effect.
+    ///
+    /// # Errors
+    /// An error reply if a request was planned before another change of the cluster.
+    pub fn change_durability(&mut self, step: &DurabilityStep) -> Result<(), &'static [u8]> {
+        match step {
+            // Check for a repeat before checking the epoch, which the first copy of a resent request has raised.
+            DurabilityStep::Request { fsync, .. } if *fsync == self.wants_fsync() => {}
+            DurabilityStep::Request { planned_epoch, .. } if *planned_epoch != self.planned_epoch => {
+                return Err(b"-ERR the cluster has changed meanwhile; plan again\r\n");
+            }
+            DurabilityStep::Request { fsync, .. } => {
+                self.epoch += 1;
+                self.planned_epoch = self.epoch;
+                // A replica that is added later starts from a map with this request, so it never acknowledges early.
+                let awaited = if *fsync { self.holders().cloned().collect() } else { BTreeSet::new() };
+                self.meta.durability = Some(Box::new(DurabilityChange { epoch: self.epoch, awaited }));
+                self.fsync = false;
+            }
+            // A report on an earlier request is void: the node may have acknowledged unsynced writes since.
+            DurabilityStep::Synced { node, epoch } if *epoch == self.durability_change().epoch => {
+                self.stop_awaiting(|awaited| awaited == node);
+            }
+            DurabilityStep::Synced { .. } => {}
+        }
+        Ok(())
+    }
+
+    /// Stops waiting for the nodes whose replicas have all left their groups, so that a dead node can be removed or
+    /// replaced during a change to `fsync`.
+    pub fn advance_durability(&mut self) {
+        if !self.durability_change().awaited.is_empty() {
+            let holders: BTreeSet<&NodeId> = self.holders().collect();
+            let awaited = self.durability_change().awaited.iter();
+            let emptied: Vec<NodeId> = awaited.filter(|node| !holders.contains(node)).cloned().collect();
+            self.stop_awaiting(|node| emptied.contains(node));
+        }
+    }
+
+    /// The node of each replica of a partition. The meta group always syncs.
+    fn holders(&self) -> impl Iterator<Item = &NodeId> {
+        self.groups.iter().flat_map(|group| group.peers().map(|seat| &seat.node))
+    }
+
+    fn stop_awaiting(&mut self, is_done: impl Fn(&NodeId) -> bool) {
+        let Some(change) = &mut self.meta.durability else { return };
+        let before = change.awaited.len();
+        change.awaited.retain(|node| !is_done(node));
+        if change.awaited.len() < before {
+            self.fsync = change.awaited.is_empty();
+            self.epoch += 1;
+        }
+    }
+}
