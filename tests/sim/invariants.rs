@@ -104,6 +104,8 @@ pub(crate) struct Invariants {
     pub(crate) turned: u64,
     /// Number of times that a node was declared down.
     pub(crate) downs: u64,
+    /// Changes of a partition's number of seats, by the old and the new number.
+    pub(crate) resizes: BTreeMap<(usize, usize), u64>,
 }
 
 impl Invariants {
@@ -327,6 +329,10 @@ impl Invariants {
             news.extend(pairs().filter(|(before, now)| before != now).map(|(_, (id, _))| id));
             let turned = pairs().filter(|((_, before), (_, now))| before.turned_epoch < now.turned_epoch);
             self.turned += turned.count() as u64;
+            let sizes = pairs().skip(1).map(|((_, before), (_, now))| (before.seats.len(), now.seats.len()));
+            sizes
+                .filter(|(old, new)| old != new)
+                .for_each(|sizes| *self.resizes.entry(sizes).or_default() += 1);
             let was_down = |id| newest.node(id).is_some_and(|node| node.is_down);
             let downs = map.nodes.iter().filter(|node| node.is_down && !was_down(&node.id));
             self.downs += downs.count() as u64;
@@ -465,7 +471,7 @@ fn at<T: Default>(list: &mut Vec<T>, number: usize) -> &mut T {
 
 /// Returns what a restart would recover in the worst case that the durability mode allows: only synced data if
 /// `needs_sync`, otherwise everything written.
-fn recover(disk: &MemDisk, needs_sync: bool) -> Result<BTreeMap<u16, Recovered>, String> {
+pub(crate) fn recover(disk: &MemDisk, needs_sync: bool) -> Result<BTreeMap<u16, Recovered>, String> {
     let (image, last_stop) =
         if needs_sync { (disk.synced(), LastStop::Machine) } else { (disk.written(), LastStop::Process) };
     let options = LogOptions { last_stop, ..LogOptions::default() };

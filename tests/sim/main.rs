@@ -334,6 +334,33 @@ fn moving_liveness() {
     run_until_seen(seeds, MOVING_LIVENESS_SEEDS_LEN, &[("a change of the members", |report| report.changes)]);
 }
 
+/// Five replicas lose two machines at once in `buffered` mode, and no acknowledged write.
+#[test]
+fn five_replicas() {
+    let seeds = seeds_of_mode(options::CRASH_SEEDS + options::FIVE_BIT, 0);
+    run_until_seen(seeds, 1, &[("two machines that crashed at once", |report| report.double_losses)]);
+}
+
+/// `replicas` changes between 3 and 5, while faults hit two nodes at once.
+#[test]
+fn changing_replicas() {
+    let events: [Event; 2] = [
+        ("a partition that grew to five", |report| report.resizes.get(&(3, 5)).copied().unwrap_or(0)),
+        ("a partition that shrank to three", |report| report.resizes.get(&(5, 3)).copied().unwrap_or(0)),
+    ];
+    run_until_seen(seeds_of_mode(options::MOVING_SEEDS + options::FIVE_BIT, 1), 1, &events);
+}
+
+/// The durability changes both ways, and the power fails between every two steps; see `world/durability.rs`.
+#[test]
+fn changing_durability() {
+    let events: [Event; 2] = [
+        ("a power loss at every step", |report| u64::from(report.power_losses.len() == world::STEPS.len())),
+        ("a power loss at all nodes", |report| report.blackouts),
+    ];
+    run_until_seen(seeds_of_mode(options::DURABILITY_BIT, 0), 1, &events);
+}
+
 /// With every queue at capacity 1, the cluster still makes progress: no two links deadlock.
 #[test]
 fn every_queue_at_capacity_one() {

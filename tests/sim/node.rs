@@ -1,6 +1,7 @@
 //! A simulated node: the production worker cores, with in-memory disks and inaccurate clocks.
 
 use crate::options::Options;
+use crate::world::Step;
 use ringfort::clock::{Clock, Now};
 use ringfort::log::{LastStop, LogOptions, MemDisk};
 use ringfort::shard::limits::Limits;
@@ -130,6 +131,8 @@ pub(crate) struct Node {
     pub(crate) level: u16,
     /// The map stored in the node's data folder.
     pub(crate) kept: Option<ClusterMap>,
+    /// How far the node had got in a change of the durability at the last check.
+    pub(crate) durability_step: Option<Step>,
 }
 
 impl Node {
@@ -161,6 +164,7 @@ impl Node {
             is_full: false,
             store_id: number as u128 + 1,
             level: options.first_level(),
+            durability_step: None,
             kept: (number < options.members).then(|| map.clone()),
         }
     }

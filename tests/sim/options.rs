@@ -27,6 +27,11 @@ pub(crate) const CAPACITY_SEEDS: u64 = 5 << 32;
 /// First seed of the range that mixes two versions.
 pub(crate) const UPGRADE_SEEDS: u64 = 11 << 31;
 
+/// The bit by which a seed of any range has five replicas, and faults that hit two nodes at once.
+pub(crate) const FIVE_BIT: u64 = 1 << 30;
+/// The bit by which a seed of any range but that of upgrades changes its durability again and again.
+pub(crate) const DURABILITY_BIT: u64 = 1 << 29;
+
 /// Whether this seed runs with a memory limit.
 pub(crate) fn has_memory_limit(seed: u64) -> bool {
     (MEMORY_SEEDS..CRASH_SEEDS).contains(&seed)
@@ -152,6 +157,7 @@ pub(crate) struct Options {
     pub(crate) down_after_s: Option<u32>,
     pub(crate) replicas: u16,
     pub(crate) workers: u16,
+    /// Whether the cluster forms with `fsync`.
     pub(crate) fsync: bool,
     pub(crate) proxies: usize,
     pub(crate) proxy_clients: usize,
@@ -212,6 +218,22 @@ impl Options {
         let mut options = Self::draw(seed);
         if (CAPACITY_SEEDS..UPGRADE_SEEDS).contains(&seed) {
             options.set_capacities_to_one();
+        }
+        if options.has_five() {
+            options.use_five_replicas();
+        }
+        if options.changes_durability() {
+            // A machine may crash only while the cluster is whole, which `world/durability.rs` waits for.
+            options.mix = FaultMix {
+                crash: 0,
+                wipe: 0,
+                damage: 0,
+                vanish: 0,
+                kill: options.mix.kill.max(1),
+                ..options.mix
+            };
+            options.fault_every_us *= 3;
+            options.replicas = options.replicas.max(3);
         }
         if crate::world::has_pipelines(seed) || crate::distributed::is_in(seed) {
             // These workloads replace a part of the usual load.
@@ -350,6 +372,24 @@ impl Options {
         }
     }
 
+    /// Gives the partitions five replicas. With membership changes, half of the runs begin with three.
+    fn use_five_replicas(&mut self) {
+        let mut rng = Rng::new(self.seed ^ 0x6669_7665);
+        self.members = if rng.one_in(4) { 6 } else { 5 };
+        self.nodes = if self.changes_members() { 6 } else { self.members };
+        self.replicas = if self.changes_members() && rng.one_in(2) { 3 } else { 5 };
+    }
+
+    /// Whether the partitions have five replicas, at least at times.
+    pub(crate) fn has_five(&self) -> bool {
+        self.seed & FIVE_BIT != 0
+    }
+
+    /// Whether an operator changes the durability during the run.
+    pub(crate) fn changes_durability(&self) -> bool {
+        self.seed & DURABILITY_BIT != 0 && !self.is_upgrading
+    }
+
     /// Draws a node's limits. Each is tiny in one run of three, so that rare code paths run all the time.
     fn shrink(rng: &mut Rng, later: &mut Rng) -> Limits {
         let usual = Limits::default();
@@ -451,7 +491,8 @@ impl Options {
     pub(crate) fn follows_map(&self) -> bool {
         self.mix.loses_folders()
             || self.changes_members()
-            || self.nodes == 4
+            || self.changes_durability()
+            || matches!(self.nodes, 4 | 6)
             || self.is_upgrading
             || (self.mix.crash > 0 && !self.fsync)
     }
@@ -552,6 +593,9 @@ impl std::fmt::Display for Options {
                 "  members   change within {} ms, again and again; silent ones are down {down_after}",
                 ms(self.change_us)
             )?;
+        }
+        if self.changes_durability() {
+            writeln!(f, "  durability changes again and again, with power losses between its steps")?;
         }
         if self.is_upgrading {
             writeln!(f, "  versions  two, at first the one that knows level {}", self.first_level())?;

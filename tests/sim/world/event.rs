@@ -95,6 +95,12 @@ pub(super) enum Event {
     },
     /// An operator requests a membership change.
     Change,
+    /// An operator requests the other durability.
+    Durability,
+    /// The power fails between two steps of a change of the durability.
+    PowerLoss {
+        node: usize,
+    },
     /// The producer and the consumers of blocking queues take a step.
     Queues,
     /// The contenders for a lock take a step.

@@ -32,7 +32,26 @@ impl World {
             _ => Some(node),
         };
         host.into_iter().for_each(|host| self.count_victim(weights[kind].0, host));
-        match weights[kind].0 {
+        let fault = weights[kind].0;
+        if self.options.has_five() && self.rng.one_in(2) {
+            match fault {
+                Fault::Wipe if !self.options.changes_members() => self.wipe_two(node),
+                Fault::Partition | Fault::Pause | Fault::Kill | Fault::Full | Fault::Slow | Fault::Leave => {
+                    let second = self.node_other_than(node);
+                    self.inject(fault, second, length)?;
+                }
+                _ => {}
+            }
+        }
+        self.inject(fault, node, length)
+    }
+
+    fn node_other_than(&mut self, node: usize) -> usize {
+        (node + 1 + self.rng.index(self.nodes.len() - 1)) % self.nodes.len()
+    }
+
+    fn inject(&mut self, fault: Fault, node: usize, length: u64) -> Result<(), String> {
+        match fault {
             Fault::Partition => self.partition(length),
             Fault::Cut => {
                 let conn = self.rng.index(self.conns.len());
@@ -45,7 +64,8 @@ impl World {
             }
             Fault::Kill => self.end_some(node, Death::Kill),
             Fault::Crash if self.options.fsync => self.end_some(node, Death::Crash),
-            Fault::Crash => self.crash_one(node),
+            Fault::Crash if self.can_crash() => self.crash_minority(node),
+            Fault::Crash => {}
             Fault::Full => self.fill(node, length),
             Fault::BadSync => {
                 if self.nodes[node].is_up {
@@ -160,12 +180,31 @@ impl World {
         self.after(2 * SECOND, Event::Die { node, life, is_crash: death == Death::Crash });
     }
 
-    /// Crashes one machine in `buffered` mode, but only if all replicas are healthy, so that the others hold every
+    /// Whether machines may crash in `buffered` mode: all replicas are healthy, so that the others hold every
     /// acknowledged write.
-    fn crash_one(&mut self, node: usize) {
-        if self.is_whole() && self.nodes.iter().all(|n| n.is_up && !n.is_full) {
-            self.report.suspects += 1;
-            self.die(node, Death::Crash);
+    pub(super) fn can_crash(&self) -> bool {
+        self.is_whole() && self.nodes.iter().all(|n| n.is_up && !n.is_full)
+    }
+
+    /// Crashes one machine or, with five replicas, two at once.
+    pub(super) fn crash_minority(&mut self, node: usize) {
+        self.report.suspects += 1;
+        if self.newest_map().replicas == 5 {
+            let second = self.node_other_than(node);
+            self.report.double_losses += 1;
+            self.die(second, Death::Crash);
+        }
+        self.die(node, Death::Crash);
+    }
+
+    /// Wipes the data folders of two of five replicas at once, if all are healthy.
+    fn wipe_two(&mut self, node: usize) {
+        if self.can_crash() {
+            self.report.double_losses += 1;
+            for node in [node, self.node_other_than(node)] {
+                self.die(node, Death::Kill);
+                self.lose_folder(node);
+            }
         }
     }
 

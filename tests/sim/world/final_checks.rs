@@ -198,6 +198,14 @@ impl World {
         if level != FEATURE_LEVEL {
             return Err(format!("liveness: the feature level stays at {level}; {}", self.leaders()));
         }
+        if !self.newest_map().durability_change().awaited().is_empty() {
+            self.checks += 1;
+            if self.checks < CHECKS_MAX {
+                self.after(100_000, Event::FinalCheck);
+                return Ok(());
+            }
+            return Err(format!("liveness: {:?} does not end", self.newest_map().durability_change()));
+        }
         if self.newest_map().following().import(super::imports::ID).is_some() {
             self.checks += 1;
             if self.checks < CHECKS_MAX {

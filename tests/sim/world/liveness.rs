@@ -122,6 +122,7 @@ impl World {
             && self.can_spare(&[first, second])
         {
             rest.push(second);
+            self.report.double_losses += 1;
         }
         let core: Vec<usize> = (0..self.nodes.len()).filter(|n| !rest.contains(n)).collect();
         for &node in &core {

@@ -61,7 +61,9 @@ impl World {
         let may_join =
             |n: &Node| !(knows && n.has_vanished) && (map.node(&n.id).is_some() || n.kept.is_none());
         let mut numbers: Vec<usize> = (0..self.nodes.len()).filter(|&n| may_join(&self.nodes[n])).collect();
-        for _ in 0..self.rng.range(0, numbers.len().saturating_sub(MEMBERS_MIN) as u64) {
+        let has_five = self.options.has_five() && numbers.len() >= 5;
+        let fewest = if has_five && !self.rng.one_in(4) { 5 } else { MEMBERS_MIN };
+        for _ in 0..self.rng.range(0, numbers.len().saturating_sub(fewest) as u64) {
             let gone = self.rng.index(numbers.len());
             numbers.remove(gone);
         }
@@ -83,15 +85,18 @@ impl World {
             .map(|m| NodeSpec { id: m.id.clone(), weight: m.weight, zone: m.zone.clone() })
             .collect();
         let now = Placement { partitions: map.groups.iter().map(aim_of).collect() };
+        let has_five = has_five && nodes.len() >= 5;
         let replicas = match map.replicas {
             _ if self.is_healed => 3,
+            _ if has_five => [1, 3, 3, 3, 5, 5, 5, 5][self.rng.index(8)],
+            5 => 3,
             replicas if self.rng.one_in(8) => 4 - replicas,
             replicas => replicas,
         };
         let placed = place(Some(&now), &specs, map.partitions, replicas);
-        let partitions = placed.expect("three members are enough").partitions;
+        let partitions = placed.expect("there are enough members").partitions;
         let mut meta: Vec<_> = nodes.iter().map(|m| m.id.clone()).collect();
-        while meta.len() > MEMBERS_MIN {
+        while meta.len() > if has_five { 5 } else { MEMBERS_MIN } {
             meta.remove(self.rng.index(meta.len()));
         }
         let leader = meta[self.rng.index(meta.len())].clone();

@@ -6,6 +6,7 @@ mod caches;
 mod channels;
 mod clients;
 mod distributed;
+mod durability;
 mod event;
 mod faults;
 mod final_checks;
@@ -34,6 +35,7 @@ pub(crate) use accepted::ACCEPTED_SEEDS;
 pub(crate) use backups::{BACKUP_SEEDS, is_in as has_backups};
 pub(crate) use caches::CACHE_SEEDS;
 pub(crate) use channels::CHANNEL_SEEDS;
+pub(crate) use durability::{STEPS, Step};
 pub(crate) use imports::IMPORT_SEEDS;
 pub(crate) use locks::LOCK_SEEDS;
 pub(crate) use pipelines::is_in as has_pipelines;
@@ -46,7 +48,7 @@ use crate::history::{History, Request};
 use crate::invariants::Invariants;
 use crate::net::{Conn, Host, Use};
 use crate::node::{Clocks, Death, Node};
-use crate::options::{Options, PARTITIONS};
+use crate::options::{Options, PARTITIONS, SECOND};
 use crate::rng::Rng;
 use crate::settings::{self, Settings};
 use crate::trace::Trace;
@@ -275,6 +277,9 @@ impl World {
             let after = self.rng.below(self.options.change_us);
             self.after(after, Event::Change);
         }
+        if self.options.changes_durability() {
+            self.after(SECOND, Event::Durability);
+        }
         // A proxy learns from the map that channels, CLIENT ORDER and other databases may be used.
         let has_channels = channels::is_in(self.options.seed);
         let has_pipelines = pipelines::is_in(self.options.seed);
@@ -369,6 +374,7 @@ impl World {
         self.report.member_steps = self.invariants.member_steps;
         self.report.turned = self.invariants.turned;
         self.report.downs = self.invariants.downs;
+        self.report.resizes = std::mem::take(&mut self.invariants.resizes);
         let cores = self.nodes.iter().flat_map(|n| n.workers.iter().filter_map(|w| w.core.as_ref()));
         for status in cores.flat_map(|core| core.groups()).map(|group| group.status()) {
             self.report.evicted += status.evicted_keys;
@@ -427,6 +433,8 @@ impl World {
             | Event::Transactions
             | Event::ReplaceProxy { .. }
             | Event::Change
+            | Event::Durability
+            | Event::PowerLoss { .. }
             | Event::ProxyMaps
             | Event::Upgrade
             | Event::Fault
@@ -523,6 +531,14 @@ impl World {
                 self.change_members();
                 Ok(())
             }
+            Event::Durability => {
+                self.change_durability();
+                Ok(())
+            }
+            Event::PowerLoss { node } => {
+                self.lose_power(node);
+                Ok(())
+            }
             Event::ProxyMaps => {
                 self.follow_maps_in_proxies();
                 Ok(())
@@ -560,8 +576,12 @@ impl World {
                 Ok(())
             }
             Event::FollowMap { node } => {
+                // The node is about to store its map, which may end a step of a change of the durability.
+                if self.nodes[node].durability_step == Some(Step::BufferedSeen) {
+                    self.check_synced(node)?;
+                }
                 self.follow_map(node);
-                Ok(())
+                self.follow_durability(node)
             }
             Event::Heal => self.heal(),
             Event::Flap { node } => {

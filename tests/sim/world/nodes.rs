@@ -178,6 +178,7 @@ impl World {
         }
         self.check(node, worker)?;
         self.check_leads(node, worker)?;
+        self.follow_durability(node)?;
         self.check_budgets(node, worker)?;
         self.wake_hosted_proxy(node, worker);
         if wants_turn {
@@ -255,7 +256,7 @@ impl World {
                 upgrades::LEVELS => {
                     self.report.raises += u64::from(matches!(answer, MetaAnswer::Done(_)));
                 }
-                super::imports::IMPORTS => {}
+                super::imports::IMPORTS | super::durability::DURABILITY => {}
                 super::functions::FUNCTIONS => of_functions.push(answer),
                 members::CHANGES.. => {
                     self.report.changes += u64::from(matches!(answer, MetaAnswer::Done(_)));
@@ -267,8 +268,9 @@ impl World {
             let w = &state.workers[worker];
             let term_of = |id, index| w.core.as_ref()?.group(id)?.raft().term_at(index);
             let batches = raft.iter().map(|(_, _, bytes)| &bytes[..]);
+            let is_fsync = state.kept.as_ref().is_some_and(|map| map.fsync);
             self.invariants
-                .check_promises(batches, &w.disk, self.options.fsync, term_of)
+                .check_promises(batches, &w.disk, is_fsync, term_of)
                 .map_err(|e| format!("n{}: {e}", node + 1))?;
         }
         let Some(core) = &mut state.workers[worker].core else { return Ok(()) };

@@ -1,5 +1,6 @@
 //! Counters of what happened in a run.
 
+use super::Step;
 use crate::distributed::logs::Counts;
 use crate::options::{Fault, SECOND};
 use std::collections::BTreeMap;
@@ -66,6 +67,13 @@ pub(crate) struct Report {
     pub(crate) left: u64,
     /// Machines that crashed in `buffered`.
     pub(crate) suspects: u64,
+    /// Times that two nodes together lost their power or their folders, or stayed broken.
+    pub(crate) double_losses: u64,
+    /// Changes of a partition's number of seats, by the old and the new number.
+    pub(crate) resizes: BTreeMap<(usize, usize), u64>,
+    /// Power losses during changes of the durability, by step. The next field counts those that hit all nodes.
+    pub(crate) power_losses: BTreeMap<Step, u64>,
+    pub(crate) blackouts: u64,
     /// Damaged logs or snapshots with which a node refused to start.
     pub(crate) damages: u64,
     /// Packets that were read after their connection had broken.
@@ -170,6 +178,8 @@ impl Report {
             ("versions_installed", self.installs),
             ("levels_raised", self.raises),
             ("machines_suspect", self.suspects),
+            ("double_losses", self.double_losses),
+            ("blackouts", self.blackouts),
             ("follower_reads", self.follower_reads),
             ("local_follower_reads", self.local_follower_reads),
             ("local_reads_crossed", self.local_reads_crossed),
@@ -208,7 +218,13 @@ impl Report {
             .victims
             .iter()
             .map(|((fault, role), count)| (format!("moving_{fault:?}_{role:?}").to_lowercase(), *count));
-        counts.chain(faults).chain(victims).collect()
+        let resizes =
+            self.resizes.iter().map(|((old, new), count)| (format!("seats_{old}_to_{new}"), *count));
+        let power_losses = self
+            .power_losses
+            .iter()
+            .map(|(step, count)| (format!("power_loss_{step:?}").to_lowercase(), *count));
+        counts.chain(faults).chain(victims).chain(resizes).chain(power_losses).collect()
     }
 
     /// Adds another run's counters to these.
@@ -254,6 +270,14 @@ impl Report {
         self.raises += other.raises;
         self.left += other.left;
         self.suspects += other.suspects;
+        self.double_losses += other.double_losses;
+        for (&sizes, count) in &other.resizes {
+            *self.resizes.entry(sizes).or_default() += count;
+        }
+        for (&step, count) in &other.power_losses {
+            *self.power_losses.entry(step).or_default() += count;
+        }
+        self.blackouts += other.blackouts;
         self.damages += other.damages;
         self.late += other.late;
         self.evicted += other.evicted;

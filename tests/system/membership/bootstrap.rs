@@ -11,6 +11,19 @@ use std::time::Duration;
 fn nothing_forms_until_all_nodes_agree() {
     let mut cluster = Cluster::prepare(Options::default());
     cluster.start_node(0);
+    let at = cluster.addresses[0].client.to_string();
+    for args in [["status", "--config", "FILE"], ["status", "--at", &at]] {
+        eventually("a status that names the missing nodes", START, || {
+            match super::moves::command(&cluster, &args) {
+                (Some(1), said)
+                    if said.contains("not formed yet: nodes n2, n3 do not answer yet; every node") =>
+                {
+                    Ok(())
+                }
+                (_, said) => Err(said),
+            }
+        });
+    }
     cluster.start_node(1);
     eventually("n1 waits for n3", START, || {
         let said = cluster.node(0).output();

@@ -11,4 +11,5 @@ mod moves;
 #[cfg(debug_assertions)]
 mod names;
 mod plan;
+mod replicas;
 mod restart;

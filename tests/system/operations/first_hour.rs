@@ -209,3 +209,27 @@ fn the_one_binary_fills_measures_and_checks() {
     assert!(ends(&mut home.ringfort("bench"), 2).contains("--target"));
     up.stop();
 }
+
+#[test]
+fn a_single_process_serves_on_a_free_port_and_leaves_nothing_behind() {
+    let home = Home::new();
+    let temporary = home.path("tmp");
+    fs::create_dir(&temporary).expect("the folder is made");
+    let mut up =
+        Process::spawn(home.ringfort("up --single --port 0").env("TMPDIR", &temporary), &home.path("out"));
+    let address: std::net::SocketAddr = eventually("the address", START, || {
+        let said = up.output();
+        let line = said.split_once("is ready on ").and_then(|(_, rest)| rest.split_once('\n'));
+        line.and_then(|(address, _)| address.parse().ok()).ok_or_else(|| said.clone())
+    });
+    let mut client = Client::connect(address);
+    assert_eq!(client.call("MSET a 1 b 2"), "+OK\r\n");
+    assert_eq!(client.call("RENAME a b"), "+OK\r\n");
+    let mut second = home.ringfort(&format!("up --single --port {}", address.port()));
+    let refusal = String::from_utf8(second.output().expect("the binary runs").stderr).expect("text");
+    assert!(refusal.contains("take a free one with --port 0"), "{refusal}");
+    assert_eq!(fs::read_dir(&temporary).expect("a folder").count(), 1);
+    up.signal(Signal::HUP);
+    assert!(up.exit_status(START).success(), "{}", up.output());
+    assert_eq!(fs::read_dir(&temporary).expect("a folder").count(), 0);
+}
