@@ -76,7 +76,7 @@ fn check_config_prints_each_problem_on_its_line() {
         &["check-config", at],
         &[
             &format!(
-                "error: {at}:3: 'replicas' in [cluster] is 4: use 1 (no copy) or 3 (survives the loss of a node)"
+                "error: {at}:3: 'replicas' in [cluster] is 4: use 1 (no copy), 3 (survives the loss of a node) or 5 (of two)"
             ),
             &format!("error: {at}:4: key 'peer' is missing in [[node]]"),
             &format!("error: {at}:7: unknown key 'peeer' in [[node]]; did you mean 'peer'?"),

@@ -23,7 +23,7 @@ use ringfort_session::{Host as _, RingfortQuery};
 use ringfort_store::{ApplyContext, MemoryLimit, Store};
 use ringfort_wire::following::Change;
 use ringfort_wire::functions::{ChangeOutcome, Functions};
-use ringfort_wire::map::{MapChange, MapQuarantine, MapRecovery, MapSeat, WorkerPorts};
+use ringfort_wire::map::{DurabilityStep, MapChange, MapQuarantine, MapRecovery, MapSeat, WorkerPorts};
 use ringfort_wire::{ClusterMap, GroupId};
 use serde_json::Value as Json;
 use std::io::{Read as _, Write as _};
@@ -76,7 +76,6 @@ fn full_map(config: &Config) -> ClusterMap {
     let mut map = first_map(config, 1, &stores(config)).expect("a placement");
     map.epoch = 2;
     map.planned_epoch = 1;
-    map.fsync = true;
     map.former_nodes.insert(NodeId("n9".to_owned()));
     map.settings.insert("requirepass".to_owned(), "secret".to_owned());
     let node = &mut map.nodes[2];
@@ -113,6 +112,9 @@ fn full_map(config: &Config) -> ClusterMap {
     second.recovery = recovery(None);
     map.meta.clone_from(first);
     map.record_access_change(1);
+    map.change_durability(&DurabilityStep::Request { fsync: true, planned_epoch: 1 })
+        .expect("a current plan");
+    (map.fsync, map.planned_epoch) = (true, 1);
     map.change_following(Change::Begin(1, 3));
     map.change_following(Change::Begin(2, 2));
     map.change_following(Change::Request(1));
