@@ -8,10 +8,12 @@
 
 mod hosts;
 mod mistakes;
+mod password;
 mod place;
 mod proxies;
 mod read;
 mod secret;
+pub(crate) mod secret_file;
 mod size;
 mod tls;
 mod warnings;
@@ -218,6 +220,7 @@ impl Config {
         let text = read_text(path)?;
         let mut config = Self::parse(&text, &file)?;
         if let Some(folder) = path.parent() {
+            config.set_password_file(config.password_file().map(|path| folder.join(path)).as_ref());
             let secret = config.cluster.peer_secret_file.iter_mut();
             let tls = config.tls.iter_mut().flat_map(TlsConfig::paths);
             secret.chain(tls).for_each(|path| *path = folder.join(&path));
@@ -240,7 +243,7 @@ impl Config {
 
     /// Returns a fingerprint of the settings that all nodes must agree on before they form a cluster.
     ///
-    /// It covers `[cluster]` except `io`, `protected_mode` and the secret's path, and each node's id, weight, zone and
+    /// It covers `[cluster]` except `io`, `protected_mode` and the paths of secrets, and each node's id, weight, zone and
     /// client, peer, proxy and TLS addresses. It ignores comments, order, the file name, the stand-alone proxy,
     /// logging, certificates, metrics addresses and worker ports.
     pub fn hash(&self) -> u64 {
@@ -257,6 +260,10 @@ impl Config {
         if cluster.moving != Moving::default() {
             let Moving { bytes_per_s, at_once, down_after_s } = cluster.moving;
             put(&mut bytes, &format!("moving {bytes_per_s} {at_once} {down_after_s}"));
+        }
+        // Only one node forms the cluster. If it alone lacked the key, the cluster would start without a password.
+        if self.password_file().is_some() {
+            put(&mut bytes, "password");
         }
         let mut nodes: Vec<&NodeConfig> = self.nodes.iter().collect();
         nodes.sort_by(|a, b| a.id.cmp(&b.id));

@@ -8,6 +8,7 @@
 //! from real encodings, so that fuzzing starts from valid data. In the descriptions of layouts, a number in parentheses
 //! is a size in bytes.
 
+pub mod acl;
 pub mod frames;
 pub mod input;
 pub mod log;
@@ -22,7 +23,7 @@ pub mod text;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// The fuzz targets in this crate.
-pub const TARGETS: [Target; 8] = [
+pub const TARGETS: [Target; 9] = [
     ("resp", resp::run),
     ("reply", reply::run),
     ("log", log::run),
@@ -31,4 +32,5 @@ pub const TARGETS: [Target; 8] = [
     ("machine", machine::run),
     ("text", text::run),
     ("replication", replication::run),
+    ("acl", acl::run),
 ];

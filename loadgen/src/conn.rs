@@ -25,12 +25,24 @@ const READ_BYTES: usize = 64 * 1024;
 /// Maximum size of a reply.
 const REPLY_BYTES_MAX: usize = 512 * 1024 * 1024;
 
-/// The environment variable with the password of the user `default`. A server without passwords accepts any.
+/// The environment variable with the password of the [`USER`]. A server without passwords accepts any.
 pub const PASSWORD: &str = "RINGFORT_PASSWORD";
+/// The environment variable with the name of the user; `default` if it is not set or empty.
+pub const USER: &str = "RINGFORT_USER";
 /// Maximum size of the reply to AUTH.
 const AUTH_REPLY_BYTES_MAX: usize = 512;
 
-/// Connects to `address` (host:port) without TLS, and authenticates if there is a [`PASSWORD`].
+/// The user and the password in the environment; `None` if it has neither.
+pub fn login() -> Option<(String, String)> {
+    match (std::env::var(USER).ok().filter(|user| !user.is_empty()), std::env::var(PASSWORD).ok()) {
+        (None, None) => None,
+        (user, password) => {
+            Some((user.unwrap_or_else(|| "default".to_owned()), password.unwrap_or_default()))
+        }
+    }
+}
+
+/// Connects to `address` (host:port) without TLS, and authenticates if there is a [`login`].
 ///
 /// # Errors
 /// The connection failed, or the password was rejected. In the second case the error text is the server's.
@@ -57,15 +69,16 @@ async fn open_at(address: &str, resolved: SocketAddr, tls: Option<&Connector>) -
             .await
             .map_err(|_| io::Error::other("it does not answer the handshake: is this a TLS port?"))??,
     };
-    if let Ok(password) = std::env::var(PASSWORD) {
-        authenticate(&mut stream, &password).await?;
+    if let Some((user, password)) = login() {
+        authenticate(&mut stream, &user, &password).await?;
     }
     Ok(stream)
 }
 
-async fn authenticate(stream: &mut Stream, password: &str) -> io::Result<()> {
-    let command = format!("*3\r\n$4\r\nAUTH\r\n$7\r\ndefault\r\n${}\r\n{password}\r\n", password.len());
-    stream.write_all(command.as_bytes()).await?;
+async fn authenticate(stream: &mut Stream, user: &str, password: &str) -> io::Result<()> {
+    let mut command = Vec::new();
+    ringfort_resp::write_command(&["AUTH", user, password], &mut command);
+    stream.write_all(&command).await?;
     let mut reply = Vec::new();
     while !reply.ends_with(b"\r\n") {
         if reply.len() > AUTH_REPLY_BYTES_MAX || stream.read_buf(&mut reply).await? == 0 {
@@ -171,7 +184,7 @@ mod tests {
             server.write_all(reply).await?;
             server.shutdown().await
         };
-        let (result, served) = tokio::join!(authenticate(&mut client, "secret word"), serve);
+        let (result, served) = tokio::join!(authenticate(&mut client, "default", "secret word"), serve);
         served.and(result)
     }
 

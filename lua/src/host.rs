@@ -28,7 +28,7 @@ pub trait Host {
     /// writes one reply: in RESP3 if `is_resp3`, otherwise in RESP2.
     fn call(&mut self, command: &[&[u8]], is_resp3: bool, reply: &mut Vec<u8>) -> Answered;
 
-    /// Returns the units that the last [`Host::call`] cost in addition to those that the engine charges for its
+    /// Returns the units that the last [`Host::call`] or [`Host::may_call`] cost in addition to those that the engine charges for its
     /// arguments and its reply. Every replica must return the same number.
     fn take_units(&mut self) -> u32 {
         0

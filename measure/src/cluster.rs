@@ -10,6 +10,7 @@ use ringfort_proxy::{ClientId, Proxy};
 use ringfort_ring::NodeId;
 use ringfort_session::clients::{Address, Clients};
 use ringfort_session::link::LinkId;
+use ringfort_wire::acl::Request;
 use ringfort_wire::frame;
 use ringfort_wire::request::Reply;
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL};
@@ -21,6 +22,9 @@ const NOW: Now = Now { boot_us: 1_000_000_000, wall_ms: 1_700_000_000_000 };
 const TICKS_MAX: usize = 1000;
 /// The deadline of a command, as in `ringfort proxy`.
 const DEADLINE_US: u64 = 5_000_000;
+
+/// The rules of the user `app`. Only the last of its key patterns matches the measured keys.
+const APP_RULES: &str = "on >secret +@read +@write ~session:* ~cart:* ~key:*";
 
 struct FrozenClock;
 
@@ -53,6 +57,9 @@ impl Cluster {
         let mut map = first_map(&config, 1, &stores).expect("the config above allows a placement");
         let first = NodeId("n1".to_owned());
         map.groups.iter_mut().for_each(|group| group.leader = first.clone());
+        let app =
+            Request::set(b"app", APP_RULES.split(' ').map(str::as_bytes)).and_then(|app| app.to_change(&map));
+        map.change_users(&app.expect("the rules above are right"), 0).expect("there is room for a user");
         let nodes = stores.iter().map(|(id, store)| start(&map, id, *store)).collect();
         let mut cluster = Self { map, nodes };
         for _ in 0..TICKS_MAX {

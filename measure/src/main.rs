@@ -45,6 +45,7 @@ fn paths() {
     node(clients, pipeline);
     proxy(clients, pipeline);
     scripts();
+    users(clients, pipeline);
 }
 
 /// Parses the number that follows the flag `name`, or returns `default` if the flag is absent.
@@ -218,6 +219,31 @@ fn proxy(clients: usize, len: usize) {
                 }
             });
         }
+    }
+}
+
+/// Measures GET on the same connections, first as `default` and then as a user with three key patterns.
+fn users(clients: usize, len: usize) {
+    let (sets, gets) = (Pipelines::sets_of(Spread::Many, len), Pipelines::gets_of(Spread::Many, len));
+    let (mut direct, mut proxied) = (Direct::with_clients(1, clients), Proxied::with_clients(1, clients));
+    for pipeline in &sets.requests {
+        direct.ask(pipeline, sets.reply_bytes);
+        proxied.ask(pipeline, sets.reply_bytes, |node| node());
+    }
+    for (who, login) in
+        [("`default`", "AUTH default any\r\n"), ("a user with three key patterns", "AUTH app secret\r\n")]
+    {
+        let logins = vec![login; clients];
+        direct.ask_together(&logins, "+OK\r\n".len());
+        proxied.ask_together(&logins, "+OK\r\n".len(), |node| node());
+        path(&format!("node, GET by {who}"), || {
+            gets.requests.chunks(clients).for_each(|turn| direct.ask_together(turn, gets.reply_bytes));
+        });
+        path(&format!("proxy, GET by {who}"), || {
+            for turn in gets.requests.chunks(clients) {
+                proxied.ask_together(turn, gets.reply_bytes, |node| uncounted(node));
+            }
+        });
     }
 }
 

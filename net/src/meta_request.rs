@@ -1,4 +1,4 @@
-//! Carries out a client's request to the meta group, such as CONFIG SET or FUNCTION LOAD.
+//! Carries out a client's request to the meta group, such as CONFIG SET, ACL SETUSER or FUNCTION LOAD.
 
 use crate::meta;
 use crate::system::random;
@@ -8,8 +8,9 @@ use ringfort_session::functions::examine;
 use ringfort_wire::functions::Change;
 use ringfort_wire::hello::Hello;
 use ringfort_wire::map::ACCESS_SETTINGS;
-use ringfort_wire::{ClusterMap, MetaWrite, PeerSecret};
+use ringfort_wire::{ClusterMap, MetaWrite, PeerSecret, acl};
 use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 const QUEUED: &str = "TRYAGAIN other changes of the functions are in progress; nothing was changed";
 const FORGOTTEN: &str =
@@ -40,6 +41,11 @@ pub async fn run(
         prepare(change).await?;
     }
     let map = known().ok_or("LOADING Ringfort is starting: no cluster map yet")?;
+    if let Some(request) = acl::Request::from_write(&write) {
+        let (base_epoch, map) = change_users(&request, map, (hello, secret), time).await?;
+        let has_changed_access = map.access_outdated_ms(base_epoch).is_some();
+        return install(map, take, has_changed_access).await;
+    }
     if let MetaWrite::Functions(change) = &mut write {
         change.known_epoch = map.epoch;
     }
@@ -55,11 +61,45 @@ pub async fn run(
     let sets_access = matches!(&write, MetaWrite::Set(pairs) if ACCESS_SETTINGS.iter().any(|name| pairs.contains_key(*name)));
     let has_changed_access = sets_access && map.access_outdated_ms(known_epoch).is_some();
     // Install the map even before an error: a client that is told that a library exists must be able to call it.
+    install(map, take, has_changed_access).await?;
+    error.map_or(Ok(()), Err)
+}
+
+/// Passes on the map with a change, and waits until a change of who is admitted has taken effect.
+async fn install(
+    map: ClusterMap,
+    take: impl FnOnce(ClusterMap) -> Result<(), String>,
+    has_changed_access: bool,
+) -> Result<(), String> {
     take(map)?;
     if has_changed_access {
         tokio::time::sleep(ACCESS_CHANGE_WAIT).await;
     }
-    error.map_or(Ok(()), Err)
+    Ok(())
+}
+
+/// Applies a request to the users' current lines, again if somebody else changes one meanwhile. Returns the epoch of the
+/// map that the change was based on, and a map that includes it.
+async fn change_users(
+    request: &acl::Request,
+    mut map: ClusterMap,
+    (hello, secret): (&Hello, Option<&PeerSecret>),
+    time: Duration,
+) -> Result<(u64, ClusterMap), String> {
+    let deadline = Instant::now() + time;
+    let left = || deadline.saturating_duration_since(Instant::now());
+    loop {
+        // This process's map may be a moment behind, and would then refuse a valid rule or miss a user to delete.
+        map = meta::write(&map, hello, secret, &acl::Change::default().to_write(), left()).await?;
+        let change = request.to_change(&map)?;
+        if change.is_empty() {
+            return Ok((map.epoch, map));
+        }
+        match meta::write(&map, hello, secret, &change.to_write(), left()).await {
+            Err(error) if acl::is_conflict(&error) && !left().is_zero() => {}
+            outcome => return outcome.map(|changed| (map.epoch, changed)),
+        }
+    }
 }
 
 /// Gives a change its id, and examines its libraries on a separate thread so that the worker is not blocked.

@@ -619,6 +619,10 @@ impl Proxy {
         for id in self.shared.take_signalled() {
             if let Some(client) = self.clients.get_mut(id) {
                 client.session.process_signals();
+                // The hub checks the subscriptions of a client whose user has changed.
+                if client.session.has_hub_ops() {
+                    self.hub.schedule(id);
+                }
                 self.hub.wake_waiter(id);
                 self.touch(id);
             }

@@ -19,7 +19,7 @@
 //! | 4 | 0.2.0 | lists and sorted sets, SORT, DUMP and RESTORE ([`LISTS`]) |
 //! | 5 | 0.2.0 | MULTI, EXEC and WATCH; SELECT, MOVE, SWAPDB and COPY to another database; ports of workers in the map ([`TRANSACTIONS`]) |
 //! | 6 | 0.2.0 | scripts and functions; blocking commands, pub/sub and tracking; streams, bitmaps, HyperLogLog, geo, expiring fields ([`SCRIPTS`]) |
-//! | 7 | 0.3.0 | kept replies are bounded in bytes; scripts are charged for the work that they do; memory budgets of nodes; databases 16 to 31; snapshots in ranges; exact WATCH; writes that a leader accepts before their commit; one partition for PUBLISH; DELEX, DIGEST, MSETEX, `XREAD +` and all conditions of SET; negative cursors are refused; transactions over any keys; locks; databases that follow an import ([`BOUNDS`]) |
+//! | 7 | 0.3.0 | kept replies are bounded in bytes; scripts are charged for the work that they do; memory budgets of nodes; databases 16 to 31; snapshots in ranges; exact WATCH; writes that a leader accepts before their commit; one partition for PUBLISH; DELEX, DIGEST, MSETEX, `XREAD +` and all conditions of SET; negative cursors are refused; transactions over any keys; locks; databases that follow an import; users and their rights ([`BOUNDS`]) |
 //!
 //! To change replicated behaviour, add a row and a constant, and raise [`NEWEST`]. The changed code must check the
 //! level that it is given, and keep the old behaviour for lower levels.

@@ -9,10 +9,15 @@ use std::collections::BTreeMap;
 
 /// Supported commands that differ from Redis, each with a note on the difference and its reason.
 const PARTLY: &[(&str, &str)] = &[
-    ("acl|users", "always `default`, the one user"),
-    ("acl|whoami", "always `default`, the one user"),
+    ("acl|deluser", "as ACL SETUSER"),
+    ("acl|load", "always refused, because there is no ACL file; `ringfort users FILE` applies one"),
+    ("acl|log", "only commands sent to the same process"),
+    ("acl|save", "does nothing, because the cluster stores its users itself"),
+    (
+        "acl|setuser",
+        "changes the [users](users.md) of the whole cluster; not inside MULTI, because they belong to no partition",
+    ),
     ("asking", "does nothing, because slots do not migrate one by one"),
-    ("auth", "the one user is `default`, and `requirepass` sets its password"),
     ("bitfield", "writes only bits below 2^28, the largest value"),
     ("client|kill", "only connections of the same process"),
     (
@@ -240,7 +245,6 @@ const SHARED_REASONS: &[(&str, &str)] = &[
         "A value has at most 32 MiB. It is copied in one piece, and a larger one could delay heartbeats.",
     ),
     ("the largest reply", "A partition's reply has at most 48 MiB, for the same reason."),
-    ("the one user", "Ringfort has a password and no access control lists."),
     (
         "no latency monitor",
         "The events that it samples in Redis, such as forks, do not occur. See the [metrics](metrics.md).",

@@ -3,7 +3,7 @@
 use core::ops::Range;
 use ringfort_resp::{CommandDecoder, CommandSpec, Protocol};
 use ringfort_ring::Slot;
-use ringfort_wire::request::CommandBody;
+use ringfort_wire::request::{CommandBody, rights_at_end};
 
 /// A command's position among the replies of its session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -35,6 +35,8 @@ pub struct Args<'a> {
     pub(crate) may_roam: bool,
     /// Whether the command is a write that its leader alone may acknowledge.
     pub(crate) is_acceptable: bool,
+    /// Whether the command is the script of a restricted user, whose rights [end](rights_at_end) `buf`.
+    pub(crate) has_rights: bool,
 }
 
 impl<'a> Args<'a> {
@@ -46,13 +48,21 @@ impl<'a> Args<'a> {
             is_monitored: false,
             may_roam: false,
             is_acceptable: false,
+            has_rights: false,
         }
     }
 
     /// Returns the size of the encoded command, in bytes.
     #[inline]
     pub fn body_bytes(&self) -> usize {
-        7 + self.ranges[1..].iter().map(|range| 4 + range.end - range.start).sum::<usize>()
+        let rights_bytes = self.rights().map_or(0, |rights| rights.len() + 4);
+        7 + self.ranges[1..].iter().map(|range| 4 + range.end - range.start).sum::<usize>() + rights_bytes
+    }
+
+    /// The encoded rights by which a script's commands are judged; `None` if its user may do everything.
+    #[inline]
+    pub fn rights(&self) -> Option<&'a [u8]> {
+        self.has_rights.then(|| rights_at_end(self.buf))
     }
 
     #[inline]
@@ -62,12 +72,16 @@ impl<'a> Args<'a> {
         if self.database != 0 {
             CommandBody::mark_database(&mut out[start..], self.database);
         }
-        if self.is_monitored | self.may_roam | self.is_acceptable {
-            self.mark(&mut out[start..]);
+        if self.is_monitored | self.may_roam | self.is_acceptable | self.has_rights {
+            self.mark(out, start);
         }
     }
 
-    fn mark(&self, body: &mut [u8]) {
+    fn mark(&self, out: &mut Vec<u8>, start: usize) {
+        if let Some(rights) = self.rights() {
+            CommandBody::append_rights(out, start, rights);
+        }
+        let body = &mut out[start..];
         if self.is_monitored {
             CommandBody::mark_monitored(body);
         }

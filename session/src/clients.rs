@@ -4,6 +4,7 @@
 //! worker (CLIENT KILL, MONITOR lines), a session writes to that connection's record and wakes its worker, which then
 //! processes the signal.
 
+mod acl_log;
 mod admissions;
 mod blocking;
 mod pause;
@@ -29,8 +30,9 @@ use std::collections::BTreeMap;
 use std::os::fd::AsFd;
 use std::sync::{Arc, OnceLock};
 
+pub(crate) use acl_log::AclLog;
 pub use admissions::CLOCK_SKEW_MAX_MS;
-pub(crate) use admissions::Grant;
+pub(crate) use admissions::Claim;
 pub(crate) use blocking::{Blocking, Unblock};
 pub(crate) use pushes::{DisconnectReason, Pushes};
 pub use record::Address;
@@ -74,6 +76,7 @@ pub struct Clients {
     accepted_writes: AcceptedWrites,
     rate: Mutex<Rate>,
     admissions: Admissions,
+    acl_log: Mutex<AclLog>,
     pause: Pause,
     pushes: Pushes,
     /// The connections that have sent MONITOR.
@@ -196,6 +199,7 @@ impl Clients {
             accepted_writes: AcceptedWrites::default(),
             rate: Mutex::default(),
             admissions: Admissions::default(),
+            acl_log: Mutex::default(),
             pause: Pause::default(),
             pushes: Pushes::default(),
             monitors: Mutex::default(),
@@ -226,7 +230,7 @@ impl Clients {
 
     /// Adopts the settings of a newer map.
     pub fn follow(&self, map: &ClusterMap) {
-        self.follow_access(map);
+        self.follow_users(map);
         self.accepted_writes.follow(map);
         let Limits { slow_us, slow_log, idle_s, clients, keeps_connection_order, pubsub } = &self.limits;
         let OutputLimit { hard_bytes, soft_bytes, soft_s } = OutputLimit::of(map);
@@ -319,6 +323,7 @@ impl Clients {
     /// Executes CONFIG RESETSTAT: INFO's counters restart at zero. [`Clients::totals`] is not affected.
     pub fn reset_stats(&self) {
         *self.base.lock() = self.totals();
+        self.acl_log().counts = [0; 3];
     }
 
     /// Returns the commands per second, averaged over at least one second once the process has run that long.
@@ -499,6 +504,10 @@ impl Clients {
     /// Reports to every worker's script cache that a script of this size was loaded.
     pub(crate) fn count_loaded_script(&self, bytes: usize) {
         self.workers.iter().for_each(|worker| worker.scripts.lock().count_loaded(bytes));
+    }
+
+    pub(crate) fn acl_log(&self) -> parking_lot::MutexGuard<'_, AclLog> {
+        self.acl_log.lock()
     }
 
     pub(crate) fn slow_log(&self) -> &Mutex<SlowLog> {

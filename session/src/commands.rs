@@ -4,6 +4,7 @@
 //! Others are parsed here and then wait for another part of the process: [`pubsub`], [`blocking`] and [`tracking`] for the hub,
 //! [`config`], [`function`] and [`transfer`] for the meta group, and [`script`] for one or more partitions.
 
+pub(crate) mod acl;
 pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod blocking;

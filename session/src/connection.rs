@@ -3,7 +3,7 @@
 use crate::acknowledge::Acknowledgement;
 use crate::clients::{Address, ConnectionPermit, Held, Record, SlowEntry, WorkerClients};
 use crate::commands::{
-    auth, cluster, command, config, info, latency, memory, monitor, partition, server, slow_log,
+    acl, cluster, command, config, info, latency, memory, monitor, partition, server, slow_log,
 };
 use crate::order::Order;
 use crate::replies::CommandInfo;
@@ -13,6 +13,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::commands::{self, write_help, wrong_arity_error};
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, Scope};
 use ringfort_ring::{PartitionId, UNSHARDED_DATABASES, unsharded_slot};
+use ringfort_wire::acl::Rights;
 use ringfort_wire::level;
 use ringfort_wire::request::DATABASES;
 use std::sync::Arc;
@@ -64,6 +65,8 @@ pub(crate) struct Connection {
     last_command: Option<&'static CommandSpec>,
     /// Whether the connection has checked if a password is required. That is unknown until the first cluster map.
     pub(crate) knows_password: bool,
+    /// The [rights](crate::rights) by which the last command was judged; `None` if its user may do everything.
+    pub(crate) rights: Option<Arc<Rights>>,
     pub(crate) silence: Silence,
     /// Whether the last command was CLIENT REPLY ON.
     pub(crate) is_reply_on: bool,
@@ -92,6 +95,7 @@ impl Connection {
             cache: Default::default(),
             last_command: None,
             knows_password: false,
+            rights: None,
             silence: Silence::No,
             is_reply_on: false,
         }
@@ -286,7 +290,7 @@ impl Connection {
             }
             Command::SlowLog => return slow_log::execute(spec, args, self.clients.all(), out),
             Command::Latency => return latency::execute(spec, args, self.clients.all(), out),
-            Command::Acl => auth::acl(spec, out),
+            Command::Acl => return acl::execute(spec, args, host, self, out),
             Command::Select => {
                 self.select(database_of(args.get(1), host)?);
                 out.ok();
@@ -309,7 +313,7 @@ impl Connection {
             Command::Client if spec.name == "client|acknowledge" => {
                 return self.client_acknowledge(args, host, out);
             }
-            Command::Client => return self.client(spec, args, out),
+            Command::Client => return self.client(spec, args, host, out),
             Command::Command => return command::execute(spec, args, out),
             Command::Function => return crate::commands::function::execute(spec, args, host, out),
             Command::Config => return config::execute(spec, args, host, self.clients.all(), out),
@@ -345,7 +349,7 @@ impl Connection {
         self.set_readonly(false);
         self.stop_tracking();
         self.record.admission.clear();
-        self.knows_password = false;
+        (self.knows_password, self.rights) = (false, None);
         self.is_reply_on = self.silence == Silence::All;
         self.silence = Silence::No;
         if core::mem::take(&mut self.is_monitor) {
@@ -405,7 +409,7 @@ impl Connection {
         }
         // Change the protocol and name only after authentication, so that a failed HELLO leaves them alone.
         match user {
-            Some((user, password)) => self.authenticate(user, password, host)?,
+            Some((user, password)) => self.authenticate(Command::Hello, user, password, host)?,
             None if self.needs_password(host) => return Err(HELLO_BEFORE_AUTH.to_owned()),
             None => {}
         }

@@ -2,7 +2,7 @@
 //!
 //! Nothing is executed here. `Session::dispatch_classified` acts on the resulting [`Dispatch`].
 
-use crate::commands::{backup, cluster, config, function, import, info, partition, script, transfer};
+use crate::commands::{acl, backup, cluster, config, function, import, info, partition, script, transfer};
 use crate::connection::{Connection, NO_UNSHARDED_DATABASES, integer};
 use crate::distributed::can_distribute;
 use crate::session::NO_MAP;
@@ -81,22 +81,27 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
             false => Dispatch::Error(None, unknown_command_error(name, args.rest())),
         };
     };
-    let spec = match spec.validate(args.rest()) {
-        // Without a destination key the command is a read, which one replica executes without a log entry.
-        Ok(spec) => match spec.without_destination() {
-            Some(read) if spec.keys_among(args.len(), |i| args.get(i)).count() == 1 => read.spec(),
-            _ => spec,
-        },
+    let (spec, late_error) = match spec.validate(args.rest()) {
+        Ok(spec) => (spec, None),
         // The arity is right but a pair is incomplete, as in `MSET a 1 b`. Redis finds that only during execution.
-        Err(error) if spec.subcommands.is_empty() && spec.is_arity_ok(args.len()) => {
-            return Dispatch::Fails(spec, error);
-        }
+        Err(error) if spec.subcommands.is_empty() && spec.is_arity_ok(args.len()) => (spec, Some(error)),
         Err(error) => return Dispatch::Error(Some(spec), error),
     };
     // As in Redis, an unknown command or a wrong arity is reported before missing authentication.
     if let Err(error) = connection.admit(spec, host) {
         return Dispatch::Error(Some(spec), error);
     }
+    if let Some(refusal) = connection.judge(spec, args) {
+        return refusal;
+    }
+    if let Some(error) = late_error {
+        return Dispatch::Fails(spec, error);
+    }
+    // Without a destination key the command is a read, which one replica executes without a log entry.
+    let spec = match spec.without_destination() {
+        Some(read) if spec.keys_among(args.len(), |i| args.get(i)).count() == 1 => read.spec(),
+        _ => spec,
+    };
     if let Some(dispatch) = connection.classify_pubsub(spec, args, host) {
         return dispatch;
     }
@@ -205,6 +210,9 @@ fn classify_connection_command(
     }
     if spec.command == Command::Function {
         return function::classify(mode, spec, args, host);
+    }
+    if spec.command == Command::Acl {
+        return acl::classify(spec, args, host);
     }
     if spec.command == Command::Config {
         return match config::change(spec, args, host) {

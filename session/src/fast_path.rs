@@ -39,7 +39,7 @@ impl Connection {
     pub(crate) fn can_use_fast_path(&self) -> bool {
         let all = self.clients.all();
         self.knows_password
-            && self.is_authenticated()
+            && self.record.admission.is_current()
             && self.silence == Silence::No
             && !self.is_monitor
             && !self.is_database_unchecked
@@ -59,7 +59,12 @@ impl Connection {
             (b"SET" | b"set", 3..) => Command::Set.spec(),
             (name, _) => self.look_up(name).filter(|spec| has_one_key(spec, args))?,
         };
-        Some((spec, slot_in(args.database, args.get(1))))
+        let key = args.get(1);
+        // Only the general path refuses and logs, and it also knows the rights that this test does not.
+        if self.rights.as_ref().is_some_and(|rights| !rights.allow_at_once(spec, key)) {
+            return None;
+        }
+        Some((spec, slot_in(args.database, key)))
     }
 }
 
@@ -119,6 +124,7 @@ impl Session {
                 is_monitored: false,
                 may_roam: false,
                 is_acceptable: false,
+                has_rights: false,
             };
             let Some((spec, slot)) = self.connection.classify_fast(args) else { break };
             found(FastCommand { spec, slot, args: first..ranges.len(), end }, args.get(1));
@@ -146,6 +152,7 @@ impl Session {
             is_monitored: false,
             may_roam: false,
             is_acceptable: false,
+            has_rights: false,
         };
         let is_answered = self.replies.write_raw(|out| {
             let (start, capacity) = (out.len(), out.capacity());
@@ -175,6 +182,7 @@ impl Session {
             is_monitored: false,
             may_roam: false,
             is_acceptable: false,
+            has_rights: false,
         };
         self.client_command(Ticket(0), fast.spec, Slots::One(fast.slot), args)
     }
@@ -184,8 +192,15 @@ impl Session {
     pub fn take_fast<'a>(&'a mut self, fast: &FastCommand, ranges: &'a [Range<usize>]) -> ClientCommand<'a> {
         let (ranges, database) = (&ranges[fast.args.clone()], self.connection.database);
         let is_acceptable = self.connection.marks_acceptable(fast.spec.command);
-        let args =
-            Args { buf: &self.input, ranges, database, is_monitored: false, may_roam: false, is_acceptable };
+        let args = Args {
+            buf: &self.input,
+            ranges,
+            database,
+            is_monitored: false,
+            may_roam: false,
+            is_acceptable,
+            has_rights: false,
+        };
         let whole = &self.input[core::mem::replace(&mut self.start, fast.end)..fast.end];
         let asked = self.connection.record_command(fast.spec, whole, args, &mut self.recent_args);
         let ticket = self.replies.expect_one(asked);

@@ -327,6 +327,9 @@ impl Hub {
                 if session.take_reset() {
                     self.leave_all(client);
                 }
+                if take(&mut session.hub_ops.has_new_rights) {
+                    self.check_subscriptions(client, session);
+                }
                 let Some((ticket, hub_op)) = session.take_hub_op() else { return session.has_hub_ops() };
                 self.begin(Caller { client, ticket }, hub_op, clients);
             }

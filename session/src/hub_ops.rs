@@ -51,13 +51,18 @@ pub(crate) struct HubOps {
     name_bytes: usize,
     /// Whether RESET has ended the subscriptions, and the hub does not know yet.
     is_reset: bool,
+    /// Whether the user has changed, and the hub has not checked the subscriptions yet.
+    pub(crate) has_new_rights: bool,
 }
 
 impl Session {
     /// Whether the session must be [scheduled](crate::hub::Hub::schedule) at the hub.
     #[inline]
     pub fn has_hub_ops(&self) -> bool {
-        !self.hub_ops.queue.is_empty() || self.hub_ops.is_reset || self.has_tracked()
+        !self.hub_ops.queue.is_empty()
+            || self.hub_ops.is_reset
+            || self.hub_ops.has_new_rights
+            || self.has_tracked()
     }
 
     /// Decodes nothing more until the command that [`Session::next`] returned last, with this ticket, is answered. A

@@ -17,6 +17,7 @@
 //!
 //! - `session`, `dispatch`, `fast_path`, `replies`: decoding, choosing a handler, and ordering the replies.
 //! - `connection`, `commands`: the connection's settings, and the commands that are not simply sent to a partition.
+//! - `rights`: what the connection's user may do.
 //! - `multi`: MULTI, EXEC and WATCH.
 //! - `distributed`: which commands a proxy executes as transactions over several slots.
 //! - [`script_client`]: the state that the commands of a running script have in place of a connection.
@@ -67,6 +68,7 @@ mod pending_reads;
 pub mod protected_mode;
 pub mod random;
 mod replies;
+mod rights;
 pub mod script_cache;
 pub mod script_client;
 mod session;

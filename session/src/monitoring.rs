@@ -5,7 +5,7 @@
 //! reply arrives, and then shown in one piece with them. The session decodes nothing meanwhile, which keeps the lines of
 //! a connection in order.
 
-use crate::commands::{auth, monitor};
+use crate::commands::monitor;
 use crate::connection::Connection;
 use crate::multi::transaction::{Step, Transaction};
 use crate::session::Pending;
@@ -75,7 +75,7 @@ impl Session {
     pub(crate) fn show_command(&mut self, spec: &CommandSpec, start: usize, host: &dyn Host) {
         let args = Args::new(&self.decoder, &self.input[start..], self.database());
         // A script's job holds its line.
-        if spec.command.is_script() || auth::is_tool_login(args, host) {
+        if spec.command.is_script() || self.connection.is_tool_login(args, host) {
             return;
         }
         let Some(line) = self.connection.monitor_line(spec, args) else { return };

@@ -6,6 +6,7 @@
 
 mod evaluated;
 mod queued;
+mod rights;
 pub(crate) mod transaction;
 pub(crate) mod watched;
 
@@ -32,6 +33,11 @@ const NOT_ALLOWED: &str = "ERR Command not allowed inside a transaction";
 pub(crate) fn is_queued(spec: &CommandSpec) -> bool {
     use Command::{Discard, Exec, Multi, Quit, Reset, Watch};
     !matches!(spec.command, Multi | Exec | Discard | Watch | Quit | Reset)
+}
+
+/// The error of an EXEC that is refused with `error`.
+fn aborted(error: &str) -> String {
+    format!("EXECABORT Transaction discarded because of: {}", error.strip_prefix("ERR ").unwrap_or(error))
 }
 
 impl Session {
@@ -86,8 +92,7 @@ impl Session {
         // As in Redis, a rejected EXEC ends the transaction at once.
         if spec.is_some_and(|spec| spec.command == Command::Exec) {
             self.discard();
-            let why = error.strip_prefix("ERR ").unwrap_or(error);
-            return self.refuse(spec, &format!("EXECABORT Transaction discarded because of: {why}"));
+            return self.refuse(spec, &aborted(error));
         }
         if let Some(multi) = &mut self.multi {
             multi.is_aborted = true;
@@ -193,7 +198,11 @@ impl Session {
         self.record_queued();
         self.record_watched();
         let ticket = self.expect(multi.spec(), start);
-        match multi.seal(&watched, host.map().map(|map| map.partitions)) {
+        let restricted = match self.connection.rights.as_deref().filter(|_| !multi.is_aborted) {
+            Some(rights) => self.connection.restrict(&mut multi, rights).map_err(|why| aborted(&why)),
+            None => Ok(()),
+        };
+        match restricted.and_then(|()| multi.seal(&watched, host.map().map(|map| map.partitions))) {
             _ if multi.is_aborted => {
                 self.answer_error(ticket, "EXECABORT Transaction discarded because of previous errors.");
             }

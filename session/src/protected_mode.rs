@@ -2,7 +2,7 @@
 //! off.
 
 use ringfort_wire::ClusterMap;
-use ringfort_wire::settings::{PROTECTED_MODE, REQUIREPASS};
+use ringfort_wire::settings::PROTECTED_MODE;
 use std::sync::OnceLock;
 
 static DECLARED: OnceLock<Exposure> = OnceLock::new();
@@ -27,7 +27,7 @@ impl Exposure {
     }
 
     fn open_under(&self, map: &ClusterMap) -> &[String] {
-        let is_open = map.setting(REQUIREPASS).is_empty() && !self.is_protected_under(Some(map));
+        let is_open = map.is_open() && !self.is_protected_under(Some(map));
         if is_open { &self.addresses } else { &[] }
     }
 }
@@ -63,6 +63,7 @@ fn declared() -> &'static Exposure {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ringfort_wire::settings::REQUIREPASS;
 
     #[test]
     fn a_password_or_protected_mode_closes_an_address_and_the_setting_overrides_the_file() {

@@ -6,7 +6,8 @@
 use ringfort_resp::{Command, CommandSpec, ReplyWriter, commands, parse_i64};
 use ringfort_ring::{UNSHARDED_DATABASES, slot_of};
 use ringfort_script::{Exceeded, Limits, LogLevel};
-use ringfort_wire::{carried, level};
+use ringfort_wire::acl::Rights;
+use ringfort_wire::{WireError, carried, level};
 
 /// From [`level::BOUNDS`] on, one unit of the `script-units` setting buys this many store steps or engine units. Each
 /// takes up to about 30 ns, so the default budget ends a loop within 5 s. A loop iteration still costs a whole unit,
@@ -34,6 +35,20 @@ const MESSAGE_BYTES: usize = 128;
 const LOG_LINES_MAX: u8 = 100;
 const LOG_BYTES_MAX: usize = 1024;
 
+/// Most denied commands of one run that reach ACL LOG.
+const LOGGED_DENIALS_MAX: u8 = 16;
+/// The comparisons of a name with a pattern that are charged as one step.
+const COMPARISONS_PER_STEP: usize = 8;
+
+/// The rights of a script's user, and what judging by them has used up.
+#[derive(Debug)]
+struct Restriction {
+    rights: Rights,
+    /// The comparisons that are not charged yet.
+    work: usize,
+    logged_denials: u8,
+}
+
 /// The state that the commands of one run of a script share.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -44,13 +59,15 @@ pub struct ScriptClient {
     pub time_us: u64,
     /// Whether the script has called TIME.
     pub has_read_time: bool,
-    /// The published messages, encoded to [travel in front of the reply](carried).
+    /// The published messages and the denied commands, encoded to [travel in front of the reply](carried).
     pub published: Vec<u8>,
     /// What the messages count towards [`PUBLISHED_BYTES_MAX`].
     published_bytes: usize,
     level: u16,
     may_write: bool,
     logged_lines: u8,
+    /// `None` if the user may do everything.
+    restriction: Option<Box<Restriction>>,
 }
 
 impl ScriptClient {
@@ -66,7 +83,58 @@ impl ScriptClient {
             level,
             may_write,
             logged_lines: 0,
+            restriction: None,
         }
+    }
+
+    /// Restricts the run to the encoded rights that came with the script.
+    ///
+    /// # Errors
+    /// The rights are malformed, so the script must not run.
+    pub fn restrict(&mut self, rights: &[u8]) -> Result<(), WireError> {
+        self.restriction =
+            Some(Box::new(Restriction { rights: Rights::decode(rights)?, work: 0, logged_denials: 0 }));
+        Ok(())
+    }
+
+    /// Writes the error for a command that the script's user may not send, and returns whether it did. Any other
+    /// command is left to [`ScriptClient::accept`].
+    #[inline]
+    pub fn deny(&mut self, words: &[&[u8]], reply: &mut ReplyWriter<'_>) -> bool {
+        self.restriction.is_some() && self.deny_restricted(words, reply)
+    }
+
+    #[cold]
+    fn deny_restricted(&mut self, words: &[&[u8]], reply: &mut ReplyWriter<'_>) -> bool {
+        // As in Redis, a missing right is reported before a write in a read-only script, and after the other errors.
+        let spec = self.look_up(words).filter(|_| matches!(self.accept(words), Ok(_) | Err(READ_ONLY)));
+        let (Some(spec), Some(restriction)) = (spec, self.restriction.as_deref_mut()) else { return false };
+        let Restriction { rights, work, logged_denials } = restriction;
+        let Err(denial) = rights.judge(spec, words.len(), &|i| words[i], work) else { return false };
+        if *logged_denials < LOGGED_DENIALS_MAX {
+            *logged_denials += 1;
+            carried::put_denial(&mut self.published, rights.user(), &denial);
+        }
+        reply.error(&denial.error_in_script(rights.user()));
+        true
+    }
+
+    /// Answers `redis.acl_check_cmd`: whether the user may send a command, or `None` if there is no such command.
+    pub fn may_call(&mut self, words: &[&[u8]]) -> Option<bool> {
+        let spec = self.look_up(words)?;
+        let restriction = self.restriction.as_deref_mut().filter(|_| spec.is_arity_ok(words.len()));
+        Some(
+            restriction
+                .is_none_or(|it| it.rights.judge(spec, words.len(), &|i| words[i], &mut it.work).is_ok()),
+        )
+    }
+
+    /// Takes the steps that judging has cost since the last call. Every replica gets the same number.
+    #[inline]
+    pub fn take_judging_steps(&mut self) -> u64 {
+        self.restriction
+            .as_mut()
+            .map_or(0, |it| (core::mem::take(&mut it.work) / COMPARISONS_PER_STEP) as u64)
     }
 
     /// Looks up a command's spec. A command of a later feature level is unknown, as it would be to an older replica.

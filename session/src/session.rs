@@ -87,6 +87,8 @@ pub(crate) enum Pending {
     Script(Box<script::Job>),
     /// The name of the library that a FUNCTION LOAD stores.
     Load(ringfort_wire::functions::Text),
+    /// The number of users that an ACL DELUSER deletes.
+    Deletion(usize),
 }
 
 /// Work that must be done before anything more is decoded. Its ticket is already reserved, so the session's limits do
@@ -316,14 +318,20 @@ impl Session {
         self.process_signals();
     }
 
-    /// Handles what other connections have signalled: CLIENT KILL, a revoked password, redirected invalidations and
-    /// MONITOR lines.
+    /// Handles what other connections have signalled: CLIENT KILL, a revoked password, a changed user, redirected
+    /// invalidations and MONITOR lines.
     pub fn process_signals(&mut self) {
         if self.connection.is_killed() {
             self.is_disconnected = true;
         }
         if self.connection.record.admission.take_revoked() {
             self.handle_revocation();
+        }
+        if self.connection.record.admission.is_expelled() {
+            self.handle_expulsion();
+        }
+        if self.connection.record.admission.take_changed() {
+            self.handle_new_rights();
         }
         self.push_redirected();
         let lines = self.connection.take_lines();

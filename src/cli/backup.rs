@@ -19,9 +19,11 @@ use ringfort_store::Exported;
 use ringfort_wire::level;
 use serde_json::json;
 
+use super::client::AccessDenied;
 use super::find::Target;
 use super::output::{bytes, grouped};
 use super::progress::{self, Progress, Stdout, Total};
+use super::users;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::reason;
 use cut::Cut;
@@ -35,8 +37,8 @@ const NICE: i32 = 10;
 
 /// Write the whole cluster as one RDB file, while clients go on.
 ///
-/// The file has every key, expiry, database and function, but no password, setting or lock. It holds every write that was
-/// acknowledged before the backup began, and never half a transaction. It appears under its name only when it is complete
+/// The file has every key, expiry, database, function and user, but no setting or lock, and of a password only its hash. It
+/// holds every write that was acknowledged before the backup began, and never half a transaction. It appears under its name only when it is complete
 /// and synced. Redis 7.0 and later, Valkey and `ringfort restore` open it.
 ///
 /// The backup goes on if a node fails. It needs up to twice the memory of the largest partition.
@@ -93,7 +95,8 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         let named = super::promote::databases_named(databases);
         progress.warn(&format!("{named}: following an import, so the file may hold only a part of the keys"));
     }
-    file.write_all(&head(format, &cluster, &cut, &libraries)).map_err(cannot_write)?;
+    let users = acl_file(&cluster, &progress)?;
+    file.write_all(&head(format, &cluster, &cut, &libraries, users.as_deref())).map_err(cannot_write)?;
 
     lower_priority();
     progress.phase("writing", Total::Keys(cut.probes.iter().map(|probe| probe.keys).sum()));
@@ -149,13 +152,28 @@ fn libraries(cluster: &Cluster) -> anyhow::Result<Vec<Vec<u8>>> {
         .context("cannot read the functions")
 }
 
+/// Fetches the users as an ACL file. `None` if the cluster has none yet, or this user may not list them.
+fn acl_file(cluster: &Cluster, progress: &Progress) -> anyhow::Result<Option<String>> {
+    if cluster.map.feature_level < level::BOUNDS {
+        return Ok(None);
+    }
+    match cluster.ask_any(&["ACL", "LIST"]) {
+        Err(error) if matches!(error.downcast_ref(), Some(AccessDenied::NotPermitted)) => {
+            progress.warn("the file will have no users, because this user lacks +acl|list");
+            Ok(None)
+        }
+        list => list.and_then(|list| users::file_of(&list)).map(Some).context("cannot fetch the users"),
+    }
+}
+
 /// Encodes all that precedes the keys.
-fn head(format: Format, cluster: &Cluster, cut: &Cut, libraries: &[Vec<u8>]) -> Vec<u8> {
+fn head(format: Format, cluster: &Cluster, cut: &Cut, libraries: &[Vec<u8>], users: Option<&str>) -> Vec<u8> {
     let mut out = Vec::new();
     records::header(format, &mut out);
     records::aux("ctime", &(cut.at_ms / 1000).to_string(), &mut out);
     records::aux("ringfort-ver", env!("CARGO_PKG_VERSION"), &mut out);
     records::aux("ringfort-cluster", &cluster.map.name, &mut out);
+    users.iter().for_each(|file| records::aux(users::AUX_NAME, file, &mut out));
     libraries.iter().for_each(|code| records::library(code, &mut out));
     out
 }

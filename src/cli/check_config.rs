@@ -32,9 +32,13 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     if missing.is_none() {
         config.load_peer_secret()?;
     }
+    let missing_password = config.password_file().filter(|file| !is_here(file));
+    if missing_password.is_none() {
+        config.load_password()?;
+    }
     out(&format!("{}: ok: {}", args.file.display(), summary(&config)));
-    let open =
-        protected_mode::warning(&config.exposure().addresses).filter(|_| !config.cluster.protected_mode);
+    let open = protected_mode::warning(&config.exposure().addresses)
+        .filter(|_| !config.cluster.protected_mode && config.password_file().is_none());
     let warnings = [("protected_mode", open), ("maxmemory", config.maxmemory_warning())];
     let placed = warnings.into_iter().filter_map(|(key, text)| Some((Place::Cluster(key), text?)));
     for line in ConfigError::at(&args.file, placed).lines() {
@@ -42,6 +46,9 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     }
     if let Some(file) = missing {
         out(&format!("not checked: the peer secret {} is not on this machine", file.display()));
+    }
+    if let Some(file) = missing_password {
+        out(&format!("not checked: the password {} is not on this machine", file.display()));
     }
     for (who, address) in config.advertised_tls_addresses() {
         if tls.as_ref().is_some_and(|tls| !tls.covers(&address)) {

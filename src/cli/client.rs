@@ -2,25 +2,33 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use ringfort_loadgen::conn::{PASSWORD, USER, login};
 use ringfort_loadgen::terminal::escape;
 use ringfort_loadgen::tls::Connector;
 use ringfort_resp::reply::{FrameScanner, Value, parse};
+use ringfort_wire::acl::DEFAULT_USER;
 
 use super::transport::Transport;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::reason;
-
-/// Environment variable with the cluster's password (`requirepass`). A cluster without a password accepts any value.
-pub(super) const PASSWORD: &str = "RINGFORT_PASSWORD";
 
 /// Timeout for connecting, for a write, and for receiving a whole reply.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum size of a reply. The map of 256 nodes and 1024 partitions takes about 200 KB.
 const REPLY_BYTES_MAX: usize = 16 << 20;
+
+/// The password of `default` for a process whose environment has no login.
+static FIRST_PASSWORD: OnceLock<String> = OnceLock::new();
+
+/// Lets `ringfort up` authenticate with the content of `password_file`.
+pub(super) fn use_first_password(password: String) {
+    FIRST_PASSWORD.get_or_init(|| password);
+}
 
 /// The server is running but denies access.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
@@ -29,6 +37,10 @@ pub(super) enum AccessDenied {
     NoPassword,
     #[error("the password in {PASSWORD} is wrong")]
     WrongPassword,
+    #[error("the user in {USER} does not exist or is off, or the password in {PASSWORD} is wrong")]
+    WrongLogin,
+    #[error("the user lacks a right that this command needs, which ACL LOG names: set {USER} to another")]
+    NotPermitted,
     #[error(
         "protected mode serves only loopback: run `redis-cli config set requirepass PASSWORD` there, and set {PASSWORD}"
     )]
@@ -47,7 +59,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// Connects without TLS, and authenticates if the environment variable [`PASSWORD`] is set.
+    /// Connects without TLS, and authenticates if the environment has a [`login`].
     ///
     /// # Errors
     /// Nothing listens at `address`, the connection times out, or access is denied.
@@ -65,13 +77,14 @@ impl Client {
         Ok(Self { stream, timeout: TIMEOUT, input: Vec::new() })
     }
 
-    /// Authenticates if the environment variable [`PASSWORD`] is set.
+    /// Authenticates if the environment has a [`login`].
     ///
     /// # Errors
     /// The connection broke, or access is denied.
     pub(super) fn log_in(mut self) -> anyhow::Result<Self> {
-        if let Ok(password) = std::env::var(PASSWORD) {
-            self.call(&ringfort_session::tool_login(&password))?;
+        let first = || FIRST_PASSWORD.get().map(|password| (DEFAULT_USER.to_owned(), password.clone()));
+        if let Some((user, password)) = login().or_else(first) {
+            self.call(&ringfort_session::tool_login(&user, &password))?;
         }
         Ok(self)
     }
@@ -84,7 +97,11 @@ impl Client {
         self.stream.write_all(&encode(args)).and_then(|()| self.stream.flush()).map_err(plain)?;
         match self.read_reply()? {
             Value::Error(text) if text.starts_with("NOAUTH") => Err(AccessDenied::NoPassword.into()),
-            Value::Error(text) if text.starts_with("WRONGPASS") => Err(AccessDenied::WrongPassword.into()),
+            Value::Error(text) if text.starts_with("WRONGPASS") => match std::env::var_os(USER) {
+                Some(_) => Err(AccessDenied::WrongLogin.into()),
+                None => Err(AccessDenied::WrongPassword.into()),
+            },
+            Value::Error(text) if text.starts_with("NOPERM") => Err(AccessDenied::NotPermitted.into()),
             Value::Error(text) if text.starts_with("DENIED") => Err(AccessDenied::Protected.into()),
             Value::Error(text) if text.starts_with("ERR this port speaks TLS") => {
                 Err(AccessDenied::NeedsTls.into())

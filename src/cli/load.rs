@@ -36,6 +36,7 @@ use super::find::Target;
 use super::output::{bytes, grouped};
 use super::progress::{Progress, Total, duration};
 use super::status::fetch_status;
+use super::users::{self, Users};
 use crate::clock::{Clock as _, SystemClock};
 use commands::Batch;
 pub(super) use filter::{Expired, Filter, Mapping, Slots};
@@ -62,6 +63,9 @@ pub(super) struct Options {
     /// Load database FROM into database TO; may be repeated
     #[arg(long = "database", value_name = "FROM:TO")]
     pub(super) databases: Vec<Mapping>,
+    /// Whether the users of a backup are loaded too. Only `restore` has that flag.
+    #[arg(skip)]
+    pub(super) loads_users: bool,
 }
 
 /// What the refusal of existing keys and `--replace` apply to.
@@ -191,9 +195,9 @@ impl<'a> Loader<'a> {
     ) -> anyhow::Result<()> {
         let started_us = SystemClock.now().boot_us;
         let (mut files, progress) = (receive()?, self.progress);
-        let plan = self
-            .check(&mut files, scope)
-            .map_err(|error| anyhow::anyhow!("{error:#}; nothing was changed"))?;
+        let unchanged = |error: anyhow::Error| anyhow::anyhow!("{error:#}; nothing was changed");
+        let plan = self.check(&mut files, scope).map_err(unchanged)?;
+        let users = self.check_users(&plan).map_err(unchanged)?;
         self.prepare(&plan)?;
         progress.phase("loading", Total::Bytes(plan.survey.file_bytes));
         let keys = files.into_iter().map(|file| self.load(file)).sum::<anyhow::Result<u64>>().map_err(|error| {
@@ -201,6 +205,15 @@ impl<'a> Loader<'a> {
             "{error:#}; the cluster has only a part of the file: load it again with --replace or --merge"
         )
     })?;
+        // The users come last, because they may change the password with which the keys are written.
+        if let Some(users) = users {
+            let users = users::Plan::new(self.target, users, false)?;
+            for line in users.difference() {
+                progress.say("user", &line, json!({ "line": line }));
+            }
+            let summary = users.apply().context("the keys are loaded, but not all users")?;
+            progress.say("users", &summary, json!({}));
+        }
         let (survey, seconds) = (&plan.survey, (SystemClock.now().boot_us - started_us) as f64 / 1e6);
         let mut text = format!(
             "loaded {} from {} in {}",
@@ -238,6 +251,12 @@ impl<'a> Loader<'a> {
         }
         room.admit(&survey.sizes, self.progress)?;
         Ok(Plan { survey, scope })
+    }
+
+    /// Parses the users of a checked backup, if they are to be loaded.
+    fn check_users(&self, plan: &Plan) -> anyhow::Result<Option<Users>> {
+        let file = plan.survey.users.as_deref().context("the file has no users: leave out --users");
+        self.options.loads_users.then(|| Users::parse(file?, "the file's users")).transpose()
     }
 
     fn survey(&self, files: &mut [Input], mut survey: Survey) -> anyhow::Result<Survey> {

@@ -53,7 +53,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
 }
 
 /// Returns the name and client address of each process to contact.
-fn processes(target: &Target) -> anyhow::Result<Vec<(String, String)>> {
+pub(super) fn processes(target: &Target) -> anyhow::Result<Vec<(String, String)>> {
     if let Some(at) = &target.at {
         target.tls.install()?;
         resolve(at)?;

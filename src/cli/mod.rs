@@ -33,6 +33,7 @@ mod transfer;
 mod transport;
 mod up;
 mod upgrade;
+mod users;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -73,7 +74,8 @@ First steps:
   ringfort status --watch                nodes and leaders, every second
 
 Environment:
-  RINGFORT_PASSWORD  the cluster's password (requirepass), if it has one
+  RINGFORT_USER      the user to authenticate as [default: default]
+  RINGFORT_PASSWORD  that user's password, if it has one
   RINGFORT_TLS       yes: connect by TLS, like --tls; see `ringfort help status`
   RINGFORT_LOG       log levels, unless --log-level is given: off, error, warn,
                      info, debug, trace; per module: info,ringfort::shard=debug
@@ -100,6 +102,7 @@ enum Command {
     Upgrade(upgrade::Args),
     Backup(backup::Args),
     Restore(restore::Args),
+    Users(users::Args),
     LogLevel(log_level::Args),
     CheckConfig(check_config::Args),
     Completions(completions::Args),
@@ -131,6 +134,7 @@ pub fn run(cli: Cli) -> ExitCode {
         Command::Upgrade(args) => done(upgrade::run(args)),
         Command::Backup(args) => done(backup::run(args)),
         Command::Restore(args) => done(restore::run(args)),
+        Command::Users(args) => done(users::run(args)),
         Command::LogLevel(args) => done(log_level::run(args)),
         Command::CheckConfig(args) => done(check_config::run(args)),
         Command::Completions(args) => done(completions::run(args)),

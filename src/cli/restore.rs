@@ -27,6 +27,9 @@ pub(super) struct Args {
     /// Only read the file, and print what it holds; needs no cluster
     #[arg(long)]
     check: bool,
+    /// Also give the cluster the backup's users, with their passwords; other users stay
+    #[arg(long, conflicts_with = "check")]
+    users: bool,
     #[command(flatten)]
     load: load::Options,
     #[command(flatten)]
@@ -35,7 +38,8 @@ pub(super) struct Args {
     progress: progress::Options,
 }
 
-pub(super) fn run(args: Args) -> anyhow::Result<()> {
+pub(super) fn run(mut args: Args) -> anyhow::Result<()> {
+    args.load.loads_users = args.users;
     let progress = Progress::new(args.progress, Stdout::Text);
     if args.check {
         return load::check_file(&args.file, &args.load, &progress);

@@ -126,6 +126,9 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let listen = proxy.looked_up()?.listen;
     config.load_tls(&file)?;
     config.load_peer_secret()?;
+    if let Some(password) = config.load_password()? {
+        super::client::use_first_password(password);
+    }
     let data_dir = args.data_dir.unwrap_or_else(|| default_data_dir(&config.cluster.name));
     // Take the lock before reading the nodes' maps or writing any file, so that two `up`s cannot share a folder.
     let _lock = prepare::lock(&data_dir)?;

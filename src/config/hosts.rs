@@ -23,6 +23,8 @@ pub struct Hosts {
     pub(crate) sentinel: Option<SocketAddr>,
     /// The listen address of a node's Sentinel port for TLS clients.
     pub(crate) tls_sentinel: Option<SocketAddr>,
+    /// In a node, the file of [`Config::password_file`](super::Config::password_file), for the same reason.
+    pub(super) password_file: Option<std::path::PathBuf>,
 }
 
 impl Hosts {

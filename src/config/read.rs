@@ -42,6 +42,7 @@ pub const KEYS: [(&str, &[&str]); 6] = [
             "moves_at_once",
             "down_after",
             "peer_secret_file",
+            "password_file",
             "io",
             "protected_mode",
         ],
@@ -105,7 +106,7 @@ pub(super) fn config(text: &str) -> Result<Config, Vec<Problem>> {
             return Err(vec![mistakes::explain(text, line).unwrap_or_else(unexplained)]);
         }
     };
-    let mut reader = Reader { text, problems: Vec::new(), addresses: Vec::new() };
+    let mut reader = Reader { text, problems: Vec::new(), addresses: Vec::new(), password_file: None };
     let config = reader.root(root.get_ref());
     match config {
         Some(config) if reader.problems.is_empty() => Ok(config),
@@ -162,6 +163,7 @@ struct Reader<'t> {
     text: &'t str,
     problems: Vec<Problem>,
     addresses: Vec<Address>,
+    password_file: Option<PathBuf>,
 }
 
 impl Reader<'_> {
@@ -190,7 +192,9 @@ impl Reader<'_> {
         // Give up only after all sections are read, so that one run reports every problem.
         let (cluster, nodes) = (cluster?, nodes?);
         self.check_replicas(&root, cluster.replicas, nodes.len());
-        Some(Config { cluster, tls, proxy, log: log?, nodes })
+        let mut config = Config { cluster, tls, proxy, log: log?, nodes };
+        config.set_password_file(self.password_file.as_ref());
+        Some(config)
     }
 
     fn cluster(&mut self, section: &Section<'_, '_>) -> Option<ClusterConfig> {
@@ -210,6 +214,8 @@ impl Reader<'_> {
         let secret = self.optional(section, "peer_secret_file", string, || Ok(String::new()));
         let io = self.optional(section, "io", io, || Ok(Io::default()));
         let protected_mode = self.optional(section, "protected_mode", switch, || Ok(false));
+        let password = self.optional(section, "password_file", string, || Ok(String::new()));
+        self.password_file = Some(password?.value).filter(|path| !path.is_empty()).map(PathBuf::from);
         Some(ClusterConfig {
             name: name?.value,
             partitions: partitions?.value,

@@ -15,6 +15,9 @@ impl Config {
         let Self { cluster, tls, proxy, log, nodes } = self;
         let mut text = Text::default();
         text.cluster(cluster);
+        if let Some(path) = self.password_file() {
+            text.path("password_file", path);
+        }
         if let Some(tls) = tls {
             text.tls(tls);
         }

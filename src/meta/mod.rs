@@ -23,7 +23,8 @@ use ringfort_wire::frame::WireError;
 use ringfort_wire::map::{ACCESS_SETTINGS, DurabilityStep, WorkerPorts};
 use ringfort_wire::meta::{SETTINGS_BYTES_MAX, SETTINGS_MAX};
 use ringfort_wire::request::Status;
-use ringfort_wire::{ClusterMap, MetaWrite, following, level};
+use ringfort_wire::settings::REQUIREPASS;
+use ringfort_wire::{ClusterMap, MetaWrite, acl, following, level};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -190,6 +191,10 @@ impl MetaMachine {
             map.change_following(change);
             return Ok(());
         }
+        if let Some(change) = acl::Change::from_pairs(&pairs).filter(|_| map.feature_level >= level::BOUNDS) {
+            return map.change_users(&change, log_time_ms).map_err(str::as_bytes);
+        }
+        let sets_password = pairs.contains_key(REQUIREPASS);
         let mut settings = map.settings.clone();
         settings.extend(pairs);
         let bytes: usize = settings.iter().map(|(name, value)| name.len() + value.len()).sum();
@@ -204,6 +209,9 @@ impl MetaMachine {
             if changes_access && map.feature_level >= level::BOUNDS {
                 map.record_access_change(log_time_ms);
             }
+        }
+        if sets_password {
+            map.apply_requirepass(log_time_ms);
         }
         Ok(())
     }
@@ -418,6 +426,73 @@ mod tests {
         assert!(is_done(&mut machine, &set(&[])));
         assert!(machine.map().unwrap().fsync);
         assert!(take_step(&mut machine, &request(false, 5)) && !machine.map().unwrap().wants_fsync());
+    }
+
+    /// Applies ACL SETUSER as it would be computed from `base`.
+    fn set_user(machine: &mut MetaMachine, base: &ClusterMap, words: &str) -> Result<(), &'static [u8]> {
+        let mut words = words.split(' ').map(str::as_bytes);
+        let request = acl::Request::set(words.next().unwrap(), words).unwrap();
+        let MetaWrite::Set(pairs) = request.to_change(base).unwrap().to_write() else { panic!("not a Set") };
+        machine.set(pairs, 0)
+    }
+
+    #[test]
+    fn a_change_of_a_user_is_made_once_and_only_on_its_base() {
+        let base = form::tests::sample_map();
+        let mut machine = MetaMachine { map: Some(base.clone()), pending_snapshot: None };
+        for _ in 0..2 {
+            set_user(&mut machine, &base, "u on >pw (+ringfort|node)").unwrap();
+            assert_eq!(machine.epoch(), base.epoch + 1);
+        }
+        let refusal = set_user(&mut machine, &base, "u off").unwrap_err();
+        assert!(acl::is_conflict(str::from_utf8(refusal).unwrap()));
+        let map = machine.map().unwrap().clone();
+        let permits = |password, what| map.permits("u", password, &["RINGFORT", what]);
+        assert!(permits(b"pw", "NODE") && !permits(b"no", "NODE") && !permits(b"pw", "MAP"));
+
+        // A receiver that has the users does not get them again.
+        machine.set([("timeout".to_owned(), "7".to_owned())].into(), 0).unwrap();
+        for known in [&base, &map] {
+            let json = machine.map().unwrap().to_json_after(known.epoch);
+            assert_eq!(str::from_utf8(&json).unwrap().contains("+ringfort|node"), *known == base);
+            assert_eq!(ClusterMap::from_json_after(&json, Some(known)).as_ref(), Ok(machine.map().unwrap()));
+        }
+    }
+
+    #[test]
+    fn users_beyond_the_limits_change_nothing() {
+        let base = form::tests::sample_map();
+        let mut machine = MetaMachine { map: Some(base.clone()), pending_snapshot: None };
+        let mut add =
+            |n: usize| set_user(&mut machine, &base, &format!("u{n} ~{}", "x".repeat(16_000))).is_ok();
+        assert_eq!((0..20).filter(|n| add(*n)).count(), acl::USERS_BYTES_MAX / 16_000);
+        assert_eq!(machine.epoch(), base.epoch + 16);
+    }
+
+    #[test]
+    fn requirepass_and_acl_set_the_same_password() {
+        let mut machine = MetaMachine { map: Some(form::tests::sample_map()), pending_snapshot: None };
+        let require = |machine: &mut MetaMachine, password: &str| {
+            machine.set([(REQUIREPASS.to_owned(), password.to_owned())].into(), 0).unwrap();
+            machine.map().unwrap().clone()
+        };
+        let accepted =
+            |map: &ClusterMap| ["a", "b", "c"].map(|it| map.permits("default", it.as_bytes(), &["PING"]));
+        let map = require(&mut machine, "a");
+        assert_eq!(accepted(&map), [true, false, false]);
+        set_user(&mut machine, &map, "default >b -get").unwrap();
+        let map = machine.map().unwrap();
+        assert_eq!(
+            (accepted(map), map.setting(REQUIREPASS), map.is_open()),
+            ([true, true, false], "", false)
+        );
+        for (password, expected) in [("c", [false, false, true]), ("", [true; 3])] {
+            let map = require(&mut machine, password);
+            assert_eq!((accepted(&map), map.setting(REQUIREPASS)), (expected, password));
+            assert_eq!(map.is_open(), password.is_empty());
+            assert_eq!(map.user("default").unwrap().to_string(), map.user_line("default").unwrap());
+            assert!(map.user_line("default").unwrap().ends_with("+@all -get"));
+        }
     }
 
     #[test]

@@ -390,6 +390,12 @@ impl Control {
                 self.config.cluster.name
             );
             anyhow::ensure!(own, "the data folder's map does not know node {} with this folder", self.node);
+            if map.is_open() && self.config.password_file().is_some() {
+                tracing::warn!(
+                    "the cluster has no password: password_file applies only when a cluster forms; run `redis-cli acl \
+                     setuser default '>PASSWORD'`"
+                );
+            }
             return Ok(map);
         }
         // The folder is empty. Probe the other nodes in rounds, until `form::step` says to form or join.
@@ -443,7 +449,14 @@ impl Control {
             *self.unsettled.lock() = (!is_ready).then(|| LOADING.to_owned());
             let own = Own { id: &self.node, store_id: self.store_id, cluster_id, level };
             match form::step(&self.config, own, &answers)? {
-                Step::Form(map) => {
+                Step::Form(mut map) => {
+                    if let Some(password) = self.config.load_password()? {
+                        anyhow::ensure!(
+                            level >= level::BOUNDS,
+                            "password_file needs this version on every node"
+                        );
+                        map.set_first_password(password.as_bytes());
+                    }
                     failpoint::hit(Point::ClusterFormed)?;
                     // Store the map before any other node sees it. Otherwise a crash could make this node form a second
                     // cluster.

@@ -34,6 +34,7 @@ mod scripts;
 mod transactions;
 mod unsharded;
 mod untagged;
+mod users;
 #[path = "../system/support/wait.rs"]
 mod wait;
 mod waits;

@@ -40,6 +40,7 @@ pub(crate) fn all() -> Vec<(&'static str, Seeds)> {
         ("machine", of(machine())),
         ("text", of(text())),
         ("replication", of(replication())),
+        ("acl", of(acl())),
     ]
 }
 
@@ -62,6 +63,23 @@ fn resp() -> Vec<(&'static str, Vec<u8>)> {
         ("empty", with(&[0, 9], b"*0\r\n\r\n*-1\r\n*2\r\n$0\r\n\r\n$1\r\nx\r\n")),
         ("inline", with(&[1, 1], b"SET k \"a\\x41\\n b\" 'it\\'s'\r\nPING\nGET  k \r\n")),
         ("limits", with(&[0, 5], b"*7\r\n$41\r\n*1048577\r\n$33554433\r\n")),
+    ]
+}
+
+fn acl() -> Vec<(&'static str, Vec<u8>)> {
+    vec![
+        (
+            "keys",
+            "COPY r:1 w:1\non\n>secret\n~app:*\n%R~r:*\n%W~w:[0-9]\n+@all\n-@dangerous\n+config|get".into(),
+        ),
+        (
+            "selectors",
+            "PSUBSCRIBE news:*\nnopass\n&news:*\n+select|1\n(+psubscribe\n&*)\n(~a?c* +@read -get)".into(),
+        ),
+        (
+            "sort",
+            "SORT k LIMIT 0 1 BY w* GET # STORE d\nreset\nallkeys\nresetkeys\n%RW~*k\n+sort\n>a\n<a".into(),
+        ),
     ]
 }
 

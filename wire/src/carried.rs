@@ -8,16 +8,32 @@
 //! | 1 | `P`, with which no reply in RESP begins |
 //! | 4 + n | publications: whether to a shard channel (1), channel (4 + n), payload (4 + n) |
 //! | .. | the reply |
+//!
+//! The list also has the commands that the script's user was denied, for ACL LOG: 2 for a command, 3 for a key or 4 for a
+//! channel (1), the user (4 + n), and what was denied (4 + n).
 
+use crate::acl::{Denial, Reason};
 use crate::frame::{Reader, put_bytes};
 
 const MARK: u8 = b'P';
+
+/// The first byte of a denial in a list, for each reason that ACL LOG shows.
+const DENIALS: [(u8, Reason); 3] = [(2, Reason::Command), (3, Reason::Key), (4, Reason::Channel)];
 
 /// Appends a publication to a list.
 pub fn put(list: &mut Vec<u8>, is_shard: bool, channel: &[u8], payload: &[u8]) {
     list.push(is_shard.into());
     put_bytes(list, channel);
     put_bytes(list, payload);
+}
+
+/// Appends a denial to a list, if ACL LOG shows it.
+pub fn put_denial(list: &mut Vec<u8>, user: &str, denial: &Denial) {
+    if let Some((kind, _)) = DENIALS.iter().find(|(_, reason)| *reason == denial.reason) {
+        list.push(*kind);
+        put_bytes(list, user.as_bytes());
+        put_bytes(list, &denial.object);
+    }
 }
 
 /// Puts a list, unless it is empty, in front of the reply that begins at `start`.
@@ -43,6 +59,20 @@ pub fn split(reply: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// Iterates over a list of publications, yielding the arguments of each [`put`].
 pub fn publications(list: &[u8]) -> impl Iterator<Item = (bool, &[u8], &[u8])> {
+    entries(list)
+        .filter(|(kind, ..)| *kind <= 1)
+        .map(|(kind, channel, payload)| (kind == 1, channel, payload))
+}
+
+/// Iterates over the denials in a list, each with the name of its user.
+pub fn denials(list: &[u8]) -> impl Iterator<Item = (&[u8], Denial)> {
+    entries(list).filter_map(|(kind, user, object)| {
+        let (_, reason) = DENIALS.iter().find(|(known, _)| *known == kind)?;
+        Some((user, Denial::new(*reason, object)))
+    })
+}
+
+fn entries(list: &[u8]) -> impl Iterator<Item = (u8, &[u8], &[u8])> {
     let mut r = Reader::new(list, "publications");
-    core::iter::from_fn(move || Some((r.u8().ok()? != 0, r.bytes().ok()?, r.bytes().ok()?)))
+    core::iter::from_fn(move || Some((r.u8().ok()?, r.bytes().ok()?, r.bytes().ok()?)))
 }

@@ -24,9 +24,11 @@
 //! - [`meta`]: changes to the cluster map, which the meta group makes.
 //! - [`following`]: the databases that an import keeps equal to another server's.
 //! - [`backup`]: what `ringfort backup` asks of a node.
+//! - [`acl`]: users, their rules and their rights.
 //! - [`secret`]: the peer secret and its proofs.
 //! - [`settings`]: the table of the cluster's settings.
 
+pub mod acl;
 pub mod backup;
 pub mod budget;
 pub mod carried;

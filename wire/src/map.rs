@@ -6,6 +6,7 @@
 mod access;
 mod durability;
 mod functions;
+mod users;
 mod worker_ports;
 
 pub use access::ACCESS_SETTINGS;
@@ -201,6 +202,9 @@ pub struct MapGroup {
     /// The running imports ([`ClusterMap::following`]). Meta group only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     following: Option<Box<Following>>,
+    /// The users ([`ClusterMap::user_line`]). Meta group only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    users: Option<Box<users::Users>>,
 }
 
 /// A quarantined replica, and the end of its log.
@@ -385,6 +389,7 @@ impl MapGroup {
             functions: None,
             access_changes: Vec::new(),
             following: None,
+            users: None,
         }
     }
 

@@ -25,7 +25,7 @@ pub const SETTINGS_BYTES_MAX: usize = 64 << 10;
 pub enum MetaWrite {
     /// Changes the given [settings](crate::settings), and keeps the others. From
     /// [`level::BOUNDS`](crate::level::BOUNDS) on, it may carry a [change of an import](crate::following::Change) or
-    /// [of the durability](crate::map::DurabilityStep) instead.
+    /// [of the durability](crate::map::DurabilityStep) or [of users](crate::acl::Change) instead.
     Set(BTreeMap<String, String>),
     /// Sets a node's address for TLS clients; `None` if it has none.
     TlsClient(NodeId, Option<SocketAddr>),

@@ -28,8 +28,9 @@
 //! | --- | --- | --- |
 //! | 0 | 2 | number of the command |
 //! | 2 | 1 | bits 0 and 1: protocol of the reply, 2 or 3, or 0 or 1 for a [monitored](crate::monitored) script; bits 2 to 6: the database; bit 7: no touch |
-//! | 3 | 4 | count of arguments, the name not included; bit 31: a script that [may roam](CommandBody::mark_roaming); bit 30: a write that [may be accepted](CommandBody::mark_acceptable); bits 24 to 29: the mark of an [import](CommandBody::mark_import) |
+//! | 3 | 4 | count of arguments, the name not included; bit 31: a script that [may roam](CommandBody::mark_roaming); bit 30: a write that [may be accepted](CommandBody::mark_acceptable); bits 24 to 29: the mark of an [import](CommandBody::mark_import); bit 23: a script with [rights](CommandBody::append_rights) |
 //! | 7 | .. | each argument: length (4), bytes |
+//! | .. | n + 4 | only with bit 23: the encoded [rights](crate::acl::Rights) of the script's user, then their length |
 //!
 //! **Credit.** A sender has at most [`CREDIT_REQUESTS`] unanswered requests on a link, totalling at most
 //! [`CREDIT_BYTES`]. Each reply returns its request's credit, and a sender without credit waits. A node drops a link
@@ -293,7 +294,9 @@ const MAY_ROAM: u32 = 1 << 31;
 const ACCEPTABLE: u32 = 1 << 30;
 /// The bits of the count of arguments that hold the mark of an import.
 const IMPORT_MARK: u32 = 63 << 24;
-const ARGC_BITS: u32 = !(MAY_ROAM | ACCEPTABLE | IMPORT_MARK);
+/// The bit of the count of arguments that marks a script which is followed by the rights of its user.
+const HAS_RIGHTS: u32 = 1 << 23;
+const ARGC_BITS: u32 = !(MAY_ROAM | ACCEPTABLE | IMPORT_MARK | HAS_RIGHTS);
 /// Position of the database in the protocol byte, from [`level::TRANSACTIONS`](crate::level::TRANSACTIONS) on.
 const DATABASE_SHIFT: u8 = 2;
 const DATABASE_BITS: u8 = (DATABASES - 1) << DATABASE_SHIFT;
@@ -396,6 +399,21 @@ impl<'a> CommandBody<'a> {
         (self.argc & IMPORT_MARK).to_le_bytes()[3]
     }
 
+    /// Appends the encoded [rights](crate::acl::Rights) of a restricted user to the encoded script that starts at `start`
+    /// and ends `out`. Processes that lack [`level::BOUNDS`](crate::level::BOUNDS) take such a script for malformed.
+    pub fn append_rights(out: &mut Vec<u8>, start: usize, rights: &[u8]) {
+        if let Some(byte) = out.get_mut(start + ARGC_TOP_AT - 1) {
+            *byte |= HAS_RIGHTS.to_le_bytes()[2];
+        }
+        put_rights(out, rights);
+    }
+
+    /// The [rights](Self::append_rights) by which a script's commands are judged; `None` if its user may do everything.
+    #[inline]
+    pub fn rights(&self) -> Option<&'a [u8]> {
+        (self.argc & HAS_RIGHTS != 0).then(|| rights_at_end(self.args))
+    }
+
     /// Sets the database of an encoded command, which must still be 0.
     #[inline]
     pub fn mark_database(body: &mut [u8], database: u8) {
@@ -453,8 +471,27 @@ impl<'a> CommandBody<'a> {
         for _ in 0..self.argc & ARGC_BITS {
             args.push(r.bytes()?);
         }
-        if r.is_empty() { Ok(args) } else { Err(r.malformed()) }
+        if r.is_empty() || self.has_rights_of(r.rest().len()) { Ok(args) } else { Err(r.malformed()) }
     }
+
+    /// Whether the command is a script whose rights, with their length, take these last bytes.
+    #[cold]
+    fn has_rights_of(&self, bytes: usize) -> bool {
+        is_script(self.command) && self.rights().is_some_and(|rights| rights.len() + 4 == bytes)
+    }
+}
+
+/// Appends encoded rights, followed by their length.
+pub fn put_rights(out: &mut Vec<u8>, rights: &[u8]) {
+    out.extend_from_slice(rights);
+    out.extend_from_slice(&(rights.len() as u32).to_le_bytes());
+}
+
+/// The rights that [`put_rights`] has put at the end of `bytes`. Empty, which no rights are, if they are malformed.
+#[cold]
+pub fn rights_at_end(bytes: &[u8]) -> &[u8] {
+    let Some((before, len)) = bytes.split_last_chunk() else { return &[] };
+    before.len().checked_sub(u32::from_le_bytes(*len) as usize).map_or(&[], |start| &before[start..])
 }
 
 #[inline]

@@ -27,7 +27,8 @@ use crate::tls;
     max_term_width = 110,
     after_help = "\
 Environment:
-  RINGFORT_PASSWORD   password of the server's user 'default', if it requires one"
+  RINGFORT_USER       the user to authenticate as [default: default]
+  RINGFORT_PASSWORD   that user's password, if the server requires one"
 )]
 pub struct Cli {
     #[command(subcommand)]

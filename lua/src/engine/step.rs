@@ -148,6 +148,7 @@ impl Engine {
                 Some(false) => b"#f\r\n",
                 None => b"-ERR Invalid command passed to redis.acl_check_cmd()\r\n",
             });
+            core.heap.strings.spend(i64::from(host.take_units()));
             return Answered::Now;
         }
         let answered = host.call(command, core.is_resp3, &mut self.reply);

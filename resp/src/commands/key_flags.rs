@@ -5,9 +5,7 @@ use super::keyword::{Keyword, is_option};
 use super::{Command, CommandSpec};
 use crate::ReplyWriter;
 
-/// Writes the flags of the `nth` key, counted from 0, of a command with `argc` arguments including the name.
-///
-/// `arg` returns an argument by its index. The arguments matter where the key specification has `variable_flags`.
+/// Writes the result of [`key_flags_among`].
 pub fn write_key_flags_among<'a>(
     spec: &CommandSpec,
     nth: usize,
@@ -15,9 +13,21 @@ pub fn write_key_flags_among<'a>(
     arg: impl Fn(usize) -> &'a [u8],
     out: &mut ReplyWriter<'_>,
 ) {
+    write_simple_set(key_flags_among(spec, nth, argc, arg), out);
+}
+
+/// Returns the flags of the `nth` key, counted from 0, of a command with `argc` arguments including the name.
+///
+/// `arg` returns an argument by its index. The arguments matter where the key specification has `variable_flags`.
+pub fn key_flags_among<'a>(
+    spec: &CommandSpec,
+    nth: usize,
+    argc: usize,
+    arg: impl Fn(usize) -> &'a [u8],
+) -> &'static [&'static str] {
     let has =
         |from: usize, names: &[&str]| (from..argc).any(|i| names.iter().any(|name| is_option(arg(i), name)));
-    let flags: &[&str] = match spec.command {
+    match spec.command {
         Command::Set if has(3, &["get"]) => &["RW", "access", "update"],
         Command::Set if has(3, COMPARISONS) => &["RW", "update"],
         Command::Set => &["OW", "update"],
@@ -25,22 +35,23 @@ pub fn write_key_flags_among<'a>(
         Command::DelEx => &["RM", "delete"],
         Command::BitField if only_reads_fields(argc, &arg) => &["RO", "access"],
         Command::BitField => &["RW", "access", "update"],
-        _ => return write_key_flags(spec, nth, out),
-    };
-    write_simple_set(flags, out);
+        _ => key_flags(spec, nth),
+    }
 }
 
 /// Writes the flags of the key specification that covers a command's `nth` key, counted from 0.
 pub fn write_key_flags(spec: &CommandSpec, nth: usize, out: &mut ReplyWriter<'_>) {
-    let flags = spec
-        .key_flags
+    write_simple_set(key_flags(spec, nth), out);
+}
+
+fn key_flags(spec: &CommandSpec, nth: usize) -> &'static [&'static str] {
+    spec.key_flags
         .get(nth)
         .copied()
         .or_else(|| spec.keyword.map(Keyword::flags))
         .or_else(|| spec.hidden_keys.last().map(|keys| keys.flags))
         .or_else(|| spec.key_flags.last().copied())
-        .unwrap_or_default();
-    write_simple_set(flags, out);
+        .unwrap_or_default()
 }
 
 /// The options that compare a key's current value.

@@ -2,16 +2,6 @@
 
 /// Pairs of a command's full name and the reason or alternative, ordered by name.
 const REFUSED: &[(&str, &str)] = &[
-    ("acl|cat", USERS),
-    ("acl|deluser", USERS),
-    ("acl|dryrun", USERS),
-    ("acl|genpass", USERS),
-    ("acl|getuser", USERS),
-    ("acl|list", USERS),
-    ("acl|load", USERS),
-    ("acl|log", USERS),
-    ("acl|save", USERS),
-    ("acl|setuser", USERS),
     ("bgrewriteaof", WRITTEN),
     ("bgsave", BACKUP),
     ("cluster|addslots", PLACEMENT),
@@ -52,7 +42,6 @@ const REFUSED: &[(&str, &str)] = &[
     ("sync", REPLICATION),
 ];
 
-const USERS: &str = "there is one user, `default`, with the password of the setting `requirepass`";
 const SELF_TEST: &str = "it serves the tests of Redis itself";
 const WRITTEN: &str =
     "a write is in the logs of a majority before it is answered, and logs are compacted by themselves";

@@ -456,7 +456,11 @@ impl CommandSpec {
     }
 }
 
-/// All of Redis's ACL categories, in its order.
+/// Returns all of Redis's ACL categories without `@`, in its order.
+pub fn acl_categories() -> &'static [&'static str] {
+    &ACL_CATEGORIES
+}
+
 const ACL_CATEGORIES: [&str; 21] = [
     "keyspace",
     "read",

@@ -1,24 +1,27 @@
-//! Revokes the connections that an outdated cluster map has admitted.
+//! Knows as which user each connection is admitted, and revokes the connections that an outdated cluster map has admitted.
 //!
-//! As in Redis, a connection stays authenticated when the password changes. But a process that was down, paused or cut off
-//! learns of a change late, and admits by the old password meanwhile. So each connection records when it was admitted, the
-//! map records when the settings changed, and the process compares the two when it gets that map.
+//! As in Redis, a connection stays authenticated when its user's password changes. But a process that was down, paused or cut
+//! off learns of a change late, and admits by the old password meanwhile. So each connection records when it was admitted, the
+//! map records when passwords changed, and the process compares the two when it gets that map.
 //!
 //! The two times come from different machines. A change therefore takes effect [`CLOCK_SKEW_MAX_MS`] after its log time, and
-//! CONFIG SET answers only after as long again (Spanner's commit wait). If the clocks differ by less, every connection
-//! admitted before the command was sent stays, and every one admitted after its reply is revoked.
+//! CONFIG SET and ACL SETUSER answer only after as long again (Spanner's commit wait). If the clocks differ by less, every
+//! connection admitted before the command was sent stays, and every one admitted after its reply is revoked.
 //!
 //! # Invariants
-//! Admissions and the check of all connections happen under one lock, so a worker whose own map is a moment behind cannot
-//! admit a connection that the check has passed already.
+//! - Admissions and the check of all connections happen under one lock and by the process's newest map. So a worker whose own
+//!   map is a moment behind cannot admit a connection that the check has passed already.
+//! - A connection [is current](Admission::is_current) only while its session has its user's newest rights.
 
 use super::{Clients, Record};
 use crate::protected_mode;
+use core::sync::atomic::AtomicBool;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
-use core::sync::atomic::{AtomicBool, AtomicU64};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::settings::REQUIREPASS;
+use ringfort_wire::acl::{DEFAULT_USER, PasswordHash, Rights, User};
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 
 /// How far the clocks of two machines may differ without an error in who is revoked, ms. NTP keeps them within a few ms.
 pub const CLOCK_SKEW_MAX_MS: u64 = 250;
@@ -26,37 +29,63 @@ pub const CLOCK_SKEW_MAX_MS: u64 = 250;
 /// The process-wide state of admissions.
 #[derive(Debug, Default)]
 pub(super) struct Admissions {
-    /// The settings of the newest map. `None` before the first one.
-    access: Mutex<Option<Access>>,
+    access: Mutex<Access>,
     /// See [`Clients::suspend_admissions`].
     is_suspended: AtomicBool,
 }
 
-/// The access settings of one epoch.
-#[derive(Debug)]
+/// Who is admitted by the process's newest map. Before the first map there is no user.
+#[derive(Debug, Default)]
 struct Access {
     epoch: u64,
-    /// Empty if no password is set.
-    password: String,
-    is_protected: bool,
+    users_version: u64,
+    accounts: BTreeMap<String, Arc<Account>>,
+    /// Whether protected mode keeps other machines out: it is on, and no password is needed.
+    is_local_only: bool,
+}
+
+/// One version of a user. Its rules are compiled when a connection first needs them, because most processes serve few of
+/// the users.
+#[derive(Debug)]
+pub(crate) struct Account {
+    pub(crate) name: String,
+    line: String,
+    created_epoch: u64,
+    compiled: OnceLock<(User, Option<Arc<Rights>>)>,
 }
 
 /// The admission state of one connection.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
-    /// When it was admitted, ms since 1970, plus one. 0: it is not admitted.
-    since: AtomicU64,
+    /// `None` if the connection is not admitted. The first two flags change only under this lock.
+    login: Mutex<Option<Login>>,
     is_authenticated: AtomicBool,
+    is_current: AtomicBool,
     /// Whether it was revoked, and its session has not reacted yet.
     is_revoked: AtomicBool,
+    /// Whether its user was changed, and its session has not reacted yet.
+    is_changed: AtomicBool,
+    /// Whether it must be closed, because its user is deleted, or because it was revoked and would go on as `default`.
+    is_expelled: AtomicBool,
 }
 
-/// How long an admission lasts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Grant {
-    /// It outlasts changes of the password.
-    Authenticated,
-    /// The connection has not authenticated, and runs commands only while there is no password.
+#[derive(Debug)]
+struct Login {
+    account: Arc<Account>,
+    /// `None` if the connection was admitted without AUTH.
+    password: Option<PasswordHash>,
+    /// When it was admitted, ms since 1970.
+    since_ms: u64,
+}
+
+/// What a connection asks to be admitted by.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Claim<'a> {
+    /// A user's name and a password.
+    Password(&'a [u8], &'a [u8]),
+    /// Nothing, as a new connection. It stays authenticated as `default` if a password is set later.
+    Open,
+    /// Nothing. The connection has not authenticated, and runs commands only while there is no password.
     WhileOpen,
 }
 
@@ -71,58 +100,86 @@ impl Clients {
         self.admissions.is_suspended.load(Acquire)
     }
 
-    /// Admits a connection that satisfies the settings of `map`. Returns `false` if the process has a newer map that it
-    /// does not satisfy.
-    pub(crate) fn admit(&self, record: &Record, grant: Grant, map: &ClusterMap, now_ms: u64) -> bool {
-        let newest = self.admissions.access.lock();
-        if newest
-            .as_ref()
-            .is_some_and(|newest| newest.epoch > map.epoch && newest.excludes(&Access::of(map), record))
-        {
-            return false;
-        }
-        record.admission.grant(grant, now_ms);
-        true
+    /// Admits a connection if its claim holds by `map`, or by the process's map if that is newer. Returns whether it does.
+    pub(crate) fn admit(&self, record: &Record, claim: Claim<'_>, map: &ClusterMap, now_ms: u64) -> bool {
+        // Hash before the lock is taken: a password may be long.
+        let login = Login::parts(claim);
+        self.follow_access(map).admit(record, claim, login, now_ms)
+    }
+
+    /// Whether [`Clients::admit`] would accept a user's password.
+    pub(crate) fn is_password_right(&self, user: &[u8], password: &[u8], map: &ClusterMap) -> bool {
+        let password = PasswordHash::of(password);
+        self.follow_access(map).account(user).is_some_and(|account| account.user().accepts(Some(&password)))
     }
 
     /// Authenticates a new connection if no password is set. As in Redis, it then stays authenticated even if a
     /// password is set before its first command.
     pub(super) fn admit_if_open(&self, record: &Record, accepted_ms: u64) {
-        let is_open = |access: &Access| access.password.is_empty() && !access.denies(record);
         let access = self.admissions.access.lock();
-        if !self.are_admissions_suspended() && access.as_ref().is_some_and(is_open) {
-            record.admission.grant(Grant::Authenticated, accepted_ms);
+        if !self.are_admissions_suspended() {
+            access.admit(record, Claim::Open, Login::parts(Claim::Open), accepted_ms);
         }
     }
 
-    /// Adopts a map's access settings, and revokes the connections that the previous settings admitted after they were
-    /// outdated.
-    pub(super) fn follow_access(&self, map: &ClusterMap) {
+    /// Adopts the users and access settings of a newer map, and applies them to all connections. Returns the newest ones.
+    fn follow_access(&self, map: &ClusterMap) -> MutexGuard<'_, Access> {
         let mut access = self.admissions.access.lock();
-        if access.as_ref().is_some_and(|known| known.epoch >= map.epoch) {
-            return;
+        if access.epoch >= map.epoch && !access.accounts.is_empty() {
+            return access;
         }
-        let old = access.take();
-        let new = access.insert(Access::of(map));
-        let Some((outdated_ms, old)) = old.and_then(|old| Some((map.access_outdated_ms(old.epoch)?, old)))
-        else {
-            return;
-        };
-        let effective_ms = outdated_ms.saturating_add(CLOCK_SKEW_MAX_MS);
+        let outdated_ms = map.access_outdated_ms(access.epoch);
+        if access.follow(map) {
+            let effective_ms = outdated_ms.map_or(u64::MAX, |at_ms| at_ms.saturating_add(CLOCK_SKEW_MAX_MS));
+            self.check_connections(&access, effective_ms);
+        }
+        access
+    }
+
+    /// Like [`Clients::follow_access`], for a caller that admits nobody.
+    pub(super) fn follow_users(&self, map: &ClusterMap) {
+        drop(self.follow_access(map));
+    }
+
+    /// Gives each connection its user's new rights. Revokes those that were admitted from `effective_ms` on, and would not
+    /// be admitted now.
+    fn check_connections(&self, access: &Access, effective_ms: u64) {
         let mut revoked = 0;
         for record in self.records() {
-            if record.admission.since_ms().is_some_and(|since_ms| since_ms >= effective_ms)
-                && new.excludes(&old, &record)
-            {
-                record.admission.revoke();
-                self.signal(&record);
-                revoked += 1;
+            let (admission, mut slot) = (&record.admission, record.admission.login.lock());
+            let Some(login) = slot.as_mut() else { continue };
+            let account = access.accounts.get(&login.account.name);
+            match account.filter(|account| account.created_epoch == login.account.created_epoch) {
+                None => admission.end(&mut slot, &admission.is_expelled),
+                Some(account)
+                    if login.since_ms >= effective_ms
+                        && !access.accepts(account, login.password, &record) =>
+                {
+                    let is_default = account.name == DEFAULT_USER;
+                    admission.end(
+                        &mut slot,
+                        if is_default { &admission.is_revoked } else { &admission.is_expelled },
+                    );
+                    revoked += 1;
+                }
+                Some(account) if Arc::ptr_eq(account, &login.account) => continue,
+                Some(account) => {
+                    login.account = Arc::clone(account);
+                    admission.is_current.store(false, Relaxed);
+                    // A new password alone concerns no session, and `default` may have thousands.
+                    if account.rights().is_none() {
+                        continue;
+                    }
+                    admission.is_changed.store(true, Relaxed);
+                }
             }
+            drop(slot);
+            self.signal(&record);
         }
         if revoked > 0 {
             tracing::warn!(
                 connections = revoked,
-                "this process learned late that requirepass or protected-mode has changed: connections that it admitted \
+                "this process learned late that a password or protected-mode has changed: connections that it admitted \
                  meanwhile must authenticate"
             );
         }
@@ -130,19 +187,93 @@ impl Clients {
 }
 
 impl Access {
-    fn of(map: &ClusterMap) -> Self {
-        let password = map.setting(REQUIREPASS).to_owned();
-        Self { epoch: map.epoch, password, is_protected: protected_mode::is_protected(Some(map)) }
+    /// Adopts a newer map. Returns whether it admits or allows anything else.
+    fn follow(&mut self, map: &ClusterMap) -> bool {
+        let is_local_only = map.is_open() && protected_mode::is_protected(Some(map));
+        let default_line = self.accounts.get(DEFAULT_USER).map(|account| &*account.line);
+        let has_new_users = self.users_version != map.users_version()
+            || default_line != map.user_line(DEFAULT_USER).as_deref();
+        if has_new_users {
+            let account = |name: &str| {
+                let (line, created_epoch) = (map.user_line(name)?, map.user_created_epoch(name));
+                let known = self
+                    .accounts
+                    .get(name)
+                    .filter(|old| old.line == line && old.created_epoch == created_epoch);
+                let (name, line, compiled) = (name.to_owned(), line.into_owned(), OnceLock::new());
+                let account = known
+                    .cloned()
+                    .unwrap_or_else(|| Arc::new(Account { name, line, created_epoch, compiled }));
+                Some((account.name.clone(), account))
+            };
+            self.accounts = map.user_names().into_iter().filter_map(account).collect();
+        }
+        (self.epoch, self.users_version) = (map.epoch, map.users_version());
+        core::mem::replace(&mut self.is_local_only, is_local_only) != is_local_only || has_new_users
     }
 
-    /// Whether these settings would refuse a connection that `old` has admitted.
-    fn excludes(&self, old: &Self, record: &Record) -> bool {
-        if self.password.is_empty() { self.denies(record) } else { self.password != old.password }
+    fn account(&self, name: &[u8]) -> Option<&Arc<Account>> {
+        self.accounts.get(str::from_utf8(name).ok()?)
     }
 
-    /// Whether protected mode keeps a connection out, provided that there is no password.
-    fn denies(&self, record: &Record) -> bool {
-        self.is_protected && !record.address.is_loopback()
+    fn accepts(&self, account: &Account, password: Option<PasswordHash>, record: &Record) -> bool {
+        account.user().accepts(password.as_ref()) && (!self.is_local_only || record.address.is_loopback())
+    }
+
+    fn admit(
+        &self,
+        record: &Record,
+        claim: Claim<'_>,
+        (name, password): LoginParts<'_>,
+        now_ms: u64,
+    ) -> bool {
+        let (admission, account) = (&record.admission, self.account(name));
+        let Some(account) = account.filter(|account| self.accepts(account, password, record)) else {
+            return false;
+        };
+        let mut login = admission.login.lock();
+        // An authenticated connection that repeats AUTH as its user keeps its login: its first admission still holds.
+        if !admission.is_authenticated()
+            || login.as_ref().is_none_or(|login| login.account.name != account.name)
+        {
+            *login = Some(Login { account: Arc::clone(account), password, since_ms: now_ms });
+            admission.is_authenticated.store(!matches!(claim, Claim::WhileOpen), Relaxed);
+            admission.is_current.store(false, Relaxed);
+        }
+        admission.is_revoked.store(false, Relaxed);
+        true
+    }
+}
+
+/// The name of a user, and the hash of the password that is offered for it.
+type LoginParts<'a> = (&'a [u8], Option<PasswordHash>);
+
+impl Login {
+    fn parts(claim: Claim<'_>) -> LoginParts<'_> {
+        match claim {
+            Claim::Password(user, password) => (user, Some(PasswordHash::of(password))),
+            Claim::Open | Claim::WhileOpen => (DEFAULT_USER.as_bytes(), None),
+        }
+    }
+}
+
+impl Account {
+    /// `None` if the user may do everything.
+    pub(crate) fn rights(&self) -> Option<&Arc<Rights>> {
+        self.compiled().1.as_ref()
+    }
+
+    fn user(&self) -> &User {
+        &self.compiled().0
+    }
+
+    fn compiled(&self) -> &(User, Option<Arc<Rights>>) {
+        self.compiled.get_or_init(|| {
+            // A user whose line this version cannot read is off, and may do nothing.
+            let user = User::from_line(&self.line).unwrap_or_default();
+            let rights = user.restrictions(&self.name).map(Arc::new);
+            (user, rights)
+        })
     }
 }
 
@@ -152,32 +283,58 @@ impl Admission {
         self.is_authenticated.load(Relaxed)
     }
 
+    /// Whether the connection is authenticated, and its user has not changed since [`Admission::confirm`].
+    #[inline]
+    pub(crate) fn is_current(&self) -> bool {
+        self.is_current.load(Relaxed)
+    }
+
+    /// The connection's user; `None` if it is not admitted.
+    pub(crate) fn account(&self) -> Option<Arc<Account>> {
+        self.login.lock().as_ref().map(|login| Arc::clone(&login.account))
+    }
+
+    /// Like [`Admission::account`], for a session that judges all further commands by the result.
+    pub(crate) fn confirm(&self) -> Option<Arc<Account>> {
+        let login = self.login.lock();
+        self.is_current.store(self.is_authenticated(), Relaxed);
+        login.as_ref().map(|login| Arc::clone(&login.account))
+    }
+
+    /// The name under which the connection is listed.
+    pub(crate) fn user_name(&self) -> String {
+        self.account().map_or_else(|| DEFAULT_USER.to_owned(), |account| account.name.clone())
+    }
+
     /// Whether the connection was revoked since the last call.
     pub(crate) fn take_revoked(&self) -> bool {
         self.is_revoked.swap(false, Relaxed)
     }
 
+    /// Whether the connection's user may have lost rights since the last call.
+    pub(crate) fn take_changed(&self) -> bool {
+        self.is_changed.swap(false, Relaxed)
+    }
+
+    /// Whether the connection must execute nothing more.
+    pub(crate) fn is_expelled(&self) -> bool {
+        self.is_expelled.load(Relaxed)
+    }
+
     /// Forgets the admission, as RESET does.
     pub(crate) fn clear(&self) {
+        self.forget(&mut self.login.lock());
+    }
+
+    /// Ends the admission, and sets the flag that says why.
+    fn end(&self, login: &mut Option<Login>, why: &AtomicBool) {
+        why.store(true, Relaxed);
+        self.forget(login);
+    }
+
+    fn forget(&self, login: &mut Option<Login>) {
+        *login = None;
         self.is_authenticated.store(false, Relaxed);
-        self.since.store(0, Relaxed);
-    }
-
-    fn since_ms(&self) -> Option<u64> {
-        self.since.load(Relaxed).checked_sub(1)
-    }
-
-    fn grant(&self, grant: Grant, now_ms: u64) {
-        // An authenticated connection that repeats AUTH keeps its time: its first admission still holds.
-        if !self.is_authenticated() {
-            self.since.store(now_ms.saturating_add(1), Relaxed);
-            self.is_authenticated.store(grant == Grant::Authenticated, Relaxed);
-        }
-        self.is_revoked.store(false, Relaxed);
-    }
-
-    fn revoke(&self) {
-        self.clear();
-        self.is_revoked.store(true, Relaxed);
+        self.is_current.store(false, Relaxed);
     }
 }

@@ -184,6 +184,10 @@ impl Record {
         self.queued_bytes.store(queued.map_or(0, |(_, bytes)| bytes as u64), Relaxed);
     }
 
+    pub(crate) fn is_in_transaction(&self) -> bool {
+        self.queued.load(Relaxed) >= 0
+    }
+
     pub(crate) fn set_subscriptions(&self, counts: [usize; 3]) {
         self.subscriptions.iter().zip(counts).for_each(|(shown, count)| shown.store(count as u64, Relaxed));
     }
@@ -270,7 +274,7 @@ impl Record {
         let all = [
             (&self.is_monitor, 'O'),
             (&AtomicBool::new(self.kind() == Kind::Subscriber), 'P'),
-            (&AtomicBool::new(self.queued.load(Relaxed) >= 0), 'x'),
+            (&AtomicBool::new(self.is_in_transaction()), 'x'),
             (&AtomicBool::new(self.is_blocked()), 'b'),
             (&AtomicBool::new(0 <= self.redirect()), 't'),
             (&self.is_redirect_broken, 'R'),
@@ -300,7 +304,7 @@ impl Record {
             "id={} addr={peer} laddr={local} fd={fd} name={} age={} idle={} flags={} db={database} \
              sub={sub} psub={psub} ssub={ssub} multi={queued} watch={} \
              qbuf={input} qbuf-free={free} argv-mem=0 multi-mem={queued_bytes} rbs={output} rbp={} obl={output} oll=0 \
-             omem={waiting} tot-mem={total} events={} cmd={} user=default redir={} resp={} lib-name={} lib-ver={}",
+             omem={waiting} tot-mem={total} events={} cmd={} user={} redir={} resp={} lib-name={} lib-ver={}",
             self.id,
             names.name,
             self.age_s(now_us),
@@ -310,6 +314,7 @@ impl Record {
             at(&self.output_peak),
             if output > 0 { "rw" } else { "r" },
             spec.map_or("NULL", |spec| spec.name),
+            self.admission.user_name(),
             self.redirect(),
             if self.is_resp3.load(Relaxed) { 3 } else { 2 },
             names.lib_name,

@@ -1,19 +1,19 @@
-//! Authentication: AUTH, ACL, and which commands are allowed before AUTH.
+//! Authentication: AUTH, and which commands are allowed before it.
 //!
-//! There is one user, `default`, whose password is the cluster setting `requirepass`. Without a password every client
-//! may do everything. As in Redis, a connection stays authenticated when the password changes, unless it was admitted
-//! by an outdated map (`clients/admissions.rs`).
+//! A connection is the user `default` until it authenticates, provided that `default` needs no password. As in Redis, it
+//! stays authenticated when its password changes, unless it was admitted by an outdated map (`clients/admissions.rs`).
 
-use crate::clients::Grant;
+use crate::clients::Claim;
 use crate::connection::{Connection, Outcome};
 use crate::protected_mode::is_protected;
 use crate::session::NO_MAP;
 use crate::unauthenticated::Allowance;
 use crate::{Args, Host, Session};
-use ringfort_resp::{Command, CommandSpec, ReplyWriter};
+use ringfort_resp::{Command, CommandSpec};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::settings::REQUIREPASS;
+use ringfort_wire::acl::DEFAULT_USER;
 
+const NOAUTH: &str = "NOAUTH Authentication required.";
 const SUSPENDED: &str = "LOADING Ringfort is starting: it asks the other nodes for the current cluster map";
 const WRONG: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const NO_PASSWORD: &str = "ERR AUTH <password> called without any password configured for the default user. Are you \
@@ -23,7 +23,8 @@ pub(crate) const DENIED: &str = "DENIED Ringfort is running in protected mode an
     protected-mode no', or set protected_mode = false in the config file and restart.";
 
 impl Connection {
-    /// Checks whether the connection may execute this command now.
+    /// Checks whether the connection may execute this command now, as far as that needs no rights. Afterwards
+    /// [`Connection::judge`] has the rights of its user.
     ///
     /// # Errors
     /// The text of the error reply.
@@ -33,14 +34,19 @@ impl Connection {
             // clients.
             let is_about_others = match spec.command {
                 Command::Auth | Command::Monitor | Command::SlowLog => true,
+                Command::Acl => spec.flags.contains(&"admin"),
                 Command::Client => matches!(spec.short_name(), "kill" | "list" | "pause"),
                 _ => false,
             };
             return if is_about_others { Err(NO_MAP.to_owned()) } else { Ok(()) };
         };
-        if self.is_authenticated() {
+        if self.is_authenticated() && self.follow_user() {
             self.knows_password = true;
             return Ok(());
+        }
+        // Until its session closes it, the connection of a deleted user must not go on as `default`.
+        if self.record.admission.is_expelled() {
+            return Err(NOAUTH.to_owned());
         }
         // The map may be outdated, so do not admit anybody by its password.
         if self.clients.all().are_admissions_suspended() {
@@ -49,11 +55,11 @@ impl Connection {
         // A connection that finds no password at its first check stays authenticated if one is set later. Any other is
         // served only for as long as there is none.
         let is_first = !core::mem::replace(&mut self.knows_password, true);
-        let grant = if is_first { Grant::Authenticated } else { Grant::WhileOpen };
-        if map.setting(REQUIREPASS).is_empty() && self.grant(grant, map) || spec.flags.contains(&"no_auth") {
+        let claim = if is_first { Claim::Open } else { Claim::WhileOpen };
+        if map.is_open() && self.claim(claim, map) || spec.flags.contains(&"no_auth") {
             Ok(())
         } else {
-            Err("NOAUTH Authentication required.".to_owned())
+            Err(NOAUTH.to_owned())
         }
     }
 
@@ -69,7 +75,7 @@ impl Connection {
 
     /// Whether protected mode refuses this client. As in Redis, one that is already authenticated is unaffected.
     pub(crate) fn is_denied(&self, host: &dyn Host) -> bool {
-        let is_closed = |map| is_protected(Some(map)) && map.setting(REQUIREPASS).is_empty();
+        let is_closed = |map: &ClusterMap| is_protected(Some(map)) && map.is_open();
         !self.is_authenticated()
             && self.trusted_map(host).is_some_and(is_closed)
             && !self.record.address.is_loopback()
@@ -77,35 +83,40 @@ impl Connection {
 
     /// Whether HELLO without AUTH must be refused.
     pub(crate) fn needs_password(&self, host: &dyn Host) -> bool {
-        !self.is_authenticated()
-            && self.trusted_map(host).is_some_and(|map| !map.setting(REQUIREPASS).is_empty())
+        !self.is_authenticated() && self.trusted_map(host).is_some_and(|map| !map.is_open())
     }
 
     /// Checks the credentials of AUTH or of HELLO's AUTH option, and admits the connection.
-    pub(crate) fn authenticate(&mut self, user: &[u8], password: &[u8], host: &dyn Host) -> Outcome {
+    pub(crate) fn authenticate(
+        &mut self,
+        command: Command,
+        user: &[u8],
+        password: &[u8],
+        host: &dyn Host,
+    ) -> Outcome {
         host.map().ok_or(NO_MAP)?;
         let map = self.trusted_map(host).ok_or(SUSPENDED)?;
-        if is_right(user, password, map) && self.grant(Grant::Authenticated, map) {
+        if self.claim(Claim::Password(user, password), map) {
             Ok(())
         } else {
+            self.log_failed_login(user, command);
             Err(WRONG.to_owned())
         }
     }
 
     pub(crate) fn auth(&mut self, args: Args<'_>, host: &dyn Host) -> Outcome {
         match args.len() {
-            2 if host.map().is_some_and(|map| map.setting(REQUIREPASS).is_empty()) => {
-                Err(NO_PASSWORD.to_owned())
-            }
-            2 => self.authenticate(b"default", args.get(1), host),
-            3 => self.authenticate(args.get(1), args.get(2), host),
+            2 if host.map().is_some_and(ClusterMap::is_open) => Err(NO_PASSWORD.to_owned()),
+            2 => self.authenticate(Command::Auth, DEFAULT_USER.as_bytes(), args.get(1), host),
+            3 => self.authenticate(Command::Auth, args.get(1), args.get(2), host),
             _ => Err("ERR syntax error".to_owned()),
         }
     }
 
-    /// Admits the connection by the settings of `map`. Returns `false` if the process has newer ones that refuse it.
-    fn grant(&self, grant: Grant, map: &ClusterMap) -> bool {
-        self.clients.all().admit(&self.record, grant, map, self.clients.wall_us() / 1000)
+    /// Admits the connection and fetches its rights. Returns `false` if `map`, or a newer one of the process, refuses it.
+    fn claim(&mut self, claim: Claim<'_>, map: &ClusterMap) -> bool {
+        self.clients.all().admit(&self.record, claim, map, self.clients.wall_us() / 1000)
+            && self.follow_user()
     }
 }
 
@@ -116,15 +127,18 @@ impl Session {
     /// so its connection is closed, as Redis does when a user loses access to a channel.
     #[cold]
     pub(crate) fn handle_revocation(&mut self) {
-        // An awaited command may be a blocking pop or a pending subscription. CONFIG SET is neither, and its client
-        // must learn the outcome.
-        let is_config =
-            |ticket| self.replies.asked(ticket).is_some_and(|asked| asked.spec.command == Command::Config);
-        let is_waiting = self.awaited.is_some_and(|ticket| !is_config(ticket));
+        // An awaited command may be a blocking pop or a pending subscription.
+        let is_waiting = self.awaited.is_some() && !self.awaits_change_of_access();
         let connection = &self.connection;
         self.is_disconnected |=
             is_waiting || connection.is_subscriber || connection.is_monitor || connection.is_tracking();
         self.allow(Allowance::Unauthenticated);
+    }
+
+    /// Whether the session waits for CONFIG SET or ACL, whose outcome the client must learn even if it locks itself out.
+    fn awaits_change_of_access(&self) -> bool {
+        let asked = self.awaited.and_then(|ticket| self.replies.asked(ticket));
+        asked.is_some_and(|asked| matches!(asked.spec.command, Command::Config | Command::Acl))
     }
 }
 
@@ -148,58 +162,18 @@ fn concerns_only_itself(spec: &CommandSpec) -> bool {
 
 /// The command with which Ringfort's own tools authenticate. MONITOR leaves it out if the password is right, because the
 /// tools open a connection for each poll.
-pub fn tool_login(password: &str) -> [&str; 7] {
-    ["HELLO", "2", "AUTH", "default", password, "SETNAME", "ringfort-cli"]
+pub fn tool_login<'a>(user: &'a str, password: &'a str) -> [&'a str; 7] {
+    ["HELLO", "2", "AUTH", user, password, "SETNAME", "ringfort-cli"]
 }
 
-/// Whether a command is a [`tool_login`] with the right password.
-pub(crate) fn is_tool_login(args: Args<'_>, host: &dyn Host) -> bool {
-    const PASSWORD_AT: usize = 4;
-    let words = tool_login("");
-    args.len() == words.len()
-        && words.iter().enumerate().all(|(i, word)| i == PASSWORD_AT || args.get(i) == word.as_bytes())
-        && host.map().is_some_and(|map| is_right(b"default", args.get(PASSWORD_AT), map))
-}
-
-/// Whether `map` accepts these credentials.
-fn is_right(user: &[u8], password: &[u8], map: &ClusterMap) -> bool {
-    let required = map.setting(REQUIREPASS);
-    user == b"default" && (required.is_empty() || is_same(required.as_bytes(), password))
-}
-
-/// Compares two passwords in a time that depends only on their lengths.
-fn is_same(required: &[u8], given: &[u8]) -> bool {
-    let differences = required.iter().zip(given.iter().chain(core::iter::repeat(&0)));
-    let differs = differences.fold(0, |differs, (a, b)| core::hint::black_box(differs | (a ^ b)));
-    differs == 0 && required.len() == given.len()
-}
-
-/// Executes ACL WHOAMI or ACL USERS. There is one user, and no way to create another.
-pub(crate) fn acl(spec: &CommandSpec, out: &mut ReplyWriter<'_>) {
-    match spec.short_name() {
-        "whoami" => out.bulk(b"default"),
-        _ => {
-            out.array(1);
-            out.bulk(b"default");
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn passwords_are_the_same_or_not() {
-        for (required, given, same) in [
-            (&b"secret"[..], &b"secret"[..], true),
-            (b"secret", b"secreT", false),
-            (b"secret", b"secre", false),
-            (b"secret", b"secret\0", false),
-            (b"secret", b"", false),
-            (b"a\0", b"a", false),
-        ] {
-            assert_eq!(is_same(required, given), same, "{}", given.escape_ascii());
-        }
+impl Connection {
+    /// Whether a command is a [`tool_login`] with the right password.
+    pub(crate) fn is_tool_login(&self, args: Args<'_>, host: &dyn Host) -> bool {
+        let words = tool_login("", "");
+        args.len() == words.len()
+            && words.iter().zip(args.iter()).all(|(word, arg)| word.is_empty() || arg == word.as_bytes())
+            && host
+                .map()
+                .is_some_and(|map| self.clients.all().is_password_right(args.get(3), args.get(4), map))
     }
 }

@@ -11,6 +11,7 @@ use core::ops::Range;
 use ringfort_resp::lock::AcquireArgs;
 use ringfort_resp::{Command, CommandSpec, Protocol, parse_i64, timeout};
 use ringfort_ring::{PartitionId, Slot, slot_in};
+use ringfort_wire::acl::{Denial, Rights};
 use ringfort_wire::hub::{FREE_LOCK, LEVEL, WaitKind};
 use ringfort_wire::request::CommandBody;
 
@@ -128,6 +129,12 @@ impl Wait {
         if self.goal == Goal::Read && !id.is_empty() {
             self.args[self.keys.end + i] = id.into();
         }
+    }
+
+    /// Judges the whole command by `rights`.
+    pub(crate) fn judge(&self, rights: &Rights) -> Result<(), Denial> {
+        let arg = |i: usize| i.checked_sub(1).map_or(&[][..], |i| &*self.args[i]);
+        rights.judge(self.command.spec(), 1 + self.args.len(), &arg, &mut 0)
     }
 
     pub(crate) fn args_bytes(&self) -> usize {

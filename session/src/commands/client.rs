@@ -1,8 +1,8 @@
 //! CLIENT subcommands that concern the connection itself. Those about other connections are in `client_list.rs`.
 
-use crate::Args;
 use crate::clients::{Clients, Unblock};
 use crate::connection::{Connection, Outcome, Silence, integer, plain_text, text};
+use crate::{Args, Host};
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{CommandSpec, ReplyWriter};
 
@@ -11,6 +11,7 @@ impl Connection {
         &mut self,
         spec: &'static CommandSpec,
         args: Args<'_>,
+        host: &dyn Host,
         out: &mut ReplyWriter<'_>,
     ) -> Outcome {
         match spec.short_name() {
@@ -37,7 +38,7 @@ impl Connection {
                 return Ok(());
             }
             "list" => return self.list(args, out),
-            "kill" => return self.kill(args, out),
+            "kill" => return self.kill(args, host, out),
             "pause" => return self.pause(args, out),
             "reply" => return self.reply(args.get(2), out),
             "unblock" => return unblock(args, self.clients.all(), out),

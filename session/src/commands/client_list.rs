@@ -1,9 +1,9 @@
 //! CLIENT LIST, KILL and PAUSE, which concern the other connections of the process.
 
-use crate::Args;
 use crate::clients::{Kind, Record};
 use crate::connection::{Connection, Outcome, integer, text};
 use crate::session::NAMES_MAX;
+use crate::{Args, Host};
 use ringfort_resp::ReplyWriter;
 
 const SYNTAX: &str = "ERR syntax error";
@@ -35,12 +35,12 @@ impl Connection {
     }
 
     /// `CLIENT KILL addr`, or `CLIENT KILL filter value ...`
-    pub(crate) fn kill(&self, args: Args<'_>, out: &mut ReplyWriter<'_>) -> Outcome {
+    pub(crate) fn kill(&self, args: Args<'_>, host: &dyn Host, out: &mut ReplyWriter<'_>) -> Outcome {
         let is_old = args.len() == 3;
         let filter = if is_old {
             KillFilter { addr: Some(args.get(2)), skips_me: false, ..KillFilter::default() }
         } else {
-            KillFilter::parse(args)?
+            KillFilter::parse(args, host)?
         };
         let now_us = self.clients.now_us();
         let killed: Vec<_> = self
@@ -83,6 +83,7 @@ struct KillFilter<'a> {
     addr: Option<&'a [u8]>,
     laddr: Option<&'a [u8]>,
     kind: Option<Kind>,
+    user: Option<&'a [u8]>,
     /// MAXAGE: only connections at least this many seconds old match.
     max_age_s: Option<u64>,
     skips_me: bool,
@@ -90,12 +91,12 @@ struct KillFilter<'a> {
 
 impl Default for KillFilter<'_> {
     fn default() -> Self {
-        Self { id: None, addr: None, laddr: None, kind: None, max_age_s: None, skips_me: true }
+        Self { id: None, addr: None, laddr: None, kind: None, user: None, max_age_s: None, skips_me: true }
     }
 }
 
 impl<'a> KillFilter<'a> {
-    fn parse(args: Args<'a>) -> Result<Self, String> {
+    fn parse(args: Args<'a>, host: &dyn Host) -> Result<Self, String> {
         let mut filter = Self::default();
         let mut i = 2;
         while i < args.len() {
@@ -115,9 +116,10 @@ impl<'a> KillFilter<'a> {
             } else if is("laddr") {
                 filter.laddr = Some(value);
             } else if is("user") {
-                if value != b"default" {
+                if host.map().and_then(|map| super::acl::user_named(value, map)).is_none() {
                     return Err(format!("ERR No such user '{}'", String::from_utf8_lossy(value)));
                 }
+                filter.user = Some(value);
             } else if is("maxage") {
                 let age = integer(value).and_then(|age| u64::try_from(age).ok()).filter(|&age| age > 0);
                 filter.max_age_s = Some(age.ok_or("ERR maxage is not an integer or out of range")?);
@@ -134,11 +136,12 @@ impl<'a> KillFilter<'a> {
     }
 
     fn matches(&self, record: &Record, me: u64, now_us: u64) -> bool {
-        let Self { id, addr, laddr, kind, max_age_s, skips_me } = self;
+        let Self { id, addr, laddr, kind, user, max_age_s, skips_me } = self;
         id.is_none_or(|id| record.id == id)
             && addr.is_none_or(|addr| record.address.peer.as_bytes() == addr)
             && laddr.is_none_or(|laddr| record.address.local.as_bytes() == laddr)
             && kind.is_none_or(|kind| kind == record.kind())
+            && user.is_none_or(|user| record.admission.user_name().as_bytes() == user)
             && max_age_s.is_none_or(|age| record.age_s(now_us) >= age)
             && !(*skips_me && record.id == me)
     }

@@ -112,8 +112,11 @@ pub fn map_json<'a>(map: &ClusterMap, leader_of: impl Fn(PartitionId) -> Option<
         leader: &group.leader,
     });
     let shown = Shown {
-        // Leave out the settings, which include the password.
-        map: ClusterMap { settings: BTreeMap::new(), ..map.without_functions().without_access_changes() },
+        // Leave out the settings, which include the password, and the users.
+        map: ClusterMap {
+            settings: BTreeMap::new(),
+            ..map.without_functions().without_access_changes().without_users()
+        },
         placement: placement.collect(),
         leaders: map.partitions.iter().map(leader_of).collect(),
         open_addresses: crate::protected_mode::open_addresses(map),

@@ -116,6 +116,7 @@ mod tests {
             is_monitored: false,
             may_roam: false,
             is_acceptable: false,
+            has_rights: false,
         };
         let spec = commands::lookup(args.get(0)).unwrap().validate(args.rest()).unwrap();
         execute(spec, args, &mut ReplyWriter::new(&mut out, Protocol::Resp2)).unwrap();

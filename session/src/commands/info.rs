@@ -380,6 +380,7 @@ impl Info<'_> {
         let commands = self.counted.calls() + self.counted.proxy_requests;
         let rate = self.clients.all().rate(self.clients.now_us(), totals.calls() + totals.proxy_requests);
         let pushes = self.clients.all().pushes();
+        let denied = self.clients.all().acl_log().counts;
         out.title("Stats");
         out.lines(&[
             ("total_connections_received", &self.counted.connections),
@@ -402,10 +403,9 @@ impl Info<'_> {
             ("total_error_replies", &self.counted.errors.values().sum::<u64>()),
             ("client_output_buffer_limit_disconnections", &pushes.disconnects(DisconnectReason::Slow)),
             ("acl_access_denied_auth", &self.counted.errors.get("WRONGPASS").copied().unwrap_or(0)),
-            // The only user may use every command, key and channel.
-            ("acl_access_denied_cmd", &0),
-            ("acl_access_denied_key", &0),
-            ("acl_access_denied_channel", &0),
+            ("acl_access_denied_cmd", &denied[0]),
+            ("acl_access_denied_key", &denied[1]),
+            ("acl_access_denied_channel", &denied[2]),
         ]);
         let events = self.clients.all().shown.since_reset(self.process_info.tcp_port, self.data_stats.events);
         out.lines(&[

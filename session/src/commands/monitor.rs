@@ -12,13 +12,15 @@ pub(crate) fn shows(spec: &CommandSpec) -> bool {
 }
 
 /// Returns the start and end index of a command's secret arguments: all of AUTH's, those after the word `auth` in
-/// HELLO, and the value of `requirepass` in CONFIG SET.
+/// HELLO, the value of `requirepass` in CONFIG SET, the rules of ACL SETUSER, and the arguments that ACL DRYRUN judges.
 pub(crate) fn first_secret(spec: &CommandSpec, args: Args<'_>) -> Option<(usize, usize)> {
     let behind = |word: &[u8]| args.iter().position(|arg| arg.eq_ignore_ascii_case(word)).map(|i| i + 1);
     match spec.command {
         Command::Auth => Some((1, args.len())),
         Command::Hello => behind(b"auth").map(|first| (first, args.len())),
         Command::Config => behind(b"requirepass").map(|first| (first, first + 1)),
+        Command::Acl if spec.short_name() == "setuser" => Some((3, args.len())),
+        Command::Acl if spec.short_name() == "dryrun" => Some((4, args.len())),
         _ => None,
     }
 }

@@ -3,7 +3,8 @@
 //! A script that declares its keys, and whose partition is known to have its body, is sent like any command. So is one
 //! without keys that cannot call a command. Everything else becomes a [`Job`]: a series of requests under one ticket.
 //! The session decodes nothing meanwhile, so that no pipelined command overtakes a script. FCALL with keys is the
-//! exception, because its job is a single request. While somebody monitors, every script is a job.
+//! exception, because its job is a single request. While somebody monitors, every script is a job. So is each
+//! script of a restricted user, whose rights travel with it.
 //!
 //! A script that may need more than its slot is a job too, until it is known to stay there; see [`roaming`]. So is one
 //! whose keys are in several slots, which the host runs as a distributed transaction.
@@ -174,8 +175,9 @@ impl Session {
         let args = if line.is_some() { monitoring::mark(spec, args, host) } else { args };
         let args = roaming::mark(spec, args, host);
         let script = (args.may_roam && slots != Slots::Many).then(|| script_use(spec, args, host));
+        let rights = self.connection.rights.as_deref();
         let (job, is_awaited) = match self.prepare(spec, body_slots(slots, args), args, host) {
-            Err(job) => (job.before(Request::copy(spec, slots, args)), true),
+            Err(job) => (job.before(Request::copy(spec, slots, args).restricted(rights)), true),
             Ok(traits) => {
                 let spec = match row_for(spec, traits, self.mode) {
                     Ok(spec) => spec,
@@ -193,21 +195,19 @@ impl Session {
                     || slots == Slots::Many
                     || slots == Slots::None && traits.may_call
                     || script.is_some_and(may_roam);
-                match (spec.command.is_function_call(), is_awaited) {
-                    (true, _) => (
-                        Job::run(Request::call(spec, slots, args, host).in_protocol(self.protocol())),
-                        is_awaited,
-                    ),
-                    (false, true) => (Job::run(Request::copy(spec, slots, args)), true),
-                    (false, false) if args.may_roam => return Some(Next::Script(spec, slots)),
-                    (false, false) => return Some(Next::Decoded(spec, slots)),
-                }
+                let request = match spec.command.is_function_call() {
+                    true => Request::call(spec, slots, args, host),
+                    false if is_awaited || rights.is_some() => Request::copy(spec, slots, args),
+                    false if args.may_roam => return Some(Next::Script(spec, slots)),
+                    false => return Some(Next::Decoded(spec, slots)),
+                };
+                (Job::run(request.restricted(rights).in_protocol(self.protocol())), is_awaited)
             }
         };
         let mut job = Box::new(job.observing(script));
         job.monitor_line = line;
         let next = self.start_job(job, spec, start);
-        // A function call that stays in its slot is a single request, which nothing can overtake, so decoding may continue.
+        // A script that stays in its slot is a single request, which nothing can overtake, so decoding may continue.
         self.awaited.take_if(|_| !is_awaited);
         Some(next)
     }

@@ -166,6 +166,13 @@ impl Hub {
             false => EarlierWrites::Committed,
         };
         let next = match earlier_writes {
+            // A claim that has begun was allowed, and what it has taken must reach the client.
+            EarlierWrites::Committed
+                if !waiter.has_claimed(self.now_us)
+                    && let Some((rights, denial)) = session.judge_wait(&waiter.wait) =>
+            {
+                Next::error(&session.connection.deny(&rights, &denial))
+            }
             EarlierWrites::Committed => self.decide(&mut waiter, unblocked),
             EarlierWrites::Unconfirmed => self.await_commits(&mut waiter, unblocked),
             EarlierWrites::Lost => Next::error(LOST),

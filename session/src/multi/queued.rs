@@ -34,6 +34,7 @@ impl<'a> QueuedCommands<'a> {
             is_monitored: body.is_monitored(),
             may_roam: body.may_roam(),
             is_acceptable: false,
+            has_rights: body.rights().is_some(),
         };
         Some((ClientCommand { spec, slots: slots_of(spec, args), args, ..self.exec }, buf))
     }
@@ -61,6 +62,7 @@ impl OwnedCommand {
             is_monitored: body.is_monitored(),
             may_roam: body.may_roam(),
             is_acceptable: false,
+            has_rights: body.rights().is_some(),
         };
         let slots = slots_of(spec, Args { buf: &bytes, ranges: &ranges, ..args });
         let CommandBody { protocol, is_no_touch, .. } = body;

@@ -157,6 +157,27 @@ impl Transaction {
         Ok(())
     }
 
+    /// Takes the encoded commands for the partition, until [`Transaction::set_commands`].
+    pub(super) fn take_commands(&mut self) -> Vec<u8> {
+        self.evaluated = Evaluated::default();
+        core::mem::take(&mut self.bytes)
+    }
+
+    /// Sets the encoded commands, one for each [`Step::Partition`].
+    pub(super) fn set_commands(&mut self, commands: Vec<u8>) {
+        self.bytes = commands;
+    }
+
+    /// Replaces a queued command by an error. The caller removes its encoding.
+    ///
+    /// # Errors
+    /// The transaction would be too large.
+    pub(super) fn fail_step(&mut self, index: usize, error: &str) -> Result<(), String> {
+        self.reserve(error.len())?;
+        (self.steps[index].1, self.is_mixed) = (Step::Failure(error.into()), true);
+        Ok(())
+    }
+
     /// Checks that the transaction uses either one unsharded database or none. Comparing slots is not enough, because
     /// keys of sharded databases lie in the slot of an unsharded one too.
     fn join_database(&mut self, database: u8) -> Result<(), String> {
@@ -258,6 +279,7 @@ impl Transaction {
             is_monitored: false,
             may_roam: false,
             is_acceptable: false,
+            has_rights: false,
         }
     }
 

@@ -248,6 +248,7 @@ impl Session {
             Dispatch::MetaRequest(spec, write) => {
                 let ticket = self.expect(spec, start);
                 self.record_load(ticket, spec, &write);
+                self.record_deletion(ticket, &write, host);
                 self.meta_request = Some((ticket, write));
                 // Later commands must see the change, so stop decoding until it is answered.
                 self.awaited = Some(ticket);

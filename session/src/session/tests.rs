@@ -12,6 +12,7 @@ mod multi;
 mod ordering;
 mod roaming;
 mod scripts;
+mod users;
 
 use super::*;
 use crate::clients::{Address, Clients};
@@ -152,6 +153,7 @@ impl Pair {
     fn set(&mut self, name: &str, value: &str) {
         let map = self.host.map.as_mut().unwrap();
         map.settings.insert(name.to_owned(), value.to_owned());
+        map.epoch += 1;
         self.clients.follow(map);
     }
 

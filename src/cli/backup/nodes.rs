@@ -185,6 +185,7 @@ pub(super) fn unexpected(reply: &Value) -> anyhow::Error {
     match reply.as_error() {
         Some(text) if text.starts_with("ERR unknown subcommand") => TooOld.into(),
         Some(text) if text.starts_with("NOAUTH") => AccessDenied::NoPassword.into(),
+        Some(text) if text.starts_with("NOPERM") => AccessDenied::NotPermitted.into(),
         Some(text) => anyhow::anyhow!("it answers: {}", escape(text)),
         None => anyhow::anyhow!("its reply is of another version of Ringfort"),
     }

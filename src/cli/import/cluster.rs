@@ -16,7 +16,6 @@ use ringfort_wire::following::{Following, Import};
 
 use super::Args;
 use super::connection::Connection;
-use crate::cli::client::PASSWORD;
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::read_peer_secret;
@@ -173,8 +172,8 @@ pub(super) fn may_pass(error: &str, started_us: u64) -> bool {
 
 fn open(proxy: SocketAddr, id: u32) -> anyhow::Result<Connection> {
     let mut connection = Connection::open(&proxy.to_string(), None, 2 * DEADLINE)?;
-    if let Ok(password) = std::env::var(PASSWORD) {
-        connection.call(&ringfort_session::tool_login(&password))?;
+    if let Some((user, password)) = ringfort_loadgen::conn::login() {
+        connection.call(&ringfort_session::tool_login(&user, &password))?;
     }
     connection.call(&["RINGFORT", "IMPORT", "WRITES", &id.to_string()])?;
     // The setting `pipeline-order` could otherwise make each command wait for the one before.

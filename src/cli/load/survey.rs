@@ -25,6 +25,8 @@ const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
 pub(in crate::cli) struct Survey {
     pub(in crate::cli) file_bytes: u64,
     pub(super) libraries: Vec<Library>,
+    /// The users of a backup, as an ACL file.
+    pub(super) users: Option<String>,
     pub(super) sizes: Sizes,
     /// Whether an earlier pass has printed the warnings already.
     pub(super) is_silent: bool,
@@ -57,6 +59,7 @@ impl Survey {
         Self {
             file_bytes: 0,
             libraries: Vec::new(),
+            users: None,
             sizes,
             is_silent: false,
             listed_max,
@@ -152,6 +155,9 @@ impl Survey {
             b"valkey-ver" => self.written_by = Some(format!("Valkey {}", text())),
             b"ringfort-ver" => self.written_by = Some(format!("Ringfort {}", text())),
             b"ctime" => self.written_s = text().parse().ok(),
+            _ if name == crate::cli::users::AUX_NAME.as_bytes() => {
+                self.users = String::from_utf8(value.to_vec()).ok()
+            }
             b"aof-base" if value == b"1" => self.warn(
                 "this is the base of an append-only file (AOF), which lacks all later writes",
                 progress,

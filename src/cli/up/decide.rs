@@ -19,6 +19,13 @@ pub(super) type Ignored = (Place, String);
 pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>) {
     let mut ignored = keep_identity(&running.cluster, &mut file.cluster);
     let mut ignore = |place, text: &str| ignored.push((place, text.to_owned()));
+    if running.password_file() != file.password_file() {
+        file.set_password_file(running.password_file().map(Into::into).as_ref());
+        ignore(
+            Place::Cluster("password_file"),
+            "password_file applies only when a cluster forms; now use ACL SETUSER",
+        );
+    }
     let (now, new) = (&running.cluster, &mut file.cluster);
     if (now.maxmemory_bytes, now.maxmemory_policy) != (new.maxmemory_bytes, new.maxmemory_policy) {
         let key = if now.maxmemory_bytes == new.maxmemory_bytes { "maxmemory_policy" } else { "maxmemory" };

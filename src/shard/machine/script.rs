@@ -227,6 +227,8 @@ pub(super) struct Invocation<'a> {
     is_monitored: bool,
     /// Whether the sender can run the script as a distributed transaction.
     may_roam: bool,
+    /// The encoded rights of a restricted user. They come with the command, because the replicas' maps differ in age.
+    rights: Option<&'a [u8]>,
 }
 
 /// The state shared by the scripts of one EXEC.
@@ -447,9 +449,9 @@ type Words<'a> = &'a [&'a [u8]];
 
 impl<'a> Invocation<'a> {
     #[inline]
-    pub(super) fn new(body: &CommandBody<'_>, command: Command, args: Words<'a>) -> Self {
+    pub(super) fn new(body: &CommandBody<'a>, command: Command, args: Words<'a>) -> Self {
         let (is_monitored, may_roam) = (body.is_monitored(), body.may_roam());
-        Self { command, database: body.database(), args, is_monitored, may_roam }
+        Self { command, database: body.database(), args, is_monitored, may_roam, rights: body.rights() }
     }
 
     /// The arguments as the client sent them, without the library version that is appended to an FCALL.
@@ -599,7 +601,10 @@ impl Scripts {
         let last_us = state.time_us.max(script_context.dry_time_us.unwrap_or(0));
         let earliest_us = if script_context.level >= level::BOUNDS { last_us.saturating_add(1) } else { 0 };
         let time_us = script_context.now_ms.saturating_mul(1000).max(earliest_us);
-        let client = ScriptClient::new(script_context.level, invocation.database, time_us, may_write);
+        let mut client = ScriptClient::new(script_context.level, invocation.database, time_us, may_write);
+        if let Some(rights) = invocation.rights {
+            client.restrict(rights).map_err(|_| MALFORMED)?;
+        }
         let mut calls = Calls::new(script_context, grant, client, keyspace.store());
         if invocation.is_monitored {
             calls.monitored = Some(Box::new(ListBuilder::new(script_context.monitored_bytes_max)));

@@ -238,6 +238,11 @@ impl<D: Disk> WorkerCore<D> {
         for client in self.clients.take_signalled() {
             if let Some(state) = self.ports.clients.get_mut(client) {
                 state.session.process_signals();
+                // The hub checks the subscriptions of a client whose user has changed.
+                if state.session.has_hub_ops() {
+                    self.local_hub.hub.schedule(client);
+                    self.local_hub.is_due = true;
+                }
                 self.local_hub.hub.wake_waiter(client);
                 self.ports.touched_clients.push(client);
             }
@@ -494,9 +499,9 @@ fn encode(command: &ClientCommand<'_>, view: &View, random: &mut Random, body: &
     let args = command.args.rest();
     body.clear();
     match command.slots {
-        // The command's keys cannot be determined, so any partition will refuse it.
+        // Any partition will do for a script without KEYS, and will refuse a command whose keys cannot be determined.
         Slots::None if command.spec.scope == Scope::Slot => {
-            CommandBody::encode(body, command.spec.command as u16, command.protocol, args);
+            command.encode(body);
             Target::Slot(view.next_led(Slot(0)).unwrap_or(Slot(0)))
         }
         Slots::One(slot) => {

@@ -138,6 +138,9 @@ fn checked(body: &[u8]) -> Result<MetaWrite, String> {
             Ok(change.to_write())
         }
         MetaWrite::Set(pairs) if is_durability_request(&pairs) => Ok(MetaWrite::Set(pairs)),
+        MetaWrite::Set(pairs) if let Some(change) = ringfort_wire::acl::Change::from_pairs(&pairs) => {
+            Ok(change.to_write())
+        }
         MetaWrite::Set(pairs) if ringfort_wire::backup::is_report(&pairs) => Ok(MetaWrite::Set(pairs)),
         MetaWrite::Set(pairs) if crate::meta::addresses::is_sentinel_report(&pairs) => {
             Ok(MetaWrite::Set(pairs))

@@ -38,7 +38,11 @@ fn command_lines_stay() {
     let mut list = List::new("command_lines");
     command_line::add(&ringfort::cli::Cli::command(), &mut list);
     command_line::add(&ringfort_loadgen::cli::Cli::command(), &mut list);
-    command_line::add_variables("ringfort", &["src", "session/src", "net/src", "proxy/src"], &mut list);
+    command_line::add_variables(
+        "ringfort",
+        &["loadgen/src/conn.rs", "src", "session/src", "net/src", "proxy/src"],
+        &mut list,
+    );
     command_line::add_variables("ringfort-loadgen", &["loadgen/src"], &mut list);
     list::check([list]);
 }

@@ -12,4 +12,5 @@ mod secret;
 mod sockets;
 mod stop;
 mod tls;
+mod users;
 mod worker_ports;

@@ -179,6 +179,7 @@ fn help_shows_only_what_exists() {
         "restore",
         "transfer",
         "log-level",
+        "users",
         "check-config",
         "completions",
         "man",

@@ -1,4 +1,4 @@
-//! Records when the settings that admit clients were changed. A process that receives a map late uses this to find the
+//! Records when the settings and passwords that admit clients were changed. A process that receives a map late uses this to find the
 //! connections that it admitted under outdated settings.
 
 use super::ClusterMap;
@@ -45,8 +45,9 @@ impl ClusterMap {
         self
     }
 
-    /// Whether both maps have the same [`ACCESS_SETTINGS`].
+    /// Whether both maps have the same [`ACCESS_SETTINGS`] and users.
     pub fn has_access_of(&self, other: &Self) -> bool {
-        ACCESS_SETTINGS.iter().all(|name| self.settings.get(*name) == other.settings.get(*name))
+        self.users_version() == other.users_version()
+            && ACCESS_SETTINGS.iter().all(|name| self.settings.get(*name) == other.settings.get(*name))
     }
 }

@@ -1,4 +1,5 @@
 //! The function libraries in the map. They may take megabytes, so map updates include them only when they have changed.
+//! The users are left out in the same way.
 
 use super::ClusterMap;
 use crate::functions::Functions;
@@ -25,19 +26,24 @@ impl ClusterMap {
         map
     }
 
-    /// Like [`ClusterMap::to_json`], but omits the libraries if a receiver that has the map of `epoch` already has
-    /// them.
+    /// Like [`ClusterMap::to_json`], but omits the libraries, and the users, if a receiver that has the map of `epoch`
+    /// already has them.
     pub fn to_json_after(&self, epoch: u64) -> Vec<u8> {
-        if !self.has_libraries_of(epoch) {
+        if !self.has_libraries_of(epoch) && !self.has_users_of(epoch) {
             return self.to_json();
         }
         let mut map = self.clone();
-        map.functions_mut().libraries.clear();
+        if self.has_libraries_of(epoch) {
+            map.functions_mut().libraries.clear();
+        }
+        if let Some(users) = map.meta.users.as_mut().filter(|_| self.has_users_of(epoch)) {
+            users.by_name.clear();
+        }
         map.to_json()
     }
 
-    /// Parses the output of [`ClusterMap::to_json_after`] for the epoch of `known`, or for 0. Omitted libraries are
-    /// copied from `known`.
+    /// Parses the output of [`ClusterMap::to_json_after`] for the epoch of `known`, or for 0. Omitted libraries and
+    /// users are copied from `known`.
     ///
     /// # Errors
     /// The map is invalid; see [`ClusterMap::from_json`].
@@ -46,7 +52,14 @@ impl ClusterMap {
         if let Some(known) = known.filter(|known| map.has_libraries_of(known.epoch)) {
             map.functions_mut().libraries.clone_from(&known.functions().libraries);
         }
+        if let Some(known) = known.filter(|known| map.has_users_of(known.epoch)) {
+            map.meta.users.clone_from(&known.meta.users);
+        }
         Ok(map)
+    }
+
+    fn has_users_of(&self, epoch: u64) -> bool {
+        (1..=epoch).contains(&self.users_version())
     }
 
     fn has_libraries_of(&self, epoch: u64) -> bool {

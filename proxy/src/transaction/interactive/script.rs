@@ -221,8 +221,12 @@ impl Run {
         let time_us = context.shared.clients.wall_us().max(context.shared.time_us.load(Relaxed) + 1);
         context.shared.time_us.store(time_us, Relaxed);
         let may_write = !is_ro && !has(Flags::NO_WRITES);
+        let mut client = ScriptClient::new(context.map.feature_level, command.database(), time_us, may_write);
+        if let Some(rights) = command.args.rights() {
+            client.restrict(rights).map_err(|error| format!("ERR {error}"))?;
+        }
         let calls = Calls {
-            client: ScriptClient::new(context.map.feature_level, command.database(), time_us, may_write),
+            client,
             monitored: command.is_monitored().then(|| ListBuilder::new(context.monitored_bytes_max)),
             waiting: None,
         };
@@ -351,6 +355,9 @@ fn is_for_scripts(spec: &CommandSpec) -> bool {
 impl Host for Calls {
     fn call(&mut self, words: &[&[u8]], is_resp3: bool, reply: &mut Vec<u8>) -> Answered {
         let writer = &mut ReplyWriter::new(reply, if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 });
+        if self.client.deny(words, writer) {
+            return Answered::Now;
+        }
         match self.begin(words, writer) {
             Ok(waiting) => {
                 self.monitored.iter_mut().for_each(|list| list.push(self.client.database, words));
@@ -361,8 +368,12 @@ impl Host for Calls {
         if self.waiting.is_some() { Answered::Later } else { Answered::Now }
     }
 
+    fn take_units(&mut self) -> u32 {
+        u32::try_from(self.client.take_judging_steps()).unwrap_or(u32::MAX)
+    }
+
     fn may_call(&mut self, words: &[&[u8]]) -> Option<bool> {
-        self.client.look_up(words).map(|_| true)
+        self.client.may_call(words)
     }
 
     fn log(&mut self, level: LogLevel, text: &[u8]) {

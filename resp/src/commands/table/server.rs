@@ -8,10 +8,87 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .about("server", "6.0.0", "A container for Access List Control commands ")
         .complexity("Depends on subcommand.")
         .subcommands(&[
+            row(Command::Acl, "acl|cat", -2, Scope::Connection)
+                .flags(&["noscript", "loading", "stale"])
+                .level(BOUNDS)
+                .about("server", "6.0.0", "List the ACL categories or the commands inside a category")
+                .complexity("O(1) since the categories and commands are a fixed set.")
+                .arguments("categoryname:string?"),
+            row(Command::Acl, "acl|deluser", -3, Scope::Connection)
+                .flags(&["admin", "noscript", "loading", "stale"])
+                .level(BOUNDS)
+                .about("server", "6.0.0", "Remove the specified ACL users and the associated rules")
+                .complexity("O(1) amortized time considering the typical user.")
+                .arguments("username:string*"),
+            row(Command::Acl, "acl|dryrun", -4, Scope::Connection)
+                .flags(&["admin", "noscript", "loading", "stale"])
+                .level(BOUNDS)
+                .about(
+                    "server",
+                    "7.0.0",
+                    "Returns whether the user can execute the given command without executing \
+             the command.",
+                )
+                .complexity("O(1).")
+                .arguments("username:string command:string arg:string?*"),
+            row(Command::Acl, "acl|genpass", -2, Scope::Connection)
+                .flags(&["noscript", "loading", "stale"])
+                .level(BOUNDS)
+                .about("server", "6.0.0", "Generate a pseudorandom secure password to use for ACL users")
+                .complexity("O(1)")
+                .arguments("bits:integer?"),
+            row(Command::Acl, "acl|getuser", 3, Scope::Connection)
+                .flags(&["admin", "noscript", "loading", "stale"])
+                .level(BOUNDS)
+                .about("server", "6.0.0", "Get the rules for a specific ACL user")
+                .complexity(
+                    "O(N). Where N is the number of password, command and pattern rules that \
+             the user has.",
+                )
+                .history(&[
+                    ("6.2.0", "Added Pub/Sub channel patterns."),
+                    (
+                        "7.0.0",
+                        "Added selectors and changed the format of key and channel patterns from a \
+             list to their rule representation.",
+                    ),
+                ])
+                .arguments("username:string"),
             row(Command::Acl, "acl|help", 2, Scope::Connection)
                 .flags(&["loading", "stale"])
                 .about("server", "6.0.0", "Show helpful text about the different subcommands")
                 .complexity("O(1)"),
+            row(Command::Acl, "acl|list", 2, Scope::Connection)
+                .flags(&["admin", "noscript", "loading", "stale"])
+                .level(BOUNDS)
+                .about("server", "6.0.0", "List the current ACL rules in ACL config file format")
+                .complexity("O(N). Where N is the number of configured users."),
+            row(Command::Acl, "acl|load", 2, Scope::Connection)
+                .flags(&["admin", "noscript", "loading", "stale"])
+                .level(BOUNDS)
+                .about("server", "6.0.0", "Reload the ACLs from the configured ACL file")
+                .complexity("O(N). Where N is the number of configured users."),
+            row(Command::Acl, "acl|log", -2, Scope::Connection)
+                .flags(&["admin", "noscript", "loading", "stale"])
+                .level(BOUNDS)
+                .about("server", "6.0.0", "List latest events denied because of ACLs in place")
+                .complexity("O(N) with N being the number of entries shown.")
+                .arguments("operation:oneof?(count:integer reset=RESET)"),
+            row(Command::Acl, "acl|save", 2, Scope::Connection)
+                .flags(&["admin", "noscript", "loading", "stale"])
+                .level(BOUNDS)
+                .about("server", "6.0.0", "Save the current ACL rules in the configured ACL file")
+                .complexity("O(N). Where N is the number of configured users."),
+            row(Command::Acl, "acl|setuser", -3, Scope::Connection)
+                .flags(&["admin", "noscript", "loading", "stale"])
+                .level(BOUNDS)
+                .about("server", "6.0.0", "Modify or create the rules for a specific ACL user")
+                .complexity("O(N). Where N is the number of rules provided.")
+                .history(&[
+                    ("6.2.0", "Added Pub/Sub channel patterns."),
+                    ("7.0.0", "Added selectors and key based permissions."),
+                ])
+                .arguments("username:string rule:string?*"),
             row(Command::Acl, "acl|users", 2, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
                 .about("server", "6.0.0", "List the username of all the configured ACL rules")
@@ -263,6 +340,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .complexity("O(N) where N is the length of the partition's log")
                 .arguments("request:string number:integer*"),
             row(Command::Ringfort, "ringfort|digest", 2, Scope::Connection)
+                .acl(&["admin", "dangerous"])
                 .about(
                     "server",
                     "0.1.0",
@@ -302,9 +380,11 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .complexity("O(1)")
                 .arguments("levels:string?"),
             row(Command::Ringfort, "ringfort|map", 2, Scope::Connection)
+                .acl(&["admin", "dangerous"])
                 .about("server", "0.1.0", "Get the cluster map with the leaders as JSON")
                 .complexity("O(P) where P is the number of partitions"),
             row(Command::Ringfort, "ringfort|node", 2, Scope::Connection)
+                .acl(&["admin", "dangerous"])
                 .about("server", "0.1.0", "Get the state of this process as JSON")
                 .complexity("O(P) where P is the number of partitions"),
             row(Command::Ringfort, "ringfort|select", 4, Scope::Connection)

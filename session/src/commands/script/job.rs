@@ -15,7 +15,8 @@ use crate::{Args, Host, Mode, Slots};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, reply};
 use ringfort_script::Sha;
-use ringfort_wire::request::CommandBody;
+use ringfort_wire::acl::Rights;
+use ringfort_wire::request::{CommandBody, put_rights};
 use ringfort_wire::script::{EVALUATED, LOADED, NO_SCRIPT, ROAMS, elsewhere, name_slot, named_slot};
 
 /// Most redirections of a script without KEYS to its first key. The script starts again each time, and may derive that
@@ -33,6 +34,8 @@ pub(crate) struct Request {
     database: u8,
     is_monitored: bool,
     may_roam: bool,
+    /// Whether the rights of the script's user end `bytes`.
+    has_rights: bool,
     /// The protocol of the reply, if that may no longer be the connection's.
     pub(super) protocol: Option<Protocol>,
     bytes: Vec<u8>,
@@ -52,6 +55,7 @@ impl Request {
             database: 0,
             is_monitored: false,
             may_roam: false,
+            has_rights: false,
             protocol: None,
             ranges: ranges.collect(),
             bytes,
@@ -69,7 +73,10 @@ impl Request {
         let body = CommandBody::decode(body).ok().filter(CommandBody::may_roam)?;
         let args = body.args().ok().filter(|args| args.len() >= 2)?;
         let (database, protocol) = (body.database(), Some(body.protocol));
-        Some(Self { spec, database, may_roam: true, protocol, ..Self::new(spec.command, Slots::None, args) })
+        let mut script =
+            Self { spec, database, may_roam: true, protocol, ..Self::new(spec.command, Slots::None, args) };
+        script.append_rights(body.rights());
+        Some(script)
     }
 
     /// Copies the client's FCALL, and appends the version of the functions that this process knows.
@@ -85,9 +92,29 @@ impl Request {
         Self { protocol: Some(protocol), ..self }
     }
 
+    /// Lets a script's commands be judged by `rights`, if there are any.
+    pub(super) fn restricted(mut self, rights: Option<&Rights>) -> Self {
+        if let Some(rights) = rights {
+            let mut encoded = Vec::new();
+            rights.encode(&mut encoded);
+            self.append_rights(Some(&encoded));
+        }
+        self
+    }
+
+    fn append_rights(&mut self, encoded: Option<&[u8]>) {
+        if let Some(encoded) = encoded {
+            put_rights(&mut self.bytes, encoded);
+            self.has_rights = true;
+        }
+    }
+
     fn replace_arg(&mut self, i: usize, arg: &[u8]) {
+        // The rights must stay at the end.
+        let rights = self.args().rights().map(<[u8]>::to_vec);
         self.ranges[i] = self.bytes.len()..self.bytes.len() + arg.len();
         self.bytes.extend_from_slice(arg);
+        self.append_rights(rights.as_deref());
     }
 
     pub(crate) fn args(&self) -> Args<'_> {
@@ -98,6 +125,7 @@ impl Request {
             is_monitored: self.is_monitored,
             may_roam: self.may_roam,
             is_acceptable: false,
+            has_rights: self.has_rights,
         }
     }
 }

@@ -149,9 +149,21 @@ impl Hub {
         clients: &mut impl HubClients,
     ) {
         let (list, reply) = carried::split(wrapped).unwrap_or_default();
+        if list.is_empty() {
+            return caller.fail("ERR a node sent a malformed reply", clients);
+        }
+        for (user, denial) in carried::denials(list) {
+            match clients.session(caller.client) {
+                Some(session) => session.connection.log_denial(user, &denial, "lua"),
+                None => {
+                    let now_ms = self.shared.wall_us() / 1000;
+                    self.shared.all().acl_log().add_denial(user, &denial, "lua", String::new(), now_ms);
+                }
+            }
+        }
         let missing = carried::publications(list).count();
         if missing == 0 {
-            return caller.fail("ERR a node sent a malformed reply", clients);
+            return caller.answer(reply, clients);
         }
         self.publications.queued_bytes += reply.len();
         let key =

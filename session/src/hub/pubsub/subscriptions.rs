@@ -2,10 +2,12 @@
 //! that the next PUBLISH counts correctly.
 
 use super::subscribed_names::{EVERYWHERE, SubscribedName};
+use crate::Session;
 use crate::clients::DisconnectReason;
 use crate::hub::{Caller, Hub, HubClients};
 use crate::link::{Failure, LANE_SILENCE_US};
 use ringfort_resp::ReplyWriter;
+use ringfort_wire::acl::{Denial, Reason};
 use ringfort_wire::hub::Topic;
 use std::collections::BTreeSet;
 
@@ -42,6 +44,14 @@ impl Hub {
             return caller.fail(TOO_MANY, clients);
         }
         let Some(session) = clients.session(caller.client) else { return };
+        // The user may have lost a channel while the command waited for those before it.
+        if let Some(rights) = session.connection.newest_rights()
+            && let Some(name) =
+                names.iter().find(|name| !rights.allow_subscription(name, topic == Topic::Pattern))
+        {
+            let error = session.connection.deny(&rights, &Denial::new(Reason::Channel, name));
+            return caller.fail(&error, clients);
+        }
         self.has_channels = true;
         let mut change = self.change(caller, self.deadline_us);
         let out = &mut ReplyWriter::new(&mut change.reply, session.protocol());
@@ -53,6 +63,20 @@ impl Hub {
             self.confirm(caller.client, topic, "subscribe", Some(name), out);
         }
         self.changes.push(change);
+    }
+
+    /// Disconnects a client whose user has lost one of its channels or patterns, as Redis does.
+    #[cold]
+    pub(in crate::hub) fn check_subscriptions(&mut self, client: u64, session: &mut Session) {
+        let Some(rights) = session.connection.newest_rights() else { return };
+        let has_lost = |topic| {
+            let names = self.subscribed_names.names_of(client, topic);
+            names.iter().any(|name| !rights.allow_subscription(name, topic == Topic::Pattern))
+        };
+        if [Topic::Channel, Topic::Pattern, Topic::Shard].into_iter().any(has_lost) {
+            self.leave_all(client);
+            session.is_disconnected = true;
+        }
     }
 
     /// Unsubscribes from `names`, or from all names of this topic if `names` is empty.

@@ -219,6 +219,13 @@ impl Waiter {
         self.streams != 0
     }
 
+    /// Whether a claim is in flight and not overdue, or has brought something for the client.
+    pub(super) fn has_claimed(&self, now_us: u64) -> bool {
+        self.claim.is_some_and(|(_, until_us)| now_us < until_us)
+            || self.reply.is_some()
+            || self.has_stream_entries()
+    }
+
     /// Takes the reply if the waiter has what it was waiting for.
     pub(super) fn take_reply(&mut self) -> Option<Vec<u8>> {
         let is_served = match self.wait.goal {

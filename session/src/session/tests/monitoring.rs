@@ -86,10 +86,10 @@ fn no_script_is_marked_while_a_node_may_not_know_the_mark() {
 fn the_login_of_our_tools_is_shown_only_if_it_fails() {
     let mut pair = Pair::new().with_password("right");
     pair.say(0, "AUTH right\r\nMONITOR");
-    assert!(pair.say(1, &crate::tool_login("wrong").join(" ")).starts_with("-WRONGPASS"));
+    assert!(pair.say(1, &crate::tool_login("default", "wrong").join(" ")).starts_with("-WRONGPASS"));
     let line = seen(&mut pair);
     assert!(line.starts_with("HELLO 2 AUTH (redacted)") && !line.contains("wrong"), "{line}");
-    assert!(pair.say(1, &crate::tool_login("right").join(" ")).starts_with("*14\r\n"));
+    assert!(pair.say(1, &crate::tool_login("default", "right").join(" ")).starts_with("*14\r\n"));
     assert_eq!(seen(&mut pair), "");
     pair.say(1, "HELLO 2 AUTH default right SETNAME other\r\nAUTH right");
     assert_eq!(seen(&mut pair).matches(';').count(), 2);

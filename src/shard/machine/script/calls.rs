@@ -236,6 +236,9 @@ impl Calls {
 impl Host for Slice<'_, '_> {
     fn call(&mut self, words: &[&[u8]], is_resp3: bool, reply: &mut Vec<u8>) -> Answered {
         let writer = &mut ReplyWriter::new(reply, if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 });
+        if self.calls.client.deny(words, writer) {
+            return Answered::Now;
+        }
         let (start, work_before) = (writer.len(), self.keyspace.store().work());
         let begun = self.begin(words, writer);
         self.calls.work += self.keyspace.store().work().wrapping_sub(work_before);
@@ -268,11 +271,12 @@ impl Host for Slice<'_, '_> {
     }
 
     fn take_units(&mut self) -> u32 {
-        u32::try_from(std::mem::take(&mut self.units)).unwrap_or(u32::MAX)
+        u32::try_from(std::mem::take(&mut self.units) + self.calls.client.take_judging_steps())
+            .unwrap_or(u32::MAX)
     }
 
     fn may_call(&mut self, words: &[&[u8]]) -> Option<bool> {
-        self.calls.client.look_up(words).map(|_| true)
+        self.calls.client.may_call(words)
     }
 
     fn log(&mut self, level: LogLevel, text: &[u8]) {

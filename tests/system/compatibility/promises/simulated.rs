@@ -115,6 +115,9 @@ fn full_map(config: &Config) -> ClusterMap {
     map.change_durability(&DurabilityStep::Request { fsync: true, planned_epoch: 1 })
         .expect("a current plan");
     (map.fsync, map.planned_epoch) = (true, 1);
+    let user =
+        ringfort_wire::acl::Request::Set("app".to_owned(), Vec::new()).to_change(&map).expect("a new user");
+    map.change_users(&user, 1).expect("room for it");
     map.change_following(Change::Begin(1, 3));
     map.change_following(Change::Begin(2, 2));
     map.change_following(Change::Request(1));

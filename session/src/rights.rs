@@ -1,0 +1,103 @@
+//! Judges a connection's commands by the rights of its user (`docs/internals/users.md`).
+//!
+//! `Connection::rights` is `None` for a user that may do everything, who therefore pays one test. When a user changes, the
+//! process takes its connections off the fast path, and each fetches the new rights with its next command.
+
+use crate::commands::blocking::Wait;
+use crate::connection::Connection;
+use crate::dispatch::Dispatch;
+use crate::{Args, Session};
+use ringfort_resp::{Command, CommandSpec};
+use ringfort_wire::acl::{Denial, Reason, Rights};
+use std::sync::Arc;
+
+impl Connection {
+    /// Fetches the rights of the connection's user, if they have changed. Returns `false` if it has no user.
+    #[inline]
+    pub(crate) fn follow_user(&mut self) -> bool {
+        self.record.admission.is_current() || self.fetch_rights()
+    }
+
+    #[cold]
+    fn fetch_rights(&mut self) -> bool {
+        let account = self.record.admission.confirm();
+        account.map(|account| self.rights = account.rights().cloned()).is_some()
+    }
+
+    /// The user's rights at this moment, for a check between two commands. `None` if it may do everything.
+    ///
+    /// This leaves a changed connection off the fast path: a run that was judged by the old rights may still be waiting.
+    pub(crate) fn newest_rights(&self) -> Option<Arc<Rights>> {
+        let admission = &self.record.admission;
+        let account = (!admission.is_current()).then(|| admission.account()).flatten();
+        account.map_or_else(|| self.rights.clone(), |account| account.rights().cloned())
+    }
+
+    /// Returns the refusal of a command whose arity is right, unless the user may send it.
+    #[inline]
+    pub(crate) fn judge(&self, spec: &'static CommandSpec, args: Args<'_>) -> Option<Dispatch> {
+        let rights = self.rights.as_deref()?;
+        let denial = rights.judge(spec, args.len(), &|i| args.get(i), &mut 0).err()?;
+        let error = self.deny(rights, &denial);
+        Some(match denial.reason {
+            Reason::SortPattern => Dispatch::Fails(spec, error),
+            _ => Dispatch::Error(Some(spec), error),
+        })
+    }
+
+    /// Logs a denial, and returns the text of its error reply.
+    #[cold]
+    pub(crate) fn deny(&self, rights: &Rights, denial: &Denial) -> String {
+        self.log_denial(rights.user().as_bytes(), denial, self.log_context());
+        denial.error(rights.user())
+    }
+
+    pub(crate) fn log_denial(&self, user: &[u8], denial: &Denial, context: &'static str) {
+        let (client, now_ms) = (self.client_info(), self.clients.wall_us() / 1000);
+        self.clients.all().acl_log().add_denial(user, denial, context, client, now_ms);
+    }
+
+    pub(crate) fn log_failed_login(&self, user: &[u8], command: Command) {
+        let (client, now_ms) = (self.client_info(), self.clients.wall_us() / 1000);
+        let command = command.spec().name;
+        self.clients.all().acl_log().add_failed_login(user, command, self.log_context(), client, now_ms);
+    }
+
+    fn log_context(&self) -> &'static str {
+        if self.record.is_in_transaction() { "multi" } else { "toplevel" }
+    }
+
+    fn client_info(&self) -> String {
+        let mut line = String::new();
+        self.record.write_line(self.clients.now_us(), &mut line);
+        line.pop();
+        line
+    }
+}
+
+impl Session {
+    /// Ends what the connection's changed user may no longer receive. The hub checks subscriptions and a blocking command.
+    #[cold]
+    pub(crate) fn handle_new_rights(&mut self) {
+        let Some(rights) = self.connection.newest_rights() else { return };
+        let may_monitor = || rights.judge(Command::Monitor.spec(), 1, &|_| &[], &mut 0).is_ok();
+        self.is_disconnected |= self.connection.is_monitor && !may_monitor();
+        // The hub may have a subscription that it has not confirmed yet, for which the session is waiting.
+        self.hub_ops.has_new_rights = self.connection.is_subscriber || self.awaited.is_some();
+    }
+
+    /// Closes the connection of a deleted user.
+    #[cold]
+    pub(crate) fn handle_expulsion(&mut self) {
+        self.handle_revocation();
+        // The replies to earlier commands are still sent, such as that of a user that has deleted itself.
+        self.close();
+    }
+
+    /// Judges a blocking command again, by the rights that its user has now.
+    pub(crate) fn judge_wait(&self, wait: &Wait) -> Option<(Arc<Rights>, Denial)> {
+        let rights = self.connection.newest_rights()?;
+        let denial = wait.judge(&rights).err()?;
+        Some((rights, denial))
+    }
+}

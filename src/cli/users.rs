@@ -1,0 +1,273 @@
+//! `ringfort users` makes the cluster's users equal to those of an ACL file. `ringfort restore --users` does the same with
+//! those of a backup.
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use ringfort_loadgen::conn::login;
+use ringfort_loadgen::terminal::escape;
+use ringfort_resp::Value;
+use ringfort_wire::acl::{DEFAULT_USER, OPEN_LINE, USERS_BYTES_MAX, USERS_MAX, User, check_name};
+
+use super::client::{AccessDenied, Client};
+use super::find::{IS_IT_RUNNING, Target, connect};
+use super::log_level::processes;
+use super::output::out;
+use crate::config::{FILE_BYTES_MAX, reason};
+
+/// The auxiliary field of a backup that holds its users, as the text of an ACL file.
+pub(super) const AUX_NAME: &str = "ringfort-users";
+
+/// How long one change may take. A process gives up on the meta group before that, and says why.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Give the cluster the users of a Redis ACL file.
+///
+/// Each line is `user NAME RULES...`. The whole file is checked first, and the difference is printed before it is
+/// applied. Each user in the file gets exactly its rules. Other users stay, unless --prune is given; `default` is never
+/// deleted.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ringfort users users.acl --dry-run    only print the difference
+  ringfort users users.acl              create and change users
+  ringfort users users.acl --prune      and delete those that it lacks")]
+pub(super) struct Args {
+    /// The ACL file, or - for stdin
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Delete the users that the file does not have
+    #[arg(long)]
+    prune: bool,
+    /// Print the difference, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Users by name.
+#[derive(Debug, Default)]
+pub(super) struct Users(BTreeMap<String, User>);
+
+/// The changes that make a cluster's users the wanted ones, and the connection that makes them.
+pub(super) struct Plan {
+    client: Client,
+    edits: Vec<Edit>,
+}
+
+/// One user before and after; `None` where it does not exist.
+#[derive(Debug)]
+struct Edit {
+    name: String,
+    was: Option<User>,
+    wanted: Option<User>,
+}
+
+pub(super) fn run(args: Args) -> anyhow::Result<()> {
+    let wanted = Users::parse(&read(&args.file)?, &args.file.display().to_string())?;
+    let plan = Plan::new(&args.target, wanted, args.prune)?;
+    for line in plan.difference() {
+        out(&line);
+    }
+    let summary = match args.dry_run {
+        true => format!("{}; nothing was changed", plan.summary(["to create", "to change", "to delete"])),
+        false => plan.apply()?,
+    };
+    out(&summary);
+    Ok(())
+}
+
+fn read(path: &Path) -> anyhow::Result<String> {
+    let unreadable =
+        |error: std::io::Error| anyhow::anyhow!("cannot read {}: {}", path.display(), reason(&error));
+    let path = if path == Path::new("-") { Path::new("/dev/stdin") } else { path };
+    let (file, mut text) = (std::fs::File::open(path).map_err(unreadable)?, String::new());
+    file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text).map_err(unreadable)?;
+    anyhow::ensure!(
+        text.len() as u64 <= FILE_BYTES_MAX,
+        "{} is larger than 1 MiB: is it an ACL file?",
+        path.display()
+    );
+    Ok(text)
+}
+
+/// Turns the reply to ACL LIST into an ACL file. An untouched `default` is left out, so that restoring the backup of a
+/// cluster without a password does not remove the password of another.
+pub(super) fn file_of(list: &Value) -> anyhow::Result<String> {
+    let open = format!("user {DEFAULT_USER} {OPEN_LINE}");
+    Ok(lines_of(list)?.into_iter().filter(|line| *line != open).flat_map(|line| [line, "\n"]).collect())
+}
+
+fn lines_of(list: &Value) -> anyhow::Result<Vec<&str>> {
+    let Value::Array(lines) = list else { anyhow::bail!("ACL LIST returned no list") };
+    let lines: Option<_> = lines.iter().map(|line| str::from_utf8(line.as_bytes()?).ok()).collect();
+    lines.context("ACL LIST returned no text")
+}
+
+impl Users {
+    /// Parses an ACL file. `file` names it in errors.
+    ///
+    /// # Errors
+    /// Each wrong line, with its number; or the users exceed a limit.
+    pub(super) fn parse(text: &str, file: &str) -> anyhow::Result<Self> {
+        let (mut users, mut problems) = (Self::default(), Vec::new());
+        for (number, line) in (1..).zip(text.lines()) {
+            problems.extend(users.add(line).err().map(|why| format!("{file}:{number}: {}", escape(&why))));
+        }
+        anyhow::ensure!(problems.is_empty(), "{}", problems.join("\n"));
+        let bytes: usize = users.0.iter().map(|(name, user)| name.len() + user.to_string().len()).sum();
+        anyhow::ensure!(
+            users.0.keys().filter(|name| *name != DEFAULT_USER).count() < USERS_MAX
+                && bytes <= USERS_BYTES_MAX,
+            "{file}: a cluster has at most {USERS_MAX} users, with 256 KiB of rules in all"
+        );
+        Ok(users)
+    }
+
+    fn add(&mut self, line: &str) -> Result<(), String> {
+        let without_code = |error: &str| error.trim_start_matches("ERR ").to_owned();
+        let mut words = line.split_ascii_whitespace();
+        let name = match (words.next(), words.next()) {
+            (None, _) => return Ok(()),
+            (Some(first), _) if first.starts_with('#') => return Ok(()),
+            (Some("user"), Some(name)) => check_name(name.as_bytes()).map_err(without_code)?,
+            _ => return Err("write `user NAME RULES...`".to_owned()),
+        };
+        let user = User::default().with_rules(words).map_err(|error| without_code(&error.to_string()))?;
+        match self.0.insert(name.to_owned(), user) {
+            Some(_) => Err(format!("the user '{name}' is there twice")),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Plan {
+    /// Compares `wanted` with the users of the first process of `target` that answers.
+    ///
+    /// # Errors
+    /// No process answers, or access is denied.
+    pub(super) fn new(target: &Target, wanted: Users, prunes: bool) -> anyhow::Result<Self> {
+        let mut failure = anyhow::anyhow!("the cluster has no address");
+        for (_, address) in processes(target)? {
+            match connect(&address).and_then(|mut client| Ok((client.call(&["ACL", "LIST"])?, client))) {
+                Ok((list, client)) => {
+                    let current = Users::parse(&lines_of(&list)?.join("\n"), "ACL LIST")?;
+                    let own = login().map_or_else(|| DEFAULT_USER.to_owned(), |(user, _)| user);
+                    return Ok(Self { client, edits: edits(current, wanted, prunes, &own) });
+                }
+                Err(error) if error.is::<AccessDenied>() => return Err(error),
+                Err(error) => {
+                    failure = anyhow::anyhow!("{address} does not list its users: {error:#}; {IS_IT_RUNNING}")
+                }
+            }
+        }
+        Err(failure)
+    }
+
+    /// The lines that go and come. No password or hash is shown.
+    pub(super) fn difference(&self) -> Vec<String> {
+        self.edits.iter().flat_map(Edit::lines).collect()
+    }
+
+    /// Makes the changes, each user's at once. Returns a summary.
+    ///
+    /// # Errors
+    /// A change is refused or not confirmed. The earlier ones stay.
+    pub(super) fn apply(mut self) -> anyhow::Result<String> {
+        self.client.set_timeout(CHANGE_TIMEOUT);
+        for (done, Edit { name, wanted, .. }) in self.edits.iter().enumerate() {
+            let line = wanted.as_ref().map(User::to_string);
+            let command = match &line {
+                Some(line) => ["ACL", "SETUSER", name, "reset"].into_iter().chain(line.split(' ')).collect(),
+                None => vec!["ACL", "DELUSER", name],
+            };
+            self.client.call(&command).with_context(|| {
+                format!(
+                    "stopped at the user '{}', after {done} of {} changes",
+                    escape(name),
+                    self.edits.len()
+                )
+            })?;
+        }
+        Ok(self.summary(["created", "changed", "deleted"]))
+    }
+
+    /// Counts the users that are new, changed and deleted, with these three words.
+    fn summary(&self, words: [&str; 3]) -> String {
+        let count = |kind| {
+            self.edits.iter().filter(|edit| (edit.was.is_some(), edit.wanted.is_some()) == kind).count()
+        };
+        let [new, changed, deleted] = [(false, true), (true, true), (true, false)].map(count);
+        format!("users: {new} {}, {changed} {}, {deleted} {}", words[0], words[1], words[2])
+    }
+}
+
+/// Lists the changes. That of the user `own` comes last, because it may take the right to make the others.
+fn edits(mut current: Users, wanted: Users, prunes: bool, own: &str) -> Vec<Edit> {
+    let edit = |(name, user): (String, User)| Edit { was: current.0.remove(&name), name, wanted: Some(user) };
+    let mut edits: Vec<Edit> =
+        wanted.0.into_iter().map(edit).filter(|edit| edit.was != edit.wanted).collect();
+    let others = current.0.into_iter().filter(|(name, _)| prunes && name != DEFAULT_USER);
+    edits.extend(others.map(|(name, user)| Edit { name, was: Some(user), wanted: None }));
+    edits.sort_by_key(|edit| edit.name == own);
+    edits
+}
+
+impl Edit {
+    fn lines(&self) -> impl Iterator<Item = String> {
+        let before = self.was.as_ref().map(User::to_string).unwrap_or_default();
+        let shown = move |sign: char, user: &User| {
+            let line = user.to_string();
+            let words = line.split(' ').map(|word| match word.starts_with('#') {
+                true if before.split(' ').any(|known| known == word) => "(password)",
+                true => "(new password)",
+                false => word,
+            });
+            escape(&format!("{sign} user {} {}", self.name, words.collect::<Vec<_>>().join(" ")))
+        };
+        [self.was.as_ref().map(|user| shown('-', user)), self.wanted.as_ref().map(|user| shown('+', user))]
+            .into_iter()
+            .flatten()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_wrong_line_is_named() {
+        let text = "# a comment\n\nuser a on\nusr b\nuser c +nosuch\nuser a off\nuser d \x1b[2J\n";
+        assert_eq!(
+            Users::parse(text, "f").unwrap_err().to_string(),
+            "f:4: write `user NAME RULES...`\n\
+             f:5: Error in ACL SETUSER modifier '+nosuch': Unknown command or category name in ACL\n\
+             f:6: the user 'a' is there twice\n\
+             f:7: Error in ACL SETUSER modifier '\\u{1b}[2J': Syntax error"
+        );
+    }
+
+    #[test]
+    fn the_difference_hides_passwords_and_ends_with_the_own_user() {
+        let lines = |prunes| {
+            let current =
+                Users::parse("user admin on >a\nuser default on\nuser same +get\nuser old", "").unwrap();
+            let wanted = Users::parse("user admin on >a >b\nuser new\nuser same -@all +GET", "").unwrap();
+            edits(current, wanted, prunes, "admin").iter().flat_map(Edit::lines).collect::<Vec<_>>()
+        };
+        assert_eq!(
+            lines(true),
+            [
+                "+ user new off sanitize-payload resetchannels -@all",
+                "- user old off sanitize-payload resetchannels -@all",
+                "- user admin on sanitize-payload (password) resetchannels -@all",
+                "+ user admin on sanitize-payload (password) (new password) resetchannels -@all",
+            ]
+        );
+        assert_eq!(lines(false).len(), 3);
+    }
+}

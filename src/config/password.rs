@@ -1,0 +1,68 @@
+//! The key `password_file`, which gives the user `default` its password when a cluster forms.
+
+use super::{Config, secret_file};
+use std::path::{Path, PathBuf};
+
+/// Most bytes of the password, as for `requirepass`.
+const PASSWORD_BYTES_MAX: usize = 512;
+
+impl Config {
+    /// The file with the first password of the user `default`. A relative path is relative to the config file's folder.
+    pub fn password_file(&self) -> Option<&Path> {
+        self.nodes.iter().find_map(|node| node.hosts.password_file.as_deref())
+    }
+
+    pub(crate) fn set_password_file(&mut self, path: Option<&PathBuf>) {
+        self.nodes.iter_mut().for_each(|node| node.hosts.password_file = path.cloned());
+    }
+
+    /// Reads the first password, without a final newline. Returns `None` if the config names no file.
+    ///
+    /// # Errors
+    /// The file is unreadable or accessible to all users, or does not hold one line of text.
+    pub(crate) fn load_password(&self) -> anyhow::Result<Option<String>> {
+        let Some(path) = self.password_file() else { return Ok(None) };
+        let bytes = secret_file::read(path, "the password", "password_file", PASSWORD_BYTES_MAX)?;
+        let password = parse(&bytes).ok_or_else(|| {
+            anyhow::anyhow!(
+                "{}: a password file has one line of 1 to {PASSWORD_BYTES_MAX} bytes of UTF-8",
+                path.display()
+            )
+        })?;
+        Ok(Some(password.to_owned()))
+    }
+}
+
+fn parse(bytes: &[u8]) -> Option<&str> {
+    let mut lines = str::from_utf8(bytes).ok()?.lines();
+    // An empty password would leave the cluster open.
+    lines.next().filter(|line| (1..=PASSWORD_BYTES_MAX).contains(&line.len()) && lines.next().is_none())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_is_one_line_that_is_not_empty() {
+        for good in ["a b", "a b\n", "a b\r\n"] {
+            assert_eq!(parse(good.as_bytes()), Some("a b"));
+        }
+        for bad in [&b""[..], b"\n", b"a\nb", b"\xff", &[b'x'; PASSWORD_BYTES_MAX + 1]] {
+            assert_eq!(parse(bad), None);
+        }
+    }
+
+    #[test]
+    fn the_key_is_written_again_and_all_nodes_must_agree_on_having_it() {
+        let with = |path: &str| {
+            let text = crate::config::LOCAL_TOML
+                .replace("password_file = \"\"", &format!("password_file = {path:?}"));
+            Config::parse(&text, "x.toml").unwrap()
+        };
+        let config = with("/a");
+        assert_eq!(config.password_file(), Some(Path::new("/a")));
+        assert_eq!(Config::parse(&config.to_toml(), "written").unwrap(), config);
+        assert!(config.hash() == with("/b").hash() && config.hash() != with("").hash());
+    }
+}
