@@ -1,0 +1,72 @@
+# docs/kubernetes.md explains how to install, scale and upgrade.
+
+image:
+  # No image is published: build the Dockerfile, and push it to a registry of yours.
+  repository: ringfort
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# Keys of the config file's [cluster] section; see docs/configuration.md. Any other key of that section can be added.
+cluster:
+  # Cannot be changed later. Choose at least 8 for each node that you will ever have.
+  partitions: 64
+  replicas: 3
+  durability: fsync
+  # These two are read at the first start only. Later, use CONFIG SET.
+  maxmemory: 1gb
+  maxmemory_policy: noeviction
+
+nodes:
+  # Number of nodes. It is not used if there are zones.
+  count: 3
+  # Number of nodes in each zone, by the value of zoneLabel. For example: {eu-west-1a: 1, eu-west-1b: 1, eu-west-1c: 1}
+  zones: {}
+  zoneLabel: topology.kubernetes.io/zone
+  # Whether two nodes must be on different machines. With false that is only preferred.
+  separateMachines: true
+  # Worker threads. Request as many CPUs.
+  workers: 2
+  # For maxmemory = 1gb on three nodes; see "Sizing" in docs/deploy.md.
+  resources:
+    requests: {cpu: 2, memory: 4Gi}
+    limits: {memory: 4Gi}
+  storage:
+    # An upgrade cannot change these two.
+    size: 12Gi
+    className: ""
+  annotations: {}
+  nodeSelector: {}
+  tolerations: []
+
+proxies:
+  # With 0, applications use the nodes' own proxies, through Sentinel.
+  count: 2
+  workers: 1
+  resources:
+    requests: {cpu: 1, memory: 512Mi}
+  annotations: {}
+  nodeSelector: {}
+  tolerations: []
+
+# Name of a Secret of yours with the keys `password` and `peer-secret`. Without one, the chart generates both.
+existingSecret: ""
+
+tls:
+  # Name of a Secret with the keys `tls.crt` and `tls.key`. It adds TLS ports beside the plain ones.
+  secretName: ""
+
+backup:
+  # Name of a PersistentVolumeClaim of yours. With one, a CronJob writes a file for each day of the week there.
+  claimName: ""
+  schedule: "0 3 * * *"
+  # A backup needs up to twice the memory of the largest partition.
+  resources: {}
+
+# Whether a hook runs `ringfort apply` before each upgrade and rollback. Without it, volumes outlive a scale-down.
+applyHook: true
+
+logFormat: text
+logLevel: info
+clusterDomain: cluster.local
