@@ -5,7 +5,7 @@
 //! newest map that was seen is used: the process stays available, and revokes what it admits wrongly later.
 
 use crate::directory::Directory;
-use crate::peer::{self, invalid};
+use crate::peer::invalid;
 use crate::{next_finished, resolver};
 use core::time::Duration;
 use ringfort_ring::NodeId;
@@ -13,7 +13,6 @@ use ringfort_wire::hello::Hello;
 use ringfort_wire::{ClusterMap, Kind, PeerSecret, frame};
 use std::collections::BTreeSet;
 use std::io;
-use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long a node may take for the handshake at each of its addresses, and then to answer.
@@ -101,7 +100,7 @@ async fn ask(
     let mut bytes = Vec::new();
     frame::put_map_get(&mut bytes, known.epoch, 0);
     stream.write_all(&bytes).await?;
-    if timeout(ANSWER_TIMEOUT, peer::read_frame(&mut stream, &mut bytes)).await?? != Kind::Map {
+    if timeout(ANSWER_TIMEOUT, stream.read_frame(&mut bytes)).await?? != Kind::Map {
         return Err(invalid("the node did not answer with a map"));
     }
     if bytes.is_empty() {

@@ -1,5 +1,6 @@
 //! Finds nodes whose address in the cluster map is out of date.
 
+use crate::link::{self, Encryption, Link};
 use crate::peer::{self, invalid};
 use crate::{LOOKUP_WAIT_MAX, resolver};
 use core::pin::pin;
@@ -39,10 +40,12 @@ impl Directory {
         hello: &Hello,
         secret: Option<&PeerSecret>,
     ) -> io::Result<(TcpStream, HelloAck)> {
-        self.connect_within(LOOKUP_WAIT_MAX, map, node, hello, secret).await
+        let (link, ack) =
+            self.connect_with(LOOKUP_WAIT_MAX, map, node, hello, secret, Encryption::Off).await?;
+        Ok((link.into_tcp(), ack))
     }
 
-    /// Like [`Self::connect`], with the timeouts of [`peer::connect_within`].
+    /// Like [`Self::connect`], with the encryption and the timeouts of [`link::connect_within`].
     ///
     /// # Errors
     /// The node answers at neither address, or refuses the link.
@@ -53,7 +56,19 @@ impl Directory {
         node: &NodeId,
         hello: &Hello,
         secret: Option<&PeerSecret>,
-    ) -> io::Result<(TcpStream, HelloAck)> {
+    ) -> io::Result<(Link, HelloAck)> {
+        self.connect_with(time, map, node, hello, secret, Encryption::at(map.feature_level)).await
+    }
+
+    async fn connect_with(
+        &self,
+        time: Duration,
+        map: &ClusterMap,
+        node: &NodeId,
+        hello: &Hello,
+        secret: Option<&PeerSecret>,
+        encryption: Encryption,
+    ) -> io::Result<(Link, HelloAck)> {
         let check = |ack: &HelloAck| {
             peer::expect_node(ack, node)?;
             if ack.cluster_id != map.cluster_id {
@@ -61,8 +76,9 @@ impl Directory {
             }
             Ok(())
         };
-        let at =
-            |address: String| async move { peer::connect_within(time, &address, hello, secret, check).await };
+        let at = |address: String| async move {
+            link::connect_with(time, &address, hello, secret, encryption, check).await
+        };
         let mapped = map.node(node).ok_or_else(|| invalid("the node has left the cluster"))?.peer.clone();
         let recorded = self.0.lock().get(node).filter(|recorded| **recorded != mapped).cloned();
         let Some(recorded) = recorded else { return at(mapped).await };

@@ -12,7 +12,8 @@
 //!
 //! Towards nodes:
 //!
-//! - [`peer`]: connecting to a node's peer port. Host names go through the process's [`resolver()`].
+//! - [`link`], [`peer`]: a connection to a node's peer port, with or without TLS, and its checks. Host names go through
+//!   the process's [`resolver()`].
 //! - [`directory`], [`current_map`]: finding nodes that have moved, and checking that a cluster map is current.
 //! - [`meta`], [`meta_request`]: sending a change of the cluster map to the meta group's leader.
 //!
@@ -24,6 +25,7 @@ pub mod current_map;
 pub mod directory;
 pub mod faults;
 pub mod http;
+pub mod link;
 pub mod logging;
 pub mod meta;
 pub mod meta_request;

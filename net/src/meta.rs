@@ -1,7 +1,7 @@
 //! Finds the meta group's leader and sends it a change of the cluster map.
 
 use crate::directory::Directory;
-use crate::peer::{self, invalid};
+use crate::peer::invalid;
 use core::cell::Cell;
 use core::time::Duration;
 use ringfort_wire::hello::Hello;
@@ -9,7 +9,6 @@ use ringfort_wire::map::MapNode;
 use ringfort_wire::{ClusterMap, Kind, MetaAnswer, MetaWrite, PeerSecret, frame};
 use std::collections::VecDeque;
 use std::io;
-use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 
 /// How long a handshake may take before another node is tried. A paused process still accepts connections.
@@ -126,7 +125,7 @@ impl Asker<'_> {
         let was_in_doubt = self.is_in_doubt.replace(true);
         stream.write_all(&self.question).await?;
         let mut body = Vec::new();
-        if peer::read_frame(&mut stream, &mut body).await? != Kind::MetaAnswer {
+        if stream.read_frame(&mut body).await? != Kind::MetaAnswer {
             return Err(invalid("the node did not answer the change"));
         }
         let answer = MetaAnswer::decode(&body).map_err(invalid)?;

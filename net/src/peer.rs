@@ -1,15 +1,15 @@
-//! Connections to a node's peer port, from proxies and other nodes: the handshake, and reading single frames.
+//! What every [link] of the peer port needs: socket options, checks of the node's answer, and reading single frames.
+//! Also the handshake on a bare socket.
 
-use crate::faults;
-use crate::{LOOKUP_WAIT_MAX, resolver};
-use core::net::SocketAddr;
+use crate::LOOKUP_WAIT_MAX;
+use crate::link::{self, Encryption};
 use core::time::Duration;
 use ringfort_ring::NodeId;
-use ringfort_wire::hello::{HANDSHAKE_BYTES_MAX, Hello, HelloAck, Initiator, Responder};
+use ringfort_wire::hello::{HANDSHAKE_BYTES_MAX, Hello, HelloAck, Responder};
 use ringfort_wire::secret::{NONCE_BYTES, Nonce};
 use ringfort_wire::{FRAME_BYTES_MAX, Kind, PeerSecret, frame, level};
 use std::io;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 /// How long a link may be silent before TCP keepalive probes start.
@@ -18,8 +18,10 @@ pub const LINK_KEEPALIVE: Duration = Duration::from_secs(15);
 const LINK_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const LINK_KEEPALIVE_RETRIES: u32 = 3;
 
-/// Connects to a node's peer address and does the handshake, proving the peer secret if there is one. It may wait for
-/// half a minute or more; [`connect_within`] takes a timeout.
+/// Connects to a node's peer address without TLS and does the handshake, proving the peer secret if there is one. It may
+/// wait for half a minute or more.
+///
+/// Since version 0.3.0, a node with a peer secret requires TLS: use [`link::connect_within`].
 ///
 /// # Errors
 /// The node does not answer, or either side refuses the link. For a [refusal](is_refusal), the message says what to do.
@@ -28,51 +30,9 @@ pub async fn connect(
     hello: Hello,
     secret: Option<&PeerSecret>,
 ) -> io::Result<(TcpStream, HelloAck)> {
-    connect_within(LOOKUP_WAIT_MAX, address, &hello, secret, |_| Ok(())).await
-}
-
-/// Connects to the first address of a node's name at which the handshake succeeds and `check` accepts the answer.
-///
-/// Each address gets its own timeout of `time`, and so does the first lookup of the name. A slower lookup continues in
-/// the background, and a later call uses its result.
-///
-/// # Errors
-/// The name has no known address, or no address works. A [refusal](is_refusal) takes precedence over other errors.
-pub async fn connect_within(
-    time: Duration,
-    address: &str,
-    hello: &Hello,
-    secret: Option<&PeerSecret>,
-    check: impl Fn(&HelloAck) -> io::Result<()>,
-) -> io::Result<(TcpStream, HelloAck)> {
-    let check = &check;
-    let attempt = |address| async move {
-        let (stream, ack) = handshake(address, hello.clone(), secret).await?;
-        check(&ack)?;
-        Ok((stream, ack))
-    };
-    resolver().connect(address, time, time, attempt).await
-}
-
-async fn handshake(
-    address: SocketAddr,
-    hello: Hello,
-    secret: Option<&PeerSecret>,
-) -> io::Result<(TcpStream, HelloAck)> {
-    let mut stream = faults::connect(address).await?;
-    prepare(&stream)?;
-    let mut out = Vec::new();
-    let mut initiator = Initiator::new(hello, secret, nonce()?, &mut out);
-    let mut body = Vec::new();
-    loop {
-        stream.write_all(&out).await?;
-        out.clear();
-        let kind = read_short(&mut stream, &mut body).await?;
-        let refused = |why| io::Error::new(io::ErrorKind::PermissionDenied, why);
-        if let Some(ack) = initiator.take(kind, &body, &mut out).map_err(refused)? {
-            return Ok((stream, ack));
-        }
-    }
+    let (link, ack) =
+        link::connect_with(LOOKUP_WAIT_MAX, address, &hello, secret, Encryption::Off, |_| Ok(())).await?;
+    Ok((link.into_tcp(), ack))
 }
 
 /// Checks that the other end of a link supports the cluster's feature level.
@@ -119,14 +79,14 @@ pub fn is_refusal(error: &io::Error) -> bool {
 }
 
 /// The node's side of [`connect`]. Returns the peer's hello once it is authenticated. The caller then checks it, and
-/// accepts or refuses the link.
+/// accepts or refuses the link. [`link::accept`] also knows TLS.
 ///
 /// # Errors
 /// The connection ended, or the link was [refused](is_refusal) and the peer has been sent the reason.
 pub async fn greet(stream: &mut TcpStream, responder: &mut Responder<'_>) -> io::Result<Hello> {
     let (mut body, mut out) = (Vec::new(), Vec::new());
     loop {
-        let kind = read_short(stream, &mut body).await?;
+        let kind = read_frame_up_to(HANDSHAKE_BYTES_MAX, stream, &mut body).await?;
         let outcome = responder.take(kind, &body, &mut out);
         // Write before looking at the outcome: after an error, `out` holds the refusal.
         stream.write_all(&out).await?;
@@ -157,12 +117,11 @@ pub async fn read_frame(stream: &mut TcpStream, body: &mut Vec<u8>) -> io::Resul
     read_frame_up_to(FRAME_BYTES_MAX, stream, body).await
 }
 
-/// Reads a handshake frame. Its size limit is small, because the peer is not authenticated yet.
-async fn read_short(stream: &mut TcpStream, body: &mut Vec<u8>) -> io::Result<Kind> {
-    read_frame_up_to(HANDSHAKE_BYTES_MAX, stream, body).await
-}
-
-async fn read_frame_up_to(max: usize, stream: &mut TcpStream, body: &mut Vec<u8>) -> io::Result<Kind> {
+pub(crate) async fn read_frame_up_to(
+    max: usize,
+    stream: &mut (impl AsyncRead + Unpin),
+    body: &mut Vec<u8>,
+) -> io::Result<Kind> {
     let mut head = [0; frame::FRAME_HEADER_BYTES];
     stream.read_exact(&mut head).await?;
     let len = u32::from_le_bytes([head[0], head[1], head[2], head[3]]) as usize;

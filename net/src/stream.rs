@@ -1,4 +1,5 @@
-//! A client's connection on a proxy or a node: a TCP socket, with or without TLS.
+//! A client's connection on a proxy or a node: a TCP socket, with or without TLS. A [link](crate::link) moves
+//! its bytes in the same way.
 
 use crate::tls::TlsSession;
 use core::cell::RefCell;
@@ -63,8 +64,8 @@ pub fn read_some(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
 /// A connection on its way to the worker that will serve it; its handshake, if there is one, is done.
 #[derive(Debug)]
 pub struct ClientSocket {
-    tcp: std::net::TcpStream,
-    tls: Option<Box<TlsSession>>,
+    pub(crate) tcp: std::net::TcpStream,
+    pub(crate) tls: Option<Box<TlsSession>>,
 }
 
 impl ClientSocket {
@@ -103,8 +104,8 @@ impl AsFd for ClientSocket {
 /// it uses TLS.
 #[derive(Debug)]
 pub struct ClientStream {
-    tcp: TcpStream,
-    tls: Option<Box<RefCell<TlsSession>>>,
+    pub(crate) tcp: TcpStream,
+    pub(crate) tls: Option<Box<RefCell<TlsSession>>>,
 }
 
 impl ClientStream {

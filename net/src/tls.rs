@@ -12,6 +12,7 @@ mod files;
 mod pem;
 mod session;
 
+pub(crate) use accept::HANDSHAKE_RECORD;
 pub use accept::{HANDSHAKE_TIMEOUT, HANDSHAKES_MAX, serve};
 pub use files::{
     AuthClients, PEM_BYTES_MAX, RELOAD_INTERVAL, Tls, TlsError, TlsFile, TlsFiles, write_metrics,

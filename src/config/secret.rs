@@ -1,50 +1,48 @@
-//! Loads the peer secret from its file.
+//! Loads the peer secret from its file, and a second one that is accepted too while the secret is being changed.
 
-use super::{Config, reason};
+use super::{Config, secret_file};
 use ringfort_wire::PeerSecret;
 use ringfort_wire::secret::SECRET_BYTES_MAX;
-use std::fs::File;
-use std::io::Read as _;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-/// The permission bits for users other than the owner and the group.
-const OTHERS: u32 = 0o007;
+/// What the file of the second secret adds to the name of the first. A config key instead would have to come and go with
+/// each change of the secret.
+const ALSO_EXTENSION: &str = "also";
 
 impl Config {
-    /// Reads the peer secret. Returns `None` if the config names no secret file.
+    /// Reads the peer secret, and the second one if there is a file for it. Returns `None` if the config names no secret
+    /// file.
     ///
     /// # Errors
-    /// The file is unreadable or accessible to all users, or the secret is too short or too long.
+    /// A file is unreadable or accessible to all users, or a secret is too short or too long.
     pub fn load_peer_secret(&self) -> anyhow::Result<Option<PeerSecret>> {
         self.cluster.peer_secret_file.as_deref().map(read).transpose()
     }
 }
 
-/// Reads a peer secret from its file.
+/// Reads a peer secret from its file, and the second one from the file beside it.
 pub(crate) fn read(path: &Path) -> anyhow::Result<PeerSecret> {
-    let shown = path.display();
-    let unreadable = |error: std::io::Error| {
-        anyhow::anyhow!("the peer secret {shown} (peer_secret_file) cannot be read: {}", reason(&error))
-    };
-    let file = File::open(path).map_err(unreadable)?;
-    let mode = file.metadata().map_err(unreadable)?.permissions().mode();
-    anyhow::ensure!(
-        mode & OTHERS == 0,
-        "the peer secret {shown} is open to everyone on this machine (mode {:03o}): chmod o-rwx {shown}, and make a new \
-         one if somebody else may have read it",
-        mode & 0o777
-    );
-    let mut bytes = Vec::new();
-    // Read the maximum, a CRLF and one more byte, so that a longer secret is refused instead of truncated.
-    file.take(SECRET_BYTES_MAX as u64 + 3).read_to_end(&mut bytes).map_err(unreadable)?;
-    PeerSecret::new(&bytes).map_err(|error| anyhow::anyhow!("{shown}: {error}"))
+    let secret = read_one(path, "peer_secret_file")?;
+    let also = path.with_added_extension(ALSO_EXTENSION);
+    // An empty file counts as none, because Compose needs a file for each secret that it mounts.
+    if !also.metadata().is_ok_and(|file| file.len() > 0) {
+        return Ok(secret);
+    }
+    let second = read_one(&also, "beside peer_secret_file")?;
+    tracing::info!(file = %also.display(), "a second peer secret is accepted: remove it once no process uses it");
+    Ok(secret.accepting(second))
+}
+
+fn read_one(path: &Path, key: &str) -> anyhow::Result<PeerSecret> {
+    let bytes = secret_file::read(path, "the peer secret", key, SECRET_BYTES_MAX)?;
+    PeerSecret::new(&bytes).map_err(|error| anyhow::anyhow!("{}: {error}", path.display()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::fs;
+    use std::os::unix::fs::PermissionsExt as _;
 
     #[test]
     fn a_bad_secret_file_is_one_line_that_says_what_to_do() {
@@ -62,7 +60,7 @@ mod tests {
             written("0123456789abcdef\n", 0o644).unwrap_err(),
             format!(
                 "the peer secret {shown} is open to everyone on this machine (mode 644): chmod o-rwx {shown}, and make \
-                 a new one if somebody else may have read it"
+                 a new one if somebody else may have read it; in a container, mount it read-only instead"
             )
         );
         let short = written("secret\n", 0o600).unwrap_err();
@@ -72,6 +70,10 @@ mod tests {
         );
         assert!(written(&"x".repeat(SECRET_BYTES_MAX + 2), 0o600).is_err());
         assert_eq!(written(&format!("{}\r\n", "x".repeat(SECRET_BYTES_MAX)), 0o600), Ok(()));
+        fs::write(folder.join("secret.also"), "").unwrap();
+        assert_eq!(written("0123456789abcdef", 0o440), Ok(()), "an empty second file is none");
+        fs::write(folder.join("secret.also"), "short").unwrap();
+        assert!(read(&path).unwrap_err().to_string().contains("secret.also"));
         let missing = read(&folder.join("none")).unwrap_err().to_string();
         assert!(
             missing.ends_with("(peer_secret_file) cannot be read: no such file or directory"),

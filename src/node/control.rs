@@ -12,20 +12,20 @@ use crate::meta::form::{self, NOT_FORMED, NOT_JOINED, Own, Step};
 use crate::worker::WorkerMessage;
 use crate::worker::shared::{LINKS_MAX, Links, Shared};
 use crate::worker::shell::refusals::STARTING;
-use crate::worker::shell::{Inbox, Input};
-use ringfort_net::peer::{self, read_frame};
-use ringfort_net::{faults, meta};
+use crate::worker::shell::{AcceptedLink, Inbox, Input};
+use ringfort_net::link::{self, Link};
+use ringfort_net::{faults, meta, peer};
 use ringfort_ring::NodeId;
 use ringfort_session::open_files;
 use ringfort_wire::frame::{self, Kind, MAP_WAIT_MS_MAX};
-use ringfort_wire::hello::{self, Channel, Hello, HelloAck, ProbeAck, Responder};
+use ringfort_wire::hello::{Channel, Hello, HelloAck, ProbeAck};
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, MetaAnswer, MetaWrite, PeerSecret, level};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, spawn_local};
@@ -72,6 +72,8 @@ pub(super) struct Control {
     pub(super) shared: Arc<Shared>,
     /// The peer secret that every link must prove it knows.
     pub(super) secret: Option<PeerSecret>,
+    /// The feature level of the map in the data folder at the start; 0 if there was none.
+    pub(super) stored_level: u16,
     /// Time of the last warning about a refused link, in µs since boot.
     pub(super) warned_us: Cell<u64>,
     /// Counts the open links that have completed their handshake.
@@ -133,26 +135,20 @@ impl Control {
     }
 
     /// Runs the handshake, then serves a control link or passes any other link to its worker.
-    async fn answer(&self, mut stream: TcpStream, is_greeted: &Cell<bool>) -> anyhow::Result<()> {
+    async fn answer(&self, stream: TcpStream, is_greeted: &Cell<bool>) -> anyhow::Result<()> {
         failpoint::hit(Point::PeerAccept)?;
-        peer::prepare(&stream)?;
-        let mut responder = Responder::new(self.secret.as_ref(), peer::nonce()?);
+        let from = stream.peer_addr()?;
         let greeted =
-            tokio::time::timeout(GREETING_TIMEOUT, peer::greet(&mut stream, &mut responder)).await?;
-        let hello = greeted.inspect_err(|error| self.log_refusal(&stream, error))?;
+            tokio::time::timeout(GREETING_TIMEOUT, link::accept(stream, self.secret.as_ref())).await?;
+        let (incoming, hello) = greeted.inspect_err(|error| self.log_refusal(from, error))?;
         is_greeted.set(true);
-        faults::greeted(&stream, &hello.node).await;
-        let mut out = Vec::new();
+        faults::greeted(incoming.tcp(), &hello.node).await;
         let admitted = self.check_hello(&hello).and_then(|()| {
             self.links.admit(LINKS_MAX).ok_or_else(|| format!("{LINKS_MAX} links are open here"))
         });
         let permit = match admitted {
             Ok(permit) => permit,
-            Err(reason) => {
-                hello::refuse(&reason, &mut out);
-                stream.write_all(&out).await?;
-                return Ok(());
-            }
+            Err(reason) => return Ok(incoming.refuse(&reason).await?),
         };
         let ack = HelloAck {
             feature_level: FEATURE_LEVEL,
@@ -161,32 +157,48 @@ impl Control {
             workers: self.shared.workers,
             node: self.node.0.clone(),
         };
-        responder.accept(&ack, &mut out);
-        stream.write_all(&out).await?;
+        let link = incoming.accept(&ack).await?;
         if hello.channel == Channel::Control {
-            let outcome = self.answer_queries(stream).await;
+            let outcome = tokio::select! {
+                outcome = self.answer_queries(link) => outcome,
+                // The link of an older process is not encrypted, and must not outlast the upgrade.
+                () = self.shared.outgrows(hello.feature_level) => Ok(()),
+            };
             drop(permit);
             return outcome;
         }
         let inbox = self.inboxes.borrow().get(usize::from(hello.to_worker)).cloned();
         let Some(inbox) = inbox else { anyhow::bail!("worker {} does not run", hello.to_worker) };
-        inbox.push(Input::Link(stream.into_std()?, hello.channel, hello.feature_level, permit));
+        inbox.push_link(AcceptedLink {
+            link: link.detach()?,
+            channel: hello.channel,
+            level: hello.feature_level,
+            permit,
+        });
         Ok(())
     }
 
     /// Logs a refused link, at most once per [`WARNING_US`].
-    fn log_refusal(&self, stream: &TcpStream, error: &std::io::Error) {
+    fn log_refusal(&self, from: SocketAddr, error: &std::io::Error) {
         let now_us = SystemClock.now().boot_us;
         if peer::is_refusal(error) && self.warned_us.get() + WARNING_US <= now_us {
             self.warned_us.set(now_us);
-            let from = stream.peer_addr().map_or_else(|_| String::new(), |address| address.to_string());
             tracing::warn!(node = %self.node, %from, %error, "a link to the peer port is refused");
         }
     }
 
+    /// The cluster's feature level; 0 if this node has never had a map. The peer port opens before the stored map is
+    /// published, and must not accept plain links meanwhile.
+    fn level(&self) -> u16 {
+        self.shared.level().max(self.stored_level)
+    }
+
     /// Checks whether a link may be opened. The error text is sent to the peer.
     fn check_hello(&self, hello: &Hello) -> Result<(), String> {
-        self.shared.admit("this process", hello.feature_level)?;
+        let needed = self.level();
+        if hello.feature_level < needed {
+            return Err(level::too_old("this process", hello.feature_level, needed));
+        }
         // Control links must work before there is a map, because nodes use them to form and join the cluster.
         if hello.channel == Channel::Control {
             return Ok(());
@@ -211,10 +223,10 @@ impl Control {
     }
 
     /// Answers the requests on a control link, one at a time, until it closes.
-    async fn answer_queries(&self, mut stream: TcpStream) -> anyhow::Result<()> {
+    async fn answer_queries(&self, mut stream: Link) -> anyhow::Result<()> {
         let mut body = Vec::new();
         loop {
-            let kind = read_frame(&mut stream, &mut body).await?;
+            let kind = stream.read_frame(&mut body).await?;
             let mut out = Vec::new();
             match kind {
                 Kind::Probe => ProbeAck {
@@ -332,11 +344,7 @@ impl Control {
     }
 
     /// Opens a control link to a member.
-    pub(super) async fn connect(
-        &self,
-        map: &ClusterMap,
-        node: &NodeId,
-    ) -> std::io::Result<(TcpStream, HelloAck)> {
+    pub(super) async fn connect(&self, map: &ClusterMap, node: &NodeId) -> std::io::Result<(Link, HelloAck)> {
         let (directory, secret) = (&self.shared.directory, self.secret.as_ref());
         directory.connect_within(CONNECT_TIMEOUT, map, node, &self.hello(), secret).await
     }
@@ -360,10 +368,11 @@ impl Control {
     ) -> anyhow::Result<(Kind, HelloAck)> {
         let check = |ack: &HelloAck| peer::expect_node(ack, node);
         let (mut stream, ack) =
-            peer::connect_within(time, address, &self.hello(), self.secret.as_ref(), check).await?;
+            link::connect_within(time, address, &self.hello(), self.secret.as_ref(), self.level(), check)
+                .await?;
         let answered = async {
             stream.write_all(question).await?;
-            read_frame(&mut stream, answer).await
+            stream.read_frame(answer).await
         };
         Ok((tokio::time::timeout(time, answered).await??, ack))
     }
@@ -542,7 +551,7 @@ impl Control {
             question.clear();
             frame::put_map_get(&mut question, known.epoch, wait.as_millis() as u32);
             stream.write_all(&question).await?;
-            let answered = read_frame(&mut stream, &mut answer);
+            let answered = stream.read_frame(&mut answer);
             let kind = tokio::time::timeout(wait + PROBE_TIMEOUT, answered).await??;
             anyhow::ensure!(kind == Kind::Map, "a question for the map was answered by something else");
             if answer.is_empty() {

@@ -3,14 +3,12 @@
 
 use super::control::Control;
 use crate::worker::shared::NodeState;
-use ringfort_net::peer::read_frame;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::frame::{self, Kind};
 use ringfort_wire::leads::{self, Leads};
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::io::AsyncWriteExt as _;
 
 /// Pause between two queries to a node.
 const QUERY_INTERVAL: Duration = Duration::from_millis(250);
@@ -50,6 +48,6 @@ async fn query(control: &Control, node: &NodeId) -> Option<Leads> {
     let mut bytes = Vec::new();
     frame::put(&mut bytes, Kind::Leads, |_| {});
     stream.write_all(&bytes).await.ok()?;
-    let kind = tokio::time::timeout(QUERY_TIMEOUT, read_frame(&mut stream, &mut bytes)).await.ok()?.ok()?;
+    let kind = tokio::time::timeout(QUERY_TIMEOUT, stream.read_frame(&mut bytes)).await.ok()?.ok()?;
     Leads::decode(&bytes).ok().filter(|_| kind == Kind::Leads)
 }

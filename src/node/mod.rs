@@ -133,6 +133,8 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
         config,
         node: id.clone(),
         store_id,
+        // `join_cluster` reports a map that cannot be read.
+        stored_level: folder.map().ok().flatten().map_or(0, |map| map.feature_level),
         folder,
         shared: Arc::clone(&shared),
         secret,

@@ -6,7 +6,6 @@
 use super::control::Control;
 use crate::shard::GroupStatus;
 use parking_lot::Mutex;
-use ringfort_net::peer::read_frame;
 use ringfort_ring::NodeId;
 use ringfort_wire::frame::{self, Kind};
 use ringfort_wire::{ClusterMap, level};
@@ -14,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::AsyncWriteExt as _;
 
 /// Time that a replica has to reach its leader's last index. Workers publish their indexes every 100 ms.
 const ROUND: Duration = Duration::from_millis(300);
@@ -82,7 +80,7 @@ impl Control {
         let mut bytes = Vec::new();
         frame::put(&mut bytes, Kind::LogEnds, |_| {});
         stream.write_all(&bytes).await?;
-        let kind = tokio::time::timeout(ANSWER_TIMEOUT, read_frame(&mut stream, &mut bytes)).await??;
+        let kind = tokio::time::timeout(ANSWER_TIMEOUT, stream.read_frame(&mut bytes)).await??;
         anyhow::ensure!(kind == Kind::LogEnds, "an answer of another kind");
         Ok(serde_json::from_slice(&bytes)?)
     }

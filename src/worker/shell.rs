@@ -16,6 +16,7 @@ mod snapshots;
 mod threads;
 
 pub use inbox::{Inbox, Input};
+pub(crate) use links::AcceptedLink;
 
 use super::core::{Job, JobDone, WorkerCore, WorkerOptions};
 use super::shared::Shared;
@@ -42,6 +43,8 @@ use tokio::task::{LocalSet, spawn_local};
 
 /// Most bytes read from one link at a time, so that no link starves the others.
 const READ_BYTES: usize = 64 << 10;
+/// After a read of this many bytes, more input is probably waiting. With TLS, a read never fills its buffer.
+const LARGE_READ_BYTES: usize = READ_BYTES / 2;
 /// Most bytes written to one socket before the other sockets are served.
 const WRITE_BYTES: usize = 128 << 10;
 

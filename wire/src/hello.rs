@@ -11,11 +11,12 @@
 //!
 //! MAC is HMAC-SHA-256 under the peer secret, over the label and the listed parts, each with an 8-byte length prefix.
 //! `Hello` and `HelloAck` stand for their bodies without the proof. A proof is thus valid only for this link,
-//! direction, ids and workers, and the secret itself is never sent.
+//! direction, ids and workers, and the secret itself is never sent. Inside TLS, both MACs have the connection's
+//! [`ChannelBinding`] as their last part. A node that accepts two secrets answers with the one that the proof matched.
 //!
 //! Neither side acts on any other frame before it has checked the other's proof, and until then frames are limited to
-//! [`HANDSHAKE_BYTES_MAX`]. If only one side has a secret, the link is refused. Traffic after the handshake is neither
-//! encrypted nor signed.
+//! [`HANDSHAKE_BYTES_MAX`]. If only one side has a secret, the link is refused. `docs/internals/links.md` says when a link
+//! has TLS.
 //!
 //! Body of `Hello`:
 //!
@@ -40,6 +41,10 @@ use crate::secret::{NONCE_BYTES, Nonce, PeerSecret};
 
 /// Largest frame of a handshake.
 pub const HANDSHAKE_BYTES_MAX: usize = 4096;
+
+/// A value that only the two ends of one TLS connection share (RFC 9266). Somebody in the middle has two connections, so
+/// the proofs that are passed between them fail.
+pub type ChannelBinding = [u8; 32];
 
 const MAGIC: u32 = u32::from_le_bytes(*b"RGF2");
 const CONNECTS: &[u8] = b"ringfort peer 2: connects";
@@ -193,6 +198,7 @@ pub struct Initiator<'a> {
     secret: Option<&'a PeerSecret>,
     hello: Vec<u8>,
     challenge: Option<Nonce>,
+    binding: Option<ChannelBinding>,
 }
 
 impl<'a> Initiator<'a> {
@@ -200,7 +206,13 @@ impl<'a> Initiator<'a> {
     pub fn new(hello: Hello, secret: Option<&'a PeerSecret>, nonce: Nonce, out: &mut Vec<u8>) -> Self {
         let start = out.len() + frame::FRAME_HEADER_BYTES;
         Hello { nonce: secret.map(|_| nonce), ..hello }.encode(out);
-        Self { secret, hello: out[start..].to_vec(), challenge: None }
+        Self { secret, hello: out[start..].to_vec(), challenge: None, binding: None }
+    }
+
+    /// Ties both proofs to the TLS connection that carries the handshake, if there is one.
+    #[must_use]
+    pub fn bound_to(self, binding: Option<ChannelBinding>) -> Self {
+        Self { binding, ..self }
     }
 
     /// Handles a frame and appends any response to `out`. Returns the node's answer once the handshake is complete.
@@ -212,7 +224,7 @@ impl<'a> Initiator<'a> {
             (Kind::HelloRefuse, _) => Err(String::from_utf8_lossy(body).into_owned()),
             (Kind::Challenge, Some(secret)) if self.challenge.is_none() => {
                 let nonce = Nonce::try_from(body).map_err(|_| ORDER)?;
-                let proof = secret.prove(CONNECTS, &[&self.hello, &nonce]);
+                let proof = secret.prove(CONNECTS, &bound(&[&self.hello, &nonce], &self.binding));
                 frame::put(out, Kind::Proof, |out| out.extend_from_slice(&proof));
                 self.challenge = Some(nonce);
                 Ok(None)
@@ -222,8 +234,8 @@ impl<'a> Initiator<'a> {
                 if let Some(secret) = secret {
                     // A node that skipped the challenge has proved nothing, and must not bypass the secret.
                     let nonce = self.challenge.as_ref().ok_or(UNPROVEN)?;
-                    let parts: [&[u8]; 3] = [&self.hello, nonce, &ack.body()];
-                    if !secret.is_proof(ANSWERS, &parts, proof) {
+                    let body = ack.body();
+                    if !secret.is_proof(ANSWERS, &bound(&[&self.hello, nonce, &body], &self.binding), proof) {
                         return Err(UNPROVEN.to_owned());
                     }
                 }
@@ -237,16 +249,24 @@ impl<'a> Initiator<'a> {
 /// The handshake of the node that accepts a connection.
 #[derive(Debug)]
 pub struct Responder<'a> {
+    /// The node's secret, and after the proof the accepted secret that it matched.
     secret: Option<&'a PeerSecret>,
     nonce: Nonce,
     /// The hello and its encoded body, which the proofs cover.
     hello: Option<(Hello, Vec<u8>)>,
+    binding: Option<ChannelBinding>,
 }
 
 impl<'a> Responder<'a> {
     /// Starts a handshake. `nonce` must be random, and is used only with a secret.
     pub fn new(secret: Option<&'a PeerSecret>, nonce: Nonce) -> Self {
-        Self { secret, nonce, hello: None }
+        Self { secret, nonce, hello: None, binding: None }
+    }
+
+    /// Ties both proofs to the TLS connection that carries the handshake, if there is one.
+    #[must_use]
+    pub fn bound_to(self, binding: Option<ChannelBinding>) -> Self {
+        Self { binding, ..self }
     }
 
     /// Handles a frame and appends any response to `out`. Returns the hello once it is authenticated; the caller then
@@ -284,11 +304,10 @@ impl<'a> Responder<'a> {
                 Ok(None)
             }
             (Kind::Proof, Some((hello, bytes)), Some(secret)) => {
-                if secret.is_proof(CONNECTS, &[bytes, &self.nonce], body) {
-                    Ok(Some(hello.clone()))
-                } else {
-                    Err(DIFFERS)
-                }
+                let parts = bound(&[bytes, &self.nonce], &self.binding);
+                let matched = secret.accepted().find(|secret| secret.is_proof(CONNECTS, &parts, body));
+                self.secret = Some(matched.ok_or(DIFFERS)?);
+                Ok(Some(hello.clone()))
             }
             _ => Err(ORDER),
         }
@@ -300,10 +319,16 @@ impl<'a> Responder<'a> {
         frame::put(out, Kind::HelloAck, |out| {
             out.extend_from_slice(&body);
             if let (Some(secret), Some((_, hello))) = (self.secret, &self.hello) {
-                out.extend_from_slice(&secret.prove(ANSWERS, &[hello, &self.nonce, &body]));
+                let parts = bound(&[hello, &self.nonce, &body], &self.binding);
+                out.extend_from_slice(&secret.prove(ANSWERS, &parts));
             }
         });
     }
+}
+
+/// Returns what a proof covers: `parts`, and then the channel binding if the link has TLS.
+fn bound<'a>(parts: &[&'a [u8]], binding: &'a Option<ChannelBinding>) -> Vec<&'a [u8]> {
+    parts.iter().copied().chain(binding.iter().map(|binding| &binding[..])).collect()
 }
 
 /// Appends the answer that refuses a link.

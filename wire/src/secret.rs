@@ -19,6 +19,8 @@ pub type Nonce = [u8; NONCE_BYTES];
 #[derive(Clone)]
 pub struct PeerSecret {
     mac: Hmac<Sha256>,
+    /// A second secret that peers may prove instead, while the cluster changes from one to the other.
+    also: Option<Box<Self>>,
 }
 
 impl core::fmt::Debug for PeerSecret {
@@ -43,7 +45,18 @@ impl PeerSecret {
             ));
         }
         let mac = Hmac::new_from_slice(bytes).map_err(|error| error.to_string())?;
-        Ok(Self { mac })
+        Ok(Self { mac, also: None })
+    }
+
+    /// Makes a node accept links from peers that prove `other` too. Its own links still prove this secret.
+    #[must_use]
+    pub fn accepting(self, other: Self) -> Self {
+        Self { also: Some(Box::new(other)), ..self }
+    }
+
+    /// The secrets that a peer may prove.
+    pub(crate) fn accepted(&self) -> impl Iterator<Item = &Self> {
+        core::iter::once(self).chain(self.also.as_deref())
     }
 
     /// HMAC-SHA-256 of `label` and `parts`, each with a length prefix.

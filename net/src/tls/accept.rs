@@ -29,7 +29,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes of a handshake read at a time.
 const READ_BYTES: usize = 4 << 10;
 /// The first byte of a TLS handshake record.
-const HANDSHAKE_RECORD: u8 = 0x16;
+pub(crate) const HANDSHAKE_RECORD: u8 = 0x16;
 /// The error for a client that does not speak TLS, sent as unencrypted RESP.
 const PLAIN_REFUSAL: &[u8] = b"-ERR this port speaks TLS: connect with TLS, or use the plain port\r\n";
 

@@ -1,8 +1,9 @@
 //! Encrypts and decrypts the bytes of one connection. The caller provides the socket.
 
-use rustls::{ServerConfig, ServerConnection};
-use std::io::{self, Read as _, Write};
+use rustls::{Connection, ServerConfig, ServerConnection};
+use std::io::{self, BufRead as _, Read, Write};
 use std::sync::Arc;
+use tokio::io::ReadBuf;
 
 /// Maximum encrypted bytes waiting for a connection's socket. At the limit, further replies stay in the client's
 /// session.
@@ -14,11 +15,12 @@ const READS_MAX: usize = 4;
 /// Space left at the front of the read buffer, which is more than one TLS record.
 const RECORD_ROOM: usize = 20 << 10;
 
-/// The server's side of one TLS connection.
+/// One side of a TLS connection.
 #[derive(Debug)]
 pub(crate) struct TlsSession {
-    connection: ServerConnection,
-    /// Whether nothing was read since the handshake, whose last packet may have brought the client's first bytes.
+    connection: Connection,
+    /// Whether [`TlsSession::read`] was not called since the handshake or [`TlsSession::receive`], which may have left
+    /// plaintext.
     is_fresh: bool,
     /// Whether the client has sent `close_notify`. It may have arrived with the last data, so the socket will not
     /// signal it.
@@ -27,13 +29,51 @@ pub(crate) struct TlsSession {
 
 impl TlsSession {
     pub(super) fn new(config: Arc<ServerConfig>) -> io::Result<Self> {
-        let mut connection = ServerConnection::new(config).map_err(io::Error::other)?;
-        connection.set_buffer_limit(Some(UNSENT_BYTES_MAX));
-        Ok(Self { connection, is_fresh: true, is_ended: false })
+        Ok(Self::of(ServerConnection::new(config).map_err(io::Error::other)?.into()))
     }
 
-    pub(super) fn is_handshaking(&self) -> bool {
+    pub(crate) fn of(mut connection: Connection) -> Self {
+        connection.set_buffer_limit(Some(UNSENT_BYTES_MAX));
+        Self { connection, is_fresh: true, is_ended: false }
+    }
+
+    pub(crate) fn is_handshaking(&self) -> bool {
         self.connection.is_handshaking()
+    }
+
+    /// Derives a value from the finished handshake, with an empty context (RFC 8446, section 7.5).
+    pub(crate) fn export<const BYTES: usize>(&self, label: &[u8]) -> io::Result<[u8; BYTES]> {
+        self.connection.export_keying_material([0; BYTES], label, Some(&[])).map_err(io::Error::other)
+    }
+
+    /// Reads up to 4 KiB from `socket` and processes the records that are then complete. The end of the stream is an
+    /// error.
+    pub(crate) fn receive(&mut self, socket: &mut impl Read) -> io::Result<()> {
+        if self.connection.read_tls(socket)? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let state = self.connection.process_new_packets();
+        let state = state.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        self.is_ended |= state.peer_has_closed();
+        self.is_fresh = true;
+        Ok(())
+    }
+
+    /// Moves plaintext that was [received](Self::receive) to `buffer`. Returns `WouldBlock` if there is none, and adds
+    /// nothing at the end of the stream.
+    pub(crate) fn take_plain(&mut self, buffer: &mut ReadBuf<'_>) -> io::Result<()> {
+        let mut reader = self.connection.reader();
+        let plain = reader.fill_buf()?;
+        let count = plain.len().min(buffer.remaining());
+        buffer.put_slice(&plain[..count]);
+        reader.consume(count);
+        Ok(())
+    }
+
+    /// Changes the keys, as rustls does by itself after 2^24 records.
+    #[cfg(test)]
+    pub(crate) fn update_keys(&mut self) {
+        self.connection.refresh_traffic_keys().expect("the handshake is done");
     }
 
     /// Processes received bytes of the handshake.

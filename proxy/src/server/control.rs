@@ -5,14 +5,12 @@ use super::link::hello;
 use core::time::Duration;
 use ringfort_net::current_map::survey;
 use ringfort_net::directory::Directory;
-use ringfort_net::peer;
-use ringfort_net::resolver;
+use ringfort_net::{link, peer, resolver};
 use ringfort_wire::hello::{Channel, HelloAck};
 use ringfort_wire::{ClusterMap, Kind, frame};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use tokio::io::AsyncWriteExt as _;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -76,7 +74,8 @@ async fn fetch_from(address: &str, shared: &Shared) -> io::Error {
 }
 
 async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::convert::Infallible> {
-    let cluster_id = shared.maps.borrow().as_ref().map_or(0, |map| map.cluster_id);
+    let (cluster_id, level) =
+        shared.maps.borrow().as_ref().map_or((0, 0), |map| (map.cluster_id, map.feature_level));
     let hello = hello(Channel::Control, cluster_id, 0, 0);
     let secret = shared.options.secret.as_ref();
     // A host name may also resolve to a node that is in no cluster, or in another one.
@@ -85,7 +84,7 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
         id if cluster_id != 0 && id != cluster_id => Err(io::Error::other(OTHER_CLUSTER)),
         _ => Ok(()),
     };
-    let (mut stream, _) = peer::connect_within(MAP_TIMEOUT, address, &hello, secret, check).await?;
+    let (mut stream, _) = link::connect_within(MAP_TIMEOUT, address, &hello, secret, level, check).await?;
     let mut body = Vec::new();
     // The first request does not wait, and `map_wanted` cannot interrupt it. That signal repeats for as long as the map
     // is stale, so no request would ever finish.
@@ -99,7 +98,7 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
         stream.write_all(&out).await?;
         let time = MAP_TIMEOUT + Duration::from_millis(wait_ms.into());
         let kind = tokio::select! {
-            kind = timeout(time, peer::read_frame(&mut stream, &mut body)) => kind??,
+            kind = timeout(time, stream.read_frame(&mut body)) => kind??,
             () = shared.map_wanted.notified(), if wait_ms != 0 => {
                 return Err(io::Error::other("another node has a newer cluster map than this one"));
             }

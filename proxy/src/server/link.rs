@@ -4,17 +4,14 @@ use super::worker::Worker;
 use crate::WantedLink;
 use core::cell::{Cell, RefCell};
 use core::future::poll_fn;
-use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
+use ringfort_net::link::{Link, connect_within};
 use ringfort_net::peer::{self, invalid};
 use ringfort_wire::FEATURE_LEVEL;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
 use std::io;
 use std::rc::Rc;
-use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -42,8 +39,8 @@ pub(super) struct LinkShell {
     /// Frames to send; the first `written` bytes are sent already.
     pub(super) output: RefCell<Vec<u8>>,
     written: Cell<usize>,
-    /// The write half of the connection; `None` while disconnected.
-    write: RefCell<Option<OwnedWriteHalf>>,
+    /// The connection; `None` while disconnected.
+    stream: RefCell<Option<Rc<Link>>>,
     /// Wakes the task: there is output that the socket did not take, or the link ended.
     wake: Notify,
     is_ended: Cell<bool>,
@@ -56,7 +53,7 @@ impl LinkShell {
             wanted,
             output: RefCell::default(),
             written: Cell::new(0),
-            write: RefCell::default(),
+            stream: RefCell::default(),
             wake: Notify::new(),
             is_ended: Cell::new(false),
         }
@@ -70,13 +67,13 @@ impl LinkShell {
 
     /// Writes as much output as the socket accepts without blocking. The link's task sends the rest.
     pub(super) fn flush(&self) {
-        let write = self.write.borrow();
-        let Some(write) = &*write else {
+        let stream = self.stream.borrow();
+        let Some(stream) = &*stream else {
             self.forget_output();
             return;
         };
         while self.has_output() {
-            let result = write.try_write(&self.output.borrow()[self.written.get()..]);
+            let result = stream.try_write(&self.output.borrow()[self.written.get()..]);
             match result {
                 Ok(count) => self.sent(count),
                 // The socket is full or broken. The task waits for room, or notices the failure.
@@ -85,6 +82,9 @@ impl LinkShell {
                     return;
                 }
             }
+        }
+        if stream.has_unsent() {
+            self.wake.notify_one();
         }
     }
 
@@ -115,8 +115,8 @@ pub(super) async fn hold(worker: Rc<Worker>, link: Rc<LinkShell>) {
             // The link was ended while connecting, and another task may own its id by now.
             Ok(_) if link.is_ended.get() => return,
             Ok((stream, ack)) => {
-                let (read, write) = stream.into_split();
-                *link.write.borrow_mut() = Some(write);
+                let stream = Rc::new(stream);
+                *link.stream.borrow_mut() = Some(Rc::clone(&stream));
                 // Leftover output may start in the middle of a frame. The lanes resend what is unanswered.
                 link.forget_output();
                 let now_us = worker.shared.now_us();
@@ -129,11 +129,11 @@ pub(super) async fn hold(worker: Rc<Worker>, link: Rc<LinkShell>) {
                     tracing::debug!(node = %link.wanted.node, worker = link.wanted.link.worker, "link up");
                     pause = RECONNECT_PAUSE;
                     worker.turns.request();
-                    let error = serve(&worker, &link, read).await;
+                    let error = serve(&worker, &link, &stream).await;
                     tracing::debug!(node = %link.wanted.node, worker = link.wanted.link.worker, %error, "link down");
                     worker.core.borrow_mut().link_down(link.wanted.link, worker.shared.now_us());
                 }
-                *link.write.borrow_mut() = None;
+                *link.stream.borrow_mut() = None;
                 link.forget_output();
                 worker.turns.request();
             }
@@ -147,15 +147,15 @@ pub(super) async fn hold(worker: Rc<Worker>, link: Rc<LinkShell>) {
     }
 }
 
-async fn connect(worker: &Worker, link: &LinkShell) -> io::Result<(TcpStream, HelloAck)> {
+async fn connect(worker: &Worker, link: &LinkShell) -> io::Result<(Link, HelloAck)> {
     let (cluster_id, level) =
         worker.core.borrow().map().map_or((0, 0), |map| (map.cluster_id, map.feature_level));
     let hello = hello(Channel::Requests, cluster_id, worker.number, link.wanted.link.worker);
     let secret = worker.shared.options.secret.as_ref();
     let check = |ack: &HelloAck| peer::expect_node(ack, &link.wanted.node);
-    let (stream, ack) = peer::connect_within(CONNECT_TIMEOUT, &link.peer, &hello, secret, check).await?;
+    let (stream, ack) = connect_within(CONNECT_TIMEOUT, &link.peer, &hello, secret, level, check).await?;
     peer::expect_level(&ack, level)?;
-    let socket = socket2::SockRef::from(&stream);
+    let socket = socket2::SockRef::from(stream.tcp());
     socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
     socket.set_recv_buffer_size(REPLY_BUFFER_BYTES)?;
     Ok((stream, ack))
@@ -176,12 +176,12 @@ pub(super) fn hello(channel: Channel, cluster_id: u128, worker: u16, to_worker: 
 }
 
 /// Sends and receives frames until the connection breaks or the link is ended. Returns the reason.
-async fn serve(worker: &Worker, link: &LinkShell, mut read: OwnedReadHalf) -> io::Error {
+async fn serve(worker: &Worker, link: &LinkShell, stream: &Link) -> io::Error {
     let mut input = Vec::new();
     loop {
-        let has_output = link.has_output();
+        let has_output = link.has_output() || stream.has_unsent();
         tokio::select! {
-            result = poll_fn(|cx| poll_read(cx, worker, link, &mut read, &mut input)) => match result {
+            result = poll_fn(|cx| poll_read(cx, worker, link, stream, &mut input)) => match result {
                 Ok(count) => {
                     worker.turns.request();
                     if LARGE_READ_BYTES <= count {
@@ -191,10 +191,10 @@ async fn serve(worker: &Worker, link: &LinkShell, mut read: OwnedReadHalf) -> io
                 }
                 Err(error) => return error,
             },
-            result = poll_fn(|cx| poll_flush(cx, link)), if has_output => if let Err(error) = result {
+            result = poll_fn(|cx| poll_flush(cx, link, stream)), if has_output => if let Err(error) = result {
                 // Read what is left first. Missing a dead node's last hub events would disconnect subscribers.
                 let rest = async {
-                    while poll_fn(|cx| poll_read(cx, worker, link, &mut read, &mut input)).await.is_ok() {}
+                    while poll_fn(|cx| poll_read(cx, worker, link, stream, &mut input)).await.is_ok() {}
                 };
                 let _ = timeout(RECONNECT_PAUSE, rest).await;
                 return error;
@@ -212,29 +212,29 @@ fn poll_read(
     cx: &mut Context<'_>,
     worker: &Worker,
     link: &LinkShell,
-    read: &mut OwnedReadHalf,
+    stream: &Link,
     input: &mut Vec<u8>,
 ) -> Poll<io::Result<usize>> {
     let mut buffer = worker.read_buffer.borrow_mut();
-    let mut buffer = ReadBuf::new(&mut buffer);
-    core::task::ready!(Pin::new(read).poll_read(cx, &mut buffer))?;
-    if buffer.filled().is_empty() {
+    let count = core::task::ready!(stream.poll_read(cx, &mut buffer))?;
+    let bytes = &buffer[..count];
+    if bytes.is_empty() {
         return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
     }
     // With no partial frame pending, decode straight from the read buffer to save a copy.
     let consumed = if input.is_empty() {
-        let consumed = take_frames(worker, link, buffer.filled())?;
-        input.extend_from_slice(&buffer.filled()[consumed..]);
+        let consumed = take_frames(worker, link, bytes)?;
+        input.extend_from_slice(&bytes[consumed..]);
         0
     } else {
-        input.extend_from_slice(buffer.filled());
+        input.extend_from_slice(bytes);
         take_frames(worker, link, input)?
     };
     input.drain(..consumed);
     if input.is_empty() {
         input.shrink_to(KEPT_BYTES);
     }
-    Poll::Ready(Ok(buffer.filled().len()))
+    Poll::Ready(Ok(count))
 }
 
 /// Handles the complete frames at the start of `bytes`. Returns the number of bytes consumed.
@@ -243,17 +243,15 @@ fn take_frames(worker: &Worker, link: &LinkShell, bytes: &[u8]) -> io::Result<us
 }
 
 /// Writes the output. Returns `Pending` while the socket is full.
-fn poll_flush(cx: &mut Context<'_>, link: &LinkShell) -> Poll<io::Result<()>> {
-    let mut write = link.write.borrow_mut();
-    let Some(write) = &mut *write else { return Poll::Ready(Ok(())) };
+fn poll_flush(cx: &mut Context<'_>, link: &LinkShell, stream: &Link) -> Poll<io::Result<()>> {
     while link.has_output() {
         let output = link.output.borrow();
-        let count = core::task::ready!(Pin::new(&mut *write).poll_write(cx, &output[link.written.get()..]))?;
+        let count = core::task::ready!(stream.poll_write(cx, &output[link.written.get()..]))?;
         drop(output);
         if count == 0 {
             return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
         }
         link.sent(count);
     }
-    Poll::Ready(Ok(()))
+    stream.poll_flush(cx)
 }

@@ -1,8 +1,9 @@
 //! The links of a worker's hub to other workers, of any node.
 
 use super::peers::{PEER_TIMEOUT, RECONNECT};
-use super::{READ_BYTES, Shell};
+use super::{LARGE_READ_BYTES, READ_BYTES, Shell};
 use crate::clock::Clock as _;
+use ringfort_net::link::Link;
 use ringfort_net::stream;
 use ringfort_ring::NodeId;
 use ringfort_session::link::LinkId;
@@ -11,8 +12,6 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::rc::Rc;
-use tokio::io::Interest;
-use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::task::spawn_local;
 
@@ -25,14 +24,14 @@ pub(super) struct HubLinks {
 
 #[derive(Debug)]
 struct HubLink {
-    stream: TcpStream,
+    stream: Link,
     /// Bytes that the socket has not accepted yet. The hub bounds their number.
     unsent: RefCell<VecDeque<u8>>,
     wake: Notify,
 }
 
 impl HubLink {
-    /// Writes as much as the socket accepts.
+    /// Writes as much as the socket accepts. Returns `WouldBlock` if something is left.
     fn flush(&self) -> io::Result<()> {
         let mut unsent = self.unsent.borrow_mut();
         while !unsent.is_empty() {
@@ -40,6 +39,9 @@ impl HubLink {
             unsent.drain(..count);
         }
         unsent.shrink_to(READ_BYTES);
+        if self.stream.has_unsent() {
+            self.stream.try_write(&[])?;
+        }
         Ok(())
     }
 }
@@ -71,12 +73,15 @@ impl Shell {
             if let Ok((stream, ack)) = self.connect(&key.0, Channel::Requests, key.1).await {
                 wait = RECONNECT.0;
                 // If this fails, a dead link only takes longer to be noticed.
-                let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(PEER_TIMEOUT));
+                let _ = socket2::SockRef::from(stream.tcp()).set_tcp_user_timeout(Some(PEER_TIMEOUT));
                 let link = Rc::new(HubLink { stream, unsent: RefCell::default(), wake: Notify::new() });
                 let id = self.core.borrow_mut().hub_link_up(&key.0, key.1, ack.workers);
                 self.hub_links.borrow_mut().up.insert(id, Rc::clone(&link));
                 self.inbox.turns.request();
-                let outcome = self.serve_hub_link(id, &link).await;
+                let outcome = tokio::select! {
+                    outcome = self.serve_hub_link(id, &link) => outcome,
+                    () = self.shared.outgrows(ack.feature_level) => Ok(()),
+                };
                 tracing::debug!(peer = %key.0, worker = key.1, ?outcome, "the link for channels and pops is lost");
                 self.hub_links.borrow_mut().up.remove(&id);
                 self.core.borrow_mut().hub_link_down(id);
@@ -93,13 +98,18 @@ impl Shell {
             // Ignore a fatal write error and read to the end instead: events that arrived before the failure still
             // count.
             let has_unsent = link.flush().is_err_and(|error| !stream::is_fatal(&error));
-            let interest =
-                if has_unsent { Interest::READABLE | Interest::WRITABLE } else { Interest::READABLE };
+            let ready = async {
+                match link.stream.ready(true, has_unsent).await {
+                    Ok(_) => Ok(()),
+                    // TLS could not send its bytes. Trying that again at once would be a busy loop.
+                    Err(_) => link.stream.tcp().readable().await,
+                }
+            };
             tokio::select! {
-                ready = link.stream.ready(interest) => ready?,
+                ready = ready => ready?,
                 () = link.wake.notified() => continue,
             };
-            let count = match stream::read_some(&link.stream, &mut buffer) {
+            let count = match link.stream.try_read(&mut buffer) {
                 Ok(0) => return Ok(()),
                 Err(error) if !stream::is_fatal(&error) => continue,
                 read => read?,
@@ -111,7 +121,7 @@ impl Shell {
             if input.is_empty() {
                 input.shrink_to(2 * READ_BYTES);
             }
-            if count == buffer.len() {
+            if count >= LARGE_READ_BYTES {
                 tokio::task::yield_now().await;
             }
         }

@@ -3,11 +3,12 @@
 use super::super::core::JobDone;
 use super::super::ports::WorkerMessage;
 use super::super::shared::LinkPermit;
-use super::Shell;
 use super::proxy::ProxyInput;
+use super::{AcceptedLink, Shell};
 use crate::clock::Clock as _;
 use crate::log::FsDisk;
 use crossbeam::queue::SegQueue;
+use ringfort_net::link::DetachedLink;
 use ringfort_net::stream::ClientSocket;
 use ringfort_net::turns::Turns;
 use ringfort_proxy::server::NewWorker;
@@ -32,7 +33,7 @@ const META_WRITES_MAX: usize = 256;
 pub enum Input {
     /// A client of the node's own port.
     Client(ClientSocket, ConnectionPermit),
-    /// A link whose handshake is done, with the newest feature level that the other side knows.
+    /// A link without TLS whose handshake is done, with the newest feature level that the other side knows.
     Link(std::net::TcpStream, Channel, u16, LinkPermit),
     /// A message from another worker. These are bounded, because each client has a bounded number of commands in
     /// flight.
@@ -51,6 +52,8 @@ pub enum Input {
 #[derive(Debug, Default)]
 pub struct Inbox {
     pub(super) queue: SegQueue<Input>,
+    /// Links with or without TLS, for which the released type [`Input`] has no variant.
+    links: SegQueue<AcceptedLink>,
     pub(super) proxy_queue: SegQueue<ProxyInput>,
     /// Bytes of replies in `proxy_queue`.
     pub(super) proxy_reply_bytes: std::sync::atomic::AtomicUsize,
@@ -62,6 +65,12 @@ impl Inbox {
     /// Hands an input to the worker.
     pub fn push(&self, input: Input) {
         self.queue.push(input);
+        self.turns.request();
+    }
+
+    /// Hands the worker a link that the peer port has accepted.
+    pub(crate) fn push_link(&self, link: AcceptedLink) {
+        self.links.push(link);
         self.turns.request();
     }
 
@@ -84,11 +93,19 @@ impl Inbox {
 impl Shell {
     /// Handles the inputs from other threads. Returns whether the worker must stop.
     pub(super) fn take_inputs(self: &Rc<Self>) -> anyhow::Result<bool> {
+        while let Some(link) = self.inbox.links.pop() {
+            self.accept_link(link);
+        }
         while let Some(input) = self.inbox.queue.pop() {
             match input {
                 Input::Client(socket, permit) => self.accept_client(socket, permit),
                 Input::Link(stream, channel, level, permit) => {
-                    self.accept_link(stream, channel, level, permit);
+                    self.accept_link(AcceptedLink {
+                        link: DetachedLink::plain(stream),
+                        channel,
+                        level,
+                        permit,
+                    });
                 }
                 Input::Worker(message) => self.core.borrow_mut().worker_message(message, self.clock.now()),
                 Input::MetaWrite(body, sender) => self.take_meta_write(&body, sender),

@@ -1,9 +1,10 @@
 //! Accepts incoming links, and serves those of proxies: requests in, replies out.
 
 use super::super::shared::LinkPermit;
-use super::{READ_BYTES, Shell, WRITE_BYTES};
+use super::{LARGE_READ_BYTES, READ_BYTES, Shell, WRITE_BYTES};
 use crate::clock::{Clock as _, Now};
 use crate::failpoint::{self, Point};
+use ringfort_net::link::{DetachedLink, Link};
 use ringfort_net::pace::Pass;
 use ringfort_net::stream;
 use ringfort_wire::hello::Channel;
@@ -13,8 +14,6 @@ use std::io;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
-use tokio::io::Interest;
-use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::task::spawn_local;
 
@@ -24,21 +23,26 @@ const REPLY_BUFFER_BYTES: usize = 256 << 10;
 /// A proxy's link. The turn writes its output; bytes that the socket does not accept stay in the core.
 #[derive(Debug)]
 pub(super) struct Connection {
-    stream: TcpStream,
+    stream: Link,
     /// Set when a write has failed, to end the link's task.
     is_broken: Cell<bool>,
     wake: Notify,
 }
 
+/// A link whose handshake is done, on its way to its worker.
+#[derive(Debug)]
+pub(crate) struct AcceptedLink {
+    pub(crate) link: DetachedLink,
+    pub(crate) channel: Channel,
+    /// The newest feature level that the other side knows.
+    pub(crate) level: u16,
+    pub(crate) permit: LinkPermit,
+}
+
 impl Shell {
-    pub(super) fn accept_link(
-        self: &Rc<Self>,
-        stream: std::net::TcpStream,
-        channel: Channel,
-        level: u16,
-        permit: LinkPermit,
-    ) {
-        let stream = match TcpStream::from_std(stream) {
+    pub(super) fn accept_link(self: &Rc<Self>, accepted: AcceptedLink) {
+        let AcceptedLink { link, channel, level, permit } = accepted;
+        let stream = match link.attach() {
             Ok(stream) => stream,
             // Failing to register one socket is no reason to stop serving the others.
             Err(error) => return tracing::warn!(%error, "a link is dropped"),
@@ -48,7 +52,7 @@ impl Shell {
             match channel {
                 Channel::Raft => shell.serve_raft(stream, level).await,
                 Channel::Requests => shell.serve_link(stream, level).await,
-                Channel::Snapshot => shell.serve_snapshot(stream).await,
+                Channel::Snapshot => shell.serve_snapshot(stream, level).await,
                 Channel::Control => {}
             }
             drop(permit);
@@ -56,8 +60,8 @@ impl Shell {
     }
 
     /// Serves the requests of a proxy that knows feature levels up to `level`.
-    async fn serve_link(self: Rc<Self>, stream: TcpStream, level: u16) {
-        if let Err(error) = socket2::SockRef::from(&stream).set_send_buffer_size(REPLY_BUFFER_BYTES) {
+    async fn serve_link(self: Rc<Self>, stream: Link, level: u16) {
+        if let Err(error) = socket2::SockRef::from(stream.tcp()).set_send_buffer_size(REPLY_BUFFER_BYTES) {
             tracing::warn!(%error, "a proxy's link is dropped");
             return;
         }
@@ -90,7 +94,7 @@ impl Shell {
                 tokio::task::yield_now().await;
             }
             if ready.is_readable() {
-                match stream::read_some(&connection.stream, &mut buffer) {
+                match connection.stream.try_read(&mut buffer) {
                     Ok(0) => break,
                     Ok(n) => {
                         failpoint::pass(Point::LinkReceive);
@@ -106,7 +110,7 @@ impl Shell {
                             break;
                         }
                         self.inbox.turns.request();
-                        if n == buffer.len() {
+                        if n >= LARGE_READ_BYTES {
                             tokio::task::yield_now().await;
                         }
                     }
@@ -155,7 +159,7 @@ impl Shell {
                 }
             }
         }
-        if pass.is_none() && core.link_has_bulk(id) {
+        if (pass.is_none() && core.link_has_bulk(id)) || connection.stream.has_unsent() {
             connection.wake.notify_one();
         }
         if core.wants_turn() {
@@ -185,18 +189,8 @@ fn sent(result: io::Result<usize>) -> io::Result<usize> {
 
 /// Waits until the connection is readable or writable, as requested. Returns an empty set if the task is woken first.
 async fn ready(connection: &Connection, read: bool, write: bool) -> io::Result<tokio::io::Ready> {
-    let interest = match (read, write) {
-        (true, true) => Some(Interest::READABLE | Interest::WRITABLE),
-        (true, false) => Some(Interest::READABLE),
-        (false, true) => Some(Interest::WRITABLE),
-        (false, false) => None,
-    };
-    let Some(interest) = interest else {
-        connection.wake.notified().await;
-        return Ok(tokio::io::Ready::EMPTY);
-    };
     tokio::select! {
-        ready = connection.stream.ready(interest) => ready,
+        ready = connection.stream.ready(read, write) => ready,
         () = connection.wake.notified() => Ok(tokio::io::Ready::EMPTY),
     }
 }

@@ -2,10 +2,11 @@
 
 use super::super::ports::PEER_BYTES_MAX;
 use super::refusals::Refusals;
-use super::{READ_BYTES, Shell};
+use super::{LARGE_READ_BYTES, READ_BYTES, Shell};
 use crate::clock::{Clock as _, SystemClock};
 use crate::failpoint::{self, Point};
-use ringfort_net::stream;
+use ringfort_net::link::Link;
+use ringfort_net::stream::{self, ClientStream};
 use ringfort_net::{meta_request, peer};
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
@@ -14,8 +15,6 @@ use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::io::Interest;
-use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::task::spawn_local;
 
@@ -31,7 +30,7 @@ pub(super) const RECONNECT: (Duration, Duration) = (Duration::from_millis(20), D
 /// An outgoing Raft link to one worker of a peer.
 #[derive(Debug, Default)]
 pub(super) struct PeerLink {
-    stream: RefCell<Option<Rc<TcpStream>>>,
+    stream: RefCell<Option<Rc<Link>>>,
     unsent: RefCell<Vec<u8>>,
     wake: Notify,
 }
@@ -79,7 +78,7 @@ impl Shell {
                     }
                 }
                 // This detects a peer that vanishes without closing the connection.
-                let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(PEER_TIMEOUT));
+                let _ = socket2::SockRef::from(stream.tcp()).set_tcp_user_timeout(Some(PEER_TIMEOUT));
                 let stream = Rc::new(stream);
                 *link.stream.borrow_mut() = Some(Rc::clone(&stream));
                 tracing::debug!(peer = %key.0, worker = key.1, "linked to peer");
@@ -119,6 +118,8 @@ impl Shell {
             }
             unsent.extend_from_slice(&bytes[sent..]);
             link.wake.notify_one();
+        } else if stream.has_unsent() {
+            link.wake.notify_one();
         }
     }
 
@@ -128,7 +129,7 @@ impl Shell {
         node: &NodeId,
         channel: Channel,
         to_worker: u16,
-    ) -> io::Result<(TcpStream, HelloAck)> {
+    ) -> io::Result<(Link, HelloAck)> {
         let map = self.shared.map().ok_or_else(|| io::Error::other("no cluster map"))?;
         let hello = self.hello(channel, to_worker);
         let (directory, secret) = (&self.shared.directory, self.secret.as_ref());
@@ -165,20 +166,23 @@ impl Shell {
     }
 
     /// Reads the Raft messages of a peer that knows feature levels up to `level`.
-    pub(super) async fn serve_raft(self: Rc<Self>, stream: TcpStream, level: u16) {
+    pub(super) async fn serve_raft(self: Rc<Self>, stream: Link, level: u16) {
         let mut input: Vec<u8> = Vec::new();
         let mut buffer = vec![0; READ_BYTES];
         loop {
-            if stream.readable().await.is_err() {
+            if stream.ready(true, false).await.is_err() {
                 return;
             }
-            let is_full = match stream::read_some(&stream, &mut buffer) {
+            let is_large = match stream.try_read(&mut buffer) {
                 Ok(0) => return,
                 Ok(n) => {
                     input.extend_from_slice(&buffer[..n]);
-                    n == buffer.len()
+                    n >= LARGE_READ_BYTES
                 }
                 Err(e) if !stream::is_fatal(&e) => continue,
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    return tracing::warn!(%error, "a peer's link is dropped");
+                }
                 Err(_) => return,
             };
             failpoint::pass(Point::PeerReceive);
@@ -208,7 +212,7 @@ impl Shell {
             input.drain(..start);
             failpoint::pass(Point::PeerReceived);
             self.inbox.turns.request();
-            if is_full {
+            if is_large {
                 // More input is probably waiting, perhaps a lot. Let the other tasks run first.
                 tokio::task::yield_now().await;
             }
@@ -217,13 +221,11 @@ impl Shell {
 }
 
 /// Sends the bytes that the turn could not, until the peer closes or the link fails.
-async fn serve_peer(stream: &TcpStream, link: &PeerLink) -> io::Result<()> {
-    let mut byte = [0; 64];
+async fn serve_peer(stream: &Link, link: &PeerLink) -> io::Result<()> {
     loop {
         let has_unsent = !link.unsent.borrow().is_empty();
-        let interest = if has_unsent { Interest::READABLE | Interest::WRITABLE } else { Interest::READABLE };
         let ready = tokio::select! {
-            ready = stream.ready(interest) => ready?,
+            ready = stream.ready(true, has_unsent) => ready?,
             () = link.wake.notified() => continue,
         };
         if ready.is_writable() && has_unsent {
@@ -236,7 +238,7 @@ async fn serve_peer(stream: &TcpStream, link: &PeerLink) -> io::Result<()> {
         }
         if ready.is_readable() {
             // The peer never sends on this link, so reading only detects that it closed.
-            match stream.try_read(&mut byte) {
+            match stream.try_read(&mut vec![0; ClientStream::READ_BYTES_MIN]) {
                 Ok(0) => return Ok(()),
                 Ok(_) => {}
                 Err(e) if !stream::is_fatal(&e) => {}

@@ -9,7 +9,8 @@ use super::threads::yield_to_turns;
 use crate::clock::{Clock as _, SystemClock};
 use crate::failpoint::{self, Point};
 use crate::log::{FsDisk, LogError, SnapshotReader};
-use ringfort_net::peer::{is_refusal, read_frame};
+use ringfort_net::link::{DetachedLink, Link};
+use ringfort_net::peer::is_refusal;
 use ringfort_wire::frame::{self, Kind, Reader, put_bytes};
 use ringfort_wire::hello::Channel;
 use std::io;
@@ -17,8 +18,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
-use tokio::io::AsyncWriteExt as _;
-use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
 /// Bytes of a snapshot in one frame.
@@ -103,11 +102,9 @@ impl Shell {
             put_bytes(out, &announced);
         });
         // A socket is registered with one runtime, so detach it before it moves to the transfer thread.
-        let stream = stream.into_std()?;
+        let stream = stream.detach()?;
         let shared = Arc::clone(&self.shared);
-        self.transfers
-            .run(async move { send_bytes(TcpStream::from_std(stream)?, begin, reader, &shared).await })
-            .await
+        self.transfers.run(async move { send_bytes(stream.attach()?, begin, reader, &shared).await }).await
     }
 
     /// Reads a piece of a backup's pinned files on the transfer thread, and answers the backup.
@@ -119,26 +116,29 @@ impl Shell {
         }
     }
 
-    pub(super) async fn serve_snapshot(self: Rc<Self>, stream: TcpStream) {
-        if let Err(error) = self.take_snapshot(stream).await {
+    /// Receives a snapshot from a node that knows feature levels up to `level`.
+    pub(super) async fn serve_snapshot(self: Rc<Self>, stream: Link, level: u16) {
+        if let Err(error) = self.take_snapshot(stream, level).await {
             tracing::warn!(%error, "a snapshot could not be received");
         }
     }
 
-    async fn take_snapshot(&self, mut stream: TcpStream) -> anyhow::Result<()> {
+    async fn take_snapshot(&self, mut stream: Link, level: u16) -> anyhow::Result<()> {
         let mut body = Vec::new();
-        let kind = tokio::time::timeout(SNAPSHOT_TIMEOUT, read_frame(&mut stream, &mut body)).await??;
+        let kind = tokio::time::timeout(SNAPSHOT_TIMEOUT, stream.read_frame(&mut body)).await??;
         anyhow::ensure!(kind == Kind::SnapshotBegin, "a snapshot must begin with its announcement");
         let mut r = Reader::new(&body, "announcement of a snapshot");
         let (group, incarnation, message) = (r.u16()?, r.u32()?, r.bytes()?);
         let receive = self.core.borrow_mut().receive_snapshot(group, incarnation, message)?;
         let Some(receive) = receive else { return Ok(()) };
-        let stream = stream.into_std()?;
+        let stream = stream.detach()?;
         let shared = Arc::clone(&self.shared);
-        let took = async move { take_bytes(TcpStream::from_std(stream)?, body, receive, &shared).await };
+        let took = async move { take_bytes(stream.attach()?, body, receive, &shared).await };
         let (stream, receive) = self.transfers.run(took).await?;
+        // The cluster's level may have risen meanwhile, and the link of an older node is not encrypted.
+        self.shared.admit("the sender", level).map_err(anyhow::Error::msg)?;
         let id = self.core.borrow_mut().snapshot_received(receive)?;
-        let mut stream = TcpStream::from_std(stream)?;
+        let mut stream = stream.attach()?;
         let id = id.ok_or_else(|| anyhow::anyhow!("another snapshot of the group came just before"))?;
         let (sender, durable) = oneshot::channel();
         self.received.borrow_mut().insert(id, sender);
@@ -156,7 +156,7 @@ impl Shell {
 
 /// Sends the bytes in `out` and then the snapshot, and waits until the receiver has made it durable.
 async fn send_bytes(
-    mut stream: TcpStream,
+    mut stream: Link,
     mut out: Vec<u8>,
     mut reader: SnapshotReader<FsDisk>,
     shared: &Shared,
@@ -178,25 +178,25 @@ async fn send_bytes(
     frame::put(&mut out, Kind::SnapshotEnd, |_| {});
     tokio::time::timeout(SNAPSHOT_TIMEOUT, stream.write_all(&out)).await??;
     failpoint::hit(Point::SnapshotSent)?;
-    let kind = tokio::time::timeout(SNAPSHOT_TIMEOUT, read_frame(&mut stream, &mut out)).await??;
+    let kind = tokio::time::timeout(SNAPSHOT_TIMEOUT, stream.read_frame(&mut out)).await??;
     anyhow::ensure!(kind == Kind::SnapshotEnd, "the receiver did not take the snapshot");
     Ok(())
 }
 
 /// Receives a snapshot up to its end frame. `body` is a scratch buffer for one frame.
 async fn take_bytes(
-    mut stream: TcpStream,
+    mut stream: Link,
     mut body: Vec<u8>,
     mut receive: SnapshotReceive<FsDisk>,
     shared: &Shared,
-) -> anyhow::Result<(std::net::TcpStream, SnapshotReceive<FsDisk>)> {
+) -> anyhow::Result<(DetachedLink, SnapshotReceive<FsDisk>)> {
     loop {
-        match tokio::time::timeout(SNAPSHOT_TIMEOUT, read_frame(&mut stream, &mut body)).await?? {
+        match tokio::time::timeout(SNAPSHOT_TIMEOUT, stream.read_frame(&mut body)).await?? {
             Kind::SnapshotChunk => {
                 receive.write(&body)?;
                 keep_pace(&shared.receiving, shared, body.len()).await;
             }
-            Kind::SnapshotEnd => return Ok((stream.into_std()?, receive)),
+            Kind::SnapshotEnd => return Ok((stream.detach()?, receive)),
             _ => anyhow::bail!("a frame of another kind in a snapshot"),
         }
     }

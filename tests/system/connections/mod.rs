@@ -8,6 +8,8 @@ mod large_replies;
 mod limits;
 mod node_proxy;
 mod overload;
+#[cfg(debug_assertions)]
+mod relay;
 mod secret;
 mod sockets;
 mod stop;

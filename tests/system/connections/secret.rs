@@ -90,6 +90,18 @@ fn a_cluster_with_a_secret_lets_in_only_who_proves_it() {
     assert_eq!(Client::connect(cluster.addresses[1].proxy).call("GET k"), "$1\r\nv\r\n");
     assert_eq!(cluster.node_client(2).call("CONFIG SET timeout 5"), "+OK\r\n");
 
+    // Once the nodes accept the other secret too, the same proxy is served.
+    write_secret(&cluster, "right.secret.also", OTHER);
+    cluster.stop_all();
+    (0..3).for_each(|n| cluster.start_node(n));
+    let log = cluster.folder.0.join("also.log");
+    let _proxy = Process::start(
+        &["proxy", "--parent-pipe", "--workers", "1", "--config", wrong.to_str().expect("text")],
+        &log,
+    );
+    cluster.wait_until_serving();
+    says(cluster.node(0), "a second peer secret is accepted");
+
     // Without proof of the secret every channel is refused, and frames that follow the hello get no answer.
     let secret_free = |channel, nonce| {
         let mut out = Vec::new();
@@ -126,7 +138,7 @@ fn a_secret_that_everyone_can_read_is_refused() {
         lines,
         [format!(
             "error: the peer secret {secret} is open to everyone on this machine (mode 604): chmod o-rwx {secret}, and \
-             make a new one if somebody else may have read it"
+             make a new one if somebody else may have read it; in a container, mount it read-only instead"
         )]
     );
 }

@@ -9,7 +9,7 @@ mod maps;
 mod move_faults;
 mod moves;
 #[cfg(debug_assertions)]
-mod names;
+pub(crate) mod names;
 mod plan;
 mod replicas;
 mod restart;

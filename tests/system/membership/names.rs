@@ -10,14 +10,14 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::process::Command;
 
 /// A cluster whose nodes are called `n1.test` and so on, with a file in place of the name server.
-struct Named {
-    cluster: Cluster,
+pub(crate) struct Named {
+    pub(crate) cluster: Cluster,
     /// The address on which all nodes listen.
     ip: Ipv4Addr,
 }
 
 impl Named {
-    fn prepare() -> Self {
+    pub(crate) fn prepare() -> Self {
         let cluster = Cluster::prepare(Options::default());
         let SocketAddr::V4(proxy) = cluster.proxy_address else { panic!("tests use IPv4") };
         let secret = cluster.folder.0.join("secret");
@@ -39,7 +39,7 @@ impl Named {
 
     /// Sets the result of the lookup of every node's name: a list of addresses, or `silent`. With `None`, the lookups
     /// fail.
-    fn answer(&self, answer: Option<&str>) {
+    pub(crate) fn answer(&self, answer: Option<&str>) {
         let lines = answer.iter().flat_map(|answer| (1..=3).map(move |n| format!("n{n}.test {answer}\n")));
         let (new, path) = (self.cluster.folder.0.join("hosts.new"), self.cluster.folder.0.join("hosts"));
         fs::write(&new, lines.collect::<String>()).and_then(|()| fs::rename(new, path)).expect("written");
@@ -51,7 +51,7 @@ impl Named {
         command
     }
 
-    fn start(&self, name: &str) -> Process {
+    pub(crate) fn start(&self, name: &str) -> Process {
         let role =
             if name == "proxy" { name.to_owned() } else { format!("node --id {name} --data-dir {name}") };
         let log = self.cluster.folder.0.join(format!("{name}.log"));
@@ -73,7 +73,7 @@ impl Named {
     }
 
     #[track_caller]
-    fn wait_until_it_serves(&self, proxy: SocketAddr) {
+    pub(crate) fn wait_until_it_serves(&self, proxy: SocketAddr) {
         eventually("a proxy that serves", START, || {
             match Client::try_connect(proxy).and_then(|mut client| client.try_call("DBSIZE")) {
                 Ok(reply) if reply.starts_with(':') => Ok(()),

@@ -94,7 +94,7 @@ fn number() -> u32 {
 
 /// Returns free ports on a loopback address that is chosen for this call. No other test and no outgoing connection
 /// (those come from 127.0.0.1) can then take a port before its node binds it, or while the node is down.
-fn free_ports(count: usize) -> Vec<SocketAddr> {
+pub(crate) fn free_ports(count: usize) -> Vec<SocketAddr> {
     let [_, _, high, low] = std::process::id().to_be_bytes();
     let host = Ipv4Addr::new(127, 1 + high % 250, low, number() as u8);
     let listeners: Vec<_> =

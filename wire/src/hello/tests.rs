@@ -114,6 +114,39 @@ fn a_missing_or_different_secret_is_reported() {
 }
 
 #[test]
+fn a_node_answers_with_the_accepted_secret_that_matched() {
+    let (old, new, other) = ("0123456789abcdef", "fedcba9876543210", "neither of these two");
+    let node = secret(old).accepting(secret(new));
+    for caller in [secret(old), secret(new), secret(new).accepting(secret(other))] {
+        assert_eq!(shake([Some(&caller), Some(&node)], as_it_is), [Ok(true), Ok(true)]);
+    }
+    // The side that connects proves only its first secret.
+    let caller = secret(other).accepting(secret(old));
+    assert_eq!(
+        shake([Some(&caller), Some(&node)], as_it_is),
+        [Err(DIFFERS.to_owned()), Err(DIFFERS.to_owned())]
+    );
+}
+
+#[test]
+fn each_proof_holds_only_in_its_own_tls_connection() {
+    let one = secret("0123456789abcdef");
+    let bindings = [None, Some([3; 32]), Some([4; 32])];
+    for (near, far) in bindings.into_iter().flat_map(|near| bindings.map(|far| (near, far))) {
+        let (mut to_node, mut to_caller) = (Vec::new(), Vec::new());
+        let mut initiator = Initiator::new(hello(), Some(&one), NONCE_A, &mut to_node).bound_to(near);
+        let mut responder = Responder::new(Some(&one), NONCE_B).bound_to(far);
+        initiator.take(Kind::Challenge, &NONCE_B, &mut to_node).unwrap();
+        let is_proven =
+            frames(&to_node).iter().all(|(kind, body)| responder.take(*kind, body, &mut to_caller).is_ok());
+        assert_eq!(is_proven, near == far);
+        responder.accept(&ack(), &mut to_caller);
+        let (kind, body) = frames(&to_caller).pop().unwrap();
+        assert_eq!(initiator.take(kind, &body, &mut to_node).is_ok(), near == far);
+    }
+}
+
+#[test]
 fn a_node_that_does_not_prove_the_secret_is_refused() {
     let one = secret("0123456789abcdef");
     let mut out = Vec::new();

@@ -1,0 +1,190 @@
+//! Opens a link from either end: TLS if there is a peer secret, and then the handshake of [`ringfort_wire::hello`].
+//!
+//! Versions before 0.3.0 know no TLS, so a rolling upgrade needs plain links too. Two rules keep somebody in the middle
+//! from forcing one:
+//!
+//! - A node refuses a plain link from a process that can encrypt. The proof covers the feature level that says so.
+//! - Once the cluster's level requires TLS, nobody tries a plain link, and older processes are refused by their level.
+
+use super::{Link, tls};
+use crate::peer::{nonce, prepare, read_frame_up_to};
+use crate::tls::HANDSHAKE_RECORD;
+use crate::{faults, resolver};
+use core::net::SocketAddr;
+use core::time::Duration;
+use ringfort_wire::hello::{self, HANDSHAKE_BYTES_MAX, Hello, HelloAck, Initiator, Responder};
+use ringfort_wire::{PeerSecret, level};
+use std::io::{self, ErrorKind};
+use tokio::net::TcpStream;
+
+/// The feature level from which every process can encrypt its links.
+const TLS_LEVEL: u16 = level::BOUNDS;
+
+const NO_TLS: &str =
+    "the node closed the link instead of answering TLS: it is stopping, or runs a version before 0.3.0";
+const DOWNGRADED: &str = "the link is not encrypted, although both sides can encrypt: if this repeats, something \
+                          between the two machines blocks TLS";
+
+/// Whether the side that connects uses TLS, if it has a peer secret.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Encryption {
+    Required,
+    /// TLS comes first, but the node may be too old for it.
+    Preferred,
+    /// For the functions of version 0.2.0 that return a bare socket.
+    Off,
+}
+
+impl Encryption {
+    /// What a cluster at this feature level needs.
+    pub(crate) fn at(level: u16) -> Self {
+        if level >= TLS_LEVEL { Self::Required } else { Self::Preferred }
+    }
+}
+
+/// Connects to the first address of a node's name at which the handshake succeeds and `check` accepts the answer.
+/// `level` is the cluster's feature level, or 0 if the caller has no map yet.
+///
+/// Each address gets its own timeout of `time`, and so does the first lookup of the name. A slower lookup continues in
+/// the background, and a later call uses its result.
+///
+/// # Errors
+/// The name has no known address, or no address works. A [refusal](crate::peer::is_refusal) takes precedence over other
+/// errors.
+pub async fn connect_within(
+    time: Duration,
+    address: &str,
+    hello: &Hello,
+    secret: Option<&PeerSecret>,
+    level: u16,
+    check: impl Fn(&HelloAck) -> io::Result<()>,
+) -> io::Result<(Link, HelloAck)> {
+    connect_with(time, address, hello, secret, Encryption::at(level), check).await
+}
+
+pub(crate) async fn connect_with(
+    time: Duration,
+    address: &str,
+    hello: &Hello,
+    secret: Option<&PeerSecret>,
+    encryption: Encryption,
+    check: impl Fn(&HelloAck) -> io::Result<()>,
+) -> io::Result<(Link, HelloAck)> {
+    let (check, encryption) = (&check, if secret.is_some() { encryption } else { Encryption::Off });
+    let attempt = |address| async move {
+        let mut link = open(address, encryption).await?;
+        let ack = initiate(&mut link, hello.clone(), secret).await?;
+        check(&ack)?;
+        Ok((link, ack))
+    };
+    resolver().connect(address, time, time, attempt).await
+}
+
+/// Opens a connection, and finds out whether the node answers TLS.
+pub(super) async fn open(address: SocketAddr, encryption: Encryption) -> io::Result<Link> {
+    if encryption != Encryption::Off {
+        let mut link = Link::new(dial(address).await?, Some(tls::client(address.ip())?));
+        link.write_all(&[]).await?;
+        // An older node reads the ClientHello as a frame that is too long, and closes without a word. After any answer,
+        // a failure is final.
+        match link.0.tcp.peek(&mut [0]).await {
+            Ok(1..) => return Ok(link),
+            Err(error) if error.kind() != ErrorKind::ConnectionReset => return Err(error),
+            _ if encryption == Encryption::Required => return Err(io::Error::other(NO_TLS)),
+            _ => {}
+        }
+    }
+    Ok(Link::new(dial(address).await?, None))
+}
+
+async fn dial(address: SocketAddr) -> io::Result<TcpStream> {
+    let tcp = faults::connect(address).await?;
+    prepare(&tcp)?;
+    Ok(tcp)
+}
+
+async fn initiate(link: &mut Link, hello: Hello, secret: Option<&PeerSecret>) -> io::Result<HelloAck> {
+    let binding = tls::channel_binding(link).await?;
+    let (mut body, mut out) = (Vec::new(), Vec::new());
+    let mut initiator = Initiator::new(hello, secret, nonce()?, &mut out).bound_to(binding);
+    loop {
+        link.write_all(&out).await?;
+        out.clear();
+        let kind = read_frame_up_to(HANDSHAKE_BYTES_MAX, link, &mut body).await?;
+        if let Some(ack) = initiator.take(kind, &body, &mut out).map_err(refusal)? {
+            return Ok(ack);
+        }
+    }
+}
+
+/// The node's side of [`connect_within`], up to the point at which the peer is authenticated. The caller then checks
+/// the peer's hello, and accepts or refuses the link. It must also limit the time.
+///
+/// # Errors
+/// The connection ended, or the link was [refused](crate::peer::is_refusal) and the peer has been sent the reason.
+pub async fn accept(tcp: TcpStream, secret: Option<&PeerSecret>) -> io::Result<(Incoming<'_>, Hello)> {
+    prepare(&tcp)?;
+    // A plain link starts with the low byte of its hello's length, which is 48 to 144 for ids of up to 64 bytes. A node
+    // without a secret answers TLS too, so that it can tell the peer what is wrong.
+    let mut first = [0];
+    tcp.peek(&mut first).await?;
+    let mut link = Link::new(tcp, (first == [HANDSHAKE_RECORD]).then(tls::server).transpose()?);
+    let binding = tls::channel_binding(&mut link).await?;
+    let mut responder = Responder::new(secret, nonce()?).bound_to(binding);
+    let (mut body, mut out) = (Vec::new(), Vec::new());
+    let hello = loop {
+        let kind = read_frame_up_to(HANDSHAKE_BYTES_MAX, &mut link, &mut body).await?;
+        let outcome = responder.take(kind, &body, &mut out);
+        // Write before looking at the outcome: after an error, `out` holds the refusal.
+        link.write_all(&out).await?;
+        out.clear();
+        if let Some(hello) = outcome.map_err(refusal)? {
+            break hello;
+        }
+    };
+    let incoming = Incoming { link, responder };
+    if secret.is_some() && binding.is_none() && hello.feature_level >= TLS_LEVEL {
+        incoming.refuse(DOWNGRADED).await?;
+        return Err(refusal(DOWNGRADED.to_owned()));
+    }
+    Ok((incoming, hello))
+}
+
+/// A link whose peer is authenticated, and waits for the node's answer.
+#[derive(Debug)]
+pub struct Incoming<'a> {
+    link: Link,
+    responder: Responder<'a>,
+}
+
+impl Incoming<'_> {
+    /// The socket, for its options and addresses.
+    pub fn tcp(&self) -> &TcpStream {
+        self.link.tcp()
+    }
+
+    /// Sends the answer that opens the link.
+    ///
+    /// # Errors
+    /// The link is broken.
+    pub async fn accept(mut self, ack: &HelloAck) -> io::Result<Link> {
+        let mut out = Vec::new();
+        self.responder.accept(ack, &mut out);
+        self.link.write_all(&out).await?;
+        Ok(self.link)
+    }
+
+    /// Sends the reason for a refusal, and closes the link.
+    ///
+    /// # Errors
+    /// The link is broken.
+    pub async fn refuse(mut self, why: &str) -> io::Result<()> {
+        let mut out = Vec::new();
+        hello::refuse(why, &mut out);
+        self.link.write_all(&out).await
+    }
+}
+
+fn refusal(why: String) -> io::Error {
+    io::Error::new(ErrorKind::PermissionDenied, why)
+}

@@ -1,0 +1,222 @@
+use super::*;
+use crate::peer;
+use core::net::SocketAddr;
+use core::time::Duration;
+use ringfort_wire::hello::{Channel, Hello, HelloAck, Responder};
+use ringfort_wire::{FEATURE_LEVEL, PeerSecret, frame, level};
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::TcpListener;
+
+/// The feature level of version 0.2.0, which has no TLS.
+const OLD: u16 = level::SCRIPTS;
+/// Only a failing test waits this long.
+const DEADLINE: Duration = Duration::from_secs(60);
+
+type Opened = io::Result<Link>;
+
+fn secret() -> PeerSecret {
+    PeerSecret::new(b"0123456789abcdef").unwrap()
+}
+
+fn hello(feature_level: u16) -> Hello {
+    Hello {
+        feature_level,
+        channel: Channel::Raft,
+        cluster_id: 1,
+        node: "n1".to_owned(),
+        store_id: 2,
+        worker: 0,
+        to_worker: 0,
+        nonce: None,
+    }
+}
+
+fn ack(feature_level: u16) -> HelloAck {
+    HelloAck { feature_level, cluster_id: 1, store_id: 3, workers: 1, node: "n2".to_owned() }
+}
+
+fn run(test: impl Future<Output = ()>) {
+    crate::system::runtime().unwrap().block_on(async { tokio::time::timeout(DEADLINE, test).await.unwrap() });
+}
+
+async fn listen() -> (TcpListener, SocketAddr) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    (listener, address)
+}
+
+async fn next(listener: &TcpListener) -> TcpStream {
+    let tcp = listener.accept().await.unwrap().0;
+    tcp.set_nodelay(true).unwrap();
+    tcp
+}
+
+/// Connects as a process of this version that knows its cluster to be at `level`.
+async fn call(address: SocketAddr, level: u16) -> Opened {
+    let (address, hello) = (address.to_string(), hello(FEATURE_LEVEL));
+    Ok(connect_within(DEADLINE, &address, &hello, Some(&secret()), level, |_| Ok(())).await?.0)
+}
+
+/// Answers the next connection as a node of this version.
+async fn answer(listener: &TcpListener) -> Opened {
+    let secret = secret();
+    let (incoming, _) = accept(next(listener).await, Some(&secret)).await?;
+    incoming.accept(&ack(FEATURE_LEVEL)).await
+}
+
+/// Answers the next connection as version 0.2.0 does.
+async fn answer_as_old(listener: &TcpListener) -> io::Result<TcpStream> {
+    let (mut tcp, secret, mut out) = (next(listener).await, secret(), Vec::new());
+    let mut responder = Responder::new(Some(&secret), peer::nonce()?);
+    peer::greet(&mut tcp, &mut responder).await?;
+    responder.accept(&ack(OLD), &mut out);
+    tcp.write_all(&out).await?;
+    Ok(tcp)
+}
+
+async fn pair() -> (Link, Link) {
+    let (listener, address) = listen().await;
+    let (caller, node) = tokio::join!(call(address, 0), answer(&listener));
+    (caller.unwrap(), node.unwrap())
+}
+
+fn chunk(body: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    frame::put(&mut out, Kind::SnapshotChunk, |out| out.extend_from_slice(body));
+    out
+}
+
+#[track_caller]
+fn assert_refused(opened: Opened, why: &str) {
+    let error = opened.unwrap_err();
+    assert!(peer::is_refusal(&error) && error.to_string().contains(why), "{error}");
+}
+
+#[test]
+fn frames_of_any_size_pass_both_ways_across_threads_and_key_updates() {
+    run(async {
+        let (mut from, mut to) = pair().await;
+        assert!(from.is_tls() && to.is_tls(), "also before the cluster's level requires it");
+        for len in [0, 1, 16_379, 16_380, 100_000, 3 << 20] {
+            let sent: Vec<u8> = (0..len).map(|n| (n % 251) as u8).collect();
+            let (frames, mut body) = ([chunk(&sent), chunk(b"next")].concat(), Vec::new());
+            from.0.tls.as_mut().unwrap().get_mut().update_keys();
+            let (written, read) = tokio::join!(from.write_all(&frames), to.read_frame(&mut body));
+            written.unwrap();
+            assert!(read.unwrap() == Kind::SnapshotChunk && body == sent, "{len} bytes");
+            // TLS may hold the second frame already, so that the socket does not report it.
+            to = to.detach().unwrap().attach().unwrap();
+            let (mut buffer, mut rest) = (vec![0; ClientStream::READ_BYTES_MIN], Vec::new());
+            while rest != chunk(b"next") {
+                to.ready(true, false).await.unwrap();
+                let count = to.try_read(&mut buffer).unwrap_or(0);
+                rest.extend_from_slice(&buffer[..count]);
+            }
+            core::mem::swap(&mut from, &mut to);
+        }
+    });
+}
+
+#[test]
+fn a_relay_with_tls_of_its_own_cannot_pass_the_proofs_on() {
+    run(async {
+        let ((relay, relay_address), (node, node_address)) = (listen().await, listen().await);
+        let pass_on = async {
+            let mut near = Link::new(next(&relay).await, Some(tls::server().unwrap()));
+            tls::channel_binding(&mut near).await.unwrap();
+            let mut far = handshake::open(node_address, Encryption::Required).await.unwrap();
+            tls::channel_binding(&mut far).await.unwrap();
+            // Hello, Challenge, Proof and the node's answer, all unchanged.
+            for _ in 0..4 {
+                let (mut body, mut out) = (Vec::new(), Vec::new());
+                let kind = near.read_frame(&mut body).await.unwrap();
+                frame::put(&mut out, kind, |out| out.extend_from_slice(&body));
+                far.write_all(&out).await.unwrap();
+                core::mem::swap(&mut near, &mut far);
+            }
+        };
+        let (caller, node, ()) = tokio::join!(call(relay_address, 0), answer(&node), pass_on);
+        assert_refused(caller, "another peer secret");
+        assert_refused(node, "another peer secret");
+    });
+}
+
+#[test]
+fn a_relay_that_blocks_tls_gets_no_plain_link() {
+    run(async {
+        let ((relay, relay_address), (node, node_address)) = (listen().await, listen().await);
+        let block = async {
+            drop(next(&relay).await);
+            let (mut near, mut far) = (next(&relay).await, TcpStream::connect(node_address).await.unwrap());
+            let _ = tokio::io::copy_bidirectional(&mut near, &mut far).await;
+        };
+        // The caller knows no level, like a proxy after a restart.
+        let outcomes = async {
+            let (caller, node) = tokio::join!(call(relay_address, 0), answer(&node));
+            assert_refused(caller, "although both sides can encrypt");
+            assert_refused(node, "although both sides can encrypt");
+        };
+        tokio::join!(outcomes, block);
+    });
+}
+
+#[test]
+fn an_older_process_has_plain_links_until_the_level_is_raised() {
+    run(async {
+        let (listener, address) = listen().await;
+        let (text, secret) = (address.to_string(), secret());
+        let (old, node) = tokio::join!(peer::connect(&text, hello(OLD), Some(&secret)), answer(&listener));
+        assert!(old.is_ok() && !node.unwrap().is_tls());
+
+        let old_node = async {
+            answer_as_old(&listener).await.expect_err("a ClientHello is no frame");
+            answer_as_old(&listener).await.unwrap()
+        };
+        let (caller, _tcp) = tokio::join!(call(address, OLD), old_node);
+        assert!(!caller.unwrap().is_tls());
+
+        // A second connection would get no answer, and the test would meet its deadline.
+        let (caller, _) = tokio::join!(call(address, FEATURE_LEVEL), answer_as_old(&listener));
+        assert!(caller.unwrap_err().to_string().contains("instead of answering TLS"));
+    });
+}
+
+/// Sends two equal frames as one record each, passes the records through `change`, and ends the stream. Returns the
+/// number of frames that arrive, and the error after them.
+async fn deliver(change: impl FnOnce(&mut Vec<Vec<u8>>)) -> (usize, io::ErrorKind) {
+    let (mut from, mut to) = pair().await;
+    let mut records = vec![Vec::new(), Vec::new()];
+    for record in &mut records {
+        from.0.tls.as_mut().unwrap().get_mut().write(&chunk(b"value"), record).unwrap();
+        assert!(!record.windows(5).any(|bytes| bytes == b"value"));
+    }
+    change(&mut records);
+    from.0.tcp.write_all(&records.concat()).await.unwrap();
+    from.0.tcp.shutdown().await.unwrap();
+    let (mut arrived, mut body) = (0, Vec::new());
+    loop {
+        match to.read_frame(&mut body).await {
+            Ok(_) => assert_eq!(body, b"value"),
+            Err(error) => return (arrived, error.kind()),
+        }
+        arrived += 1;
+    }
+}
+
+#[test]
+fn a_changed_dropped_repeated_or_moved_record_ends_the_link() {
+    run(async {
+        let mut len = 0;
+        assert_eq!(deliver(|records| len = records[0].len()).await, (2, io::ErrorKind::UnexpectedEof));
+        // The first three bytes of a record are constants, and TLS 1.3 takes no information from them.
+        for at in 3..len {
+            assert_eq!(deliver(|records| records[0][at] ^= 1).await.0, 0, "byte {at}");
+        }
+        let broken = io::ErrorKind::InvalidData;
+        assert_eq!(deliver(|records| drop(records.remove(0))).await, (0, broken));
+        assert_eq!(deliver(|records| records.swap(0, 1)).await, (0, broken));
+        assert_eq!(deliver(|records| records[0] = chunk(b"value")).await, (0, broken));
+        let repeated = deliver(|records| records[1] = records[0].clone()).await;
+        assert!(matches!(repeated, (0 | 1, io::ErrorKind::InvalidData)), "{repeated:?}");
+    });
+}
