@@ -169,7 +169,8 @@ def ringfort(name, replicas, measure):
     (the nodes, through the proxy port of the first), proxy or all."""
 
     def make(
-        dir: str, binaries: str = BIN, nodes: int = replicas, partitions: int = 64, io: str | None = None, durability: str = "buffered"
+        dir: str, binaries: str = BIN, nodes: int = replicas, partitions: int = 64, io: str | None = None, durability: str = "buffered",
+        secret: int = 0,
     ) -> Server:
         server = Server(name, dir)
         ports = free_ports(2 + 2 * nodes)
@@ -177,6 +178,10 @@ def ringfort(name, replicas, measure):
         config = os.path.join(dir, f"{tag}.toml")
         with open(config, "w") as file:
             file.write(cluster_section(replicas, partitions, io) + f'durability = "{durability}"\n')
+            if secret:
+                with tempfile.NamedTemporaryFile("w", dir=dir, delete=False) as secret_file:
+                    secret_file.write(os.urandom(32).hex())
+                file.write(f'peer_secret_file = "{secret_file.name}"\n')
             file.write(f'[proxy]\nlisten = "127.0.0.1:{ports[0]}"\n')
             for n in range(nodes):
                 client, peer = ports[1 + 2 * n], ports[2 + 2 * n]
