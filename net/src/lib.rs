@@ -12,7 +12,7 @@
 //!
 //! Towards nodes:
 //!
-//! - [`link`], [`peer`]: a connection to a node's peer port, with or without TLS, and its checks. Host names go through
+//! - [`link`](mod@link), [`peer`]: a connection to a node's peer port, with or without TLS, and its checks. Host names go through
 //!   the process's [`resolver()`].
 //! - [`directory`], [`current_map`]: finding nodes that have moved, and checking that a cluster map is current.
 //! - [`meta`], [`meta_request`]: sending a change of the cluster map to the meta group's leader.

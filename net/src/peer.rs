@@ -1,4 +1,4 @@
-//! What every [link] of the peer port needs: socket options, checks of the node's answer, and reading single frames.
+//! What every [link](mod@link) of the peer port needs: socket options, checks of the node's answer, and reading single frames.
 //! Also the handshake on a bare socket.
 
 use crate::LOOKUP_WAIT_MAX;
