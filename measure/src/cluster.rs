@@ -125,6 +125,7 @@ fn start(map: &ClusterMap, id: &NodeId, store_id: u128) -> WorkerCore<MemDisk> {
         limits: Limits::default(),
     };
     let mut core = WorkerCore::new(options, shared, map, MemDisk::new()).expect("an empty disk is right");
+    core.enable_timings();
     map.nodes
         .iter()
         .filter(|node| node.id != *id)
@@ -157,6 +158,11 @@ impl Direct {
         Self { cluster, clients }
     }
 
+    /// Samples keys from now on, as for an open page.
+    pub fn watch_hot_keys(&self) {
+        self.cluster.nodes[0].shared().clients.watch_hot_keys(0, 0);
+    }
+
     /// Sends a pipeline and consumes its replies, which must be `reply_bytes` long.
     pub fn ask(&mut self, pipeline: &[u8], reply_bytes: usize) {
         self.ask_together(&[pipeline], reply_bytes);
@@ -185,6 +191,8 @@ pub struct Proxied {
     /// The node's ID for its link to the proxy.
     node_link: u64,
     proxy: Proxy,
+    /// The state that the proxy's clients share.
+    shared: Arc<Clients>,
     link: LinkId,
     clients: Vec<ClientId>,
     to_node: Vec<u8>,
@@ -200,18 +208,23 @@ impl Proxied {
     /// Starts a cluster and a proxy with `count` clients.
     pub fn with_clients(replicas: u16, count: usize) -> Self {
         let mut cluster = Cluster::new(replicas);
-        let clients = Clients::new(1);
-        let mut proxy = Proxy::new(1, DEADLINE_US, clients.worker(0));
+        let shared = Clients::new(1);
+        let mut proxy = Proxy::new(1, DEADLINE_US, shared.worker(0));
         assert!(proxy.update_map(cluster.map.clone()), "the proxy had no map");
         let link = proxy.wanted_links()[0].link;
         assert!(proxy.link_up_at(link, 1, FEATURE_LEVEL, NOW.boot_us), "the proxy wanted the link");
         let node_link = cluster.nodes[0].link_open_at(FEATURE_LEVEL);
         let open = |_| {
-            let admission = clients.accept(100_000).expect("there is room for a client");
+            let admission = shared.accept(100_000).expect("there is room for a client");
             proxy.client_open(admission, &Address::default())
         };
         let clients = (0..count).map(open).collect();
-        Self { cluster, node_link, proxy, link, clients, to_node: Vec::new(), to_proxy: Vec::new() }
+        Self { cluster, node_link, proxy, shared, link, clients, to_node: Vec::new(), to_proxy: Vec::new() }
+    }
+
+    /// Samples keys from now on, as for an open page.
+    pub fn watch_hot_keys(&self) {
+        self.shared.watch_hot_keys(0, 0);
     }
 
     /// Sends a pipeline and consumes its replies, which must be `reply_bytes` long. `in_node` receives the node's work

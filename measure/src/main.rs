@@ -44,6 +44,7 @@ fn paths() {
     let (clients, pipeline) = (flag("--clients", 1), flag("--pipeline", PIPELINE));
     node(clients, pipeline);
     proxy(clients, pipeline);
+    hot_keys();
     scripts();
     users(clients, pipeline);
 }
@@ -244,6 +245,27 @@ fn users(clients: usize, len: usize) {
                 proxied.ask_together(turn, gets.reply_bytes, |node| uncounted(node));
             }
         });
+    }
+}
+
+/// Measures GET while a page is open. The keys all differ, which costs the table of hot keys the most.
+fn hot_keys() {
+    let (sets, gets) = (Pipelines::set(Spread::Many), Pipelines::get(Spread::Many));
+    let mut direct = Direct::new(1);
+    sets.requests.iter().for_each(|pipeline| direct.ask(pipeline, sets.reply_bytes));
+    let mut proxied = Proxied::new(1);
+    sets.requests.iter().for_each(|pipeline| proxied.ask(pipeline, sets.reply_bytes, |node| node()));
+    for sampling in ["off", "on"] {
+        path(&format!("node, GET, hot-key sampling {sampling}"), || {
+            gets.requests.iter().for_each(|pipeline| direct.ask(pipeline, gets.reply_bytes));
+        });
+        path(&format!("proxy, GET, hot-key sampling {sampling}"), || {
+            gets.requests
+                .iter()
+                .for_each(|pipeline| proxied.ask(pipeline, gets.reply_bytes, |node| uncounted(node)));
+        });
+        direct.watch_hot_keys();
+        proxied.watch_hot_keys();
     }
 }
 

@@ -1,15 +1,18 @@
-//! A small HTTP/1.1 responder for metrics and health: GET and HEAD, one request on each connection, everything bounded.
+//! A small HTTP/1.1 responder for metrics, health and the page: GET and HEAD, one request on each connection, everything bounded.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use core::convert::Infallible;
 use core::time::Duration;
 use std::io;
 use std::sync::Arc;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
 
 /// Longest head of a request, bytes; a longer one is answered 431.
 const HEAD_BYTES_MAX: usize = 8 << 10;
+/// Most headers of a request. A browser behind a gateway sends about 30.
+const HEADERS_MAX: usize = 100;
 /// Maximum number of concurrent connections. Further ones wait in the listener's backlog.
 const CONNECTIONS_MAX: usize = 32;
 /// Maximum lifetime of a connection.
@@ -18,6 +21,9 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const DRAIN_BYTES_MAX: u64 = 64 << 10;
 /// Pause after a failed accept (no file descriptors left), so that it does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Lets a browser load scripts, styles and data from this address only, and run nothing that is written into a page.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+    base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
 /// An HTTP response.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,7 +38,7 @@ pub struct Response {
 
 impl Response {
     /// A response whose body is one line of text.
-    fn text(status: u16, line: &str) -> Self {
+    pub fn text(status: u16, line: &str) -> Self {
         Self { status, content_type: "text/plain; charset=utf-8", body: format!("{line}\n") }
     }
 }
@@ -40,48 +46,121 @@ impl Response {
 /// Returns the response for a path, or `None` for 404.
 pub type Handler = Arc<dyn Fn(&str) -> Option<Response> + Send + Sync>;
 
+/// The parts of a GET or HEAD request that a response may depend on.
+#[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Request {
+    /// The path, without the query.
+    pub path: String,
+    /// The header `Host`, with its port if it has one. Empty if there is none.
+    pub host: String,
+    /// The user and the password of HTTP Basic authentication (RFC 7617).
+    pub credentials: Option<(Vec<u8>, Vec<u8>)>,
+    /// Whether the connection comes from a loopback address.
+    pub is_loopback: bool,
+    is_head: bool,
+}
+
+impl Request {
+    /// Parses the head of a request. Returns `None` while it is incomplete.
+    ///
+    /// # Errors
+    /// The response that refuses the request.
+    pub fn parse(bytes: &[u8], is_loopback: bool) -> Result<Option<Self>, Response> {
+        let too_long = || Response::text(431, "the head of the request is too long");
+        let bad = || Response::text(400, "this is not an HTTP/1.1 request");
+        let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+        let mut head = httparse::Request::new(&mut headers);
+        match head.parse(&bytes[..bytes.len().min(HEAD_BYTES_MAX)]) {
+            Ok(httparse::Status::Complete(_)) => {}
+            Ok(httparse::Status::Partial) if bytes.len() < HEAD_BYTES_MAX => return Ok(None),
+            Ok(httparse::Status::Partial) | Err(httparse::Error::TooManyHeaders) => return Err(too_long()),
+            Err(_) => return Err(bad()),
+        }
+        let target = head.path.filter(|target| target.starts_with('/')).ok_or_else(bad)?;
+        if !matches!(head.method, Some("GET" | "HEAD")) {
+            return Err(Response::text(405, "only GET and HEAD"));
+        }
+        let header = |name: &str| {
+            let header = head.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name))?;
+            core::str::from_utf8(header.value).ok()
+        };
+        Ok(Some(Self {
+            path: target.split('?').next().unwrap_or(target).to_owned(),
+            host: header("host").unwrap_or_default().to_owned(),
+            credentials: header("authorization").and_then(basic_credentials),
+            is_loopback,
+            is_head: head.method == Some("HEAD"),
+        }))
+    }
+}
+
+fn basic_credentials(authorization: &str) -> Option<(Vec<u8>, Vec<u8>)> {
+    let (_, encoded) =
+        authorization.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"))?;
+    let mut user = BASE64.decode(encoded.trim()).ok()?;
+    let password = user.split_off(user.iter().position(|byte| *byte == b':')? + 1);
+    user.pop();
+    Some((user, password))
+}
+
 /// Answers requests for as long as it is polled.
 pub async fn serve(listener: TcpListener, handler: Handler) -> Infallible {
+    serve_with(listener, move |request| core::future::ready(handler(&request.path))).await
+}
+
+/// Like [`serve`], with a handler that sees the whole request and may wait.
+pub async fn serve_with<F: Future<Output = Option<Response>>>(
+    listener: TcpListener,
+    handler: impl Fn(Request) -> F,
+) -> Infallible {
     serve_within(TIMEOUT, listener, handler).await
 }
 
-async fn serve_within(limit: Duration, listener: TcpListener, handler: Handler) -> Infallible {
-    let mut connections = JoinSet::new();
+async fn serve_within<F: Future<Output = Option<Response>>>(
+    limit: Duration,
+    listener: TcpListener,
+    handler: impl Fn(Request) -> F,
+) -> Infallible {
+    let mut connections = Vec::new();
     loop {
         tokio::select! {
             accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
-                Ok((stream, _)) => {
-                    let handler = Arc::clone(&handler);
+                Ok((stream, from)) => {
+                    let exchange = exchange(stream, from.ip().to_canonical().is_loopback(), &handler);
                     // The timeout keeps slow clients from occupying all the connections.
-                    connections.spawn(tokio::time::timeout(limit, exchange(stream, handler)));
+                    connections.push(Box::pin(tokio::time::timeout(limit, exchange)));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "the metrics port cannot accept");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             },
-            Some(_) = connections.join_next() => {}
+            Some(_) = crate::next_finished(&mut connections) => {}
         }
     }
 }
 
 /// Reads one request and answers it.
-async fn exchange(mut stream: TcpStream, handler: Handler) -> io::Result<()> {
-    let mut head = Vec::new();
-    let end = loop {
-        if let Some(end) = end_of_head(&head) {
-            break Some(end);
-        }
-        if head.len() >= HEAD_BYTES_MAX {
-            break None;
-        }
+async fn exchange<F: Future<Output = Option<Response>>>(
+    mut stream: TcpStream,
+    is_loopback: bool,
+    handler: &impl Fn(Request) -> F,
+) -> io::Result<()> {
+    let mut head = Vec::with_capacity(HEAD_BYTES_MAX);
+    let (response, is_head) = loop {
         if stream.read_buf(&mut head).await? == 0 {
             return Ok(());
         }
-    };
-    let (response, is_head) = match end {
-        Some(end) => respond(&head[..end], &*handler),
-        None => (Response::text(431, "the head of the request is too long"), false),
+        match Request::parse(&head, is_loopback) {
+            Ok(None) => {}
+            Ok(Some(request)) => {
+                let (is_head, response) = (request.is_head, handler(request).await);
+                let missing = || Response::text(404, "nothing here; try /metrics or /health");
+                break (response.unwrap_or_else(missing), is_head);
+            }
+            Err(refusal) => break (refusal, false),
+        }
     };
     stream.write_all(&encode(&response, is_head)).await?;
     stream.shutdown().await?;
@@ -89,44 +168,25 @@ async fn exchange(mut stream: TcpStream, handler: Handler) -> io::Result<()> {
     Ok(())
 }
 
-/// The offset of the empty line that ends the request's head.
-fn end_of_head(bytes: &[u8]) -> Option<usize> {
-    bytes.windows(4).position(|four| four == b"\r\n\r\n")
-}
-
-/// Returns the response to a request, and whether to omit its body (HEAD).
-fn respond(head: &[u8], handler: &dyn Fn(&str) -> Option<Response>) -> (Response, bool) {
-    let bad = || (Response::text(400, "this is not an HTTP/1.1 request"), false);
-    let line = head.split(|byte| *byte == b'\r').next().unwrap_or_default();
-    let Ok(line) = core::str::from_utf8(line) else { return bad() };
-    let words: Vec<&str> = line.split(' ').collect();
-    let [method, target, version] = words[..] else { return bad() };
-    if !version.starts_with("HTTP/1.") || !target.starts_with('/') {
-        return bad();
-    }
-    let is_head = method == "HEAD";
-    if method != "GET" && !is_head {
-        return (Response::text(405, "only GET and HEAD"), false);
-    }
-    let path = target.split('?').next().unwrap_or(target);
-    let response =
-        handler(path).unwrap_or_else(|| Response::text(404, "nothing here; try /metrics or /health"));
-    (response, is_head)
-}
-
 fn encode(response: &Response, is_head: bool) -> Vec<u8> {
     let reason = match response.status {
         200 => "OK",
         400 => "Bad Request",
+        401 => "Unauthorized",
+        403 => "Forbidden",
         404 => "Not Found",
         405 => "Method Not Allowed",
         431 => "Request Header Fields Too Large",
         _ => "Service Unavailable",
     };
-    let allow = if response.status == 405 { "Allow: GET, HEAD\r\n" } else { "" };
+    let demand = match response.status {
+        401 => "WWW-Authenticate: Basic realm=\"Ringfort\", charset=\"UTF-8\"\r\n",
+        405 => "Allow: GET, HEAD\r\n",
+        _ => "",
+    };
     let mut bytes = format!(
-        "HTTP/1.1 {} {reason}\r\nContent-Type: {}\r\nContent-Length: {}\r\n{allow}Cache-Control: no-store\r\n\
-         Connection: close\r\n\r\n",
+        "HTTP/1.1 {} {reason}\r\nContent-Type: {}\r\nContent-Length: {}\r\n{demand}Cache-Control: no-store\r\n\
+         Content-Security-Policy: {POLICY}\r\nX-Content-Type-Options: nosniff\r\nConnection: close\r\n\r\n",
         response.status,
         response.content_type,
         response.body.len()
@@ -152,26 +212,31 @@ pub fn health(state: &str, reason: Option<&str>) -> Response {
 mod tests {
     use super::*;
 
-    fn handler(path: &str) -> Option<Response> {
-        (path == "/a").then(|| health("up", None))
+    async fn handler(request: Request) -> Option<Response> {
+        (request.path == "/a").then(|| health("up", None))
     }
 
-    fn status(request: &str) -> u16 {
-        respond(request.as_bytes(), &handler).0.status
+    fn parse(head: &str) -> Result<Request, Response> {
+        Request::parse(format!("{head}\r\n\r\n").as_bytes(), true)
+            .map(|request| request.expect("it is complete"))
     }
 
     #[test]
-    fn only_get_and_head_of_what_is_there() {
-        assert_eq!(status("GET /a HTTP/1.1"), 200);
-        assert_eq!(status("GET /a?x=y HTTP/1.0"), 200);
-        assert_eq!(status("GET /b HTTP/1.1"), 404);
-        assert_eq!(status("POST /a HTTP/1.1"), 405);
-        for bad in
-            ["", "GET", "GET /a", "GET a HTTP/1.1", "GET /a HTTP/2", "GET  /a HTTP/1.1", "*1 $4 PING x"]
-        {
-            assert_eq!(status(bad), 400, "{bad}");
+    fn only_get_and_head_are_taken() {
+        let path = |head| parse(head).map(|request| request.path).map_err(|refusal| refusal.status);
+        assert_eq!(path("GET /a?x=y HTTP/1.0"), Ok("/a".to_owned()));
+        assert_eq!(path("POST /a HTTP/1.1"), Err(405));
+        for bad in ["GET", "GET /a", "GET a HTTP/1.1", "GET /a HTTP/2", "GET  /a HTTP/1.1", "*1 $4 PING x"] {
+            assert_eq!(path(bad), Err(400), "{bad}");
         }
-        assert!(respond(b"HEAD /a HTTP/1.1", &handler).1);
+        assert!(parse("HEAD /a HTTP/1.1").unwrap().is_head);
+    }
+
+    #[test]
+    fn a_password_may_have_a_colon() {
+        let of = |value| parse(&format!("GET / HTTP/1.1\r\nauthorization: {value}")).unwrap().credentials;
+        assert_eq!(of("Basic YTpiOmM="), Some((b"a".to_vec(), b"b:c".to_vec())));
+        assert_eq!(["Bearer YTpiOmM=", "Basic YQ==", "Basic !", "Basic"].map(of), [None, None, None, None]);
     }
 
     #[test]
@@ -184,7 +249,7 @@ mod tests {
             response.body,
             "{\"reason\":\"it reads its data\",\"state\":\"loading\",\"status\":\"unavailable\"}\n"
         );
-        let refused = String::from_utf8(encode(&respond(b"PUT /a HTTP/1.1", &handler).0, false)).unwrap();
+        let refused = String::from_utf8(encode(&parse("PUT /a HTTP/1.1").err().unwrap(), false)).unwrap();
         assert!(refused.contains("\r\nAllow: GET, HEAD\r\n"));
     }
 
@@ -195,7 +260,7 @@ mod tests {
             let ask = async |limit, request: &[u8]| {
                 let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
                 let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-                let server = tokio::spawn(serve_within(limit, listener, Arc::new(handler)));
+                let server = tokio::spawn(serve_within(limit, listener, handler));
                 stream.write_all(request).await.unwrap();
                 let mut answer = String::new();
                 stream.read_to_string(&mut answer).await.unwrap();
@@ -205,6 +270,7 @@ mod tests {
             assert_eq!(ask(Duration::from_millis(20), b"GET /a HTTP/1.1\r\n").await, "");
             let long = [&b"GET /a HTTP/1.1\r\nX: "[..], &[b'x'; 2 * HEAD_BYTES_MAX]].concat();
             assert!(ask(TIMEOUT, &long).await.starts_with("HTTP/1.1 431 "));
+            assert!(ask(TIMEOUT, b"GET /b HTTP/1.1\r\n\r\n").await.starts_with("HTTP/1.1 404 "));
             assert!(ask(TIMEOUT, b"GET /a HTTP/1.1\r\n\r\n").await.starts_with("HTTP/1.1 200 OK\r\n"));
         });
     }

@@ -8,7 +8,7 @@
 //! - [`turns`]: a worker's event loop. [`sockets`]: reading and writing all of its clients in each turn.
 //! - [`stream`], [`tls`]: one client's connection, with or without TLS.
 //! - [`pace`]: keeping large replies from delaying small ones.
-//! - [`http`]: the server for metrics and health checks.
+//! - [`http`]: the server for metrics and health checks. [`page`]: what a process offers to the page there.
 //!
 //! Towards nodes:
 //!
@@ -30,6 +30,7 @@ pub mod logging;
 pub mod meta;
 pub mod meta_request;
 pub mod pace;
+pub mod page;
 pub mod peer;
 pub mod process;
 pub mod sockets;

@@ -39,7 +39,7 @@ use ringfort_session::{
 use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::worker_stats::WorkerStats;
-use ringfort_wire::working::Working;
+use ringfort_wire::working::{Subject, Working};
 use ringfort_wire::{ClusterMap, MetaWrite, Reply, Status, WireError};
 use std::collections::BTreeMap;
 
@@ -423,6 +423,10 @@ impl Proxy {
             self.answer_accepted(link, request);
             return Ok(());
         }
+        if let Working::Timing(timing) = working {
+            self.shared.add_link_timing(link, timing);
+            return Ok(());
+        }
         for (origin, error) in self.upstream.working(link, working) {
             self.deliver(origin, Answer::Copied(error));
         }
@@ -501,7 +505,12 @@ impl Proxy {
             }
         });
         if let Some((gather, joined)) = whole {
+            let mark = self.shared.slow_mark();
             self.answer_gathered(gather, &joined);
+            if mark != self.shared.slow_mark() {
+                // A bundle waits in no lane.
+                self.shared.trace_on_link(mark, link, Subject::Turn, 0);
+            }
         }
     }
 
@@ -527,7 +536,11 @@ impl Proxy {
                 if self.hub.has_trackers() {
                     self.record_author(link, reply.id, origin);
                 }
+                let mark = self.shared.slow_mark();
                 self.deliver(origin, answer());
+                if mark != self.shared.slow_mark() {
+                    self.trace_slow(mark, link, PartitionId(p), origin);
+                }
             }
             Outcome::Roams(origin, body) => self.answer_roaming(origin, &body),
             Outcome::DeliverAll(origins) => {
@@ -536,6 +549,17 @@ impl Proxy {
             Outcome::Lost(origins) => {
                 origins.into_iter().for_each(|origin| self.deliver_failure(p, origin, Failure::Unknown));
             }
+        }
+    }
+
+    /// Adds to the slow log's new entries which request has answered them.
+    #[cold]
+    fn trace_slow(&self, mark: u64, link: LinkId, partition: PartitionId, origin: Origin) {
+        // A step ends a transaction of many requests, whose time does not divide like that of one.
+        if matches!(origin, Origin::Whole { .. } | Origin::Part { .. }) {
+            let (sent_us, is_read) = self.upstream.last_answered;
+            let subject = if is_read { Subject::Reads(partition) } else { Subject::Writes(partition) };
+            self.shared.trace_on_link(mark, link, subject, sent_us);
         }
     }
 

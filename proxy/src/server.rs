@@ -21,14 +21,16 @@ pub use worker::{NewWorker, ProxyWorker};
 use core::net::SocketAddr;
 use core::time::Duration;
 use listen::{listen, serve_each};
-use ringfort_net::http::{self, Handler, Response};
+use ringfort_net::directory::Directory;
+use ringfort_net::http::{self, Request, Response};
+use ringfort_net::page::{self, Page};
 use ringfort_net::stream::ClientSocket;
 use ringfort_net::system::{now, random, runtime, wall_us};
 use ringfort_net::tls::{self, Tls};
 use ringfort_session::advertised::Advertised;
 use ringfort_session::clients::{Clients, ConnectionPermit};
 use ringfort_session::metrics::{self, Exposition};
-use ringfort_wire::PeerSecret;
+use ringfort_wire::{ClusterMap, PeerSecret};
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -133,6 +135,26 @@ struct Shared {
     maps: control::Maps,
     /// Asks the map fetcher to try another node.
     map_wanted: Notify,
+    /// Always empty: a proxy knows the nodes only by their addresses in the map.
+    directory: Directory,
+}
+
+impl page::Process for Shared {
+    fn map(&self) -> Option<Arc<ClusterMap>> {
+        self.maps.borrow().clone()
+    }
+
+    fn clients(&self) -> &Clients {
+        &self.clients
+    }
+
+    fn directory(&self) -> &Directory {
+        &self.directory
+    }
+
+    fn secret(&self) -> Option<&PeerSecret> {
+        self.options.secret.as_ref()
+    }
 }
 
 impl Shared {
@@ -208,6 +230,14 @@ pub fn run(options: ProxyOptions) -> Result<(), ServerError> {
 /// # Errors
 /// The proxy cannot start; see [`ServerError`].
 pub fn run_with(options: ProxyOptions, front: Front) -> Result<(), ServerError> {
+    run_with_page(options, front, None)
+}
+
+/// Like [`run_with`], and serves `page` on the metrics port.
+///
+/// # Errors
+/// The proxy cannot start; see [`ServerError`].
+pub fn run_with_page(options: ProxyOptions, front: Front, page: Option<Page>) -> Result<(), ServerError> {
     let runtime = runtime().map_err(ServerError::Start)?;
     runtime.block_on(async {
         use tokio::signal::unix::{SignalKind, signal};
@@ -216,7 +246,7 @@ pub fn run_with(options: ProxyOptions, front: Front) -> Result<(), ServerError> 
         // Tokio keeps the handler installed after the drop, so SIGHUP does not end the process.
         drop(signal(SignalKind::hangup()).map_err(ServerError::Start)?);
         let tls = options.tls.as_ref().map(|options| Arc::clone(&options.tls));
-        let running = start_with(options, front)?;
+        let running = start_workers(start_ports(options, front, page)?)?;
         let watch_files = async {
             match tls {
                 Some(tls) => tls.reload_on_change().await,
@@ -251,7 +281,11 @@ pub fn start(options: ProxyOptions) -> Result<Running, ServerError> {
 /// # Errors
 /// The proxy cannot start; see [`ServerError`].
 pub fn start_with(options: ProxyOptions, front: Front) -> Result<Running, ServerError> {
-    let (mut running, workers) = start_hosted(options, front)?;
+    start_workers(start_hosted(options, front)?)
+}
+
+/// Starts a thread for each worker.
+fn start_workers((mut running, workers): (Running, Vec<NewWorker>)) -> Result<Running, ServerError> {
     for worker in workers {
         let runtime = runtime().map_err(ServerError::Start)?;
         running.threads.push(thread(format!("proxy-{}", worker.number), move || worker.run(&runtime))?);
@@ -264,6 +298,15 @@ pub fn start_with(options: ProxyOptions, front: Front) -> Result<Running, Server
 /// # Errors
 /// The proxy cannot start; see [`ServerError`].
 pub fn start_hosted(options: ProxyOptions, front: Front) -> Result<(Running, Vec<NewWorker>), ServerError> {
+    start_ports(options, front, None)
+}
+
+/// Binds the ports, and starts all threads but the workers'.
+fn start_ports(
+    options: ProxyOptions,
+    front: Front,
+    page: Option<Page>,
+) -> Result<(Running, Vec<NewWorker>), ServerError> {
     if options.seeds.is_empty() {
         return Err(ServerError::NoSeeds);
     }
@@ -283,6 +326,7 @@ pub fn start_hosted(options: ProxyOptions, front: Front) -> Result<(Running, Vec
         clients: Clients::new(options.workers.max(1)),
         maps: watch::Sender::new(None),
         map_wanted: Notify::new(),
+        directory: Directory::default(),
         options,
     });
     shared.clients.set_advertised(front.face);
@@ -310,7 +354,7 @@ pub fn start_hosted(options: ProxyOptions, front: Front) -> Result<(Running, Vec
         let (shared, stopped) = (Arc::clone(&shared), stopped.clone());
         let runtime = runtime().map_err(ServerError::Start)?;
         running.threads.push(thread("proxy-metrics".to_owned(), move || {
-            runtime.block_on(serve_metrics(shared, listeners, stopped));
+            runtime.block_on(serve_metrics(shared, listeners, page, stopped));
         })?);
     }
     let runtime = runtime().map_err(ServerError::Start)?;
@@ -324,11 +368,18 @@ pub fn start_hosted(options: ProxyOptions, front: Front) -> Result<(Running, Vec
 async fn serve_metrics(
     shared: Arc<Shared>,
     listeners: Vec<std::net::TcpListener>,
+    page: Option<Page>,
     mut stopped: watch::Receiver<bool>,
 ) {
-    let handler: Handler = Arc::new(move |path| answer_http(&shared, path));
+    let (shared, page) = (&shared, page.as_ref());
+    let handler = move |request: Request| async move {
+        match answer_http(shared, &request.path) {
+            Some(response) => Some(response),
+            None => page?(request, Arc::<Shared>::clone(shared)).await,
+        }
+    };
     tokio::select! {
-        () = serve_each(listeners, |listener| http::serve(listener, Arc::clone(&handler))) => {}
+        () = serve_each(listeners, |listener| http::serve_with(listener, handler)) => {}
         // An error means that the proxy was dropped.
         _ = stopped.wait_for(|stop| *stop) => {}
     }
@@ -381,6 +432,7 @@ async fn accept_and_fetch(
     tokio::select! {
         () = serve => {}
         () = control::fetch_maps(shared) => {}
+        never = page::record_history(Arc::clone(&shared.clients)) => match never {},
     }
 }
 

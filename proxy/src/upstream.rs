@@ -154,6 +154,7 @@ struct Flight {
     /// Bytes of credit that the request holds.
     bytes: usize,
     is_urgent: bool,
+    sent_us: u64,
 }
 
 /// The key in `Upstream::flights` for a request id: the id without its connection number.
@@ -206,6 +207,8 @@ pub(crate) struct Upstream {
     is_multikey_atomic: bool,
     /// The mark of the import whose commands are being submitted; 0 for any other client.
     pub(crate) import_mark: u8,
+    /// When the request that was answered last had been sent, in µs, and whether it was a read. For the slow log.
+    pub(crate) last_answered: (u64, bool),
     nodes: Vec<Node>,
     partitions: Vec<Partition>,
     limits: Limits,
@@ -243,6 +246,7 @@ impl Upstream {
             map: None,
             is_multikey_atomic: false,
             import_mark: 0,
+            last_answered: (0, false),
             nodes: Vec::new(),
             partitions: Vec::new(),
             limits: Limits::default(),

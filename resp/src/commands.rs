@@ -312,6 +312,7 @@ pub enum Command {
     SUnsubscribe = 1043,
     Unsubscribe = 1044,
     Module = 1045,
+    HotKeys = 1050,
 }
 
 /// The error of a client's write to a database that follows an import.

@@ -56,6 +56,10 @@ const PARTLY: &[(&str, &str)] = &[
         "a node that leads any partition is listed as a replica only after READONLY, because roles belong to partitions; a proxy shows itself as the only node",
     ),
     (
+        "hotkeys|start",
+        "only commands sent to the same process; CPU counts the time from decoding to reply; see [Why is it slow?](page.md#hot-keys)",
+    ),
+    (
         "config|get",
         "Ringfort's [settings](configuration.md#settings-of-the-cluster) under Redis's names, because most of Redis's tune parts that Ringfort does not have",
     ),

@@ -12,7 +12,7 @@ use std::{
 use ringfort_resp::commands::{self, write_command_docs, write_command_info, write_key_flags_among};
 use ringfort_resp::{CommandSpec, Keys, Protocol, ReplyWriter, Value, reply, write_command};
 
-/// Commands and subcommands that redis-server 7.0.15 does not have, besides RINGFORT.
+/// Commands and subcommands that redis-server 7.0.15 does not have, besides RINGFORT and HOTKEYS.
 const OWN: &[&str] = &[
     "client|acknowledge",
     "client|no-touch",
@@ -186,7 +186,8 @@ fn rows_are_those_of_redis() {
         redis.ask(&["HELLO", hello]);
         for row in every_row() {
             let theirs = ["INFO", "DOCS"].map(|what| redis.ask(&["COMMAND", what, row.name]));
-            if OWN.contains(&row.name) || row.name.starts_with("ringfort") {
+            if OWN.contains(&row.name) || ["ringfort", "hotkeys"].iter().any(|own| row.name.starts_with(own))
+            {
                 assert_eq!(theirs[1][1..], *b"0\r\n", "this redis-server knows {}", row.name);
                 continue;
             }

@@ -12,7 +12,7 @@ pub mod slot;
 
 pub use placement::{NodeSpec, PlaceError, Placement, Seats, minimum_moves, place, shares};
 pub use plan::{Move, Plan, plan};
-pub use ring::{HashRing, WEIGHT_MAX};
+pub use ring::{HashRing, TOKENS_PER_WEIGHT, WEIGHT_MAX};
 pub use slot::{
     PartitionCount, PartitionCountError, PartitionId, SLOTS, Slot, UNSHARDED_DATABASES, slot_in, slot_of,
     slot_of_pattern, unsharded_slot,

@@ -49,6 +49,11 @@ impl HashRing {
         Self { tokens, members, nodes: nodes.len() }
     }
 
+    /// Returns each token's position and the index of its node, in the order of the circle.
+    pub fn tokens(&self) -> &[(u64, usize)] {
+        &self.tokens
+    }
+
     /// Returns node indices, most preferred first: each node once, clockwise from the partition's position (p x 2^64 /
     /// P).
     ///

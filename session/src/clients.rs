@@ -5,12 +5,17 @@
 //! processes the signal.
 
 mod acl_log;
+mod activity;
 mod admissions;
 mod blocking;
+mod history;
+pub(crate) mod hot_keys;
 mod pause;
 mod pushes;
 mod record;
 mod slow_log;
+mod top_keys;
+mod waits;
 
 use crate::acknowledge::AcceptedWrites;
 use crate::advertised::Advertised;
@@ -31,9 +36,11 @@ use std::os::fd::AsFd;
 use std::sync::{Arc, OnceLock};
 
 pub(crate) use acl_log::AclLog;
+pub use activity::printable;
 pub use admissions::CLOCK_SKEW_MAX_MS;
 pub(crate) use admissions::Claim;
 pub(crate) use blocking::{Blocking, Unblock};
+pub use history::HISTORY_INTERVAL_S;
 pub(crate) use pushes::{DisconnectReason, Pushes};
 pub use record::Address;
 pub(crate) use record::{Held, Kind, Record};
@@ -84,6 +91,8 @@ pub struct Clients {
     /// Whether `monitors` is non-empty, readable without the lock.
     is_monitored: AtomicBool,
     slow_log: Mutex<SlowLog>,
+    history: Mutex<history::History>,
+    hot_keys: hot_keys::HotKeys,
     script_flushes: AtomicU64,
     /// Earliest time for the next warning about an HTTP request, µs.
     http_warning_us: AtomicU64,
@@ -135,6 +144,9 @@ struct Worker {
     /// second.
     slow_second: AtomicU64,
     slow_entries: AtomicU32,
+    /// One more than the id of the worker's last slow log entry.
+    slow_mark: AtomicU64,
+    sampler: hot_keys::Sampler,
     scripts: Mutex<ScriptCache>,
 }
 
@@ -205,6 +217,8 @@ impl Clients {
             monitors: Mutex::default(),
             is_monitored: AtomicBool::new(false),
             slow_log: Mutex::default(),
+            history: Mutex::default(),
+            hot_keys: hot_keys::HotKeys::default(),
             script_flushes: AtomicU64::new(0),
             http_warning_us: AtomicU64::new(0),
             is_exposed: AtomicBool::new(false),
@@ -232,6 +246,7 @@ impl Clients {
     pub fn follow(&self, map: &ClusterMap) {
         self.follow_users(map);
         self.accepted_writes.follow(map);
+        self.slow_log.lock().partitions = Some(map.partitions);
         let Limits { slow_us, slow_log, idle_s, clients, keeps_connection_order, pubsub } = &self.limits;
         let OutputLimit { hard_bytes, soft_bytes, soft_s } = OutputLimit::of(map);
         pubsub.iter().zip([hard_bytes, soft_bytes, soft_s]).for_each(|(limit, n)| limit.store(n, Relaxed));
@@ -591,6 +606,11 @@ impl WorkerClients {
         self.me().zero_us.load(Relaxed).saturating_add(self.now_us())
     }
 
+    /// Returns this worker's number.
+    pub(crate) fn number(&self) -> usize {
+        self.worker
+    }
+
     /// Returns this worker's counters.
     pub fn stats(&self) -> &Stats {
         &self.me().stats
@@ -628,9 +648,9 @@ impl WorkerClients {
         u64::try_from(self.clients.limits.slow_us.load(Relaxed)).is_ok_and(|slow_us| us >= slow_us)
     }
 
-    /// Whether there is a slow log at all.
-    pub(crate) fn has_slow_log(&self) -> bool {
-        self.clients.limits.slow_us.load(Relaxed) >= 0
+    /// Whether the arguments of a command may be needed when it is answered: for the slow log, or to sample its keys.
+    pub(crate) fn keeps_args(&self) -> bool {
+        self.clients.limits.slow_us.load(Relaxed) >= 0 || self.clients.hot_keys.is_sampling()
     }
 
     /// Adds to the slow log, unless there were too many in this second.
@@ -642,7 +662,8 @@ impl WorkerClients {
         }
         if me.slow_entries.fetch_add(1, Relaxed) < slow_log::ENTRIES_PER_SECOND {
             let max = usize::try_from(self.clients.limits.slow_log.load(Relaxed)).unwrap_or(0);
-            self.clients.slow_log.lock().push(entry(), max);
+            let id = self.clients.slow_log.lock().push(entry(), max);
+            me.slow_mark.store(id + 1, Relaxed);
         }
     }
 

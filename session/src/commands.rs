@@ -14,6 +14,7 @@ pub(crate) mod cluster;
 pub(crate) mod command;
 pub(crate) mod config;
 pub(crate) mod function;
+pub(crate) mod hot_keys;
 pub(crate) mod import;
 pub(crate) mod info;
 pub(crate) mod latency;

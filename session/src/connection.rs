@@ -3,7 +3,7 @@
 use crate::acknowledge::Acknowledgement;
 use crate::clients::{Address, ConnectionPermit, Held, Record, SlowEntry, WorkerClients};
 use crate::commands::{
-    acl, cluster, command, config, info, latency, memory, monitor, partition, server, slow_log,
+    acl, cluster, command, config, hot_keys, info, latency, memory, monitor, partition, server, slow_log,
 };
 use crate::order::Order;
 use crate::replies::CommandInfo;
@@ -176,7 +176,7 @@ impl Connection {
         kept: &mut RecentArgs,
     ) -> CommandInfo {
         let args = match spec.scope {
-            _ if !self.clients.has_slow_log() => recent_args::ArgsRange::default(),
+            _ if !self.clients.keeps_args() => recent_args::ArgsRange::default(),
             // Connection commands may hold passwords, which must not reach the slow log.
             Scope::Connection => kept.push(monitor::redacted(spec, args).into_iter()),
             _ if whole.len() <= recent_args::WHOLE_BYTES_MAX => kept.push_whole(whole),
@@ -216,6 +216,9 @@ impl Connection {
             args: args(),
             addr: self.record.address.peer.clone(),
             name: self.name(),
+            worker: self.clients.number(),
+            answered_us: self.clients.now_us(),
+            trace: None,
         });
     }
 
@@ -300,6 +303,7 @@ impl Connection {
             Command::Info => info::write(info::text(args.rest(), host, &self.clients), b"", out),
             container if spec.name.ends_with("|help") => write_help(container.spec(), out),
             _ if spec.name == "module|list" => out.empty_array(),
+            Command::HotKeys => return hot_keys::execute(spec, args, host, &self.clients, out),
             Command::Memory => memory::execute(spec, host, self.clients.all(), out),
             Command::Time
             | Command::LastSave
@@ -332,6 +336,9 @@ impl Connection {
                 let id = integer(args.get(3)).and_then(|id| u32::try_from(id).ok());
                 self.import_mark = id.map_or(0, ringfort_wire::following::mark_of);
                 out.ok();
+            }
+            Command::Ringfort if spec.name == "ringfort|slowlog" => {
+                return slow_log::execute_with_waits(spec, args, self.clients.all(), out);
             }
             Command::Ringfort => return ringfort(spec, args, host, out),
             _ => return Err(format!("ERR '{}' is not a command of a connection", spec.name)),
@@ -491,6 +498,10 @@ fn ringfort(spec: &CommandSpec, args: Args<'_>, host: &dyn Host, out: &mut Reply
         "fault" => {
             let args: Vec<&[u8]> = (2..args.len()).map(|n| args.get(n)).collect();
             out.bulk(host.fault(&args)?.as_bytes());
+            return Ok(());
+        }
+        "bigkeys" => {
+            out.bulk(host.largest_keys().ok_or("ERR this is a proxy; ask a node")?.as_bytes());
             return Ok(());
         }
         "map" => RingfortQuery::Map,

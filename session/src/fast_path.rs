@@ -8,7 +8,9 @@
 //! Only a node's workers take such runs, on both of the node's ports. A separate proxy calls `Session::next`, which uses
 //! the same test, `classify_fast`.
 
+use crate::clients::hot_keys::Sample;
 use crate::connection::{Connection, Silence};
+use crate::replies::recent_args;
 use crate::{Args, ClientCommand, Session, Slots, Ticket};
 use core::ops::Range;
 use ringfort_resp::decode::split_whole;
@@ -48,6 +50,12 @@ impl Connection {
             && !self.is_in_subscriber_mode()
             && !all.is_monitored()
             && !all.pause().holds(true, self.clients.now_us())
+    }
+
+    /// Samples a command that was answered in place. `bytes` counts the command and its reply.
+    #[cold]
+    fn sample_fast(&self, args: Args<'_>, us: u64, bytes: usize) {
+        self.clients.sample(|| Sample { keys: vec![recent_args::shown_arg(args.get(1))], us, bytes });
     }
 
     /// Returns the command's spec and its key's slot, or `None` if the command needs the general path.
@@ -154,11 +162,15 @@ impl Session {
             is_acceptable: false,
             has_rights: false,
         };
+        let command_start = &self.start;
         let is_answered = self.replies.write_raw(|out| {
             let (start, capacity) = (out.len(), out.capacity());
             let is_answered = answer(args, &mut ReplyWriter::new(out, connection.protocol()));
             if is_answered {
                 connection.count(fast.spec, us, out[start..].strip_prefix(b"-"));
+                if connection.clients.is_sample_due() {
+                    connection.sample_fast(args, us, fast.end - command_start + out.len() - start);
+                }
             } else {
                 // Free whatever capacity the abandoned attempt added.
                 out.shrink_to(capacity);

@@ -36,6 +36,7 @@
 //! - [`clients`], [`open_files`]: the list of connections, and their limits.
 //! - [`stats`], [`data_stats`], [`transaction_stats`], [`metrics`]: what INFO and Prometheus show.
 //! - [`advertised`], [`protected_mode`]: the address that a proxy reports, and who is served without a password.
+//! - [`viewers`]: who may see the page.
 //! - [`functions`]: checking a library before FUNCTION LOAD stores it.
 
 pub mod acknowledge;
@@ -76,6 +77,7 @@ pub mod slab;
 pub mod stats;
 pub mod transaction_stats;
 mod unauthenticated;
+pub mod viewers;
 
 pub use client_command::{Args, ClientCommand, Slots, Ticket};
 pub use commands::auth::tool_login;

@@ -12,6 +12,7 @@ pub(crate) mod watched;
 
 pub use queued::{OwnedCommand, QueuedCommands};
 
+use crate::clients::hot_keys::Sample;
 use crate::commands::pubsub;
 use crate::commands::script::{Request, roaming};
 use crate::cross_slot;
@@ -279,14 +280,21 @@ impl Session {
         for (((spec, _), reply), command) in specs.zip(replies).zip(multi.commands()) {
             self.connection.count(spec, us, reply.strip_prefix(b"-"));
             self.notice_flush(reply.strip_prefix(b"-"));
+            let shown = || {
+                let mut args = CommandBody::decode(command).and_then(|body| body.args()).unwrap_or_default();
+                // A function call carries an extra last argument that the client did not send.
+                args.truncate(args.len().saturating_sub(spec.command.is_function_call().into()));
+                args.insert(0, spec.command.spec().name.as_bytes());
+                recent_args::as_shown(args.into_iter())
+            };
             if clients.is_slow(us) {
-                self.connection.log_slow(us, || {
-                    let mut args =
-                        CommandBody::decode(command).and_then(|body| body.args()).unwrap_or_default();
-                    // A function call carries an extra last argument that the client did not send.
-                    args.truncate(args.len().saturating_sub(spec.command.is_function_call().into()));
-                    args.insert(0, spec.command.spec().name.as_bytes());
-                    recent_args::as_shown(args.into_iter())
+                self.connection.log_slow(us, shown);
+            }
+            if clients.is_sample_due() {
+                clients.sample(|| Sample {
+                    keys: recent_args::keys(spec, &shown()).map(<[u8]>::to_vec).collect(),
+                    us: us / replies.len() as u64,
+                    bytes: command.len() + reply.len(),
                 });
             }
         }

@@ -51,7 +51,7 @@ pub enum Answer<'a> {
 }
 
 impl Answer<'_> {
-    fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         match self {
             Self::Copied(bytes) => bytes.len(),
             Self::Shared(pieces) => pieces.iter().map(Bytes::len).sum(),

@@ -6,7 +6,7 @@
 
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
-use ringfort_resp::{CommandSpec, commands};
+use ringfort_resp::{CommandSpec, Scope, commands};
 use std::collections::BTreeMap;
 
 /// Powers of two of the latency histogram, from 1 µs on: the last one ends at 16.8 s.
@@ -142,6 +142,31 @@ impl Stats {
         self.commands.iter().map(|command| command.calls.get()).sum::<u64>() + self.proxy_requests.get()
     }
 
+    /// Adds this worker's counters to `traffic`. Unlike [`Snapshot::add`], it reads nothing of the unused commands.
+    pub(crate) fn add_to(&self, traffic: &mut Traffic) {
+        for (spec, counts) in
+            commands::rows().zip(&self.commands).filter(|(_, counts)| counts.calls.get() != 0)
+        {
+            traffic.commands += counts.calls.get();
+            // Blocking commands wait on purpose, and those of the connection never reach the data.
+            if !spec.is_blocking && spec.scope != Scope::Connection {
+                traffic.micros += counts.micros.get();
+                traffic
+                    .latency
+                    .buckets
+                    .iter_mut()
+                    .zip(&counts.buckets)
+                    .for_each(|(to, from)| *to += from.get());
+            }
+        }
+        traffic.proxy_requests += self.proxy_requests.get();
+        traffic.bytes += self.bytes_in.get() + self.bytes_out.get();
+        // A redirection is part of the cluster protocol, and no failure.
+        let errors = self.errors.lock();
+        traffic.errors +=
+            errors.iter().filter(|(word, _)| *word != "MOVED").map(|(_, count)| count).sum::<u64>();
+    }
+
     /// Counts bytes received from clients.
     pub fn received(&self, bytes: usize) {
         self.bytes_in.add(bytes as u64);
@@ -151,6 +176,20 @@ impl Stats {
     pub fn sent(&self, bytes: usize) {
         self.bytes_out.add(bytes as u64);
     }
+}
+
+/// The counters of a process, summed over all commands.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Traffic {
+    pub(crate) commands: u64,
+    pub(crate) proxy_requests: u64,
+    pub(crate) errors: u64,
+    /// Bytes from and to clients.
+    pub(crate) bytes: u64,
+    /// The times of the commands on data that do not block.
+    pub(crate) latency: Histogram,
+    /// The sum of the times in `latency`, µs.
+    pub(crate) micros: u64,
 }
 
 /// Latencies by bucket; see [`bucket_end_us`].

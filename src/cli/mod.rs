@@ -17,6 +17,7 @@ mod man;
 mod meta_group;
 mod node;
 mod output;
+mod page;
 mod plan;
 mod poller;
 mod port_offset;

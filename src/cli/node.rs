@@ -8,9 +8,9 @@ use std::sync::Arc;
 use ringfort_ring::NodeId;
 
 use crate::config::Config;
-use crate::node::{NodeOptions, run as run_node};
+use crate::node::{NodeOptions, run_with_page};
 
-use super::{default_data_dir, process};
+use super::{default_data_dir, page, process};
 
 /// Run one node of a cluster.
 ///
@@ -77,5 +77,8 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
             let _ = writeln!(std::io::stderr(), "error: {advice}");
         }
     });
-    run_node(NodeOptions { config, id, data_dir, workers, tls: tls.map(Arc::new), rebuild: args.rebuild })
+    let page = page::new(&config, &args.config, Some(&id), args.parent_pipe);
+    let options =
+        NodeOptions { config, id, data_dir, workers, tls: tls.map(Arc::new), rebuild: args.rebuild };
+    run_with_page(options, Some(page))
 }

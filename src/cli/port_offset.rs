@@ -128,15 +128,15 @@ mod tests {
 
     #[test]
     fn all_ports_keep_their_distance_to_the_proxy() {
-        assert_eq!(moved(16379).unwrap(), [16379, 17001, 17101, 17301, 17002, 17102, 17003, 17103]);
-        assert_eq!(moved(5379).unwrap()[..2], [5379, 6001]);
+        assert_eq!(moved(16379).unwrap(), [16379, 17300, 17001, 17101, 17301, 17002, 17102, 17003, 17103]);
+        assert_eq!(moved(5379).unwrap()[..2], [5379, 6300]);
     }
 
     #[test]
     fn no_port_leaves_the_range() {
         assert_eq!(
             moved(65000).unwrap_err().to_string(),
-            "--port would move port 7001 to 65622: choose a lower one"
+            "--port would move port 7300 to 65921: choose a lower one"
         );
     }
 }

@@ -1,16 +1,17 @@
 //! `ringfort proxy` runs one proxy.
 
+use std::net::{SocketAddr, TcpListener};
 use std::num::NonZeroU8;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::Context as _;
 
-use ringfort_proxy::server::{ProxyOptions, TlsOptions, run_with};
+use ringfort_proxy::server::{ProxyOptions, TlsOptions, run_with_page};
 
 use crate::config::Config;
 
-use super::process;
+use super::{page, process};
 
 /// Run one proxy, which serves the whole cluster to any Redis client at one address.
 ///
@@ -36,6 +37,9 @@ pub(super) struct Args {
     /// Stop when stdin ends
     #[arg(long, hide = true)]
     parent_pipe: bool,
+    /// Serve the page and the metrics at this address instead of the file's, or not at all if it is taken
+    #[arg(long, hide = true, value_name = "ADDRESS")]
+    page: Option<SocketAddr>,
 }
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
@@ -63,7 +67,9 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     }
     let workers = args.workers.map_or_else(process::default_workers, |workers| workers.get().into());
     let seeds = config.nodes.iter().map(|node| node.advertised_peer()).collect();
-    let metrics = proxy.metrics;
+    let metrics = args.page.map_or(proxy.metrics, |address| TcpListener::bind(address).ok().map(|_| address));
     let options = ProxyOptions { tls, workers, metrics, secret, ..ProxyOptions::new(proxy.listen, seeds) };
-    run_with(options, proxy.named_front()).with_context(|| format!("the proxy of {}", args.config.display()))
+    let page = page::new(&config, &args.config, None, args.parent_pipe);
+    run_with_page(options, proxy.named_front(), Some(page))
+        .with_context(|| format!("the proxy of {}", args.config.display()))
 }

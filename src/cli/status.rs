@@ -22,6 +22,9 @@ use merge::{check_id, merge};
 /// Time between two refreshes with `--watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A title, and the sentences under it.
+pub(super) type Section = (&'static str, Vec<String>);
+
 /// Show nodes, groups, leaders and keys of a running cluster.
 ///
 /// Queries the nodes in the file, or all nodes known to the address given with --at.
@@ -89,6 +92,23 @@ pub(super) fn fetch_status_of(map: &ClusterMap) -> anyhow::Result<Status> {
     }
     status.at_ms = SystemClock.now().wall_ms;
     Ok(status)
+}
+
+/// Merges a reply to RINGFORT MAP with each node's reply to RINGFORT NODE, in the order of the map. Also returns what
+/// `ringfort status` says beside the problems.
+///
+/// # Errors
+/// The map is inconsistent.
+pub(super) fn merge_json(
+    map: &str,
+    nodes: impl Iterator<Item = anyhow::Result<impl AsRef<[u8]>>>,
+) -> anyhow::Result<(Status, Vec<Section>)> {
+    let answers = nodes.map(|json| Ok(serde_json::from_slice(json?.as_ref())?));
+    let mut status = merge(&serde_json::from_str(map)?, answers.collect())?;
+    status.at_ms = SystemClock.now().wall_ms;
+    let mut notes = view::sections(&status);
+    notes.push(("upgrade", super::upgrade::Upgrade::of(&status).sentence().into_iter().collect()));
+    Ok((status, notes))
 }
 
 /// Refreshes the status until Ctrl-C: in place on a terminal, otherwise one report after another. If the cluster does

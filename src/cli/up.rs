@@ -105,6 +105,8 @@ struct Plan {
     /// Path of this program when it started.
     program: PathBuf,
     listen: std::net::SocketAddr,
+    /// Where the proxy serves the page.
+    page: ports::PageAddress,
     /// Whether the children accept RINGFORT FAULT.
     faults: bool,
     /// The logging flags for the children.
@@ -123,7 +125,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         format!("{} has no [proxy] section: add it with listen = \"127.0.0.1:6379\"", file.display())
     })?;
     super::find::look_up_listeners(&config);
-    let listen = proxy.looked_up()?.listen;
+    let crate::config::ProxyConfig { listen, metrics, .. } = proxy.looked_up()?;
     config.load_tls(&file)?;
     config.load_peer_secret()?;
     if let Some(password) = config.load_password()? {
@@ -141,6 +143,8 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     if let Some(problem) = prepare::low_space_warning(&data_dir) {
         report(&format!("warning: {problem}"));
     }
+    let page = ports::PageAddress::choose(metrics, &file)?;
+    page.warning.iter().for_each(|warning| report(&format!("warning: {warning}")));
     prepare::write_generated_config(&data_dir, &running)?;
     offset.record(&file, &data_dir)?;
     follow::report_ignored(&file, ignored);
@@ -148,8 +152,20 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let program = std::env::current_exe().context("cannot find this program's own file")?;
     let (faults, log) = (args.faults, args.log);
     let has_log_files = args.log_to.is_files(log.format(&config.log));
-    let plan =
-        Plan { config, running, file, stamp, data_dir, offset, has_log_files, program, listen, faults, log };
+    let plan = Plan {
+        config,
+        running,
+        file,
+        stamp,
+        data_dir,
+        offset,
+        has_log_files,
+        program,
+        listen,
+        page,
+        faults,
+        log,
+    };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(run_cluster(&plan));
     // Do not wait for a probe of the proxy that is still blocked on its timeout.
@@ -222,6 +238,7 @@ async fn announce<'a>(plan: &Plan, nodes: impl Iterator<Item = &'a Child>) {
         file: &plan.file,
         data_dir: &plan.data_dir,
         listen: plan.listen,
+        page: plan.page.warning.is_none().then_some(plan.page.address),
         pids: &pids,
         program,
         is_default: default.is_ok_and(|(config, _)| config == plan.config),
@@ -264,7 +281,7 @@ fn node_spec(plan: &Plan, id: &NodeId) -> ChildSpec {
 
 fn proxy_spec(plan: &Plan) -> ChildSpec {
     let mut args = arguments("proxy", plan);
-    args.extend(["--workers".into(), "1".into()]);
+    args.extend(["--workers".into(), "1".into(), "--page".into(), plan.page.address.to_string().into()]);
     spec(plan, "proxy", args)
 }
 
@@ -353,6 +370,7 @@ mod tests {
             data_dir: "d".into(),
             program: "/bin/ringfort".into(),
             listen: "127.0.0.1:6379".parse().unwrap(),
+            page: ports::PageAddress { address: "127.0.0.1:7300".parse().unwrap(), warning: None },
             faults: true,
             log: process::LogArgs { log_level: Some("debug".to_owned()), log_format: Some(Format::Json) },
         };
@@ -378,7 +396,7 @@ mod tests {
         assert_eq!(n2.args, expected);
         assert_eq!(
             proxy_spec(&Plan { faults: false, log: process::LogArgs::default(), ..plan }).args,
-            ["proxy", "--parent-pipe", "--config", "d/up.toml", "--workers", "1"]
+            ["proxy", "--parent-pipe", "--config", "d/up.toml", "--workers", "1", "--page", "127.0.0.1:7300"]
         );
     }
 

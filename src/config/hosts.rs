@@ -74,6 +74,11 @@ impl Hosts {
         self.named(key, address).unwrap_or_else(|| address.to_string())
     }
 
+    /// Returns the hosts that are written in the section.
+    pub(crate) fn written_hosts(&self) -> impl Iterator<Item = &str> {
+        self.by_key.values().map(String::as_str)
+    }
+
     /// Identifies a node's machine by the host of its `peer` address, which is the best that the file allows.
     pub(super) fn machine(&self, peer: SocketAddr) -> String {
         match self.by_key.get("peer") {

@@ -80,6 +80,8 @@ pub(super) struct Control {
     pub(super) links: Links,
     /// The state that `/health/settled` reports.
     pub(super) unsettled: Unsettled,
+    /// The source of the node's report to the page.
+    pub(super) metrics: Arc<super::metrics::Metrics>,
     /// The workers' input queues. Empty until the workers run.
     pub(super) inboxes: RefCell<Vec<Arc<Inbox>>>,
 }
@@ -237,6 +239,7 @@ impl Control {
                 }
                 .encode(&mut out),
                 Kind::Leads => self.shared.leaders.own_leads().encode(&mut out),
+                Kind::Tally => self.metrics.put_report(&mut out),
                 Kind::MapGet => {
                     let mut r = frame::Reader::new(&body, "question for the map");
                     let (epoch, wait_ms) = (r.u64()?, r.u32()?.min(MAP_WAIT_MS_MAX));

@@ -11,7 +11,7 @@ use ringfort_net::tls::{self, Tls};
 use ringfort_session::clients::Clients;
 use ringfort_session::metrics::{CONTENT_TYPE, Exposition, Kind, write_clients, write_process};
 use ringfort_session::transaction_stats::PartitionStats;
-use ringfort_wire::GroupId;
+use ringfort_wire::{GroupId, PeerSecret};
 use std::sync::{Arc, OnceLock};
 
 /// A worker counts as stuck if it has not published its status for this long. Even an idle one does so every second.
@@ -24,6 +24,8 @@ pub(super) struct Metrics {
     pub(super) proxy: OnceLock<Arc<Clients>>,
     /// The certificate for TLS clients, if the node has any.
     pub(super) tls: Option<Arc<Tls>>,
+    /// The peer secret, with which the page asks the other nodes.
+    pub(super) secret: Option<PeerSecret>,
     pub(super) started_us: u64,
     pub(super) unsettled: Unsettled,
 }

@@ -9,6 +9,7 @@ mod folder;
 mod leaders;
 mod listeners;
 mod metrics;
+mod report;
 mod sentinel;
 mod settle;
 pub(crate) mod skips;
@@ -28,6 +29,7 @@ use folder::Folder;
 pub(crate) use folder::{delete_data, kept_map, owner, read_map};
 use metrics::Metrics;
 use ringfort_net::http;
+use ringfort_net::page::{self, Page};
 use ringfort_net::tls::Tls;
 use ringfort_proxy::server::{ProxyOptions, TlsOptions};
 use ringfort_ring::NodeId;
@@ -76,14 +78,19 @@ pub struct NodeOptions {
 /// # Errors
 /// The node could not start, or had to stop.
 pub fn run(options: NodeOptions) -> anyhow::Result<()> {
+    run_with_page(options, None)
+}
+
+/// Like [`run`], and serves `page` on the metrics port.
+pub(crate) fn run_with_page(options: NodeOptions, page: Option<Page>) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    LocalSet::new().block_on(&runtime, run_node(options))
+    LocalSet::new().block_on(&runtime, run_node(options, page))
 }
 
 /// A worker's index and the result that its thread ended with.
 type Ended = (u16, anyhow::Result<()>);
 
-async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
+async fn run_node(options: NodeOptions, page: Option<Page>) -> anyhow::Result<()> {
     let NodeOptions { config, id, data_dir, workers, tls, rebuild } = options;
     // Ignore SIGHUP from the start, since `systemctl reload` may come at any time. The handler outlives the stream.
     drop(tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup())?);
@@ -121,12 +128,15 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
         shared: Arc::clone(&shared),
         proxy: OnceLock::new(),
         tls: tls.clone(),
+        secret: secret.clone(),
         started_us: SystemClock.now().boot_us,
     });
     if let Some(address) = node.metrics {
         let listener = bind(address, "metrics").await?;
         let metrics = Arc::clone(&metrics);
-        spawn_local(http::serve(listener, Arc::new(move |path| metrics.answer(path))));
+        spawn_local(http::serve_with(listener, move |request| {
+            Arc::clone(&metrics).respond(request, page.clone())
+        }));
     }
     sentinel::start(&node, tls.as_ref(), &shared).await?;
     let control = Rc::new(Control {
@@ -141,11 +151,13 @@ async fn run_node(options: NodeOptions) -> anyhow::Result<()> {
         warned_us: Cell::new(0),
         links: Links::default(),
         unsettled,
+        metrics: Arc::clone(&metrics),
         inboxes: RefCell::new(Vec::new()),
     });
     // Serve the peer port before joining: nodes that form a cluster must answer each other's probes.
     spawn_local(Rc::clone(&control).serve(peer_listener));
     spawn_local(sample_process_usage(Arc::clone(&shared)));
+    spawn_local(page::record_history(Arc::clone(&shared.clients)));
     let mut stop = Stop::new()?;
     // Until the workers run, clients get LOADING or a redirect.
     let mut waiting = Box::pin(waiting::serve(&listeners, &tls_listeners, tls.as_deref(), &shared));

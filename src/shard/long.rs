@@ -52,6 +52,10 @@ pub(super) struct LongRead {
     pub(super) is_allowed: bool,
     /// Ticks since the read started.
     pub(super) ticks: u64,
+    /// When the read arrived, µs.
+    pub(super) since_us: u64,
+    /// When the read's first slice began, µs.
+    pub(super) started_us: u64,
     /// Counts this read towards its worker's limit until it is dropped.
     pub(super) _permit: Rc<()>,
 }
@@ -156,6 +160,7 @@ impl Group {
             return false;
         };
         ports.reply_owned(read.origin, reply);
+        self.times.answer_read(read.since_us, read.started_us);
         self.long.read = None;
         true
     }

@@ -44,6 +44,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod time;
+mod timing;
 pub(crate) mod transactions;
 mod writes;
 
@@ -323,6 +324,7 @@ pub struct Group {
     activity: Activity,
     /// Proposal times (µs) of this leader's applied entries. Drained every turn, so it stays short.
     applied_proposals: SmallVec<[u64; 2]>,
+    times: timing::Times,
     seed: u64,
     limits: Limits,
 }
@@ -388,6 +390,7 @@ impl Group {
             transferee: None,
             activity: Activity::default(),
             applied_proposals: SmallVec::new(),
+            times: timing::Times::default(),
             seed,
             limits,
         })

@@ -453,8 +453,15 @@ impl Group {
                 return Attempt::NoPermit;
             }
             let _permit = Rc::clone(executed.long_read_permits.get_or_insert_default());
-            self.long.read =
-                Some(LongRead { origin: read.origin, task, is_allowed: false, ticks: 0, _permit });
+            self.long.read = Some(LongRead {
+                origin: read.origin,
+                task,
+                is_allowed: false,
+                ticks: 0,
+                since_us: read.since_us,
+                started_us: now.boot_us,
+                _permit,
+            });
         }
         let scratch = &mut executed.bytes;
         let reply = (start, scratch.len());
@@ -661,6 +668,9 @@ impl Group {
                 false => &mut self.activity.lease_reads,
             };
             *by += 1;
+        }
+        if read.since_us < self.times.turn_us && !read.is_long {
+            self.times.answer_read(read.since_us, self.times.turn_us);
         }
         let reply = &bytes[read.reply.0..read.reply.1];
         match (long, read.value) {

@@ -10,6 +10,7 @@
 use super::expiry::{Deletions, push_expire};
 use super::machine::Answers as _;
 use super::memory::Change;
+use super::timing::EntryTimes;
 use super::transactions::Recipients;
 use super::transactions::overtaking::ends_hold;
 use super::{Group, Machine, Origin, Ports, Submission, raft};
@@ -49,6 +50,7 @@ pub(super) struct Inflight {
     pub(super) index: u64,
     pub(super) term: u64,
     pub(super) proposed_us: u64,
+    pub(super) times: EntryTimes,
     pub(super) origins: Vec<Origin>,
     pub(super) change: Change,
 }
@@ -188,6 +190,7 @@ impl Group {
                         index,
                         term: self.raft.term(),
                         proposed_us: now.boot_us,
+                        times: self.times.propose(batch.number, now.boot_us),
                         origins: batch.origins,
                         change,
                     });
@@ -295,7 +298,10 @@ impl Group {
             // Once one entry is held, all later ones must queue behind it.
             match !self.holds_entries() && self.apply_entry(entry, ports)? {
                 true => applied = Some(entry.index),
-                false => self.long.hold(entry.clone()),
+                false => {
+                    self.time_held_entry(entry.index);
+                    self.long.hold(entry.clone());
+                }
             }
         }
         applied.into_iter().for_each(|index| self.raft.applied(index));
@@ -319,6 +325,9 @@ impl Group {
         if !is_own && !entry.data.is_empty() {
             // The proposer's time may be behind this replica's extrapolated time, which would expire keys early here.
             self.floor = super::time::Floor::NONE;
+        }
+        if is_own && let Some(own) = self.inflight.front_mut() {
+            own.times.started_us.get_or_insert(self.times.turn_us);
         }
         // Only the proposer has clients to answer.
         let origins =
@@ -370,6 +379,7 @@ impl Group {
                 self.lease.confirm(own.term, own.proposed_us);
             }
             self.applied_proposals.push(own.proposed_us);
+            self.times.answer_entry(&own);
             self.memory.forget(&own.change);
             if own.change.is_measured {
                 self.measured_entry_applied(&own.change);

@@ -50,6 +50,7 @@ mod groups;
 mod hubs;
 mod jobs;
 mod kept_replies;
+mod largest_keys;
 mod lifecycle;
 mod links;
 mod local_hub;
@@ -68,6 +69,7 @@ mod script_memory;
 mod snapshots;
 mod start;
 mod time;
+mod timings;
 mod transactions;
 
 pub use backups::{BackupPiece, BackupRead};
@@ -233,6 +235,9 @@ pub struct WorkerCore<D: Disk> {
     status: WorkerStatus,
     rate_sample: RateSample,
     digests: digests::Digests,
+    key_search: largest_keys::Search,
+    /// See [`WorkerCore::enable_timings`].
+    reports_timings: bool,
 }
 
 impl<D: Disk> std::fmt::Debug for WorkerCore<D> {
@@ -419,6 +424,9 @@ impl<D: Disk> WorkerCore<D> {
         let had_room = self.executed.has_room();
         self.finish_reads(after);
         self.serve_local_reads(after);
+        if self.reports_timings {
+            self.report_timings(&driven, now, after);
+        }
 
         // 7. Serve the hubs.
         if self.hub_service.is_some() {
@@ -660,6 +668,7 @@ impl<D: Disk> WorkerCore<D> {
             self.finish_transactions(PUBLISH_TICKS * TICK_MS, now);
             self.ports.check_progress();
             self.start_digests();
+            self.search_largest_keys();
         }
         if publishes {
             // Publish the groups before the worker's status. `View::node_json` reads them in the opposite order.

@@ -6,6 +6,7 @@
 pub mod core;
 mod exchange;
 mod hubs;
+mod largest_keys;
 mod leaders;
 mod ports;
 mod replies;

@@ -509,7 +509,7 @@ impl PortTable {
     }
 
     /// Sends a report about one request, unless the link is congested. The request's reply follows in any case.
-    fn report(&mut self, link: u64, working: Working) {
+    pub(super) fn report(&mut self, link: u64, working: Working) {
         if let Some(state) = self.links.get_mut(link).filter(|state| level::BOUNDS <= state.level)
             && state.replies.put_working(working, &self.limits)
         {

@@ -1,6 +1,7 @@
 //! State that the workers of one node share: the cluster map, the known leaders, and counters. It is written rarely and
 //! read by all.
 
+use super::largest_keys::Searches;
 use super::leaders::Leaders;
 use super::status::{DatabaseSizes, WorkerStatus};
 use super::totals::Totals;
@@ -126,6 +127,7 @@ pub struct Shared {
     pub digests_asked: AtomicU64,
     /// For each worker and replica: the group, its applied index, and the digest at that index.
     digests: Vec<Mutex<Vec<(GroupId, u64, u64)>>>,
+    pub(super) largest_keys: Searches,
     /// Commands executed in the last second.
     pub commands_per_s: AtomicU64,
     /// Seconds since the node started.
@@ -205,6 +207,7 @@ impl Shared {
             clients: Clients::new(usize::from(workers) + 1),
             digests_asked: AtomicU64::new(0),
             digests: (0..workers).map(|_| Mutex::new(Vec::new())).collect(),
+            largest_keys: Searches::new(workers),
             commands_per_s: AtomicU64::new(0),
             uptime_s: AtomicU64::new(0),
             usage: Mutex::default(),
@@ -543,6 +546,10 @@ impl Host for View {
             RingfortQuery::Node => Ok(self.node_json().to_string()),
             RingfortQuery::Digest => Ok(self.digest_json().to_string()),
         }
+    }
+
+    fn largest_keys(&self) -> Option<String> {
+        Some(self.shared.largest_keys.ask(self.shared.uptime_s.load(Ordering::Relaxed)).to_string())
     }
 
     fn log_levels(&self) -> Option<String> {

@@ -72,7 +72,8 @@ pub struct ShellOptions {
 /// The worker's data cannot be read, or the worker cannot continue. The process must stop.
 pub fn run(options: ShellOptions, ready: impl FnOnce()) -> anyhow::Result<()> {
     let disk = FsDisk::open(&options.folder)?;
-    let core = WorkerCore::new(options.core.clone(), Arc::clone(&options.shared), &options.map, disk)?;
+    let mut core = WorkerCore::new(options.core.clone(), Arc::clone(&options.shared), &options.map, disk)?;
+    core.enable_timings();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let worker = options.core.worker;
     let inbox = Arc::clone(&options.inboxes[usize::from(worker)]);

@@ -13,6 +13,7 @@ pub(crate) mod edit;
 pub(crate) mod expiry;
 mod following;
 mod in_place;
+pub(crate) mod largest;
 pub(crate) mod location;
 pub(crate) mod lookups;
 pub(crate) mod poppable;

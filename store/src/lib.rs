@@ -58,6 +58,7 @@ pub use export::Exported;
 pub use keyspace::changes::{Change, Event, EventClass};
 pub use keyspace::digest::PartialDigest;
 pub use keyspace::expiry::ExpiredBatch;
+pub use keyspace::largest::{LargestKeys, SizeCursor, SizedKey};
 pub use keyspace::lookups::Lookups;
 pub use keyspace::poppable::Poppable;
 pub use keyspace::undo::{Draft, DraftCursor};

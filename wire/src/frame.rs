@@ -43,7 +43,9 @@ pub enum Kind {
     /// The partitions that a worker leads ([`crate::leads`]), sent to proxies and nodes. On a control link, an empty
     /// body asks the node for its announcements.
     Leads = 17,
-    /// A worker's memory use and counters ([`crate::worker_stats`]), sent to proxies.
+    /// A worker's memory use and counters ([`crate::worker_stats`]), sent to proxies. On a control link, an empty body
+    /// asks a node that knows [`crate::level::BOUNDS`] for its report to the page: the JSON of RINGFORT NODE and a JSON
+    /// object of its activity, each after its length (4 bytes).
     Tally = 18,
     /// Requests the cluster map if it is newer than an epoch (8 bytes). The node may wait for such a map for the given
     /// number of milliseconds (4 bytes, at most [`MAP_WAIT_MS_MAX`]).

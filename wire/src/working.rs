@@ -9,9 +9,13 @@
 //! | 3 | partition (2), [`Overdue`] (1) | [`level::BOUNDS`](crate::level::BOUNDS) |
 //! | 8 | id of a request | [`level::BOUNDS`](crate::level::BOUNDS) |
 //! | 9 | id of an [accepted](Working::Accepted) write (8), then 1 (1); sent once | [`level::BOUNDS`](crate::level::BOUNDS) |
+//! | 15 | [`Timing`]: a turn (0), reads (1) or writes (2); partition (2); queue, commit and execution, µs (4 each); sent once | [`level::BOUNDS`](crate::level::BOUNDS) |
 
 use crate::frame::{self, Kind, Reader, WireError};
 use ringfort_ring::PartitionId;
+
+/// Size of the body of a [`Timing`].
+const TIMING_BYTES: usize = 15;
 
 /// What a node is working on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,6 +31,69 @@ pub enum Working {
     /// The leader has this [marked](crate::request::CommandBody::mark_acceptable) write in its log, and expects the reply
     /// OK. The proxy may answer its client now. The request's reply still follows, and returns its credit.
     Accepted(u64),
+    /// The requests that were just answered took long.
+    Timing(Timing),
+}
+
+/// Where the requests that a worker has just answered spent their time. It follows their replies, because a worker reads
+/// its clock only after it has written those.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Timing {
+    /// The requests that the times apply to.
+    pub subject: Subject,
+    /// Time spent waiting for other commands, for a lease or for a held slot, µs.
+    pub queue_us: u32,
+    /// Time from the proposal of a write's entry to its commit, µs.
+    pub commit_us: u32,
+    /// Time from the start of the turn that began to execute the requests to the end of the turn that answered them, µs.
+    pub execution_us: u32,
+}
+
+/// The requests that a [`Timing`] describes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Subject {
+    /// All requests of the worker's last turn. Those that arrived meanwhile have waited for it.
+    Turn,
+    /// The reads of a partition.
+    Reads(PartitionId),
+    /// The writes of a partition.
+    Writes(PartitionId),
+}
+
+impl Timing {
+    /// Creates a timing from the µs in queue, commit and execution. Each is capped at 71 minutes.
+    pub fn new(subject: Subject, times_us: [u64; 3]) -> Self {
+        let [queue_us, commit_us, execution_us] = times_us.map(|us| u32::try_from(us).unwrap_or(u32::MAX));
+        Self { subject, queue_us, commit_us, execution_us }
+    }
+
+    /// The sum of the three times, µs.
+    pub fn total_us(self) -> u64 {
+        u64::from(self.queue_us) + u64::from(self.commit_us) + u64::from(self.execution_us)
+    }
+
+    fn encode(self, out: &mut Vec<u8>) {
+        let (kind, PartitionId(partition)) = match self.subject {
+            Subject::Turn => (0, PartitionId(0)),
+            Subject::Reads(partition) => (1, partition),
+            Subject::Writes(partition) => (2, partition),
+        };
+        out.push(kind);
+        out.extend(partition.to_le_bytes());
+        out.extend([self.queue_us, self.commit_us, self.execution_us].into_iter().flat_map(u32::to_le_bytes));
+    }
+
+    fn decode(mut r: Reader<'_>) -> Result<Self, WireError> {
+        let subject = match (r.u8()?, PartitionId(r.u16()?)) {
+            (0, PartitionId(0)) => Subject::Turn,
+            (1, partition) => Subject::Reads(partition),
+            (2, partition) => Subject::Writes(partition),
+            _ => return Err(r.malformed()),
+        };
+        Ok(Self { subject, queue_us: r.u32()?, commit_us: r.u32()?, execution_us: r.u32()? })
+    }
 }
 
 /// The kind of script that has passed `busy-reply-threshold`.
@@ -67,6 +134,7 @@ impl Working {
                 out.extend_from_slice(&id.to_le_bytes());
                 out.push(1);
             }
+            Self::Timing(timing) => timing.encode(out),
         });
     }
 
@@ -82,6 +150,7 @@ impl Working {
             [_, _, 2] => Ok(Self::Overdue(PartitionId(r.u16()?), Overdue::Function)),
             _ if body.len() == size_of::<u64>() => Ok(Self::Request(r.u64()?)),
             [id @ .., 1] if id.len() == size_of::<u64>() => Ok(Self::Accepted(r.u64()?)),
+            _ if body.len() == TIMING_BYTES => Timing::decode(r).map(Self::Timing),
             _ => Err(r.malformed()),
         }
     }
@@ -100,12 +169,15 @@ mod tests {
             Working::Overdue(partition, Overdue::Function),
             Working::Request(u64::MAX - 1),
             Working::Accepted(u64::MAX - 1),
+            Working::Timing(Timing::new(Subject::Turn, [0, 0, 7])),
+            Working::Timing(Timing::new(Subject::Reads(partition), [1, 0, 3])),
+            Working::Timing(Timing::new(Subject::Writes(partition), [1, u64::MAX, 3])),
         ] {
             let mut out = Vec::new();
             working.encode(&mut out);
             assert_eq!(Working::decode(frame::next(&out).unwrap().unwrap().body).unwrap(), working);
         }
-        for body in [&[][..], &[1], &[1, 0, 3], &[0; 9]] {
+        for body in [&[][..], &[1], &[1, 0, 3], &[0; 9], &[3; TIMING_BYTES]] {
             assert!(Working::decode(body).is_err());
         }
     }

@@ -23,6 +23,7 @@ impl Upstream {
         }
         let Some(flight) = self.flights.remove(flight_key(reply.id)) else { return (0, Outcome::Nothing) };
         self.link_received(link);
+        self.last_answered = (flight.sent_us, matches!(flight.what, What::Read(_)));
         // Any reply returns its credit, even one from an earlier round.
         if let Some(link) = self.link_mut(link) {
             link.answered(flight.lane, flight.bytes);

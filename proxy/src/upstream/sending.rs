@@ -98,8 +98,16 @@ impl Upstream {
             };
             let (what, bytes) = (request.what, REQUEST_BYTES + request.command.len());
             // The round and the rewind count let `handle_reply` recognise a stale rejection.
-            let flight =
-                Flight { link: id, lane: p, round, rewinds, what, bytes, is_urgent: is_urgent.get() };
+            let flight = Flight {
+                link: id,
+                lane: p,
+                round,
+                rewinds,
+                what,
+                bytes,
+                is_urgent: is_urgent.get(),
+                sent_us: self.now_us,
+            };
             link.send(flight, &request, &mut self.flights, self.now_us);
             if lane.is_drained() {
                 return;
@@ -125,7 +133,16 @@ impl Upstream {
                 return false;
             };
             let (what, bytes) = (request.what, REQUEST_BYTES + request.command.len());
-            let flight = Flight { link: id, lane: p, round, rewinds, what, bytes, is_urgent: true };
+            let flight = Flight {
+                link: id,
+                lane: p,
+                round,
+                rewinds,
+                what,
+                bytes,
+                is_urgent: true,
+                sent_us: self.now_us,
+            };
             link.send(flight, &request, &mut self.flights, self.now_us);
         }
         true

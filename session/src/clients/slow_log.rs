@@ -1,5 +1,7 @@
 //! The slow log: the last commands that took long, of all workers.
 
+use super::waits::{Timings, Trace};
+use ringfort_ring::PartitionCount;
 use std::collections::VecDeque;
 
 /// Most entries that one worker adds per second. Further ones are only counted, so that logging does not make an
@@ -17,21 +19,31 @@ pub(crate) struct SlowEntry {
     pub(crate) args: Vec<Vec<u8>>,
     pub(crate) addr: String,
     pub(crate) name: String,
+    /// The worker that answered the command.
+    pub(crate) worker: usize,
+    /// When the command was answered, µs of the host's clock.
+    pub(crate) answered_us: u64,
+    /// What is known of where the command waited; `None` unless one leader has answered it.
+    pub(crate) trace: Option<Trace>,
 }
 
 /// The last slow commands, the newest first.
 #[derive(Debug, Default)]
 pub(crate) struct SlowLog {
-    entries: VecDeque<SlowEntry>,
+    pub(super) entries: VecDeque<SlowEntry>,
     next_id: u64,
+    pub(super) timings: Timings,
+    /// `None` before the first cluster map.
+    pub(super) partitions: Option<PartitionCount>,
 }
 
 impl SlowLog {
-    /// Adds an entry, which gets its id here; keeps the newest `max`.
-    pub(crate) fn push(&mut self, entry: SlowEntry, max: usize) {
+    /// Adds an entry, keeps the newest `max`, and returns the id that the entry gets.
+    pub(crate) fn push(&mut self, entry: SlowEntry, max: usize) -> u64 {
         self.entries.push_front(SlowEntry { id: self.next_id, ..entry });
         self.next_id += 1;
         self.entries.truncate(max);
+        self.next_id - 1
     }
 
     /// The newest `count` entries.
@@ -61,9 +73,12 @@ mod tests {
             args: Vec::new(),
             addr: String::new(),
             name: String::new(),
+            worker: 0,
+            answered_us: 0,
+            trace: None,
         };
         let mut log = SlowLog::default();
-        (1..=3).for_each(|us| log.push(entry(us), 2));
+        assert!((1..=3).map(|us| log.push(entry(us), 2)).eq(0..3));
         let newest: Vec<_> = log.newest(10).into_iter().map(|e| (e.id, e.us)).collect();
         assert_eq!((newest, log.newest(1).len(), log.len()), (vec![(2, 3), (1, 2)], 1, 2));
         log.clear();

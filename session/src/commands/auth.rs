@@ -33,7 +33,8 @@ impl Connection {
             // It is not known yet whether there is a password, so refuse the commands that reveal or affect other
             // clients.
             let is_about_others = match spec.command {
-                Command::Auth | Command::Monitor | Command::SlowLog => true,
+                Command::Auth | Command::Monitor | Command::SlowLog | Command::HotKeys => true,
+                Command::Ringfort => matches!(spec.short_name(), "slowlog" | "bigkeys"),
                 Command::Acl => spec.flags.contains(&"admin"),
                 Command::Client => matches!(spec.short_name(), "kill" | "list" | "pause"),
                 _ => false,

@@ -1,8 +1,9 @@
-//! SLOWLOG.
+//! SLOWLOG, and RINGFORT SLOWLOG, which adds where each command waited.
 
 use crate::Args;
 use crate::clients::Clients;
 use crate::connection::{Outcome, integer};
+use ringfort_resp::commands::wrong_arity_error;
 use ringfort_resp::{CommandSpec, ReplyWriter};
 
 /// Entries that SLOWLOG GET shows when no number is given.
@@ -23,11 +24,7 @@ pub(crate) fn execute(
         _ => {
             let count = match args.len() {
                 2 => SHOWN,
-                3 => match integer(args.get(2)) {
-                    Some(-1) => usize::MAX,
-                    Some(count @ 0..) => usize::try_from(count).unwrap_or(usize::MAX),
-                    _ => return Err("ERR count should be greater than or equal to -1".to_owned()),
-                },
+                3 => count_of(args.get(2))?,
                 _ => {
                     let name = String::from_utf8_lossy(args.get(1));
                     return Err(format!(
@@ -50,4 +47,29 @@ pub(crate) fn execute(
         }
     }
     Ok(())
+}
+
+/// Executes `RINGFORT SLOWLOG [count]`.
+pub(crate) fn execute_with_waits(
+    spec: &CommandSpec,
+    args: Args<'_>,
+    clients: &Clients,
+    out: &mut ReplyWriter<'_>,
+) -> Outcome {
+    let count = match args.len() {
+        2 => SHOWN,
+        3 => count_of(args.get(2))?,
+        _ => return Err(wrong_arity_error(spec.name)),
+    };
+    out.bulk(clients.slow_log_json(count, usize::MAX).to_string().as_bytes());
+    Ok(())
+}
+
+/// Parses the number of entries to show, of which -1 means all.
+fn count_of(arg: &[u8]) -> Result<usize, &'static str> {
+    match integer(arg) {
+        Some(-1) => Ok(usize::MAX),
+        Some(count @ 0..) => Ok(usize::try_from(count).unwrap_or(usize::MAX)),
+        _ => Err("ERR count should be greater than or equal to -1"),
+    }
 }

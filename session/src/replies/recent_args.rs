@@ -2,7 +2,7 @@
 //!
 //! Whether a command was slow is known only when it is answered, and by then its input is gone.
 
-use ringfort_resp::{CommandDecoder, Limits};
+use ringfort_resp::{CommandDecoder, CommandSpec, Limits};
 
 /// Most arguments that a slow log entry shows. If there are more, the last one is replaced by their count.
 const ARGS_MAX: usize = 32;
@@ -103,6 +103,24 @@ impl RecentArgs {
         Some(with_count(args, count))
     }
 
+    /// The size of a command as it was received; 0 if it was not kept. Of a long command, only the arguments that the slow
+    /// log shows are counted.
+    pub(crate) fn command_bytes(&self, range: ArgsRange) -> usize {
+        if range.is_whole {
+            return range.len as usize;
+        }
+        let sum = || {
+            let from = usize::try_from(range.at.checked_sub(self.start)?).ok()?;
+            let mut rest = self.bytes.get(from..from + range.len as usize)?;
+            (0..shown(take_u32(&mut rest)?)).try_fold(0, |sum, _| {
+                let len = take_u32(&mut rest)?;
+                rest = rest.get(len.min(ARG_BYTES_MAX)..)?;
+                Some(sum + len)
+            })
+        };
+        sum().unwrap_or(0)
+    }
+
     /// Forgets what was kept before a command.
     pub(crate) fn forget_before(&mut self, range: ArgsRange) {
         let before = range.at.saturating_sub(self.start).min(self.bytes.len() as u64);
@@ -132,8 +150,21 @@ impl RecentArgs {
 /// Arguments as the slow log shows them.
 pub(crate) fn as_shown<'a>(args: impl ExactSizeIterator<Item = &'a [u8]>) -> Vec<Vec<u8>> {
     let count = args.len();
-    let args = args.take(shown(count)).map(|arg| shortened(&arg[..arg.len().min(ARG_BYTES_MAX)], arg.len()));
-    with_count(args.collect(), count)
+    with_count(args.take(shown(count)).map(shown_arg).collect(), count)
+}
+
+/// One argument as the slow log shows it.
+pub(crate) fn shown_arg(arg: &[u8]) -> Vec<u8> {
+    shortened(&arg[..arg.len().min(ARG_BYTES_MAX)], arg.len())
+}
+
+/// The keys among the arguments that the slow log shows of a command.
+pub(crate) fn keys<'a>(spec: &CommandSpec, args: &'a [Vec<u8>]) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+    // The last of a full list may be the count of the omitted arguments.
+    let args = &args[..args.len().min(ARGS_MAX - 1)];
+    let arg = move |i: usize| args.get(i).map_or(&[][..], Vec::as_slice);
+    let has_keys = spec.is_arity_ok(args.len());
+    has_keys.then(|| spec.keys_among(args.len(), arg)).into_iter().flatten().map(arg)
 }
 
 /// Formats the `first` bytes of an argument of `len` bytes, noting how many are omitted.

@@ -1,12 +1,14 @@
 //! Files the replies of a session's commands, its own and the host's, and counts them for the statistics and the slow
 //! log.
 
-use super::{Host, Pending, Session};
+use super::{Host, Mode, Pending, Session};
+use crate::clients::hot_keys::Sample;
 use crate::commands::{info, monitor};
 use crate::replies::{self, CommandInfo, recent_args};
 use crate::unauthenticated::Allowance;
 use crate::{Answer, Args, Ticket};
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
+use ringfort_ring::slot_of;
 
 impl Session {
     /// Answers a command that [`Session::next`] returned. A ticket that is already answered is ignored.
@@ -21,7 +23,7 @@ impl Session {
         if matches!(reply, Answer::Copied(replies::OK)) && self.awaited.is_none() && self.pending.is_empty() {
             let is_next = self.replies.is_next(ticket);
             if let Some(asked) = self.replies.answer_ok(ticket) {
-                self.answered(&asked, None, is_next);
+                self.answered(&asked, None, replies::OK.len(), is_next);
             }
         } else {
             self.answer_any(ticket, reply);
@@ -46,8 +48,9 @@ impl Session {
         self.notice_flush(error);
         // Check before filing the reply, which advances the queue.
         let is_next = self.replies.is_next(ticket);
+        let reply_bytes = reply.len();
         let Some(asked) = self.replies.answer(ticket, reply) else { return };
-        self.answered(&asked, error, is_next);
+        self.answered(&asked, error, reply_bytes, is_next);
         self.count_held();
         self.follow_roaming();
     }
@@ -55,13 +58,22 @@ impl Session {
     /// Records an answered command in the statistics and the slow log. `is_oldest` is true if all earlier commands were
     /// answered.
     #[inline]
-    pub(crate) fn answered(&mut self, asked: &CommandInfo, error: Option<&[u8]>, is_oldest: bool) {
+    pub(crate) fn answered(
+        &mut self,
+        asked: &CommandInfo,
+        error: Option<&[u8]>,
+        reply_bytes: usize,
+        is_oldest: bool,
+    ) {
         let (clients, us) =
             (&self.connection.clients, self.connection.clients.now_us().saturating_sub(asked.at_us));
         self.connection.count(asked.spec, us, error);
         // As in Redis, the slow log shows the commands of a transaction in place of its EXEC.
         if clients.is_slow(us) && asked.spec.command != Command::Exec {
             self.log_slow(asked, us);
+        }
+        if clients.is_sample_due() {
+            self.sample(asked, us, reply_bytes);
         }
         // The arguments kept for the slow log can only be freed from the front.
         if is_oldest {
@@ -179,8 +191,29 @@ impl Session {
 
     #[cold]
     fn log_slow(&self, asked: &CommandInfo, us: u64) {
+        let (clients, mut slot) = (&self.connection.clients, None);
+        let mark = clients.slow_mark();
         self.connection.log_slow(us, || {
-            self.recent_args.get(asked.args).unwrap_or_else(|| vec![asked.spec.name.into()])
+            let args = self.recent_args.get(asked.args).unwrap_or_else(|| vec![asked.spec.name.into()]);
+            slot = recent_args::keys(asked.spec, &args).next().map(slot_of);
+            args
+        });
+        // A proxy knows the way that the command took, and adds it when the reply has been filed.
+        if let Some(slot) = slot.filter(|_| self.mode == Mode::Node && !asked.spec.is_blocking) {
+            clients.trace_on_node(mark, slot, asked.spec.is_write);
+        }
+    }
+
+    #[cold]
+    fn sample(&self, asked: &CommandInfo, us: u64, reply_bytes: usize) {
+        self.connection.clients.sample(|| {
+            let args = self.recent_args.get(asked.args).unwrap_or_default();
+            Sample {
+                keys: recent_args::keys(asked.spec, &args).map(<[u8]>::to_vec).collect(),
+                // A blocked client takes none of the server's time.
+                us: if asked.spec.is_blocking { 0 } else { us },
+                bytes: self.recent_args.command_bytes(asked.args) + reply_bytes,
+            }
         });
     }
 }

@@ -50,6 +50,10 @@ pub trait Host {
     /// # Errors
     /// The text of the error reply after `ERR `.
     fn ringfort(&self, query: RingfortQuery) -> Result<String, String>;
+    /// Returns the JSON reply to RINGFORT BIGKEYS; `None` if the process holds no keys.
+    fn largest_keys(&self) -> Option<String> {
+        None
+    }
     /// The levels that the process logs, for RINGFORT LOG. `None` if logging has not been started.
     fn log_levels(&self) -> Option<String> {
         None

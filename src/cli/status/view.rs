@@ -2,7 +2,7 @@
 
 use super::health::{Health, durability_sentence};
 use super::merge::{NodeState, NodeStatus, Status};
-use super::{memory, recovery};
+use super::{Section, memory, recovery};
 use crate::cli::output::{Cell, Column, Paint, Style, bytes, cut, fitted_table, grouped, wrap};
 use crate::cli::upgrade::Upgrade;
 use std::collections::BTreeSet;
@@ -65,15 +65,7 @@ pub(super) fn render(status: &Status, style: Style, width: usize) -> String {
             width,
         ),
     ];
-    let sections = [
-        ("import", crate::cli::promote::sentences(&status.following)),
-        ("durability", Vec::from_iter(durability_sentence(&status.awaited_for_fsync))),
-        ("memory", memory::sentences(status)),
-        ("transactions", status.transactions.sentences()),
-        ("acknowledge", status.leader_acknowledged.sentences()),
-        ("recovered", recovery::sentences(&status.recoveries, status.at_ms)),
-    ];
-    for (title, sentences) in sections.iter().filter(|(_, sentences)| !sentences.is_empty()) {
+    for (title, sentences) in sections(status).iter().filter(|(_, sentences)| !sentences.is_empty()) {
         lines.push(String::new());
         lines.push(style.paint(Paint::Bold, title));
         lines
@@ -98,6 +90,18 @@ pub(super) fn render(status: &Status, style: Style, width: usize) -> String {
         lines.extend(status.problems.iter().map(|problem| line(problem.as_str())));
     }
     lines.join("\n")
+}
+
+/// What there is to say beside the problems. A section without sentences is not shown.
+pub(super) fn sections(status: &Status) -> Vec<Section> {
+    vec![
+        ("import", crate::cli::promote::sentences(&status.following)),
+        ("durability", Vec::from_iter(durability_sentence(&status.awaited_for_fsync))),
+        ("memory", memory::sentences(status)),
+        ("transactions", status.transactions.sentences()),
+        ("acknowledge", status.leader_acknowledged.sentences()),
+        ("recovered", recovery::sentences(&status.recoveries, status.at_ms)),
+    ]
 }
 
 /// Formats the nodes' versions and the cluster's feature level. Empty if no node answered.

@@ -1,7 +1,7 @@
 //! Checks that the ports of a config file are free, and suggests a remedy if they are not.
 
 use std::io::ErrorKind;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::num::NonZeroU16;
 use std::path::Path;
 
@@ -16,6 +16,33 @@ const DISTANCES: [u16; 6] = [10_000, 20_000, 1_000, 2_000, 3_000, 4_000];
 /// Whether `address` cannot be bound now, usually because another process listens on it.
 pub(super) fn is_taken(address: SocketAddr) -> bool {
     TcpListener::bind(address).is_err()
+}
+
+/// The address at which the proxy serves the page and its metrics.
+pub(super) struct PageAddress {
+    pub(super) address: SocketAddr,
+    /// Why there will be no page: another process listens at `address`.
+    pub(super) warning: Option<String>,
+}
+
+impl PageAddress {
+    /// Takes the proxy's `metrics` address. Without one it takes any free port on loopback, because a fixed port could be
+    /// one that another cluster on this machine needs.
+    ///
+    /// # Errors
+    /// The address cannot be bound, for another reason than that it is taken.
+    pub(super) fn choose(metrics: Option<SocketAddr>, file: &Path) -> anyhow::Result<Self> {
+        let Some(address) = metrics else {
+            return Ok(Self {
+                address: TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?,
+                warning: None,
+            });
+        };
+        let taken = taken([Port { address, key: "metrics", of: "[proxy]".to_owned() }], file)?;
+        let warning =
+            (!taken.is_empty()).then(|| format!("there is no page, because {}", taken_message(&taken, file)));
+        Ok(Self { address, warning })
+    }
 }
 
 /// Checks that all ports of the file are free, by briefly binding all of them at once.
@@ -101,7 +128,9 @@ fn ports(config: &Config) -> Vec<Port> {
     if let Some(proxy) = &config.proxy {
         // A failed lookup is reported by the process that starts with that name.
         let proxy = proxy.looked_up().unwrap_or_else(|_| proxy.clone());
-        ports.extend(proxy.addresses().map(|(key, address)| Port { address, key, of: "[proxy]".to_owned() }));
+        // The cluster can run without its page: see `PageAddress`.
+        let needed = proxy.addresses().filter(|(key, _)| *key != "metrics");
+        ports.extend(needed.map(|(key, address)| Port { address, key, of: "[proxy]".to_owned() }));
     }
     ports.extend(config.nodes.iter().flat_map(node_ports));
     ports

@@ -78,6 +78,8 @@ pub(super) struct Banner<'a> {
     pub(super) durability: Durability,
     /// The proxy's address.
     pub(super) listen: SocketAddr,
+    /// The address of the page, if there is one.
+    pub(super) page: Option<SocketAddr>,
     /// Names and process ids of the nodes.
     pub(super) pids: &'a [(String, Option<u32>)],
     /// The command that runs this program.
@@ -119,6 +121,9 @@ impl Banner<'_> {
             );
         }
         let at = if self.is_default { String::new() } else { format!(" --at {target}") };
+        if let Some(page) = self.page {
+            line("in a browser", format!("http://{}/", reached_at(page)));
+        }
         line("look inside", format!("{program} status --watch{at}"));
         line("benchmark", format!("{program} bench --target {target}"));
         line("check for losses", format!("{program} check --target {target}"));
@@ -180,6 +185,7 @@ mod tests {
             data_dir: Path::new("data/demo"),
             durability: Durability::Buffered,
             listen: "0.0.0.0:6379".parse().unwrap(),
+            page: "0.0.0.0:7300".parse().ok(),
             pids: &pids,
             program: "target/release/ringfort",
             is_default: true,
@@ -191,6 +197,7 @@ cluster "demo" is ready on 127.0.0.1:6379
 
   connect           redis-cli -p 6379
   cluster client    redis-cli -c -p 7001
+  in a browser      http://127.0.0.1:7300/
   look inside       target/release/ringfort status --watch
   benchmark         target/release/ringfort bench --target 127.0.0.1:6379
   check for losses  target/release/ringfort check --target 127.0.0.1:6379

@@ -83,6 +83,7 @@ impl<D: Disk> WorkerCore<D> {
                 hub_service.before_apply(group, &mut self.ports);
             }
             group.admit_scripts(self.long.scripts.admits_new_runs());
+            group.time_turn(now);
             let has_finished = group.resume(&mut self.ports).map_err(anyhow::Error::msg)?;
             if let Some(hub_service) = &mut self.hub_service {
                 hub_service.after_apply(group, &mut self.ports);

@@ -85,6 +85,7 @@ impl<D: Disk> WorkerCore<D> {
     pub(super) fn drive(&mut self, id: u16, now: Now) -> anyhow::Result<()> {
         let Some(group) = self.groups.get_mut(id) else { return Ok(()) };
         group.propose(now, &mut self.ports);
+        group.time_turn(now);
         let round = group.take_round(&mut self.ports);
         // Install an accepted snapshot first: its log record must precede the entries that follow the snapshot.
         if let Some((index, term)) = round.and_then(|round| round.snapshot) {

@@ -92,6 +92,8 @@ impl<D: Disk> WorkerCore<D> {
             libraries_allowance: Default::default(),
             random: Random::new(options.seed),
             digests: super::digests::Digests::default(),
+            key_search: super::largest_keys::Search::default(),
+            reports_timings: false,
             options,
             shared,
         };

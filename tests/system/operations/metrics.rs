@@ -15,7 +15,7 @@ pub(crate) fn ask(address: SocketAddr, request: &str) -> Result<(u16, String), S
     let exchange = || {
         let mut stream = TcpStream::connect(address)?;
         stream.set_read_timeout(Some(Duration::from_secs(10)))?;
-        stream.write_all(format!("{request} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes())?;
+        stream.write_all(format!("{request} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes())?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer)?;
         Ok::<_, std::io::Error>(answer)
@@ -227,7 +227,7 @@ fn health_is_what_the_node_can_do() {
     let (status, body) = ask(metrics, "HEAD /metrics").expect("an answer");
     assert_eq!((status, body.as_str()), (200, ""));
     for (request, expected) in
-        [("GET /", 404), ("GET /metrics/", 404), ("POST /health", 405), ("GET", 400), ("\u{1}", 400)]
+        [("GET /x", 404), ("GET /metrics/", 404), ("POST /health", 405), ("GET", 400), ("\u{1}", 400)]
     {
         assert_eq!(ask(metrics, request).expect("an answer").0, expected, "{request}");
     }

@@ -6,6 +6,7 @@ mod first_hour;
 mod import;
 pub(crate) mod metrics;
 pub(crate) mod operator;
+mod page;
 mod restore;
 mod sentinel;
 mod transactions;

@@ -216,6 +216,40 @@ pub(super) const ROWS: &[CommandSpec] = &[
             ("6.2.0", "Added the `SYNC` flushing mode modifier."),
         ])
         .arguments("async:oneof?(async=ASYNC@4.0.0 sync=SYNC@6.2.0)"),
+    row(Command::HotKeys, "hotkeys", -2, Scope::Connection)
+        .about("server", "8.6.0", "A container for the commands that find hot keys")
+        .complexity("Depends on subcommand.")
+        .subcommands(&[
+            row(Command::HotKeys, "hotkeys|get", 2, Scope::Connection)
+                .flags(&["admin", "noscript"])
+                .tips(&["nondeterministic_output", "request_policy:special", "response_policy:special"])
+                .about("server", "8.6.0", "Get the keys that took the most time or bytes")
+                .complexity("O(W) where W is the number of workers"),
+            row(Command::HotKeys, "hotkeys|help", 2, Scope::Connection)
+                .flags(&["loading", "stale"])
+                .about("server", "8.6.1", "Show helpful text about the different subcommands")
+                .complexity("O(1)"),
+            row(Command::HotKeys, "hotkeys|reset", 2, Scope::Connection)
+                .flags(&["admin", "noscript"])
+                .tips(&["request_policy:special"])
+                .about("server", "8.6.0", "Forget the results of the last tracking")
+                .complexity("O(1)"),
+            row(Command::HotKeys, "hotkeys|start", -2, Scope::Connection)
+                .flags(&["admin", "noscript"])
+                .tips(&["request_policy:special"])
+                .about("server", "8.6.0", "Start tracking hot keys")
+                .complexity("O(1)")
+                .arguments(
+                    "metrics:block=METRICS(count:integer cpu=CPU? net=NET?) k:integer=COUNT? \
+             seconds:integer=DURATION? ratio:integer=SAMPLE? \
+             slots:block=SLOTS?(count:integer slot:integer*)",
+                ),
+            row(Command::HotKeys, "hotkeys|stop", 2, Scope::Connection)
+                .flags(&["admin", "noscript"])
+                .tips(&["request_policy:special"])
+                .about("server", "8.6.0", "Stop tracking hot keys, and keep the results")
+                .complexity("O(1)"),
+        ]),
     row(Command::Info, "info", -1, Scope::Connection)
         .flags(&["loading", "stale"])
         .acl(&["dangerous"])
@@ -339,6 +373,10 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .about("server", "0.3.0", "Cut, pin and read a partition for `ringfort backup`")
                 .complexity("O(N) where N is the length of the partition's log")
                 .arguments("request:string number:integer*"),
+            row(Command::Ringfort, "ringfort|bigkeys", 2, Scope::Connection)
+                .flags(&["admin", "stale"])
+                .about("server", "0.3.0", "Get the largest keys that this node leads as JSON")
+                .complexity("O(N) in the background where N is the number of keys"),
             row(Command::Ringfort, "ringfort|digest", 2, Scope::Connection)
                 .acl(&["admin", "dangerous"])
                 .about(
@@ -396,6 +434,11 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 )
                 .complexity("O(1)")
                 .arguments("index:integer partition:integer"),
+            row(Command::Ringfort, "ringfort|slowlog", -2, Scope::Connection)
+                .flags(&["admin", "loading", "stale"])
+                .about("server", "0.3.0", "Get the slow log as JSON, with where each command waited")
+                .complexity("O(N) where N is the number of entries returned")
+                .arguments("count:integer?"),
             row(Command::Ringfort, "ringfort|transfer", 4, Scope::Connection)
                 .flags(&["admin", "stale"])
                 .about("server", "0.1.0", "Make a node the preferred leader of a partition")

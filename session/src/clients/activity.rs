@@ -1,0 +1,64 @@
+//! What a process shows of its clients' commands on the page and in RINGFORT SLOWLOG, as JSON.
+
+use super::Clients;
+use super::slow_log::SlowEntry;
+use core::fmt::Write as _;
+use serde_json::{Value, json};
+
+/// Number of slow commands, and of hot keys, that the page gets from each port.
+const SHOWN: usize = 10;
+/// The page gets a slow command's name and its first argument, which is usually the key. It never shows a value.
+const SHOWN_WORDS: usize = 2;
+
+impl Clients {
+    /// Returns a JSON object with the `history`, the `slow` commands and the `hot` keys of these clients, and keeps sampling
+    /// keys. `now_ms` is the time since 1970.
+    pub fn activity_json(&self, now_ms: u64) -> String {
+        let hot = self.watch_hot_keys(now_ms, SHOWN).into_iter();
+        let hot: Value =
+            hot.map(|(key, per_s)| json!({ "key": printable(&key), "per_s": per_s.round() })).collect();
+        // Write the history straight to text: as a `Value`, each interval would be an allocation.
+        let history = serde_json::to_string(&self.history.lock().intervals).expect("it has only numbers");
+        format!(r#"{{"history":{history},"slow":{},"hot":{hot}}}"#, self.slow_log_json(SHOWN, SHOWN_WORDS))
+    }
+
+    /// Returns the newest `count` entries of the slow log, each with at most `words` of its command.
+    pub(crate) fn slow_log_json(&self, count: usize, words: usize) -> Value {
+        let entries = self.slow_log.lock().newest(count);
+        let json = |entry: &SlowEntry| {
+            json!({
+                "id": entry.id, "unix_s": entry.unix_s, "us": entry.us, "client": entry.addr, "name": entry.name,
+                "command": entry.args.iter().take(words).map(|arg| printable(arg)).collect::<Vec<_>>(),
+                "waits": entry.trace.as_ref().map(|trace| trace.waits(entry)),
+            })
+        };
+        entries.iter().map(json).collect()
+    }
+}
+
+/// Turns bytes that a client has chosen into text. Backslashes, characters that do not print, and bytes that are not UTF-8
+/// are escaped.
+pub fn printable(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            match c {
+                '"' | '\'' => text.push(c),
+                _ => text.extend(c.escape_debug()),
+            }
+        }
+        write!(text, "{}", chunk.invalid().escape_ascii()).expect("a String takes every write");
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_does_not_print_is_escaped() {
+        assert_eq!(printable("<b id='é\"'>".as_bytes()), "<b id='é\"'>");
+        assert_eq!(printable(b"a\n\\\xff\xe2\x80\xae"), r"a\n\\\xff\u{202e}");
+    }
+}

@@ -1,0 +1,164 @@
+//! The read-only page at `/` of every metrics address.
+//!
+//! The page is the files in `page/files/`, which the binary embeds. They draw `/page.json`, for which the process asks every
+//! node over a control link (`page/report.rs`). All viewers share one such report for as long as it is fresh, so they cost
+//! the cluster no more than one.
+
+mod report;
+
+use crate::config::Config;
+use ringfort_net::http::{Request, Response};
+use ringfort_net::page::{Page, Process};
+use ringfort_ring::NodeId;
+use ringfort_session::viewers::{self, Admission};
+use ringfort_wire::ClusterMap;
+use serde::Serialize;
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+
+/// The path, media type and content of each file.
+const FILES: [(&str, &str, &str); 9] = [
+    ("/", "text/html; charset=utf-8", include_str!("page/files/index.html")),
+    ("/page.css", "text/css; charset=utf-8", include_str!("page/files/page.css")),
+    ("/icon.svg", "image/svg+xml", include_str!("page/files/icon.svg")),
+    ("/page.js", SCRIPT, include_str!("page/files/page.js")),
+    ("/advice.js", SCRIPT, include_str!("page/files/advice.js")),
+    ("/dom.js", SCRIPT, include_str!("page/files/dom.js")),
+    ("/pictures.js", SCRIPT, include_str!("page/files/pictures.js")),
+    ("/plots.js", SCRIPT, include_str!("page/files/plots.js")),
+    ("/tables.js", SCRIPT, include_str!("page/files/tables.js")),
+];
+
+const STARTING: &str = "this process is starting, and has no current cluster map yet";
+const UNAUTHENTICATED: &str =
+    "give the name and the password of a user who may run RINGFORT NODE, such as `default`";
+const PROTECTED: &str = "protected mode serves only loopback while there is no password: run `redis-cli config set requirepass PASSWORD` there";
+const UNKNOWN_HOST: &str = "without a password, the page is served only at an IP address, `localhost` or a name from the config file";
+
+/// The state of one process's page.
+struct State {
+    server: Server,
+    /// The hosts in the config file's addresses, in lower case.
+    hosts: Vec<String>,
+    /// The last report, and when it is stale.
+    report: Mutex<Option<(String, Instant)>>,
+}
+
+/// What the page must know of its process to suggest commands that work there.
+#[derive(Debug, Serialize)]
+struct Server {
+    /// `None` for a proxy.
+    node: Option<NodeId>,
+    /// What starts the processes: `up`, `systemd`, `kubernetes` or `shell`.
+    launcher: &'static str,
+    /// The command that runs this program.
+    program: &'static str,
+    /// The config file, as a word of the shell.
+    config: String,
+}
+
+/// Creates the page of a node, or of a proxy if `node` is `None`. `file` is the path of `config`.
+pub(super) fn new(config: &Config, file: &Path, node: Option<&NodeId>, is_under_up: bool) -> Page {
+    let server = Server {
+        node: node.cloned(),
+        launcher: if is_under_up { "up" } else { launcher() },
+        program: super::program::typed(),
+        config: super::program::word(file),
+    };
+    let hosts =
+        config.nodes.iter().map(|node| &node.hosts).chain(config.proxy.as_ref().map(|proxy| &proxy.hosts));
+    let hosts = hosts.flat_map(|hosts| hosts.written_hosts()).map(str::to_ascii_lowercase).collect();
+    let state = Arc::new(State { server, hosts, report: Mutex::default() });
+    Arc::new(move |request, process| Box::pin(Arc::clone(&state).answer(request, process)))
+}
+
+fn launcher() -> &'static str {
+    let cgroup = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    if ["/ringfort-node@", "/ringfort-proxy.service"].iter().any(|unit| cgroup.contains(unit)) {
+        "systemd"
+    } else if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() {
+        "kubernetes"
+    } else {
+        "shell"
+    }
+}
+
+impl State {
+    async fn answer(self: Arc<Self>, request: Request, process: Arc<dyn Process>) -> Option<Response> {
+        let file = FILES.iter().find(|(path, ..)| *path == request.path);
+        if file.is_none() && request.path != "/page.json" {
+            return None;
+        }
+        Some(match (self.admit(&request, &*process), file) {
+            // The files hold nothing of the cluster, and can show that the process is starting.
+            (Ok(_) | Err(Response { status: 503, .. }), Some((_, content_type, body))) => {
+                Response { status: 200, content_type, body: (*body).to_owned() }
+            }
+            (Ok(map), None) => self.report(&map, &*process).await,
+            (Err(refusal), _) => refusal,
+        })
+    }
+
+    /// Decides whether a request may see the cluster, and returns the map by which it may.
+    fn admit(&self, request: &Request, process: &dyn Process) -> Result<Arc<ClusterMap>, Response> {
+        let map = process.map().ok_or_else(|| Response::text(503, STARTING))?;
+        let credentials = request.credentials.as_ref().map(|(user, password)| (&user[..], &password[..]));
+        match viewers::admit(process.clients(), &map, credentials, request.is_loopback) {
+            Admission::Authenticated => Ok(map),
+            Admission::Open if is_known_host(&request.host, &self.hosts) => Ok(map),
+            Admission::Open => Err(Response::text(403, UNKNOWN_HOST)),
+            Admission::Protected => Err(Response::text(403, PROTECTED)),
+            Admission::Suspended => Err(Response::text(503, STARTING)),
+            _ => Err(Response::text(401, UNAUTHENTICATED)),
+        }
+    }
+
+    /// Returns the last report if it is fresh, and otherwise gathers a new one while other viewers wait.
+    async fn report(&self, map: &ClusterMap, process: &dyn Process) -> Response {
+        let mut last = self.report.lock().await;
+        let (body, _) = match last.take().filter(|(_, stale_at)| Instant::now() < *stale_at) {
+            Some(fresh) => last.insert(fresh),
+            None => match report::gather(map, process, &self.server).await {
+                Ok(body) => last.insert((body, Instant::now() + report::interval(map))),
+                Err(error) => return Response::text(503, &format!("{error:#}")),
+            },
+        };
+        Response { status: 200, content_type: "application/json", body: body.clone() }
+    }
+}
+
+/// Whether the header `Host` names this cluster. Any other name may be that of a web site which has pointed it at this
+/// address, so that its scripts can read the page through a visitor's browser (DNS rebinding).
+fn is_known_host(header: &str, hosts: &[String]) -> bool {
+    let has_port = |(_, port): &(&str, &str)| port.bytes().all(|byte| byte.is_ascii_digit());
+    let host = header.rsplit_once(':').filter(has_port).map_or(header, |(host, _)| host).to_ascii_lowercase();
+    host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok() || hosts.contains(&host)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_addresses_and_the_names_of_the_file_are_known_hosts() {
+        let is_known = |header| is_known_host(header, &["cache-1".to_owned()]);
+        assert!(
+            ["127.0.0.1:7300", "[::1]:80", "[::1]", "LOCALHOST", "Cache-1:7300"].into_iter().all(is_known)
+        );
+        assert!(!["", "cache-2", "localhost.example", "127.0.0.1.example:7300"].into_iter().any(is_known));
+    }
+
+    #[test]
+    fn every_file_that_another_names_is_served() {
+        for (_, _, text) in FILES {
+            for name in text.split("\"./").skip(1).filter_map(|rest| rest.split('"').next()) {
+                assert!(name == "page.json" || FILES.iter().any(|(path, ..)| path[1..] == *name), "{name}");
+            }
+        }
+    }
+}

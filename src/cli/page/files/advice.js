@@ -1,0 +1,156 @@
+// Says how the cluster is, and puts each problem beside the command that mends it.
+//
+// `ringfort status` lists causes and consequences alike. Here the cause comes first, and takes its consequences with it.
+
+import { bytes, counted, html, listed, sentence, sum } from "./dom.js";
+
+/** @typedef {import("./page.js").Cluster} Cluster */
+/** @typedef {[string, string?]} Step What to do, and the command that does it. */
+/** @typedef {{tone: "warning" | "danger", title: string, details?: string[], steps: Step[]}} Problem */
+
+const UNDER_REPLICATED = /^\d+ of \d+ replicas: /;
+
+/** The nodes that should have a partition's data and lack it. One that is still copying it does not count. */
+export function lacking(partition, moves) {
+  const joining = moves.find((move) => move.partition === partition.id)?.joining ?? [];
+  return partition.lagging.filter((node) => !joining.includes(node));
+}
+
+/** Splits `HOST:PORT`. @param {string} address */
+function hostAndPort(address) {
+  const at = address.lastIndexOf(":");
+  return [address.slice(0, at).replace(/^\[|\]$/g, ""), address.slice(at + 1)];
+}
+
+/** The commands of the tools, as they must be typed for this cluster. @param {Cluster} cluster */
+function tools({ server, status }) {
+  const [host, port] = hostAndPort((status.nodes.find((node) => node.state === "up") ?? status.nodes[0]).client);
+  return {
+    ringfort: (words) => `${server.program} ${words} --config ${server.config}`,
+    redis: (words) => `redis-cli -h ${host} -p ${port} ${words}`,
+  };
+}
+
+/** @param {Cluster} cluster @returns {Step[]} */
+function revival({ server }, node) {
+  const { launcher, program, config } = server;
+  const [host] = hostAndPort(node.client);
+  if (launcher === "up") {
+    return [
+      [
+        `“ringfort up” starts a dead node again by itself. If ${node.id} stays down, read why there, or in its log:`,
+        `tail ${config.replace(/up\.toml('?)$/, `${node.id}.log$1`)}`,
+      ],
+    ];
+  }
+  if (launcher === "kubernetes") return [["Kubernetes starts it again. If it stays down, find its pod:", "kubectl get pods -o wide"]];
+  const start =
+    launcher === "systemd"
+      ? [`Start it again on ${host}:`, `sudo systemctl restart ringfort-node@${node.id}`]
+      : [`Start it again on ${host}. If it was started with --data-dir, add that:`, `${program} node --id ${node.id} --config ${config}`];
+  const replace = `Only if its machine is gone for good: put a new node in place of ${node.id} in the config file, start that, and run:`;
+  return [start, [replace, `${program} apply ${config}`]];
+}
+
+/** The steps for a problem in the words of `ringfort status`. @param {Cluster} cluster @param {string} text @returns {Step[]} */
+function remedy(cluster, text) {
+  const { ringfort, redis } = tools(cluster);
+  const watch = ringfort("status --watch");
+  const remedies = [
+    [/^no leader: /, "Start the nodes that are down. Only if their data is lost for good, see what can be recovered:", ringfort("recover")],
+    [/^the meta group has no leader/, "Start the nodes that are down, and watch the leader return:", watch],
+    [/^the disk of .* is full/, "Free disk space on that machine. To see what is full:", "df -h"],
+    [/^the disk of (\S+) is slow/, "Until the disk is mended, keep the node from leading:", ringfort(`drain ${text.split(" ")[3]}`)],
+    [/^script .*SCRIPT KILL/, "End the script through a proxy, or on its leader:", "redis-cli script kill"],
+    [/^script /, "To end such scripts sooner, lower their budget. It is now:", redis("config get script-units")],
+    [/^stuck slot /, "Bring back the nodes of the home partition, and the slot frees itself:", watch],
+    [/^on \S+, /, "Check the name on that machine:", "getent hosts NAME"],
+    [UNDER_REPLICATED, "The replicas catch up by themselves. To watch them:", watch],
+  ];
+  const [, ...step] = remedies.find(([pattern]) => pattern.test(text)) ?? [null, "To follow it:", watch];
+  return [step];
+}
+
+/** Lists the problems, the most urgent first. @param {Cluster} cluster @returns {Problem[]} */
+export function problemsOf(cluster) {
+  const { status, moves } = cluster;
+  const { ringfort, redis } = tools(cluster);
+  const problems = [];
+  let left = status.problems;
+  const take = (isTaken) => {
+    const taken = left.filter(isTaken);
+    left = left.filter((text) => !isTaken(text));
+    return taken;
+  };
+  const down = status.nodes.filter((node) => node.state === "down");
+  for (const node of down) {
+    take((text) => text.startsWith(`${node.id} does not answer`));
+    const details = [`At ${node.peer}: ${node.problem}`, ...take((text) => text.startsWith(`the replicas of ${node.id} `))];
+    problems.push({ tone: "danger", title: `${node.id} does not answer`, details: details.map(sentence), steps: revival(cluster, node) });
+  }
+  // Missing replicas are no problem of their own if they are on dead nodes, or are being copied as planned.
+  const isExplained = (partition) => lacking(partition, moves).every((id) => down.some((node) => node.id === id));
+  if (status.partitions.every((partition) => !partition.leader || isExplained(partition))) take((text) => UNDER_REPLICATED.test(text));
+  for (const text of left) {
+    const tone = /^no leader: |^stuck slot /.test(text) ? "danger" : "warning";
+    problems.push({ tone, title: sentence(text), steps: remedy(cluster, text) });
+  }
+  const full = status.nodes.filter((node) => node.is_memory_full && !cluster.evicts).map((node) => node.id);
+  if (full.length > 0) {
+    const steps = [["Delete keys, or raise the limit if the machines have the memory:", redis("config set maxmemory BYTES")]];
+    problems.push({ tone: "warning", title: `The memory of ${listed(full)} is full`, details: ["Writes that add data get OOM."], steps });
+  }
+  if (status.open_addresses) {
+    const details = [`Anybody who reaches ${listed(status.open_addresses)} can read and delete all data.`];
+    problems.push({ tone: "warning", title: "There is no password", details, steps: [["Set one:", redis("config set requirepass PASSWORD")]] });
+  }
+  for (const { id } of status.nodes.filter((node) => node.drained && node.state === "up")) {
+    const steps = [["When its maintenance is over:", ringfort(`undrain ${id}`)]];
+    problems.push({ tone: "warning", title: `Node ${id} is drained`, details: ["It leads only what no other node can."], steps });
+  }
+  return problems;
+}
+
+/** The headline, its tone, and what it means for clients. @param {Cluster} cluster @param {Problem[]} problems */
+export function verdictOf({ status, moves }, problems) {
+  const { partitions } = status;
+  const down = status.nodes.filter((node) => node.state === "down").map((node) => node.id);
+  const dead = down.length === 1 ? `Node ${down[0]} is down` : `Nodes ${listed(down)} are down`;
+  const leaderless = partitions.filter((partition) => !partition.leader).length;
+  const some = (count) => (count === partitions.length ? `all ${counted(count, "partition")}` : `${count} of ${counted(partitions.length, "partition")}`);
+  if (leaderless > 0) {
+    const keys = leaderless === partitions.length ? "No key can" : "Some keys cannot";
+    const meaning = `${down.length > 0 ? `${dead}, and there` : "There"} is no leader for ${some(leaderless)}.`;
+    return { tone: "danger", title: `${keys} be read or written`, meaning };
+  }
+  if (problems.length === 0) {
+    const meaning = moves.length > 0 ? "Every key can be read and written while replicas move." : sentence(status.summary);
+    return { tone: "", title: "Healthy", meaning };
+  }
+  const short = partitions.filter((partition) => lacking(partition, moves).length > 0);
+  const atRisk = short.filter((partition) => 2 * (partition.in_sync - 1) <= partition.replicas.length).length;
+  let meaning = "Every key can still be read and written.";
+  if (atRisk > 0) meaning += ` But one more failure can stop ${some(atRisk)}.`;
+  else if (short.length > 0) meaning += ` A replica is missing for ${some(short.length)}.`;
+  if (problems.some((problem) => /memory of|disk of .* full|^Stuck|^Script/.test(problem.title))) meaning = sentence(status.summary);
+  const title = down.length > 0 ? dead : `${counted(problems.length, "thing")} ${problems.length === 1 ? "needs" : "need"} attention`;
+  return { tone: problems.some((problem) => problem.tone === "danger") ? "danger" : "warning", title, meaning };
+}
+
+/** @param {Cluster} cluster */
+export function health({ status }, verdict) {
+  const up = sum(status.nodes.map((node) => Number(node.state === "up")));
+  const size = `${up} of ${counted(status.nodes.length, "node")} up · ${counted(status.keys, "key")} · ${bytes(status.bytes)}`;
+  return [html("h1", verdict.tone, verdict.title), html("p", "", verdict.meaning), html("p", "note", size)];
+}
+
+/** @param {Problem} problem */
+export function problem({ tone, title, details = [], steps }) {
+  const step = ([text, command], index) => [html("p", index > 0 ? "note" : "", text), html("code", "command", command)];
+  return html(
+    "div",
+    `problem ${tone}`,
+    html("div", "", html("h3", "", title), details.map((text) => html("p", "note", text))),
+    html("div", "", steps.map(step)),
+  );
+}

@@ -1,0 +1,78 @@
+// Fetches page.json for as long as the page is visible, and draws it.
+//
+// To work on these files without building Ringfort, put a saved page.json beside them, and serve the folder.
+
+import { health, problem, problemsOf, verdictOf } from "./advice.js";
+import { clock, html, show } from "./dom.js";
+import { placement, ring } from "./pictures.js";
+import { plots } from "./plots.js";
+import * as tables from "./tables.js";
+
+/**
+ * @typedef {object} Cluster `Report` in report.rs.
+ * @property {{node: string | null, launcher: string, program: string, config: string}} server
+ * @property {number} refresh_ms
+ * @property {any} status What `ringfort status --json` prints.
+ * @property {[string, string[]][]} notes
+ * @property {boolean} evicts
+ * @property {[number, number][]} tokens
+ * @property {{partition: number, joining: string[], planned: string[], leaving: string[]}[]} moves
+ */
+/** @typedef {{name: string, history: number[][], slow: any[], hot: {key: string, per_s: number}[]}} Port The clients of one port. */
+/** @typedef {{cluster: Cluster, nodes: ({ports: Port[], largest: any} | null)[], proxy: Port | null}} Report */
+
+/** Pause after a failed request, ms. */
+const RETRY_MS = 2000;
+/** The server ends a request after 5 s, unless its process is paused. */
+const TIMEOUT_MS = 6000;
+
+/** @param {Report} report */
+function draw({ cluster, nodes, proxy }) {
+  const { status, server } = cluster;
+  // A node reports its own port, and then that of its proxy.
+  const portsOf = ({ id }, at) => (nodes[at]?.ports ?? []).map((port, index) => ({ ...port, name: index === 0 ? id : `${id}'s proxy` }));
+  const ports = [...status.nodes.flatMap(portsOf), ...(proxy ? [{ ...proxy, name: "this proxy" }] : [])];
+  const problems = problemsOf(cluster);
+  const verdict = verdictOf(cluster, problems);
+  document.title = `${verdict.title} · ${status.name} · Ringfort`;
+  const from = `seen from ${server.node ? `node ${server.node}` : "a proxy"} at ${clock(status.at_ms / 1000)}`;
+  show("top", html("span", "", html("span", "muted", "Ringfort cluster "), html("b", "", status.name)), html("span", "note", from));
+  show("health", health(cluster, verdict));
+  show("problems", problems.map(problem));
+  show("plots", plots(cluster, ports));
+  show("ring", ring(cluster));
+  show("placement", placement(cluster));
+  show("moves", tables.moves(cluster));
+  show("nodes", tables.nodes(cluster));
+  show("slow", tables.slow(ports));
+  show("hot", tables.hot(ports));
+  show("largest", tables.largest(nodes));
+  show("notes", tables.notes(cluster));
+}
+
+/** @returns {Promise<Report>} */
+async function load() {
+  // The browser refuses to fetch from an address with a password in it, which the page's own may have.
+  const address = new URL("./page.json", location.origin + location.pathname);
+  const response = await fetch(address, { signal: AbortSignal.timeout(TIMEOUT_MS) }).catch(() => {
+    throw new Error(`${location.host} does not answer; try the page of another node or proxy`);
+  });
+  if (!response.ok) throw new Error((await response.text()).trim());
+  return response.json();
+}
+
+const stale = document.getElementById("stale");
+for (;;) {
+  let pause = RETRY_MS;
+  try {
+    const report = await load();
+    draw(report);
+    [stale.hidden, pause] = [true, report.cluster.refresh_ms];
+  } catch (error) {
+    show("stale", `No current report: ${error.message}.`);
+    [stale.hidden, document.title] = [false, "No report · Ringfort"];
+  }
+  await new Promise((resume) => setTimeout(resume, pause));
+  // A tab that nobody sees costs the cluster nothing.
+  if (document.hidden) await new Promise((resume) => document.addEventListener("visibilitychange", resume, { once: true }));
+}

@@ -1,0 +1,85 @@
+// Plots the commands, the latency and the errors of the last hour.
+
+import { clock, duration, grouped, html, svg } from "./dom.js";
+
+/** @typedef {{commands: number, requests: number, errors: number, median: number, p99: number}} Point */
+
+/** Length of one interval of a history, s. */
+const INTERVAL = 5;
+/** The spans that a plot may have, s. A young cluster gets a short one, so that its traffic fills the plot. */
+const SPANS = [120, 300, 900, 1800, 3600];
+
+/**
+ * Adds up the histories of all ports, into one point for each interval that is shown. A latency is that of the slowest port.
+ * @param {import("./page.js").Port[]} ports @param {number} now seconds since 1970 @returns {[Point[], number]}
+ */
+function pointsOf(ports, now) {
+  // The newest interval may have ended too recently for every process to have recorded it.
+  const end = Math.floor((now - 1) / INTERVAL) * INTERVAL;
+  const first = Math.min(end, ...ports.map((port) => port.history[0]?.[0] ?? end));
+  const span = SPANS.find((seconds) => end - first < seconds) ?? SPANS.at(-1);
+  const points = Array.from({ length: span / INTERVAL }, () => ({ commands: 0, requests: 0, errors: 0, median: 0, p99: 0 }));
+  for (const [at, commands, requests, errors, median, p99] of ports.flatMap((port) => port.history)) {
+    const point = points[points.length - 1 - (end - at) / INTERVAL];
+    if (!point) continue;
+    point.commands += commands / INTERVAL;
+    point.requests += requests / INTERVAL;
+    point.errors += errors / INTERVAL;
+    point.median = Math.max(point.median, median);
+    point.p99 = Math.max(point.p99, p99);
+  }
+  return [points, end];
+}
+
+/** The least of 1, 2, 5, 10, 20, ... that is at least `value`. @param {number} value */
+function roundUp(value) {
+  const power = 10 ** Math.floor(Math.log10(Math.max(value, 1)));
+  return [1, 2, 5, 10].map((factor) => factor * power).find((round) => round >= value);
+}
+
+/** @param {{title: string, format: (value: number) => string, lines: [(number | null)[], string][], aside?: string}} plot @param {number} end */
+function draw({ title, format, lines, aside }, end) {
+  const [[main, tone]] = lines;
+  const top = roundUp(Math.max(...lines.flatMap(([values]) => values)));
+  // A line breaks where there is no value, and a lone value is a dot.
+  const point = (value, x, values) => (value === null ? "" : `${(values[x - 1] ?? null) === null ? "M" : "L"}${x},${(100 - (100 * value) / top).toFixed(1)}h0`);
+  const path = ([values, kind]) => svg("path", { class: kind, d: values.map(point).join("") });
+  const box = { viewBox: `0 0 ${main.length - 1} 100`, preserveAspectRatio: "none", role: "img", "aria-label": title };
+  const minutes = (main.length * INTERVAL) / 60;
+  return html(
+    "div",
+    "plot",
+    html("h2", "", title),
+    html("p", `figure ${tone}`, format(main.at(-1)), " ", aside && html("span", "note", aside)),
+    html("div", "axis", format(top)),
+    svg("svg", box, lines.toReversed().map(path)),
+    html("div", "axis", html("span", "", `${minutes} min ago`), html("span", "", clock(end))),
+  );
+}
+
+/** @param {import("./page.js").Cluster} cluster @param {import("./page.js").Port[]} ports */
+export function plots({ server, status }, ports) {
+  const [points, end] = pointsOf(ports, status.at_ms / 1000);
+  const [of, last] = [(name) => points.map((point) => point[name]), points.at(-1)];
+  // A node's page does not see the clients of separate proxies, only what those ask of the nodes.
+  const requests = server.node && points.some((point) => point.requests > 0);
+  const commands = {
+    title: "Commands per second",
+    format: grouped,
+    lines: [[of("commands"), ""], ...(requests ? [[of("requests"), "second"]] : [])],
+    aside: requests && `and ${grouped(last.requests)} requests of proxies`,
+  };
+  const latencies = (name) => points.map((point) => (point.p99 > 0 ? point[name] : null));
+  const latency = {
+    title: "Latency, 99th percentile",
+    format: (us) => (us === null ? "–" : duration(us)),
+    lines: [[latencies("p99"), ""], [latencies("median"), "second"]],
+    aside: last.median > 0 && `median ${duration(last.median)}`,
+  };
+  // Some errors, such as NOSCRIPT, are part of what clients normally do.
+  const errors = { title: "Errors per second", format: grouped, lines: [[of("errors"), last.errors > Math.max(1, last.commands / 100) ? "warning" : ""]] };
+  const whose = server.node
+    ? "Clients of the nodes that answer. A separate proxy shows its clients on its own page."
+    : "Clients of this proxy, and of the nodes that answer.";
+  return [html("div", "plots", [commands, latency, errors].map((plot) => draw(plot, end))), html("p", "note", whose)];
+}

@@ -1,0 +1,130 @@
+// The tables: moves, nodes, slow commands, hot keys and the largest keys.
+
+import { bar, bytes, clock, counted, duration, grouped, heading, html, listed, sum } from "./dom.js";
+
+/** @typedef {import("./page.js").Cluster} Cluster */
+/** @typedef {import("./page.js").Port} Port */
+
+/** Most rows of a table that ranks. */
+const ROWS = 8;
+
+const WAITS = {
+  lane_us: "in the proxy's lane",
+  link_us: "on the link",
+  queue_us: "in the leader's queue",
+  commit_us: "for the commit",
+  execution_us: "in execution",
+};
+
+/**
+ * A column has a title, the classes of its cells, and a function that gives a cell's content. A phone hides the class `wide`.
+ * @template Row @param {[string, string, (row: Row) => import("./dom.js").Child][]} columns @param {Row[]} rows
+ */
+function table(columns, rows) {
+  const head = html("tr", "", columns.map(([title, classes]) => html("th", classes, title)));
+  const line = (row) => html("tr", "", columns.map(([, classes, cell]) => html("td", classes, cell(row))));
+  return rows.length > 0 && html("div", "scroll", html("table", "", html("thead", "", head), html("tbody", "", rows.map(line))));
+}
+
+/** @param {Cluster} cluster */
+export function moves({ status, moves }) {
+  const { done, total, bytes_left, seconds_left } = status.moves;
+  if (moves.length === 0) return [];
+  const columns = [
+    ["Partition", "", (move) => String(move.partition)],
+    ["Being copied to", "", (move) => listed(move.joining)],
+    ["Leaves", "", (move) => listed(move.leaving) || "–"],
+    ["Size", "number", (move) => bytes(status.partitions[move.partition].bytes)],
+  ];
+  const progress = `${done} of ${counted(total, "replica")} copied. ${bytes(bytes_left)} and about ${grouped(seconds_left)} s are left.`;
+  return [
+    heading("Moves", total > 0 ? progress : `The replicas of ${counted(moves.length, "partition")} are changing.`),
+    total > 0 && bar(done / total),
+    table(columns, moves.filter((move) => move.joining.length > 0).slice(0, ROWS)),
+  ];
+}
+
+/** @param {Cluster} cluster */
+export function nodes({ status, evicts }) {
+  const number = (name) => (node) => (node[name] === null ? "–" : grouped(node[name]));
+  const state = (node) => {
+    const word = node.state === "up" && node.drained ? "drained" : node.state;
+    return html("span", { up: "", down: "danger" }[word] ?? "warning", word);
+  };
+  const memory = (node) => {
+    if (node.bytes === null) return "–";
+    if (node.budget_bytes === null) return [bytes(node.bytes), html("span", "muted", ", no limit")];
+    const tone = node.is_memory_full && !evicts ? "warning" : "";
+    return [bar(node.bytes / node.budget_bytes, tone), bytes(node.bytes), html("span", "muted", ` of ${bytes(node.budget_bytes)}`)];
+  };
+  const columns = [
+    ["Node", "", (node) => node.id],
+    ["State", "", state],
+    ["Address", "wide muted", (node) => node.client],
+    ["Leads", "number", number("leaders")],
+    ["Holds", "number wide", number("replicas")],
+    ["Keys", "number wide", number("keys")],
+    ["Commands/s", "number wide", number("ops_per_second")],
+    ["Lag", "number wide", number("lag")],
+    ["Memory and budget", "tight", memory],
+  ];
+  return [html("h2", "", "Nodes"), table(columns, status.nodes)];
+}
+
+/** Names where a slow command spent most of its time, and any other place with a fifth of it. */
+function waits({ waits, us }) {
+  if (!waits) return html("span", "muted", "not known");
+  const places = Object.entries(waits).sort(([, a], [, b]) => b - a).filter(([, part], rank) => rank === 0 || 5 * part >= us);
+  return places.map(([name, part], rank) => html("span", rank > 0 ? "muted" : "", `${rank > 0 ? ", " : ""}${duration(part)} ${WAITS[name]}`));
+}
+
+/** @param {Port[]} ports */
+export function slow(ports) {
+  const entries = ports.flatMap((port) => port.slow.map((entry) => ({ ...entry, port: port.name })));
+  const columns = [
+    ["Time", "wide muted", (entry) => clock(entry.unix_s)],
+    ["Command", "", (entry) => html("code", "", entry.command.join(" "))],
+    ["Sent to", "wide muted", (entry) => entry.port],
+    ["Took", "number", (entry) => duration(entry.us)],
+    ["Waited", "", waits],
+  ];
+  entries.sort((a, b) => b.unix_s - a.unix_s || b.us - a.us);
+  // A stall delays many equal commands, which would crowd out the others.
+  const isFirst = (entry, at) => entries.findIndex((other) => other.command.join() === entry.command.join()) === at;
+  const newest = entries.slice(0, 10 * ROWS).filter(isFirst).slice(0, ROWS);
+  return [heading("Slow commands", newest.length > 0 ? "The newest in the slow logs, without repeats." : "The slow logs are empty."), table(columns, newest)];
+}
+
+/** @param {Port[]} ports */
+export function hot(ports) {
+  const all = ports.flatMap((port) => port.hot);
+  const rateOf = (key) => sum(all.filter((other) => other.key === key).map((other) => other.per_s));
+  const keys = [...new Set(all.map(({ key }) => key))].map((key) => ({ key, rate: rateOf(key) }));
+  const columns = [
+    ["Key", "", ({ key }) => html("code", "", key)],
+    ["Commands/s", "number", ({ rate }) => `≈ ${grouped(Number(rate.toPrecision(2)))}`],
+  ];
+  const note = keys.length > 0 ? "Sampled in the last minute, while this page is open." : "No key stands out since this page was opened.";
+  return [heading("Hot keys", note), table(columns, keys.sort((a, b) => b.rate - a.rate).slice(0, ROWS))];
+}
+
+/** @param {import("./page.js").Report["nodes"]} reports */
+export function largest(reports) {
+  const searches = reports.filter(Boolean).map((report) => report.largest);
+  // After a change of leader, two nodes may have found one key.
+  const keys = [...new Map(searches.flatMap((search) => search.keys).map((key) => [`${key.database} ${key.key}`, key])).values()];
+  const columns = [
+    ["Key", "", (key) => [html("code", "", key.key), key.database > 0 && html("span", "muted", ` in database ${key.database}`)]],
+    ["Type", "muted", (key) => key.type],
+    ["Size", "number", (key) => bytes(key.bytes)],
+  ];
+  const none = searches.some((search) => search.is_searching) ? "The nodes are searching." : "The last search found no key.";
+  const note = keys.length > 0 ? "As of each node's last search." : none;
+  return [heading("Largest keys", note), table(columns, keys.sort((a, b) => b.bytes - a.bytes).slice(0, ROWS))];
+}
+
+/** What `ringfort status` says beside the problems. @param {Cluster} cluster */
+export function notes({ notes }) {
+  const section = ([title, lines]) => [html("h2", "", title[0].toUpperCase() + title.slice(1)), lines.map((line) => html("p", "muted", line))];
+  return notes.filter(([, lines]) => lines.length > 0).map(section);
+}

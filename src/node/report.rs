@@ -1,0 +1,53 @@
+//! The node's part in the page: it serves the page on its metrics port, and reports to every process that does.
+
+use super::metrics::Metrics;
+use crate::clock::{Clock as _, SystemClock};
+use crate::worker::shared::View;
+use ringfort_net::directory::Directory;
+use ringfort_net::http::{Request, Response};
+use ringfort_net::page::{Page, Process};
+use ringfort_session::clients::Clients;
+use ringfort_session::{Host as _, RingfortQuery};
+use ringfort_wire::frame::{self, Kind, put_bytes};
+use ringfort_wire::{ClusterMap, PeerSecret};
+use std::sync::Arc;
+
+impl Metrics {
+    /// Answers a request to the metrics port, from the node's own endpoints or else from the page.
+    pub(super) async fn respond(self: Arc<Self>, request: Request, page: Option<Page>) -> Option<Response> {
+        match self.answer(&request.path) {
+            Some(response) => Some(response),
+            None => page?(request, self).await,
+        }
+    }
+
+    /// Appends the answer to a [`Kind::Tally`] on a control link.
+    pub(super) fn put_report(&self, out: &mut Vec<u8>) {
+        let (view, now_ms) = (View::new(Arc::clone(&self.shared)), SystemClock.now().wall_ms);
+        let ports = [Some(&self.shared.clients), self.proxy.get()].into_iter().flatten();
+        let ports: Vec<String> = ports.map(|clients| clients.activity_json(now_ms)).collect();
+        let largest = view.largest_keys().unwrap_or_else(|| "null".to_owned());
+        frame::put(out, Kind::Tally, |out| {
+            put_bytes(out, view.ringfort(RingfortQuery::Node).unwrap_or_default().as_bytes());
+            put_bytes(out, format!(r#"{{"ports":[{}],"largest":{largest}}}"#, ports.join(",")).as_bytes());
+        });
+    }
+}
+
+impl Process for Metrics {
+    fn map(&self) -> Option<Arc<ClusterMap>> {
+        self.shared.map()
+    }
+
+    fn clients(&self) -> &Clients {
+        &self.shared.clients
+    }
+
+    fn directory(&self) -> &Directory {
+        &self.shared.directory
+    }
+
+    fn secret(&self) -> Option<&PeerSecret> {
+        self.secret.as_ref()
+    }
+}

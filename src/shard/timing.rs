@@ -1,0 +1,108 @@
+//! Notes when a leader's requests were queued, committed and executed, so that the slow log can say where they waited.
+//!
+//! Nothing here reads a clock or affects what a replica does. All times are the starts of turns.
+
+use super::Group;
+use super::writes::Inflight;
+use crate::clock::Now;
+use ringfort_wire::working::{Subject, Timing};
+use std::collections::VecDeque;
+
+/// The times of one replica's requests.
+#[derive(Debug, Default)]
+pub(super) struct Times {
+    /// The start of the last turn in which the replica ran, µs.
+    pub(super) turn_us: u64,
+    /// For each turn that left a new batch in the queue, the number of the newest batch and the time, µs. Oldest first.
+    queued: VecDeque<(u64, u64)>,
+    /// The first entry of this leader that was answered in this turn.
+    write: Option<Answered>,
+    /// The first read that was answered in this turn, and had arrived in an earlier one.
+    read: Option<Answered>,
+}
+
+/// The times of an entry between its proposal and its end, µs.
+#[derive(Debug)]
+pub(super) struct EntryTimes {
+    /// When the first write of the entry was queued.
+    queued_us: u64,
+    /// When the entry was committed, if it then had to wait for a long one.
+    held_us: Option<u64>,
+    /// When the entry began to be applied.
+    pub(super) started_us: Option<u64>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Answered {
+    queue_us: u64,
+    commit_us: u64,
+    /// When the execution began.
+    started_us: u64,
+}
+
+impl Times {
+    /// Returns the times of the entry in which `batch` is being proposed.
+    #[inline]
+    pub(super) fn propose(&mut self, batch: u64, now_us: u64) -> EntryTimes {
+        while self.queued.pop_front_if(|(newest, _)| *newest < batch).is_some() {}
+        let queued_us = self.queued.front().map_or(now_us, |(_, at_us)| *at_us);
+        EntryTimes { queued_us, held_us: None, started_us: None }
+    }
+
+    /// Notes that an entry of this leader has been applied.
+    #[inline]
+    pub(super) fn answer_entry(&mut self, Inflight { proposed_us, times, .. }: &Inflight) {
+        let started_us = times.started_us.unwrap_or(*proposed_us);
+        let committed_us = times.held_us.map_or(started_us, |held_us| held_us.min(started_us));
+        self.write.get_or_insert_with(|| Answered {
+            queue_us: proposed_us.saturating_sub(times.queued_us) + (started_us - committed_us),
+            commit_us: committed_us.saturating_sub(*proposed_us),
+            started_us,
+        });
+    }
+
+    /// Notes that a read which arrived at `since_us`, and began at `started_us`, has been answered.
+    #[cold]
+    pub(super) fn answer_read(&mut self, since_us: u64, started_us: u64) {
+        self.read.get_or_insert_with(|| Answered {
+            queue_us: started_us.saturating_sub(since_us),
+            commit_us: 0,
+            started_us,
+        });
+    }
+}
+
+impl Group {
+    /// Notes that the replica runs in the turn that started at `now`, and that the queued writes were there by then.
+    #[inline]
+    pub(crate) fn time_turn(&mut self, now: Now) {
+        self.times.turn_us = now.boot_us;
+        let queued = &mut self.times.queued;
+        if !self.queue.is_empty() && queued.back().is_none_or(|(newest, _)| *newest < self.last_batch) {
+            queued.push_back((self.last_batch, now.boot_us));
+        }
+    }
+
+    /// Notes that the committed entry at `index` waits for a long one.
+    #[cold]
+    pub(super) fn time_held_entry(&mut self, index: u64) {
+        if let Some(own) = self.inflight.iter_mut().find(|own| own.index == index) {
+            own.times.held_us = Some(self.times.turn_us);
+        }
+    }
+
+    /// Passes the times of the writes and reads that were answered in the turn that ends at `now` to `report`.
+    #[inline]
+    pub(crate) fn take_timings(&mut self, now: Now, mut report: impl FnMut(Timing)) {
+        let Some(partition) = self.id.partition() else { return };
+        let timing = |subject, Answered { queue_us, commit_us, started_us }| {
+            Timing::new(subject, [queue_us, commit_us, now.boot_us.saturating_sub(started_us)])
+        };
+        if let Some(write) = self.times.write.take() {
+            report(timing(Subject::Writes(partition), write));
+        }
+        if let Some(read) = self.times.read.take() {
+            report(timing(Subject::Reads(partition), read));
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Finds the largest keys of a store, in slices between which the store may change.
+
+use super::{Store, slots::HashRanges};
+use crate::DATABASES;
+
+/// Number of keys that [`LargestKeys`] keeps.
+const KEYS_MAX: usize = 32;
+/// Most bytes of a key's name that are kept.
+const NAME_BYTES_MAX: usize = 128;
+
+/// A key and its size.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SizedKey {
+    /// The first 128 bytes of the key's name.
+    pub name: Vec<u8>,
+    /// The number of the key's database.
+    pub database: u8,
+    /// The name that TYPE replies with.
+    pub kind: &'static str,
+    /// Logical bytes, as MEMORY USAGE counts them.
+    pub bytes: u64,
+}
+
+/// The 32 largest keys that were offered, the largest first.
+#[derive(Debug, Clone, Default)]
+pub struct LargestKeys(Vec<SizedKey>);
+
+impl LargestKeys {
+    /// The keys, the largest first.
+    pub fn keys(&self) -> &[SizedKey] {
+        &self.0
+    }
+
+    /// Offers the keys of another list.
+    pub fn add(&mut self, other: &Self) {
+        other.0.iter().for_each(|key| self.offer(key.bytes, || key.clone()));
+    }
+
+    fn offer(&mut self, bytes: u64, key: impl FnOnce() -> SizedKey) {
+        if self.0.get(KEYS_MAX - 1).is_some_and(|smallest| bytes <= smallest.bytes) {
+            return;
+        }
+        let key = key();
+        // A search meets a key twice if its slot was divided anew between two slices.
+        let is_whole = key.name.len() < NAME_BYTES_MAX;
+        self.0.retain(|known| !is_whole || (known.database, &known.name) != (key.database, &key.name));
+        self.0.insert(self.0.partition_point(|known| known.bytes >= bytes), key);
+        self.0.truncate(KEYS_MAX);
+    }
+}
+
+/// The progress of [`Store::find_largest`]. The default is the start.
+#[derive(Debug, Default)]
+pub struct SizeCursor {
+    database: u8,
+    /// The slot, counted from the partition's first slot.
+    table: usize,
+    /// The first hash of the slot that has not been visited.
+    hash: u64,
+}
+
+impl Store {
+    /// Offers the next keys to `largest`, and subtracts one of `steps` for each key and each range of hashes. Returns
+    /// whether all keys have been offered. A key that exists from the first call to the last is not missed.
+    pub fn find_largest(
+        &self,
+        cursor: &mut SizeCursor,
+        steps: &mut usize,
+        largest: &mut LargestKeys,
+    ) -> bool {
+        while cursor.database < DATABASES {
+            let database = cursor.database;
+            let Some(tables) = self.tables(database).filter(|all| cursor.table < all.slots_len()) else {
+                *cursor = SizeCursor { database: database + 1, ..SizeCursor::default() };
+                continue;
+            };
+            let Some(left) = steps.checked_sub(1) else { return false };
+            *steps = left;
+            let ranges = HashRanges::for_keys(tables.len_of(cursor.table));
+            for record in tables.records_in(cursor.table, ranges.get(ranges.number_of(cursor.hash))) {
+                let (name, bytes) = (record.key(), record.logical_bytes());
+                largest.offer(bytes, || SizedKey {
+                    name: name[..name.len().min(NAME_BYTES_MAX)].to_vec(),
+                    database,
+                    kind: record.kind().type_name(),
+                    bytes,
+                });
+                *steps = steps.saturating_sub(1);
+            }
+            // Go in the order of hashes, which holds however the slot is divided in the next slice.
+            let next = (cursor.hash | (u64::MAX / ranges.count() as u64)).checked_add(1);
+            (cursor.table, cursor.hash) = next.map_or((cursor.table + 1, 0), |hash| (cursor.table, hash));
+        }
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringfort_resp::Command;
+
+    use super::*;
+    use crate::commands::testing::apply;
+
+    #[test]
+    fn the_largest_keys_are_found_once_while_their_slot_shrinks() {
+        let mut store = Store::new(0, ringfort_ring::SLOTS - 1);
+        store.select(16);
+        let filler = |n: usize| format!("filler:{n}").into_bytes();
+        (0..2000).for_each(|n| apply(&mut store, Command::Set, &[&filler(n), b"v"]));
+        (100..140).for_each(|n| apply(&mut store, Command::Set, &[n.to_string().as_bytes(), &vec![0; n]]));
+        apply(&mut store, Command::RPush, &[b"list", &[0; 9000]]);
+        let (mut cursor, mut largest, mut slices) = (SizeCursor::default(), LargestKeys::default(), 0);
+        while !store.find_largest(&mut cursor, &mut 100, &mut largest) {
+            if cursor.hash > u64::MAX / 3 {
+                (0..2000).for_each(|n| apply(&mut store, Command::Del, &[&filler(n)]));
+            }
+            slices += 1;
+        }
+        assert!(slices > 5, "{slices}");
+        let [list, strings @ ..] = largest.keys() else { panic!("nothing was found") };
+        assert_eq!((&list.name[..], list.kind, list.database), (&b"list"[..], "list", 16));
+        assert!(
+            strings
+                .iter()
+                .map(|key| key.name.clone())
+                .eq((109..140).rev().map(|n| n.to_string().into_bytes()))
+        );
+    }
+}

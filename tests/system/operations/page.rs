@@ -1,0 +1,151 @@
+//! The page on the metrics port, and the commands that say why a cluster is slow. `scripts/page-check` has the browser.
+
+use crate::support::client::{Client, encode};
+use crate::support::cluster::{Cluster, Options, START};
+use crate::support::wait::eventually;
+use serde_json::{Value, json};
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+
+/// The header of the user `default` with the password `secret`.
+const LOGIN: &str = "Authorization: Basic ZGVmYXVsdDpzZWNyZXQ=";
+
+/// Sends a GET with these headers, and returns the whole response.
+fn get(address: SocketAddr, path: &str, headers: &str) -> String {
+    let mut stream = TcpStream::connect(address).expect("the port is open");
+    stream.write_all(format!("GET {path} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes()).expect("it reads");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("it answers");
+    response
+}
+
+/// Waits for a report of which `is_wanted` holds.
+fn report(address: SocketAddr, what: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
+    eventually(what, START, || {
+        let response = get(address, "/page.json", "Host: localhost");
+        let json = response.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str(body).ok());
+        json.filter(&is_wanted).ok_or(response)
+    })
+}
+
+fn json_of(client: &mut Client, command: &str) -> Value {
+    let reply = client.value(command);
+    serde_json::from_slice(reply.as_bytes().unwrap_or_else(|| panic!("{reply:?}"))).expect("it is JSON")
+}
+
+#[test]
+fn every_process_shows_the_cluster_to_those_who_may_see_it() {
+    let mut cluster = Cluster::start(Options::default());
+    let (of_proxy, of_node) = (cluster.proxy_metrics, cluster.addresses[0].metrics);
+    let mut client = cluster.client();
+    client.call(&format!("SET <b>large {}", "v".repeat(5000)));
+    let page = get(of_proxy, "/", "Host: 127.0.0.1:80");
+    assert!(
+        page.contains("Content-Security-Policy: default-src 'none';") && page.contains("<title>"),
+        "{page}"
+    );
+    assert!(get(of_proxy, "/page.json", "Host: other.example").starts_with("HTTP/1.1 403 "));
+    let first =
+        report(of_proxy, "the largest key", |report| report["nodes"].to_string().contains("<b>large"));
+    assert_eq!(first["cluster"]["tokens"].as_array().map(Vec::len), Some(3 * 64));
+
+    client.send("GET hot\r\n".repeat(2000).as_bytes()).unwrap();
+    (0..2000).for_each(|_| drop(client.reply()));
+    report(of_proxy, "the hot key and the history", |report| {
+        report["proxy"]["hot"][0]["key"] == "hot" && report["proxy"]["history"][0][1].as_u64() > Some(0)
+    });
+
+    cluster.kill(1);
+    let degraded =
+        report(of_node, "new leaders", |report| report["cluster"]["status"]["health"] == "degraded");
+    assert_eq!(degraded["cluster"]["status"]["nodes"][1]["state"], "down");
+    assert_eq!((&degraded["nodes"][1], &degraded["proxy"]), (&Value::Null, &Value::Null));
+
+    eventually("a password", START, || {
+        Some(client.call("CONFIG SET requirepass secret"))
+            .filter(|reply| reply.starts_with('+'))
+            .ok_or_else(String::new)
+    });
+    for user in ["viewer on >secret +ringfort|node", "app on >secret ~* +@read"] {
+        assert_eq!(client.call(&format!("ACL SETUSER {user}")), "+OK\r\n");
+    }
+    for (path, headers, status) in [
+        // The users `viewer` and `app`.
+        ("/page.json", "Authorization: Basic dmlld2VyOnNlY3JldA==", 200),
+        ("/page.json", "Authorization: Basic YXBwOnNlY3JldA==", 401),
+        ("/", "Host: localhost", 401),
+        ("/page.json", "Host: localhost", 401),
+        ("/page.json", "Authorization: Basic ZGVmYXVsdDp3cm9uZw==", 401),
+        ("/page.json", LOGIN, 200),
+        ("/metrics", "Host: other.example", 200),
+    ] {
+        let response = get(of_proxy, path, headers);
+        assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{path} {headers}: {response}");
+        assert_eq!(response.contains("WWW-Authenticate: Basic"), status == 401);
+    }
+}
+
+#[test]
+fn up_goes_on_without_a_page_whose_port_is_taken() {
+    let cluster = Cluster::prepare(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let (address, data) = (cluster.proxy_metrics, cluster.data.join("up"));
+    let other = TcpListener::bind(address).unwrap();
+    let mut up = cluster.start_up(&data);
+    up.wait_until_it_says("node pids");
+    assert!(
+        up.output().contains("warning: there is no page") && !up.output().contains("http://"),
+        "{}",
+        up.output()
+    );
+    up.stop();
+    drop(other);
+    let mut up = cluster.start_up(&data);
+    up.wait_until_it_says(&format!("http://{address}/"));
+    assert_eq!(report(address, "a report", |_| true)["cluster"]["server"]["launcher"], "up");
+    up.stop();
+}
+
+#[test]
+fn hot_keys_large_keys_and_waits_are_found_on_both_kinds_of_port() {
+    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, workers: 2, ..Options::default() });
+    for mut client in [cluster.client(), cluster.node_client(0)] {
+        assert_eq!(client.call("HOTKEYS GET"), "$-1\r\n");
+        assert_eq!(
+            client.call("HOTKEYS START METRICS 1 NET COUNT 65"),
+            "-ERR COUNT must be between 1 and 64\r\n"
+        );
+        assert_eq!(client.call("HOTKEYS START METRICS 1 NET COUNT 2"), "+OK\r\n");
+        assert!(client.call("HOTKEYS RESET").starts_with("-ERR hotkey tracking session in progress"));
+        for command in ["SET {k}a value", "GET {k}a", "MGET {k}a {k}b", "GET c"] {
+            client.call(command);
+        }
+        assert_eq!(client.call("HOTKEYS STOP"), "+OK\r\n");
+        client.call("GET {k}b");
+        // Redis 8.8 gives the same sums.
+        let tracked = client.call("HOTKEYS GET");
+        assert!(
+            tracked.ends_with("by-net-bytes\r\n*4\r\n$4\r\n{k}a\r\n:100\r\n$4\r\n{k}b\r\n:27\r\n"),
+            "{tracked}"
+        );
+
+        // The script takes far longer than the slow log's limit of 10 ms, in slices of several turns.
+        client.send(&encode(&[b"EVAL", b"for i = 1, 5e6 do end", b"1", b"k"])).unwrap();
+        assert_eq!(client.reply(), "$-1\r\n");
+        let entry = eventually("the timing of the script", START, || {
+            let log = json_of(&mut client, "RINGFORT SLOWLOG -1");
+            let is_script = |entry: &&Value| {
+                entry["command"][0] == "EVAL" && entry["waits"]["execution_us"].as_u64() > Some(0)
+            };
+            log.as_array().and_then(|all| all.iter().find(is_script)).cloned().ok_or_else(|| log.to_string())
+        });
+        let parts = entry["waits"].as_object().unwrap().values().filter_map(Value::as_u64);
+        assert_eq!(Some(parts.sum()), entry["us"].as_u64(), "{entry}");
+    }
+    let mut client = cluster.node_client(0);
+    let keys = eventually("a search", START, || {
+        let found = json_of(&mut client, "RINGFORT BIGKEYS");
+        (found["is_searching"] == false).then(|| found["keys"].clone()).ok_or_else(|| found.to_string())
+    });
+    let bytes = client.value("MEMORY USAGE {k}a").as_integer();
+    assert_eq!(keys, json!([{ "key": "{k}a", "database": 0, "type": "string", "bytes": bytes }]));
+}
