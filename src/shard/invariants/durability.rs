@@ -16,7 +16,8 @@ pub fn synced_under_fsync(map: &ClusterMap, replica: &Group, disk: Option<&Recov
     let is_listed = map.group(id).is_some_and(|group| group.node_of(raft.replica()).is_some());
     let index = raft.persisted_index();
     let is_on = |disk: &Recovered| {
-        let terms = term_in(disk, index).zip(raft.term_at(index));
+        // The engine gives term 0 for an entry that a received snapshot is about to replace.
+        let terms = term_in(disk, index).zip(raft.term_at(index).filter(|&term| term != 0));
         index <= disk.last_index && terms.is_none_or(|(synced, own)| synced == own)
     };
     let holds = !map.fsync || !is_listed || index == 0 || disk.is_some_and(is_on);

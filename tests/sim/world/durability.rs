@@ -5,9 +5,11 @@
 //! `fsync`, and otherwise at a minority.
 
 use super::{Event, World};
+use crate::distributed;
 use crate::invariants::recover;
 use crate::node::Death;
 use crate::options::SECOND;
+use crate::transaction::Pair;
 use ringfort::shard::invariants::synced_under_fsync;
 use ringfort_wire::map::DurabilityStep;
 
@@ -113,14 +115,19 @@ impl World {
     /// Cuts the power of a node, and of as many others as the promised durability lets the cluster lose.
     pub(super) fn lose_power(&mut self, node: usize) {
         let Some(step) = self.step_of(node).filter(|_| !self.is_healed && self.can_crash()) else { return };
-        *self.report.power_losses.entry(step).or_default() += 1;
-        // The model of distributed transactions cannot follow a group that restarts from one replica.
+        let map = self.newest_map();
+        // A group with suspect replicas restarts from one of them, which the models of transactions cannot follow.
         let has_suspects = self.nodes.iter().any(|n| n.kept.as_ref().is_some_and(|map| !map.fsync));
-        if self.newest_map().fsync && !(has_suspects && crate::distributed::is_in(self.options.seed)) {
+        let has_transactions =
+            distributed::is_in(self.options.seed) || !Pair::all(self.options.seed, true).is_empty();
+        if map.fsync && !(has_suspects && has_transactions) {
             self.report.blackouts += 1;
             (0..self.nodes.len()).for_each(|node| self.die(node, Death::Crash));
-        } else {
+        } else if map.replicas > 1 {
             self.crash_minority(node);
+        } else {
+            return;
         }
+        *self.report.power_losses.entry(step).or_default() += 1;
     }
 }
