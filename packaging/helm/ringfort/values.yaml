@@ -64,7 +64,7 @@ backup:
   # A backup needs up to twice the memory of the largest partition.
   resources: {}
 
-# Whether a hook runs `ringfort apply` before each upgrade and rollback. Without it, volumes outlive a scale-down.
+# Whether a hook runs `ringfort apply` before each upgrade and rollback.
 applyHook: true
 
 logFormat: text

@@ -45,11 +45,11 @@ spec:
   # After all pods were down, none becomes ready until a majority runs.
   podManagementPolicy: Parallel
   updateStrategy:
-    # Several StatefulSets would roll at the same time, whatever the disruption budget says.
-    type: {{ if $nodes.zone }}OnDelete{{ else }}RollingUpdate{{ end }}
+    # A rolling update would stop a node while another is down, whatever the disruption budget says.
+    type: OnDelete
   persistentVolumeClaimRetentionPolicy:
-    # The hook has emptied a node before its pod goes. A later pod of that name must start without the old folder.
-    whenScaled: {{ if $.Values.applyHook }}Delete{{ else }}Retain{{ end }}
+    # Delete would also apply to `kubectl scale` and `--no-hooks`, where nothing has emptied the nodes.
+    whenScaled: Retain
     whenDeleted: Retain
   selector:
     matchLabels:
