@@ -31,6 +31,8 @@ impl Directory {
     /// Like [`peer::connect`], but connects to a member at the directory's address or the map's, whichever answers
     /// first.
     ///
+    /// Since version 0.3.0, a node with a peer secret requires TLS: use [`Self::connect_within`].
+    ///
     /// # Errors
     /// The node answers at neither address, or refuses the link.
     pub async fn connect(

@@ -9,10 +9,12 @@
 //! `docs/internals/links.md` specifies the handshake, and says why it is safe.
 
 mod handshake;
+mod plain;
 mod tls;
 
 pub(crate) use handshake::{Encryption, connect_with};
 pub use handshake::{Incoming, accept, connect_within};
+pub use plain::PlainLimits;
 
 use crate::peer::read_frame_up_to;
 use crate::stream::{ClientSocket, ClientStream, Writer};

@@ -5,12 +5,13 @@
 use ringfort_proxy::{ProxyOptions, Running, ServerError, start};
 use ringfort_resp::{Command, ReplyWriter, reply};
 use ringfort_ring::{NodeId, PartitionCount};
-use ringfort_wire::hello::{Channel, Hello, HelloAck, Responder};
+use ringfort_wire::hello::{Channel, HelloAck, Responder};
 use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::secret::NONCE_BYTES;
 use ringfort_wire::{
-    ClusterMap, FEATURE_LEVEL, Kind, MetaAnswer, Reply, Request, RequestKind, Status, frame,
+    ClusterMap, FEATURE_LEVEL, Kind, MetaAnswer, PeerSecret, Reply, Request, RequestKind, Status, frame,
+    level,
 };
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -25,6 +26,8 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// How long the fake node takes to change the map. This is longer than the timeout of a handshake.
 const SLOW_CHANGE: Duration = Duration::from_millis(1200);
 const NODE_WORKERS: u16 = 2;
+/// The first byte of a TLS connection.
+const TLS_HANDSHAKE: u8 = 22;
 
 #[derive(Default)]
 struct Session {
@@ -52,6 +55,31 @@ struct Node {
     is_silent: AtomicBool,
     data: Mutex<Data>,
     moved: OnceLock<Moved>,
+    old: OnceLock<Old>,
+}
+
+/// The state of a node that has a peer secret and knows no TLS, like version 0.2.0. Like a relay before such a node, it
+/// never closes a link.
+struct Old {
+    secret: PeerSecret,
+    /// Whether the map has the newest feature level.
+    is_upgraded: AtomicBool,
+    /// The number of open links.
+    links: Mutex<usize>,
+    closed: Condvar,
+}
+
+impl Old {
+    fn serve(&self, node: &Node, stream: TcpStream) {
+        let mut first = [0];
+        if stream.peek(&mut first).is_err() || first == [TLS_HANDSHAKE] {
+            return;
+        }
+        *self.links.lock().unwrap() += 1;
+        node.serve(stream);
+        *self.links.lock().unwrap() -= 1;
+        self.closed.notify_all();
+    }
 }
 
 /// The state of a node that has lost all its partitions, and rejects requests faster than it serves the new map.
@@ -92,13 +120,17 @@ impl Node {
             is_silent: AtomicBool::new(false),
             data: Mutex::default(),
             moved: OnceLock::new(),
+            old: OnceLock::new(),
         });
         let accepting = Arc::clone(&node);
         // The threads end with the test's process.
         std::thread::spawn(move || {
             for stream in listener.incoming() {
                 let node = Arc::clone(&accepting);
-                std::thread::spawn(move || node.serve(stream.unwrap()));
+                std::thread::spawn(move || match node.old.get() {
+                    Some(old) => old.serve(&node, stream.unwrap()),
+                    None => node.serve(stream.unwrap()),
+                });
             }
         });
         node
@@ -107,10 +139,15 @@ impl Node {
     fn map(&self) -> ClusterMap {
         let id = NodeId(self.id.to_owned());
         let group = || MapGroup::new(vec![MapSeat { node: id.clone(), replica: 1 }], id.clone());
+        let (epoch, feature_level) = match self.old.get().map(|old| old.is_upgraded.load(Ordering::Relaxed)) {
+            None => (self.epoch, FEATURE_LEVEL),
+            Some(false) => (self.epoch, level::SCRIPTS),
+            Some(true) => (self.epoch + 1, FEATURE_LEVEL),
+        };
         ClusterMap {
             cluster_id: 9,
             name: "test".to_owned(),
-            epoch: self.epoch,
+            epoch,
             partitions: PartitionCount::new(16).unwrap(),
             replicas: 1,
             fsync: false,
@@ -129,7 +166,7 @@ impl Node {
             meta: group(),
             groups: (0..16).map(|_| group()).collect(),
             next_replica: 2,
-            feature_level: FEATURE_LEVEL,
+            feature_level,
             settings: Default::default(),
             moving: Default::default(),
             former_nodes: Default::default(),
@@ -148,6 +185,7 @@ impl Node {
     fn serve(&self, mut stream: TcpStream) {
         let mut input = Vec::new();
         let mut channel = None;
+        let mut responder = Responder::new(self.old.get().map(|old| &old.secret), [0; NONCE_BYTES]);
         let mut served = 0;
         loop {
             let mut out = Vec::new();
@@ -155,18 +193,20 @@ impl Node {
             while let Some(frame) = frame::next(&input[consumed..]).unwrap() {
                 consumed += frame.consumed;
                 match (frame.kind, channel) {
-                    (Kind::Hello, None) => {
-                        let hello = Hello::decode(frame.body).unwrap();
+                    (kind, None) => {
+                        let Some(hello) = responder.take(kind, frame.body, &mut out).unwrap() else {
+                            continue;
+                        };
                         assert!(hello.to_worker < NODE_WORKERS);
                         channel = Some((hello.channel, hello.to_worker));
                         let ack = HelloAck {
-                            feature_level: FEATURE_LEVEL,
+                            feature_level: self.old.get().map_or(FEATURE_LEVEL, |_| level::SCRIPTS),
                             cluster_id: 9,
                             store_id: 1,
                             workers: NODE_WORKERS,
                             node: self.id.to_owned(),
                         };
-                        Responder::new(None, [0; NONCE_BYTES]).accept(&ack, &mut out);
+                        responder.accept(&ack, &mut out);
                     }
                     (Kind::MapGet, Some((Channel::Control, _))) => {
                         let epoch = u64::from_le_bytes(frame.body[..8].try_into().unwrap());
@@ -383,6 +423,27 @@ fn pipelined_commands_in_odd_splits_are_answered_in_order() {
             assert_eq!(client.receive(), expected, "{command} in pieces of {piece}");
         }
     }
+    running.stop();
+}
+
+#[test]
+fn plain_links_end_when_the_feature_level_rises() {
+    let (node, secret) = (Node::start(), PeerSecret::new(b"0123456789abcdef").unwrap());
+    let old = node.old.get_or_init(|| Old {
+        secret: secret.clone(),
+        is_upgraded: AtomicBool::new(false),
+        links: Mutex::new(0),
+        closed: Condvar::new(),
+    });
+    let running = start(ProxyOptions { secret: Some(secret), ..options(node.addr) }).unwrap();
+    wait_until_ready(&running);
+    assert_eq!(Client::connect(&running).ask("SET a 1\r\n"), "+OK\r\n");
+    assert_ne!(*old.links.lock().unwrap(), 0);
+
+    old.is_upgraded.store(true, Ordering::Relaxed);
+    let open =
+        *old.closed.wait_timeout_while(old.links.lock().unwrap(), PATIENCE, |open| *open > 0).unwrap().0;
+    assert_eq!(open, 0);
     running.stop();
 }
 

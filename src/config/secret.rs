@@ -3,6 +3,7 @@
 use super::{Config, secret_file};
 use ringfort_wire::PeerSecret;
 use ringfort_wire::secret::SECRET_BYTES_MAX;
+use std::io::ErrorKind;
 use std::path::Path;
 
 /// What the file of the second secret adds to the name of the first. A config key instead would have to come and go with
@@ -25,7 +26,8 @@ pub(crate) fn read(path: &Path) -> anyhow::Result<PeerSecret> {
     let secret = read_one(path, "peer_secret_file")?;
     let also = path.with_added_extension(ALSO_EXTENSION);
     // An empty file counts as none, because Compose needs a file for each secret that it mounts.
-    if !also.metadata().is_ok_and(|file| file.len() > 0) {
+    // After any other error than a missing file, reading fails too and says why.
+    if also.metadata().map_or_else(|error| error.kind() == ErrorKind::NotFound, |file| file.len() == 0) {
         return Ok(secret);
     }
     let second = read_one(&also, "beside peer_secret_file")?;
@@ -74,6 +76,14 @@ mod tests {
         assert_eq!(written("0123456789abcdef", 0o440), Ok(()), "an empty second file is none");
         fs::write(folder.join("secret.also"), "short").unwrap();
         assert!(read(&path).unwrap_err().to_string().contains("secret.also"));
+        // A link to itself is inaccessible even to root.
+        fs::remove_file(folder.join("secret.also")).unwrap();
+        std::os::unix::fs::symlink("secret.also", folder.join("secret.also")).unwrap();
+        let inaccessible = read(&path).unwrap_err().to_string();
+        assert!(
+            inaccessible.contains("secret.also (beside peer_secret_file) cannot be read"),
+            "{inaccessible}"
+        );
         let missing = read(&folder.join("none")).unwrap_err().to_string();
         assert!(
             missing.ends_with("(peer_secret_file) cannot be read: no such file or directory"),

@@ -13,8 +13,8 @@ use crate::worker::WorkerMessage;
 use crate::worker::shared::{LINKS_MAX, Links, Shared};
 use crate::worker::shell::refusals::STARTING;
 use crate::worker::shell::{AcceptedLink, Inbox, Input};
-use ringfort_net::link::{self, Link};
-use ringfort_net::{faults, meta, peer};
+use ringfort_net::link::{self, Link, PlainLimits};
+use ringfort_net::{faults, meta, peer, system};
 use ringfort_ring::NodeId;
 use ringfort_session::open_files;
 use ringfort_wire::frame::{self, Kind, MAP_WAIT_MS_MAX};
@@ -539,7 +539,8 @@ impl Control {
         }
     }
 
-    /// Fetches newer maps from one node, until it has had none for [`MAP_WAIT`].
+    /// Fetches newer maps from one node, until it has had none for [`MAP_WAIT`], or a plain link reaches its
+    /// [limits](PlainLimits).
     ///
     /// A member of the meta group gets maps through its replica anyway. It only checks for missed ones,
     /// [`MEMBER_QUERIES`] times per link.
@@ -547,8 +548,9 @@ impl Control {
         let wait = if is_member { Duration::ZERO } else { MAP_WAIT };
         let mut queries_left = if is_member { MEMBER_QUERIES } else { 1 };
         let (directory, secret) = (&self.shared.directory, self.secret.as_ref());
-        let (mut stream, _) =
+        let (mut stream, ack) =
             directory.connect_within(PROBE_TIMEOUT, map, node, &self.hello(), secret).await?;
+        let plain = PlainLimits::of(&stream, &ack, secret);
         let (mut question, mut answer) = (Vec::new(), Vec::new());
         while let Some(known) = self.shared.map() {
             question.clear();
@@ -556,6 +558,10 @@ impl Control {
             stream.write_all(&question).await?;
             let answered = stream.read_frame(&mut answer);
             let kind = tokio::time::timeout(wait + PROBE_TIMEOUT, answered).await??;
+            // Check after the wait, so that no map is taken from a plain link once the level has risen.
+            if plain.is_some_and(|plain| plain.ends_map_link(self.shared.level(), system::now())) {
+                break;
+            }
             anyhow::ensure!(kind == Kind::Map, "a question for the map was answered by something else");
             if answer.is_empty() {
                 queries_left -= 1;

@@ -3,7 +3,7 @@
 //! Versions before 0.3.0 know no TLS, so a rolling upgrade needs plain links too. Two rules keep somebody in the middle
 //! from forcing one:
 //!
-//! - A node refuses a plain link from a process that can encrypt. The proof covers the feature level that says so.
+//! - Each end refuses a plain link with a process that can encrypt. The proofs cover the feature levels that say so.
 //! - Once the cluster's level requires TLS, nobody tries a plain link, and older processes are refused by their level.
 
 use super::{Link, tls};
@@ -74,6 +74,9 @@ pub(crate) async fn connect_with(
     let attempt = |address| async move {
         let mut link = open(address, encryption).await?;
         let ack = initiate(&mut link, hello.clone(), secret).await?;
+        if secret.is_some() && !link.is_tls() && ack.feature_level >= TLS_LEVEL {
+            return Err(refusal(DOWNGRADED.to_owned()));
+        }
         check(&ack)?;
         Ok((link, ack))
     };

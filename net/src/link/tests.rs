@@ -66,10 +66,15 @@ async fn answer(listener: &TcpListener) -> Opened {
 
 /// Answers the next connection as version 0.2.0 does.
 async fn answer_as_old(listener: &TcpListener) -> io::Result<TcpStream> {
+    answer_without_tls(listener, OLD).await
+}
+
+/// Answers the next connection without TLS, as a node that supports `level`.
+async fn answer_without_tls(listener: &TcpListener, level: u16) -> io::Result<TcpStream> {
     let (mut tcp, secret, mut out) = (next(listener).await, secret(), Vec::new());
     let mut responder = Responder::new(Some(&secret), peer::nonce()?);
     peer::greet(&mut tcp, &mut responder).await?;
-    responder.accept(&ack(OLD), &mut out);
+    responder.accept(&ack(level), &mut out);
     tcp.write_all(&out).await?;
     Ok(tcp)
 }
@@ -161,19 +166,41 @@ fn a_relay_that_blocks_tls_gets_no_plain_link() {
 }
 
 #[test]
+fn the_caller_refuses_a_plain_link_with_a_node_that_can_encrypt() {
+    run(async {
+        let (listener, address) = listen().await;
+        let node = async {
+            drop(next(&listener).await);
+            answer_without_tls(&listener, FEATURE_LEVEL).await.unwrap()
+        };
+        let (caller, _tcp) = tokio::join!(call(address, 0), node);
+        assert_refused(caller, "although both sides can encrypt");
+    });
+}
+
+#[test]
 fn an_older_process_has_plain_links_until_the_level_is_raised() {
     run(async {
         let (listener, address) = listen().await;
         let (text, secret) = (address.to_string(), secret());
-        let (old, node) = tokio::join!(peer::connect(&text, hello(OLD), Some(&secret)), answer(&listener));
-        assert!(old.is_ok() && !node.unwrap().is_tls());
+        let (caller, node) = tokio::join!(peer::connect(&text, hello(OLD), Some(&secret)), answer(&listener));
+        assert!(!node.unwrap().is_tls());
+        // Version 0.2.0 would keep this link, but the caller here is of this version.
+        assert!(caller.unwrap_err().to_string().contains("although both sides can encrypt"));
 
         let old_node = async {
             answer_as_old(&listener).await.expect_err("a ClientHello is no frame");
             answer_as_old(&listener).await.unwrap()
         };
         let (caller, _tcp) = tokio::join!(call(address, OLD), old_node);
-        assert!(!caller.unwrap().is_tls());
+        let link = caller.unwrap();
+        assert!(!link.is_tls());
+        let before = crate::system::now();
+        let limits = PlainLimits::of(&link, &ack(OLD), Some(&secret)).unwrap();
+        assert!(!limits.ends_map_link(OLD, before) && limits.ends_map_link(level::BOUNDS, before));
+        assert!(limits.ends_map_link(OLD, crate::system::now() + plain::MAP_LINK_AGE_MAX));
+        assert!(PlainLimits::of(&link, &ack(OLD), None).is_none());
+        assert!(PlainLimits::of(&pair().await.0, &ack(FEATURE_LEVEL), Some(&secret)).is_none());
 
         // A second connection would get no answer, and the test would meet its deadline.
         let (caller, _) = tokio::join!(call(address, FEATURE_LEVEL), answer_as_old(&listener));

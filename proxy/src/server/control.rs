@@ -5,7 +5,9 @@ use super::link::hello;
 use core::time::Duration;
 use ringfort_net::current_map::survey;
 use ringfort_net::directory::Directory;
-use ringfort_net::{link, peer, resolver};
+use ringfort_net::link::{self, PlainLimits};
+use ringfort_net::system::now;
+use ringfort_net::{peer, resolver};
 use ringfort_wire::hello::{Channel, HelloAck};
 use ringfort_wire::{ClusterMap, Kind, frame};
 use std::collections::BTreeMap;
@@ -84,7 +86,8 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
         id if cluster_id != 0 && id != cluster_id => Err(io::Error::other(OTHER_CLUSTER)),
         _ => Ok(()),
     };
-    let (mut stream, _) = link::connect_within(MAP_TIMEOUT, address, &hello, secret, level, check).await?;
+    let (mut stream, ack) = link::connect_within(MAP_TIMEOUT, address, &hello, secret, level, check).await?;
+    let plain = PlainLimits::of(&stream, &ack, secret);
     let mut body = Vec::new();
     // The first request does not wait, and `map_wanted` cannot interrupt it. That signal repeats for as long as the map
     // is stale, so no request would ever finish.
@@ -103,6 +106,11 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
                 return Err(io::Error::other("another node has a newer cluster map than this one"));
             }
         };
+        // Check after the wait, so that no map is taken from a plain link once the level has risen.
+        let level = shared.maps.borrow().as_ref().map_or(0, |map| map.feature_level);
+        if plain.is_some_and(|plain| plain.ends_map_link(level, now())) {
+            return Err(io::Error::other("the link is not encrypted, and must be opened again"));
+        }
         if kind != Kind::Map {
             return Err(io::Error::other("the node did not answer with a map"));
         }

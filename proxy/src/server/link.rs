@@ -6,7 +6,7 @@ use core::cell::{Cell, RefCell};
 use core::future::poll_fn;
 use core::task::{Context, Poll};
 use core::time::Duration;
-use ringfort_net::link::{Link, connect_within};
+use ringfort_net::link::{Link, PlainLimits, connect_within};
 use ringfort_net::peer::{self, invalid};
 use ringfort_wire::FEATURE_LEVEL;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
@@ -129,7 +129,14 @@ pub(super) async fn hold(worker: Rc<Worker>, link: Rc<LinkShell>) {
                     tracing::debug!(node = %link.wanted.node, worker = link.wanted.link.worker, "link up");
                     pause = RECONNECT_PAUSE;
                     worker.turns.request();
-                    let error = serve(&worker, &link, &stream).await;
+                    let error = match PlainLimits::of(&stream, &ack, worker.shared.options.secret.as_ref()) {
+                        None => serve(&worker, &link, &stream).await,
+                        Some(limits) => tokio::select! {
+                            biased;
+                            error = outgrown(&worker, limits) => error,
+                            error = serve(&worker, &link, &stream) => error,
+                        },
+                    };
                     tracing::debug!(node = %link.wanted.node, worker = link.wanted.link.worker, %error, "link down");
                     worker.core.borrow_mut().link_down(link.wanted.link, worker.shared.now_us());
                 }
@@ -159,6 +166,14 @@ async fn connect(worker: &Worker, link: &LinkShell) -> io::Result<(Link, HelloAc
     socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
     socket.set_recv_buffer_size(REPLY_BUFFER_BYTES)?;
     Ok((stream, ack))
+}
+
+/// Waits until the cluster's feature level rules out a plain link. Returns the reason for ending the link.
+async fn outgrown(worker: &Worker, limits: PlainLimits) -> io::Error {
+    let mut maps = worker.shared.maps.subscribe();
+    // This cannot fail, because the worker holds the sender.
+    let _ = maps.wait_for(|map| map.as_ref().is_some_and(|map| limits.is_outgrown(map.feature_level))).await;
+    io::Error::other("the link is not encrypted, and the cluster's feature level has risen above the node's")
 }
 
 /// The handshake message that a proxy sends first.
