@@ -47,6 +47,9 @@ pub(crate) struct Connection {
     /// Whether `database` is unsharded and no command has yet found it at the cluster's feature level. SELECT cannot
     /// check that before the first cluster map.
     pub(crate) is_database_unchecked: bool,
+    /// Whether `database` was selected before the connection had a user, and no user's rights have allowed it yet.
+    /// `is_database_unchecked` is then set too, which keeps the connection off the fast path.
+    pub(crate) is_database_unjudged: bool,
     /// The partition that [RINGFORT SELECT](partition) has chosen.
     pub(crate) partition: Option<PartitionId>,
     pub(crate) order: Order,
@@ -84,6 +87,7 @@ impl Connection {
             protocol: Protocol::Resp2,
             database: 0,
             is_database_unchecked: false,
+            is_database_unjudged: false,
             partition: None,
             order: Order::default(),
             acknowledgement: Acknowledgement::default(),
@@ -296,6 +300,9 @@ impl Connection {
             Command::Acl => return acl::execute(spec, args, host, self, out),
             Command::Select => {
                 self.select(database_of(args.get(1), host)?);
+                self.is_database_unjudged =
+                    self.database != 0 && (host.map().is_none() || !self.is_authenticated());
+                self.is_database_unchecked |= self.is_database_unjudged;
                 out.ok();
             }
             // Reached only inside a transaction, whose EXEC has already cleared the watched keys.
@@ -370,6 +377,7 @@ impl Connection {
     fn select(&mut self, database: u8) {
         (self.database, self.partition) = (database, None);
         self.is_database_unchecked = unsharded_slot(database).is_some();
+        self.is_database_unjudged = false;
         self.record.database.store(database, Relaxed);
     }
 

@@ -94,6 +94,11 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
     if let Some(refusal) = connection.judge(spec, args) {
         return refusal;
     }
+    if connection.is_database_unjudged
+        && let Err(error) = connection.judge_database(spec, host)
+    {
+        return Dispatch::Error(Some(spec), error);
+    }
     if let Some(error) = late_error {
         return Dispatch::Fails(spec, error);
     }
@@ -119,7 +124,7 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
         && let Some(map) = host.map()
     {
         if connection.database < level::databases(map.feature_level) {
-            connection.is_database_unchecked = false;
+            connection.is_database_unchecked = connection.is_database_unjudged;
         } else if spec.scope != Scope::Connection || matches!(spec.command, Command::Info | Command::Memory) {
             return Dispatch::Error(Some(spec), NO_UNSHARDED_DATABASES.to_owned());
         }

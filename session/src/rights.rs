@@ -3,10 +3,11 @@
 //! `Connection::rights` is `None` for a user that may do everything, who therefore pays one test. When a user changes, the
 //! process takes its connections off the fast path, and each fetches the new rights with its next command.
 
+use crate::commands::auth::concerns_only_itself;
 use crate::commands::blocking::Wait;
-use crate::connection::Connection;
+use crate::connection::{Connection, Outcome};
 use crate::dispatch::Dispatch;
-use crate::{Args, Session};
+use crate::{Args, Host, Session};
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_wire::acl::{Denial, Reason, Rights};
 use std::sync::Arc;
@@ -43,6 +44,26 @@ impl Connection {
             Reason::SortPattern => Dispatch::Fails(spec, error),
             _ => Dispatch::Error(Some(spec), error),
         })
+    }
+
+    /// Judges a SELECT that was accepted before the connection had a user, now that the admitted command `spec` could use
+    /// its database.
+    ///
+    /// # Errors
+    /// The text of the error reply. The database stays selected, because the client would not notice a change to another.
+    #[cold]
+    pub(crate) fn judge_database(&mut self, spec: &CommandSpec, host: &dyn Host) -> Outcome {
+        if host.map().is_none() || spec.command == Command::Auth || concerns_only_itself(spec) {
+            return Ok(());
+        }
+        if let Some(rights) = self.rights.as_deref() {
+            let database = self.database.to_string();
+            let words = ["select", database.as_str()];
+            let verdict = rights.judge(Command::Select.spec(), words.len(), &|i| words[i].as_bytes(), &mut 0);
+            verdict.map_err(|denial| self.deny(rights, &denial))?;
+        }
+        self.is_database_unjudged = false;
+        Ok(())
     }
 
     /// Logs a denial, and returns the text of its error reply.

@@ -207,7 +207,7 @@ impl<'a> Loader<'a> {
     })?;
         // The users come last, because they may change the password with which the keys are written.
         if let Some(users) = users {
-            let users = users::Plan::new(self.target, users, false)?;
+            let users = users::Plan::new(self.target, users, users::Source::Backup)?;
             for line in users.difference() {
                 progress.say("user", &line, json!({ "line": line }));
             }

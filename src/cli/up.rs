@@ -128,9 +128,6 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let crate::config::ProxyConfig { listen, metrics, .. } = proxy.looked_up()?;
     config.load_tls(&file)?;
     config.load_peer_secret()?;
-    if let Some(password) = config.load_password()? {
-        super::client::use_first_password(password);
-    }
     let data_dir = args.data_dir.unwrap_or_else(|| default_data_dir(&config.cluster.name));
     // Take the lock before reading the nodes' maps or writing any file, so that two `up`s cannot share a folder.
     let _lock = prepare::lock(&data_dir)?;
@@ -175,7 +172,13 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
 
 /// Decides what to start, from the config file and the cluster that is already in the data folder, if any.
 fn start(config: Config, file: &Path, data_dir: &Path) -> anyhow::Result<decide::Start> {
-    let Some(map) = prepare::newest_map(data_dir)? else {
+    let map = prepare::newest_map(data_dir)?;
+    // Only a cluster that has yet to form needs the file. Later it merely lets `up` authenticate.
+    let is_gone = map.is_some() && config.password_file().is_some_and(|path| !path.exists());
+    if !is_gone && let Some(password) = config.load_password()? {
+        super::client::use_first_password(password);
+    }
+    let Some(map) = map else {
         return Ok(decide::Start { running: config.clone(), file: config, ignored: Vec::new() });
     };
     let (file, data_dir) = (file.display(), data_dir.display());

@@ -1,6 +1,8 @@
 //! `ringfort users` makes the cluster's users equal to those of an ACL file. `ringfort restore --users` does the same with
 //! those of a backup.
 
+mod reset;
+
 use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -9,7 +11,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ringfort_loadgen::conn::login;
 use ringfort_loadgen::terminal::escape;
-use ringfort_resp::Value;
+use ringfort_resp::{Value, commands};
 use ringfort_wire::acl::{DEFAULT_USER, OPEN_LINE, USERS_BYTES_MAX, USERS_MAX, User, check_name};
 
 use super::client::{AccessDenied, Client};
@@ -28,23 +30,30 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 ///
 /// Each line is `user NAME RULES...`. The whole file is checked first, and the difference is printed before it is
 /// applied. Each user in the file gets exactly its rules. Other users stay, unless --prune is given; `default` is never
-/// deleted.
+/// deleted. A file is refused if no user could run ACL SETUSER afterwards.
+///
+/// --reset-default ends a lock-out. It needs no login: the meta group is contacted at its peer ports, with the config
+/// file's peer secret. The new password is that in RINGFORT_PASSWORD, or else that of `password_file`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   ringfort users users.acl --dry-run    only print the difference
   ringfort users users.acl              create and change users
-  ringfort users users.acl --prune      and delete those that it lacks")]
+  ringfort users users.acl --prune      and delete those that it lacks
+  ringfort users --reset-default        let `default` do everything again")]
 pub(super) struct Args {
     /// The ACL file, or - for stdin
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
+    #[arg(value_name = "FILE", required_unless_present = "reset_default")]
+    file: Option<PathBuf>,
     /// Delete the users that the file does not have
     #[arg(long)]
     prune: bool,
     /// Print the difference, and change nothing
     #[arg(long)]
     dry_run: bool,
+    /// Turn the user `default` on, with all rights and a new password
+    #[arg(long, conflicts_with_all = ["file", "prune", "dry_run", "at"])]
+    reset_default: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -57,6 +66,17 @@ pub(super) struct Users(BTreeMap<String, User>);
 pub(super) struct Plan {
     client: Client,
     edits: Vec<Edit>,
+    /// Whether the `default` of a backup is left out, because it would open the cluster.
+    keeps_default: bool,
+}
+
+/// Where the wanted users come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    /// An ACL file. `prunes` deletes the users that it lacks.
+    File { prunes: bool },
+    /// A backup, which may be that of a cluster without a password.
+    Backup,
 }
 
 /// One user before and after; `None` where it does not exist.
@@ -68,8 +88,9 @@ struct Edit {
 }
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
-    let wanted = Users::parse(&read(&args.file)?, &args.file.display().to_string())?;
-    let plan = Plan::new(&args.target, wanted, args.prune)?;
+    let Some(file) = args.file.filter(|_| !args.reset_default) else { return reset::run(&args.target) };
+    let wanted = Users::parse(&read(&file)?, &file.display().to_string())?;
+    let plan = Plan::new(&args.target, wanted, Source::File { prunes: args.prune })?;
     for line in plan.difference() {
         out(&line);
     }
@@ -128,6 +149,11 @@ impl Users {
         Ok(users)
     }
 
+    /// Whether `default` is among the users, and needs no password.
+    fn is_open(&self) -> bool {
+        self.0.get(DEFAULT_USER).is_some_and(|user| user.accepts(None))
+    }
+
     fn add(&mut self, line: &str) -> Result<(), String> {
         let without_code = |error: &str| error.trim_start_matches("ERR ").to_owned();
         let mut words = line.split_ascii_whitespace();
@@ -149,15 +175,25 @@ impl Plan {
     /// Compares `wanted` with the users of the first process of `target` that answers.
     ///
     /// # Errors
-    /// No process answers, or access is denied.
-    pub(super) fn new(target: &Target, wanted: Users, prunes: bool) -> anyhow::Result<Self> {
+    /// No process answers, access is denied, or nobody could change the users afterwards.
+    pub(super) fn new(target: &Target, mut wanted: Users, source: Source) -> anyhow::Result<Self> {
         let mut failure = anyhow::anyhow!("the cluster has no address");
         for (_, address) in processes(target)? {
             match connect(&address).and_then(|mut client| Ok((client.call(&["ACL", "LIST"])?, client))) {
                 Ok((list, client)) => {
                     let current = Users::parse(&lines_of(&list)?.join("\n"), "ACL LIST")?;
                     let own = login().map_or_else(|| DEFAULT_USER.to_owned(), |(user, _)| user);
-                    return Ok(Self { client, edits: edits(current, wanted, prunes, &own) });
+                    let keeps_default = source == Source::Backup && wanted.is_open() && !current.is_open();
+                    if keeps_default {
+                        wanted.0.remove(DEFAULT_USER);
+                    }
+                    let prunes = source == Source::File { prunes: true };
+                    anyhow::ensure!(
+                        leaves_an_administrator(&current, &wanted, prunes),
+                        "afterwards no user could log in and run ACL SETUSER, so no user was changed: give one of them \
+                         `on`, a password and `+acl`"
+                    );
+                    return Ok(Self { client, edits: edits(current, wanted, prunes, &own), keeps_default });
                 }
                 Err(error) if error.is::<AccessDenied>() => return Err(error),
                 Err(error) => {
@@ -170,7 +206,8 @@ impl Plan {
 
     /// The lines that go and come. No password or hash is shown.
     pub(super) fn difference(&self) -> Vec<String> {
-        self.edits.iter().flat_map(Edit::lines).collect()
+        let kept = "the user default stays as it is: in the backup it needs no password, which would open this cluster";
+        self.edits.iter().flat_map(Edit::lines).chain(self.keeps_default.then(|| kept.to_owned())).collect()
     }
 
     /// Makes the changes, each user's at once. Returns a summary.
@@ -204,6 +241,20 @@ impl Plan {
         let [new, changed, deleted] = [(false, true), (true, true), (true, false)].map(count);
         format!("users: {new} {}, {changed} {}, {deleted} {}", words[0], words[1], words[2])
     }
+}
+
+/// Whether some user can log in and run ACL SETUSER after the [`edits`].
+fn leaves_an_administrator(current: &Users, wanted: &Users, prunes: bool) -> bool {
+    let words: [&[u8]; 3] = [b"ACL", b"SETUSER", DEFAULT_USER.as_bytes()];
+    let spec = commands::lookup(words[0]).and_then(|acl| acl.validate(words[1..].iter().copied()).ok());
+    let spec = spec.expect("the command table has ACL SETUSER");
+    let stays = |name: &String| !wanted.0.contains_key(name) && (!prunes || name == DEFAULT_USER);
+    current.0.iter().filter(|(name, _)| stays(name)).chain(&wanted.0).any(|(name, user)| {
+        user.accepts(user.passwords().first())
+            && user
+                .restrictions(name)
+                .is_none_or(|rights| rights.judge(spec, words.len(), &|i| words[i], &mut 0).is_ok())
+    })
 }
 
 /// Lists the changes. That of the user `own` comes last, because it may take the right to make the others.
@@ -249,6 +300,23 @@ mod tests {
              f:6: the user 'a' is there twice\n\
              f:7: Error in ACL SETUSER modifier '\\u{1b}[2J': Syntax error"
         );
+    }
+
+    #[test]
+    fn somebody_must_be_able_to_change_the_users_afterwards() {
+        let current = Users::parse("user default off nopass +@all\nuser ops on >a +@all", "").unwrap();
+        for (file, prunes, is_accepted) in [
+            ("", false, true),
+            ("", true, false),
+            ("user ops off >a +@all", false, false),
+            ("user ops on +@all", false, false),
+            ("user ops on >a +@all -acl|setuser", false, false),
+            ("user new on >a (+acl|setuser)", true, true),
+            ("user default on nopass +acl", true, true),
+        ] {
+            let wanted = Users::parse(file, "").unwrap();
+            assert_eq!(leaves_an_administrator(&current, &wanted, prunes), is_accepted, "{file}");
+        }
     }
 
     #[test]

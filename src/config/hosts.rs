@@ -23,7 +23,8 @@ pub struct Hosts {
     pub(crate) sentinel: Option<SocketAddr>,
     /// The listen address of a node's Sentinel port for TLS clients.
     pub(crate) tls_sentinel: Option<SocketAddr>,
-    /// In a node, the file of [`Config::password_file`](super::Config::password_file), for the same reason.
+    /// In a node, the file of [`Config::password_file`](super::Config::password_file). It has nothing to do with hosts, but
+    /// belongs in `ClusterConfig`, which like `Config` is released with only public fields: a new one would break callers.
     pub(super) password_file: Option<std::path::PathBuf>,
 }
 

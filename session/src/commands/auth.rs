@@ -30,16 +30,10 @@ impl Connection {
     /// The text of the error reply.
     pub(crate) fn admit(&mut self, spec: &CommandSpec, host: &dyn Host) -> Outcome {
         let Some(map) = host.map() else {
-            // It is not known yet whether there is a password, so refuse the commands that reveal or affect other
-            // clients.
-            let is_about_others = match spec.command {
-                Command::Auth | Command::Monitor | Command::SlowLog | Command::HotKeys => true,
-                Command::Ringfort => matches!(spec.short_name(), "slowlog" | "bigkeys"),
-                Command::Acl => spec.flags.contains(&"admin"),
-                Command::Client => matches!(spec.short_name(), "kill" | "list" | "pause"),
-                _ => false,
-            };
-            return if is_about_others { Err(NO_MAP.to_owned()) } else { Ok(()) };
+            // It is not known yet whether there is a password. `ringfort status` and `up` need only RINGFORT MAP and NODE,
+            // which lack the flag. Libraries send CONFIG GET when they connect, and without a map it has no password to show.
+            let is_admin = spec.flags.contains(&"admin") && spec.name != "config|get";
+            return if is_admin || spec.command == Command::Auth { Err(NO_MAP.to_owned()) } else { Ok(()) };
         };
         if self.is_authenticated() && self.follow_user() {
             self.knows_password = true;
@@ -144,7 +138,7 @@ impl Session {
 }
 
 /// Whether a command neither shows nor changes anything but its own connection. Libraries send these when they connect.
-fn concerns_only_itself(spec: &CommandSpec) -> bool {
+pub(crate) fn concerns_only_itself(spec: &CommandSpec) -> bool {
     match spec.command {
         Command::Client => matches!(spec.short_name(), "setname" | "setinfo" | "id"),
         command => matches!(

@@ -242,6 +242,8 @@ fn users_come_from_a_file_or_a_backup_and_no_password_is_stored() {
     assert!(!succeeds(ops, "restore all.rdb").contains("user"));
     assert!(succeeds(ops, "restore all.rdb --users").contains("users: 1 created, 0 changed, 0 deleted"));
 
+    check_lock_out(&cluster);
+
     ["users.acl", "first"].iter().for_each(|name| std::fs::remove_file(folder.join(name)).unwrap());
     cluster.kill(0);
     cluster.start_node(0);
@@ -249,4 +251,36 @@ fn users_come_from_a_file_or_a_backup_and_no_password_is_stored() {
     let after = log_in(cluster.addresses[0].proxy, "ops sesame-2").value("ACL LIST");
     assert_eq!(after, before);
     assert!(is_stored(&folder, b"+set") && !is_stored(&folder, b"sesame"), "in data, logs or the backup");
+}
+
+/// Starts and ends with the users `default` (password `sesame-1`, as in `password_file`), `ops` and `app`.
+fn check_lock_out(cluster: &Cluster) {
+    let ops = ("ops", "sesame-2");
+    let says = |login, args, is_success, text: &str| {
+        let outcome = tool(cluster, login, args);
+        assert!(outcome.0 == is_success && outcome.1.contains(text), "{args}: {outcome:?}");
+    };
+    std::fs::write(cluster.config_path().with_file_name("users.acl"), "user default off\n").unwrap();
+    says(ops, "users users.acl --prune", false, "no user could log in and run ACL SETUSER");
+
+    // The backup of an open cluster does not open another.
+    let node = &mut log_in(cluster.addresses[0].client, "ops sesame-2");
+    change(node, "ACL SETUSER default nopass -keys");
+    says(ops, "backup open.rdb", true, "");
+    change(node, "ACL SETUSER default >sesame-1 +@all");
+    says(ops, "restore open.rdb --users", true, "the user default stays as it is");
+    assert!(!node.call("ACL GETUSER default").contains("nopass"));
+
+    // The password of another user is not given to `default`.
+    for (login, source, password) in
+        [(("default", "sesame-4"), "RINGFORT_PASSWORD", "sesame-4"), (ops, "password_file", "sesame-1")]
+    {
+        change(node, "ACL SETUSER default reset");
+        says(login, "users --reset-default", true, source);
+        change(&mut log_in(cluster.addresses[0].proxy, &format!("default {password}")), "ACL SETUSER app");
+    }
+    let config = std::fs::read_to_string(cluster.config_path()).unwrap();
+    std::fs::write(cluster.config_path(), cluster.config_text()).unwrap();
+    says(("default", ""), "users --reset-default", false, "default needs a password");
+    std::fs::write(cluster.config_path(), config).unwrap();
 }

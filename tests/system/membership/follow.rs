@@ -400,3 +400,23 @@ fn what_had_to_be_recovered_is_said() {
     up.says("up to a second of writes before it may be gone");
     assert_eq!(up.cluster.client().call("GET k"), "$1\r\nv\r\n");
 }
+
+#[test]
+fn the_password_file_is_needed_only_until_the_cluster_has_formed() {
+    use std::os::unix::fs::PermissionsExt as _;
+    let cluster = Cluster::prepare(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let file = cluster.config_path().with_file_name("first");
+    let config = cluster.config_text().replace("[proxy]", "password_file = \"first\"\n[proxy]");
+    fs::write(cluster.config_path(), config).unwrap();
+    let mut up = Up { process: Up::run(&cluster, 0), cluster, starts: 1 };
+    up.says("(password_file) cannot be read");
+    fs::write(&file, "sesame\n").unwrap();
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
+    up.start_again();
+    fs::remove_file(&file).unwrap();
+    up.start_again();
+    eventually("the first password", START, || match up.cluster.client().try_call("AUTH sesame") {
+        Ok(reply) if reply == "+OK\r\n" => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+}

@@ -58,10 +58,15 @@ impl Rights {
         &self.user
     }
 
-    /// Whether the root selector surely allows a command without subcommands whose only key is `key`. After `false`,
-    /// [`Rights::judge`] may still allow the command.
+    /// Whether the root selector surely allows a command without subcommands whose only key is `key`, whatever its other
+    /// arguments are. After `false`, [`Rights::judge`] may still allow the command.
     #[inline]
     pub fn allow_at_once(&self, spec: &CommandSpec, key: &[u8]) -> bool {
+        // The patterns of SORT read further keys, and the "key" of SPUBLISH is a channel.
+        if matches!(spec.command, Command::Sort | Command::SortRo | Command::SPublish) {
+            return false;
+        }
+        // Options decide which rights SET, DELEX and BITFIELD need, so every write is asked for both.
         let access = if spec.is_write { READ | WRITE } else { READ };
         self.root.commands.has_bit(spec.command) && self.root.keys.allow(key, access, &mut { FAST_WORK_MAX })
     }

@@ -87,16 +87,20 @@ fn push_words(arguments: &[Value], words: &mut Vec<String>) {
     }
 }
 
+fn documented_arguments(spec: &'static CommandSpec) -> Vec<Value> {
+    let mut docs = Vec::new();
+    let mut out = ReplyWriter::new(&mut docs, Protocol::Resp3);
+    out.map(1);
+    write_command_docs(spec, &mut out);
+    let docs = resp_reply::parse(&docs).unwrap().unwrap().0;
+    elements(field(&docs, spec.name).unwrap(), "arguments").to_vec()
+}
+
 /// Builds a call of each row from its documented syntax, which is written apart from the key positions that rights use.
 fn sample_calls() -> Vec<(&'static CommandSpec, Vec<String>)> {
     let call = |spec: &'static CommandSpec| {
-        let mut docs = Vec::new();
-        let mut out = ReplyWriter::new(&mut docs, Protocol::Resp3);
-        out.map(1);
-        write_command_docs(spec, &mut out);
-        let docs = resp_reply::parse(&docs).unwrap().unwrap().0;
         let mut words: Vec<String> = spec.name.split('|').map(str::to_owned).collect();
-        push_words(elements(field(&docs, spec.name).unwrap(), "arguments"), &mut words);
+        push_words(&documented_arguments(spec), &mut words);
         while words.len() < spec.arity.unsigned_abs().into() {
             words.push("1".to_owned());
         }
@@ -134,26 +138,102 @@ fn no_row_of_the_command_table_touches_a_key_outside_the_patterns() {
     assert!(checked > 200, "{checked}");
 }
 
-#[test]
-fn the_fast_path_allows_nothing_that_the_general_path_denies() {
-    let mut allowed = 0;
-    for rules in ["+@all %R~KEY", "+@all %W~KEY", "+@read ~K*", "+@all -get +get|x ~*"] {
-        let rights = Pair::with_user(rules).sessions[USER].connection.rights.clone().unwrap();
-        for (spec, mut words) in sample_calls().into_iter().filter(|(spec, _)| {
-            spec.keys.last == 1 && spec.keys.count == 0 && spec.command != Command::SPublish
-        }) {
-            words.extend((spec.command == Command::Set).then(|| "GET".to_owned()));
-            if rights.allow_at_once(spec, b"KEY") && spec.without_destination().is_none() {
-                assert_eq!(
-                    rights.judge(spec, words.len(), &|i| words[i].as_bytes(), &mut 0),
-                    Ok(()),
-                    "{rules}"
-                );
-                allowed += 1;
-            }
+/// Appends the tokens among arguments of COMMAND DOCS, at any depth.
+fn push_tokens(arguments: &[Value], tokens: &mut Vec<String>) {
+    for argument in arguments {
+        let token = field(argument, "token").and_then(Value::as_bytes);
+        tokens.extend(token.map(|token| String::from_utf8_lossy(token).into_owned()));
+        push_tokens(elements(argument, "arguments"), tokens);
+    }
+}
+
+/// Like [`sample_calls`], but also with a further argument, and with each option. Their value could be a key, a channel or
+/// a pattern.
+fn sample_calls_with_options() -> Vec<Vec<String>> {
+    let mut calls = Vec::new();
+    for (spec, words) in sample_calls() {
+        let (mut tokens, other) = (Vec::new(), ["secret*".to_owned()]);
+        push_tokens(&documented_arguments(spec), &mut tokens);
+        for token in tokens.chunks(1).chain([&[][..]]) {
+            calls.extend([[&words[..], token].concat(), [&words[..], token, &other[..]].concat()]);
         }
     }
-    assert!(allowed > 100, "{allowed}");
+    calls
+}
+
+#[test]
+fn the_fast_path_allows_nothing_that_the_general_path_denies() {
+    let (calls, mut allowed) = (sample_calls_with_options(), 0);
+    for rules in ["+@all ~KEY ~1", "+@all %R~KEY", "+@all %W~KEY", "+@read ~K*", "+@all -get +get|x ~*"] {
+        let mut pair = Pair::with_user(rules);
+        let connection = &mut pair.sessions[USER].connection;
+        let rights = connection.rights.clone().unwrap();
+        for words in &calls {
+            let (mut input, mut ranges) = (Vec::new(), Vec::new());
+            write_command(words, &mut input);
+            ringfort_resp::decode::split_whole(&input, 0, &mut ranges).unwrap();
+            let args = crate::Args {
+                buf: &input,
+                ranges: &ranges,
+                database: 0,
+                is_monitored: false,
+                may_roam: false,
+                is_acceptable: false,
+                has_rights: false,
+            };
+            let Some((spec, _)) = connection.classify_fast(args) else { continue };
+            let verdict = rights.judge(spec, words.len(), &|i| words[i].as_bytes(), &mut 0);
+            assert_eq!(verdict, Ok(()), "{rules}: {words:?}");
+            allowed += 1;
+        }
+    }
+    assert!(allowed > 500, "{allowed}");
+}
+
+#[test]
+fn sort_reads_no_other_key_by_a_pattern() {
+    let mut pair = Pair::with_user("+@read +@write ~app:*");
+    for command in ["SORT", "SORT_RO"] {
+        for options in ["BY nosort GET {u1}:*", "BY {u1}:*"] {
+            pair.say(USER, "GET app:1");
+            assert!(pair.sessions[USER].can_use_fast_path());
+            let words: Vec<String> =
+                format!("{command} app:{{u1}} {options}").split(' ').map(str::to_owned).collect();
+            let reply = send(&mut pair, &words);
+            assert!(reply.starts_with('-') && reply.contains("ACL"), "{words:?}: {reply}");
+        }
+    }
+}
+
+#[test]
+fn before_the_first_map_no_admin_row_runs_but_config_get() {
+    let mut pair = Pair::new();
+    pair.host.map = None;
+    for (spec, words) in sample_calls().into_iter().filter(|(spec, _)| spec.flags.contains(&"admin")) {
+        let reply = send(&mut pair, &words);
+        assert_eq!(reply.starts_with("-LOADING "), spec.name != "config|get", "{words:?}: {reply}");
+    }
+}
+
+#[test]
+fn a_select_before_the_user_is_known_is_judged_later() {
+    let denied = "-NOPERM User u has no permissions to run the 'select' command\r\n";
+    for (is_suspended, database, expected) in [(false, 1, "+get\r\n"), (false, 2, denied), (true, 2, denied)]
+    {
+        let mut pair = Pair::with_user("+@all -select +select|1 ~*");
+        pair.say(USER, "RESET");
+        let map = pair.host.map.take_if(|_| !is_suspended);
+        pair.clients.suspend_admissions(is_suspended);
+        assert_eq!(pair.say(USER, &format!("SELECT {database}")), "+OK\r\n");
+        pair.host.map = pair.host.map.take().or(map);
+        pair.clients.suspend_admissions(false);
+        assert_eq!(pair.say(USER, "AUTH u pw\r\nPING"), "+OK\r\n+PONG\r\n");
+        for _ in 0..2 {
+            assert_eq!(pair.say(USER, "GET k"), expected);
+            assert_eq!(pair.sessions[USER].can_use_fast_path(), expected != denied);
+        }
+        assert_eq!(pair.say(USER, "SELECT 1\r\nGET k"), "+OK\r\n+get\r\n");
+    }
 }
 
 #[test]
