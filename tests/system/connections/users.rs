@@ -260,7 +260,7 @@ fn check_lock_out(cluster: &Cluster) {
         let outcome = tool(cluster, login, args);
         assert!(outcome.0 == is_success && outcome.1.contains(text), "{args}: {outcome:?}");
     };
-    std::fs::write(cluster.config_path().with_file_name("users.acl"), "user default off\n").unwrap();
+    std::fs::write(cluster.config_path().with_file_name("users.acl"), "user default off\n").expect("written");
     says(ops, "users users.acl --prune", false, "no user could log in and run ACL SETUSER");
 
     // The backup of an open cluster does not open another.
@@ -279,8 +279,8 @@ fn check_lock_out(cluster: &Cluster) {
         says(login, "users --reset-default", true, source);
         change(&mut log_in(cluster.addresses[0].proxy, &format!("default {password}")), "ACL SETUSER app");
     }
-    let config = std::fs::read_to_string(cluster.config_path()).unwrap();
-    std::fs::write(cluster.config_path(), cluster.config_text()).unwrap();
+    let config = std::fs::read_to_string(cluster.config_path()).expect("read");
+    std::fs::write(cluster.config_path(), cluster.config_text()).expect("written");
     says(("default", ""), "users --reset-default", false, "default needs a password");
-    std::fs::write(cluster.config_path(), config).unwrap();
+    std::fs::write(cluster.config_path(), config).expect("written");
 }
