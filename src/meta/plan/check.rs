@@ -15,8 +15,8 @@ const PARTITIONS_PER_WORKER: usize = 4;
 /// A full cache exceeds a new budget by up to the budget divided by this, because no two partitions are equal.
 const BUDGET_NOISE_RATIO: u64 = 32;
 
-/// Refuses changes to the cluster's name and partition count, and to its durability at an old feature level. Also checks
-/// the ids of removed nodes.
+/// Refuses changes to the cluster's name and partition count, and at an old feature level to its durability or to five
+/// replicas. Also checks the ids of removed nodes.
 pub(super) fn identity(map: &ClusterMap, wanted: &Wanted) -> Vec<Refusal> {
     let mut refusals = Vec::new();
     let mut refuse = |place, text| refusals.push(Refusal::new(place, text));
@@ -41,6 +41,11 @@ pub(super) fn identity(map: &ClusterMap, wanted: &Wanted) -> Vec<Refusal> {
                 "durability is \"{is}\", the cluster's is \"{was}\": run `ringfort upgrade --finish` before you change it"
             ),
         );
+    }
+    // Before that level, a group that grows to five could restart without the voters that have its newest entries.
+    if wanted.replicas > map.replicas.max(3) && map.feature_level < level::BOUNDS {
+        let text = format!("replicas is {}: run `ringfort upgrade --finish` first", wanted.replicas);
+        refuse(Place::Cluster("replicas"), text);
     }
     for id in wanted.nodes.keys().filter(|id| map.former_nodes.contains(*id)) {
         refuse(
@@ -182,6 +187,12 @@ pub(super) fn warnings(
     }
     warnings.extend(zones(wanted, next));
     warnings.extend(absent_for_fsync(map, wanted, observed));
+    // A file that merely lacks the key asks for this change too.
+    if map.wants_fsync() && !wanted.fsync {
+        warnings.push(
+            "writes will no longer wait for the disk, so a power cut of a majority can lose some".to_owned(),
+        );
+    }
     warnings.extend(memory(map, wanted, observed, nodes));
     warnings.extend(nodes.iter().filter_map(|node| over_budget(map, node)));
     let waiting = |node: &&NodePlan| {

@@ -279,6 +279,23 @@ fn a_change_of_durability_moves_nothing_and_names_the_nodes_that_it_waits_for() 
 }
 
 #[test]
+fn giving_up_fsync_is_warned_of() {
+    let map = ClusterMap { fsync: true, ..sample_map() };
+    let wanted = Wanted { fsync: false, ..Wanted::of_map(&map) };
+    let warnings = plan(&map, &wanted, &observe(&map, 0, 0)).unwrap().warnings;
+    assert!(warnings[0].starts_with("writes will no longer wait for the disk"), "{warnings:?}");
+}
+
+#[test]
+fn five_replicas_need_the_upgrade_to_be_finished() {
+    let map = ClusterMap { feature_level: ringfort_wire::level::BOUNDS - 1, ..sample_map() };
+    let mut wanted = Wanted { replicas: 5, ..Wanted::of_map(&map) };
+    (4..=5).for_each(|n| add(&mut wanted, n, ""));
+    let refusals = plan(&map, &wanted, &observe(&map, 0, 0)).unwrap_err();
+    assert_eq!(refusals[0].place, Place::Cluster("replicas"));
+}
+
+#[test]
 fn five_replicas_in_three_zones_survive_a_zone_and_in_two_do_not() {
     for (zones, is_warned) in [(["a", "a", "b", "b", "c"], false), (["a", "a", "a", "b", "b"], true)] {
         let map = sample_map();
