@@ -52,10 +52,10 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let status = fetch_status(&args.target)?;
     let from = args.from.as_deref();
     from.map_or(Ok(()), |from| check_node_exists(&status.nodes, from))?;
-    let nodes = status.nodes.iter().skip_while(|node| from.is_some_and(|from| node.id.0 != from));
     // Fill in all commands first, so that a refusal changes nothing.
-    let commands = nodes.map(|node| Ok((node, command_for(&args.with, &node.id.0, &node.client)?)));
-    let commands = commands.collect::<anyhow::Result<Vec<_>>>()?;
+    let commands = commands_for(&args.with, &status.nodes)?.into_iter();
+    let commands: Vec<_> =
+        commands.skip_while(|(node, _)| from.is_some_and(|from| node.id.0 != from)).collect();
     let cluster = Cluster::new(args.target, &status, args.timeout);
     for (node, command) in &commands {
         let id = &node.id;
@@ -65,6 +65,29 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     }
     out(&format!("done: {} of {} nodes restarted", commands.len(), status.nodes.len()));
     Ok(())
+}
+
+/// Returns each node with its command.
+///
+/// # Errors
+/// A command cannot be filled in, or is the same for two nodes, and so would stop both while only one is drained.
+fn commands_for<'a>(
+    template: &str,
+    nodes: &'a [NodeStatus],
+) -> anyhow::Result<Vec<(&'a NodeStatus, String)>> {
+    let mut commands: Vec<(&NodeStatus, String)> = Vec::new();
+    for node in nodes {
+        let command = command_for(template, &node.id.0, &node.client)?;
+        if let Some((other, _)) = commands.iter().find(|(_, other)| *other == command) {
+            anyhow::bail!(
+                "{} and {} share a host, so the command must name the node with {{id}}",
+                other.id,
+                node.id
+            );
+        }
+        commands.push((node, command));
+    }
+    Ok(commands)
 }
 
 /// Fills a node's id and host into the operator's command.
@@ -227,6 +250,14 @@ mod tests {
             assert!(command_for("ssh {host} up {id}", id, client).is_err(), "{id} {client}");
         }
         assert!(template("systemctl restart ringfort").is_err());
+    }
+
+    #[test]
+    fn no_command_stands_for_two_nodes() {
+        let mut nodes = crate::cli::status::sample().nodes;
+        nodes.iter_mut().for_each(|node| node.client = "cache:7000".to_owned());
+        assert!(commands_for("ssh {host} reboot", &nodes).is_err());
+        assert!(commands_for("ssh {host} restart {id}", &nodes).is_ok());
     }
 
     #[test]
