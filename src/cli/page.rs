@@ -37,7 +37,7 @@ const FILES: [(&str, &str, &str); 9] = [
 const STARTING: &str = "this process is starting, and has no current cluster map yet";
 const UNAUTHENTICATED: &str =
     "give the name and the password of a user who may run RINGFORT NODE, such as `default`";
-const PROTECTED: &str = "protected mode serves only loopback while there is no password: run `redis-cli config set requirepass PASSWORD` there";
+const PROTECTED: &str = "without a password, the page is served only on loopback: run `redis-cli config set requirepass PASSWORD` there";
 const UNKNOWN_HOST: &str = "without a password, the page is served only at an IP address, `localhost` or a name from the config file";
 
 /// The state of one process's page.

@@ -47,7 +47,7 @@ function revival({ server }, node) {
   const start =
     launcher === "systemd"
       ? [`Start it again on ${host}:`, `sudo systemctl restart ringfort-node@${node.id}`]
-      : [`Start it again on ${host}. If it was started with --data-dir, add that:`, `${program} node --id ${node.id} --config ${config}`];
+      : [`Start it again on ${host}. If it had a --data-dir, add the same to this command:`, `${program} node --id ${node.id} --config ${config}`];
   const replace = `Only if its machine is gone for good: put a new node in place of ${node.id} in the config file, start that, and run:`;
   return [start, [replace, `${program} apply ${config}`]];
 }

@@ -72,7 +72,7 @@ export function ring({ status, tokens, moves }) {
     svg("text", { y: 10 }, "partitions"),
     largest > 1 && svg("text", { y: 27 }, `largest ${bytes(largest)}`),
   );
-  const note = tokens.length > 0 ? "Partitions, within the nodes' tokens." : "Each key belongs to one partition.";
+  const note = tokens.length > 0 ? "Partitions, and around them the nodes' points on the hash ring." : "Each key belongs to one partition.";
   return [heading("Ring", note), picture, legend(shapes)];
 }
 
