@@ -3,9 +3,13 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use core::convert::Infallible;
+use core::future::poll_fn;
+use core::pin::Pin;
+use core::task::{Context, Poll};
 use core::time::Duration;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -13,7 +17,8 @@ use tokio::net::{TcpListener, TcpStream};
 const HEAD_BYTES_MAX: usize = 8 << 10;
 /// Most headers of a request. A browser behind a gateway sends about 30.
 const HEADERS_MAX: usize = 100;
-/// Maximum number of concurrent connections. Further ones wait in the listener's backlog.
+/// Maximum number of concurrent connections. A further one replaces the oldest that is not being answered, or else waits
+/// in the listener's backlog.
 const CONNECTIONS_MAX: usize = 32;
 /// Maximum lifetime of a connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -122,29 +127,53 @@ async fn serve_within<F: Future<Output = Option<Response>>>(
     listener: TcpListener,
     handler: impl Fn(Request) -> F,
 ) -> Infallible {
-    let mut connections = Vec::new();
+    let mut connections: Vec<Connection<_>> = Vec::new();
     loop {
+        // Silent connections must not keep a health probe waiting, or its sender may have a healthy node killed.
+        let idle =
+            |connections: &[Connection<_>]| connections.iter().position(|it| !it.is_busy.load(Relaxed));
+        let has_room = connections.len() < CONNECTIONS_MAX || idle(&connections).is_some();
         tokio::select! {
-            accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
+            // A new connection's request is read before the next connection can replace it.
+            biased;
+            () = poll_fn(|context| poll_all(&mut connections, context)) => {}
+            accepted = listener.accept(), if has_room => match accepted {
                 Ok((stream, from)) => {
-                    let exchange = exchange(stream, from.ip().to_canonical().is_loopback(), &handler);
-                    // The timeout keeps slow clients from occupying all the connections.
-                    connections.push(Box::pin(tokio::time::timeout(limit, exchange)));
+                    if let Some(oldest) = idle(&connections).filter(|_| connections.len() >= CONNECTIONS_MAX) {
+                        connections.remove(oldest);
+                    }
+                    let (is_busy, is_loopback) = (Arc::default(), from.ip().to_canonical().is_loopback());
+                    let exchange = exchange(stream, is_loopback, Arc::clone(&is_busy), &handler);
+                    connections.push(Connection { exchange: Box::pin(tokio::time::timeout(limit, exchange)), is_busy });
+                    tokio::task::yield_now().await;
                 }
                 Err(error) => {
                     tracing::warn!(%error, "the metrics port cannot accept");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             },
-            Some(_) = crate::next_finished(&mut connections) => {}
         }
     }
+}
+
+struct Connection<F> {
+    exchange: Pin<Box<F>>,
+    /// Whether the request has arrived, and its response is not written yet.
+    is_busy: Arc<AtomicBool>,
+}
+
+/// Advances all connections, and removes those that have ended, keeping the order. Ready if there was one.
+fn poll_all<F: Future>(connections: &mut Vec<Connection<F>>, context: &mut Context<'_>) -> Poll<()> {
+    let before = connections.len();
+    connections.retain_mut(|connection| connection.exchange.as_mut().poll(context).is_pending());
+    if connections.len() < before { Poll::Ready(()) } else { Poll::Pending }
 }
 
 /// Reads one request and answers it.
 async fn exchange<F: Future<Output = Option<Response>>>(
     mut stream: TcpStream,
     is_loopback: bool,
+    is_busy: Arc<AtomicBool>,
     handler: &impl Fn(Request) -> F,
 ) -> io::Result<()> {
     let mut head = Vec::with_capacity(HEAD_BYTES_MAX);
@@ -155,6 +184,7 @@ async fn exchange<F: Future<Output = Option<Response>>>(
         match Request::parse(&head, is_loopback) {
             Ok(None) => {}
             Ok(Some(request)) => {
+                is_busy.store(true, Relaxed);
                 let (is_head, response) = (request.is_head, handler(request).await);
                 let missing = || Response::text(404, "nothing here; try /metrics or /health");
                 break (response.unwrap_or_else(missing), is_head);
@@ -164,6 +194,7 @@ async fn exchange<F: Future<Output = Option<Response>>>(
     };
     stream.write_all(&encode(&response, is_head)).await?;
     stream.shutdown().await?;
+    is_busy.store(false, Relaxed);
     tokio::io::copy(&mut stream.take(DRAIN_BYTES_MAX), &mut tokio::io::sink()).await?;
     Ok(())
 }
@@ -251,6 +282,26 @@ mod tests {
         );
         let refused = String::from_utf8(encode(&parse("PUT /a HTTP/1.1").err().unwrap(), false)).unwrap();
         assert!(refused.contains("\r\nAllow: GET, HEAD\r\n"));
+    }
+
+    #[test]
+    fn silent_connections_keep_no_request_waiting() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        runtime.block_on(async {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap();
+            let server = tokio::spawn(serve_within(Duration::from_secs(3600), listener, handler));
+            let mut streams = Vec::new();
+            for _ in 0..2 * CONNECTIONS_MAX {
+                streams.push(TcpStream::connect(address).await.unwrap());
+            }
+            let (mut last, mut answer) = (streams.pop().unwrap(), String::new());
+            last.write_all(b"GET /a HTTP/1.1\r\n\r\n").await.unwrap();
+            last.read_to_string(&mut answer).await.unwrap();
+            assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"));
+            assert_eq!(streams[0].read(&mut [0]).await.unwrap(), 0);
+            server.abort();
+        });
     }
 
     #[test]
