@@ -189,11 +189,9 @@ fn divide(args: Args) -> Vec<Args> {
         (b"mset" | b"msetnx", pairs @ [_, _, ..]) => set_all(pairs, &[]),
         (b"msetex", [count, rest @ ..]) => {
             let len = parse_i64(count).and_then(|count| usize::try_from(count).ok()?.checked_mul(2));
-            // Each key gets a copy of the options, which are never longer than a condition and an expiry.
-            let is_short =
-                |options: &[Vec<u8>]| options.len() <= 3 && options.iter().all(|option| option.len() <= 32);
-            match len.and_then(|len| rest.split_at_checked(len)).filter(|(_, options)| is_short(options)) {
-                Some((pairs, options)) => set_all(pairs, options),
+            let parts = len.and_then(|len| rest.split_at_checked(len));
+            match parts.and_then(|(pairs, options)| Some((pairs, expiry_of(options)?))) {
+                Some((pairs, expiry)) => set_all(pairs, expiry),
                 None => vec![args],
             }
         }
@@ -202,6 +200,25 @@ fn divide(args: Args) -> Vec<Args> {
             vec![words(&[b"srem", from, member]), words(&[b"sadd", to, member])]
         }
         _ => vec![args],
+    }
+}
+
+/// Returns the one option of an MSETEX that decides the expiry, or `None` if an option is unknown. Valkey passes repeated
+/// options on, and the last one counts.
+fn expiry_of(mut options: &[Vec<u8>]) -> Option<&[Vec<u8>]> {
+    let is_any = |word: &[u8], names: &[&str]| names.iter().any(|name| is(word, name));
+    let mut expiry = &options[..0];
+    loop {
+        (expiry, options) = match options {
+            [] => return Some(expiry),
+            [word, rest @ ..] if is_any(word, &["nx", "xx"]) => (expiry, rest),
+            [word, ..] if is(word, "keepttl") => options.split_at(1),
+            // Each key gets a copy of the time, so that must be short.
+            [word, time, ..] if is_any(word, &["ex", "px", "exat", "pxat"]) && time.len() <= 32 => {
+                options.split_at(2)
+            }
+            _ => return None,
+        };
     }
 }
 
@@ -358,6 +375,8 @@ pub(super) mod tests {
             RESTORE k 5 payload ABSTTL -> restore k 5 payload ABSTTL absttl replace
             MSETNX a 1 b 2 -> set a 1; set b 2
             MSETEX 2 a 1 b 2 NX PXAT 7 -> set a 1 PXAT 7; set b 2 PXAT 7
+            MSETEX 1 a 1 ex 100 xx PXAT 7 xx -> set a 1 PXAT 7
+            MSETEX 1 a 1 keepttl keepttl xx -> set a 1 keepttl
             UNLINK a b -> del a; del b
             SMOVE a b member -> srem a member; sadd b member
             XADD k KEEPREF IDMP 1 2 MAXLEN = 7 LIMIT 9 1-1 limit keepref -> xadd k MAXLEN = 7 1-1 limit keepref
