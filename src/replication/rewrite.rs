@@ -244,7 +244,16 @@ fn simplify(mut args: Args, now_ms: u64) -> Args {
             drop_options(&mut args, 3, &conditions, |_| true);
             make_absolute(&mut args[3..], now_ms);
         }
-        (b"getex" | b"hgetex" | b"hsetex", 3..) => make_absolute(&mut args[2..], now_ms),
+        (b"getex" | b"hgetex" | b"hsetex", 3..) => {
+            drop_earlier_expiries(&mut args);
+            make_absolute(&mut args[2..], now_ms);
+        }
+        // Only Valkey takes XX beside another condition. GT implies it, because no time is later than no expiry.
+        (b"hpexpireat", 5..)
+            if args[3..].iter().take_while(|word| !is(word, "fields")).any(|word| is(word, "gt")) =>
+        {
+            drop_options(&mut args, 3, &[("xx", 0)], |before| !is(&before[before.len() - 1], "fields"));
+        }
         (b"restore", 4..) => {
             if args[2] != b"0" && !args[4..].iter().any(|option| is(option, "absttl")) {
                 args[2] = absolute(&args[2], 1, now_ms);
@@ -298,6 +307,17 @@ fn drop_options(
         }
     }
     args.extend(rest);
+}
+
+/// Keeps only the last expiry among the options after the key. Valkey passes repeated ones on, and the last one counts.
+fn drop_earlier_expiries(args: &mut Args) {
+    let expiries = [("ex", 1), ("px", 1), ("exat", 1), ("pxat", 1), ("keepttl", 0), ("persist", 0)];
+    let options = (2..args.len()).take_while(|at| !is(&args[*at], "fields"));
+    if let Some(last) = options.filter(|at| expiries.iter().any(|(name, _)| is(&args[*at], name))).last() {
+        let rest = args.split_off(last);
+        drop_options(args, 2, &expiries, |_| true);
+        args.extend(rest);
+    }
 }
 
 /// Replaces the option EX or PX by PXAT. The fields of a hash are no options.
@@ -371,6 +391,9 @@ pub(super) mod tests {
             PEXPIRE k 5 GT -> pexpireat k 1000005 GT
             HSETEX k FNX PX 5 FIELDS 1 ex 7 -> hsetex k FNX pxat 1000005 FIELDS 1 ex 7
             HSETEX k FIELDS 1 ex 7 -> hsetex k FIELDS 1 ex 7
+            HSETEX k ex 100 PXAT 7 FIELDS 1 ex 7 -> hsetex k PXAT 7 FIELDS 1 ex 7
+            HSETEX k keepttl keepttl FIELDS 1 a 1 -> hsetex k keepttl FIELDS 1 a 1
+            HPEXPIREAT k 7 xx gt FIELDS 1 xx -> hpexpireat k 7 gt FIELDS 1 xx
             RESTORE k 5 payload -> restore k 1000005 payload absttl replace
             RESTORE k 5 payload ABSTTL -> restore k 5 payload ABSTTL absttl replace
             MSETNX a 1 b 2 -> set a 1; set b 2
