@@ -118,7 +118,9 @@ impl Run {
 
     /// Sends a command as the user, in one of three ways, and compares only whether and why it is denied.
     fn compare_outcome(&mut self, words: &Words) {
-        let (way, replies) = match self.generator.random(3) {
+        // MULTI queues a malformed command, and so does not show that it would be refused.
+        let ways = if has_unclear_keys(words) { 2 } else { 3 };
+        let (way, replies) = match self.generator.random(ways) {
             0 => ("alone", self.user.ask(&prefixed(&[], words))),
             1 => ("in a script", self.user.ask(&prefixed(&[b"EVAL", SCRIPT.as_bytes(), b"0"], words))),
             _ => {
@@ -131,11 +133,8 @@ impl Run {
         let is_denial =
             |reply: &String| reply.starts_with("-NOPERM") || reply.starts_with("-ERR ACL failure");
         self.denied += u64::from(is_denial(&replies[1]));
-        // A malformed command has no keys here, while Redis may find some. Either way it is refused.
-        if replies.iter().all(|reply| reply.starts_with('-'))
-            && !is_denial(&replies[0])
-            && has_unclear_keys(words)
-        {
+        // The servers may find different keys in a malformed command. Either way it is refused.
+        if replies.iter().all(|reply| reply.starts_with('-')) && has_unclear_keys(words) {
             return;
         }
         self.compare(
