@@ -42,7 +42,7 @@ impl LargestKeys {
             return;
         }
         let key = key();
-        // A search meets a key twice if its slot was divided anew between two slices.
+        // A search meets a key twice if its slot was divided again between two slices.
         let is_whole = key.name.len() < NAME_BYTES_MAX;
         self.0.retain(|known| !is_whole || (known.database, &known.name) != (key.database, &key.name));
         self.0.insert(self.0.partition_point(|known| known.bytes >= bytes), key);
