@@ -70,6 +70,8 @@ pub(crate) struct Connection {
     pub(crate) knows_password: bool,
     /// The [rights](crate::rights) by which the last command was judged; `None` if its user may do everything.
     pub(crate) rights: Option<Arc<Rights>>,
+    /// The comparisons that judging has taken since the session last yielded.
+    pub(crate) judging_work: usize,
     pub(crate) silence: Silence,
     /// Whether the last command was CLIENT REPLY ON.
     pub(crate) is_reply_on: bool,
@@ -100,6 +102,7 @@ impl Connection {
             last_command: None,
             knows_password: false,
             rights: None,
+            judging_work: 0,
             silence: Silence::No,
             is_reply_on: false,
         }

@@ -55,7 +55,9 @@ impl Session {
             (Command::Discard, false) => b"-ERR DISCARD without MULTI\r\n",
             (Command::Multi, true) => b"-ERR MULTI calls can not be nested\r\n",
             (Command::Multi, false) => {
-                self.multi = Some(Box::new(Transaction::new(self.connection.database, host)));
+                let mut multi = Box::new(Transaction::new(self.connection.database, host));
+                multi.rights.clone_from(&self.connection.rights);
+                self.multi = Some(multi);
                 self.record_queued();
                 OK
             }

@@ -10,8 +10,25 @@ use core::ops::ControlFlow;
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_wire::request::CommandBody;
 
+/// Comparisons with a user's patterns after which a session lets its worker do other work, about 10 ms.
+const JUDGING_WORK_MAX: usize = 4 << 20;
+
 impl Session {
-    /// Whether the next command is waiting for the end of CLIENT PAUSE. Call [`Session::resume`] when the pause ends.
+    /// Holds the command at `start` until the next turn, if judging has taken long. Returns whether it does.
+    #[inline]
+    pub(crate) fn yield_after_judging(&mut self, start: usize) -> bool {
+        // During CLIENT PAUSE the host resumes nobody, so even a read would wait for the end of the pause.
+        if self.connection.judging_work < JUDGING_WORK_MAX || self.connection.clients.is_paused() {
+            return false;
+        }
+        (self.start, self.is_paused, self.connection.judging_work) = (start, true, 0);
+        // The signal makes sure that there is a next turn.
+        self.connection.clients.all().signal(&self.connection.record);
+        true
+    }
+
+    /// Whether the next command is waiting for the end of CLIENT PAUSE, or for the next turn. Call [`Session::resume`] in
+    /// the first later turn without a pause.
     pub fn is_paused(&self) -> bool {
         self.is_paused
     }

@@ -36,9 +36,9 @@ impl Connection {
 
     /// Returns the refusal of a command whose arity is right, unless the user may send it.
     #[inline]
-    pub(crate) fn judge(&self, spec: &'static CommandSpec, args: Args<'_>) -> Option<Dispatch> {
+    pub(crate) fn judge(&mut self, spec: &'static CommandSpec, args: Args<'_>) -> Option<Dispatch> {
         let rights = self.rights.as_deref()?;
-        let denial = rights.judge(spec, args.len(), &|i| args.get(i), &mut 0).err()?;
+        let denial = rights.judge(spec, args.len(), &|i| args.get(i), &mut self.judging_work).err()?;
         let error = self.deny(rights, &denial);
         Some(match denial.reason {
             Reason::SortPattern => Dispatch::Fails(spec, error),

@@ -8,6 +8,11 @@ use ringfort_wire::acl::{Denial, Rights};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::{Commands, put_command};
 
+/// Most comparisons for judging one transaction again, about 0.1 s. EXEC cannot yield meanwhile.
+const WORK_MAX: usize = 32 << 20;
+const TOO_MUCH_WORK: &str =
+    "NOPERM the transaction is too large to be checked against the user's patterns again";
+
 impl Connection {
     /// Replaces each command that `rights` deny by its error, as Redis does, and gives each script the rights.
     ///
@@ -17,12 +22,17 @@ impl Connection {
         let (queued, mut encoded) = (multi.take_commands(), Vec::new());
         rights.encode(&mut encoded);
         let (mut commands, mut kept) = (Commands(&queued), Vec::with_capacity(queued.len()));
+        let is_unchanged = multi.rights.as_deref().is_some_and(|at_multi| core::ptr::eq(at_multi, rights));
+        let mut work = 0;
         for index in 0..multi.steps.len() {
+            if work > WORK_MAX {
+                return Err(TOO_MUCH_WORK.to_owned());
+            }
             let (spec, step) = (multi.steps[index].0, &multi.steps[index].1);
             let command = matches!(step, Step::Partition).then(|| commands.next()).flatten();
             let verdict = match (step, command) {
-                (Step::Connection(whole), _) => judge_received(rights, spec, whole),
-                (_, Some(command)) => judge_encoded(rights, spec, command),
+                (Step::Connection(whole), _) => judge_received(rights, spec, whole, &mut work),
+                (_, Some(command)) if !is_unchanged => judge_encoded(rights, spec, command, &mut work),
                 _ => Ok(()),
             };
             if let Err(denial) = verdict {
@@ -51,18 +61,23 @@ impl Connection {
     }
 }
 
-fn judge_received(rights: &Rights, spec: &CommandSpec, whole: &[u8]) -> Result<(), Denial> {
+fn judge_received(rights: &Rights, spec: &CommandSpec, whole: &[u8], work: &mut usize) -> Result<(), Denial> {
     let mut decoder = CommandDecoder::new(Limits::default());
     decoder.decode(whole).expect("it was decoded before");
     let args = Args::new(&decoder, whole, 0);
-    rights.judge(spec, args.len(), &|i| args.get(i), &mut 0)
+    rights.judge(spec, args.len(), &|i| args.get(i), work)
 }
 
-fn judge_encoded(rights: &Rights, spec: &CommandSpec, command: &[u8]) -> Result<(), Denial> {
+fn judge_encoded(
+    rights: &Rights,
+    spec: &CommandSpec,
+    command: &[u8],
+    work: &mut usize,
+) -> Result<(), Denial> {
     let mut args =
         CommandBody::decode(command).and_then(|body| body.args()).expect("the session has encoded it");
     args.insert(0, &[]);
-    let judge = |spec: &CommandSpec| rights.judge(spec, args.len(), &|i| args[i], &mut 0);
+    let mut judge = |spec: &CommandSpec| rights.judge(spec, args.len(), &|i| args[i], work);
     // SORT without STORE was queued as SORT_RO, and GEORADIUS likewise. The right to either name is enough.
     let mut writers =
         [Command::Sort, Command::GeoRadius, Command::GeoRadiusByMember].map(Command::spec).into_iter();

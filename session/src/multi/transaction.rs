@@ -56,6 +56,8 @@ pub(crate) struct Transaction {
     pub(crate) has_monitored_scripts: bool,
     /// Whether a script may need more than its slot, so that the transaction must be sent again as a distributed one.
     pub(crate) may_roam: bool,
+    /// The user's rights at MULTI. While they last, each queued command has passed them.
+    pub(crate) rights: Option<std::sync::Arc<ringfort_wire::acl::Rights>>,
     /// Approximate memory use, in bytes.
     pub(crate) held_bytes: usize,
     /// Whether a command was rejected while queueing, so that EXEC will abort.
@@ -73,6 +75,7 @@ impl Transaction {
             bytes: Vec::with_capacity(1 << 10),
             args: Default::default(),
             home: None,
+            rights: None,
             first_database: None,
             can_be_distributed: can_distribute(host),
             is_distributed: false,

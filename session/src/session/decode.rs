@@ -169,6 +169,9 @@ impl Session {
     /// Dispatches a command on the general path. Returns it if the host must execute it.
     #[inline(never)]
     fn dispatch_classified(&mut self, start: usize, host: &dyn Host) -> Option<Next> {
+        if self.yield_after_judging(start) {
+            return None;
+        }
         let database = self.database();
         let args = Args::new(&self.decoder, &self.input[start..], database);
         let dispatch = classify(self.mode, args, &mut self.connection, host);

@@ -388,3 +388,35 @@ fn no_password_is_kept_or_shown() {
 fn users_wait_for_their_feature_level() {
     assert!(Pair::new().change(ADMIN, "ACL SETUSER u").contains("run `ringfort upgrade`"));
 }
+
+#[test]
+fn costly_patterns_hold_up_no_worker() {
+    let patterns: Vec<String> = (0..1000).map(|n| format!("~*t{n}*x")).collect();
+    let mut pair = Pair::with_user(&format!("+@all {} ~*z", patterns.join(" ")));
+    let commands = vec![format!("EXISTS {}z", "t".repeat(200)); 400].join("\r\n");
+    let queue = |pair: &mut Pair| {
+        let mut output = pair.say(USER, &format!("MULTI\r\n{commands}"));
+        assert!(pair.sessions[USER].is_paused() && output.matches("+QUEUED").count() < 100);
+        while pair.sessions[USER].is_paused() {
+            pair.sessions[USER].resume();
+            output += &pair.go_on(USER);
+        }
+        assert_eq!(output.matches("+QUEUED").count(), 400);
+    };
+    let exec = |pair: &mut Pair| {
+        pair.sessions[USER].push_input(b"EXEC\r\n");
+        (0..2).any(|_| {
+            pair.sessions[USER].resume();
+            let ticket = pair.sessions[USER].next(&pair.host).map(|command| command.ticket);
+            ticket.map(|ticket| pair.sessions[USER].answer(ticket, b"*-1\r\n")).is_some()
+        })
+    };
+    queue(&mut pair);
+    assert!(exec(&mut pair), "unchanged rights are not judged again");
+    pair.go_on(USER);
+
+    queue(&mut pair);
+    assert_eq!(pair.change(ADMIN, "ACL SETUSER u -del"), "+OK\r\n");
+    assert!(!exec(&mut pair));
+    assert!(pair.go_on(USER).contains("too large to be checked"));
+}
