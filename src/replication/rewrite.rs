@@ -248,12 +248,6 @@ fn simplify(mut args: Args, now_ms: u64) -> Args {
             drop_earlier_expiries(&mut args);
             make_absolute(&mut args[2..], now_ms);
         }
-        // Only Valkey takes XX beside another condition. GT implies it, because no time is later than no expiry.
-        (b"hpexpireat", 5..)
-            if args[3..].iter().take_while(|word| !is(word, "fields")).any(|word| is(word, "gt")) =>
-        {
-            drop_options(&mut args, 3, &[("xx", 0)], |before| !is(&before[before.len() - 1], "fields"));
-        }
         (b"restore", 4..) => {
             if args[2] != b"0" && !args[4..].iter().any(|option| is(option, "absttl")) {
                 args[2] = absolute(&args[2], 1, now_ms);
@@ -393,7 +387,6 @@ pub(super) mod tests {
             HSETEX k FIELDS 1 ex 7 -> hsetex k FIELDS 1 ex 7
             HSETEX k ex 100 PXAT 7 FIELDS 1 ex 7 -> hsetex k PXAT 7 FIELDS 1 ex 7
             HSETEX k keepttl keepttl FIELDS 1 a 1 -> hsetex k keepttl FIELDS 1 a 1
-            HPEXPIREAT k 7 xx gt FIELDS 1 xx -> hpexpireat k 7 gt FIELDS 1 xx
             RESTORE k 5 payload -> restore k 1000005 payload absttl replace
             RESTORE k 5 payload ABSTTL -> restore k 5 payload ABSTTL absttl replace
             MSETNX a 1 b 2 -> set a 1; set b 2

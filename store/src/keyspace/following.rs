@@ -122,6 +122,20 @@ mod tests {
     }
 
     #[test]
+    fn an_import_may_give_xx_beside_another_condition_as_valkey_does() {
+        importing().script(
+            "HSET hash never 1 -> :1
+             HSETEX hash PXAT 10 FIELDS 1 early 1 -> :1
+             HSETEX hash PXAT 30 FIELDS 1 late 1 -> :1
+             HPEXPIREAT hash 20 XX LT FIELDS 3 never early late -> *3|:0|:0|:1
+             HPEXPIREAT hash 15 GT XX FIELDS 3 never early late -> *3|:0|:1|:0
+             HPEXPIREAT hash 40 XX FIELDS 2 never late -> *2|:0|:1
+             HPEXPIREAT hash 20 XX NX FIELDS 1 late -> -ERR Multiple condition flags specified
+             HPEXPIREAT hash 20 GT LT FIELDS 1 late -> -ERR Multiple condition flags specified",
+        );
+    }
+
+    #[test]
     fn each_database_takes_the_writes_of_either_the_import_or_the_clients() {
         let mut session = importing();
         session.script("SET k v -> +OK");

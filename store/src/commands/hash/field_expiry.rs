@@ -71,7 +71,7 @@ pub(crate) fn write(
     let [key, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
     let (now_ms, is_set) = (store.expiry_time_ms(), command == Command::HSetEx);
     let place = if is_set { store.place_for_write(key)? } else { store.place(key)? };
-    let query = Query::parse(command, args, now_ms);
+    let query = Query::parse(command, args, now_ms, store.is_importing());
     // Except in HSETEX, a key of another type is reported before an error in the arguments.
     if query.is_err() && !is_set {
         store.touch(place, key, now_ms).map(Record::hash).transpose()?;
@@ -171,6 +171,7 @@ fn change(
         Some(Condition::Any) => old.is_some(),
         Some(Condition::Earlier) => old.is_some_and(|old| old < new),
         Some(Condition::Later) => old.is_none_or(|old| new < old),
+        Some(Condition::AnyLater) => old.is_some_and(|old| new < old),
     };
     let new = match expiry {
         Expiry::Never if old.is_none() => return (NO_EXPIRY, search_steps),

@@ -39,6 +39,8 @@ pub(super) enum Condition {
     Earlier,
     /// LT: the current expiry is later than the new one, or there is none.
     Later,
+    /// XX and LT: the field has an expiry, and that is later than the new one.
+    AnyLater,
 }
 
 /// The parsed arguments of a write.
@@ -51,7 +53,12 @@ pub(super) struct Query<'a> {
 
 impl<'a> Query<'a> {
     /// Parses the arguments after the key of a write.
-    pub(super) fn parse(command: Command, args: Words<'a>, now_ms: u64) -> Result<Self, CommandError> {
+    pub(super) fn parse(
+        command: Command,
+        args: Words<'a>,
+        now_ms: u64,
+        is_import: bool,
+    ) -> Result<Self, CommandError> {
         let plain = |expiry| Ok(Self { fields: parse_fields(args)?, expiry, condition: None });
         let (unit_ms, base_ms) = match command {
             Command::HPersist => return plain(Expiry::Never),
@@ -63,22 +70,28 @@ impl<'a> Query<'a> {
             _ => return Self::parse_options(command, args, now_ms),
         };
         let [time, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
-        Self::parse_conditions(parse_time(command, time, (unit_ms, base_ms), now_ms)?, args)
+        Self::parse_conditions(parse_time(command, time, (unit_ms, base_ms), now_ms)?, args, is_import)
     }
 
     /// Parses `[NX | XX | GT | LT] FIELDS numfields field [field ...]`, in any order.
-    fn parse_conditions(expiry: Expiry, mut args: Words<'a>) -> Result<Self, CommandError> {
+    ///
+    /// Redis refuses two conditions. Valkey takes XX beside GT or LT and sends both to its replicas, so an import may too.
+    fn parse_conditions(expiry: Expiry, mut args: Words<'a>, is_import: bool) -> Result<Self, CommandError> {
         const NAMES: [(&str, Condition); 4] = [
             ("nx", Condition::None),
             ("xx", Condition::Any),
             ("gt", Condition::Earlier),
             ("lt", Condition::Later),
         ];
-        let (mut fields, mut condition, mut are_several) = (None, None, false);
+        let (mut fields, mut condition, mut are_several, mut has_xx) = (None, None, false, false);
         while let Some(word) = args.split_off_first() {
             if !is_option(word, "fields") {
                 let new = named(word, NAMES).ok_or_else(|| unknown(word))?;
-                are_several |= condition.replace(new).is_some_and(|old| old != new);
+                if is_import && new == Condition::Any {
+                    has_xx = true;
+                } else {
+                    are_several |= condition.replace(new).is_some_and(|old| old != new);
+                }
             } else if fields.is_some() {
                 return Err(FIELDS_TWICE);
             } else if args.len() < 2 {
@@ -86,6 +99,13 @@ impl<'a> Query<'a> {
             } else {
                 fields = Some(take_fields(&mut args, 1, "Parameter `numFields` should be greater than 0")?);
             }
+        }
+        match condition {
+            None if has_xx => condition = Some(Condition::Any),
+            Some(Condition::Later) if has_xx => condition = Some(Condition::AnyLater),
+            Some(Condition::None) => are_several |= has_xx,
+            // GT implies XX, because no time is later than no expiry.
+            _ => {}
         }
         let query = Self { fields: fields.ok_or(NO_FIELDS)?, expiry, condition };
         if are_several { Err(Refused("Multiple condition flags specified")) } else { Ok(query) }
