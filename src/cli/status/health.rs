@@ -68,9 +68,7 @@ pub(super) fn absences(
                     node.id
                 ));
             }
-            (_, true) if node.state == NodeState::Down => {
-                "stay where they are: there is no room for them on other nodes"
-            }
+            (_, true) if node.state == NodeState::Down => "stay where they are: no other node can take them",
             _ => return None,
         };
         Some(format!("the replicas of {} {what}", node.id))

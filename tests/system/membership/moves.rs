@@ -252,7 +252,9 @@ fn without_room_a_node_that_is_away_keeps_its_replicas() {
     let before = cluster.map_json();
     cluster.kill(2);
     eventually("a word about room", START, || match cluster.status()["problems"].to_string() {
-        said if said.contains("the replicas of n3 stay where they are: there is no room for them") => Ok(()),
+        said if said.contains("the replicas of n3 stay where they are: no other node can take them") => {
+            Ok(())
+        }
         said => Err(said),
     });
     assert_eq!(cluster.map_json()["groups"], before["groups"]);

@@ -85,7 +85,7 @@ export function problemsOf(cluster) {
   const down = status.nodes.filter((node) => node.state === "down");
   for (const node of down) {
     take((text) => text.startsWith(`${node.id} does not answer`));
-    const details = [`At ${node.peer}: ${node.problem}`, ...take((text) => text.startsWith(`the replicas of ${node.id} `))];
+    const details = [`At its peer address ${node.peer}: ${node.problem}`, ...take((text) => text.startsWith(`the replicas of ${node.id} `))];
     problems.push({ tone: "danger", title: `${node.id} does not answer`, details: details.map(sentence), steps: revival(cluster, node) });
   }
   // Missing replicas are no problem of their own if they are on dead nodes, or are being copied as planned.

@@ -60,7 +60,7 @@ export function nodes({ status, evicts }) {
   const columns = [
     ["Node", "", (node) => node.id],
     ["State", "", state],
-    ["Address", "wide muted", (node) => node.client],
+    ["Client address", "wide muted", (node) => node.client],
     ["Leads", "number", number("leaders")],
     ["Holds", "number wide", number("replicas")],
     ["Keys", "number wide", number("keys")],
