@@ -278,7 +278,7 @@ const HEAD: &str = "\
 # Commands
 
 Ringfort matches the commands and replies of Redis 7.4, the version that HELLO and INFO report.
-It adds [some of later versions](#beyond-redis-74), such as the commands for locks and caches of Redis 8.4.
+It adds [some of later versions](#beyond-redis-74), such as DELEX and MSETEX of Redis 8.4.
 
 This page lists every command and subcommand of Redis 7.4.
 A test generates it from the command table (`resp/tests/docs.rs`), which also answers COMMAND DOCS.
