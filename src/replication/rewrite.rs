@@ -32,6 +32,22 @@ const IGNORED: [&str; 11] = [
     "xidmprecord",
 ];
 
+/// The options of SET and its kin that decide the expiry, each with its number of values.
+const EXPIRIES: [(&str, usize); 6] =
+    [("ex", 1), ("px", 1), ("exat", 1), ("pxat", 1), ("keepttl", 0), ("persist", 0)];
+/// Their other options, which decide only whether the command writes, or what it answers.
+const CONDITIONS: [(&str, usize); 9] = [
+    ("nx", 0),
+    ("xx", 0),
+    ("fnx", 0),
+    ("fxx", 0),
+    ("get", 0),
+    ("ifeq", 1),
+    ("ifne", 1),
+    ("ifdeq", 1),
+    ("ifdne", 1),
+];
+
 type Args = Vec<Vec<u8>>;
 
 /// What the import must do for a command of the source. Databases have the source's numbers.
@@ -190,9 +206,12 @@ fn divide(args: Args) -> Vec<Args> {
         (b"msetex", [count, rest @ ..]) => {
             let len = parse_i64(count).and_then(|count| usize::try_from(count).ok()?.checked_mul(2));
             let parts = len.and_then(|len| rest.split_at_checked(len));
-            match parts.and_then(|(pairs, options)| Some((pairs, expiry_of(options)?))) {
-                Some((pairs, expiry)) => set_all(pairs, expiry),
-                None => vec![args],
+            match parts.map(|(pairs, options)| (pairs, last_expiry(options))) {
+                // Each key gets a copy of the expiry, so that must be short.
+                Some((pairs, (expiry, []))) if expiry.iter().all(|word| word.len() <= 32) => {
+                    set_all(pairs, expiry)
+                }
+                _ => vec![args],
             }
         }
         (b"del" | b"unlink", keys @ [_, _, ..]) => keys.iter().map(|key| words(&[b"del", key])).collect(),
@@ -203,22 +222,22 @@ fn divide(args: Args) -> Vec<Args> {
     }
 }
 
-/// Returns the one option of an MSETEX that decides the expiry, or `None` if an option is unknown. Valkey passes repeated
-/// options on, and the last one counts.
-fn expiry_of(mut options: &[Vec<u8>]) -> Option<&[Vec<u8>]> {
-    let is_any = |word: &[u8], names: &[&str]| names.iter().any(|name| is(word, name));
-    let mut expiry = &options[..0];
+/// Passes over the [`EXPIRIES`] and [`CONDITIONS`] at the start of `words`. Returns the last expiry with its value, and
+/// the words after the options.
+///
+/// A primary passes repeated expiries on. Only the last one counts, and the others may have any word as their value.
+fn last_expiry(mut words: &[Vec<u8>]) -> (&[Vec<u8>], &[Vec<u8>]) {
+    let mut expiry = &words[..0];
     loop {
-        (expiry, options) = match options {
-            [] => return Some(expiry),
-            [word, rest @ ..] if is_any(word, &["nx", "xx"]) => (expiry, rest),
-            [word, ..] if is(word, "keepttl") => options.split_at(1),
-            // Each key gets a copy of the time, so that must be short.
-            [word, time, ..] if is_any(word, &["ex", "px", "exat", "pxat"]) && time.len() <= 32 => {
-                options.split_at(2)
-            }
-            _ => return None,
+        let split_first = |options: &[(&str, usize)]| {
+            let first = words.first()?;
+            words.split_at_checked(1 + options.iter().find(|(name, _)| is(first, name))?.1)
         };
+        match (split_first(&EXPIRIES), split_first(&CONDITIONS)) {
+            (Some((option, rest)), _) => (expiry, words) = (option, rest),
+            (_, Some((_, rest))) => words = rest,
+            _ => return (expiry, words),
+        }
     }
 }
 
@@ -238,16 +257,8 @@ fn simplify(mut args: Args, now_ms: u64) -> Args {
             args.insert(3, b"pxat".to_vec());
         }
         (b"setnx", 3) => args[0] = b"set".to_vec(),
-        (b"set", 4..) => {
-            let conditions =
-                [("nx", 0), ("xx", 0), ("get", 0), ("ifeq", 1), ("ifne", 1), ("ifdeq", 1), ("ifdne", 1)];
-            drop_options(&mut args, 3, &conditions, |_| true);
-            make_absolute(&mut args[3..], now_ms);
-        }
-        (b"getex" | b"hgetex" | b"hsetex", 3..) => {
-            drop_earlier_expiries(&mut args);
-            make_absolute(&mut args[2..], now_ms);
-        }
+        (b"set", 4..) => keep_last_expiry(&mut args, 3, now_ms),
+        (b"getex" | b"hgetex" | b"hsetex", 3..) => keep_last_expiry(&mut args, 2, now_ms),
         (b"restore", 4..) => {
             if args[2] != b"0" && !args[4..].iter().any(|option| is(option, "absttl")) {
                 args[2] = absolute(&args[2], 1, now_ms);
@@ -303,26 +314,16 @@ fn drop_options(
     args.extend(rest);
 }
 
-/// Keeps only the last expiry among the options after the key. Valkey passes repeated ones on, and the last one counts.
-fn drop_earlier_expiries(args: &mut Args) {
-    let expiries = [("ex", 1), ("px", 1), ("exat", 1), ("pxat", 1), ("keepttl", 0), ("persist", 0)];
-    let options = (2..args.len()).take_while(|at| !is(&args[*at], "fields"));
-    if let Some(last) = options.filter(|at| expiries.iter().any(|(name, _)| is(&args[*at], name))).last() {
-        let rest = args.split_off(last);
-        drop_options(args, 2, &expiries, |_| true);
-        args.extend(rest);
-    }
-}
-
-/// Replaces the option EX or PX by PXAT. The fields of a hash are no options.
-fn make_absolute(options: &mut [Vec<u8>], now_ms: u64) {
-    let at = options.iter().position(|word| ["ex", "px", "fields"].iter().any(|name| is(word, name)));
-    if let Some([name, number, ..]) = at.map(|at| &mut options[at..])
-        && !is(name, "fields")
-    {
-        *number = absolute(number, if is(name, "ex") { 1000 } else { 1 }, now_ms);
-        *name = b"pxat".to_vec();
-    }
+/// Replaces the options from index `at` on by the [last expiry](last_expiry), with PXAT in the place of EX or PX.
+fn keep_last_expiry(args: &mut Args, at: usize, now_ms: u64) {
+    let (expiry, rest) = last_expiry(&args[at..]);
+    let kept = match expiry {
+        [name, time] if is(name, "ex") => vec![b"pxat".to_vec(), absolute(time, 1000, now_ms)],
+        [name, time] if is(name, "px") => vec![b"pxat".to_vec(), absolute(time, 1, now_ms)],
+        _ => expiry.to_vec(),
+    };
+    let end = args.len() - rest.len();
+    args.splice(at..end, kept);
 }
 
 /// The end of a time to live, as text. What is no number stays as it is, for the cluster to refuse.
@@ -336,8 +337,11 @@ fn database(number: &[u8]) -> Result<u64, StreamError> {
     parse_i64(number).and_then(|number| number.try_into().ok()).ok_or(StreamError::Database)
 }
 
+/// Whether `word` is the option `name`. As in Redis, an option ends at its first zero byte.
 fn is(word: &[u8], name: &str) -> bool {
-    word.eq_ignore_ascii_case(name.as_bytes())
+    word.split_at_checked(name.len()).is_some_and(|(start, rest)| {
+        rest.first().is_none_or(|byte| *byte == 0) && start.eq_ignore_ascii_case(name.as_bytes())
+    })
 }
 
 fn words(words: &[&[u8]]) -> Args {
@@ -381,11 +385,15 @@ pub(super) mod tests {
             PUBLISH channel message ->
             SET nx get NX GET EX 5 -> set nx get pxat 1005000
             SET k v IFNE px KEEPTTL -> set k v KEEPTTL
+            SET k v PXAT nx PXAT 7 -> set k v PXAT 7
+            SET k v "EX\x00" 5 "NX\x00x" -> set k v pxat 1005000
+            SET k v NX UNKNOWN -> set k v UNKNOWN
             SETEX k 5 v -> set k v pxat 1005000
             PEXPIRE k 5 GT -> pexpireat k 1000005 GT
-            HSETEX k FNX PX 5 FIELDS 1 ex 7 -> hsetex k FNX pxat 1000005 FIELDS 1 ex 7
+            HSETEX k FNX PX 5 FIELDS 1 ex 7 -> hsetex k pxat 1000005 FIELDS 1 ex 7
             HSETEX k FIELDS 1 ex 7 -> hsetex k FIELDS 1 ex 7
             HSETEX k ex 100 PXAT 7 FIELDS 1 ex 7 -> hsetex k PXAT 7 FIELDS 1 ex 7
+            HSETEX k ex fields PXAT 7 FIELDS 1 a 1 -> hsetex k PXAT 7 FIELDS 1 a 1
             HSETEX k keepttl keepttl FIELDS 1 a 1 -> hsetex k keepttl FIELDS 1 a 1
             RESTORE k 5 payload -> restore k 1000005 payload absttl replace
             RESTORE k 5 payload ABSTTL -> restore k 5 payload ABSTTL absttl replace
