@@ -9,6 +9,7 @@ mod locks;
 mod random;
 mod reads;
 mod steps;
+mod stored;
 mod tries;
 mod waiting;
 
