@@ -223,7 +223,8 @@ def errors(r: Client) -> None:
             r.rename("py:a", "py:b")
             raise AssertionError("no error")
         except redis.ResponseError as error:
-            assert "hash to the same slot" in str(error), error
+            assert str(error) == "no such key", error
+        assert r.set("py:a", "moved") and r.rename("py:a", "py:b") and r.delete("py:a", "py:b") == 1
 
 
 def server(r: Client) -> None:
