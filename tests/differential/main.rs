@@ -71,6 +71,7 @@ const EXPLAINED: &[(&str, &str)] = &[
     ("expiretime", "beyond the last half second of 64-bit milliseconds Redis overflows"),
     ("memory usage", "another size: compared by whether there is one"),
     ("object encoding, refcount", "Redis remembers how a value came about: compared right after a SET"),
+    ("object encoding of a short string", "Redis 8 counts the key towards `embstr`: the value is lengthened"),
     ("object refcount of a small integer", "Redis 7.4 shares its object, Redis 8 does not"),
     ("object refcount in a transaction", "Redis counts the queued SET as a reference. Not sent"),
     ("hello, config set, flushdb and swapdb in a transaction", "refused while queueing. Not sent"),

@@ -453,7 +453,14 @@ impl Generator {
                 let key = words[2].clone();
                 Some(match self.random(10) {
                     0 => vec![b"DEL".to_vec(), key],
-                    _ => vec![b"SET".to_vec(), key, self.value()],
+                    _ => {
+                        let mut value = self.value();
+                        // Redis 7 embeds a value of up to 44 bytes, and Redis 8.8 one of up to 41 with its key.
+                        if *VERSION >= (8, 0) && key.len() + value.len() > 41 && value.len() <= 44 {
+                            value.resize(45, b'.');
+                        }
+                        vec![b"SET".to_vec(), key, value]
+                    }
                 })
             }
             _ => None,
