@@ -265,25 +265,10 @@ fn simplify(mut args: Args, now_ms: u64) -> Args {
             }
             args.extend(words(&[b"absttl", b"replace"]));
         }
-        // The primary has replaced `~` by the exact result, but has left the LIMIT that belongs to it.
-        (b"xadd" | b"xtrim", 3..) => {
-            let dropped = [("keepref", 0), ("idmpauto", 1), ("idmp", 2), ("limit", 1)];
-            // An id ends the options of XADD. The only other argument like it is the threshold of MAXLEN or MINID.
-            let is_option = |before: &[Vec<u8>]| match before {
-                [.., previous, word]
-                    if word.first().is_some_and(|byte| byte.is_ascii_digit() || *byte == b'*') =>
-                {
-                    before.len() > 3 && ["maxlen", "minid", "=", "~"].iter().any(|name| is(previous, name))
-                }
-                _ => true,
-            };
-            drop_options(&mut args, 2, &dropped, is_option);
-        }
+        (b"xadd" | b"xtrim", 3..) => drop_stream_options(&mut args),
         (b"xdelex", 5..) => {
-            drop_options(&mut args, 2, &[("keepref", 0)], |before| before.len() == 3);
-            if is(&args[2], "ids") {
-                args[0] = b"xdel".to_vec();
-                args.drain(2..4);
+            if let Some(ids) = plain_ids(&args[2..]) {
+                args = [&words(&[b"xdel", &args[1]]), ids].concat();
             }
         }
         _ => {}
@@ -291,27 +276,39 @@ fn simplify(mut args: Args, now_ms: u64) -> Args {
     args
 }
 
-/// Removes options, each given with its number of values, from index `at` on. `is_option` gets the arguments up to and
-/// including one, and ends the search by returning `false`.
-fn drop_options(
-    args: &mut Args,
-    at: usize,
-    dropped: &[(&str, usize)],
-    is_option: impl Fn(&[Vec<u8>]) -> bool,
-) {
-    let mut rest = args.split_off(at).into_iter();
-    while let Some(word) = rest.next() {
-        let values = dropped.iter().find(|(name, _)| is(&word, name)).map(|(_, values)| *values);
-        args.push(word);
-        if !is_option(args) {
-            break;
-        }
-        if let Some(values) = values {
-            args.pop();
-            rest.by_ref().take(values).for_each(drop);
+/// Removes the options of XADD and XTRIM that change nothing here. The first word that is no option ends the search,
+/// because the fields of an entry may have any name.
+fn drop_stream_options(args: &mut Args) {
+    let (mut kept, mut rest) = (Vec::new(), &args[2..]);
+    loop {
+        let is_first =
+            |names: &[&str]| rest.first().is_some_and(|word| names.iter().any(|name| is(word, name)));
+        let (len, is_kept) = match rest {
+            [_, how, ..] if is_first(&["maxlen", "minid"]) => {
+                (if is(how, "=") || is(how, "~") { 3 } else { 2 }, true)
+            }
+            _ if is_first(&["nomkstream", "delref", "acked"]) => (1, true),
+            _ if is_first(&["keepref"]) => (1, false),
+            // The primary has replaced `~` by the exact result, but has left the LIMIT that belongs to it.
+            _ if is_first(&["limit", "idmpauto"]) => (2, false),
+            _ if is_first(&["idmp"]) => (3, false),
+            _ => break,
+        };
+        let Some(option) = rest.split_off(..len) else { break };
+        if is_kept {
+            kept.extend_from_slice(option);
         }
     }
-    args.extend(rest);
+    let end = args.len() - rest.len();
+    args.splice(2..end, kept);
+}
+
+/// Returns the ids among the arguments after the key of XDELEX, if it has no other option than KEEPREF.
+fn plain_ids(words: &[Vec<u8>]) -> Option<&[Vec<u8>]> {
+    let start = words.iter().position(|word| !is(word, "keepref"))?;
+    let [name, count, rest @ ..] = &words[start..] else { return None };
+    let (ids, after) = rest.split_at_checked(parse_i64(count)?.try_into().ok()?)?;
+    (is(name, "ids") && after.iter().all(|word| is(word, "keepref"))).then_some(ids)
 }
 
 /// Replaces the options from index `at` on by the [last expiry](last_expiry), with PXAT in the place of EX or PX.
@@ -405,12 +402,17 @@ pub(super) mod tests {
             SMOVE a b member -> srem a member; sadd b member
             XADD k KEEPREF IDMP 1 2 MAXLEN = 7 LIMIT 9 1-1 limit keepref -> xadd k MAXLEN = 7 1-1 limit keepref
             XADD maxlen 1-1 limit 5 -> xadd maxlen 1-1 limit 5
+            XADD k +5-1 a 1 limit 5 -> xadd k +5-1 a 1 limit 5
+            XADD k NOMKSTREAM MINID 3 KEEPREF 5-1 idmp 1 a 2 -> xadd k NOMKSTREAM MINID 3 5-1 idmp 1 a 2
             XTRIM k MINID = 5-0 LIMIT 100 -> xtrim k MINID = 5-0
             XDELEX k KEEPREF IDS 2 1-1 2-2 -> xdel k 1-1 2-2
+            XDELEX k IDS 1 1-1 KEEPREF -> xdel k 1-1
             XGROUP CREATE k g 0 -> xgroup CREATE k g 0
             FUNCTION LOAD code -> function load replace code
             FLUSHDB ASYNC -> Flush(Some(0))
             XDELEX k ACKED IDS 1 1-1 -> Unsupported("XDELEX 'k'")
+            XDELEX k IDS 1 1-1 DELREF -> Unsupported("XDELEX 'k'")
+            XDELEX k KEEPREF KEEPREF KEEPREF -> Unsupported("XDELEX 'k'")
             JSON.SET k . 1 -> Unsupported("JSON.SET 'k'")
             EVAL code 1 k -> Unsupported("EVAL 'code'")
             BLPOP k 0 -> Unsupported("BLPOP 'k'")
@@ -418,6 +420,21 @@ pub(super) mod tests {
         for (sent, expected) in table.lines().filter_map(|line| line.split_once("->")) {
             let rewritten: Vec<String> = actions(sent).unwrap().iter().map(shown).collect();
             assert_eq!(rewritten.join("; "), expected.trim(), "{sent}");
+        }
+    }
+
+    #[test]
+    fn no_order_of_options_panics() {
+        let names = "set getex hsetex msetex setex expire restore copy move xadd xtrim xdelex smove mset";
+        let words: Vec<_> =
+            "1 -1 = ex nx ifeq keepttl fields db absttl maxlen limit idmp keepref ids".split(' ').collect();
+        for (name, len) in names.split(' ').flat_map(|name| (0..=3).map(move |len| (name, len))) {
+            for number in 0..words.len().pow(len) {
+                let chosen: Vec<_> =
+                    (0..len).map(|at| words[number / words.len().pow(at) % words.len()]).collect();
+                let line = format!("{name} 1 {}", chosen.join(" "));
+                assert!(matches!(actions(&line), Ok(_) | Err(StreamError::Database)), "{line}");
+            }
         }
     }
 
