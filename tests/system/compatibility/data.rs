@@ -213,11 +213,11 @@ fn up_raises_an_existing_cluster_only_to_the_newest_final_level() {
     ));
     if level::DRAFT != 0 {
         up.wait_until_it_says(&format!("the cluster stays at feature level {}", level::NEWEST_FINAL));
-        // The node that is asked may get the new map a moment after `up`.
-        eventually("the level in a node's map", START, || match &cluster.map_json()["feature_level"] {
-            level if *level == level::NEWEST_FINAL => Ok(()),
-            level => Err(level.to_string()),
-        });
     }
+    // The node that is asked may get the new map a moment after `up`.
+    eventually("the level in a node's map", START, || match &cluster.map_json()["feature_level"] {
+        level if *level == level::NEWEST_FINAL => Ok(()),
+        level => Err(level.to_string()),
+    });
     up.stop();
 }
