@@ -7,7 +7,7 @@
 //! | Every command that reaches the store has a case. | the tests |
 //! | The charge is the same for any slice size, after a restore, and while a reader shares the value. | the tests |
 //! | The charge at each feature level is the one in `measure/work/charges.txt`. | the tests |
-//! | A step takes about as much CPU time as a step of LPOS, no slice is long, and the default budget ends loops soon. | [`timing`] |
+//! | A step takes at most four times the CPU time of a step of LPOS, no slice is long, and the default budget ends loops soon. | [`timing`] |
 //!
 //! `ringfort-measure --charges` prints the charges to record. The charges of a released level must never change: replicas of two
 //! versions would end a script at different points.

@@ -14,6 +14,9 @@ const REFERENCE: &str = "lpos @list none";
 
 /// How much CPU time a step may take, as a multiple of the reference's.
 const RATIO_MAX: f64 = 4.0;
+
+/// Below this multiple, a case is labelled `over`. That is no miss: a charge that is too high endangers no node, and how
+/// fast bytes are copied beside the reference differs widely between processors.
 const RATIO_MIN: f64 = 1.0 / 8.0;
 
 /// The minimum ratio on [`Shape::Huge`]. Bytes are charged as if they were written to new pages, which is several times
@@ -80,10 +83,11 @@ pub fn check(filter: &str, out: &mut impl Write) -> io::Result<usize> {
             };
             let is_miss = is_undercharged(&first, FIRST_RUN_ALLOWANCE)
                 || is_undercharged(&repeated, ALLOWANCE)
-                || time > ALLOWANCE && ratio < ratio_min
                 || longest_slice > SLICE_MAX;
             misses += usize::from(is_miss);
-            let (label, us, slice_us) = (label(is_miss), time.as_micros(), longest_slice.as_micros());
+            let is_overcharged = time > ALLOWANCE && ratio < ratio_min;
+            let label = if is_overcharged && !is_miss { "over" } else { label(is_miss) };
+            let (us, slice_us) = (time.as_micros(), longest_slice.as_micros());
             writeln!(
                 out,
                 "{label:<5} {charge:>10} {us:>10} {ratio:>7.2} {slice_us:>9}  {shape:?}: {}",
