@@ -8,6 +8,7 @@ mod rewrite;
 mod round;
 mod transfer;
 
+pub(crate) use rewrite::FIELD_EXPIRY_MS_MAX;
 pub use rewrite::{Action, Rewriter, StreamError, Write};
 pub use round::Round;
 pub use transfer::{Piece, Transfer, TransferError};

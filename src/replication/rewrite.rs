@@ -17,6 +17,9 @@ use ringfort_resp::{
 /// Most bytes of a key or a name that an error quotes.
 const QUOTED_BYTES_MAX: usize = 128;
 
+/// The latest expiry of a hash's field, in the year 4199. Only Valkey takes later ones, which an import moves to this time.
+pub(crate) const FIELD_EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
+
 /// Commands that change nothing that Ringfort keeps. PFCOUNT and PFDEBUG change only how a value is stored.
 const IGNORED: [&str; 11] = [
     "ping",
@@ -273,7 +276,20 @@ fn simplify(mut args: Args, now_ms: u64) -> Args {
         }
         _ => {}
     }
+    limit_field_expiry(&mut args);
     args
+}
+
+/// Lowers the time of a simplified command on hash fields to [`FIELD_EXPIRY_MS_MAX`].
+fn limit_field_expiry(args: &mut Args) {
+    let at = match (&args[0][..], &args[1..]) {
+        (b"hpexpireat", [_, _, ..]) => 2,
+        (b"hsetex" | b"hgetex", [_, option, _, ..]) if is(option, "pxat") => 3,
+        _ => return,
+    };
+    if parse_i64(&args[at]).is_some_and(|at_ms| at_ms > FIELD_EXPIRY_MS_MAX as i64) {
+        args[at] = FIELD_EXPIRY_MS_MAX.to_string().into_bytes();
+    }
 }
 
 /// Removes the options of XADD and XTRIM that change nothing here. The first word that is no option ends the search,
@@ -392,6 +408,8 @@ pub(super) mod tests {
             HSETEX k ex 100 PXAT 7 FIELDS 1 ex 7 -> hsetex k PXAT 7 FIELDS 1 ex 7
             HSETEX k ex fields PXAT 7 FIELDS 1 a 1 -> hsetex k PXAT 7 FIELDS 1 a 1
             HSETEX k keepttl keepttl FIELDS 1 a 1 -> hsetex k keepttl FIELDS 1 a 1
+            HPEXPIREAT k 70368744177664 GT FIELDS 1 a -> hpexpireat k 70368744177663 GT FIELDS 1 a
+            HSETEX k PXAT 9223372036854775807 FIELDS 1 a 1 -> hsetex k PXAT 70368744177663 FIELDS 1 a 1
             RESTORE k 5 payload -> restore k 1000005 payload absttl replace
             RESTORE k 5 payload ABSTTL -> restore k 5 payload ABSTTL absttl replace
             MSETNX a 1 b 2 -> set a 1; set b 2
@@ -425,7 +443,8 @@ pub(super) mod tests {
 
     #[test]
     fn no_order_of_options_panics() {
-        let names = "set getex hsetex msetex setex expire restore copy move xadd xtrim xdelex smove mset";
+        let names =
+            "set getex hsetex hpexpireat msetex setex expire restore copy move xadd xtrim xdelex smove mset";
         let words: Vec<_> =
             "1 -1 = ex nx ifeq keepttl fields db absttl maxlen limit idmp keepref ids".split(' ').collect();
         for (name, len) in names.split(' ').flat_map(|name| (0..=3).map(move |len| (name, len))) {

@@ -6,6 +6,7 @@
 //! After a failover nobody knows whether the last commands were executed, so they are sent again. Therefore each piece
 //! has the same effect however often it is executed, and whichever of its commands failed the time before.
 
+use crate::replication::FIELD_EXPIRY_MS_MAX;
 use ringfort_rdb::{Dialect, KeyRecord, Stream, StreamGroup, StreamId, StreamPending, Texts, Value};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::PartitionId;
@@ -22,9 +23,6 @@ const ELEMENT_BYTES: usize = 24;
 /// Bytes and arguments at which a piece ends.
 const PIECE_BYTES: usize = 512 << 10;
 const PIECE_ARGS: usize = 8192;
-
-/// The latest expiry of a hash's field, in the year 4199.
-const FIELD_EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
 
 /// More than the bytes of a pending entry, and of a group or consumer without its name, in a payload.
 const PENDING_BYTES: usize = 50;

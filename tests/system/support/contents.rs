@@ -66,6 +66,8 @@ fn value(client: &mut Client, kind: &str, key: &[u8], compared: &str) -> Option<
                 call(client, "HPEXPIRETIME", key, &[&[&b"FIELDS"[..], len.as_bytes()][..], &fields].concat());
             // A server without that command has no field that expires.
             let expiry = |at: usize| expiries.elements().map_or(Some(-1), |all| all[at].as_integer());
+            // Only Valkey takes a time after the year 4199, which Ringfort moves to that year.
+            let expiry = |at: usize| expiry(at).map(|at_ms| at_ms.min((1 << 46) - 1));
             let entry = |(at, pair): (usize, &[Value])| {
                 format!("{} {} {:?}", text(&pair[0]), text(&pair[1]), expiry(at))
             };
