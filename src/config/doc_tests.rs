@@ -119,6 +119,9 @@ fn constants() -> BTreeMap<String, Vec<String>> {
                 folders.push(path);
                 continue;
             }
+            if path.extension().is_none_or(|extension| extension != "rs") {
+                continue;
+            }
             let text = std::fs::read_to_string(&path).unwrap();
             for (before, after) in text.match_indices("const ").map(|(at, _)| (&text[..at], &text[at + 6..]))
             {
