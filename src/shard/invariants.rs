@@ -21,6 +21,7 @@
 //! | [`expired_keys_removed`] | our own: expired keys go although nobody reads them |
 //! | [`known_level`] | our own: [`ringfort_wire::level`] |
 //! | [`stable_reply`], [`growing_session`] | RIFL (Lee et al. 2015), §3: a completion record is found again for every retry |
+//! | [`answered_request`] | our own: a request holds its link's credit until it is answered |
 //! | [`bounded_replies`] | our own: replies that a partition keeps cannot exhaust a replica |
 //! | [`within_budget`] | our own: any partition may use a node's free memory, but all together keep its budget |
 //! | [`whole_transactions`], [`unchanged_watch`], [`needless_abort`] | what Redis promises of EXEC and WATCH |
@@ -493,6 +494,15 @@ pub fn stable_reply(session: u64, seq: u64, first: u64, now: u64) -> CheckResult
     })
 }
 
+/// A node answers every request for as long as its link lasts, even if the replica that took the request has been removed.
+/// `waited_us` is the age of an unanswered request, at a time when all has been healthy for `healthy_us`.
+///
+/// # Errors
+/// The request has waited for all that time, so its sender never gets the credit back.
+pub fn answered_request(waited_us: u64, healthy_us: u64) -> CheckResult {
+    require("every request is answered", waited_us < healthy_us, || format!("one has waited {waited_us} µs"))
+}
+
 /// On one replica, a session's last executed sequence number never decreases.
 ///
 /// # Errors
@@ -797,6 +807,11 @@ mod tests {
         ];
         refuses(legal_change(&before, &enter, 4), &wrong);
         assert_eq!(legal_change(&joint, &Change::Leave, 4), Ok(()));
+    }
+
+    #[test]
+    fn answered_request_refuses_one_that_outlasts_the_faults() {
+        refuses(answered_request(1, 2), &[answered_request(2, 2)]);
     }
 
     #[test]

@@ -710,6 +710,21 @@ impl Group {
         }
     }
 
+    /// Answers all requests, because the replica is being dropped. `epoch` is that of the node's map.
+    ///
+    /// A proxy gets the credit of a request back only with its answer.
+    pub(crate) fn give_up_requests(&mut self, epoch: u64, ports: &mut impl Ports) {
+        self.give_up_long_work(ports);
+        // The other replicas may still commit what was proposed.
+        self.lose_inflight(u64::MAX, ports);
+        let queued = std::mem::take(&mut self.queue).into_iter().flat_map(|batch| batch.origins);
+        for origin in queued.chain(std::mem::take(&mut self.reads).into_origins()) {
+            if !matches!(origin, Origin::Follower { .. }) {
+                ports.reply(origin, Status::NotHere(epoch));
+            }
+        }
+    }
+
     /// Whether the next turn has work for this group. Waiting reads count, since they may have become executable.
     pub fn has_work(&self) -> bool {
         self.raft.has_ready()

@@ -172,6 +172,11 @@ impl Reads {
         leaders.into_iter().map(|r| r.origin)
     }
 
+    /// The origins of all waiting reads.
+    pub(super) fn into_origins(self) -> impl Iterator<Item = Origin> {
+        self.waiting.into_iter().map(|read| read.origin)
+    }
+
     fn has_room(&self, bytes: usize) -> bool {
         self.waiting.len() < READS_MAX && self.waiting_bytes + bytes <= READS_BYTES_MAX
     }

@@ -64,11 +64,11 @@ impl<D: Disk> WorkerCore<D> {
         self.start_missing(&map)
     }
 
-    /// Stops a replica and returns it. Its log stays.
+    /// Stops a replica, answers the requests that wait in it, and returns it. Its log stays.
     pub(super) fn forget_group(&mut self, id: u16) -> Option<Group> {
         let mut group = self.groups.remove(id)?;
         self.retire(&group);
-        group.give_up_long_work(&mut self.ports);
+        group.give_up_requests(self.shared.epoch(), &mut self.ports);
         self.log_writer.forget_group(id);
         self.jobs.extend(self.snapshots.forget_group(id).map(|received| Job::Free(Box::new(received))));
         Some(group)

@@ -214,13 +214,13 @@ impl World {
             }
             return Err(format!("liveness: the import is not promoted; {}", self.leaders()));
         }
-        if let Err(excess) = self.check_idle_budgets() {
+        if let Err(why) = self.check_idle_budgets().and_then(|()| self.check_requests(SETTLE_US)) {
             self.checks += 1;
             if self.checks < CHECKS_MAX {
                 self.after(100_000, Event::FinalCheck);
                 return Ok(());
             }
-            return Err(format!("liveness: {excess}; {}", self.leaders()));
+            return Err(format!("liveness: {why}; {}", self.leaders()));
         }
         if settings::is_in(self.options.seed) && !self.settings.is_alive() {
             return Err(format!("liveness: no change of the settings is made; {}", self.leaders()));

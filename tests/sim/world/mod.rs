@@ -27,6 +27,7 @@ mod pipelines;
 mod proxies;
 mod queues;
 mod report;
+mod requests;
 pub(crate) mod scripts;
 mod snapshots;
 mod upgrades;
@@ -107,6 +108,7 @@ pub(crate) struct World {
     settings: Settings,
     invariants: Invariants,
     knowledge: leads::Knowledge,
+    unanswered: requests::Unanswered,
     transfers: BTreeMap<u64, Transfer>,
     next_transfer: u64,
     next_change: u64,
@@ -200,6 +202,7 @@ impl World {
             settings: Settings::default(),
             invariants,
             knowledge: leads::Knowledge::default(),
+            unanswered: requests::Unanswered::new(),
             transfers: BTreeMap::new(),
             next_transfer: 0,
             next_change: 0,

@@ -115,6 +115,9 @@ impl World {
         is_late: bool,
     ) -> Result<(), String> {
         let to = self.conns[conn].ends[end];
+        if !is_late {
+            self.follow_requests(conn, &packet.bytes);
+        }
         match (self.conns[conn].what, end) {
             (Use::Peers, _) => {
                 let worker = usize::from(packet.worker);

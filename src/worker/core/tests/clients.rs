@@ -104,6 +104,35 @@ fn a_node_without_a_replica_redirects_to_the_leader_that_announced_itself() {
 }
 
 #[test]
+fn a_replica_that_is_removed_answers_all_that_waits_in_it() {
+    let mut cluster = Cluster::serving();
+    let leader = cluster.leader();
+    let is_off = |n| n != leader;
+    let now = at(cluster.now_us + 1_000_000);
+    // The lease has run out and nothing commits. So reads wait, and writes are in flight or queued behind those.
+    cluster.now_us = now.boot_us;
+    let mut lines = vec!["SET k v\r\n"; crate::shard::INFLIGHT_MAX + 1];
+    lines.extend(["GET k\r\n", "READONLY\r\nGET k\r\n"]);
+    let mut clients = Vec::new();
+    for line in lines {
+        let node = &mut cluster.nodes[leader];
+        let client = node.client_open(node.shared.clients.accept(100).unwrap(), &Address::default());
+        node.client_data(client, line.as_bytes(), now);
+        clients.push(client);
+        cluster.settle(leader, now);
+        cluster.run(1_000, is_off);
+    }
+    let has_error = |node: &mut WorkerCore<MemDisk>, client| {
+        node.take_touched_clients(now);
+        node.client_output(client).unwrap().0.contains(&b'-')
+    };
+    let node = &mut cluster.nodes[leader];
+    assert!(!clients.iter().any(|client| has_error(node, *client)));
+    node.forget_group(group().0).unwrap();
+    assert!(clients.iter().all(|client| has_error(node, *client)));
+}
+
+#[test]
 fn a_proxy_gets_one_announcement_and_then_nothing_while_all_is_idle() {
     let mut cluster = Cluster::serving();
     let links =
