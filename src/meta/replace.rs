@@ -23,7 +23,7 @@
 use super::recover;
 use ringfort_ring::NodeId;
 use ringfort_wire::map::{MapGroup, MapSeat};
-use ringfort_wire::{ClusterMap, GroupId};
+use ringfort_wire::{ClusterMap, GroupId, level};
 use std::collections::BTreeSet;
 
 /// Records that `node` has the data folder `new_store` in place of `old_store`, and gives all its seats to new
@@ -110,6 +110,13 @@ pub fn left(map: &mut ClusterMap, gone: &[(u16, Vec<u64>)]) {
             Some(p) => map.groups.get_mut(usize::from(p.0)),
         };
         let Some(group) = group else { continue };
+        // A report of arrival carries no epoch, so it may be older than the replica's removal. This report is final.
+        if level::BOUNDS <= map.feature_level {
+            let is_proven = |id: &u64| replicas.contains(id) && !group.is_unproven(*id);
+            let wrongly_proven: Vec<u64> =
+                group.seats.iter().map(|seat| seat.replica).filter(is_proven).collect();
+            group.returned.extend(wrongly_proven);
+        }
         is_changed |= group.forget(replicas, &mut map.next_replica);
         is_changed |= recover::mark_started(group);
     }
@@ -173,9 +180,9 @@ mod tests {
         assert_eq!(map.epoch, epoch + 1);
         let joining = map.groups[3].joining[0];
         let before = map.clone();
+        left(&mut map, &[(4, vec![joining]), (9999, vec![1])]);
+        assert_eq!(map, before, "it has not come yet");
         let seated = map.groups[3].seats[0].replica;
-        left(&mut map, &[(4, vec![joining, seated]), (9999, vec![1])]);
-        assert_eq!(map, before, "it has not come yet, or was never to leave");
         let mut seats = map.groups[3].seats.clone();
         seats.remove(0);
         map.groups[3].set_seats(seats);

@@ -24,7 +24,8 @@
 //!   together. It applies the first before it campaigns, so nobody campaigns with voters that are two steps old.
 //! - **An id is added only once.** If the map wants a replica back that has already left, the leader reports it
 //!   ([`Step::Lacking`]) and its node gets a new id: the map may have dropped the old one, and its votes with it.
-//!   A leader that misses any other established replica has been deposed without knowing it, and waits.
+//!   A leader that misses any other established replica may have been deposed without knowing it. It reports the
+//!   replica only after a [`Change::Fence`], which a deposed leader cannot commit.
 //! - When the map reverts a request, there may be nothing to change. The leader still logs a [`Change::Fence`]
 //!   before it reports completion. Otherwise a leader with an older map could carry out the reverted request
 //!   after the meta group has forgotten it.
@@ -173,11 +174,12 @@ impl Membership {
             return Step::Change(Change::Fence);
         }
         let missing: Vec<u64> = wanted.iter().copied().filter(|&id| !self.contains(id)).collect();
-        // The map knows a member that this replica does not, so a newer leader must have added it.
-        if missing.iter().any(|id| !map.joining.contains(id) && !map.returned.contains(id)) {
-            return Step::Wait;
+        let (new, gone): (Vec<u64>, Vec<u64>) = missing.iter().partition(|id| map.joining.contains(id));
+        // The map knows a member that this replica does not. Either a newer leader has added it, or a leader with an old
+        // map reported it as a voter and then removed it. A committed fence rules out the first.
+        if self.epoch < map.epoch && gone.iter().any(|id| !map.returned.contains(id)) {
+            return Step::Change(Change::Fence);
         }
-        let (gone, new): (Vec<u64>, Vec<u64>) = missing.iter().partition(|id| map.returned.contains(id));
         // A removed id is never added again, since its votes may have been forgotten.
         if !gone.is_empty() {
             return Step::Lacking(gone);
@@ -413,10 +415,12 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_knows_nothing_of_a_seated_replica_reports_nothing() {
+    fn a_leader_reports_a_missing_voter_only_after_a_fence() {
         let stale = Membership::founded(&[1, 2, 3]);
         let map = Wanted { epoch: 9, replicas: &[1, 2, 9], joining: &[], returned: &[], turned_epoch: 0 };
-        assert_eq!(stale.step(map, 1, &[follower(3, 100, true)], 100), Step::Wait);
+        assert_eq!(stale.step(map, 1, &[follower(3, 100, true)], 100), Step::Change(Change::Fence));
+        let current = Membership { epoch: map.epoch, ..stale };
+        assert_eq!(current.step(map, 1, &[follower(3, 100, true)], 100), Step::Lacking(vec![9]));
     }
 
     #[test]

@@ -3,7 +3,7 @@ use crate::meta::form::tests::sample_map;
 use crate::meta::{drain, replace};
 use ringfort_ring::{NodeSpec, Placement, place};
 use ringfort_wire::map::{MapSeat, Moving};
-use ringfort_wire::{GroupId, budget};
+use ringfort_wire::{GroupId, budget, level};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Splitmix64.
@@ -316,6 +316,22 @@ fn a_move_whose_receiver_is_lost_is_turned_round() {
     assert_eq!((new.node_of(old), &new.founders()), (None, &before.group(GroupId(left)).unwrap().founders()));
     settle(&mut map, &mut Random(1));
     assert_eq!((placed(&map), map.nodes.len()), (placed(&before), 3));
+}
+
+#[test]
+fn a_replica_that_arrived_by_an_older_map_and_left_since_is_replaced() {
+    for level in [level::BOUNDS - 1, level::BOUNDS] {
+        let (_, mut map, moving) = towards_n4();
+        map.feature_level = level;
+        abort(&mut map).unwrap();
+        advance(&mut map);
+        let id = moving[0];
+        let old = map.group(GroupId(id)).unwrap().returned[0];
+        arrived(&mut map, &[(id, vec![old])]);
+        replace::left(&mut map, &[(id, vec![old])]);
+        let is_replaced = map.group(GroupId(id)).unwrap().node_of(old).is_none();
+        assert_eq!(is_replaced, level == level::BOUNDS, "older versions ignore the report");
+    }
 }
 
 #[test]
