@@ -24,8 +24,9 @@ const STEPS_BETWEEN_STOPS: u64 = 400;
 const TRIES_PER_LOST_DRAFT: u64 = 16;
 /// Time after the last fault within which every request and probe must be answered.
 const ANSWERED_US: u64 = 40 * SECOND;
-/// Time after that within which finishers must have ended everything. A home keeps a decision for 10 s.
-const FINISHED_US: u64 = 15 * SECOND;
+/// Time after that within which finishers must have ended everything. A home keeps a decision for 10 s, and counts
+/// them again if its leadership returns to the preferred replica meanwhile.
+const FINISHED_US: u64 = 25 * SECOND;
 
 /// What happens before a proxy sends a step.
 enum Stop {
