@@ -23,6 +23,10 @@ const MARK: &str = "for-nobody-else";
 const HANDSHAKE: u8 = 0x16;
 /// The bytes before the content of a TLS record. The last two are its length.
 const HEADER_BYTES: usize = 5;
+/// More than the hello of a plain link. A caller without a map sends one if a node closes a connection unanswered.
+const HELLO_BYTES_MAX: usize = 256;
+/// The time for a snapshot. Its threads have the lowest priority, and the tests of overload run at the same time.
+const SNAPSHOT: Duration = Duration::from_secs(120);
 /// The pause between two attempts to reach a node.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -146,18 +150,24 @@ fn a_relay_between_the_nodes_sees_no_data_and_what_it_changes_ends_the_link() {
     assert_eq!(client.reply(), "$1\r\nl\r\n");
 
     // Snapshots: n3 comes back with an empty folder, so it knows no feature level either.
+    let wait_for_key = |n| {
+        eventually("the key on a node", SNAPSHOT, || match cluster.keys_on(n)? {
+            1 => Ok(()),
+            keys => Err(format!("{keys} keys")),
+        });
+    };
+    // The SET needed only a majority, but all its copies are counted below.
+    (0..3).for_each(wait_for_key);
     drop(processes.pop());
     fs::remove_dir_all(folder.join("n3")).expect("removed");
     processes.push(named.start("n3"));
-    eventually("the key on n3", START, || match cluster.keys_on(2)? {
-        1 => Ok(()),
-        keys => Err(format!("{keys} keys")),
-    });
+    wait_for_key(2);
 
     {
         let all = all.lock();
         let streams = || all.iter().flat_map(|seen| &seen.bytes).filter(|bytes| !bytes.is_empty());
-        assert!(streams().all(|bytes| bytes[0] == HANDSHAKE), "a link is not encrypted");
+        let mut plain = streams().filter(|bytes| bytes[0] != HANDSHAKE);
+        assert!(plain.all(|bytes| bytes.len() < HELLO_BYTES_MAX), "a link is not encrypted");
         assert!(!streams().any(|bytes| String::from_utf8_lossy(bytes).contains(MARK)));
         // The SET, its two copies, the GET's reply and the snapshot.
         assert!(streams().map(Vec::len).sum::<usize>() > 5 * value.len(), "traffic has bypassed the relay");
