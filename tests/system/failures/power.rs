@@ -151,7 +151,9 @@ impl Disk {
     /// Returns, for each key, the last round whose value is in a synced file.
     fn durable_rounds(&self) -> BTreeMap<usize, usize> {
         let mut rounds: BTreeMap<usize, usize> = BTreeMap::new();
-        for (_, data) in self.after(Unsynced::Lost) {
+        // A snapshot is synced before it is renamed, and a start removes one that still has its temporary name.
+        let is_final = |name: &Path| name.extension().is_none_or(|extension| extension != "tmp");
+        for (_, data) in self.after(Unsynced::Lost).filter(|(name, _)| is_final(name)) {
             let values = data.windows(VALUE.len() + 10).filter(|window| window.starts_with(VALUE));
             for value in values {
                 let number = |range: std::ops::Range<usize>| {
