@@ -279,6 +279,7 @@ fn is_explained(words: &Words, ours: &[u8], theirs: &[u8]) -> bool {
             (Some(b"DOCS"), _) => ours[..4] == theirs[..4],
             _ => false,
         },
+        b"lcs" => theirs.starts_with(b"-ERR Insufficient memory") && !ours.starts_with(b"-"),
         b"copy" => {
             let is_out_of_range = *VERSION >= (7, 2) && theirs == b"-ERR DB index is out of range\r\n";
             ours.starts_with(b"-ERR Copying to another")

@@ -69,6 +69,10 @@ const EXPLAINED: &[(&str, &str)] = &[
     ("set IFEQ and the like, delex, digest, msetex", "sent only to Redis 8.4 or newer"),
     ("ttl pttl expiretime pexpiretime", "two clocks: the time left may differ by a few seconds"),
     ("expiretime", "beyond the last half second of 64-bit milliseconds Redis overflows"),
+    (
+        "lcs of long strings",
+        "the 32 MiB set for Redis's values limit its table too; ours has Redis's default",
+    ),
     ("memory usage", "another size: compared by whether there is one"),
     ("object encoding, refcount", "Redis remembers how a value came about: compared right after a SET"),
     ("object encoding of a short string", "Redis 8 counts the key towards `embstr`: the value is lengthened"),
