@@ -262,9 +262,14 @@ fn a_snapshot_given_up_while_a_piece_is_written_ends_with_that_piece() {
 
 #[test]
 fn a_damaged_snapshot_is_not_sent_but_rebuilt() {
-    // The header is needed to open the file, and the rest is only read while sending. The receiver finds some damage in
-    // the state before the sender has reached the checksum.
-    for tenths in 0..10 {
+    // The header is needed to open the file, and the rest is only read while sending. The receiver finds damage at the
+    // start of the state before the sender has reached the checksum.
+    let start_of_state = |file: &[u8]| {
+        let (header, membership, chunk_header) = (44, usize::from(file[20]), 8);
+        header + membership + chunk_header
+    };
+    for tenths in (0..10).map(Some).chain([None]) {
+        let offset = |file: &[u8]| tenths.map_or_else(|| start_of_state(file), |n| file.len() * n / 10);
         let mut trio = Trio::new();
         let absent = (trio.leader().expect("it wrote") + 1) % 3;
         trio.cut = Some(absent);
@@ -274,7 +279,7 @@ fn a_damaged_snapshot_is_not_sent_but_rebuilt() {
             trio.cores[n].snapshots.wanted.push_back(GROUP.0);
         }
         trio.until("snapshots", |trio| others.iter().all(|&n| trio.group(n).raft().mark_index() > 0));
-        others.iter().for_each(|&n| trio.damage(n, "snap-5-", |file| file.len() * tenths / 10));
+        others.iter().for_each(|&n| trio.damage(n, "snap-5-", offset));
         let index = trio.group(others[0]).raft().applied_index();
         trio.cut = None;
         trio.until("the follower has caught up", |trio| trio.leader().is_some() && trio.is_equal());
