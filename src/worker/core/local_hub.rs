@@ -63,7 +63,12 @@ impl LocalHub {
 
     pub(super) fn follow_map(&mut self, map: &ClusterMap) {
         self.hub.follow_map(map);
-        self.forwarder.iter_mut().for_each(|forwarder| forwarder.follow_map(map));
+        let Some(forwarder) = &mut self.forwarder else { return };
+        forwarder.follow_map(map);
+        // The forwarder ignores a link to a node that its map lacks, and such a link stays open until the node returns.
+        for (link, workers) in &self.up {
+            forwarder.link_up(&self.nodes[link.node], link.worker, *workers);
+        }
     }
 
     /// Takes the answers to the steps of finishers.
@@ -286,5 +291,30 @@ impl<D: Disk> WorkerCore<D> {
             Item::HubEventsTaken { worker: self.options.worker, bytes: frames.len() },
             &[],
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{Still, start};
+    use crate::clock::Clock as _;
+    use crate::log::MemDisk;
+    use crate::meta::form::tests::sample_map;
+    use ringfort_ring::PartitionId;
+    use ringfort_wire::distributed::{AttemptId, Step};
+
+    #[test]
+    fn the_forwarder_uses_a_link_that_was_up_before_its_node_became_a_member() {
+        let (mut old, mut new) = (sample_map(), sample_map());
+        let joining = old.nodes.pop().unwrap().id;
+        new.epoch += 1;
+        let mut core = start(1, &new, &MemDisk::new(), false);
+        let link = core.hub_link_up(&joining, 0, 1);
+        core.local_hub.forwarder(1, &old);
+        core.local_hub.follow_map(&new);
+        let step = Step::Resolve { id: AttemptId::new(1, 1) }.encode();
+        core.local_hub.forwarder(1, &new).submit_step(PartitionId(0), step, 0, Still.now().boot_us);
+        core.local_hub.turn_forwarder(Still.now());
+        assert_eq!(core.take_hub_output().first().map(|(to, _)| *to), Some(link));
     }
 }
