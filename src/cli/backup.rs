@@ -31,9 +31,9 @@ use file::RdbFile;
 use nodes::{Cluster, Patience};
 use pins::Pins;
 
-/// Nice value at which partitions are rebuilt. On a busy CPU the tool then gets a tenth of a node's share.
+/// Nice value at which partitions are rebuilt. On a busy CPU the tool then gets half of a node's share.
 #[cfg(target_os = "linux")]
-const NICE: i32 = 10;
+const NICE: i32 = 3;
 
 /// Write the whole cluster as one RDB file, while clients go on.
 ///

@@ -37,7 +37,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
-use threads::{job_thread, yield_to_turns};
+use threads::job_thread;
 use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
 
@@ -81,9 +81,9 @@ pub fn run(options: ShellOptions, ready: impl FnOnce()) -> anyhow::Result<()> {
         let inbox = Arc::clone(&inbox);
         move || inbox.turns.request()
     });
-    let (syncs, sync_thread) = job_thread(format!("log-{worker}"), &inbox, || {})?;
+    let (syncs, sync_thread) = job_thread(format!("log-{worker}"), &inbox)?;
     // Snapshots may be large: the log's syncs, for which writes wait, must not queue behind them.
-    let (snapshots, snapshot_thread) = job_thread(format!("snapshot-{worker}"), &inbox, yield_to_turns)?;
+    let (snapshots, snapshot_thread) = job_thread(format!("snapshot-{worker}"), &inbox)?;
     let transfers = snapshots::Transfers::start(worker)?;
     let (core, pace) = (Rc::new(RefCell::new(core)), Rc::default());
     let clients = Sockets::new(Rc::clone(&core), Arc::clone(&inbox.turns), Rc::clone(&pace));

@@ -28,6 +28,11 @@ use std::sync::Arc;
 const PRESSING_GROUPS: usize = 4;
 /// Bytes that a snapshot may hold in memory because of writes, before it is built without pauses.
 const PRESSING_AHEAD_BYTES: usize = 16 << 20;
+/// A piece of a snapshot has one [step](crate::shard::Limits::snapshot_step_bytes) for each such time since the last piece,
+/// in µs. So a snapshot keeps its speed when turns are long, or when threads wait for a CPU.
+const STEP_US: u64 = 1000;
+/// Most steps in one piece. Commands wait while it is encoded.
+const PIECE_STEPS_MAX: usize = 8;
 
 /// A snapshot to send to another node. The shell opens a connection and copies the bytes.
 #[derive(Debug)]
@@ -93,6 +98,8 @@ struct Building<D: Disk> {
     writer: Option<SnapshotWriter<D>>,
     /// The buffer for the next piece. Empty between steps.
     piece: Vec<u8>,
+    /// When the turn started that encoded the last piece, in µs since boot.
+    encoded_us: u64,
     /// Whether the whole state has been encoded.
     is_read: bool,
     /// Whether the snapshot is dropped once the write in flight finishes.
@@ -337,9 +344,14 @@ impl<D: Disk> WorkerCore<D> {
         let (Some(_), Some(group)) = (&building.writer, self.groups.get_mut(building.group)) else {
             return Ok(());
         };
-        let step_bytes = self.options.limits.snapshot_step_bytes;
-        building.is_read = group.snapshot_next(step_bytes, &mut building.piece);
+        let waited_us = self.ports.now_us.saturating_sub(building.encoded_us);
+        building.encoded_us = self.ports.now_us;
+        let steps = (waited_us / STEP_US).clamp(1, PIECE_STEPS_MAX as u64) as usize;
+        let piece_bytes = self.options.limits.snapshot_step_bytes.saturating_mul(steps);
+        building.is_read = group.snapshot_next(piece_bytes, &mut building.piece);
+        // A move or a repair waits for the snapshot of a group that is seeding a learner.
         let is_pressing = is_pressing
+            || group.is_seeding()
             || matches!(group.machine(), Machine::Partition(machine)
                 if machine.store().snapshot_ahead_bytes() > PRESSING_AHEAD_BYTES);
         // The writer leaves with the job, so the next piece waits until this one is written. That frees the CPU between
@@ -369,6 +381,7 @@ impl<D: Disk> WorkerCore<D> {
                     group: id,
                     writer: Some(writer),
                     piece: std::mem::take(&mut self.snapshots.spare_piece),
+                    encoded_us: self.ports.now_us,
                     is_read: false,
                     is_given_up: false,
                 });
@@ -393,7 +406,7 @@ impl<D: Disk> WorkerCore<D> {
         let finished = result.and_then(|(writer, piece)| {
             if building.is_read {
                 // Keep the buffer for the next snapshot, unless a large value has inflated it.
-                if piece.capacity() <= 4 * self.options.limits.snapshot_step_bytes {
+                if piece.capacity() <= 2 * PIECE_STEPS_MAX * self.options.limits.snapshot_step_bytes {
                     self.snapshots.spare_piece = piece;
                 }
                 return writer.finish().map(Some);
@@ -553,8 +566,6 @@ impl Restore {
     pub(super) fn run<D: Disk>(mut self, mut reader: SnapshotReader<D>) -> anyhow::Result<Machine> {
         while let Some(chunk) = reader.next_chunk()? {
             self.push(&chunk)?;
-            // Yield, so that a worker gets the CPU now and not only when this thread's time slice ends.
-            std::thread::yield_now();
         }
         self.finish()
     }

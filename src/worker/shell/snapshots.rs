@@ -5,7 +5,6 @@ use super::super::core::{BackupRead, SnapshotReceive, SnapshotSend};
 use super::super::ports::worker_of;
 use super::super::shared::{Pace, Shared};
 use super::Shell;
-use super::threads::yield_to_turns;
 use crate::clock::{Clock as _, SystemClock};
 use crate::failpoint::{self, Point};
 use crate::log::{FsDisk, LogError, SnapshotReader};
@@ -24,6 +23,9 @@ use tokio::sync::oneshot;
 const SNAPSHOT_FRAME_BYTES: usize = 64 << 10;
 /// Time without progress after which a snapshot transfer is aborted.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Most lost time that transfers make up for, in µs. On a busy machine a thread wakes several milliseconds late, which is
+/// more than a whole frame may take.
+const CATCH_UP_US: u64 = 20_000;
 
 /// The thread that copies a worker's snapshots between sockets and files, and loads received ones into fresh state. One
 /// slow file delays the other transfers. Dropping this aborts the transfers in flight.
@@ -41,7 +43,6 @@ impl Transfers {
         let handle = runtime.handle().clone();
         let (life, ended) = oneshot::channel();
         let thread = std::thread::Builder::new().name(format!("transfer-{worker}")).spawn(move || {
-            yield_to_turns();
             // Nothing is ever sent: the error of the dropped sender is the signal to stop.
             let _ = runtime.block_on(ended);
         })?;
@@ -205,6 +206,32 @@ async fn take_bytes(
 /// Sleeps for as long as `bytes` take at the configured rate.
 async fn keep_pace(pace: &Pace, shared: &Shared, bytes: usize) {
     let rate = shared.map().map_or(u64::MAX, |map| map.moving.bytes_per_s);
-    let wait_us = pace.wait_us(SystemClock.now().boot_us, bytes as u64, rate);
-    tokio::time::sleep(Duration::from_micros(wait_us)).await;
+    match pause_us(pace, SystemClock.now().boot_us, bytes as u64, rate) {
+        // Even a sleep of zero lasts until the timer's next millisecond.
+        0 => tokio::task::yield_now().await,
+        us => tokio::time::sleep(Duration::from_micros(us)).await,
+    }
+}
+
+/// The pause after `bytes`, shortened by up to [`CATCH_UP_US`] that the transfers have lost.
+fn pause_us(pace: &Pace, now_us: u64, bytes: u64, bytes_per_s: u64) -> u64 {
+    pace.wait_us(now_us.saturating_sub(CATCH_UP_US), bytes, bytes_per_s).saturating_sub(CATCH_UP_US)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transfer_that_wakes_late_keeps_its_rate() {
+        let (pace, started_us, late_us) = (Pace::default(), 1_000_000, 5_000);
+        let mut now_us = started_us;
+        for _ in 0..1000 {
+            now_us += match pause_us(&pace, now_us, 64_000, 64_000_000) {
+                0 => 0,
+                us => us + late_us,
+            };
+        }
+        assert!((now_us - started_us).abs_diff(1_000_000) <= CATCH_UP_US, "{now_us}");
+    }
 }

@@ -1,4 +1,6 @@
 //! A worker's helper threads, which run blocking and background jobs.
+//!
+//! They have the worker's priority. At a lower one, any busy process on the machine would hold up compaction and repairs.
 
 use super::super::core::Job;
 use super::{Inbox, Input};
@@ -8,9 +10,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Nice value of background threads. On a busy CPU they get 1/70 of a worker's share.
-#[cfg(target_os = "linux")]
-const BACKGROUND_NICE: i32 = 19;
 /// Pause after each piece of a snapshot that is not urgent. Without it, the writer and the worker that encodes the
 /// pieces would occupy a whole CPU until the partition is written. 64 KiB per millisecond is about 60 MiB/s.
 const STEP_PAUSE: Duration = Duration::from_millis(1);
@@ -20,12 +19,10 @@ const STEP_PAUSE: Duration = Duration::from_millis(1);
 pub(super) fn job_thread(
     name: String,
     inbox: &Arc<Inbox>,
-    start: fn(),
 ) -> io::Result<(crossbeam::channel::Sender<Job<FsDisk>>, std::thread::JoinHandle<()>)> {
     let (sender, queue) = crossbeam::channel::unbounded::<Job<FsDisk>>();
     let inbox = Arc::clone(inbox);
     let thread = std::thread::Builder::new().name(name).spawn(move || {
-        start();
         let mut next = queue.recv().ok();
         while let Some(job) = next {
             let has_time = matches!(job, Job::Write { is_pressing: false, .. });
@@ -39,14 +36,4 @@ pub(super) fn job_thread(
         }
     })?;
     Ok((sender, thread))
-}
-
-/// Lowers the calling thread's priority, so that workers run first when CPUs are scarce.
-pub(super) fn yield_to_turns() {
-    // On Linux a thread has a priority of its own; elsewhere this would be the whole process.
-    #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::process::setpriority_process(Some(rustix::thread::gettid()), BACKGROUND_NICE)
-    {
-        tracing::debug!(%error, "the priority of a background thread could not be lowered");
-    }
 }

@@ -25,7 +25,7 @@ const HANDSHAKE: u8 = 0x16;
 const HEADER_BYTES: usize = 5;
 /// More than the hello of a plain link. A caller without a map sends one if a node closes a connection unanswered.
 const HELLO_BYTES_MAX: usize = 256;
-/// The time for a snapshot. Its threads have the lowest priority, and the tests of overload run at the same time.
+/// The time for a snapshot. The tests of overload run at the same time.
 const SNAPSHOT: Duration = Duration::from_secs(120);
 /// The pause between two attempts to reach a node.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);

@@ -79,3 +79,16 @@ fn a_node_catches_up_by_snapshot() {
     cluster.wait_until_serving();
     assert_all_there(&cluster);
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn the_threads_of_snapshots_have_the_priority_of_their_node() {
+    use rustix::process::{Pid, getpriority_process};
+    let mut cluster = Cluster::start(Options::default());
+    let own = getpriority_process(None).expect("the test's priority");
+    for task in fs::read_dir(format!("/proc/{}/task", cluster.node(0).id())).expect("the node runs") {
+        let id = task.expect("a thread").file_name().to_string_lossy().parse().expect("a thread's id");
+        // A thread may have ended since it was listed.
+        assert_eq!(getpriority_process(Pid::from_raw(id)).unwrap_or(own), own, "thread {id}");
+    }
+}
