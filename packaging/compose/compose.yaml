@@ -1,4 +1,4 @@
-# Three nodes and a proxy on 127.0.0.1:6379. See docs/deploy.md.
+# Three nodes and a proxy on 127.0.0.1:6379. See docs/operate/install.md.
 name: ringfort
 
 x-process: &process

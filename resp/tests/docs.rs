@@ -1,4 +1,4 @@
-//! Generates `docs/commands.md` from the command table, and fails if the committed page differs.
+//! Generates `docs/reference/commands.md` from the command table, and fails if the committed page differs.
 //!
 //! `UPDATE_DOCS=1 cargo test -p ringfort-resp --test docs` rewrites the page.
 
@@ -15,7 +15,7 @@ const PARTLY: &[(&str, &str)] = &[
     ("acl|save", "does nothing, because the cluster stores its users itself"),
     (
         "acl|setuser",
-        "changes the [users](users.md) of the whole cluster; not inside MULTI, because they belong to no partition",
+        "changes the [users](../operate/users.md) of the whole cluster; not inside MULTI, because they belong to no partition",
     ),
     ("asking", "does nothing, because slots do not migrate one by one"),
     ("bitfield", "writes only bits below 2^28, the largest value"),
@@ -24,7 +24,10 @@ const PARTLY: &[(&str, &str)] = &[
         "client|list",
         "only connections of the same process; argv-mem and oll are 0, because there are no such buffers",
     ),
-    ("client|no-evict", "only sets the flag in CLIENT LIST, because clients are never evicted"),
+    (
+        "client|no-evict",
+        "only sets the flag in CLIENT LIST, because the bound on memory holds for every client",
+    ),
     (
         "client|no-touch",
         "writes still count as a use of the key, because checking the flag would slow every write",
@@ -35,7 +38,7 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "client|tracking",
-        "REDIRECT within the same process; not inside MULTI, because a partition executes the transaction; see [caching.md](caching.md)",
+        "REDIRECT within the same process; not inside MULTI, because a partition executes the transaction; see [client-side caches](../use/pubsub.md#client-side-caches)",
     ),
     ("client|unblock", "only connections of the same process"),
     ("cluster|count-failure-reports", "always 0, because each partition detects failures through Raft"),
@@ -57,7 +60,7 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "hotkeys|start",
-        "only commands sent to the same process; CPU counts the time from decoding to reply; see [Why is it slow?](page.md#hot-keys)",
+        "only commands sent to the same process; CPU counts the time from decoding to reply; see [hot keys](../operate/monitor.md#hot-keys)",
     ),
     (
         "config|get",
@@ -71,18 +74,25 @@ const PARTLY: &[(&str, &str)] = &[
     ("copy", "another database through a proxy only"),
     ("dbsize", "the sum over all partitions; not atomic across partitions"),
     ("del", "not atomic across partitions"),
-    ("dump", "uncompressed, up to the largest reply; see [DUMP and RESTORE](#dump-and-restore)"),
-    ("eval", "work and memory are limited, because every replica runs the script; see [scripts](scripts.md)"),
+    (
+        "dump",
+        "uncompressed, up to the largest reply; see [DUMP and RESTORE](../internals/details/commands.md#dump-and-restore)",
+    ),
+    (
+        "eval",
+        "work and memory are limited, because every replica runs the script; see [scripts](../use/scripts.md)",
+    ),
     ("eval_ro", "as EVAL"),
     ("evalsha", "as EVAL"),
     ("evalsha_ro", "as EVAL"),
     (
         "exec",
-        "refuses [a few commands](transactions.md#differences-from-redis), because they concern the whole cluster or change how replies are sent",
+        "refuses [a few commands](../use/transactions.md#differences-from-redis), because they concern the whole cluster or change how replies are sent",
     ),
+    ("exists", "not atomic across partitions"),
     (
         "fcall",
-        "as EVAL; a library's variables keep nothing between calls, because they are not replicated; see [functions](scripts.md#functions)",
+        "as EVAL; a library's variables keep nothing between calls, because they are not replicated; see [functions](../use/scripts.md#functions)",
     ),
     ("fcall_ro", "as FCALL"),
     ("flushall", "not atomic across partitions"),
@@ -107,7 +117,7 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "info",
-        "describes only the process that answers, because each has its own counters; a proxy shows the whole cluster's keys, [memory and hits](metrics.md#info)",
+        "describes only the process that answers, because each has its own counters; a proxy shows the whole cluster's keys, [memory and hits](../internals/details/metrics.md#info)",
     ),
     (
         "keys",
@@ -152,7 +162,7 @@ const PARTLY: &[(&str, &str)] = &[
     ("pfcount", "computes the count each time, because caching it in the value would make a read a write"),
     (
         "publish",
-        "counts the subscribers of the whole cluster, also on a node's port, because one node's count says nothing about delivery",
+        "counts the subscribers of the whole cluster, also on a cluster port, because one node's count says nothing about delivery",
     ),
     (
         "randomkey",
@@ -160,11 +170,11 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "readonly",
-        "followers answer reads only within a [bounded staleness](guarantees.md#reads-of-followers), so that no answer is arbitrarily old; a proxy still reads from leaders",
+        "followers answer reads only within a [bounded staleness](../use/weaker-modes.md#reads-of-followers), so that no answer is arbitrarily old; a proxy ignores it",
     ),
     (
         "restore",
-        "payloads up to the largest value, of Redis up to 8.8 and Valkey up to 9.1; see [DUMP and RESTORE](#dump-and-restore)",
+        "payloads up to the largest value, of Redis up to 8.8 and Valkey up to 9.1; see [DUMP and RESTORE](../internals/details/commands.md#dump-and-restore)",
     ),
     ("role", "always a master without replicas, because roles belong to partitions; see `ringfort status`"),
     (
@@ -182,7 +192,7 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "select",
-        "databases 0 to 31, of which 16 to 31 are [unsharded](databases.md); other than 0 through a proxy only",
+        "databases 0 to 31, of which 16 to 31 are [unsharded](../use/databases.md); other than 0 through a proxy only",
     ),
     ("setbit", "writes only bits below 2^28, the largest value"),
     (
@@ -199,18 +209,19 @@ const PARTLY: &[(&str, &str)] = &[
         "a negative count is limited to -1048576, because the elements are drawn before the reply is written",
     ),
     ("swapdb", "through a proxy only; not atomic across partitions"),
+    ("touch", "not atomic across partitions"),
     ("unlink", "not atomic across partitions"),
     (
         "wait",
-        "returns at once for up to half of the replicas, because a majority has every write; for more, or under `acknowledge leader`, it [waits](blocking.md#wait)",
+        "returns at once for up to half of the replicas, because a majority has every write; for more, or under `acknowledge leader`, it [waits](../use/weaker-modes.md#wait)",
     ),
     (
         "waitaof",
-        "answers at once, with half of the replicas, because a majority has every write; counts disks under `durability = \"fsync\"` only, and [waits](guarantees.md#wait) under `acknowledge leader`",
+        "answers at once, with half of the replicas, because a majority has every write; counts disks under `durability = \"fsync\"` only, and [waits](../use/weaker-modes.md#wait) under `acknowledge leader`",
     ),
     (
         "watch",
-        "on a node's port, keys of the transaction's partition; it [holds for 5 minutes](transactions.md#watch), because the replicas keep its state",
+        "on a cluster port, keys of the transaction's partition; it [holds for 5 minutes](../use/transactions.md#watch), because the replicas keep its state",
     ),
     ("xadd", "an entry of up to 40 MiB, so that it fits in the largest reply; trims as XTRIM"),
     ("xautoclaim", "stops at 44 MiB, below the largest reply; its cursor leads to the rest"),
@@ -220,7 +231,7 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "xread",
-        "[not atomic across partitions](blocking.md#differences-from-redis); a reply ends at 44 MiB, below the largest reply, as if COUNT were smaller",
+        "[not atomic across partitions](../internals/details/blocking.md#differences-from-redis); a reply ends at 44 MiB, below the largest reply, as if COUNT were smaller",
     ),
     (
         "xreadgroup",
@@ -240,9 +251,9 @@ const PARTLY: &[(&str, &str)] = &[
 const SHARED_REASONS: &[(&str, &str)] = &[
     (
         "not atomic across partitions",
-        "Each partition executes its part of the command on its own, except in a transaction or a script. The setting [`atomic-multikey`](transactions.md#atomic-mset-mget-and-del) makes commands with keys atomic.",
+        "Each partition executes its part of the command on its own, except in a transaction or a script. The setting [`atomic-multikey`](../use/transactions.md#atomic-mset-mget-and-del) makes commands with keys atomic.",
     ),
-    ("through a proxy only", "A node's port behaves like Redis Cluster, which has only database 0."),
+    ("through a proxy only", "A cluster port behaves like Redis Cluster, which has only database 0."),
     ("the same process", "Proxies and nodes do not know each other's connections."),
     (
         "the largest value",
@@ -280,23 +291,12 @@ const HEAD: &str = "\
 Ringfort matches the commands and replies of Redis 7.4, the version that HELLO and INFO report.
 It adds [some of later versions](#beyond-redis-74), such as DELEX and MSETEX of Redis 8.4.
 
-This page lists every command and subcommand of Redis 7.4.
-A test generates it from the command table (`resp/tests/docs.rs`), which also answers COMMAND DOCS.
+This page lists every command and subcommand of Redis 7.4, and COMMAND DOCS gives their syntax.
+Those listed as supported behave as in Redis, within the [limits](limits.md).
 
-| support | meaning |
-| --- | --- |
-| yes | The command behaves as in Redis, for values up to 32 MiB and keys up to 65,535 bytes. |
-| partly | The note says what differs, and why. |
-| no | The note says why, or what to use instead. |
-
-A node's port behaves like Redis Cluster: it answers CROSSSLOT if a command's keys are in several slots, and MOVED if another node leads them.
-A proxy accepts every command with [any keys](transactions.md#commands-with-several-keys), with [a few exceptions](transactions.md#what-is-still-crossslot).
-In [databases 16 to 31](databases.md) all keys share one slot, so the notes about slots and partitions do not apply there, except to FLUSHALL.
-
-A command that stores or removes a million members (SUNIONSTORE, SPOP, LREM) takes about a second.
-Its own partition waits meanwhile, and the others keep serving.
-
-COMMAND INFO shows the command flags of Redis 7.0, which programs may rely on: BLPOP has `noscript` there, although scripts can send it.
+A cluster port behaves like Redis Cluster: it answers CROSSSLOT if a command's keys are in several slots, and MOVED if another node leads them.
+A proxy accepts any keys, with [a few exceptions](../use/transactions.md#what-is-still-crossslot).
+In [databases 16 to 31](../use/databases.md) all keys share one slot, so the notes about slots and partitions do not apply there, except to FLUSHALL.
 
 Many notes share a reason:
 
@@ -304,36 +304,10 @@ Many notes share a reason:
 | --- | --- |
 ";
 
-const DETAILS: &str = "
-`SET key value IFDEQ digest GET` with a digest of the wrong length answers only the error, where Redis 8.8 sends the old value too.
+const TAIL: &str = "
+SET also takes IFEQ, IFNE, IFDEQ and IFDNE, as DELEX does.
 
-## Fields that expire
-
-- A hash with an expiring field takes a few hundred [bytes more](configuration.md#memory), and its fields have no order, because it is stored like a large hash.
-- OBJECT ENCODING reports `listpackex` while the hash is small and has an expiring field, and `hashtable` otherwise.
-- An expired field is absent at once, also for HLEN.
-  Its memory is freed and the event `hexpired` is sent later: each second, a partition removes up to 160,000 fields from up to 2,560 hashes.
-- Until the field is removed, a read of that hash may take as long as a write, because the removal goes through the log.
-- DUMP writes the format of Redis 7.4, which Valkey does not read.
-  RESTORE reads both formats, and caps expiry times at the year 4199.
-
-## DUMP and RESTORE
-
-Valkey and Redis 5.0 or newer can restore what DUMP writes.
-A stream needs Redis 7.0, 7.2 if it has consumers, and 8.8 if it has released entries.
-
-RESTORE takes strings, lists, sets, hashes, sorted sets and streams in every encoding.
-A payload is an argument, so it has at most 32 MiB; it may unpack to 512 MiB.
-
-| in the payload | RESTORE |
-| --- | --- |
-| a pending entry that XNACK of Redis 8.8 has released | keeps it without an owner, so that XCLAIM and XAUTOCLAIM take it whatever their idle time; drops the order of the releases, which only `XREADGROUP ... CLAIM` uses |
-| a stream's idempotent producers and XCFGSET settings | drops them, because XADD has no IDMP here |
-| a module's metadata of the key | drops it if the module allows that, as a Redis without the module does; otherwise an error names its class |
-| an array, a vector set or another module's value | an error names the type |
-| a version newer than that of Redis 8.8 or Valkey 9.1 | `ERR DUMP payload version or checksum are wrong`, followed by the version |
-
-Below feature level 7, RESTORE refuses released entries, all metadata, and listpacks above 2 MiB.
+See also the [details of expiring fields, DUMP and RESTORE](../internals/details/commands.md).
 ";
 
 fn redis_commands() -> BTreeMap<&'static str, Vec<&'static str>> {
@@ -359,20 +333,41 @@ fn first_version(spec: &CommandSpec) -> String {
     version.rsplit_once('.').expect("a patch number").0.to_owned()
 }
 
-/// Returns the table row of one Redis command: its name or syntax, whether it is supported, and a note.
-fn line(name: &str) -> String {
-    let container = name.split('|').next().expect("a name");
-    let Some(spec) = find(name.as_bytes()) else {
-        let shown = name.replace('|', " ").to_ascii_uppercase();
+/// Returns how far a Redis command is supported and why, or `None` if it behaves as in Redis.
+fn difference(name: &str) -> Option<String> {
+    if find(name.as_bytes()).is_none() {
+        let container = name.split('|').next().expect("a name");
         let why = refusal(name).or_else(|| refusal(container));
         let why = why.unwrap_or_else(|| panic!("{name} is neither supported nor refused with a reason"));
-        return format!("| `{shown}` | no | {why} |\n");
-    };
-    let shown = syntax(spec).replace('|', "\\|");
-    match reason(PARTLY, name) {
-        Some(note) => format!("| `{shown}` | partly | {note} |\n"),
-        None => format!("| `{shown}` | yes | |\n"),
+        return Some(format!("no | {why}"));
     }
+    let note = reason(PARTLY, name)?;
+    let support = if note.starts_with("always refused") { "no" } else { "partly" };
+    Some(format!("{support} | {note}"))
+}
+
+/// Returns the section of one group: a list of the commands that behave as in Redis, and a row for each difference.
+fn section(title: &str, names: &[&str]) -> String {
+    // Omit a container such as CLIENT, because each of its subcommands is listed.
+    let is_container =
+        |name: &str| names.iter().any(|n| n.strip_prefix(name).is_some_and(|rest| rest.starts_with('|')));
+    let mut supported = Vec::new();
+    let mut differences: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for name in names.iter().filter(|name| !is_container(name)) {
+        let shown = format!("`{}`", name.replace('|', " ").to_ascii_uppercase());
+        match difference(name) {
+            Some(cells) => differences.entry(cells).or_default().push(shown),
+            None => supported.push(shown),
+        }
+    }
+    let list = format!("## {title}\n\nSupported: {}.\n\n", supported.join(", "));
+    if differences.is_empty() {
+        return list;
+    }
+    let mut rows: Vec<String> =
+        differences.iter().map(|(cells, names)| format!("| {} | {cells} |\n", names.join(", "))).collect();
+    rows.sort_by_key(|row| row.replace('`', " "));
+    format!("{list}| command | support | note |\n| --- | --- | --- |\n{}\n", rows.concat())
 }
 
 fn page() -> String {
@@ -380,17 +375,7 @@ fn page() -> String {
     let mut page = HEAD.to_owned();
     page.extend(SHARED_REASONS.iter().map(|(phrase, why)| format!("| {phrase} | {why} |\n")));
     page.push('\n');
-    for (group, title) in GROUPS {
-        write!(page, "## {title}\n\n| command | support | note |\n| --- | --- | --- |\n")
-            .expect("a String takes every write");
-        // Omit a container such as CLIENT, because each of its subcommands has a row.
-        let names = redis[group].iter();
-        let is_container = |name: &str| {
-            redis[group].iter().any(|n| n.strip_prefix(name).is_some_and(|r| r.starts_with('|')))
-        };
-        page.extend(names.filter(|name| !is_container(name)).map(|name| line(name)));
-        page.push('\n');
-    }
+    page.extend(GROUPS.iter().map(|(group, title)| section(title, &redis[group])));
     page.push_str("## Beyond Redis 7.4\n\n| command | from | note |\n| --- | --- | --- |\n");
     let rows = ringfort_resp::commands::all().iter();
     for spec in rows.flat_map(|spec| {
@@ -399,9 +384,11 @@ fn page() -> String {
         if !redis.values().flatten().any(|name| *name == spec.name) {
             let from = match spec.name {
                 "delifeq" => "Valkey 9".to_owned(),
-                "client|acknowledge" => "[Ringfort](guarantees.md#acknowledgement-by-the-leader)".to_owned(),
-                "client|order" => "[Ringfort](databases.md#the-order-of-a-pipeline)".to_owned(),
-                name if name.starts_with("lock.") => "[Ringfort](locks.md)".to_owned(),
+                "client|acknowledge" => {
+                    "[Ringfort](../use/weaker-modes.md#acknowledgement-by-the-leader)".to_owned()
+                }
+                "client|order" => "[Ringfort](../use/databases.md#the-order-of-a-pipeline)".to_owned(),
+                name if name.starts_with("lock.") => "[Ringfort](../use/locks.md)".to_owned(),
                 name if name.starts_with("ringfort") => "Ringfort".to_owned(),
                 _ => format!("Redis {}", first_version(spec)),
             };
@@ -410,12 +397,12 @@ fn page() -> String {
                 .expect("a String takes every write");
         }
     }
-    page + DETAILS
+    page + TAIL
 }
 
 #[test]
 fn the_page_is_what_the_table_says() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/commands.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md");
     let page = page();
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(path, &page).unwrap();
@@ -423,7 +410,7 @@ fn the_page_is_what_the_table_says() {
     let there = std::fs::read_to_string(path).unwrap_or_default();
     assert!(
         there == page,
-        "docs/commands.md is stale: UPDATE_DOCS=1 cargo test -p ringfort-resp --test docs"
+        "docs/reference/commands.md is stale: UPDATE_DOCS=1 cargo test -p ringfort-resp --test docs"
     );
 }
 

@@ -5,8 +5,9 @@ use super::*;
 use ringfort_wire::settings;
 use std::collections::BTreeMap;
 
-const CONFIGURATION: &str = include_str!("../../docs/configuration.md");
-const LIMITS: &str = include_str!("../../docs/limits.md");
+const CONFIGURATION: &str = include_str!("../../docs/reference/configuration.md");
+const LIMITS: &str = include_str!("../../docs/reference/limits.md");
+const INTERNAL_LIMITS: &str = include_str!("../../docs/internals/limits.md");
 
 /// Returns the cells of each row of the table in one chapter of `page`, without the header row.
 fn rows(page: &'static str, chapter: &str) -> Vec<Vec<&'static str>> {
@@ -203,8 +204,15 @@ fn holds(text: &str, value: &str) -> bool {
 fn limits_have_the_values_of_the_code() {
     let constants = constants();
     let mut checked = 0;
-    for row in [rows(LIMITS, "Client limits"), rows(LIMITS, "Internal limits")].concat() {
-        for name in quoted(row[3]).filter(|name| name.contains('_') && name.to_uppercase() == **name) {
+    let tables = [
+        rows(LIMITS, "Client limits"),
+        rows(INTERNAL_LIMITS, "Further client limits"),
+        rows(INTERNAL_LIMITS, "Internal limits"),
+    ];
+    for row in tables.concat() {
+        // The last cell names the constants. The page for users hides them in a comment.
+        let names = quoted(row[row.len() - 1]);
+        for name in names.filter(|name| name.contains('_') && name.to_uppercase() == **name) {
             let values = constants.get(name).unwrap_or_else(|| panic!("there is no constant {name}"));
             let forms: Vec<String> = values.iter().flat_map(|value| forms(name, value)).collect();
             let documented = format!("{} {}", row[1], row[2]);
@@ -222,11 +230,14 @@ fn limits_have_the_values_of_the_code() {
 fn settings_have_their_rows_with_their_defaults() {
     let rows = rows(CONFIGURATION, "Settings of the cluster");
     let documented: Vec<_> = rows.iter().map(|row| quoted(row[0]).next().unwrap_or_default()).collect();
-    let settings = || settings::ALL.iter().filter(|setting| setting.fixed.is_none());
+    // Older names have no row; the tests of `settings` check that the page names them.
+    let settings = || settings::ALL.iter().filter(|s| s.fixed.is_none() && !s.doc.starts_with("Older name"));
     assert_eq!(documented, settings().map(|setting| setting.name).collect::<Vec<_>>());
     for (setting, row) in settings().zip(&rows) {
         let default = match setting.name {
-            settings::MAXMEMORY | settings::PROTECTED_MODE => "the file's".to_owned(),
+            settings::MAXMEMORY | settings::MAXMEMORY_POLICY | settings::PROTECTED_MODE => {
+                "the file's".to_owned()
+            }
             _ if setting.default.is_empty() => "none".to_owned(),
             _ => format!("`{}`", setting.value(None)),
         };
@@ -243,7 +254,8 @@ fn anchor(heading: &str) -> String {
 #[test]
 fn links_between_pages_lead_somewhere() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let folders = ["docs", "docs/internals"].map(|name| std::fs::read_dir(root.join(name)).unwrap());
+    let folders = ["", "use", "operate", "reference", "internals", "internals/details"]
+        .map(|name| std::fs::read_dir(root.join("docs").join(name)).unwrap());
     let docs = folders.into_iter().flatten().map(|entry| entry.unwrap().path());
     let pages = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md"].map(|name| root.join(name));
     let mut links = 0;

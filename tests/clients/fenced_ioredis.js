@@ -1,4 +1,4 @@
-// The example for ioredis in docs/locks.md, through a proxy: MODE PORT PROTOCOL PID-TO-KILL.
+// The example for ioredis in docs/use/locks.md, through a proxy: MODE PORT PROTOCOL PID-TO-KILL.
 "use strict";
 const assert = require("node:assert");
 const { readFileSync } = require("node:fs");

@@ -1,4 +1,4 @@
-"""The example for redis-py in docs/locks.md, through a proxy: MODE PORT PROTOCOL PID-TO-KILL."""
+"""The example for redis-py in docs/use/locks.md, through a proxy: MODE PORT PROTOCOL PID-TO-KILL."""
 import pathlib
 import sys
 from concurrent.futures import ThreadPoolExecutor

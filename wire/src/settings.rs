@@ -348,14 +348,18 @@ mod tests {
 
     #[test]
     fn the_page_on_configuration_lists_what_can_be_changed() {
-        let page = include_str!("../../docs/configuration.md");
+        let page = include_str!("../../docs/reference/configuration.md");
         let section = page.split("## Settings of the cluster").nth(1).unwrap().split("\n## ").next().unwrap();
         let rows: Vec<Vec<&str>> = section
             .lines()
             .filter(|line| line.starts_with("| `"))
             .map(|line| line.split(" | ").map(|cell| cell.trim_matches(['|', ' ', '`'])).collect())
             .collect();
-        let own: Vec<&Setting> = ALL.iter().filter(|s| s.fixed.is_none()).collect();
+        let (aliases, own): (Vec<&Setting>, Vec<&Setting>) =
+            ALL.iter().filter(|s| s.fixed.is_none()).partition(|s| s.doc.starts_with("Older name"));
+        for alias in aliases {
+            assert!(section.contains(&format!("`{}`", alias.name)), "{}", alias.name);
+        }
         assert_eq!(
             rows.iter().map(|r| r[0]).collect::<Vec<_>>(),
             own.iter().map(|s| s.name).collect::<Vec<_>>()

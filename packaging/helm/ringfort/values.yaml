@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains how to install, scale and upgrade.
+# docs/operate/kubernetes.md explains how to install, scale and upgrade.
 
 image:
   # No image is published: build the Dockerfile, and push it to a registry of yours.
@@ -8,7 +8,7 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Keys of the config file's [cluster] section; see docs/configuration.md. Any other key of that section can be added.
+# Keys of the config file's [cluster] section; see docs/reference/configuration.md. Any other key of that section can be added.
 cluster:
   # Cannot be changed later. Choose at least 8 for each node that you will ever have.
   partitions: 64
@@ -28,7 +28,7 @@ nodes:
   separateMachines: true
   # Worker threads. Request as many CPUs.
   workers: 2
-  # For maxmemory = 1gb on three nodes; see "Sizing" in docs/deploy.md.
+  # For maxmemory = 1gb on three nodes; see "Sizing" in docs/operate/install.md.
   resources:
     requests: {cpu: 2, memory: 4Gi}
     limits: {memory: 4Gi}

@@ -19,7 +19,8 @@ use crate::cli::output::bytes;
 use crate::cli::progress::Progress;
 use crate::cli::status::Status;
 
-/// The logical bytes of a key beyond its name and value, and those of its expiry (docs/configuration.md, "Memory").
+/// The logical bytes of a key beyond its name and value, and those of its expiry
+/// (docs/internals/details/configuration.md, "Memory").
 const KEY_BYTES: usize = 32;
 const EXPIRY_BYTES: usize = 8;
 /// More than the overhead of any collection or group, and of any element.

@@ -1,4 +1,5 @@
-//! Estimates the cost of a plan. `docs/operations.md` explains these numbers to operators, so keep the two in step.
+//! Estimates the cost of a plan. `docs/internals/details/operations.md` explains these numbers to operators,
+//! so keep the two in step.
 
 use super::{ObservedCluster, ObservedGroup, Wanted};
 use ringfort_ring::{Move, NodeId, PartitionId, Placement};
@@ -13,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const STEPS_MS: u64 = 125;
 
 /// Expected time for which a key is unavailable during a leadership transfer. This is the median under load given in
-/// `docs/operations.md`.
+/// `docs/internals/details/operations.md`.
 const HANDOVER_MS: u64 = 50;
 
 /// What a plan costs.

@@ -25,7 +25,7 @@ struct Case {
     database: u8,
     has_changed: bool,
     /// Whether the command added to a sorted set and changed its encoding, which counts as a change
-    /// (docs/transactions.md).
+    /// (docs/internals/details/transactions.md).
     is_converted: bool,
     /// Whether the key is absent before and after the command.
     stays_absent: bool,

@@ -28,7 +28,7 @@ const EXAMPLES: &str = "BITOP XOR d a b; BLMOVE l1 l2 LEFT RIGHT 0; BLMPOP 0 2 d
     ZINTERCARD 2 z1 z2; ZINTERSTORE d 2 z1 z2; ZMPOP 2 d z1 MAX; ZRANGESTORE d z1 0 -1; ZUNION 2 z1 z2; \
     ZUNIONSTORE d 2 z1 z2";
 
-/// The commands that are refused inside MULTI and scripts; see `docs/transactions.md`.
+/// The commands that are refused inside MULTI and scripts; see `docs/use/transactions.md`.
 const EXCEPTIONS: [&str; 3] = ["flushall", "flushdb", "swapdb"];
 
 fn may_span_slots(spec: &CommandSpec) -> bool {

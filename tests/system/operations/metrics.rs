@@ -8,7 +8,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 /// The page that lists all metrics.
-pub(crate) const PAGE: &str = include_str!("../../../docs/metrics.md");
+pub(crate) const PAGE: &str = include_str!("../../../docs/reference/metrics.md");
 
 /// Sends the HTTP request `METHOD path`, and returns the status code and body of the response.
 pub(crate) fn ask(address: SocketAddr, request: &str) -> Result<(u16, String), String> {
@@ -167,7 +167,7 @@ fn metrics_are_well_formed_documented_and_true() {
             )
         })
         .collect();
-    assert_eq!(documented, told, "docs/metrics.md is not what a node tells");
+    assert_eq!(documented, told, "docs/reference/metrics.md is not what a node tells");
 }
 
 #[test]

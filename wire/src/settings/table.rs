@@ -1,6 +1,6 @@
 //! The table of all settings that CONFIG GET shows.
 //!
-//! A test compares each description with its row in `docs/configuration.md`, so change both together.
+//! A test compares each description with its row in `docs/reference/configuration.md`, so change both together.
 
 use super::{Kind, Setting};
 use crate::level;

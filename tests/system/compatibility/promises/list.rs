@@ -10,7 +10,7 @@ const UPDATE: &str = "UPDATE_PROMISES";
 
 /// The first lines of each file.
 const HEAD: &str = "\
-# Programs rely on each of these lines in every later version: see \"What programs rely on\" in docs/testing.md.
+# Programs rely on each of these lines in every later version: see \"What programs rely on\" in docs/internals/testing.md.
 # New ones are written by `UPDATE_PROMISES=1 cargo test -p ringfort --test system promises`.
 ";
 
