@@ -4,6 +4,7 @@
 check:
     cargo fmt --all --check
     scripts/lint
+    scripts/docs-check
     cargo clippy --workspace --all-targets -- -D warnings
     RUSTDOCFLAGS="-D warnings" cargo doc --no-deps --workspace
 
