@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use ringfort_wire::map::DurabilityStep;
 use ringfort_wire::{ClusterMap, MetaWrite};
 
+use super::confirm::Consent;
 use super::find::{Proposal, Target, address_of, connect, query_json};
 use super::meta_group::MetaGroup;
 use super::output::{ColorChoice, Style, bar, bytes, cut, out, out_in_place, width};
@@ -42,12 +43,12 @@ Examples:
   ringfort apply configs/local.toml
   ringfort apply configs/local.toml --no-wait
   ringfort apply fewer-nodes.toml --at 127.0.0.1:7001 --yes")]
+#[command(mut_arg("yes", |yes| yes.help("Do not ask before copies are deleted, and allow the removal of more than one node")))]
 pub(super) struct Args {
     #[command(flatten)]
     proposal: Proposal,
-    /// Allow the removal of more than one node
-    #[arg(long)]
-    yes: bool,
+    #[command(flatten)]
+    consent: Consent,
     /// Return once the cluster has accepted the change, without waiting for the moves
     #[arg(long)]
     no_wait: bool,
@@ -73,11 +74,14 @@ pub(super) struct AbortArgs {
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]
+    consent: Consent,
+    #[command(flatten)]
     tls: ringfort_loadgen::tls::Flags,
 }
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let mut attempt = 1;
+    let mut confirmed = None;
     let (planned, epoch) = loop {
         let planned = Planned::of(&args.proposal)?;
         // A retry makes a new plan but does not print it again.
@@ -92,11 +96,16 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         let removed = planned.removed();
         // Several missing nodes more likely mean the wrong file than an intended removal.
         anyhow::ensure!(
-            removed.len() < 2 || args.yes,
+            removed.len() < 2 || args.consent.yes,
             "the file lacks {} nodes of the cluster ({}): add --yes if all of them are to leave",
             removed.len(),
             removed.join(", ")
         );
+        // The new plan of a retry may delete more than was confirmed.
+        if let Some(loss) = loss_of(&planned).filter(|loss| confirmed.as_ref() != Some(loss)) {
+            args.consent.confirm(&loss)?;
+            confirmed = Some(loss);
+        }
         match propose(&planned)? {
             Ok(epoch) => break (planned, epoch),
             Err(error) if error.contains(PLAN_AGAIN) && attempt < ATTEMPTS => attempt += 1,
@@ -113,6 +122,14 @@ pub(super) fn abort(args: AbortArgs) -> anyhow::Result<()> {
     let target = Target { config: args.config, at: None, tls: args.tls };
     let config = target.file()?.0;
     let (map, _) = fetch_cluster(&config, &target)?;
+    if let Some(loss) = loss_of_abort(&map) {
+        args.consent.confirm(&loss)?;
+        // An abort names no change, so it would also revert one that was made while the question was open.
+        anyhow::ensure!(
+            fetch_cluster(&config, &target)?.0.planned_epoch <= map.planned_epoch,
+            "another change has replaced this one, so nothing was aborted: see `ringfort status`"
+        );
+    }
     let map = MetaGroup::of(&config, "abort")?.write(&map, &MetaWrite::Abort);
     let map = map.map_err(anyhow::Error::msg)?;
     out("the change is aborted: the cluster returns to its previous state");
@@ -120,6 +137,31 @@ pub(super) fn abort(args: AbortArgs) -> anyhow::Result<()> {
         return Ok(());
     }
     wait(&config, &target, map.planned_epoch, true)
+}
+
+/// Says which copies a plan deletes. `None` if it only adds copies, or moves them between nodes that stay.
+pub(super) fn loss_of(planned: &Planned) -> Option<String> {
+    loss(&planned.map, planned.wanted.replicas, &planned.removed())
+}
+
+/// Says which copies an abort deletes: those that the change in progress adds.
+fn loss_of_abort(map: &ClusterMap) -> Option<String> {
+    let before = map.change.as_ref().filter(|change| !change.is_abort)?;
+    let added = map.nodes.iter().filter(|node| before.nodes.iter().all(|old| old.id != node.id));
+    loss(map, before.replicas, &added.map(|node| node.id.0.as_str()).collect::<Vec<_>>())
+}
+
+/// Says what the cluster of `map` loses if it goes on with `replicas` copies, and without the `removed` nodes.
+fn loss(map: &ClusterMap, replicas: u16, removed: &[&str]) -> Option<String> {
+    let nodes = format!("{} {}", if removed.len() == 1 { "node" } else { "nodes" }, removed.join(", "));
+    let dropped = map.replicas.saturating_sub(replicas);
+    let copies = format!("{dropped} of the {} copies of every key", map.replicas);
+    match (dropped, removed) {
+        (0, []) => None,
+        (0, _) => Some(format!("{nodes}, whose copies are deleted once other nodes have them")),
+        (_, []) => Some(copies),
+        _ => Some(format!("{copies}, and {nodes}")),
+    }
 }
 
 /// Submits a plan to the meta group. Returns the epoch at which it was accepted, or the text of the error reply.

@@ -94,8 +94,7 @@ impl Client {
     /// # Errors
     /// The connection broke, or the reply is late, too long, malformed or an error reply.
     pub(super) fn call(&mut self, args: &[&str]) -> anyhow::Result<Value> {
-        self.stream.write_all(&encode(args)).and_then(|()| self.stream.flush()).map_err(plain)?;
-        match self.read_reply()? {
+        match self.try_call(args)? {
             Value::Error(text) if text.starts_with("NOAUTH") => Err(AccessDenied::NoPassword.into()),
             Value::Error(text) if text.starts_with("WRONGPASS") => match std::env::var_os(USER) {
                 Some(_) => Err(AccessDenied::WrongLogin.into()),
@@ -109,6 +108,15 @@ impl Client {
             Value::Error(text) => anyhow::bail!("it answers: {}", escape(&text)),
             value => Ok(value),
         }
+    }
+
+    /// Like [`Client::call`], but returns an error reply as a value.
+    ///
+    /// # Errors
+    /// The connection broke, or the reply is late, too long or malformed.
+    pub(super) fn try_call(&mut self, args: &[&str]) -> anyhow::Result<Value> {
+        self.stream.write_all(&encode(args)).and_then(|()| self.stream.flush()).map_err(plain)?;
+        self.read_reply()
     }
 
     /// Sends `len` encoded commands at once and reads their replies, which may be error replies.

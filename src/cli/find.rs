@@ -1,5 +1,10 @@
-//! Locates a running cluster, through the addresses in a config file or a single address, for `status` and similar
-//! subcommands.
+//! Finds the cluster that a subcommand was given, and keeps the subcommand away from every other one.
+//!
+//! [`search`] asks the process at `--at`, or the processes of the config file. [`identity`] chooses the cluster from their
+//! answers, and remembers its id. Every later search and every [`connect`] checks that id.
+
+mod identity;
+mod search;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -15,11 +20,14 @@ use ringfort_wire::map::MapNode;
 use serde::de::DeserializeOwned;
 
 use crate::config::{Config, LOCAL_TOML};
-use crate::meta::form::{NOT_FORMED, NOT_JOINED};
 
 use super::client::{AccessDenied, Client};
 use super::port_offset::PortOffset;
 use super::{BUILT_IN_CONFIG, config_path, output};
+pub(super) use identity::{
+    Answer, OtherCluster, OtherName, SeveralClusters, adopt, check_map, choose, description, forget,
+};
+pub(super) use search::{Process, map_of};
 
 /// Hint at the end of every error about a cluster that does not answer.
 pub(super) const IS_IT_RUNNING: &str = "is the cluster running? start it with `ringfort up`";
@@ -87,21 +95,31 @@ impl Target {
         config_file(self.config.clone())
     }
 
-    /// Sends `RINGFORT MAP` to the `--at` address, or to all addresses in the file. Returns the map with the greatest
-    /// `order`, usually its epoch.
+    /// Finds the cluster, and returns its map with the greatest `order`, usually the epoch.
     ///
     /// # Errors
-    /// No process answers. The message says what to do.
-    pub(super) fn map<T: DeserializeOwned + Send, K: Ord>(
-        &self,
-        order: impl Fn(&T) -> K,
-    ) -> anyhow::Result<T> {
+    /// No process of the cluster answers, or the file leads to another cluster too. The message says what to do.
+    pub(super) fn map<T: DeserializeOwned, K: Ord>(&self, order: impl Fn(&T) -> K) -> anyhow::Result<T> {
         if let Some(at) = &self.at {
             self.tls.install()?;
-            return map_at(at);
+            return search::map_at(at);
         }
         let (config, file) = self.file()?;
         map_of(&config, &file, order)
+    }
+
+    /// Finds the cluster, and connects to the process at `--at` or to each process of the file. Unlike [`Self::map`], this
+    /// also reaches nodes that have no map yet, or that do not show it to this user.
+    ///
+    /// # Errors
+    /// The arguments are invalid, or the file's node addresses lead to another cluster.
+    pub(super) fn connect_all(&self) -> anyhow::Result<search::Connections> {
+        if let Some(at) = &self.at {
+            self.tls.install()?;
+            return search::connection_at(at);
+        }
+        let (config, file) = self.file()?;
+        search::connections_of(&config, &file)
     }
 }
 
@@ -121,26 +139,6 @@ pub(super) fn address_of(node: &MapNode) -> &str {
     node.address(tls::installed().is_some())
 }
 
-/// Returns the name and the client address of each process of `config`. With TLS, returns the TLS addresses.
-///
-/// # Errors
-/// TLS is asked for, and no process has a TLS address.
-pub(super) fn processes_of(config: &Config) -> anyhow::Result<Vec<(String, String)>> {
-    let is_tls = tls::installed().is_some();
-    let nodes = config.nodes.iter().filter_map(|node| {
-        let address = if is_tls { node.advertised_tls_client()? } else { node.advertised_client() };
-        Some((node.id.to_string(), address))
-    });
-    let proxy = config.proxy.iter().filter_map(|proxy| {
-        let (key, address) =
-            if is_tls { ("tls_listen", proxy.tls_listen?) } else { ("listen", proxy.listen) };
-        Some(("proxy".to_owned(), proxy.hosts.written(key, address)))
-    });
-    let all: Vec<_> = nodes.chain(proxy).collect();
-    anyhow::ensure!(!all.is_empty(), "the config file has no TLS address: give each node a `tls_client`");
-    Ok(all)
-}
-
 /// Loads a config file and offsets its ports by `port` or, without one, like the `up` that is running the file.
 fn load(file: &Path, port: Option<NonZeroU16>) -> anyhow::Result<Config> {
     let config = Config::load(file)?;
@@ -149,63 +147,6 @@ fn load(file: &Path, port: Option<NonZeroU16>) -> anyhow::Result<Config> {
         None => PortOffset::recorded(file, &config),
     };
     offset.apply(config)
-}
-
-/// Sends `RINGFORT MAP` to all processes of `config` and returns the map with the greatest `order`. `file` names the
-/// config in messages.
-///
-/// # Errors
-/// No process answers. The message says what to do.
-pub(super) fn map_of<T: DeserializeOwned + Send, K: Ord>(
-    config: &Config,
-    file: &str,
-    order: impl Fn(&T) -> K,
-) -> anyhow::Result<T> {
-    let addresses: Vec<String> = processes_of(config)?.into_iter().map(|(_, address)| address).collect();
-    let answers: Vec<anyhow::Result<T>> = in_parallel(&addresses, |address| {
-        try_each_address(address, |mut client| query_json(&mut client, "MAP"))
-    });
-    let denied = answers.iter().find_map(|answer| answer.as_ref().err()?.downcast_ref::<AccessDenied>());
-    if let Some(&denied) = denied
-        && answers.iter().all(Result::is_err)
-    {
-        return Err(denied.into());
-    }
-    if answers.iter().all(Result::is_err)
-        && let Some(text) = answers.iter().find_map(|answer| forming(answer.as_ref().err()?))
-    {
-        anyhow::bail!(text);
-    }
-    // An error from a process that listens but cannot answer is more useful than "connection refused".
-    let refused = |error: &anyhow::Error| error.to_string() == "connection refused";
-    let first_error = addresses.iter().zip(&answers).find_map(|(address, answer)| match answer {
-        Err(error) if !refused(error) => Some(format!(" ({address}: {error:#})")),
-        _ => None,
-    });
-    answers.into_iter().flatten().max_by_key(order).with_context(|| {
-        let why = first_error.unwrap_or_default();
-        format!("no node of {file} answers{why}; {IS_IT_RUNNING}")
-    })
-}
-
-fn map_at<T: DeserializeOwned>(at: &str) -> anyhow::Result<T> {
-    resolve(at)?;
-    match try_each_address(at, |mut client| query_json(&mut client, "MAP")) {
-        Err(error) if let Some(text) = forming(&error) => anyhow::bail!(text),
-        Err(error) if !error.is::<AccessDenied>() => {
-            anyhow::bail!("{at} does not answer: {error:#}; {IS_IT_RUNNING}")
-        }
-        outcome => outcome,
-    }
-}
-
-/// If `error` is the reply of a node that is still forming or joining its cluster, returns what that node waits for.
-fn forming(error: &anyhow::Error) -> Option<String> {
-    let text = format!("{error:#}");
-    let said = &text[text.find(NOT_FORMED).or_else(|| text.find(NOT_JOINED))?..];
-    let advice =
-        "; every node in the file must run, and reach the others' `peer` addresses with the same peer secret";
-    Some(format!("{}{}", escape(said), if said.ends_with("answer yet") { advice } else { "" }))
 }
 
 /// Resolves `HOST:PORT`. The first slow lookup of this process prints a warning on stderr while it is still running.
@@ -236,16 +177,35 @@ pub(super) fn look_up_listeners(config: &Config) {
     names.iter().for_each(|name| drop(resolve(name)));
 }
 
-/// Connects to a node by its client address, with TLS if the command line asked for it.
+/// Connects to a process of the cluster that was found, by its client address, with TLS if the command line asked for it.
 ///
 /// # Errors
-/// The node does not answer.
-pub(super) fn connect(client: &str) -> anyhow::Result<Client> {
-    try_each_address(client, Ok)
+/// The process does not answer, or does not belong to that cluster.
+pub(super) fn connect(address: &str) -> anyhow::Result<Client> {
+    try_each_address(address, |mut client| {
+        check_map(&client.call(&["RINGFORT", "MAP"])?)?;
+        Ok(client)
+    })
+}
+
+/// Sends `RINGFORT NODE` to a node of the cluster that was found, or to one that has no map yet, and parses the reply.
+///
+/// # Errors
+/// The node does not answer, or belongs to another cluster.
+pub(super) fn query_node<T: DeserializeOwned>(client: &mut Client) -> anyhow::Result<T> {
+    let node: serde_json::Value = query_json(client, "NODE")?;
+    // A node of 0.3.0 or older names its cluster only in the map, which costs it more to send.
+    if !node["cluster_id"].as_str().is_some_and(identity::is_chosen_id) {
+        let map = client.try_call(&["RINGFORT", "MAP"])?;
+        if map.as_error().is_none() {
+            check_map(&map)?;
+        }
+    }
+    serde_json::from_value(node).context("RINGFORT NODE returned JSON of another version")
 }
 
 /// Connects to each address of `HOST:PORT` in turn and calls `query`, until that succeeds. Each address has its own
-/// timeouts.
+/// timeouts. Unlike [`connect`], this does not check which cluster answers.
 ///
 /// # Errors
 /// The lookup's error, or that of the last address. [`AccessDenied`] is returned without trying further addresses.

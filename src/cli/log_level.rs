@@ -3,9 +3,9 @@
 use anyhow::Context as _;
 use ringfort_net::logging::check_levels;
 
-use super::client::AccessDenied;
-use super::find::{Target, connect, in_parallel, processes_of, resolve};
-use super::output::{Cell, ColorChoice, Style, out, table};
+use super::client::{AccessDenied, Client};
+use super::find::{OtherCluster, Process, Target};
+use super::output::{Cell, ColorChoice, Style, err, out, table};
 
 /// Show or change the log levels of running nodes and the proxy.
 ///
@@ -32,13 +32,14 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     if let Some(levels) = &args.levels {
         check_levels(levels).map_err(anyhow::Error::msg)?;
     }
-    let processes = processes(&args.target)?;
-    let answers = in_parallel(&processes, |(_, address)| exchange_levels(address, args.levels.as_deref()));
     let mut rows = Vec::new();
     let mut failures = Vec::new();
-    for ((name, address), answer) in processes.iter().zip(answers) {
-        match answer {
+    for (Process { name, address, is_proxy }, client) in args.target.connect_all()? {
+        match client.and_then(|client| exchange_levels(client, args.levels.as_deref())) {
             Ok(levels) => rows.push(vec![Cell::plain(name), Cell::plain(address), Cell::plain(levels)]),
+            Err(error) if is_proxy && !rows.is_empty() && error.is::<OtherCluster>() => {
+                err(&format!("warning: the proxy at {address} is left out: {error}"));
+            }
             Err(error) if error.is::<AccessDenied>() => failures.push(error.to_string()),
             Err(error) => failures.push(format!("{name} at {address} does not answer: {error:#}")),
         }
@@ -52,19 +53,8 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Returns the name and client address of each process to contact.
-pub(super) fn processes(target: &Target) -> anyhow::Result<Vec<(String, String)>> {
-    if let Some(at) = &target.at {
-        target.tls.install()?;
-        resolve(at)?;
-        return Ok(vec![(at.clone(), at.clone())]);
-    }
-    processes_of(&target.file()?.0)
-}
-
 /// Sets the log levels of one process if `levels` is given. Returns its current levels.
-fn exchange_levels(address: &str, levels: Option<&str>) -> anyhow::Result<String> {
-    let mut client = connect(address)?;
+fn exchange_levels(mut client: Client, levels: Option<&str>) -> anyhow::Result<String> {
     if let Some(levels) = levels {
         client.call(&["RINGFORT", "LOG", levels])?;
     }

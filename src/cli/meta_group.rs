@@ -3,14 +3,20 @@
 use std::time::Duration;
 
 use ringfort_loadgen::terminal::escape;
-use ringfort_net::{link, meta};
+use ringfort_net::{link, meta, peer};
 use ringfort_wire::hello::{Channel, Hello, ProbeAck};
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, Kind, MetaWrite, PeerSecret, frame, level};
 
+use super::find::{Answer, choose, in_parallel};
 use crate::config::Config;
 
 /// Timeout for one request, however many nodes have to be tried.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// No peer port has answered with a map, and none has refused the peer secret.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct PeerPortsUnreachable(String);
 
 /// A blocking client of the meta group.
 pub(super) struct MetaGroup {
@@ -39,23 +45,34 @@ impl MetaGroup {
         Ok(Self { runtime, secret: config.load_peer_secret()?, hello })
     }
 
-    /// Fetches the map from the first node of `config` that has one. Unlike RINGFORT MAP, this needs no user.
+    /// Finds the cluster of `config` at its peer ports, and returns its newest map. Unlike RINGFORT MAP, this needs no user.
     ///
     /// # Errors
-    /// No node of this cluster answers with a map. The message has each node's reason.
+    /// No node of this cluster answers with a map, and the message has each node's reason; or another cluster answers too.
     pub(super) fn map(&self, config: &Config) -> anyhow::Result<ClusterMap> {
-        let mut failures = Vec::new();
-        for node in &config.nodes {
+        let replies = in_parallel(&config.nodes, |node| {
             let address = node.advertised_peer();
             let asked = async { tokio::time::timeout(REQUEST_TIMEOUT, self.map_at(&address)).await? };
-            let why = match self.runtime.block_on(asked) {
-                Ok(map) if map.name == config.cluster.name => return Ok(map),
-                Ok(map) => format!("it belongs to cluster '{}'", map.name),
-                Err(error) => format!("{error:#}"),
-            };
-            failures.push(format!("node {} at {address}: {}", node.id, escape(&why)));
+            let map = self.runtime.block_on(asked)?;
+            anyhow::Ok((Answer::new(&address, serde_json::from_slice(&map.to_json())?)?, map))
+        });
+        let answers: Vec<&Answer> = replies.iter().flatten().map(|(answer, _)| answer).collect();
+        choose(config, "the config file", &answers)?;
+        let (mut maps, mut failures, mut is_refused) = (Vec::new(), Vec::new(), false);
+        for (node, reply) in config.nodes.iter().zip(replies) {
+            match reply.and_then(|(answer, map)| Ok(answer.check().map(|()| map)?)) {
+                Ok(map) => maps.push(map),
+                Err(error) => {
+                    is_refused |= error.downcast_ref().is_some_and(peer::is_refusal);
+                    let why = escape(&format!("{error:#}"));
+                    failures.push(format!("node {} at {}: {why}", node.id, node.advertised_peer()));
+                }
+            }
         }
-        anyhow::bail!("no node answers with the cluster map:\n{}", failures.join("\n"))
+        maps.into_iter().max_by_key(|map| map.epoch).ok_or_else(|| {
+            let text = format!("no node answers with the cluster map:\n{}", failures.join("\n"));
+            if is_refused { anyhow::anyhow!(text) } else { PeerPortsUnreachable(text).into() }
+        })
     }
 
     async fn map_at(&self, address: &str) -> anyhow::Result<ClusterMap> {

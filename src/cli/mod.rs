@@ -8,6 +8,7 @@ mod backup;
 mod check_config;
 mod client;
 mod completions;
+mod confirm;
 mod drain;
 mod find;
 mod import;

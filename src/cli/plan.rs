@@ -2,13 +2,14 @@
 
 mod view;
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use serde::Deserialize as _;
 
-use super::find::{IS_IT_RUNNING, Proposal, Target, map_of};
+use super::find::{IS_IT_RUNNING, OtherName, Proposal, Target, map_of};
 use super::output::{ColorChoice, Style, out, width};
 use super::process::pause;
 use super::status::{self, NodeState, Status, fetch_status_of};
@@ -79,7 +80,8 @@ impl Planned {
         let config = proposal.config()?;
         let mut attempt = 1;
         loop {
-            let (mut map, status) = fetch_cluster(&config, &proposal.target())?;
+            let (mut map, status) = fetch_cluster(&config, &proposal.target())
+                .map_err(|error| with_places(error, &config, file))?;
             let mut wanted = Wanted::of_config(&config);
             if proposal.without_new_nodes {
                 leave_out_new_nodes(&mut wanted, &map)?;
@@ -93,10 +95,7 @@ impl Planned {
                     attempt += 1;
                     pause(RETRY_DELAY);
                 }
-                Err(refusals) => {
-                    let places = refusals.into_iter().map(|refusal| (refusal.place, refusal.text));
-                    return Err(ConfigError::at(file, places).into());
-                }
+                Err(refusals) => return Err(refused(file, refusals)),
             }
         }
     }
@@ -175,7 +174,7 @@ fn leave_out_new_nodes(wanted: &mut Wanted, map: &ClusterMap) -> anyhow::Result<
 pub(super) fn fetch_cluster(config: &Config, target: &Target) -> anyhow::Result<(ClusterMap, Status)> {
     match &target.config {
         Some(file) => fetch_from_all(config, &file.display().to_string()),
-        None => with_status(target.map(|map| newest_of(config, map))?),
+        None => with_status(target.map(epoch_of)?),
     }
 }
 
@@ -184,13 +183,24 @@ pub(super) fn fetch_cluster(config: &Config, target: &Target) -> anyhow::Result<
 /// # Errors
 /// No node answers.
 pub(super) fn fetch_from_all(config: &Config, file: &str) -> anyhow::Result<(ClusterMap, Status)> {
-    with_status(map_of(config, file, |map| newest_of(config, map))?)
+    with_status(map_of(config, file, epoch_of)?)
 }
 
-/// Sort key for maps: the right cluster name first, then the epoch. A new node in the file may still belong to another
-/// cluster.
-fn newest_of(config: &Config, map: &serde_json::Value) -> (bool, Option<u64>) {
-    (map["name"] == config.cluster.name.as_str(), map["epoch"].as_u64())
+fn epoch_of(map: &serde_json::Value) -> Option<u64> {
+    map["epoch"].as_u64()
+}
+
+/// If `error` says that the cluster has another name than `config`, points at the lines of `file` that cannot change.
+fn with_places(error: anyhow::Error, config: &Config, file: &Path) -> anyhow::Error {
+    let refusals = error.downcast_ref::<OtherName>().and_then(|other| {
+        let map = ClusterMap::from_json(other.map.to_string().as_bytes()).ok()?;
+        plan(&map, &Wanted::of_config(config), &ObservedCluster::default()).err()
+    });
+    refusals.map_or(error, |refusals| refused(file, refusals))
+}
+
+fn refused(file: &Path, refusals: Vec<Refusal>) -> anyhow::Error {
+    ConfigError::at(file, refusals.into_iter().map(|refusal| (refusal.place, refusal.text))).into()
 }
 
 /// Parses a reply to `RINGFORT MAP` and fetches the status of the nodes in that map.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::find::OtherCluster;
 use super::process::pause;
 
 /// Time between two polls.
@@ -20,9 +21,9 @@ impl Poller {
     /// the caller polls again.
     ///
     /// # Errors
-    /// Too many polls in a row have failed. The error is the last poll's.
+    /// Too many polls in a row have failed, or another cluster has taken the address of `--at`. The error is the last poll's.
     pub(super) fn record<T>(&mut self, result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
-        if result.is_err() && self.failed < FAILED_MAX {
+        if result.as_ref().is_err_and(|error| !error.is::<OtherCluster>()) && self.failed < FAILED_MAX {
             self.failed += 1;
             Self::pause();
             return Ok(None);

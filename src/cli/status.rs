@@ -12,7 +12,7 @@ mod view;
 use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
 
-use super::find::{Target, in_parallel, query_json, try_each_address};
+use super::find::{self, Target, in_parallel, query_node, try_each_address};
 use super::output::{ColorChoice, Style, WIDTH_UNLIMITED, cut, out, terminal_size};
 use crate::clock::{Clock as _, SystemClock};
 pub(super) use health::durability_sentence;
@@ -82,7 +82,7 @@ pub(super) fn fetch_status(target: &Target) -> anyhow::Result<Status> {
 pub(super) fn fetch_status_of(map: &ClusterMap) -> anyhow::Result<Status> {
     let answers = in_parallel(&map.nodes, |node| {
         // A host name may still resolve to an address that now belongs to another node.
-        try_each_address(node.address(), |mut client| check_id(node, query_json(&mut client, "NODE")?))
+        try_each_address(node.address(), |mut client| check_id(node, query_node(&mut client)?))
     });
     let mut status = merge(map, answers)?;
     let own = ringfort_net::resolver().problems().into_iter().map(|problem| (problem.host, problem.text));
@@ -121,6 +121,8 @@ fn watch(args: Args) -> anyhow::Result<()> {
         let mut is_first = true;
         loop {
             ticks.tick().await;
+            // Each refresh shows what a new `ringfort status` would, also after a recovery has changed the cluster's id.
+            find::forget();
             let target = args.target.clone();
             let status = tokio::task::spawn_blocking(move || fetch_status(&target)).await?;
             if !show(&args, status, std::mem::replace(&mut is_first, false))? {

@@ -53,7 +53,7 @@ const LABEL: &str = "[up] ";
 ///
 /// Changes to the file take effect when you save it. For a new [[node]] block, the node is started, and the plan is
 /// printed and applied. A removed node is emptied, then stopped. An invalid file changes nothing. To remove several
-/// nodes at once, run `ringfort apply` with --yes.
+/// nodes at once, run `ringfort apply` with --yes. On a terminal, fewer replicas need `ringfort apply` too.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:

@@ -15,8 +15,8 @@ use ringfort_resp::{Value, commands};
 use ringfort_wire::acl::{DEFAULT_USER, OPEN_LINE, USERS_BYTES_MAX, USERS_MAX, User, check_name};
 
 use super::client::{AccessDenied, Client};
-use super::find::{IS_IT_RUNNING, Target, connect};
-use super::log_level::processes;
+use super::confirm::Consent;
+use super::find::{IS_IT_RUNNING, Process, Target};
 use super::output::out;
 use crate::config::{FILE_BYTES_MAX, reason};
 
@@ -54,6 +54,8 @@ pub(super) struct Args {
     /// Turn the user `default` on, with all rights and a new password
     #[arg(long, conflicts_with_all = ["file", "prune", "dry_run", "at"])]
     reset_default: bool,
+    #[command(flatten)]
+    consent: Consent,
     #[command(flatten)]
     target: Target,
 }
@@ -93,6 +95,9 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let plan = Plan::new(&args.target, wanted, Source::File { prunes: args.prune })?;
     for line in plan.difference() {
         out(&line);
+    }
+    if let Some(loss) = plan.loss().filter(|_| !args.dry_run) {
+        args.consent.reading(&file).confirm(&loss)?;
     }
     let summary = match args.dry_run {
         true => format!("{}; nothing was changed", plan.summary(["to create", "to change", "to delete"])),
@@ -178,8 +183,8 @@ impl Plan {
     /// No process answers, access is denied, or nobody could change the users afterwards.
     pub(super) fn new(target: &Target, mut wanted: Users, source: Source) -> anyhow::Result<Self> {
         let mut failure = anyhow::anyhow!("the cluster has no address");
-        for (_, address) in processes(target)? {
-            match connect(&address).and_then(|mut client| Ok((client.call(&["ACL", "LIST"])?, client))) {
+        for (Process { address, .. }, client) in target.connect_all()? {
+            match client.and_then(|mut client| Ok((client.call(&["ACL", "LIST"])?, client))) {
                 Ok((list, client)) => {
                     let current = Users::parse(&lines_of(&list)?.join("\n"), "ACL LIST")?;
                     let own = login().map_or_else(|| DEFAULT_USER.to_owned(), |(user, _)| user);
@@ -208,6 +213,14 @@ impl Plan {
     pub(super) fn difference(&self) -> Vec<String> {
         let kept = "the user default stays as it is: in the backup it needs no password, which would open this cluster";
         self.edits.iter().flat_map(Edit::lines).chain(self.keeps_default.then(|| kept.to_owned())).collect()
+    }
+
+    /// Names the users that are deleted, if there are any.
+    fn loss(&self) -> Option<String> {
+        let names: Vec<&str> =
+            self.edits.iter().filter(|edit| edit.wanted.is_none()).map(|edit| &*edit.name).collect();
+        let noun = if names.len() == 1 { "user" } else { "users" };
+        (!names.is_empty()).then(|| format!("{} {noun} ({})", names.len(), names.join(", ")))
     }
 
     /// Makes the changes, each user's at once. Returns a summary.

@@ -643,6 +643,9 @@ impl View {
             "leader_acknowledged": self.leader_acknowledged_json(),
             "term_meta": term_meta, "epoch": self.shared.epoch(), "groups": groups,
         });
+        if let Some(map) = &self.map {
+            json["cluster_id"] = format!("{:032x}", map.cluster_id).into();
+        }
         for problem in ringfort_net::resolver().problems() {
             json["lookup_problems"][problem.host] = problem.text.into();
         }

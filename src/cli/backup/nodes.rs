@@ -60,14 +60,7 @@ impl Cluster {
         let views = in_parallel(&self.map.nodes, |node| {
             let view =
                 connect(address_of(node)).and_then(|mut client| View::parse(query_json(&mut client, "MAP")?));
-            let view = view.with_context(|| name_of(node))?;
-            // A host name may lead to a node of another cluster by now, whose data must not enter the backup.
-            anyhow::ensure!(
-                view.map.cluster_id == self.map.cluster_id,
-                "{} is of another cluster",
-                name_of(node)
-            );
-            Ok(view)
+            view.with_context(|| name_of(node))
         });
         let mut errors = Vec::new();
         self.views = views.into_iter().map(|view| view.map_err(|error| errors.push(error)).ok()).collect();

@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::Context as _;
 
 use crate::cli::client::AccessDenied;
-use crate::cli::find::Target;
+use crate::cli::find::{SeveralClusters, Target};
 use crate::cli::output::out;
 use crate::cli::status::{NodeState, fetch_status};
 use crate::node::{read_map, skips};
@@ -43,8 +43,8 @@ pub(super) fn run(target: &Target, folder: &Path, partition: u16, place: LogPosi
 fn is_healthy(target: &Target, partition: u16) -> anyhow::Result<bool> {
     let status = match fetch_status(target) {
         Ok(status) => status,
-        // A cluster that denies access is running, so it must not be taken for dead.
-        Err(error) if error.is::<AccessDenied>() => return Err(error),
+        // A cluster that denies access, or answers beside another one, is running, so it must not be taken for dead.
+        Err(error) if error.is::<AccessDenied>() || error.is::<SeveralClusters>() => return Err(error),
         Err(_) => return Ok(false),
     };
     Ok(status.partitions.iter().any(|p| {

@@ -24,6 +24,8 @@ use super::decide::{self, Ignored, Todo};
 use super::{LABEL, Plan, node_spec, ports, prepare, report, show};
 use crate::cli::apply::{self, PLAN_AGAIN};
 use crate::cli::client::AccessDenied;
+use crate::cli::confirm::{Consent, announcement};
+use crate::cli::find;
 use crate::cli::output::{ColorChoice, Style, width};
 use crate::cli::plan::{Planned, fetch_from_all};
 use crate::cli::port_offset::PortOffset;
@@ -221,7 +223,16 @@ impl<'a> Reconciler<'a> {
     /// `None` if the map is older than one seen before.
     async fn fetch(&mut self) -> anyhow::Result<Option<ClusterView>> {
         let (config, name) = (self.running.clone(), self.file_name());
-        let (map, status) = blocking(move || fetch_from_all(&config, &name)).await?;
+        let data_dir = self.up.data_dir.clone();
+        let fetch = move || {
+            // The data folders say which cluster is this one, also after a recovery has changed its id.
+            let kept = config.nodes.iter().filter_map(|node| kept_map(&data_dir.join(&node.id.0)));
+            if let Some(map) = kept.max_by_key(|map| map.epoch) {
+                find::adopt(&map)?;
+            }
+            fetch_from_all(&config, &name)
+        };
+        let (map, status) = blocking(fetch).await?;
         if map.epoch < self.epoch {
             return Ok(None);
         }
@@ -344,20 +355,13 @@ impl<'a> Reconciler<'a> {
             show(&planned.text(Style::of_stdout(ColorChoice::Auto), width()));
             self.state = State::Due { attempts, is_shown: true, is_first };
         }
-        let removed = planned.removed();
-        // As in `ringfort apply`, removing several nodes needs an explicit --yes.
-        if removed.len() > 1 {
-            let (file, ids) = (self.file_name(), removed.join(", "));
-            let port = match self.up.offset {
-                PortOffset::NONE => String::new(),
-                _ => format!(" --port {}", self.up.listen.port()),
-            };
-            report(&format!(
-                "{file} lacks {} nodes of the cluster ({ids}): if all of them are to leave, run `ringfort apply {file}{port} --yes`",
-                removed.len()
-            ));
+        if let Some(advice) = self.needs_apply(&planned) {
+            report(&advice);
             self.state = State::REFUSED;
             return;
+        }
+        if let Some(loss) = apply::loss_of(&planned).filter(|_| !is_shown) {
+            report(&format!("warning: {}", announcement(&loss)));
         }
         match blocking(move || apply::propose(&planned)).await {
             Ok(Ok(epoch)) => {
@@ -372,6 +376,28 @@ impl<'a> Reconciler<'a> {
             Ok(Err(error)) => self.refused(&error),
             Err(error) => self.refused(&format!("{error:#}")),
         }
+    }
+
+    /// If saving the file is not consent enough for a plan, returns the advice to run `ringfort apply`.
+    fn needs_apply(&self, planned: &Planned) -> Option<String> {
+        let file = self.file_name();
+        let command = match self.up.offset {
+            PortOffset::NONE => format!("ringfort apply {file}"),
+            _ => format!("ringfort apply {file} --port {}", self.up.listen.port()),
+        };
+        let removed = planned.removed();
+        // As in `ringfort apply`, removing several nodes needs an explicit --yes.
+        if removed.len() > 1 {
+            return Some(format!(
+                "{file} lacks {} nodes of the cluster ({}): if all of them are to leave, run `{command} --yes`",
+                removed.len(),
+                removed.join(", ")
+            ));
+        }
+        // The question is left to `ringfort apply`: here it would scroll away, and the file could change meanwhile.
+        let must_ask = planned.wanted.replicas < planned.map.replicas && Consent::default().is_needed();
+        let loss = apply::loss_of(planned).filter(|_| must_ask)?;
+        Some(format!("with {file}, {}: if you want that, run `{command}`", announcement(&loss)))
     }
 
     /// Finds a node that should be added but whose folder still holds a member's data. Returns its id and the map

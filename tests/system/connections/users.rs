@@ -160,7 +160,7 @@ fn check_revocation(admin: &mut Client, ports: &[(SocketAddr, String)]) {
     }
 }
 
-/// Runs a subcommand against the cluster as a user. Returns whether it succeeded, and its output.
+/// Runs a subcommand against the cluster as a user. Returns whether it succeeded, and its warnings and output.
 fn tool(cluster: &Cluster, (user, password): (&str, &str), args: &str) -> (bool, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringfort"));
     command.args(args.split(' ')).arg("--config").arg(cluster.config_path());
@@ -170,7 +170,7 @@ fn tool(cluster: &Cluster, (user, password): (&str, &str), args: &str) -> (bool,
         .env("RINGFORT_PASSWORD", password)
         .output()
         .expect("the binary runs");
-    (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).expect("text"))
+    (output.status.success(), String::from_utf8([output.stderr, output.stdout].concat()).expect("text"))
 }
 
 /// Whether any file below `path` has these bytes.

@@ -101,6 +101,10 @@ fn a_terminal_shows_few_short_lines_and_files_have_the_rest() {
         // The disk of a busy machine may really be slow.
         assert!(log.lines().all(|line| line.contains(" INFO ") || line.contains("longest_ms")), "{log}");
     }
+    let text = fs::read_to_string(home.path(FILE)).expect("the file");
+    fs::write(home.path(FILE), text.replace("replicas = 3", "replicas = 1")).expect("the file is written");
+    says(&up, "`ringfort apply data/demo/local.toml`");
+    assert!(home.call(27001, "RINGFORT MAP").contains(r#""replicas":3"#), "fewer copies need an answer");
     home.save("colour = 1\n");
     says(&up, "cannot be used as it is");
     let lock = fs::read_to_string(home.path("data/demo/up.lock")).expect("its lock");

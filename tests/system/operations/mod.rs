@@ -2,6 +2,7 @@
 
 mod backup;
 mod cli;
+mod confirm;
 mod first_hour;
 mod import;
 pub(crate) mod metrics;
@@ -10,3 +11,4 @@ mod page;
 mod restore;
 mod sentinel;
 mod transactions;
+mod two_clusters;

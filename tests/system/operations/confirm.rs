@@ -1,0 +1,103 @@
+//! Whatever deletes keys, copies or users names the cluster and the loss first, and asks on a terminal.
+
+use std::fs;
+use std::process::Command;
+
+use super::two_clusters::ONE_KEY;
+use crate::support::cluster::{Cluster, Options, START};
+use crate::support::process::Process;
+use crate::support::wait::eventually;
+
+const QUESTION: &str = "Continue? [y/N] ";
+
+/// Starts a line of the shell on a pseudo-terminal, in the cluster's folder. `$RF` is the binary.
+fn on_terminal(cluster: &Cluster, line: &str) -> Process {
+    let log = cluster.folder.0.join("terminal.log");
+    let _ = fs::remove_file(&log);
+    let mut script = Command::new("script");
+    script
+        .args(["-qefc", &format!("stty cols 500 rows 24; {line}"), "/dev/null"])
+        .current_dir(&cluster.folder.0);
+    Process::spawn(script.env("SHELL", "/bin/sh").env("TERM", "xterm").env("RF", Process::binary()), &log)
+}
+
+#[track_caller]
+fn assert_announced(cluster: &Cluster, process: &Process, loss: &str) {
+    let said = process.output();
+    let named = format!("cluster 'test' at {}", cluster.addresses[0].client);
+    assert!(said.contains(&named) && said.contains(&format!("will lose {loss}")), "{said}");
+}
+
+/// Types `answer` once the command has announced `loss` and asked. Returns whether the command succeeds.
+#[track_caller]
+fn answer(cluster: &Cluster, line: &str, loss: &str, answer: &str) -> bool {
+    let mut process = on_terminal(cluster, line);
+    process.wait_until_it_says(QUESTION);
+    assert_announced(cluster, &process, loss);
+    process.send(answer);
+    process.exit_status(START).success()
+}
+
+/// Runs a command that must succeed without a question.
+#[track_caller]
+fn unasked(cluster: &Cluster, line: &str) -> Process {
+    let mut process = on_terminal(cluster, line);
+    assert!(
+        process.exit_status(START).success() && !process.output().contains(QUESTION),
+        "{}",
+        process.output()
+    );
+    process
+}
+
+fn one_node() -> Cluster {
+    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    fs::write(cluster.folder.0.join("one.rdb"), ONE_KEY).expect("the file is written");
+    cluster
+}
+
+#[test]
+fn prune_asks_only_a_person_and_takes_only_yes() {
+    let cluster = one_node();
+    let mut client = cluster.node_client(0);
+    let (prune, loss) = ("$RF users /dev/null --prune --config cluster.toml", "1 user (app)");
+    assert!(!unasked(&cluster, prune).output().contains("warning"));
+    assert_eq!(client.call("ACL SETUSER app"), "+OK\r\n");
+    unasked(&cluster, &format!("{prune} --dry-run"));
+    for typed in ["n\n", "\n", "yes please\n", "\x04"] {
+        assert!(!answer(&cluster, prune, loss, typed));
+    }
+    assert!(!answer(&cluster, &format!("{prune} > log 2>&1"), loss, "n\n"));
+    assert!(answer(&cluster, "echo | $RF users - --prune --config cluster.toml", loss, "Y\n"));
+    for ending in ["--yes", "< /dev/null"] {
+        assert!(!client.call("ACL USERS").contains("app"));
+        assert_eq!(client.call("ACL SETUSER app"), "+OK\r\n");
+        assert_announced(&cluster, &unasked(&cluster, &format!("{prune} {ending}")), loss);
+    }
+    assert!(!client.call("ACL USERS").contains("app"));
+}
+
+#[test]
+fn apply_and_abort_ask_before_copies_go() {
+    let mut cluster = Cluster::start(Options::default());
+    cluster.wait_for_preferred_leaders();
+    let (apply, abort) = ("$RF apply cluster.toml --no-wait", "$RF abort --config cluster.toml");
+    let three = cluster.config_text();
+    let save =
+        |cluster: &Cluster, text: &str| fs::write(cluster.config_path(), text).expect("the file is written");
+    cluster.add_node();
+    assert!(!unasked(&cluster, apply).output().contains("will lose"));
+    save(&cluster, &three);
+    assert!(!answer(&cluster, apply, "node n4", "n\n"));
+    assert!(!answer(&cluster, abort, "node n4", "n\n"));
+    assert!(answer(&cluster, abort, "node n4", "y\n"));
+
+    save(&cluster, &three.replace("replicas = 3", "replicas = 1"));
+    let loss = "2 of the 3 copies of every key";
+    assert!(!answer(&cluster, apply, loss, "n\n"));
+    assert_announced(&cluster, &unasked(&cluster, &format!("{apply} < /dev/null")), loss);
+    eventually("one replica", START, || match cluster.map_json()["replicas"].as_u64() {
+        Some(1) => Ok(()),
+        replicas => Err(format!("{replicas:?}")),
+    });
+}
