@@ -1,7 +1,8 @@
 # shellcheck shell=bash
 # Sourced by scripts that compare versions: where the binaries of a version are.
-repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
-revisions=${CARGO_TARGET_DIR:-$repository/target}/revisions
+# shellcheck source=scripts/lib/paths.sh
+. "$(dirname "${BASH_SOURCE[0]}")/paths.sh"
+revisions=$(target_folder)/revisions
 
 # Prints the folder with the release binaries of a git revision, which is built once; a folder that has them is taken as it is.
 binaries() { # REVISION_OR_FOLDER
@@ -10,20 +11,20 @@ binaries() { # REVISION_OR_FOLDER
     realpath "$1"
     return
   fi
-  if ! commit=$(git -C "$repository" rev-parse --quiet --verify --short=12 "$1^{commit}"); then
+  if ! commit=$(git -C "$top" rev-parse --quiet --verify --short=12 "$1^{commit}"); then
     echo "$1 is neither a git revision nor a folder with the binary 'ringfort'" >&2
     return 1
   fi
   if [ ! -x "$revisions/$commit/ringfort" ]; then
     echo "building $1 ($commit)" >&2
     tree=$(mktemp -d)
-    git -C "$repository" worktree add --quiet --force --detach "$tree" "$commit" >&2 || return
+    git -C "$top" worktree add --quiet --force --detach "$tree" "$commit" >&2 || return
     # The next revision finds most of its dependencies built.
     if CARGO_TARGET_DIR="$revisions/target" cargo build --release --quiet --workspace --bins --manifest-path "$tree/Cargo.toml" >&2; then
       mkdir -p "$revisions/$commit"
       cp "$revisions/target/release/ringfort-loadgen" "$revisions/target/release/ringfort" "$revisions/$commit/"
     fi
-    git -C "$repository" worktree remove --force "$tree"
+    git -C "$top" worktree remove --force "$tree"
   fi
   [ -x "$revisions/$commit/ringfort" ] && echo "$revisions/$commit"
 }

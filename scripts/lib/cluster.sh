@@ -1,8 +1,9 @@
 # shellcheck shell=bash
 # Sourced by scripts that break clusters: a cluster of the built binaries on free ports, in a folder of its own.
-# RINGFORT_BIN names another folder of binaries (default target/release), PORT the first port.
-top=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
-bin=$(realpath "${RINGFORT_BIN:-$top/target/release}")
+# RINGFORT_BIN names another folder of binaries (default: the release build), PORT the first port.
+# shellcheck source=scripts/lib/paths.sh
+. "$(dirname "${BASH_SOURCE[0]}")/paths.sh"
+bin=$(bin_folder)
 up_pid=
 ports_len=0
 

@@ -10,10 +10,11 @@ import tempfile
 import time
 from collections.abc import Callable
 
+from lib.paths import bin_folder
 from lib.resp import Client
 
 TOP = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-BIN = os.environ.get("RINGFORT_BIN", os.path.join(TOP, "target", "release"))
+BIN = str(bin_folder())
 REDIS = os.environ.get("REDIS", "redis-server")
 VALKEY = os.environ.get("VALKEY", "valkey-server")
 TICKS = os.sysconf("SC_CLK_TCK")
