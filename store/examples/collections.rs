@@ -27,7 +27,7 @@ const BATCH: usize = 1000;
 fn rss() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").expect("Linux has it");
     let pages = statm.split(' ').nth(1).expect("the second field is the resident set");
-    pages.parse::<u64>().expect("it is a number") * 4096
+    pages.parse::<u64>().expect("it is a number") * page_size::get() as u64
 }
 
 /// Returns this thread's CPU time, in microseconds.

@@ -14,16 +14,19 @@
 //! empty page can be reused for another size, and all but a few empty pages are returned to the system. The arena
 //! cannot move objects by itself: to defragment it, the owner of the references uses [`Arena::choose`],
 //! [`Arena::is_sparse`] and [`Arena::relocate`].
+//!
+//! A page of the kernel may hold several of these pages: AArch64 kernels also have 16 and 64 KiB. That size decides only
+//! when memory is returned, and never where an object is placed or what it counts as.
 #![expect(unsafe_code, reason = "records of any length and marks that reads change, in one piece of memory")]
 
 use core::{cell::Cell, ptr::NonNull};
 
 use crate::keyspace::bucket::Bucket;
 
-/// Size of a page: the unit in which the operating system hands out and takes back memory.
+/// Size of a page of the arena, and of the smallest page that a kernel has.
 const PAGE_BYTES: usize = 4096;
 /// Pages of a chunk.
-const CHUNK_PAGES: usize = if cfg!(test) { 4 } else { 64 };
+const CHUNK_PAGES: usize = if cfg!(test) { 16 } else { 64 };
 const CHUNK_BYTES: usize = CHUNK_PAGES * PAGE_BYTES;
 /// Alignment of objects, and the unit in which references count.
 const UNIT: usize = 8;
@@ -118,9 +121,11 @@ pub(crate) struct Arena {
     chunks: Vec<Chunk>,
     pages: Vec<Page>,
     classes: [Class; CLASSES],
-    /// Empty pages. The memory of the last `kept` of them has not been returned to the system.
+    /// Empty pages. The last `kept` of them have not been passed to [`Arena::release`].
     empty: Vec<u32>,
     kept: usize,
+    /// Size of a page of the kernel, a power of two.
+    kernel_page_bytes: usize,
     /// Bytes of all allocated objects.
     live_bytes: usize,
     /// Bytes of the free cells in pages that have a class.
@@ -162,6 +167,7 @@ impl Default for Arena {
             classes: [const { Class { open: Vec::new(), pages: 0, live: 0, excess: 0 } }; CLASSES],
             empty: Vec::new(),
             kept: 0,
+            kernel_page_bytes: page_size::get(),
             live_bytes: 0,
             free_bytes: 0,
             choosing: 0,
@@ -509,8 +515,19 @@ impl Arena {
         // Keep a few empty pages for reuse, and return the memory of the oldest one beyond that.
         if EMPTY_KEPT + self.pages.len() / EMPTY_KEPT_RATIO < self.kept {
             let oldest = self.empty[self.empty.len() - self.kept] as usize;
-            self.chunks[oldest / CHUNK_PAGES].release_page(oldest % CHUNK_PAGES);
+            self.release(oldest);
             self.kept -= 1;
+        }
+    }
+
+    /// Returns the kernel's page around the empty page `id` to the system, unless another part of it is in use.
+    fn release(&mut self, id: usize) {
+        // The kernel rounds a length up to its own pages, so releasing less would zero live objects. A chunk is a
+        // mapping, and therefore starts at a page of the kernel.
+        let count = self.kernel_page_bytes.div_ceil(PAGE_BYTES);
+        let first = id - id % count;
+        if count <= CHUNK_PAGES && self.pages[first..].iter().take(count).all(|page| page.class == NO_CLASS) {
+            self.chunks[first / CHUNK_PAGES].release_pages(first % CHUNK_PAGES, count);
         }
     }
 
@@ -623,13 +640,15 @@ impl Chunk {
         Self { start: start.unwrap_or_else(|| std::alloc::handle_alloc_error(Self::LAYOUT)) }
     }
 
-    /// Returns the memory of a page to the system. The page reads as zero afterwards.
-    fn release_page(&mut self, page: usize) {
-        assert!(page < CHUNK_PAGES, "a page lies in its chunk");
-        let start = self.start.as_ptr().wrapping_add(page * PAGE_BYTES);
-        // SAFETY: the page belongs to this chunk, and `&mut self` excludes other access. The call is only a hint, so
+    /// Returns the memory of `count` pages, which make up whole pages of the kernel. They read as zero afterwards.
+    fn release_pages(&mut self, first: usize, count: usize) {
+        assert!(first + count <= CHUNK_PAGES, "the pages lie in their chunk");
+        let start = self.start.as_ptr().wrapping_add(first * PAGE_BYTES);
+        // SAFETY: the pages belong to this chunk, and `&mut self` excludes other access. The call is only a hint, so
         // its failure does not matter.
-        let _ = unsafe { rustix::mm::madvise(start.cast(), PAGE_BYTES, rustix::mm::Advice::LinuxDontNeed) };
+        let _ = unsafe {
+            rustix::mm::madvise(start.cast(), count * PAGE_BYTES, rustix::mm::Advice::LinuxDontNeed)
+        };
     }
 }
 
@@ -650,9 +669,9 @@ impl Chunk {
         Self { start: start.unwrap_or_else(|| std::alloc::handle_alloc_error(Self::LAYOUT)) }
     }
 
-    fn release_page(&mut self, page: usize) {
-        // SAFETY: the page is this chunk's, and `&mut self` excludes all others.
-        unsafe { self.start.as_ptr().add(page * PAGE_BYTES).write_bytes(0, PAGE_BYTES) };
+    fn release_pages(&mut self, first: usize, count: usize) {
+        // SAFETY: the pages are this chunk's, and `&mut self` excludes all others.
+        unsafe { self.start.as_ptr().add(first * PAGE_BYTES).write_bytes(0, count * PAGE_BYTES) };
     }
 }
 
@@ -670,3 +689,6 @@ impl Chunk {
         Err(_) => panic!("sizes are powers of two"),
     };
 }
+
+#[cfg(test)]
+mod tests;
