@@ -7,6 +7,7 @@ use core::future::poll_fn;
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
+use ringfort_session::clients::Address;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -63,6 +64,9 @@ pub struct Request {
     pub credentials: Option<(Vec<u8>, Vec<u8>)>,
     /// Whether the connection comes from a loopback address.
     pub is_loopback: bool,
+    /// The two ends of the connection, for ACL LOG.
+    #[doc(hidden)]
+    pub address: Address,
     is_head: bool,
 }
 
@@ -95,6 +99,7 @@ impl Request {
             host: header("host").unwrap_or_default().to_owned(),
             credentials: header("authorization").and_then(basic_credentials),
             is_loopback,
+            address: Address::default(),
             is_head: head.method == Some("HEAD"),
         }))
     }
@@ -183,7 +188,8 @@ async fn exchange<F: Future<Output = Option<Response>>>(
         }
         match Request::parse(&head, is_loopback) {
             Ok(None) => {}
-            Ok(Some(request)) => {
+            Ok(Some(mut request)) => {
+                request.address = Address::of(&stream);
                 is_busy.store(true, Relaxed);
                 let (is_head, response) = (request.is_head, handler(request).await);
                 let missing = || Response::text(404, "nothing here; try /metrics or /health");

@@ -22,6 +22,11 @@ pub trait Process {
     fn map(&self) -> Option<Arc<ClusterMap>>;
     /// The clients of the process's main port.
     fn clients(&self) -> &Clients;
+    /// The clients of a node's proxy port, if it has one.
+    #[doc(hidden)]
+    fn proxy_clients(&self) -> Option<&Clients> {
+        None
+    }
     /// Where to look for nodes, in addition to their addresses in the map.
     fn directory(&self) -> &Directory;
     /// The peer secret, if the cluster has one.

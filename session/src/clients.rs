@@ -36,6 +36,7 @@ use std::os::fd::AsFd;
 use std::sync::{Arc, OnceLock};
 
 pub(crate) use acl_log::AclLog;
+pub(crate) use activity::parse_printable;
 pub use activity::printable;
 pub use admissions::CLOCK_SKEW_MAX_MS;
 pub(crate) use admissions::Claim;
@@ -338,7 +339,7 @@ impl Clients {
     /// Executes CONFIG RESETSTAT: INFO's counters restart at zero. [`Clients::totals`] is not affected.
     pub fn reset_stats(&self) {
         *self.base.lock() = self.totals();
-        self.acl_log().counts = [0; 3];
+        self.acl_log().reset_counts();
     }
 
     /// Returns the commands per second, averaged over at least one second once the process has run that long.

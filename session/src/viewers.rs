@@ -1,18 +1,26 @@
 //! Decides who may see the page, by the rules that admit a client.
 
+mod viewer;
+
 use crate::clients::Clients;
-use crate::protected_mode::open_addresses;
 use ringfort_wire::ClusterMap;
+use viewer::Viewer;
+
+/// Items for Ringfort's own crates. They are not offered to other programs.
+#[doc(hidden)]
+pub mod internal {
+    pub use super::viewer::{Refusal, Viewer};
+}
 
 /// Whether somebody may see the page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Admission {
-    /// Yes, because `default` needs no password.
+    /// Yes, as a user who may run RINGFORT NODE and needs no password.
     Open,
     /// Yes, as a user who may run RINGFORT NODE.
     Authenticated,
-    /// No: the credentials are missing or wrong.
+    /// No: the credentials are missing or wrong, or their user may not run RINGFORT NODE.
     Unauthenticated,
     /// No: the viewer is on another machine, from which nobody can read the keys without a password either.
     Protected,
@@ -27,18 +35,10 @@ pub fn admit(
     credentials: Option<(&[u8], &[u8])>,
     is_loopback: bool,
 ) -> Admission {
-    if clients.are_admissions_suspended() {
-        Admission::Suspended
-    } else if map.is_open() {
-        // Protected mode may be off because client certificates protect the data. The page has no such check.
-        let is_public = !open_addresses(map).is_empty();
-        if is_loopback || is_public { Admission::Open } else { Admission::Protected }
-    } else if credentials.is_some_and(|(user, password)| {
-        str::from_utf8(user).is_ok_and(|user| map.permits(user, password, &["RINGFORT", "NODE"]))
-    }) {
-        Admission::Authenticated
-    } else {
-        Admission::Unauthenticated
+    match Viewer::admit(clients, map, credentials, is_loopback) {
+        Ok(viewer) if viewer.has_password() => Admission::Authenticated,
+        Ok(_) => Admission::Open,
+        Err(refusal) => refusal.admission(),
     }
 }
 
@@ -51,5 +51,6 @@ mod tests {
         let (clients, map) = (Clients::new(1), crate::testing::map(3, 16));
         assert_eq!(admit(&clients, &map, None, true), Admission::Open);
         assert_eq!(admit(&clients, &map, None, false), Admission::Protected);
+        assert_eq!(admit(&clients, &map, Some((b"default", b"any")), false), Admission::Protected);
     }
 }

@@ -2,15 +2,17 @@
 //!
 //! The page is the files in `page/files/`, which the binary embeds. They draw `/page.json`, for which the process asks every
 //! node over a control link (`page/report.rs`). All viewers share one such report for as long as it is fresh, so they cost
-//! the cluster no more than one.
+//! the cluster no more than one. Each gets the part that its user has the rights to (`page/rights.rs`).
 
 mod report;
+mod rights;
 
+use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
 use ringfort_net::http::{Request, Response};
 use ringfort_net::page::{Page, Process};
 use ringfort_ring::NodeId;
-use ringfort_session::viewers::{self, Admission};
+use ringfort_session::viewers::internal::{Refusal, Viewer};
 use ringfort_wire::ClusterMap;
 use serde::Serialize;
 use std::net::IpAddr;
@@ -20,6 +22,9 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
+
+/// Serves the page only with credentials. A browser asks for none at `/` while `default` may see a part of the page.
+const LOGIN_PATH: &str = "/login";
 
 /// The path, media type and content of each file.
 const FILES: [(&str, &str, &str); 9] = [
@@ -35,8 +40,7 @@ const FILES: [(&str, &str, &str); 9] = [
 ];
 
 const STARTING: &str = "this process is starting, and has no current cluster map yet";
-const UNAUTHENTICATED: &str =
-    "give the name and the password of a user who may run RINGFORT NODE, such as `default`";
+const UNAUTHENTICATED: &str = "give the name and the password of a user who may run RINGFORT NODE";
 const PROTECTED: &str = "without a password, the page is served only on loopback: run `redis-cli config set requirepass PASSWORD` there";
 const UNKNOWN_HOST: &str = "without a password, the page is served only at an IP address, `localhost` or a name from the config file";
 
@@ -90,7 +94,8 @@ fn launcher() -> &'static str {
 
 impl State {
     async fn answer(self: Arc<Self>, request: Request, process: Arc<dyn Process>) -> Option<Response> {
-        let file = FILES.iter().find(|(path, ..)| *path == request.path);
+        let wanted = if request.path == LOGIN_PATH { "/" } else { &request.path };
+        let file = FILES.iter().find(|(path, ..)| *path == wanted);
         if file.is_none() && request.path != "/page.json" {
             return None;
         }
@@ -99,36 +104,53 @@ impl State {
             (Ok(_) | Err(Response { status: 503, .. }), Some((_, content_type, body))) => {
                 Response { status: 200, content_type, body: (*body).to_owned() }
             }
-            (Ok(map), None) => self.report(&map, &*process).await,
+            (Ok((map, viewer)), None) => {
+                match self.report(&map, &*process).await.and_then(|report| rights::restrict(report, viewer)) {
+                    Ok(body) => Response { status: 200, content_type: "application/json", body },
+                    Err(error) => Response::text(503, &format!("{error:#}")),
+                }
+            }
             (Err(refusal), _) => refusal,
         })
     }
 
-    /// Decides whether a request may see the cluster, and returns the map by which it may.
-    fn admit(&self, request: &Request, process: &dyn Process) -> Result<Arc<ClusterMap>, Response> {
+    /// Decides whether a request may see the cluster, and returns the map by which it may, and its viewer.
+    fn admit(&self, request: &Request, process: &dyn Process) -> Result<(Arc<ClusterMap>, Viewer), Response> {
         let map = process.map().ok_or_else(|| Response::text(503, STARTING))?;
         let credentials = request.credentials.as_ref().map(|(user, password)| (&user[..], &password[..]));
-        match viewers::admit(process.clients(), &map, credentials, request.is_loopback) {
-            Admission::Authenticated => Ok(map),
-            Admission::Open if is_known_host(&request.host, &self.hosts) => Ok(map),
-            Admission::Open => Err(Response::text(403, UNKNOWN_HOST)),
-            Admission::Protected => Err(Response::text(403, PROTECTED)),
-            Admission::Suspended => Err(Response::text(503, STARTING)),
-            _ => Err(Response::text(401, UNAUTHENTICATED)),
+        if request.path == LOGIN_PATH && credentials.is_none() {
+            return Err(Response::text(401, UNAUTHENTICATED));
+        }
+        let verdict = Viewer::admit(process.clients(), &map, credentials, request.is_loopback);
+        // A browser's first request never has credentials, so that is no failed login.
+        if let (Err(refusal), Some((user, _))) = (&verdict, credentials) {
+            // Each port of a node has its own ACL LOG, and an operator may watch either.
+            for clients in [Some(process.clients()), process.proxy_clients()].into_iter().flatten() {
+                refusal.log(clients, user, &request.address, SystemClock.now().wall_ms);
+            }
+        }
+        match verdict {
+            Ok(viewer) if viewer.has_password() || is_known_host(&request.host, &self.hosts) => {
+                Ok((map, viewer))
+            }
+            Ok(_) => Err(Response::text(403, UNKNOWN_HOST)),
+            Err(Refusal::Protected) => Err(Response::text(403, PROTECTED)),
+            Err(Refusal::Suspended) => Err(Response::text(503, STARTING)),
+            Err(Refusal::Login | Refusal::Command) => Err(Response::text(401, UNAUTHENTICATED)),
         }
     }
 
     /// Returns the last report if it is fresh, and otherwise gathers a new one while other viewers wait.
-    async fn report(&self, map: &ClusterMap, process: &dyn Process) -> Response {
+    async fn report(&self, map: &ClusterMap, process: &dyn Process) -> anyhow::Result<String> {
         let mut last = self.report.lock().await;
         let (body, _) = match last.take().filter(|(_, stale_at)| Instant::now() < *stale_at) {
             Some(fresh) => last.insert(fresh),
-            None => match report::gather(map, process, &self.server).await {
-                Ok(body) => last.insert((body, Instant::now() + report::interval(map))),
-                Err(error) => return Response::text(503, &format!("{error:#}")),
-            },
+            None => {
+                let body = report::gather(map, process, &self.server).await?;
+                last.insert((body, Instant::now() + report::interval(map)))
+            }
         };
-        Response { status: 200, content_type: "application/json", body: body.clone() }
+        Ok(body.clone())
     }
 }
 

@@ -43,6 +43,10 @@ impl Process for Metrics {
         &self.shared.clients
     }
 
+    fn proxy_clients(&self) -> Option<&Clients> {
+        self.proxy.get().map(Arc::as_ref)
+    }
+
     fn directory(&self) -> &Directory {
         &self.shared.directory
     }

@@ -26,6 +26,12 @@ pub use rights::Rights;
 pub use selector::Selector;
 pub use user::{RuleError, User, check_name};
 
+/// Items for Ringfort's own crates. They are not offered to other programs.
+#[doc(hidden)]
+pub mod internal {
+    pub use super::rights::{may_read_key, may_read_prefix};
+}
+
 /// The user of every connection that has not authenticated. It cannot be deleted.
 pub const DEFAULT_USER: &str = "default";
 /// The line of [`DEFAULT_USER`] in a cluster that has no password.

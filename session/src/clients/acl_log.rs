@@ -19,6 +19,8 @@ pub(crate) struct AclLog {
     next_id: u64,
     /// The denials of commands, keys and channels since CONFIG RESETSTAT.
     pub(crate) counts: [u64; 3],
+    /// The failed logins since CONFIG RESETSTAT, of clients and of the page's viewers.
+    pub(crate) failed_logins: u64,
 }
 
 /// What has happened. Equal events share an entry.
@@ -76,8 +78,14 @@ impl AclLog {
         client: String,
         now_ms: u64,
     ) {
+        self.failed_logins += 1;
         let user = user[..user.len().min(NAME_BYTES_MAX)].to_vec();
         self.add(Event { reason: "auth", context, object: command.into(), user }, client, now_ms);
+    }
+
+    pub(crate) fn reset_counts(&mut self) {
+        self.counts = [0; 3];
+        self.failed_logins = 0;
     }
 
     fn add(&mut self, event: Event, mut client: String, now_ms: u64) {

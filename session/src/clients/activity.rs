@@ -52,9 +52,45 @@ pub fn printable(bytes: &[u8]) -> String {
     text
 }
 
+/// The inverse of [`printable`]. `None` if `text` has an escape which that function does not write.
+pub(crate) fn parse_printable(mut text: &str) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    while let Some((plain, escaped)) = text.split_once('\\') {
+        bytes.extend_from_slice(plain.as_bytes());
+        let (letter, digits);
+        (letter, text) = escaped.split_at_checked(1)?;
+        match letter {
+            "0" => bytes.push(0),
+            "t" => bytes.push(b'\t'),
+            "r" => bytes.push(b'\r'),
+            "n" => bytes.push(b'\n'),
+            "\\" => bytes.push(b'\\'),
+            "x" => {
+                (digits, text) = text.split_at_checked(2)?;
+                bytes.push(u8::from_str_radix(digits, 16).ok()?);
+            }
+            "u" => {
+                (digits, text) = text.strip_prefix('{')?.split_once('}')?;
+                let c = char::from_u32(u32::from_str_radix(digits, 16).ok()?)?;
+                bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
+            }
+            _ => return None,
+        }
+    }
+    bytes.extend_from_slice(text.as_bytes());
+    Some(bytes)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn printed_bytes_are_parsed_back() {
+        for bytes in (0..=u16::MAX).map(u16::to_le_bytes) {
+            assert_eq!(parse_printable(&printable(&bytes)), Some(bytes.to_vec()));
+        }
+    }
 
     #[test]
     fn only_what_does_not_print_is_escaped() {

@@ -381,6 +381,7 @@ impl Info<'_> {
         let rate = self.clients.all().rate(self.clients.now_us(), totals.calls() + totals.proxy_requests);
         let pushes = self.clients.all().pushes();
         let denied = self.clients.all().acl_log().counts;
+        let failed_logins = self.clients.all().acl_log().failed_logins;
         out.title("Stats");
         out.lines(&[
             ("total_connections_received", &self.counted.connections),
@@ -402,7 +403,7 @@ impl Info<'_> {
             ("tracking_total_prefixes", &pushes.names(Topic::Prefix)),
             ("total_error_replies", &self.counted.errors.values().sum::<u64>()),
             ("client_output_buffer_limit_disconnections", &pushes.disconnects(DisconnectReason::Slow)),
-            ("acl_access_denied_auth", &self.counted.errors.get("WRONGPASS").copied().unwrap_or(0)),
+            ("acl_access_denied_auth", &failed_logins),
             ("acl_access_denied_cmd", &denied[0]),
             ("acl_access_denied_key", &denied[1]),
             ("acl_access_denied_channel", &denied[2]),

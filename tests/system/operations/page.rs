@@ -9,6 +9,9 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 
 /// The header of the user `default` with the password `secret`.
 const LOGIN: &str = "Authorization: Basic ZGVmYXVsdDpzZWNyZXQ=";
+/// The headers of the user `viewer` with the passwords `secret` and `wrong`.
+const VIEWER: &str = "Authorization: Basic dmlld2VyOnNlY3JldA==";
+const WRONG_VIEWER: &str = "Authorization: Basic dmlld2VyOndyb25n";
 
 /// Sends a GET with these headers, and returns the whole response.
 fn get(address: SocketAddr, path: &str, headers: &str) -> String {
@@ -82,6 +85,103 @@ fn every_process_shows_the_cluster_to_those_who_may_see_it() {
         let response = get(of_proxy, path, headers);
         assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{path} {headers}: {response}");
         assert_eq!(response.contains("WWW-Authenticate: Basic"), status == 401);
+    }
+}
+
+/// Changes a user, and waits until every port has the change.
+fn set_user(cluster: &Cluster, admin: &mut Client, rules: &str) {
+    assert_eq!(admin.call(&format!("ACL SETUSER {rules}")), "+OK\r\n");
+    let users = admin.call("ACL LIST");
+    for port in [cluster.proxy_address, cluster.addresses[0].client, cluster.addresses[0].proxy] {
+        eventually("the changed user", START, || {
+            let mut client = Client::connect(port);
+            client.call("AUTH admin secret");
+            let known = client.call("ACL LIST");
+            if known == users { Ok(()) } else { Err(known) }
+        });
+    }
+}
+
+fn admin_at(port: SocketAddr) -> Client {
+    let mut client = Client::connect(port);
+    assert_eq!(client.call("AUTH admin secret"), "+OK\r\n");
+    client
+}
+
+#[test]
+fn a_viewer_without_a_login_is_default_and_failed_logins_are_logged() {
+    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let node = &cluster.addresses[0];
+    let status = |page, path: &str, headers: &str| get(page, path, headers)[9..12].to_owned();
+    set_user(&cluster, &mut cluster.client(), "admin on >secret ~* &* +@all");
+    let mut admin = admin_at(cluster.proxy_address);
+    set_user(&cluster, &mut admin, "viewer on >secret +ringfort|node");
+    // `default` accepts any password, so a web site could send one too.
+    assert_eq!(status(node.metrics, "/page.json", &format!("Host: other.example\r\n{LOGIN}")), "403");
+    assert_eq!(status(node.metrics, "/page.json", WRONG_VIEWER), "401");
+    assert_eq!(status(node.metrics, "/login", "Host: localhost"), "401");
+
+    set_user(&cluster, &mut admin, "default resetkeys -@all +ping");
+    for (page, port) in [
+        (cluster.proxy_metrics, cluster.proxy_address),
+        (node.metrics, node.client),
+        (node.metrics, node.proxy),
+    ] {
+        let mut admin = admin_at(port);
+        admin.call("ACL LOG RESET");
+        admin.call("CONFIG RESETSTAT");
+        for path in ["/", "/login", "/page.json"] {
+            let statuses = ["Host: localhost", LOGIN, WRONG_VIEWER, VIEWER].map(|it| status(page, path, it));
+            assert_eq!(statuses, ["401", "401", "401", "200"], "{path}");
+        }
+        let log = admin.call("ACL LOG");
+        for part in ["*2\r\n", "\nauth\r", "\nviewer\r", "\nringfort|node\r", &format!(" laddr={page} ")] {
+            assert!(log.contains(part), "{part}: {log}");
+        }
+        assert!(admin.call("AUTH viewer wrong").starts_with("-WRONGPASS"));
+        let info = admin.call("INFO stats");
+        assert!(info.contains("acl_access_denied_auth:4\r\nacl_access_denied_cmd:3\r\n"), "{info}");
+    }
+}
+
+#[test]
+fn a_viewer_sees_only_what_its_commands_and_key_patterns_allow() {
+    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let mut admin = cluster.client();
+    set_user(&cluster, &mut admin, "admin on >secret ~* &* +@all");
+    assert_eq!(admin.call("MSET own:key 1 foreign:key 2"), "+OK\r\n");
+    assert_eq!(admin.call("CONFIG SET slowlog-log-slower-than 0"), "+OK\r\n");
+    let parts_with = |report: &Value, key: &str| {
+        ["/proxy/slow", "/nodes/0/ports/0/slow", "/proxy/hot", "/nodes/0/ports/0/hot", "/nodes/0/largest"]
+            .map(|part| report.pointer(part).is_some_and(|part| part.to_string().contains(key)))
+    };
+    let fetch = |headers| {
+        let response = get(cluster.proxy_metrics, "/page.json", headers);
+        let json =
+            response.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str::<Value>(body).ok());
+        json.ok_or(response)
+    };
+    for (rules, expected) in [
+        ("~own:* +@all", [true; 5]),
+        ("~*", [false; 5]),
+        ("%W~* +@all", [false; 5]),
+        ("%R~own:* +slowlog|get", [true, true, false, false, false]),
+        ("~own:* +hotkeys|get", [false, false, true, true, false]),
+        ("~own:* +ringfort|bigkeys", [false, false, false, false, true]),
+    ] {
+        set_user(&cluster, &mut admin, &format!("viewer reset on >secret +ringfort|node {rules}"));
+        let seen = eventually("a report with both keys in every part", START, || {
+            for mut client in [cluster.client(), cluster.node_client(0)] {
+                // Without a pipeline, the two keys alternate in the slow log.
+                ["GET own:key", "GET foreign:key"].repeat(50).iter().for_each(|line| drop(client.call(line)));
+            }
+            let (whole, seen) = (fetch("Host: localhost")?, fetch(VIEWER)?);
+            let is_same_report = whole["cluster"]["status"]["at_ms"] == seen["cluster"]["status"]["at_ms"];
+            let has_both = ["own:key", "foreign:key"].iter().all(|key| parts_with(&whole, key) == [true; 5]);
+            if is_same_report && has_both { Ok(seen) } else { Err(whole.to_string()) }
+        });
+        assert!(!seen.to_string().contains("foreign"), "{rules}: {seen}");
+        assert_eq!(parts_with(&seen, "own:key"), expected, "{rules}: {seen}");
     }
 }
 

@@ -54,6 +54,19 @@ impl Patterns {
         })
     }
 
+    /// Like [`Patterns::allow`], for all names that start with `prefix`.
+    pub(super) fn allow_prefix(&self, prefix: &[u8], access: u8, work_left: &mut usize) -> bool {
+        if self.has_all {
+            return true;
+        }
+        let Some(left) = work_left.checked_sub(self.patterns.len()) else { return false };
+        *work_left = left;
+        self.patterns.iter().any(|pattern| {
+            let takes_any_rest = pattern.text.ends_with(b"*") && !pattern.text.ends_with(b"\\*");
+            takes_any_rest && pattern.access & access == access && pattern.is_match(prefix, work_left)
+        })
+    }
+
     /// Whether `text` is literally one of the patterns, or everything is allowed.
     pub(super) fn include(&self, text: &[u8], access: u8, work_left: &mut usize) -> bool {
         let Some(left) = work_left.checked_sub(self.patterns.len()) else { return false };

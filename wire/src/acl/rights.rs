@@ -142,6 +142,17 @@ impl Rights {
     }
 }
 
+/// Whether any selector has the right to read `key`, whatever its commands are. The comparisons are taken from
+/// `work_left`, and a key for which they do not suffice is denied.
+pub fn may_read_key(rights: &Rights, key: &[u8], work_left: &mut usize) -> bool {
+    rights.grants().any(|grant| grant.keys.allow(key, READ, work_left))
+}
+
+/// Like [`may_read_key`], for all keys that start with `prefix`.
+pub fn may_read_prefix(rights: &Rights, prefix: &[u8], work_left: &mut usize) -> bool {
+    rights.grants().any(|grant| grant.keys.allow_prefix(prefix, READ, work_left))
+}
+
 impl Grant {
     fn new(selector: &Selector) -> Self {
         let keys = selector.keys.iter().map(|(pattern, access)| (pattern.as_bytes(), *access));

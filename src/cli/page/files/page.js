@@ -3,7 +3,7 @@
 // To work on these files without building Ringfort, put a saved page.json beside them, and serve the folder.
 
 import { health, problem, problemsOf, verdictOf } from "./advice.js";
-import { clock, html, show } from "./dom.js";
+import { clock, heading, html, show } from "./dom.js";
 import { placement, ring } from "./pictures.js";
 import { plots } from "./plots.js";
 import * as tables from "./tables.js";
@@ -19,7 +19,8 @@ import * as tables from "./tables.js";
  * @property {{partition: number, joining: string[], planned: string[], leaving: string[]}[]} moves
  */
 /** @typedef {{name: string, history: number[][], slow: any[], hot: {key: string, per_s: number}[]}} Port The clients of one port. */
-/** @typedef {{cluster: Cluster, nodes: ({ports: Port[], largest: any} | null)[], proxy: Port | null}} Report */
+/** @typedef {{slow: boolean, hot: boolean, largest: boolean}} Denied `Denied` in rights.rs. */
+/** @typedef {{cluster: Cluster, nodes: ({ports: Port[], largest: any} | null)[], proxy: Port | null, denied?: Denied}} Report */
 
 /** Pause after a failed request, ms. */
 const RETRY_MS = 2000;
@@ -27,7 +28,7 @@ const RETRY_MS = 2000;
 const TIMEOUT_MS = 6000;
 
 /** @param {Report} report */
-function draw({ cluster, nodes, proxy }) {
+function draw({ cluster, nodes, proxy, denied }) {
   const { status, server } = cluster;
   // A node reports its own port, and then that of its proxy.
   const portsOf = ({ id }, at) => (nodes[at]?.ports ?? []).map((port, index) => ({ ...port, name: index === 0 ? id : `${id}'s proxy` }));
@@ -44,9 +45,10 @@ function draw({ cluster, nodes, proxy }) {
   show("placement", placement(cluster));
   show("moves", tables.moves(cluster));
   show("nodes", tables.nodes(cluster));
-  show("slow", tables.slow(ports));
-  show("hot", tables.hot(ports));
-  show("largest", tables.largest(nodes));
+  const needs = (title, command) => heading(title, `This needs a user who may run ${command}; /login asks for one.`);
+  show("slow", denied?.slow ? needs("Slow commands", "SLOWLOG GET") : tables.slow(ports));
+  show("hot", denied?.hot ? needs("Hot keys", "HOTKEYS GET") : tables.hot(ports));
+  show("largest", denied?.largest ? needs("Largest keys", "RINGFORT BIGKEYS") : tables.largest(nodes));
   show("notes", tables.notes(cluster));
 }
 

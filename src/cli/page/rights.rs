@@ -1,0 +1,80 @@
+//! Removes from `/page.json` what a viewer has no right to.
+//!
+//! | part | needs |
+//! | --- | --- |
+//! | `slow` | RINGFORT SLOWLOG or SLOWLOG GET |
+//! | `hot` | HOTKEYS GET |
+//! | `largest` | RINGFORT BIGKEYS |
+//! | the name of a key in any of them | the right to read that key |
+//!
+//! The process that serves the page does this, so that viewers can share a report, and the nodes need not know the viewer.
+
+use ringfort_resp::{Command, commands};
+use ringfort_session::viewers::internal::Viewer;
+use serde::Serialize;
+use serde_json::Value;
+
+/// The parts whose commands the viewer may not run. They are empty, and the page says why.
+#[derive(Serialize)]
+struct Denied {
+    slow: bool,
+    hot: bool,
+    largest: bool,
+}
+
+/// Returns the part of `report` that `viewer` may see.
+///
+/// # Errors
+/// A node has sent something that is not JSON.
+pub(super) fn restrict(report: String, mut viewer: Viewer) -> anyhow::Result<String> {
+    if !viewer.is_restricted() {
+        return Ok(report);
+    }
+    let denied = Denied {
+        slow: !viewer.may_run(Command::Ringfort, "slowlog") && !viewer.may_run(Command::SlowLog, "get"),
+        hot: !viewer.may_run(Command::HotKeys, "get"),
+        largest: !viewer.may_run(Command::Ringfort, "bigkeys"),
+    };
+    let mut report: Value = serde_json::from_str(&report)?;
+    for node in array(&mut report, "/nodes").into_iter().flatten() {
+        for port in array(node, "/ports").into_iter().flatten() {
+            restrict_port(port, &denied, &mut viewer);
+        }
+        if let Some(keys) = array(node, "/largest/keys") {
+            keys.retain(|entry| !denied.largest && may_read(&mut viewer, &entry["key"]));
+        }
+    }
+    restrict_port(&mut report["proxy"], &denied, &mut viewer);
+    report["denied"] = serde_json::to_value(denied)?;
+    Ok(report.to_string())
+}
+
+fn restrict_port(port: &mut Value, denied: &Denied, viewer: &mut Viewer) {
+    if let Some(keys) = array(port, "/hot") {
+        keys.retain(|entry| !denied.hot && may_read(viewer, &entry["key"]));
+    }
+    let Some(entries) = array(port, "/slow") else { return };
+    if denied.slow {
+        entries.clear();
+    }
+    for words in entries.iter_mut().filter_map(|entry| array(entry, "/command")) {
+        // Every argument is judged as a key, because a script or the pattern of KEYS may name one too.
+        let name_len = if has_subcommand(words) { 2 } else { 1 };
+        if !words.iter().skip(name_len).all(|word| may_read(viewer, word)) {
+            words.truncate(name_len);
+        }
+    }
+}
+
+fn has_subcommand(words: &[Value]) -> bool {
+    let [Value::String(name), Value::String(second), ..] = words else { return false };
+    commands::lookup(name.as_bytes()).is_some_and(|spec| spec.subcommand(second.as_bytes()).is_some())
+}
+
+fn may_read(viewer: &mut Viewer, key: &Value) -> bool {
+    key.as_str().is_some_and(|key| viewer.may_read(key))
+}
+
+fn array<'a>(value: &'a mut Value, pointer: &str) -> Option<&'a mut Vec<Value>> {
+    value.pointer_mut(pointer)?.as_array_mut()
+}
