@@ -186,7 +186,10 @@ fn logs_replay_to_the_digests_that_released_versions_computed() {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
     let read = |release: &PathBuf| fs::read_to_string(release.join("digests")).expect("the recorded digests");
     let recorded: String = entries(&tests.join("replay")).iter().map(read).collect();
-    assert!(recorded.contains("replay/5ea2956/n1 "), "{recorded}");
+    let releases = include_str!("../../releases.txt").lines().filter(|line| !line.starts_with('#'));
+    for name in releases.filter_map(|line| line.split(' ').nth(2)) {
+        assert!(recorded.contains(&format!("replay/{name}/n1 ")), "{name}: {recorded}");
+    }
     for line in recorded.lines() {
         let (name, expected) = line.split_once(' ').expect("a folder and its digests");
         let folder = tests.join(name);
