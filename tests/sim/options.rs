@@ -497,12 +497,13 @@ impl Options {
             || (self.mix.crash > 0 && !self.fsync)
     }
 
-    /// The feature level with which the cluster forms. An upgrade starts from the level of version 0.1.0 or of 0.2.0.
+    /// The feature level with which the cluster forms. An upgrade starts from the level of one of the releases.
     pub(crate) fn first_level(&self) -> u16 {
         match self.is_upgrading {
             false => FEATURE_LEVEL,
             // Derived with its own modulus, because other remainders of the seed select the workloads.
             true if self.seed % 5 < 3 => level::SCRIPTS,
+            true if self.seed % 5 == 3 => level::BOUNDS,
             true => level::FIRST,
         }
     }
