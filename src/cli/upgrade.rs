@@ -11,7 +11,7 @@ use super::status::{NodeState, Status, fetch_status};
 ///
 /// While processes are replaced one by one, the cluster stays at the feature level that all of them support, and each
 /// can be rolled back. Finishing raises the level: the new version's features become available, and older versions can
-/// no longer join. `ringfort up` finishes an upgrade by itself.
+/// no longer join. `ringfort up` finishes an upgrade by itself, unless the new level is still a draft.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
