@@ -186,7 +186,7 @@ impl MetaMachine {
             return map.change_durability(&step);
         }
         if let Some(change) =
-            following::Change::from_pairs(&pairs).filter(|_| map.feature_level >= level::BOUNDS)
+            following::Change::from_pairs(&pairs).filter(|change| map.feature_level >= change.level())
         {
             map.change_following(change);
             return Ok(());

@@ -53,7 +53,7 @@ pub use distributed::{
     run_as_tried, unchanged_elsewhere,
 };
 pub use durability::synced_under_fsync;
-pub use following::{changed_by_import_alone, follows_as_mapped};
+pub use following::{changed_by_import_alone, follows_as_mapped, keeps_its_databases};
 pub use locks::{TokenUse, growing_token};
 pub use order::{
     Proposal, client_order, global_primary_order, leader_reads, local_primary_order, primary_integrity,

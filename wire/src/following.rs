@@ -4,8 +4,8 @@
 //! internal command `Follow`, whose arguments are the version (8 bytes), and the set (4) with the
 //! [writers](Following::writers) (8). A set of databases has bit n for database n.
 
-use crate::MetaWrite;
 use crate::request::CommandBody;
+use crate::{MetaWrite, level};
 use ringfort_resp::{Command, Protocol};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -16,6 +16,9 @@ const CHANGE_NAME: &str = "ringfort import";
 /// Number of marks by which the log tells imports apart.
 const MARKS: u32 = 63;
 
+/// Most imports that are listed, and most completed ones. It lies between the numbers of databases and of marks.
+const IMPORTS_MAX: usize = 48;
+
 /// The running imports of a cluster.
 ///
 /// # Invariants
@@ -25,6 +28,26 @@ const MARKS: u32 = 63;
 pub struct Following {
     version: u64,
     imports: Vec<Import>,
+    /// The latest imports that have cut over, the oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    completed: Vec<internal::Completed>,
+}
+
+/// Items for Ringfort's own tools, which are not offered to other programs.
+#[doc(hidden)]
+pub mod internal {
+    use serde::{Deserialize, Serialize};
+
+    /// An import that has cut over.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    pub struct Completed {
+        /// The import's id.
+        pub id: u32,
+        /// The databases that it has promoted.
+        pub databases: u32,
+        /// Seconds for which it keeps its source paused.
+        pub hold_s: u32,
+    }
 }
 
 /// One run of `ringfort import`.
@@ -33,12 +56,20 @@ pub struct Following {
 pub struct Import {
     /// A random number that the run has drawn.
     pub id: u32,
-    /// The databases that follow its source. Empty between [`Change::Promote`] and [`Change::Forget`].
+    /// The databases that follow its source. Empty while the run receives its copy, and after [`Change::Promote`].
     pub databases: u32,
     /// Whether `ringfort promote` has asked for the cut-over, and the run has not answered yet.
     pub is_promotion_requested: bool,
-    /// Whether another run has taken one of its databases. This run may then write none.
+    /// Whether another run has taken one of its databases, or this run has failed. It may then write none.
     pub is_replaced: bool,
+    /// The number of the latest probe, by which a tool asks whether the run is alive.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub probes: u32,
+    /// The number of the latest probe that the run has answered.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub answered_probes: u32,
 }
 
 /// A change of the import with the given id. Each is idempotent.
@@ -56,13 +87,28 @@ pub enum Change {
     Promote(u32),
     /// Ends that state too, and removes the import from the map.
     Forget(u32),
+    /// Like `Begin`, but only if `version` has the low bits of [`Following::version`]. The set may be empty.
+    #[doc(hidden)]
+    Claim { id: u32, databases: u32, version: u32 },
+    /// Sends the import the probe with this number.
+    #[doc(hidden)]
+    Probe(u32, u32),
+    /// Answers the probes up to this number.
+    #[doc(hidden)]
+    Answer(u32, u32),
+    /// Records that the import has failed. Its databases stay read-only.
+    #[doc(hidden)]
+    Abandon(u32),
+    /// Like `Forget`, but records that the import has cut over.
+    #[doc(hidden)]
+    Complete(internal::Completed),
 }
 
 impl Following {
     /// The state of a cluster that has never had an import.
-    pub(crate) const NONE: &Self = &Self { version: 0, imports: Vec::new() };
+    pub(crate) const NONE: &Self = &Self { version: 0, imports: Vec::new(), completed: Vec::new() };
 
-    /// The number of changes of [`Following::databases`] and [`Following::writers`] so far.
+    /// Grows with each change of [`Following::databases`] or [`Following::writers`], and with each claim.
     pub fn version(&self) -> u64 {
         self.version
     }
@@ -75,6 +121,12 @@ impl Following {
     /// The import with this id.
     pub fn import(&self, id: u32) -> Option<Import> {
         self.imports.iter().copied().find(|import| import.id == id)
+    }
+
+    /// The record of this import's cut-over.
+    #[doc(hidden)]
+    pub fn completed(&self, id: u32) -> Option<internal::Completed> {
+        self.completed.iter().copied().find(|completed| completed.id == id)
     }
 
     /// The set of all databases that are following.
@@ -100,11 +152,22 @@ impl Following {
     pub fn apply(&mut self, change: Change) {
         let before = (self.databases(), self.writers());
         match change {
-            Change::Begin(id, databases) => self.begin(id, databases),
+            Change::Begin(id, databases) => {
+                self.assign(id, databases);
+                // Each import that stays has a database of its own, which bounds their number.
+                self.imports.retain(|import| import.databases != 0);
+            }
             Change::Request(id) => self.edit(id, |import| import.is_promotion_requested = true),
             Change::Acknowledge(id) => self.edit(id, |import| import.is_promotion_requested = false),
             Change::Promote(id) => self.edit(id, |import| import.databases = 0),
             Change::Forget(id) => self.imports.retain(|import| import.id != id),
+            Change::Claim { id, databases, version } => return self.claim(id, databases, version),
+            Change::Probe(id, probe) => self.edit(id, |import| import.probes = import.probes.max(probe)),
+            Change::Answer(id, probe) => {
+                self.edit(id, |import| import.answered_probes = import.answered_probes.max(probe));
+            }
+            Change::Abandon(id) => self.abandon(id),
+            Change::Complete(completed) => self.complete(completed),
         }
         self.version += u64::from((self.databases(), self.writers()) != before);
     }
@@ -118,7 +181,39 @@ impl Following {
         body
     }
 
-    fn begin(&mut self, id: u32, databases: u32) {
+    fn claim(&mut self, id: u32, databases: u32, version: u32) {
+        // The sender has judged a list that has changed since, so a running import may have one of the databases by now.
+        if version != self.version as u32 {
+            return;
+        }
+        self.version += 1;
+        self.assign(id, databases);
+        self.imports.retain(|import| import.databases != 0 || !import.is_replaced);
+        // Imports that were killed before they had a database would otherwise pile up.
+        if self.imports.len() > IMPORTS_MAX
+            && let Some(oldest) = self.imports.iter().position(|import| import.databases == 0)
+        {
+            self.imports.remove(oldest);
+        }
+    }
+
+    fn abandon(&mut self, id: u32) {
+        self.edit(id, |import| import.is_replaced = true);
+        self.imports.retain(|import| import.id != id || import.databases != 0);
+        self.completed.retain(|completed| completed.id != id);
+    }
+
+    fn complete(&mut self, completed: internal::Completed) {
+        if self.import(completed.id).is_some_and(|import| !import.is_replaced) {
+            self.imports.retain(|import| import.id != completed.id);
+            if self.completed.len() >= IMPORTS_MAX {
+                self.completed.remove(0);
+            }
+            self.completed.push(completed);
+        }
+    }
+
+    fn assign(&mut self, id: u32, databases: u32) {
         let own = self.import(id);
         for import in &mut self.imports {
             import.is_replaced |= import.id != id && import.databases & databases != 0;
@@ -126,12 +221,15 @@ impl Following {
         }
         match own {
             Some(own) => self.edit(id, |import| import.databases = own.databases | databases),
-            None => {
-                self.imports.push(Import { id, databases, is_promotion_requested: false, is_replaced: false })
-            }
+            None => self.imports.push(Import {
+                id,
+                databases,
+                is_promotion_requested: false,
+                is_replaced: false,
+                probes: 0,
+                answered_probes: 0,
+            }),
         }
-        // Each import that stays has a database of its own, which bounds their number.
-        self.imports.retain(|import| import.databases != 0);
     }
 
     fn edit(&mut self, id: u32, edit: impl FnMut(&mut Import)) {
@@ -140,6 +238,23 @@ impl Following {
 }
 
 impl Change {
+    /// The feature level from which the meta group knows this change.
+    #[doc(hidden)]
+    pub fn level(self) -> u16 {
+        match self {
+            Self::Begin(..)
+            | Self::Request(_)
+            | Self::Acknowledge(_)
+            | Self::Promote(_)
+            | Self::Forget(_) => level::BOUNDS,
+            Self::Claim { .. }
+            | Self::Probe(..)
+            | Self::Answer(..)
+            | Self::Abandon(_)
+            | Self::Complete(_) => level::internal::IMPORT_CLAIMS,
+        }
+    }
+
     /// The request to the meta group.
     pub fn to_write(self) -> MetaWrite {
         let json = serde_json::to_string(&self).expect("a change has only plain values");
@@ -162,9 +277,58 @@ pub fn databases_in(set: u32) -> impl Iterator<Item = u8> {
     (0..crate::request::DATABASES).filter(move |database| set >> database & 1 == 1)
 }
 
+fn is_zero(number: &u32) -> bool {
+    *number == 0
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn claim(following: &mut Following, id: u32, databases: u32) {
+        following.apply(Change::Claim { id, databases, version: following.version() as u32 });
+    }
+
+    #[test]
+    fn of_two_claims_on_one_version_only_the_first_counts() {
+        for databases in [0, 1] {
+            let mut following = Following::default();
+            following.apply(Change::Claim { id: 7, databases, version: 0 });
+            let first = following.clone();
+            following.apply(Change::Claim { id: 8, databases, version: 0 });
+            assert!(following == first && following.import(7).is_some());
+        }
+    }
+
+    #[test]
+    fn only_an_import_that_has_kept_its_databases_completes() {
+        for (change, is_completed) in [
+            (Change::Promote(7), true),
+            (Change::Forget(7), false),
+            (Change::Abandon(7), false),
+            (Change::Begin(8, 0b01), false),
+        ] {
+            let mut following = Following::default();
+            claim(&mut following, 7, 0b11);
+            following.apply(change);
+            claim(&mut following, 9, 0b100);
+            following.apply(Change::Complete(internal::Completed { id: 7, databases: 0b11, hold_s: 0 }));
+            assert_eq!(following.completed(7).is_some(), is_completed, "{change:?}");
+        }
+    }
+
+    #[test]
+    fn the_lists_are_bounded_and_keep_imports_with_databases() {
+        let mut following = Following::default();
+        claim(&mut following, 0, 1);
+        for id in 1..100 {
+            claim(&mut following, id, 0);
+            following.apply(Change::Complete(internal::Completed { id, databases: 2, hold_s: 0 }));
+            claim(&mut following, 100 + id, 0);
+        }
+        assert_eq!([following.imports.len(), following.completed.len()], [IMPORTS_MAX; 2]);
+        assert_eq!(following.databases(), 1);
+    }
 
     #[test]
     fn an_import_that_loses_a_database_writes_no_more() {

@@ -6,20 +6,21 @@ use crate::session::NO_MAP;
 use crate::{Args, Host, Mode, Session, Slots};
 use ringfort_resp::{Command, CommandSpec, parse_i64};
 use ringfort_wire::following::Change;
+use ringfort_wire::following::internal::Completed;
 use ringfort_wire::level;
 
 const LEVEL_TOO_LOW: &str = "ERR a live import needs feature level 7: run `ringfort upgrade --finish`";
 
-/// Classifies `RINGFORT IMPORT <BEGIN id databases | REQUEST id | ACKNOWLEDGE id | PROMOTE id | FORGET id | SYNC | WRITES id>`.
+/// Classifies `RINGFORT IMPORT <BEGIN id databases | REQUEST id | ACKNOWLEDGE id | PROMOTE id | FORGET id | SYNC | WRITES id>`,
+/// and `<CLAIM id databases version | PROBE id number | ANSWER id number | ABANDON id | COMPLETE id databases seconds>`.
 ///
 /// SYNC is answered once every partition has logged the following databases of the proxy's map. After the reply to
 /// WRITES, the connection's writes are those of that import. The other actions change the map.
 pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
     let refuse = |error: &str| Dispatch::Error(Some(spec), error.to_owned());
-    match host.map() {
-        None => return refuse(NO_MAP),
-        Some(map) if map.feature_level < level::BOUNDS => return refuse(LEVEL_TOO_LOW),
-        Some(_) => {}
+    let Some(map) = host.map() else { return refuse(NO_MAP) };
+    if map.feature_level < level::BOUNDS {
+        return refuse(LEVEL_TOO_LOW);
     }
     let numbers: Option<Vec<u32>> = args.iter().skip(3).map(|arg| parse_i64(arg)?.try_into().ok()).collect();
     let change = match (&args.get(2).to_ascii_lowercase()[..], numbers.as_deref()) {
@@ -28,6 +29,13 @@ pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, h
         (b"acknowledge", Some(&[id])) => Change::Acknowledge(id),
         (b"promote", Some(&[id])) => Change::Promote(id),
         (b"forget", Some(&[id])) => Change::Forget(id),
+        (b"claim", Some(&[id, databases, version])) => Change::Claim { id, databases, version },
+        (b"probe", Some(&[id, probe])) => Change::Probe(id, probe),
+        (b"answer", Some(&[id, probe])) => Change::Answer(id, probe),
+        (b"abandon", Some(&[id])) => Change::Abandon(id),
+        (b"complete", Some(&[id, databases, hold_s])) => {
+            Change::Complete(Completed { id, databases, hold_s })
+        }
         (b"sync", Some([])) if mode == Mode::Proxy => {
             return Dispatch::Host(Command::Follow.spec(), Slots::None);
         }
@@ -35,6 +43,9 @@ pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, h
         (b"writes", Some([_])) => return Dispatch::Connection(spec),
         _ => return refuse("ERR syntax error"),
     };
+    if map.feature_level < change.level() {
+        return refuse("ERR this action needs a higher feature level: run `ringfort upgrade --finish`");
+    }
     Dispatch::MetaRequest(spec, change.to_write())
 }
 

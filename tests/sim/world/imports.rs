@@ -7,9 +7,10 @@
 use super::local_clients::LocalClient;
 use super::{Event, World};
 use crate::options::{Options, has_memory_limit};
-use ringfort::shard::invariants::changed_by_import_alone;
+use ringfort::shard::invariants::{changed_by_import_alone, keeps_its_databases};
 use ringfort_resp::reply::Value;
 use ringfort_wire::following::Change;
+use ringfort_wire::following::internal::Completed;
 
 /// The first seed that runs this workload, and the distance to the next. The default seeds of other tests are lower.
 pub(crate) const IMPORT_SEEDS: (u64, u64) = (1002, 23);
@@ -81,8 +82,22 @@ impl World {
                 return Ok(());
             }
             self.change_imports(Change::Forget(ID));
-        } else if self.rng.one_in(30) {
-            let change = if self.rng.one_in(2) { Change::Begin(2, 2 << DATABASE) } else { Change::Forget(2) };
+        } else if self.rng.one_in(12) {
+            let following = self.newest_map().following().clone();
+            keeps_its_databases(&following, ID, 1 << DATABASE).map_err(|violation| violation.to_string())?;
+            let version = following.version() as u32;
+            let changes = [
+                Change::Begin(2, 2 << DATABASE),
+                Change::Claim { id: 2, databases: 2 << DATABASE, version },
+                Change::Forget(2),
+                Change::Abandon(2),
+                Change::Complete(Completed { id: 2, databases: 2 << DATABASE, hold_s: 0 }),
+                Change::Probe(ID, version),
+                Change::Answer(ID, version),
+                // The delayed claim of an import that saw the database free, before the first import began.
+                Change::Claim { id: 3, databases: 1 << DATABASE, version: 0 },
+            ];
+            let change = changes[self.rng.index(changes.len())];
             self.change_imports(change);
         }
         let after = self.rng.spread(200, 50_000);

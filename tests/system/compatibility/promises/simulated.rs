@@ -22,6 +22,7 @@ use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::{Host as _, RingfortQuery};
 use ringfort_store::{ApplyContext, MemoryLimit, Store};
 use ringfort_wire::following::Change;
+use ringfort_wire::following::internal::Completed;
 use ringfort_wire::functions::{ChangeOutcome, Functions};
 use ringfort_wire::map::{DurabilityStep, MapChange, MapQuarantine, MapRecovery, MapSeat, WorkerPorts};
 use ringfort_wire::{ClusterMap, GroupId};
@@ -40,7 +41,10 @@ pub(super) fn add(list: &mut List) {
     let (full, plain) = (full_map(&config), first_map(&config, 1, &stores(&config)).expect("a placement"));
     let nodes = || [full_node(&full), plain_node(&plain)];
     let told = |query| nodes().map(|node| ask(&node, query));
-    Fields::of(told(RingfortQuery::Map)).add_to(list, "RINGFORT MAP");
+    let mut importing = plain.clone();
+    importing.change_following(Change::Begin(1, 1));
+    let first_import = ask(&plain_node(&importing), RingfortQuery::Map);
+    Fields::of(told(RingfortQuery::Map).into_iter().chain([first_import])).add_to(list, "RINGFORT MAP");
     Fields::of(told(RingfortQuery::Node)).add_to(list, "RINGFORT NODE");
     Fields::of(told(RingfortQuery::Digest)).add_to(list, "RINGFORT DIGEST");
     let answers = [None, Some("it reads its data")].map(|reason| parse(health("up", reason).body.as_bytes()));
@@ -121,6 +125,10 @@ fn full_map(config: &Config) -> ClusterMap {
     map.change_following(Change::Begin(1, 3));
     map.change_following(Change::Begin(2, 2));
     map.change_following(Change::Request(1));
+    map.change_following(Change::Probe(1, 1));
+    map.change_following(Change::Answer(1, 1));
+    map.change_following(Change::Begin(3, 4));
+    map.change_following(Change::Complete(Completed { id: 3, databases: 4, hold_s: 1 }));
     for (node, tls_first) in [("n2", None), ("n3", Some(7))] {
         map.set_worker_ports(&NodeId(node.to_owned()), Some(WorkerPorts { workers: 2, first: 5, tls_first }));
     }
