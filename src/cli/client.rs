@@ -100,7 +100,7 @@ impl Client {
                 Some(_) => Err(AccessDenied::WrongLogin.into()),
                 None => Err(AccessDenied::WrongPassword.into()),
             },
-            Value::Error(text) if text.starts_with("NOPERM") => Err(AccessDenied::NotPermitted.into()),
+            Value::Error(text) if text.starts_with("NOPERM") => Err(not_permitted(&text)),
             Value::Error(text) if text.starts_with("DENIED") => Err(AccessDenied::Protected.into()),
             Value::Error(text) if text.starts_with("ERR this port speaks TLS") => {
                 Err(AccessDenied::NeedsTls.into())
@@ -215,6 +215,11 @@ impl Client {
             self.input.extend_from_slice(&piece[..read]);
         }
     }
+}
+
+/// Returns [`AccessDenied::NotPermitted`] with the server's `reply`, which names the right.
+pub(super) fn not_permitted(reply: &str) -> anyhow::Error {
+    anyhow::Error::from(AccessDenied::NotPermitted).context(escape(reply))
 }
 
 /// Returns the message of an I/O error, without its number.

@@ -4,11 +4,15 @@
 //! ([`receive`]) or from SCAN and DUMP ([`scan`]). After PSYNC, [`live`] goes on to follow the server until the cut-over.
 
 mod apply;
+mod claim;
 mod cluster;
 mod connection;
 mod cut_over;
+mod inspect;
+mod libraries;
 mod live;
 mod receive;
+mod registry;
 mod scan;
 mod source;
 mod spool;
@@ -20,6 +24,8 @@ use std::path::{Path, PathBuf};
 use super::find::Target;
 use super::load::{self, Expired, Loader, Scope};
 use super::progress::{self, Progress, Stdout, Total};
+pub(super) use cut_over::PAUSE_S;
+pub(super) use registry::{Registry, has_claims};
 use source::Source;
 use url::Url;
 
@@ -81,7 +87,12 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     };
     let source = Source::discover(url, &args.source_tls)?;
     if args.check {
-        source.unsupported_commands()?.iter().for_each(|warning| progress.warn(warning));
+        match source.unsupported_commands() {
+            Ok(warnings) => warnings.iter().for_each(|warning| progress.warn(warning)),
+            // The commands of the source's clients matter only to a live import.
+            Err(error) if args.scan => progress.warn(&format!("{error:#}; --scan works without that")),
+            Err(error) => anyhow::bail!("{error:#}; --check --scan checks only the data"),
+        }
         let files =
             if args.scan { scan::copy(&source, &progress) } else { receive::copy(&source, &progress) };
         let files = files?;
@@ -90,7 +101,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     }
     if args.scan {
         let loader = Loader::connect(&args.target, &args.load, &progress, Expired::Skip, &[])?;
-        loader.check_keys(&source.databases(&loader.filter()?)?)?;
+        loader.announce(&loader.filter()?.databases(&source.databases()?), Scope::Written)?;
         return loader.load_all(Scope::Written, || scan::copy(&source, &progress));
     }
     live::run(&args, &source, &progress)

@@ -7,15 +7,17 @@
 //! 2. [`Loader::prepare`] installs its functions, and with `--replace` deletes the keys.
 //! 3. [`Loader::load`] reads it again and writes its keys ([`writer`]) to the partitions' leaders ([`leaders`]).
 //!
-//! [`load_file`] does all three. Keys that come from no file go through [`Loader::check_keys`], [`Loader::delete_keys`]
-//! and [`Loader::writer`].
+//! [`load_file`] does all three. Keys that come from no file go through [`Loader::announce`],
+//! [`Loader::check_announced`], [`Loader::delete_keys`] and [`Loader::writer`].
 
 mod commands;
 mod diagnose;
 mod filter;
+mod functions;
 mod input;
 mod leaders;
 mod records;
+mod replace;
 mod size;
 mod survey;
 mod writer;
@@ -24,7 +26,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Seek as _;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
 use ringfort_ring::{PartitionCount, PartitionId, unsharded_slot};
@@ -35,11 +37,13 @@ use serde_json::json;
 use super::find::Target;
 use super::output::{bytes, grouped};
 use super::progress::{Progress, Total, duration};
+use super::promote::{databases_named, set_of};
 use super::status::fetch_status;
 use super::users::{self, Users};
 use crate::clock::{Clock as _, SystemClock};
 use commands::Batch;
 pub(super) use filter::{Expired, Filter, Mapping, Slots};
+pub(super) use functions::{Codes, codes_in};
 pub(super) use input::{no_room, spool_file};
 use leaders::{Connections, Leaders};
 use records::Item;
@@ -96,6 +100,8 @@ pub(super) struct Loader<'a> {
     expired: Expired,
     target: &'a Target,
     leaders: Arc<Leaders>,
+    /// The databases that `--replace` may empty.
+    announced: OnceLock<BTreeSet<u8>>,
 }
 
 /// The keys that some databases had before the load.
@@ -105,8 +111,12 @@ pub(super) struct Existing {
 }
 
 impl Existing {
-    pub(super) fn is_empty(&self) -> bool {
-        self.counts.is_empty()
+    fn keys(&self) -> u64 {
+        self.counts.iter().map(|(.., keys)| keys).sum()
+    }
+
+    fn databases(&self) -> BTreeSet<u8> {
+        self.counts.iter().map(|(database, ..)| *database).collect()
     }
 }
 
@@ -181,7 +191,7 @@ impl<'a> Loader<'a> {
             level::BOUNDS
         );
         let leaders = Arc::new(Leaders::new(&status, greeting)?);
-        Ok(Self { options, progress, expired, target, leaders })
+        Ok(Self { options, progress, expired, target, leaders, announced: OnceLock::new() })
     }
 
     /// Checks and loads the files that `receive` returns, and prints the result.
@@ -256,7 +266,12 @@ impl<'a> Loader<'a> {
     /// Parses the users of a checked backup, if they are to be loaded.
     fn check_users(&self, plan: &Plan) -> anyhow::Result<Option<Users>> {
         let file = plan.survey.users.as_deref().context("the file has no users: leave out --users");
-        self.options.loads_users.then(|| Users::parse(file?, "the file's users")).transpose()
+        let users = self.options.loads_users.then(|| Users::parse(file?, "the file's users")).transpose()?;
+        if let Some(users) = &users {
+            // Meet a refusal before any key is changed.
+            users::Plan::new(self.target, users.clone(), users::Source::Backup)?;
+        }
+        Ok(users)
     }
 
     fn survey(&self, files: &mut [Input], mut survey: Survey) -> anyhow::Result<Survey> {
@@ -293,16 +308,15 @@ impl<'a> Loader<'a> {
                 counts.extend((keys != 0).then_some((database, partition, keys)));
             }
         }
-        let keys: u64 = counts.iter().map(|(.., keys)| keys).sum();
-        let filled: BTreeSet<u8> = counts.iter().map(|(database, ..)| *database).collect();
+        let existing = Existing { counts };
+        let keys = existing.keys();
         anyhow::ensure!(
             keys == 0 || self.options.replace || self.options.merge,
-            "the cluster has {} in {} {}: add --replace to delete them, or --merge to keep them",
+            "the cluster has {} in {}: add --replace to delete them, or --merge to keep them",
             counted(keys, "key", "keys"),
-            if filled.len() == 1 { "database" } else { "databases" },
-            filled.iter().map(u8::to_string).collect::<Vec<_>>().join(", ")
+            databases_named(set_of(&existing.databases()))
         );
-        Ok(Existing { counts })
+        Ok(existing)
     }
 
     /// Installs the functions of the checked files, and with `--replace` deletes the existing keys.
@@ -312,7 +326,9 @@ impl<'a> Loader<'a> {
     /// changed; or the cluster fails for long.
     pub(super) fn prepare(&self, plan: &Plan) -> anyhow::Result<()> {
         let written = plan.survey.databases();
-        let databases = if plan.scope == Scope::Cluster { (0..DATABASES).collect() } else { written.clone() };
+        let mut databases =
+            if plan.scope == Scope::Cluster { (0..DATABASES).collect() } else { written.clone() };
+        databases.extend(self.announced.get().into_iter().flatten());
         let changed = if self.options.replace { &databases } else { &written };
         // Such a database would refuse its first write, after others were emptied.
         if let Some(database) = fetch_status(self.target)?.following.iter().find(|it| changed.contains(it)) {
@@ -321,52 +337,17 @@ impl<'a> Loader<'a> {
                  --force if the import has died; nothing was changed"
             );
         }
+        self.announce(&databases, plan.scope)?;
         // Count again, since clients could write while the files were checked.
-        let existing = self.check_keys(&databases)?;
+        let existing = self.check_announced(&databases)?;
         // The functions go first, because the cluster may still refuse them.
-        self.install_functions(plan)?;
+        self.install_functions(plan, changed)?;
         self.delete_keys(&existing)
-    }
-
-    /// Installs the functions of the checked files.
-    ///
-    /// # Errors
-    /// The functions conflict with those of the cluster, or the cluster fails for long.
-    pub(super) fn install_functions(&self, plan: &Plan) -> anyhow::Result<()> {
-        let is_flushed = self.options.replace && plan.scope == Scope::Cluster;
-        if is_flushed || !plan.survey.libraries.is_empty() {
-            let payload =
-                ringfort_rdb::functions::dump(plan.survey.libraries.iter().map(|library| &*library.code));
-            let mut batch = Batch::default();
-            batch.push(&[b"FUNCTION", b"RESTORE", &payload, if is_flushed { b"FLUSH" } else { b"REPLACE" }]);
-            let restored = Connections::new(self.leaders.clone()).run(PartitionId(0), &batch);
-            restored.context("cannot load the functions, so no key was changed")?;
-        }
-        Ok(())
     }
 
     /// Makes all further requests to the cluster fail, those of other threads too.
     pub(super) fn abandon(&self) {
         self.leaders.abandon();
-    }
-
-    /// With `--replace`, empties the databases that have keys. Otherwise does nothing.
-    ///
-    /// # Errors
-    /// The cluster fails for long.
-    pub(super) fn delete_keys(&self, existing: &Existing) -> anyhow::Result<()> {
-        if !self.options.replace {
-            return Ok(());
-        }
-        self.progress.phase("deleting", Total::Keys(existing.counts.iter().map(|(.., keys)| keys).sum()));
-        let mut connections = Connections::new(self.leaders.clone());
-        for &(database, partition, keys) in &existing.counts {
-            let mut batch = Batch::of(database, partition);
-            batch.push(&[b"FLUSHDB"]);
-            connections.run(partition, &batch).context("cannot delete all existing keys")?;
-            self.progress.add(keys, 0);
-        }
-        Ok(())
     }
 
     /// Writes the keys of a checked file, and returns their number once all are acknowledged. Keys

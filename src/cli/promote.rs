@@ -1,24 +1,23 @@
-//! `ringfort promote` asks a running import to cut over, through the cluster map, and waits until it has.
+//! `ringfort promote` asks the running imports to cut over, through the cluster map, and waits until they have.
+//!
+//! It says "switch now" once, and only if every import that it has asked has cut over.
+
+mod request;
 
 use std::time::Duration;
 
-use anyhow::Context as _;
 use ringfort_wire::ClusterMap;
-use ringfort_wire::following::{Import, databases_in};
+use ringfort_wire::following::{Following, Import, databases_in};
 
-use super::find::{Target, connect};
+use super::find::Target;
+use super::import::{Registry, has_claims};
 use super::output::{err, out};
-use super::poller::Poller;
 use super::process::pause;
-use super::status::{NodeState, fetch_status};
 use crate::clock::{Clock as _, SystemClock};
+use request::{REPEAT_US, Request};
 
 /// Time between two looks at the map. The source's writes are paused until the user has read the result.
 const POLL: Duration = Duration::from_millis(50);
-/// How long an import may take to answer a request.
-const ANSWER_US: u64 = 15_000_000;
-/// Time after an answer at which the request is repeated, to see that the import is still alive.
-const REPEAT_US: u64 = 3_000_000;
 
 /// End a live import: cut over from its source to this cluster.
 ///
@@ -42,83 +41,114 @@ pub(super) struct Args {
 }
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
-    let wanted = args.database.map_or(u32::MAX, |database| 1 << database);
-    let following = fetch(&args.target)?.following().clone();
-    // The newest comes first, because an older one may be left from an import that has died.
-    let imports: Vec<&Import> =
-        following.imports().iter().rev().filter(|it| it.databases & wanted != 0).collect();
+    let mut registry = Registry::find(&args.target)?;
+    let mut map = registry.map()?;
+    // The check keeps one source from being paused in vain because the import of another has died.
+    if has_claims(&map) && !args.force && args.imports(map.following()).len() > 1 {
+        check_alive(&mut registry, &args.imports(map.following()))?;
+        map = registry.map()?;
+    }
+    let imports = args.imports(map.following());
     let asked =
         args.database.map_or_else(|| "the cluster".to_owned(), |database| format!("database {database}"));
     anyhow::ensure!(!imports.is_empty(), "no live import is writing {asked}, so there is nothing to promote");
-    anyhow::ensure!(
-        !args.force || imports.len() == 1,
-        "several imports are listed: name a database of the one that has died by --database"
-    );
+    if !args.force {
+        return report(&cut_over(&mut registry, &args, map)?);
+    }
+    let [import] = imports[..] else {
+        anyhow::bail!("several imports are listed: name a database of the one that has died by --database")
+    };
+    registry.change("FORGET", &[import.id])?;
+    let databases = databases_named(import.databases);
+    out(&format!(
+        "clients can write to {databases} within a second; what the import had not applied is missing"
+    ));
+    Ok(())
+}
+
+impl Args {
+    /// The imports to promote. They include those that still receive their copy, and so have no database yet.
+    fn imports(&self, following: &Following) -> Vec<Import> {
+        let is_wanted = |import: &Import| match self.database {
+            Some(database) => import.databases >> database & 1 == 1,
+            None => import.databases != 0 || !self.force,
+        };
+        following.imports().iter().copied().filter(is_wanted).collect()
+    }
+}
+
+/// Fails if one of the imports has died and left databases behind.
+fn check_alive(registry: &mut Registry, imports: &[Import]) -> anyhow::Result<()> {
     for import in imports {
-        let databases = databases_named(import.databases);
-        if args.force {
-            send(&args.target, "FORGET", import.id)?;
-            out(&format!(
-                "clients can write to {databases} within a second; what the import had not applied is missing"
-            ));
-        } else {
-            let databases = databases_named(cut_over(&args.target, *import)?);
-            out(&format!("switch now: clients can write to {databases}"));
+        if let Some(dead) = registry.probe(*import)? {
+            anyhow::ensure!(
+                dead.databases == 0,
+                "{}; no import was asked to cut over",
+                advice_for_dead(&dead)
+            );
+            registry.change("ABANDON", &[dead.id])?;
+            err("warning: an import that has no database does not answer, and is left out");
         }
     }
     Ok(())
 }
 
-/// Asks an import for the cut-over, and waits for it. Returns the promoted databases.
-fn cut_over(target: &Target, Import { id, mut databases, .. }: Import) -> anyhow::Result<u32> {
-    let (mut poller, mut requested_us, mut is_announced) = (Poller::default(), None, false);
+/// Asks the imports for the cut-over, also those that start meanwhile, and waits for the outcome of each.
+fn cut_over(registry: &mut Registry, args: &Args, mut map: ClusterMap) -> anyhow::Result<Vec<Request>> {
+    let has_records = has_claims(&map);
+    let mut requests: Vec<Request> = Vec::new();
+    let mut notice_us = Some(SystemClock.now().boot_us + REPEAT_US);
     loop {
-        let now_us = SystemClock.now().boot_us;
-        let Some(map) = poller.record(fetch(target))? else { continue };
-        let Some(import) = map.following().import(id) else {
-            anyhow::ensure!(
-                map.following().databases() & databases == 0,
-                "another import has taken the databases over"
-            );
-            return Ok(databases);
-        };
-        databases |= import.databases;
-        let waited_us = requested_us.map_or(u64::MAX, |at_us| now_us - at_us);
-        if requested_us.is_none() || !import.is_promotion_requested && waited_us > REPEAT_US {
-            if requested_us.is_some() && !std::mem::replace(&mut is_announced, true) {
-                err("waiting for the import to catch up; it cuts over even if this command is interrupted");
+        for request in requests.iter_mut().filter(|request| request.failure.is_none()) {
+            request.step(registry, map.following(), has_records)?;
+        }
+        // After a failure, a new import is probably the next attempt, which nobody has asked to cut over.
+        if requests.iter().all(|request| request.failure.is_none()) {
+            for import in args.imports(map.following()) {
+                if requests.iter().all(|request| request.id != import.id) {
+                    let mut request = Request::new(&import);
+                    request.step(registry, map.following(), has_records)?;
+                    requests.push(request);
+                }
             }
-            requested_us = poller.record(send(target, "REQUEST", id))?.map(|()| now_us).or(requested_us);
-        } else if import.is_promotion_requested && waited_us > ANSWER_US {
-            // An import without databases has died between its promotion and its report.
-            if import.databases == 0 {
-                return send(target, "FORGET", id).map(|()| databases);
-            }
-            send(target, "ACKNOWLEDGE", id)?;
-            anyhow::bail!(
-                "the import into {} does not answer: run it again with --replace, or keep its incomplete data by \
-                 `ringfort promote --force`",
-                databases_named(databases)
-            );
+        }
+        if requests.iter().all(|request| request.failure.is_some() || !request.is_listed) {
+            return Ok(requests);
+        }
+        if notice_us.take_if(|at_us| SystemClock.now().boot_us > *at_us).is_some() {
+            err("waiting for each import to catch up; it cuts over even if this command is interrupted");
         }
         pause(POLL);
+        map = registry.map()?;
     }
 }
 
-fn fetch(target: &Target) -> anyhow::Result<ClusterMap> {
-    target.map(|map: &ClusterMap| map.epoch)
+fn report(requests: &[Request]) -> anyhow::Result<()> {
+    let done = requests.iter().filter(|request| request.failure.is_none());
+    let promoted = done.fold(0, |set, request| set | request.databases);
+    let named = databases_named(promoted);
+    let mut failures: Vec<String> = requests.iter().filter_map(|request| request.failure.clone()).collect();
+    if failures.is_empty() {
+        out(&format!("switch now: clients can write to {named}"));
+        return Ok(());
+    }
+    if promoted != 0 {
+        failures.push(format!(
+            "the cut-over is complete only for {named}, whose clients must move to the cluster"
+        ));
+    }
+    anyhow::bail!(failures.join("\n"))
 }
 
-/// Sends an action of RINGFORT IMPORT to any node.
-fn send(target: &Target, action: &str, id: u32) -> anyhow::Result<()> {
-    let address = match &target.at {
-        Some(at) => at.clone(),
-        None => {
-            let serving = fetch_status(target)?.nodes.into_iter().find(|node| node.state == NodeState::Up);
-            serving.context("no node is up")?.client
-        }
-    };
-    connect(&address)?.call(&["RINGFORT", "IMPORT", action, &id.to_string()]).map(drop)
+/// Says what to do about an import that has died with databases.
+fn advice_for_dead(import: &Import) -> String {
+    format!(
+        "the import into {} {}: run it again with --replace, or keep its incomplete data by `ringfort promote --force \
+         --database {}`",
+        databases_named(import.databases),
+        if import.is_replaced { "has failed" } else { "does not answer" },
+        import.databases.trailing_zeros()
+    )
 }
 
 /// Describes the following `databases` and how to end that state, for `ringfort status`. Empty if there are none.
@@ -126,7 +156,7 @@ pub(super) fn sentences(databases: &[u8]) -> Vec<String> {
     if databases.is_empty() {
         return Vec::new();
     }
-    let named = databases_named(databases.iter().fold(0, |set, database| set | 1 << database));
+    let named = databases_named(set_of(databases));
     vec![
         format!("{named}: following an import, so clients' writes get READONLY"),
         "`ringfort promote` cuts over; add --force if the import has died".to_owned(),
@@ -137,4 +167,9 @@ pub(super) fn sentences(databases: &[u8]) -> Vec<String> {
 pub(super) fn databases_named(set: u32) -> String {
     let numbers: Vec<String> = databases_in(set).map(|database| database.to_string()).collect();
     format!("{} {}", if numbers.len() == 1 { "database" } else { "databases" }, numbers.join(", "))
+}
+
+/// Turns the numbers of databases into a set with bit n for database n.
+pub(super) fn set_of<'a>(databases: impl IntoIterator<Item = &'a u8>) -> u32 {
+    databases.into_iter().fold(0, |set, database| set | 1 << database)
 }

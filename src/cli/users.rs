@@ -61,7 +61,7 @@ pub(super) struct Args {
 }
 
 /// Users by name.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Users(BTreeMap<String, User>);
 
 /// The changes that make a cluster's users the wanted ones, and the connection that makes them.
@@ -182,12 +182,12 @@ impl Plan {
     /// # Errors
     /// No process answers, access is denied, or nobody could change the users afterwards.
     pub(super) fn new(target: &Target, mut wanted: Users, source: Source) -> anyhow::Result<Self> {
+        let own = login().map_or_else(|| DEFAULT_USER.to_owned(), |(user, _)| user);
         let mut failure = anyhow::anyhow!("the cluster has no address");
         for (Process { address, .. }, client) in target.connect_all()? {
-            match client.and_then(|mut client| Ok((client.call(&["ACL", "LIST"])?, client))) {
+            match client.and_then(|mut client| Ok((current_list(&mut client, &own)?, client))) {
                 Ok((list, client)) => {
                     let current = Users::parse(&lines_of(&list)?.join("\n"), "ACL LIST")?;
-                    let own = login().map_or_else(|| DEFAULT_USER.to_owned(), |(user, _)| user);
                     let keeps_default = source == Source::Backup && wanted.is_open() && !current.is_open();
                     if keeps_default {
                         wanted.0.remove(DEFAULT_USER);
@@ -228,7 +228,6 @@ impl Plan {
     /// # Errors
     /// A change is refused or not confirmed. The earlier ones stay.
     pub(super) fn apply(mut self) -> anyhow::Result<String> {
-        self.client.set_timeout(CHANGE_TIMEOUT);
         for (done, Edit { name, wanted, .. }) in self.edits.iter().enumerate() {
             let line = wanted.as_ref().map(User::to_string);
             let command = match &line {
@@ -254,6 +253,24 @@ impl Plan {
         let [new, changed, deleted] = [(false, true), (true, true), (true, false)].map(count);
         format!("users: {new} {}, {changed} {}, {deleted} {}", words[0], words[1], words[2])
     }
+}
+
+/// Returns the reply to ACL LIST, once the process has all committed changes. One that is cut off lists the users as they
+/// were, so that a user who must be changed or deleted could seem to need nothing. `own` is the user of the connection.
+fn current_list(client: &mut Client, own: &str) -> anyhow::Result<Value> {
+    // Find out within the short timeout whether the process answers at all.
+    let list = client.call(&["ACL", "LIST"])?;
+    client.set_timeout(CHANGE_TIMEOUT);
+    // A change brings the process up to date even if it has no effect.
+    let nobody = format!("ringfort-nobody-{:016x}", ringfort_net::system::random());
+    for change in [["ACL", "DELUSER", &nobody], ["ACL", "SETUSER", own]] {
+        match client.call(&change) {
+            Err(error) if matches!(error.downcast_ref(), Some(AccessDenied::NotPermitted)) => {}
+            changed => return changed.and_then(|_| client.call(&["ACL", "LIST"])),
+        }
+    }
+    // This user can only compare: each change will be refused.
+    Ok(list)
 }
 
 /// Whether some user can log in and run ACL SETUSER after the [`edits`].

@@ -10,7 +10,7 @@ use ringfort_wire::ClusterMap;
 use ringfort_wire::backup::Request;
 use ringfort_wire::map::MapNode;
 
-use crate::cli::client::{AccessDenied, Client};
+use crate::cli::client::{AccessDenied, Client, not_permitted};
 use crate::cli::find::{Target, address_of, connect, in_parallel, query_json};
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
@@ -107,6 +107,8 @@ impl Cluster {
         for (node, _) in nodes {
             match Node::connect(node).and_then(|mut node| node.client.call(command)) {
                 Ok(reply) => return Ok(reply),
+                // All nodes have the same users, and the error of one that is down would hide the missing right.
+                Err(error) if error.is::<AccessDenied>() => return Err(error),
                 Err(error) => last = error.context(name_of(node)),
             }
         }
@@ -178,7 +180,7 @@ pub(super) fn unexpected(reply: &Value) -> anyhow::Error {
     match reply.as_error() {
         Some(text) if text.starts_with("ERR unknown subcommand") => TooOld.into(),
         Some(text) if text.starts_with("NOAUTH") => AccessDenied::NoPassword.into(),
-        Some(text) if text.starts_with("NOPERM") => AccessDenied::NotPermitted.into(),
+        Some(text) if text.starts_with("NOPERM") => not_permitted(text),
         Some(text) => anyhow::anyhow!("it answers: {}", escape(text)),
         None => anyhow::anyhow!("its reply is of another version of Ringfort"),
     }

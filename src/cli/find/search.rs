@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::identity::{Answer, Origin, OtherCluster, choose, is_chosen};
 use super::{IS_IT_RUNNING, in_parallel, query_json, resolve, try_each_address};
-use crate::cli::client::{AccessDenied, Client};
+use crate::cli::client::{AccessDenied, Client, not_permitted};
 use crate::cli::meta_group::{MetaGroup, PeerPortsUnreachable};
 use crate::cli::output::err;
 use crate::config::Config;
@@ -177,8 +177,11 @@ fn processes_of(config: &Config) -> anyhow::Result<Vec<Process>> {
 fn explain(file: &str, failures: &[(Process, anyhow::Error)]) -> anyhow::Error {
     // A proxy that denies access may be another cluster's, so it does not show that this one is running.
     let mut own = failures.iter().filter(|(process, _)| !process.is_proxy || failures.len() == 1);
-    if let Some(&denied) = own.find_map(|(_, error)| error.downcast_ref::<AccessDenied>()) {
-        return denied.into();
+    if let Some((&denied, error)) =
+        own.find_map(|(_, error)| Some((error.downcast_ref::<AccessDenied>()?, error)))
+    {
+        // The server's reply names the missing right.
+        return if lacks_right(error) { not_permitted(&error.to_string()) } else { denied.into() };
     }
     if let Some(text) = failures.iter().find_map(|(_, error)| forming(error)) {
         return anyhow::anyhow!(text);

@@ -34,7 +34,7 @@ const CONNECTIONS_MAX: usize = 8;
 const FLUSHED_SLOTS: usize = 128;
 const FLUSHED_KEYS: &str = "256";
 /// Errors after which the import cannot go on, whatever `--skip-unsupported` says.
-const FINAL: [&str; 4] = ["OOM", "outcome unknown", "is not following", "READONLY"];
+const FINAL: [&str; 6] = ["NOPERM", "NOAUTH", "OOM", "outcome unknown", "is not following", "READONLY"];
 
 /// Writes that are executed wholly or not at all.
 type Group = Vec<Write>;
@@ -97,7 +97,9 @@ impl<'a> Applier<'a> {
         match action {
             // Every primary of a cluster gets the same functions.
             Action::Function(_) if self.feed.primary != &self.live.source.primaries[0] => Ok(()),
-            Action::Function(args) => self.change_functions(&args),
+            Action::Function(args) => self
+                .live
+                .with_connection(|connection| self.live.libraries.lock().apply(self.live, connection, &args)),
             _ if is_merged => {
                 anyhow::bail!("it has flushed or swapped a database, which with --merge has other keys too")
             }
@@ -168,7 +170,14 @@ impl<'a> Applier<'a> {
             let (mut commands, mut selected) = (Vec::new(), None);
             let lens: Vec<usize> =
                 groups.iter().map(|group| encode(group, &mut selected, &mut commands)).collect();
-            let mut replies = connection.exchange(&commands, lens.iter().sum())?.into_iter();
+            let replies = connection.exchange(&commands, lens.iter().sum())?;
+            // Only the last reply of each group is judged below, and that is a success even behind a refused SELECT.
+            if let Some(error) =
+                replies.iter().filter_map(Value::as_error).find(|error| error.starts_with("NOPERM"))
+            {
+                anyhow::bail!("the cluster answers: {}", escape(error));
+            }
+            let mut replies = replies.into_iter();
             let mut refused = Vec::new();
             for (group, len) in groups.into_iter().zip(lens) {
                 match (replies.nth(len - 1).context("a reply is missing")?, group) {
@@ -209,11 +218,7 @@ impl<'a> Applier<'a> {
             write.database,
             escape(error)
         );
-        anyhow::ensure!(
-            !FINAL.iter().any(|text| error.contains(text)) && !may_pass(error, SystemClock.now().boot_us),
-            what
-        );
-        self.live.skip(&what)
+        self.live.skip_refused(&what, error)
     }
 
     /// Removes this primary's keys from a database of the cluster.
@@ -245,17 +250,20 @@ impl<'a> Applier<'a> {
             .map(drop)
             .with_context(|| format!("SWAPDB {one} {other} in the cluster"))
     }
-
-    fn change_functions(&self, args: &[Vec<u8>]) -> anyhow::Result<()> {
-        let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-        match self.live.with_connection(|connection| repeat(connection, &args)) {
-            Ok(_) => Ok(()),
-            Err(error) => self.live.skip(&format!("FUNCTION {}: {error:#}", args[1].escape_ascii())),
-        }
-    }
 }
 
 impl Live<'_> {
+    /// Like [`Live::skip`], for a command that the cluster has answered with `error`.
+    ///
+    /// # Errors
+    /// The error does not mean that the command is unsupported, or `--skip-unsupported` is not given.
+    pub(super) fn skip_refused(&self, what: &str, error: &str) -> anyhow::Result<()> {
+        let is_final =
+            FINAL.iter().any(|text| error.contains(text)) || may_pass(error, SystemClock.now().boot_us);
+        anyhow::ensure!(!is_final, "{what}");
+        self.skip(what)
+    }
+
     /// The cluster's databases that a flush of one of the source's concerns, or with `None` a flush of all.
     fn followed(&self, source: Option<u64>) -> impl Iterator<Item = u8> {
         let sources = *self.sources.lock();
@@ -312,13 +320,20 @@ fn empty_slots(connection: &mut Connection, slots: &[u16]) -> anyhow::Result<()>
 }
 
 /// Sends an idempotent command until it succeeds.
-fn repeat(connection: &mut Connection, args: &[&[u8]]) -> anyhow::Result<Value> {
+pub(super) fn repeat(connection: &mut Connection, args: &[&[u8]]) -> anyhow::Result<Value> {
+    try_repeat(connection, args)?.map_err(|error| anyhow::anyhow!("the cluster answers: {}", escape(&error)))
+}
+
+/// Like [`repeat`], but returns the text of a lasting refusal.
+pub(super) fn try_repeat(
+    connection: &mut Connection,
+    args: &[&[u8]],
+) -> anyhow::Result<Result<Value, String>> {
     let started_us = SystemClock.now().boot_us;
     loop {
         match connection.try_call(args)? {
-            Ok(reply) => return Ok(reply),
             Err(error) if may_pass(&error, started_us) => pause(RETRY_PAUSE),
-            Err(error) => anyhow::bail!("the cluster answers: {}", escape(&error)),
+            reply => return Ok(reply),
         }
     }
 }

@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
-use ringfort_loadgen::terminal::escape;
 use ringfort_proxy::server::{self, ProxyOptions, Running};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::following::{Following, Import};
+use ringfort_wire::following::databases_in;
 
 use super::Args;
+use super::apply::repeat;
 use super::connection::Connection;
+use super::registry::{NO_IMPORT, has_claims};
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::read_peer_secret;
@@ -41,15 +42,6 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Draws the id of a new import.
-    ///
-    /// # Errors
-    /// The cluster does not answer.
-    pub(super) fn new_id(args: &Args) -> anyhow::Result<u32> {
-        let map: ClusterMap = args.target.map(|map: &ClusterMap| map.epoch)?;
-        Ok(map.following().new_id(ringfort_net::system::random() as u32))
-    }
-
     /// Starts the proxy of import `id`, and waits until it has reached the cluster.
     ///
     /// # Errors
@@ -65,7 +57,7 @@ impl Cluster {
         let proxy = server::start(ProxyOptions { secret, deadline: DEADLINE, ..options })
             .context("the import's proxy")?;
         let until_us = SystemClock.now().boot_us + START_US;
-        let control = loop {
+        let mut control = loop {
             match open(proxy.addr(), id) {
                 Ok(connection) => break connection,
                 Err(_) if SystemClock.now().boot_us < until_us => pause(RETRY_PAUSE),
@@ -75,6 +67,10 @@ impl Cluster {
                 ),
             }
         };
+        // The stream needs these commands, so a missing right must show before any key is deleted.
+        for command in [&["SELECT", "0"][..], &["MULTI"], &["EXEC"]] {
+            control.call(command).context("the cluster")?;
+        }
         Ok(Self { proxy, id, databases: AtomicU32::new(0), control: Mutex::new(control) })
     }
 
@@ -83,7 +79,12 @@ impl Cluster {
     /// # Errors
     /// The system refuses the connection.
     pub(super) fn open(&self) -> anyhow::Result<Connection> {
-        open(self.proxy.addr(), self.id)
+        let mut connection = open(self.proxy.addr(), self.id)?;
+        // A write behind a refused SELECT runs in the database that was selected before, which must not be another import's.
+        if let Some(database) = databases_in(self.databases()).next() {
+            connection.call(&["SELECT", &database.to_string()])?;
+        }
+        Ok(connection)
     }
 
     /// The databases that follow this import, with bit n for database n.
@@ -91,68 +92,99 @@ impl Cluster {
         self.databases.load(SeqCst)
     }
 
-    /// Makes databases follow this import, and waits until every partition knows. An import that one of them has
-    /// followed can write no more from then on.
+    /// Waits until every partition knows that the import has claimed `databases`. An import that one of them has followed
+    /// can write no more from then on.
     ///
     /// # Errors
     /// The cluster fails for long.
     pub(super) fn follow(&self, databases: u32) -> anyhow::Result<()> {
-        self.change(&["BEGIN", &self.id.to_string(), &databases.to_string()])?;
+        // SYNC sends what the proxy's map has, and the claim went through a node.
+        let updated = self.update_map();
         self.databases.fetch_or(databases, SeqCst);
-        self.change(&["SYNC"])
+        updated.and_then(|()| self.sync())
     }
 
-    /// Whether `ringfort promote` has asked for the cut-over since the last call. Shows it that the import is alive.
+    /// Answers probes and `ringfort promote`, to show that the import is alive. Returns whether the cut-over has been
+    /// requested since the last call.
+    ///
+    /// # Errors
+    /// The cluster fails for long.
+    pub(super) fn answer(&self) -> anyhow::Result<bool> {
+        let Some(import) = self.map()?.following().import(self.id) else { return Ok(false) };
+        if import.answered_probes < import.probes {
+            self.change(&["ANSWER", &self.id.to_string(), &import.probes.to_string()])?;
+        }
+        if import.is_promotion_requested {
+            self.change(&["ACKNOWLEDGE", &self.id.to_string()])?;
+        }
+        Ok(import.is_promotion_requested)
+    }
+
+    /// Checks that the import may still write.
     ///
     /// # Errors
     /// The import has lost a database to `ringfort promote --force` or to another import.
-    pub(super) fn take_request(&self) -> anyhow::Result<bool> {
-        // Read the own databases first: the map gets a new one before they do.
-        let own = self.databases();
-        let import = self.following()?.import(self.id).filter(|import| import.databases & own == own);
-        let Import { is_promotion_requested, .. } = import.ok_or(TakenAway)?;
-        if is_promotion_requested {
-            self.change(&["ACKNOWLEDGE", &self.id.to_string()])?;
+    pub(super) fn check_listed(&self) -> anyhow::Result<()> {
+        if self.databases() != 0 {
+            self.map()?.following().import(self.id).filter(|import| !import.is_replaced).ok_or(TakenAway)?;
         }
-        Ok(is_promotion_requested)
+        Ok(())
+    }
+
+    /// Whether no other import has a database.
+    ///
+    /// # Errors
+    /// The proxy does not answer.
+    pub(super) fn is_only_import(&self) -> anyhow::Result<bool> {
+        Ok(self.map()?.following().databases() & !self.databases() == 0)
     }
 
     /// Ends the state of the import's databases, and waits until every partition takes the writes of clients.
     ///
     /// # Errors
-    /// The cluster fails for long.
+    /// The import has lost a database, or the cluster fails for long.
     pub(super) fn promote(&self) -> anyhow::Result<()> {
+        self.check_listed()?;
         self.change(&["PROMOTE", &self.id.to_string()])?;
+        // The change also succeeds for an import that has just lost its databases.
+        self.check_listed()?;
         self.databases.store(0, SeqCst);
-        self.change(&["SYNC"])
+        self.sync()
     }
 
-    /// Removes the import from the map, which tells `ringfort promote` that it has ended.
+    /// Removes the import from the map, and tells `ringfort promote` that `databases` are promoted, and that the source
+    /// stays paused for `hold_s` seconds.
     ///
     /// # Errors
     /// The cluster fails for long.
-    pub(super) fn forget(&self) -> anyhow::Result<()> {
-        self.change(&["FORGET", &self.id.to_string()])
+    pub(super) fn complete(&self, databases: u32, hold_s: u32) -> anyhow::Result<()> {
+        let [id, databases, hold_s] = [self.id, databases, hold_s].map(|number| number.to_string());
+        match has_claims(&self.map()?) {
+            true => self.change(&["COMPLETE", &id, &databases, &hold_s]),
+            false => self.change(&["FORGET", &id]),
+        }
     }
 
-    /// The imports in the map.
+    /// Waits until the proxy's map has all changes that are committed.
     ///
     /// # Errors
-    /// The proxy does not answer.
-    pub(super) fn following(&self) -> anyhow::Result<Following> {
-        let reply = self.control.lock().call(&["RINGFORT", "MAP"])?;
-        let map: ClusterMap = serde_json::from_slice(reply.as_bytes().unwrap_or_default())?;
-        Ok(map.following().clone())
+    /// The cluster fails for long.
+    pub(super) fn update_map(&self) -> anyhow::Result<()> {
+        self.change(&["ACKNOWLEDGE", &NO_IMPORT.to_string()])
     }
 
-    /// Sends an action of RINGFORT IMPORT until it succeeds. Each is idempotent.
+    fn map(&self) -> anyhow::Result<ClusterMap> {
+        let reply = self.control.lock().call(&["RINGFORT", "MAP"])?;
+        Ok(serde_json::from_slice(reply.as_bytes().unwrap_or_default())?)
+    }
+
+    fn sync(&self) -> anyhow::Result<()> {
+        // A partition may be away for minutes. On the control connection, that would keep the import from answering probes.
+        send(&mut self.open()?, &["SYNC"])
+    }
+
     fn change(&self, action: &[&str]) -> anyhow::Result<()> {
-        let (command, started_us) = ([&["RINGFORT", "IMPORT"], action].concat(), SystemClock.now().boot_us);
-        while let Err(error) = { self.control.lock().try_call(&command)? } {
-            anyhow::ensure!(may_pass(&error, started_us), "the cluster answers: {}", escape(&error));
-            pause(RETRY_PAUSE);
-        }
-        Ok(())
+        send(&mut self.control.lock(), action)
     }
 }
 
@@ -168,6 +200,13 @@ pub(super) fn may_pass(error: &str, started_us: u64) -> bool {
     let why = error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(error);
     PASSING.iter().any(|code| why.starts_with(code))
         && Duration::from_micros(SystemClock.now().boot_us - started_us) < DEADLINE
+}
+
+/// Sends an action of RINGFORT IMPORT until it succeeds. Each is idempotent.
+fn send(connection: &mut Connection, action: &[&str]) -> anyhow::Result<()> {
+    let command: Vec<&[u8]> =
+        ["RINGFORT", "IMPORT"].iter().chain(action).map(|word| word.as_bytes()).collect();
+    repeat(connection, &command).map(drop)
 }
 
 fn open(proxy: SocketAddr, id: u32) -> anyhow::Result<Connection> {

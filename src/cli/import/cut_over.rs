@@ -10,14 +10,15 @@ use anyhow::Context as _;
 use ringfort_loadgen::terminal::escape;
 use serde_json::json;
 
+use super::cluster::TakenAway;
 use super::connection::Connection;
+use super::inspect::Info;
 use super::live::{Live, uptime};
-use super::source::Info;
 use crate::cli::output::grouped;
 use crate::cli::progress::Total;
 
-/// How long the source stays paused unless that is renewed, in ms. So a tool that dies does not block it for good.
-const PAUSE_MS: &str = "30000";
+/// How long the source stays paused unless that is renewed. So a tool that dies does not block it for good.
+pub(in crate::cli) const PAUSE_S: u64 = 30;
 const RENEWAL: Duration = Duration::from_secs(1);
 /// How long catching up may take during the pause. The promotion comes on top.
 const ALLOWANCE: Duration = Duration::from_millis(500);
@@ -41,8 +42,17 @@ pub(super) fn run<'a>(live: &'a Live<'a>) -> anyhow::Result<()> {
     let mut primaries = Primaries { live, connections: connections.collect::<anyhow::Result<_>>()? };
     // An error before the promotion leaves the source in charge, so its clients must go on.
     let paused_at = primaries.catch_up().inspect_err(|_| primaries.unpause())?;
+    let restore =
+        || live.with_connection(|connection| live.libraries.lock().restore_missing(live, connection));
+    primaries.while_paused(paused_at.is_some(), restore).inspect_err(|_| primaries.unpause())?;
+    let databases = live.cluster.databases();
     live.is_promoted.store(true, SeqCst);
-    primaries.while_paused(paused_at.is_some(), || live.cluster.promote())?;
+    primaries.while_paused(paused_at.is_some(), || live.cluster.promote()).inspect_err(|error| {
+        if error.is::<TakenAway>() {
+            primaries.unpause();
+        }
+    })?;
+    live.check_no_late_writes()?;
     let pause_ms = paused_at.map(|at| (uptime() - at).as_millis() as u64);
     let pause = pause_ms.map_or_else(String::new, |ms| format!("; the cut-over paused writes for {ms} ms"));
     let except = match live.skipped.load(SeqCst) {
@@ -56,8 +66,20 @@ pub(super) fn run<'a>(live: &'a Live<'a>) -> anyhow::Result<()> {
         ),
         json!({ "pause_ms": pause_ms }),
     );
-    live.cluster.forget()?;
+    primaries.while_paused(paused_at.is_some(), || live.cluster.complete(databases, live.args.hold))?;
     primaries.hold(paused_at.is_some())
+}
+
+impl Live<'_> {
+    fn check_no_late_writes(&self) -> anyhow::Result<()> {
+        let late = self.late.load(SeqCst);
+        anyhow::ensure!(
+            late == 0,
+            "the cluster lacks the writes that the source has executed after the cut-over: {} in all",
+            grouped(late)
+        );
+        Ok(())
+    }
 }
 
 impl Primaries<'_> {
@@ -124,7 +146,7 @@ impl Primaries<'_> {
     /// Pauses the writes of all primaries, or renews that. Returns the error of one that refuses.
     fn pause(&mut self) -> anyhow::Result<Option<String>> {
         for connection in &mut self.connections {
-            if let Err(error) = connection.try_call(&["CLIENT", "PAUSE", PAUSE_MS, "WRITE"])? {
+            if let Err(error) = pause_writes(connection)? {
                 return Ok(Some(escape(&error)));
             }
         }
@@ -138,8 +160,7 @@ impl Primaries<'_> {
 
     /// Renews the pause of each primary that is still there.
     fn renew(&mut self) {
-        self.connections
-            .retain_mut(|connection| connection.try_call(&["CLIENT", "PAUSE", PAUSE_MS, "WRITE"]).is_ok());
+        self.connections.retain_mut(|connection| pause_writes(connection).is_ok());
     }
 
     /// Calls `work`, and renews the pause for as long as that takes.
@@ -179,13 +200,8 @@ impl Primaries<'_> {
                 self.renew();
             }
         }
-        let [commands, skipped, late] =
-            [&live.commands, &live.skipped, &live.late].map(|count| count.load(SeqCst));
-        anyhow::ensure!(
-            late == 0,
-            "the cluster lacks the writes that the source has executed after the cut-over: {} in all",
-            grouped(late)
-        );
+        live.check_no_late_writes()?;
+        let [commands, skipped] = [&live.commands, &live.skipped].map(|count| count.load(SeqCst));
         let mut text = format!("followed {} commands", grouped(commands));
         text.extend((skipped != 0).then(|| format!(", of which {} were skipped", grouped(skipped))));
         text.extend(
@@ -194,4 +210,9 @@ impl Primaries<'_> {
         live.progress.finish(&text, json!({ "commands": commands, "skipped": skipped }));
         Ok(())
     }
+}
+
+/// Pauses the writes of one primary. Returns the text of a refusal.
+fn pause_writes(connection: &mut Connection) -> anyhow::Result<Result<(), String>> {
+    Ok(connection.try_call(&["CLIENT", "PAUSE", &(PAUSE_S * 1000).to_string(), "WRITE"])?.map(drop))
 }

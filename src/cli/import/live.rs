@@ -16,16 +16,18 @@ use serde_json::json;
 
 use super::Args;
 use super::apply::Applier;
+use super::claim::Claims;
 use super::cluster::{Cluster, TakenAway};
 use super::connection::Connection;
 use super::cut_over;
+use super::libraries::Libraries;
 use super::receive::{Feed, Receiver};
-use super::source::{Info, Source};
+use super::source::Source;
 use crate::cli::load::{Expired, Filter, Loader, Scope};
 use crate::cli::output::{bytes, grouped};
 use crate::cli::process::pause;
 use crate::cli::progress::{Progress, Total};
-use crate::cli::promote::databases_named;
+use crate::cli::promote::{databases_named, set_of};
 use crate::clock::{Clock as _, SystemClock};
 
 /// Time between two looks at the cluster map.
@@ -41,6 +43,8 @@ pub(super) struct Live<'a> {
     pub(super) cluster: Cluster,
     pub(super) feeds: Vec<Feed<'a>>,
     loader: Loader<'a>,
+    claims: Mutex<Claims>,
+    pub(super) libraries: Mutex<Libraries>,
     filter: Filter,
     /// For each database of the cluster that is ready for the stream, the source's database. The lock is held while a
     /// database is being prepared.
@@ -67,19 +71,14 @@ pub(super) struct Live<'a> {
 /// # Errors
 /// The source or the cluster refuses or fails. The message says in which state that leaves the cluster.
 pub(super) fn run(args: &Args, source: &Source, progress: &Progress) -> anyhow::Result<()> {
-    let id = Cluster::new_id(args)?;
+    source.check_followable()?;
+    let claims = Claims::register(&args.target, args.load.merge)?;
+    let id = claims.id();
     let greeting: [&[&str]; 1] = [&["RINGFORT", "IMPORT", "WRITES", &id.to_string()]];
     let loader = Loader::connect(&args.target, &args.load, progress, Expired::Write, &greeting)?;
     let filter = loader.filter()?;
-    // Refuse what is known now, before the source forks for nothing.
-    loader.check_keys(&source.databases(&filter)?)?;
     if args.load.merge {
         progress.warn("with --merge, a key that the source creates later is changed on top of the cluster's key of that name");
-    }
-    for primary in &source.primaries {
-        source.ask(&primary.address, |mut connection| {
-            Info::of(&mut connection, "replication")?.primary_offset()
-        })?;
     }
     let (sources, idle, commands, skipped, late, gone) = Default::default();
     let (is_promoted, is_requested, is_over, error, has_failed) = Default::default();
@@ -90,6 +89,8 @@ pub(super) fn run(args: &Args, source: &Source, progress: &Progress) -> anyhow::
         cluster: Cluster::connect(args, id)?,
         feeds: source.primaries.iter().map(Feed::new).collect(),
         loader,
+        claims: Mutex::new(claims),
+        libraries: Mutex::default(),
         filter,
         sources,
         idle,
@@ -108,11 +109,16 @@ pub(super) fn run(args: &Args, source: &Source, progress: &Progress) -> anyhow::
         live.is_over.store(true, SeqCst);
         outcome
     });
-    outcome.map_err(|error| live.explain(&error))
+    outcome.map_err(|error| live.explain(&error))?;
+    live.claims.lock().finish();
+    Ok(())
 }
 
 impl<'a> Live<'a> {
     fn import<'s>(&'s self, threads: &'s Threads<'s, '_>) -> anyhow::Result<()> {
+        // The import is listed already, and others would take it for dead if it did not answer during the copy.
+        self.spawn(threads, || self.watch())?;
+        let announced = self.announce()?;
         self.progress.phase("receiving", Total::Unknown);
         for feed in &self.feeds {
             self.spawn(threads, move || {
@@ -123,7 +129,7 @@ impl<'a> Live<'a> {
             })?;
         }
         self.wait_until(|| self.feeds.iter().all(|feed| feed.file.lock().is_some()))?;
-        self.load(threads)?;
+        self.load(announced)?;
         for feed in &self.feeds {
             let failed = || format!("cannot follow the source {}", feed.primary.address);
             self.spawn(threads, move || Applier::new(self, feed).run().with_context(failed))?;
@@ -132,16 +138,31 @@ impl<'a> Live<'a> {
         cut_over::run(self)
     }
 
-    /// Checks the received files, makes their databases follow, and loads them.
-    fn load<'s>(&'s self, threads: &'s Threads<'s, '_>) -> anyhow::Result<()> {
+    /// Refuses what is known now, before the source forks for nothing, and announces what `--replace` deletes. Returns the
+    /// source's databases that this was done for.
+    fn announce(&self) -> anyhow::Result<BTreeSet<u64>> {
+        let mut sources = self.source.databases()?;
+        if self.filter.databases(&sources).is_empty() {
+            // Even an empty source needs a database to promote, which is the one that its clients probably use.
+            sources.insert(self.args.load.databases.iter().map(|mapping| mapping.from).min().unwrap_or(0));
+        }
+        let databases = self.filter.databases(&sources);
+        self.claims.lock().check(set_of(&databases), self.progress)?;
+        self.loader.announce(&databases, Scope::Written)?;
+        Ok(sources)
+    }
+
+    /// Checks the received files, makes their databases and the source's databases `sources` follow, and loads the files.
+    fn load(&self, mut sources: BTreeSet<u64>) -> anyhow::Result<()> {
         let input = |feed: &Feed<'_>| Some(feed.primary.input(feed.file.lock().take()?));
         let mut files: Vec<_> = self.feeds.iter().filter_map(input).collect();
         let plan = self.loader.check(&mut files, Scope::Written)?;
-        let mut sources: Vec<u64> = plan.survey.source_databases().collect();
-        // An import without a database would not be in the map, where `ringfort promote` finds it.
-        sources.extend(sources.is_empty().then_some(0));
-        self.prepare(&sources, &mut self.sources.lock(), || self.loader.install_functions(&plan))?;
-        self.spawn(threads, || self.watch())?;
+        sources.extend(plan.survey.source_databases());
+        self.prepare(&sources, &mut self.sources.lock(), || {
+            let before = self.loader.install_functions(&plan, &self.filter.databases(&sources))?;
+            *self.libraries.lock() = Libraries::new(plan.codes(), &before);
+            Ok(())
+        })?;
         self.progress.phase("loading", Total::Bytes(plan.survey.file_bytes));
         let keys = files.into_iter().map(|file| self.loader.load(file)).sum::<anyhow::Result<u64>>()?;
         self.progress.phase("following", Total::Unknown);
@@ -159,54 +180,46 @@ impl<'a> Live<'a> {
     /// may still refuse.
     fn prepare(
         &self,
-        new: &[u64],
+        new: &BTreeSet<u64>,
         sources: &mut [Option<u64>; DATABASES as usize],
         before_deleting: impl FnOnce() -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        let databases: BTreeSet<u8> = new.iter().filter_map(|source| self.filter.database(*source)).collect();
-        // A refusal must not leave a database of other clients read-only.
-        self.loader.check_keys(&databases)?;
-        before_deleting()?;
-        self.cluster.follow(databases.iter().fold(0, |set, database| set | 1 << database))?;
-        // Count again, since clients could write until now.
-        self.loader.delete_keys(&self.loader.check_keys(&databases)?)?;
-        for source in new {
-            self.filter
-                .database(*source)
-                .into_iter()
-                .for_each(|database| sources[usize::from(database)] = Some(*source));
+        let mut prepared = *sources;
+        for &source in new {
+            let Some(database) = self.filter.database(source) else { continue };
+            let known = *prepared[usize::from(database)].get_or_insert(source);
+            anyhow::ensure!(
+                known == source,
+                "databases {known} and {source} would both go into database {database}: move one elsewhere with --database"
+            );
         }
+        let databases = self.filter.databases(new);
+        let mut claims = self.claims.lock();
+        // A refusal must not leave a database of other clients read-only.
+        claims.check(set_of(&databases), self.progress)?;
+        self.loader.check_announced(&databases)?;
+        before_deleting()?;
+        claims.claim(set_of(&databases), self.progress)?;
+        self.cluster.follow(set_of(&databases))?;
+        // Count again, since clients could write until now.
+        self.loader.delete_keys(&self.loader.check_announced(&databases)?)?;
+        *sources = prepared;
         Ok(())
     }
 
     /// The cluster's database for one of the source, which follows from now on. `None` if its commands are skipped.
     ///
     /// # Errors
-    /// The cluster has no such database, or has keys in it.
+    /// The cluster has no such database, or has keys or another import in it.
     pub(super) fn database(&self, source: u64) -> anyhow::Result<Option<u8>> {
         let Some(database) = self.filter.database(source) else {
             return self.skip(&format!("its database {source} needs --database {source}:TO")).map(|()| None);
         };
         let mut sources = self.sources.lock();
-        match sources[usize::from(database)] {
-            Some(known) => anyhow::ensure!(
-                known == source,
-                "databases {known} and {source} would both go into database {database}: move one elsewhere with --database"
-            ),
-            None => {
-                // `--replace` was given for the databases that the source had, and this one may belong to another
-                // application. Keys that an earlier import has left in a following database may go.
-                let is_following = self.cluster.following()?.databases() >> database & 1 == 1;
-                anyhow::ensure!(
-                    !self.args.load.replace
-                        || is_following
-                        || self.loader.check_keys(&[database].into())?.is_empty(),
-                    "the source has begun to write database {source}, and the cluster's database {database} has keys: \
-                     empty it, or use --database {source}:TO"
-                );
-                self.prepare(&[source], &mut sources, || Ok(()))?;
-                self.progress.phase("following", Total::Unknown);
-            }
+        if sources[usize::from(database)] != Some(source) {
+            self.prepare(&[source].into(), &mut sources, || Ok(()))
+                .with_context(|| format!("the source has begun to write database {source}"))?;
+            self.progress.phase("following", Total::Unknown);
         }
         Ok(Some(database))
     }
@@ -267,12 +280,12 @@ impl<'a> Live<'a> {
         }
     }
 
-    /// Shows the lag, and answers `ringfort promote`, until the cut-over.
+    /// Shows the lag, and answers probes and `ringfort promote`, until the import ends.
     fn watch(&self) -> anyhow::Result<()> {
-        while !self.is_over() && !self.is_promoted.load(SeqCst) {
-            match self.cluster.take_request() {
+        while !self.is_over() {
+            match self.cluster.check_listed().and_then(|()| self.cluster.answer()) {
                 Ok(is_requested) => _ = self.is_requested.fetch_or(is_requested, SeqCst),
-                Err(_) if self.is_promoted.load(SeqCst) => break,
+                Err(_) if self.is_promoted.load(SeqCst) => {}
                 Err(error) => return Err(error),
             }
             let lags = self.feeds.iter().map(Feed::lag);

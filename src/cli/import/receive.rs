@@ -138,7 +138,11 @@ impl<'a> Receiver<'a> {
             let now_us = || SystemClock.now().boot_us;
             let error = match self.receive(&is_done) {
                 Ok(()) => return Ok(()),
-                Err(Failure::Broken(_)) if is_promoted.load(SeqCst) || is_done() => return Ok(()),
+                Err(Failure::Broken(_)) if is_done() => return Ok(()),
+                // A primary that has only closed this connection may still execute writes, which must be reported.
+                Err(Failure::Broken(_)) if is_promoted.load(SeqCst) && !self.source.is_up(address) => {
+                    return Ok(());
+                }
                 Err(Failure::Broken(error)) if self.id.is_some() && self.file.is_none() => {
                     if self.broken_us.is_none() {
                         self.progress.warn(&format!("the source {address}: {error:#}; connecting again"));

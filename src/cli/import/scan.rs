@@ -7,14 +7,14 @@ use std::fs::File;
 use std::io::{BufWriter, Seek as _, Write as _};
 
 use anyhow::Context as _;
-use ringfort_loadgen::terminal::escape;
 use ringfort_rdb::payload::Checksum;
 use ringfort_rdb::write;
 use ringfort_resp::reply::Value;
 use ringfort_resp::write_command;
 
 use super::connection::Connection;
-use super::source::{Info, Source};
+use super::inspect::{self, Info, refusal};
+use super::source::{Primary, Source};
 use crate::cli::find::in_parallel;
 use crate::cli::load::{Input, Slots, no_room, spool_file};
 use crate::cli::progress::{Progress, Total};
@@ -46,9 +46,10 @@ struct Copy {
 /// # Errors
 /// A primary refuses or fails, or there is no room for the files.
 pub(super) fn copy(source: &Source, progress: &Progress) -> anyhow::Result<Vec<Input>> {
+    source.check_unchanged()?;
     progress.phase("scanning", Total::Unknown);
     let copies = in_parallel(&source.primaries, |primary| {
-        let copy = |mut connection| copy_server(&mut connection, &primary.slots, progress);
+        let copy = |mut connection| copy_server(&mut connection, source, primary, progress);
         source.ask(&primary.address, copy).map(|file| primary.input(file))
     });
     let files = copies.into_iter().collect::<anyhow::Result<_>>()?;
@@ -56,29 +57,37 @@ pub(super) fn copy(source: &Source, progress: &Progress) -> anyhow::Result<Vec<I
     Ok(files)
 }
 
-fn copy_server(connection: &mut Connection, slots: &Slots, progress: &Progress) -> anyhow::Result<File> {
+fn copy_server(
+    connection: &mut Connection,
+    source: &Source,
+    primary: &Primary,
+    progress: &Progress,
+) -> anyhow::Result<File> {
     let mut copy =
         Copy { file: BufWriter::new(spool_file()?), checksum: Checksum::default(), has_header: false };
-    let changes = |connection: &mut Connection| {
-        anyhow::Ok(Info::of(connection, "persistence")?.get("rdb_changes_since_last_save").map(str::to_owned))
-    };
+    let changes =
+        |connection: &mut Connection| Info::field(connection, "persistence", "rdb_changes_since_last_save");
     let changes_before = changes(connection)?;
-    // A server that hides its keyspace has at least database 0.
-    let mut databases: Vec<u64> =
-        Info::of(connection, "keyspace")?.keys_by_database().map(|(database, _)| database).collect();
+    // Ask for the functions first, so that a missing right shows before a long scan.
+    let functions = inspect::functions(connection)?;
+    let mut databases = inspect::databases(source.connect(&primary.address)?)?;
+    // A proxy in front of several servers may show the statistics of only one. Its keys are all in database 0.
     databases.extend(databases.is_empty().then_some(0));
-    for (n, database) in databases.into_iter().enumerate() {
-        if (n, database) != (0, 0) {
-            connection.call(&["SELECT", &database.to_string()])?;
+    for database in databases {
+        if database != 0 {
+            let selected = connection.try_call(&["SELECT", &database.to_string()])?;
+            selected.map_err(|error| refusal(&format!("copy database {database}"), "+select", &error))?;
         }
-        copy_database(connection, database, slots, &mut copy, progress)?;
+        copy_database(connection, database, &primary.slots, &mut copy, progress)?;
     }
-    // The payload of FUNCTION DUMP has the very records of a file. Servers before 7.0 refuse the command.
-    if let Ok(Value::Bulk(payload)) = connection.try_call(&["FUNCTION", "DUMP"])? {
+    // The payload of FUNCTION DUMP has the very records of a file.
+    if let Some(payload) = functions {
         let (records, version) = split_payload(&payload)?;
         copy.append(version, &[records])?;
     }
-    if changes(connection)? != changes_before {
+    if changes_before.is_none() {
+        progress.warn("without +info, writes to the source during the scan cannot be noticed: make sure that there were none");
+    } else if changes(connection)? != changes_before {
         progress
             .warn("the source was written or saved during the scan, so the copy may lack its latest writes");
     }
@@ -95,11 +104,8 @@ fn copy_database(
     let (mut cursor, mut select) = (b"0".to_vec(), vec![SELECT]);
     write::len(database, &mut select);
     loop {
-        let reply = connection.call(&[&b"SCAN"[..], &cursor, b"COUNT", b"1000"])?;
-        let Some([Value::Bulk(next), Value::Array(keys)]) = reply.elements() else {
-            anyhow::bail!("its reply to SCAN is malformed")
-        };
-        let mut keys = keys.iter().filter_map(Value::as_bytes).filter(|key| slots.serves(key)).peekable();
+        let (next, keys) = inspect::scan(connection, &cursor)?;
+        let mut keys = keys.iter().map(Vec::as_slice).filter(|key| slots.serves(key)).peekable();
         while keys.peek().is_some() {
             let (mut requests, mut asked) = (Vec::new(), Vec::new());
             while let Some(key) = keys.next_if(|_| requests.len() < REQUEST_BYTES) {
@@ -118,7 +124,7 @@ fn copy_database(
                         progress.add(1, payload.len() as u64);
                     }
                     (Value::Error(error), _) | (_, Value::Error(error)) => {
-                        anyhow::bail!("it answers: {}", escape(&error))
+                        return Err(refusal("read all keys", "+pttl +dump %R~*", &error));
                     }
                     _ => anyhow::bail!("its reply to PTTL or DUMP is malformed"),
                 }
@@ -127,7 +133,7 @@ fn copy_database(
         if next == b"0" {
             return Ok(());
         }
-        cursor.clone_from(next);
+        cursor = next;
     }
 }
 

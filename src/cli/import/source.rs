@@ -1,6 +1,6 @@
 //! The running server or cluster that is imported: its primaries, how to log in, and what they say about themselves.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::ops::RangeInclusive;
 use std::os::unix::ffi::OsStringExt as _;
@@ -14,8 +14,9 @@ use ringfort_resp::reply::Value;
 use ringfort_ring::SLOTS;
 
 use super::connection::Connection;
+use super::inspect::{self, Info, refusal};
 use super::url::Url;
-use crate::cli::load::{Filter, Input, Slots};
+use crate::cli::load::{Input, Slots};
 
 /// Environment variable with the source's password. Unlike a URL, other users of the machine cannot see it.
 const PASSWORD: &str = "RINGFORT_SOURCE_PASSWORD";
@@ -58,9 +59,6 @@ pub(super) struct Primary {
     pub(super) address: String,
     pub(super) slots: Slots,
 }
-
-/// The fields of a reply to INFO.
-pub(super) struct Info(BTreeMap<String, String>);
 
 impl Source {
     /// Connects to the server of `url`, and finds the primaries.
@@ -121,6 +119,12 @@ impl Source {
         }
     }
 
+    /// Whether a server of the source answers at all, even with an error.
+    pub(super) fn is_up(&self, address: &str) -> bool {
+        let connection = Connection::open(address, self.tls.as_ref(), PATIENCE);
+        connection.and_then(|mut connection| connection.try_call(&["PING"])).is_ok()
+    }
+
     /// Checks that each primary still has the slots that it had at the start.
     ///
     /// # Errors
@@ -129,7 +133,9 @@ impl Source {
         for Primary { address, .. } in self.primaries.iter().filter(|primary| primary.slots.0.is_some()) {
             self.ask(address, |mut connection| {
                 // The keys of a slot that is still moving may be on a new primary, which this import does not follow.
-                let nodes = connection.call(&["CLUSTER", "NODES"])?;
+                let nodes = connection.try_call(&["CLUSTER", "NODES"])?;
+                let nodes = nodes
+                    .map_err(|error| refusal("see whether slots are moving", "+cluster|nodes", &error))?;
                 let nodes = String::from_utf8_lossy(nodes.as_bytes().unwrap_or_default()).into_owned();
                 anyhow::ensure!(
                     !nodes.contains("->-") && !nodes.contains("-<-"),
@@ -146,15 +152,37 @@ impl Source {
         Ok(())
     }
 
-    /// The cluster's databases for those in which the source has keys now.
+    /// Checks that each primary answers the commands that following it needs, apart from PSYNC.
     ///
     /// # Errors
-    /// A server does not answer.
-    pub(super) fn databases(&self, filter: &Filter) -> anyhow::Result<BTreeSet<u8>> {
+    /// A server does not answer, refuses one of them, or is a replica.
+    pub(super) fn check_followable(&self) -> anyhow::Result<()> {
+        let refused = |rights: &str, error: &str| {
+            anyhow::anyhow!(
+                "{}; --scan copies a server without that",
+                refusal("follow its writes", rights, error)
+            )
+        };
+        for Primary { address, .. } in &self.primaries {
+            self.ask(address, |mut connection| {
+                let info = Info::try_of(&mut connection, "replication")?;
+                info.map_err(|error| refused("+info", &error))?.primary_offset()?;
+                // A primary drops a replica that cannot acknowledge the stream.
+                let reply = connection.try_call(&["REPLCONF", "capa", "eof"])?;
+                reply.map_err(|error| refused("+replconf", &error))
+            })?;
+        }
+        self.check_unchanged()
+    }
+
+    /// The databases in which the source has keys now.
+    ///
+    /// # Errors
+    /// A server does not answer, or does not tell.
+    pub(super) fn databases(&self) -> anyhow::Result<BTreeSet<u64>> {
         let mut all = BTreeSet::new();
         for Primary { address, .. } in &self.primaries {
-            let info = self.ask(address, |mut connection| Info::of(&mut connection, "keyspace"))?;
-            all.extend(info.keys_by_database().filter_map(|(database, _)| filter.database(database)));
+            all.extend(self.ask(address, inspect::databases)?);
         }
         Ok(all)
     }
@@ -162,7 +190,7 @@ impl Source {
     /// One sentence for each write command that the source has executed, and that would stop a live import.
     ///
     /// # Errors
-    /// A server does not answer.
+    /// A server does not answer, or does not tell.
     pub(super) fn unsupported_commands(&self) -> anyhow::Result<BTreeSet<String>> {
         let mut sentences = BTreeSet::new();
         for Primary { address, .. } in &self.primaries {
@@ -189,10 +217,9 @@ impl Source {
     }
 
     fn find_primaries(&self, mut connection: Connection) -> anyhow::Result<Vec<Primary>> {
-        if Info::of(&mut connection, "cluster")?.get("cluster_enabled") != Some("1") {
+        let Some(reply) = inspect::cluster_slots(&mut connection)? else {
             return Ok(vec![Primary { address: self.url.address.clone(), slots: Slots(None) }]);
-        }
-        let reply = connection.call(&["CLUSTER", "SLOTS"])?;
+        };
         let rows: Option<Vec<_>> =
             reply.elements().and_then(|rows| rows.iter().map(|row| self.slots_row(row)).collect());
         let mut rows = rows.context("its reply to CLUSTER SLOTS is malformed")?;
@@ -236,47 +263,11 @@ impl Primary {
     }
 }
 
-impl Info {
-    /// Asks for one section. A server that refuses it has no fields.
-    ///
-    /// # Errors
-    /// The connection fails.
-    pub(super) fn of(connection: &mut Connection, section: &str) -> anyhow::Result<Self> {
-        let reply = connection.try_call(&["INFO", section])?.unwrap_or(Value::Null);
-        let text = String::from_utf8_lossy(reply.as_bytes().unwrap_or_default());
-        let fields = text.lines().filter_map(|line| line.split_once(':'));
-        Ok(Self(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()))
-    }
-
-    pub(super) fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
-    }
-
-    /// Of the section `keyspace`, each database that has keys, with their number.
-    pub(super) fn keys_by_database(&self) -> impl Iterator<Item = (u64, u64)> {
-        self.0.iter().filter_map(|(name, counts)| {
-            let keys = counts.strip_prefix("keys=")?.split(',').next()?;
-            Some((name.strip_prefix("db")?.parse().ok()?, keys.parse().ok()?))
-        })
-    }
-
-    /// Of the section `replication`, the length of the stream so far.
-    ///
-    /// # Errors
-    /// The server is a replica, whose writes cannot be paused, or does not show its offset.
-    pub(super) fn primary_offset(&self) -> anyhow::Result<u64> {
-        if let Some(host) = self.get("master_host") {
-            let primary = escape(&format!("{host}:{}", self.get("master_port").unwrap_or_default()));
-            anyhow::bail!("it is a replica of {primary}: import that primary instead");
-        }
-        let offset = self.get("master_repl_offset").and_then(|offset| offset.parse().ok());
-        offset.context("it does not show its offset in INFO replication: use --scan")
-    }
-}
-
 /// Whether the server flags a command as a write.
 fn is_write(connection: &mut Connection, name: &str) -> anyhow::Result<bool> {
-    let reply = connection.try_call(&["COMMAND", "INFO", name])?.unwrap_or(Value::Null);
+    let reply = connection.try_call(&["COMMAND", "INFO", name])?;
+    let reply =
+        reply.map_err(|error| refusal("check the commands of its clients", "+command|info", &error))?;
     let flags = reply.elements().and_then(|all| all.first()?.elements()?.get(2)?.elements());
     Ok(flags.unwrap_or_default().iter().any(|flag| flag.as_bytes() == Some(b"write")))
 }

@@ -1,5 +1,6 @@
 //! Decides into which database a key goes, or why it is left out. Does no I/O.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
@@ -98,6 +99,11 @@ impl Filter {
     pub(in crate::cli) fn database(&self, source: u64) -> Option<u8> {
         let mapped = self.mappings.iter().find(|mapping| mapping.from == source).map(|mapping| mapping.to);
         mapped.or_else(|| u8::try_from(source).ok().filter(|database| *database < DATABASES))
+    }
+
+    /// Returns the cluster's databases for those of the source that have one.
+    pub(in crate::cli) fn databases(&self, sources: &BTreeSet<u64>) -> BTreeSet<u8> {
+        sources.iter().filter_map(|source| self.database(*source)).collect()
     }
 
     /// Decides where a key goes.

@@ -2,6 +2,9 @@
 //!
 //! `tests/differential/imports.rs` imports under random commands, and while a node is killed.
 
+mod rights;
+mod several;
+
 use std::process::Command;
 
 use rustix::process::Signal;

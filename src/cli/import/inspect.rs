@@ -1,0 +1,205 @@
+//! Finds out what one server of the source holds: whether it is part of a cluster, its databases and its functions.
+//!
+//! A user may lack the right to any command, and a managed service may have removed it. So each question has several
+//! commands that answer it.
+//!
+//! # Invariants
+//! - A refusal never counts as "there is none". If no command answers, the error names the missing right.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Context as _;
+use ringfort_loadgen::terminal::escape;
+use ringfort_resp::reply::Value;
+
+use super::connection::Connection;
+
+/// Most databases that are tried one by one. A server has 16 by default.
+const TRIED_DATABASES_MAX: u64 = 1 << 16;
+/// The errors of SELECT that mean that there is no such database.
+const NO_DATABASE: [&str; 3] =
+    ["ERR DB index is out of range", "ERR invalid DB index", "ERR SELECT is not allowed in cluster mode"];
+const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
+const UNKNOWN_COMMAND: &str = "ERR unknown command";
+
+/// The fields of a reply to INFO.
+pub(super) struct Info(pub(super) BTreeMap<String, String>);
+
+impl Info {
+    /// Asks for one section.
+    ///
+    /// # Errors
+    /// The connection fails, or the server refuses.
+    pub(super) fn of(connection: &mut Connection, section: &str) -> anyhow::Result<Self> {
+        Self::try_of(connection, section)?
+            .map_err(|error| refusal(&format!("read INFO {section}"), "+info", &error))
+    }
+
+    /// Like [`Info::of`], but returns the text of a refusal.
+    ///
+    /// # Errors
+    /// The connection fails.
+    pub(super) fn try_of(connection: &mut Connection, section: &str) -> anyhow::Result<Result<Self, String>> {
+        Ok(connection.try_call(&["INFO", section])?.and_then(|reply| {
+            let text = String::from_utf8_lossy(reply.as_bytes().unwrap_or_default());
+            // A section without fields still has its heading, unless the server hides it.
+            if !text.to_ascii_lowercase().contains(&format!("# {section}")) {
+                return Err("the reply lacks that section".to_owned());
+            }
+            let fields = text.lines().filter_map(|line| line.split_once(':'));
+            Ok(Self(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()))
+        }))
+    }
+
+    /// Asks for one field. `None` if the server does not show it, so that its value is unknown.
+    ///
+    /// # Errors
+    /// The connection fails.
+    pub(super) fn field(
+        connection: &mut Connection,
+        section: &str,
+        name: &str,
+    ) -> anyhow::Result<Option<String>> {
+        Ok(Self::try_of(connection, section)?.ok().and_then(|mut info| info.0.remove(name)))
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    /// Of the section `replication`, the length of the stream so far.
+    ///
+    /// # Errors
+    /// The server is a replica, whose writes cannot be paused, or does not show its offset.
+    pub(super) fn primary_offset(&self) -> anyhow::Result<u64> {
+        if let Some(host) = self.get("master_host") {
+            let primary = escape(&format!("{host}:{}", self.get("master_port").unwrap_or_default()));
+            anyhow::bail!("it is a replica of {primary}: import that primary instead");
+        }
+        let offset = self.get("master_repl_offset").and_then(|offset| offset.parse().ok());
+        offset.context("it does not show its offset in INFO replication: use --scan")
+    }
+}
+
+/// Returns the server's reply to CLUSTER SLOTS, or `None` if it is not part of a cluster.
+///
+/// # Errors
+/// The connection fails, or the server does not tell.
+pub(super) fn cluster_slots(connection: &mut Connection) -> anyhow::Result<Option<Value>> {
+    let is_cluster = match Info::field(connection, "cluster", "cluster_enabled")? {
+        Some(enabled) => Some(enabled == "1"),
+        // HELLO needs no right.
+        None => {
+            let hello = connection.try_call(&["HELLO", "2"])?.ok();
+            hello.and_then(|hello| Some(text_of(&hello, "mode")? == b"cluster"))
+        }
+    };
+    if is_cluster == Some(false) {
+        return Ok(None);
+    }
+    match connection.try_call(&["CLUSTER", "SLOTS"])? {
+        Ok(slots) => Ok(Some(slots)),
+        Err(error) if error.starts_with(NO_CLUSTER) => Ok(None),
+        // CLUSTER may only be renamed. A server that lacks ASKING too has no cluster mode.
+        Err(error)
+            if is_cluster.is_none() && error.starts_with(UNKNOWN_COMMAND) && lacks(connection, "ASKING")? =>
+        {
+            Ok(None)
+        }
+        Err(error) => Err(refusal("find all primaries", "+cluster|slots", &error)),
+    }
+}
+
+/// Returns the databases that have keys. Takes the connection, because it may select any database.
+///
+/// # Errors
+/// The connection fails, or the server does not tell.
+pub(super) fn databases(mut connection: Connection) -> anyhow::Result<BTreeSet<u64>> {
+    if let Ok(Info(fields)) = Info::try_of(&mut connection, "keyspace")? {
+        let filled = fields.iter().filter(|(_, counts)| !counts.starts_with("keys=0,"));
+        return Ok(filled.filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok()).collect());
+    }
+    let mut filled = BTreeSet::new();
+    for database in 0..TRIED_DATABASES_MAX {
+        if has_keys(&mut connection)? {
+            filled.insert(database);
+        }
+        match connection.try_call(&["SELECT", &(database + 1).to_string()])? {
+            Ok(_) => {}
+            Err(error) if NO_DATABASE.iter().any(|text| error.starts_with(text)) => return Ok(filled),
+            Err(error) => return Err(refusal("find all databases", "+info or +select", &error)),
+        }
+    }
+    anyhow::bail!(
+        "it has over {TRIED_DATABASES_MAX} databases, so the user needs +info to find those with keys"
+    )
+}
+
+/// Returns the function libraries as a payload of FUNCTION DUMP, or `None` if there certainly are none.
+///
+/// # Errors
+/// The connection fails, or the server does not tell.
+pub(super) fn functions(connection: &mut Connection) -> anyhow::Result<Option<Vec<u8>>> {
+    let error = match connection.try_call(&["FUNCTION", "DUMP"])? {
+        Ok(Value::Bulk(payload)) => return Ok(Some(payload)),
+        Ok(_) => anyhow::bail!("its reply to FUNCTION DUMP is malformed"),
+        Err(error) => error,
+    };
+    if let Ok(list) = connection.try_call(&["FUNCTION", "LIST", "WITHCODE"])? {
+        let codes: Option<Vec<_>> = list
+            .elements()
+            .and_then(|all| all.iter().map(|library| text_of(library, "library_code")).collect());
+        return Ok(Some(ringfort_rdb::functions::dump(
+            codes.context("its reply to FUNCTION LIST is malformed")?,
+        )));
+    }
+    let has_none = match Info::field(connection, "memory", "number_of_libraries")? {
+        Some(count) => count == "0",
+        // FUNCTION may only be renamed. A server that lacks FCALL too, as before Redis 7.0, has no functions.
+        None => lacks(connection, "FCALL")?,
+    };
+    if has_none { Ok(None) } else { Err(refusal("copy the functions", "+function|dump", &error)) }
+}
+
+/// Sends one SCAN. Returns the next cursor and the keys.
+///
+/// # Errors
+/// The connection fails, or the server refuses.
+pub(super) fn scan(connection: &mut Connection, cursor: &[u8]) -> anyhow::Result<(Vec<u8>, Vec<Vec<u8>>)> {
+    let reply = connection.try_call(&[&b"SCAN"[..], cursor, b"COUNT", b"1000"])?;
+    let reply = reply.map_err(|error| refusal("list the keys", "+scan", &error))?;
+    if let Some([Value::Bulk(next), Value::Array(keys)]) = reply.elements()
+        && let Some(keys) = keys.iter().map(|key| key.as_bytes().map(<[u8]>::to_vec)).collect()
+    {
+        return Ok((next.clone(), keys));
+    }
+    anyhow::bail!("its reply to SCAN is malformed")
+}
+
+/// The error for a `task` that needs `rights`, and whose command the server has answered with `error`.
+pub(super) fn refusal(task: &str, rights: &str, error: &str) -> anyhow::Error {
+    anyhow::anyhow!("cannot {task}, which needs {rights}: {}", escape(error))
+}
+
+/// Whether the selected database has a key. Uses SCAN, since the copy needs that right anyway.
+fn has_keys(connection: &mut Connection) -> anyhow::Result<bool> {
+    let mut cursor = b"0".to_vec();
+    loop {
+        let (next, keys) = scan(connection, &cursor)?;
+        if !keys.is_empty() || next == b"0" {
+            return Ok(!keys.is_empty());
+        }
+        cursor = next;
+    }
+}
+
+/// Whether the server does not know a command, which must be harmless without arguments.
+fn lacks(connection: &mut Connection, command: &str) -> anyhow::Result<bool> {
+    Ok(connection.try_call(&[command])?.is_err_and(|error| error.starts_with(UNKNOWN_COMMAND)))
+}
+
+/// Looks up a text in a reply of alternating names and values.
+fn text_of<'a>(pairs: &'a Value, name: &str) -> Option<&'a [u8]> {
+    let mut pairs = pairs.elements()?.as_chunks().0.iter();
+    pairs.find(|[key, _]| key.as_bytes() == Some(name.as_bytes()))?[1].as_bytes()
+}

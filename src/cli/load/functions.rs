@@ -1,0 +1,79 @@
+//! Installs the function libraries of the checked files, which share their names with those of the whole cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Context as _;
+use ringfort_loadgen::terminal::escape;
+use ringfort_rdb::functions::{dump, restore};
+use ringfort_ring::PartitionId;
+use ringfort_session::functions::named;
+use ringfort_wire::functions::{FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, Text};
+
+use super::commands::Batch;
+use super::leaders::Connections;
+use super::{Loader, Plan, Scope};
+use crate::cli::status::fetch_status;
+
+/// The code of each function library, by its name.
+pub(in crate::cli) type Codes = BTreeMap<Text, Text>;
+
+impl Plan {
+    /// The libraries of the checked files.
+    pub(in crate::cli) fn codes(&self) -> Codes {
+        self.survey.libraries.iter().map(|library| (library.name.clone(), library.code.clone())).collect()
+    }
+}
+
+impl Loader<'_> {
+    /// Installs the functions of files that go into `databases`. Returns the libraries that the cluster had before, or none
+    /// if there is nothing to add to them.
+    ///
+    /// # Errors
+    /// The functions conflict with those of the cluster, or the cluster fails for long.
+    pub(in crate::cli) fn install_functions(
+        &self,
+        plan: &Plan,
+        databases: &BTreeSet<u8>,
+    ) -> anyhow::Result<Codes> {
+        let is_flushed = self.options.replace && plan.scope == Scope::Cluster;
+        let codes = plan.codes();
+        if codes.is_empty() && !is_flushed {
+            return Ok(Codes::new());
+        }
+        let before = if is_flushed { Codes::new() } else { codes_in(&self.call(&[b"FUNCTION", b"DUMP"])?)? };
+        for (name, _) in codes.iter().filter(|(name, code)| before.get(*name).is_some_and(|old| old != *code))
+        {
+            anyhow::ensure!(
+                fetch_status(self.target)?.following.iter().all(|database| databases.contains(database)),
+                "the cluster has other code for the function library '{name}', which may be that of another import: rename \
+                 the library, or remove the cluster's by FUNCTION DELETE"
+            );
+            self.progress.warn(&format!("the cluster's function library '{name}' is replaced by other code"));
+        }
+        let payload = dump(codes.values().map(|code| &code[..]));
+        self.call(&[b"FUNCTION", b"RESTORE", &payload, if is_flushed { b"FLUSH" } else { b"REPLACE" }])?;
+        Ok(before)
+    }
+
+    /// Sends a FUNCTION command to any node, and returns the bytes of its reply.
+    fn call(&self, command: &[&[u8]]) -> anyhow::Result<Vec<u8>> {
+        let mut batch = Batch::default();
+        batch.push(command);
+        let replies = Connections::new(self.leaders.clone()).run(PartitionId(0), &batch);
+        let replies = replies.context("cannot load the functions, so no key was changed")?;
+        Ok(replies.first().and_then(|reply| reply.as_bytes()).unwrap_or_default().to_vec())
+    }
+}
+
+/// Parses a payload of FUNCTION DUMP.
+///
+/// # Errors
+/// The payload is invalid or exceeds the limits of functions, or a library has no valid name.
+pub(in crate::cli) fn codes_in(payload: &[u8]) -> anyhow::Result<Codes> {
+    let codes = restore(payload, FUNCTIONS_MAX, LIBRARIES_BYTES_MAX).context("cannot read the functions")?;
+    let entry = |code: &Vec<u8>| match named(code) {
+        Ok(library) => Ok((library.name, library.code)),
+        Err(error) => Err(anyhow::Error::msg(escape(&error))),
+    };
+    codes.iter().map(entry).collect()
+}
