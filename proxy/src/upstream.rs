@@ -302,13 +302,9 @@ impl Upstream {
 
     // The map and the links.
 
-    /// Adopts a map if it is newer than the current one and of the same cluster. Returns whether it was adopted.
+    /// Adopts a map if it is newer, and of the same cluster or its successor. Returns whether it was adopted.
     pub(crate) fn update_map(&mut self, map: ClusterMap) -> bool {
-        if let Some(old) = &self.map
-            && (map.epoch <= old.epoch
-                || map.cluster_id != old.cluster_id
-                || map.partitions != old.partitions)
-        {
+        if self.map.as_ref().is_some_and(|old| !ringfort_wire::internal::replaces(&map, old)) {
             return false;
         }
         // Removed nodes keep their entries, because link ids and `Partition::leader` are indices into `nodes`.

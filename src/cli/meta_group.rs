@@ -1,17 +1,22 @@
 //! Sends changes to the meta group, through the peer ports of its nodes.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use ringfort_loadgen::terminal::escape;
-use ringfort_net::{link, meta, peer};
-use ringfort_wire::hello::{Channel, Hello, ProbeAck};
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, Kind, MetaWrite, PeerSecret, frame, level};
+use ringfort_net::{meta, peer};
+use ringfort_wire::hello::{Channel, Hello};
+use ringfort_wire::{ClusterMap, FEATURE_LEVEL, Kind, MetaAnswer, MetaWrite, PeerSecret, level};
 
 use super::find::{Answer, choose, in_parallel};
 use crate::config::Config;
+use crate::node::presence::{PeerAddress, Presence, Prober};
 
 /// Timeout for one request, however many nodes have to be tried.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for the start of a recovery, in which the node looks for the lost ones and stores a map.
+const FOUNDING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// No peer port has answered with a map, and none has refused the peer secret.
 #[derive(Debug, thiserror::Error)]
@@ -77,17 +82,41 @@ impl MetaGroup {
 
     async fn map_at(&self, address: &str) -> anyhow::Result<ClusterMap> {
         // A cluster whose links may still be plain has no users.
-        let (hello, secret) = (&self.hello, self.secret.as_ref());
-        let (mut link, _) =
-            link::connect_within(REQUEST_TIMEOUT, address, hello, secret, level::BOUNDS, |_| Ok(())).await?;
-        let (mut question, mut answer) = (Vec::new(), Vec::new());
-        frame::put(&mut question, Kind::Probe, |_| {});
-        link.write_all(&question).await?;
-        let kind = link.read_frame(&mut answer).await?;
-        anyhow::ensure!(kind == Kind::ProbeAck, "a probe was answered by something else");
-        let json = ProbeAck::decode(&answer)?.map;
-        anyhow::ensure!(!json.is_empty(), "it has no map yet");
-        ClusterMap::from_json(&json).map_err(anyhow::Error::msg)
+        let prober = self.prober(level::BOUNDS);
+        let (mut link, _) = prober.connect(address).await?;
+        prober.map(&mut link).await?.context("it has no map yet")
+    }
+
+    /// Finds out what runs at each of the peer addresses of a cluster at feature level `level`.
+    pub(super) fn probe_all(
+        &self,
+        addresses: BTreeSet<PeerAddress>,
+        level: u16,
+    ) -> Vec<(PeerAddress, Presence)> {
+        self.runtime.block_on(self.prober(level).probe_all(addresses))
+    }
+
+    /// Asks the node at `address` to restart the meta group with `map`, the first map of a recovered cluster.
+    ///
+    /// # Errors
+    /// The node has refused, or the outcome is unknown. The message says which.
+    pub(super) fn found_successor(&self, address: &str, map: &ClusterMap) -> anyhow::Result<()> {
+        let prober = Prober { timeout: FOUNDING_TIMEOUT, ..self.prober(map.feature_level) };
+        let answer = self.runtime.block_on(async {
+            let (mut link, _) = prober.connect(address).await?;
+            let body = prober.exchange(&mut link, Kind::Map, &map.to_json(), Kind::MetaAnswer).await?;
+            anyhow::Ok(MetaAnswer::decode(&body)?)
+        });
+        let node = format!("the node at {}", escape(address));
+        match answer.with_context(|| format!("the recovery may have begun, but {node} has not answered"))? {
+            MetaAnswer::Done(_) => Ok(()),
+            MetaAnswer::Refused(why) => anyhow::bail!("{node} refuses the recovery: {}", escape(&why)),
+            _ => anyhow::bail!("{node} has not understood the request for a recovery"),
+        }
+    }
+
+    fn prober(&self, level: u16) -> Prober<'_> {
+        Prober { hello: self.hello.clone(), secret: self.secret.as_ref(), level, timeout: REQUEST_TIMEOUT }
     }
 
     /// Submits a change, and returns a map that includes it.

@@ -111,6 +111,10 @@ enum Command {
     Man(man::Args),
 }
 
+/// The exit code of a node that a recovery has left out. A service manager must not restart it: at a moment when no
+/// survivor answers, it would serve again.
+const EXIT_GIVEN_UP: u8 = 3;
+
 /// Runs the selected subcommand, prints its error if it fails, and returns the exit code.
 pub fn run(cli: Cli) -> ExitCode {
     #[cfg(debug_assertions)]
@@ -153,7 +157,7 @@ pub fn run(cli: Cli) -> ExitCode {
                     output::err(&output::labelled("error: ", line, std::io::stderr()));
                 }
             }
-            ExitCode::FAILURE
+            if error.is::<crate::node::GivenUp>() { ExitCode::from(EXIT_GIVEN_UP) } else { ExitCode::FAILURE }
         }
     }
 }

@@ -1,18 +1,19 @@
-//! `ringfort recover` restarts partitions that have permanently lost their majority.
+//! `ringfort recover` restarts partitions, or a whole cluster, that have permanently lost their majority.
 
+mod cluster;
+mod partitions;
 mod skip;
+mod survey;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context as _;
-use ringfort_wire::{ClusterMap, MetaWrite};
+use ringfort_wire::map::MapGroup;
 
+use super::confirm::Consent;
 use super::find::Target;
-use super::meta_group::MetaGroup;
-use super::output::out;
 use super::process::pause;
-use super::status::{NodeState, PartitionStatus, Status, fetch_status};
+use super::status::{PartitionStatus, Status, fetch_status};
 use crate::clock::{Clock as _, SystemClock};
 use crate::shard::skip::LogPosition;
 
@@ -21,19 +22,18 @@ use crate::shard::skip::LogPosition;
 const LEADERLESS_US: u64 = 5_000_000;
 /// Time between two polls of the partitions' leaders.
 const LEADER_POLL: Duration = Duration::from_millis(200);
-/// Timeout for the partitions to restart. The surviving replicas need a few seconds to report where their logs end.
-const WAIT_US: u64 = 60_000_000;
-/// Time between two rounds of recovery requests.
-const POLL: Duration = Duration::from_secs(1);
 
-/// Restart partitions that have permanently lost their majority.
+/// Restart partitions, or a cluster, that have permanently lost their majority.
 ///
 /// Without --accept-loss, this only lists the partitions that have had no leader for 5 s, and where their replicas are.
 /// With it, each of them restarts from the surviving replica with the most recent log, or empty if none survives.
 /// Writes that only the lost replicas held are gone, and a node that returns later with such a replica drops it. So
 /// first start every node that can still be started.
 ///
-/// The meta group must have a majority. It is contacted at its peer ports, with the file's peer secret.
+/// If the meta group has lost its majority too, the nodes that still run go on as a cluster with a new identity; one
+/// node is enough. The lost nodes must then stay stopped, or return with empty data folders.
+///
+/// The nodes are contacted at their peer ports, with the file's peer secret.
 ///
 /// --skip is for a log entry that crashes every replica; a node that crashes this way prints the command to run. It
 /// needs no running node: run it on the data folder of each node of the partition, then restart them. It is refused
@@ -55,6 +55,8 @@ pub(super) struct Args {
     /// Restart the partitions, and accept the loss of writes
     #[arg(long)]
     accept_loss: bool,
+    #[command(flatten)]
+    consent: Consent,
     /// Skip this log entry of the partition, or only operation N of it
     #[arg(long, value_name = "INDEX[:N]", requires_all = ["partition", "data_dir"], conflicts_with = "accept_loss")]
     skip: Option<LogPosition>,
@@ -71,69 +73,22 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         return skip::run(&target, folder, partition, place);
     }
     let (status, lost) = leaderless(&target, args.partition)?;
-    let lost: Vec<&PartitionStatus> = status.partitions.iter().filter(|p| lost.contains(&p.id.0)).collect();
-    if lost.is_empty() {
-        out("every selected partition has a leader: there is nothing to recover");
-        return Ok(());
+    let consent = args.accept_loss.then_some(args.consent);
+    if status.meta_leader.is_some() {
+        return partitions::run(&target, &status, &lost, consent);
     }
-    for partition in &lost {
-        out(&format!(
-            "partition {} has no leader; its replicas: {}",
-            partition.id.0,
-            replicas(&status, partition)
-        ));
-    }
-    if !args.accept_loss {
-        out(
-            "start the nodes that are down if possible; otherwise --accept-loss continues with the remaining replicas",
-        );
-        return Ok(());
-    }
-    let meta_group = MetaGroup::of(&target.file()?.0, "recover")?;
-    let mut map: ClusterMap = target.map(|map: &ClusterMap| map.epoch)?;
-    // A partition has restarted once its incarnation changes. Each request names the old incarnation, so repeating it
-    // cannot restart the partition twice.
-    let wanted: Vec<(u16, u32)> = lost
-        .iter()
-        .filter_map(|p| Some((p.id.0, map.groups.get(usize::from(p.id.0))?.incarnation)))
-        .collect();
-    let started_us = SystemClock.now().boot_us;
-    loop {
-        let is_waiting = |(partition, incarnation): &&(u16, u32)| {
-            map.groups.get(usize::from(*partition)).is_some_and(|group| group.incarnation == *incarnation)
-        };
-        let waiting: Vec<(u16, u32)> = wanted.iter().filter(is_waiting).copied().collect();
-        if waiting.is_empty() {
-            break;
-        }
-        let waited_us = SystemClock.now().boot_us.saturating_sub(started_us);
-        anyhow::ensure!(
-            waited_us < WAIT_US,
-            "{} partitions have not restarted in time: try again",
-            waiting.len()
-        );
-        for (partition, incarnation) in waiting {
-            let write = MetaWrite::Recover { group: partition + 1, incarnation, accept_loss: true };
-            map = meta_group.write(&map, &write).map_err(anyhow::Error::msg).context("the meta group")?;
-        }
-        pause(POLL);
-    }
-    for (partition, _) in &wanted {
-        let recovery = map.groups.get(usize::from(*partition)).and_then(|group| group.recovery.as_ref());
-        let from = recovery.and_then(|recovery| recovery.from.as_ref());
-        let with = from.map_or_else(|| "nothing".to_owned(), |seat| format!("what {} held", seat.node));
-        out(&format!("partition {partition} restarts with {with}"));
-    }
-    Ok(())
+    // Whoever accepts the loss in one partition has not accepted it in all.
+    cluster::run(&target, &status, consent.filter(|_| args.partition.is_none()))
 }
 
 /// Finds the partitions (or just `only`) that have no leader in any poll for [`LEADERLESS_US`]. Returns the last status
-/// and their numbers.
+/// and their numbers. If that status has no leader of the meta group, there has been none for as long.
 ///
 /// # Errors
-/// The meta group has no leader either, or no node answers.
+/// No node answers.
 fn leaderless(target: &Target, only: Option<u16>) -> anyhow::Result<(Status, Vec<u16>)> {
     let started_us = SystemClock.now().boot_us;
+    let mut meta_led_us = started_us;
     let mut lost: Option<Vec<u16>> = None;
     loop {
         let status = fetch_status(target)?;
@@ -142,25 +97,24 @@ fn leaderless(target: &Target, only: Option<u16>) -> anyhow::Result<(Status, Vec
             p.leader.is_none() && only.is_none_or(|only| p.id.0 == only) && was_lost(p.id.0)
         };
         let now_lost: Vec<u16> = status.partitions.iter().filter(is_lost).map(|p| p.id.0).collect();
-        let is_long = LEADERLESS_US <= SystemClock.now().boot_us.saturating_sub(started_us);
-        if status.meta_leader.is_some() && (now_lost.is_empty() || is_long) {
+        let now_us = SystemClock.now().boot_us;
+        if status.meta_leader.is_some() {
+            meta_led_us = now_us;
+        }
+        let is_decided = match status.meta_leader {
+            Some(_) => now_lost.is_empty() || now_us >= started_us + LEADERLESS_US,
+            None => now_us >= meta_led_us + LEADERLESS_US,
+        };
+        if is_decided {
             return Ok((status, now_lost));
         }
-        anyhow::ensure!(
-            !is_long,
-            "the meta group has no leader, so nothing can be changed: start the nodes that hold its replicas (one of one, \
-             two of three, three of five), with a file that has their present addresses. If their folders are \
-             permanently lost, the cluster cannot be recovered: start a new one with empty folders"
-        );
         lost = Some(now_lost);
         pause(LEADER_POLL);
     }
 }
 
-fn replicas(status: &Status, partition: &PartitionStatus) -> String {
-    let state = |id: &ringfort_ring::NodeId| {
-        let node = status.nodes.iter().find(|node| node.id == *id);
-        format!("{id} ({})", node.map_or(NodeState::Down, |node| node.state).as_str())
-    };
-    partition.replicas.iter().map(state).collect::<Vec<_>>().join(", ")
+/// Says what a group has kept in its last restart.
+fn restarted_with(group: &MapGroup) -> String {
+    let from = group.recovery.as_ref().and_then(|recovery| recovery.from.as_ref());
+    from.map_or_else(|| "nothing".to_owned(), |seat| format!("what {} held", survey::names([&seat.node])))
 }

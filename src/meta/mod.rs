@@ -16,6 +16,7 @@ pub mod moves;
 pub mod plan;
 pub mod recover;
 pub mod replace;
+pub(crate) mod successor;
 
 use ringfort_ring::NodeId;
 use ringfort_wire::entry::{Entry, OpKind};
@@ -63,6 +64,11 @@ pub struct MetaMachine {
 }
 
 impl MetaMachine {
+    /// Creates a state machine whose committed map is `map`.
+    pub(crate) fn of(map: ClusterMap) -> Self {
+        Self { map: Some(map), pending_snapshot: None }
+    }
+
     /// The committed map; `None` before the first change.
     pub fn map(&self) -> Option<&ClusterMap> {
         self.map.as_ref()

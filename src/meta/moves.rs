@@ -102,6 +102,16 @@ pub fn down(map: &mut ClusterMap, wanted: &Down, at_ms: u64) -> Result<(), Refus
     Ok(())
 }
 
+/// Replaces the change in progress with a repair towards `placement`, which is in order of group id.
+pub(super) fn start_repair(map: &mut ClusterMap, placement: &[Seats], at_ms: u64) {
+    // An operator's change may join the repair. Aborting it must not return the groups to their few present seats.
+    for (group, seats) in groups_mut(map).zip(placement) {
+        group.before = Some(seats.clone());
+    }
+    let total = aim_all(map, placement.iter());
+    map.change = Some(MapChange { total, is_repair: true, ..new_change(map, at_ms) });
+}
+
 /// Creates the record of a change, saving the current members and settings for a later abort.
 fn new_change(map: &ClusterMap, at_ms: u64) -> MapChange {
     MapChange {

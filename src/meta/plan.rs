@@ -291,7 +291,7 @@ pub fn plan(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster) -> Re
     }
     let meta_now = aim_of(&map.meta);
     let meta = meta_seats(Some(&meta_now), &specs);
-    let mut refusals = check::majorities(observed, (&now, &next), (&meta_now, &meta));
+    let mut refusals = check::majorities(map, observed, &next, &meta);
     refusals.extend(check::drained(map, &next, &meta));
     if !refusals.is_empty() {
         return Err(refusals);

@@ -17,6 +17,7 @@
 //! outdated, and once the end of an incarnation is decided, none of its replicas can acknowledge anything. As in an
 //! election, the most up-to-date log (by term, then index) holds every committed entry that has survived.
 
+use ringfort_wire::internal::is_stopped;
 use ringfort_wire::map::{MapGroup, MapQuarantine, MapRecovery, MapSeat};
 use ringfort_wire::{ClusterMap, GroupId, QuarantineReport, level};
 use std::collections::BTreeSet;
@@ -50,11 +51,21 @@ pub fn record_quarantined(map: &mut ClusterMap, reports: &[QuarantineReport], at
         }
         group.asides.push(aside.clone());
         map.epoch += 1;
-        // Wait for all replicas: one that has not reported may have the most up-to-date log.
-        let is_whole = group.counted().all(|seat| group.quarantined(seat.replica).is_some());
-        if is_whole && lacks_majority(group, map.feature_level) {
-            start_next_incarnation(group, &mut map.next_replica, at_ms);
-        }
+        restart_if_reported(group, map.feature_level, &mut map.next_replica, at_ms);
+    }
+}
+
+/// Restarts a group that cannot go on, if all its replicas have reported where their logs end.
+pub(super) fn restart_if_reported(
+    group: &mut MapGroup,
+    feature_level: u16,
+    next_replica: &mut u64,
+    at_ms: u64,
+) {
+    // Wait for all replicas: one that has not reported may have the most up-to-date log.
+    let is_whole = group.counted().all(|seat| group.quarantined(seat.replica).is_some());
+    if is_whole && (is_stopped(group) || lacks_majority(group, feature_level)) {
+        start_next_incarnation(group, next_replica, at_ms);
     }
 }
 
@@ -87,6 +98,10 @@ pub fn reseat(map: &mut ClusterMap, replicas: &[(u16, u64)]) {
     for (id, replica) in replicas {
         let Some(partition) = GroupId(*id).partition() else { continue };
         let Some(group) = map.groups.get_mut(usize::from(partition.0)) else { continue };
+        // The sender is about to stop too, and the quarantined replica may have the newest log.
+        if is_stopped(group) {
+            continue;
+        }
         let seat = group.seats.iter().find(|seat| seat.replica == *replica);
         let Some(node) = seat.filter(|_| group.quarantined(*replica).is_some()).map(|seat| seat.node.clone())
         else {
@@ -154,6 +169,8 @@ pub fn recover(
 /// Chooses the recovery source, and gives every seat a new replica id in the next incarnation.
 fn start_next_incarnation(group: &mut MapGroup, next_replica: &mut u64, at_ms: u64) {
     let best = group.asides.iter().max_by_key(|aside| (aside.term, aside.index, !aside.is_suspect));
+    // The only survivor may be a new replica that has received nothing. The operator must learn that the data is gone.
+    let best = best.filter(|best| best.index != 0 || !is_stopped(group));
     let from = best.and_then(|best| group.counted().find(|seat| seat.replica == best.replica)).cloned();
     let suspects = group.asides.iter().filter(|aside| aside.is_suspect).count();
     let recovery = MapRecovery {
@@ -161,7 +178,7 @@ fn start_next_incarnation(group: &mut MapGroup, next_replica: &mut u64, at_ms: u
         heard: group.asides.len() as u16,
         suspects: suspects as u16,
         replicas: group.counted().count() as u16,
-        is_loss_accepted: group.loss_accepted_ms.is_some(),
+        is_loss_accepted: group.loss_accepted_ms.is_some() || is_stopped(group),
         is_awaited: true,
         from,
     };

@@ -22,6 +22,7 @@
 
 use super::recover;
 use ringfort_ring::NodeId;
+use ringfort_wire::internal::is_stopped;
 use ringfort_wire::map::{MapGroup, MapSeat};
 use ringfort_wire::{ClusterMap, GroupId, level};
 use std::collections::BTreeSet;
@@ -79,7 +80,11 @@ pub fn replace(
 /// and the new voters. Joining replicas may not vote yet and are not counted, so losing one costs no vote.
 pub fn can_lose(map: &ClusterMap, node: &NodeId) -> bool {
     let concerned = map.all_groups().filter(|(_, g)| g.peers().any(|seat| seat.node == *node));
-    concerned.filter(|(_, g)| !begins_empty_on(g, node)).all(|(_, g)| {
+    let is_exempt = |group: &MapGroup| {
+        begins_empty_on(group, node)
+            || map.feature_level >= level::internal::CLUSTER_RECOVERY && restarted_without(group, node)
+    };
+    concerned.filter(|(_, g)| !is_exempt(g)).all(|(_, g)| {
         let proven = || g.seats.iter().filter(|seat| !g.is_unproven(seat.replica)).map(|seat| &seat.node);
         let is_left = |seat: &&MapSeat| !g.lost.contains(&seat.replica);
         let before: BTreeSet<&NodeId> = proven().chain(g.leaving.iter().map(|seat| &seat.node)).collect();
@@ -89,6 +94,13 @@ pub fn can_lose(map: &ClusterMap, node: &NodeId) -> bool {
         let has_after = proven().filter(|other| *other != node).count() * 2 > g.seats.len();
         has_before && (has_after || g.replica_on(node).is_none())
     })
+}
+
+/// Whether an operator has restarted the group on another node, and the replica on `node` has yet to receive the state.
+/// The founder alone is then the majority that adds a replacement.
+fn restarted_without(group: &MapGroup, node: &NodeId) -> bool {
+    group.recovery.as_ref().is_some_and(|r| r.is_awaited && r.is_loss_accepted)
+        && group.replica_on(node).is_some_and(|replica| group.joining.contains(&replica))
 }
 
 /// Whether the group has lost all its data and is waiting to restart empty, with `node` as its only founder. It can
@@ -109,7 +121,8 @@ pub fn left(map: &mut ClusterMap, gone: &[(u16, Vec<u64>)]) {
             None => Some(&mut map.meta),
             Some(p) => map.groups.get_mut(usize::from(p.0)),
         };
-        let Some(group) = group else { continue };
+        // A stopped group keeps all its logs until it restarts.
+        let Some(group) = group.filter(|group| !is_stopped(group)) else { continue };
         // A report of arrival carries no epoch, so it may be older than the replica's removal. This report is final.
         if level::BOUNDS <= map.feature_level {
             let is_proven = |id: &u64| replicas.contains(id) && !group.is_unproven(*id);

@@ -235,7 +235,7 @@ impl Control {
                     node: self.node.0.clone(),
                     store_id: self.store_id,
                     config_hash: self.config.hash(),
-                    map: self.shared.map().map_or_else(Vec::new, |m| m.to_json()),
+                    map: self.map_for_probe(),
                 }
                 .encode(&mut out),
                 Kind::Leads => self.shared.leaders.own_leads().encode(&mut out),
@@ -257,6 +257,10 @@ impl Control {
                     self.record_pending_address(&body);
                     self.meta_write(&body).await?.encode(&mut out)
                 }
+                Kind::Map => match self.found_successor(&body).await {
+                    Ok(()) => MetaAnswer::Done(self.map_for_probe()).encode(&mut out),
+                    Err(error) => MetaAnswer::Refused(format!("{error:#}")).encode(&mut out),
+                },
                 Kind::LogEnds => {
                     let ends = serde_json::to_vec(&self.log_ends())?;
                     frame::put(&mut out, Kind::LogEnds, |o| o.extend_from_slice(&ends));
@@ -408,7 +412,7 @@ impl Control {
                      setuser default '>PASSWORD'`"
                 );
             }
-            return Ok(map);
+            return self.stored_or_successor(map).await;
         }
         // The folder is empty. Probe the other nodes in rounds, until `form::step` says to form or join.
         let mut last_wait = String::new();
@@ -548,8 +552,8 @@ impl Control {
         let wait = if is_member { Duration::ZERO } else { MAP_WAIT };
         let mut queries_left = if is_member { MEMBER_QUERIES } else { 1 };
         let (directory, secret) = (&self.shared.directory, self.secret.as_ref());
-        let (mut stream, ack) =
-            directory.connect_within(PROBE_TIMEOUT, map, node, &self.hello(), secret).await?;
+        let connected = directory.connect_within(PROBE_TIMEOUT, map, node, &self.hello(), secret).await;
+        let (mut stream, ack) = connected.inspect_err(|error| self.shared.link_failed(error))?;
         let plain = PlainLimits::of(&stream, &ack, secret);
         let (mut question, mut answer) = (Vec::new(), Vec::new());
         while let Some(known) = self.shared.map() {
@@ -572,7 +576,10 @@ impl Control {
                 continue;
             }
             let map = ClusterMap::from_json_after(&answer, Some(&known)).map_err(anyhow::Error::msg)?;
-            anyhow::ensure!(map.cluster_id == known.cluster_id, "the node is of another cluster now");
+            if map.cluster_id != known.cluster_id {
+                self.shared.turned_away.notify_one();
+                anyhow::bail!("the node is of another cluster now");
+            }
             self.shared.set_map(&map);
         }
         Ok(())

@@ -9,10 +9,12 @@ mod folder;
 mod leaders;
 mod listeners;
 mod metrics;
+pub(crate) mod presence;
 mod report;
 mod sentinel;
 mod settle;
 pub(crate) mod skips;
+mod succession;
 mod waiting;
 
 use crate::clock::{Clock as _, SystemClock};
@@ -41,6 +43,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+pub(crate) use succession::GivenUp;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::{LocalSet, spawn_local};
@@ -250,6 +253,7 @@ async fn run_node(options: NodeOptions, page: Option<Page>) -> anyhow::Result<()
     };
     tokio::select! {
         never = serve => match never {},
+        given_up = control.follow_successors() => return Err(given_up.into()),
         end = ended.recv() => {
             // A worker failure may be a failed sync, so forget the boot. A failed replay is the exception: the disk has
             // lost nothing, and the next start would needlessly quarantine every replica.
@@ -414,7 +418,8 @@ async fn bind(address: SocketAddr, key: &str) -> anyhow::Result<TcpListener> {
     })
 }
 
-fn random() -> anyhow::Result<u128> {
+/// Returns a new id for a data folder, a run or a cluster.
+pub(crate) fn random() -> anyhow::Result<u128> {
     let mut bytes = [0; 16];
     getrandom::fill(&mut bytes).map_err(|e| anyhow::anyhow!("the system gives no random bytes: {e}"))?;
     // 0 means "none" in the handshake.

@@ -31,7 +31,7 @@
 //! | [`growing_token`] | fencing tokens: the sequencers of Chubby (Burrows 2006) |
 //! | [`kept_acceptance`] | our own: what `acknowledge leader` promises |
 //! | [`changed_by_import_alone`], [`follows_as_mapped`] | a Redis replica, which leaves expiry to its primary |
-//! | [`growing_map`], [`minted_once`] | our own: the meta group's map |
+//! | [`growing_map`], [`minted_once`], `separate_successor` | our own: the meta group's map |
 //! | [`held_slots_rest`], [`one_outcome`], [`nothing_left`] | two-phase commit with strict two-phase locking (Bernstein et al. 1987, 3.5 and 7.3) |
 //! | [`undivided_transactions`], [`exact_backup`] | our own: `docs/internals/backup.md` |
 //! | [`one_place`] | what Redis promises of LMOVE, SMOVE and RENAME |
@@ -45,6 +45,7 @@ mod following;
 mod locks;
 mod order;
 mod reads;
+mod succession;
 
 pub use acceptance::{Assurance, kept_acceptance};
 pub use backups::{exact_backup, undivided_transactions};
@@ -59,6 +60,7 @@ pub use order::{
     Proposal, client_order, global_primary_order, leader_reads, local_primary_order, primary_integrity,
 };
 pub use reads::current_read;
+pub(crate) use succession::separate_successor;
 
 use super::machine::{PARTITION_REPLY_BYTES_MAX, SessionBytes};
 use super::membership::{Change, Membership};

@@ -203,6 +203,22 @@ impl Machine {
         }
     }
 
+    /// Starts a snapshot of the current state.
+    pub(crate) fn snapshot_begin(&mut self) {
+        match self {
+            Self::Partition(m) => m.snapshot_begin(),
+            Self::Meta(m) => m.snapshot_begin(),
+        }
+    }
+
+    /// Appends roughly `bytes` bytes of the snapshot to `out`. Returns `true` when the snapshot is complete.
+    pub(crate) fn snapshot_next(&mut self, bytes: usize, out: &mut Vec<u8>) -> bool {
+        match self {
+            Self::Partition(m) => m.snapshot_next(bytes, out),
+            Self::Meta(m) => m.snapshot_next(out),
+        }
+    }
+
     fn evicted_keys(&self) -> u64 {
         match self {
             Self::Partition(m) => m.evicted_keys(),
@@ -758,10 +774,7 @@ impl Group {
             return None;
         }
         let term = self.raft.term_at(index)?;
-        match &mut self.machine {
-            Machine::Partition(m) => m.snapshot_begin(),
-            Machine::Meta(m) => m.snapshot_begin(),
-        }
+        self.machine.snapshot_begin();
         self.long.logged_steps = 0;
         self.snapshot = Some((index, term));
         self.snapshot
@@ -780,10 +793,7 @@ impl Group {
 
     /// Appends roughly `bytes` bytes of the current snapshot to `out`. Returns `true` when the snapshot is complete.
     pub fn snapshot_next(&mut self, bytes: usize, out: &mut Vec<u8>) -> bool {
-        match &mut self.machine {
-            Machine::Partition(m) => m.snapshot_next(bytes, out),
-            Machine::Meta(m) => m.snapshot_next(out),
-        }
+        self.machine.snapshot_next(bytes, out)
     }
 
     /// Aborts the current snapshot.

@@ -24,7 +24,7 @@ use ringfort_wire::{ClusterMap, FEATURE_LEVEL, GroupId, level};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU16, AtomicU64, AtomicUsize, Ordering};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 /// A node's state, as RINGFORT NODE reports it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -98,6 +98,8 @@ pub struct Shared {
     pub(crate) directory: Directory,
     /// The entries to skip that `ringfort recover --skip` had recorded when the node started.
     pub(crate) skips: Vec<crate::shard::skip::Skip>,
+    /// Signals that a peer has refused a link or has another cluster id, as the nodes of a recovered cluster do.
+    pub(crate) turned_away: Notify,
     state: AtomicU8,
     map: RwLock<Option<Arc<ClusterMap>>>,
     epoch: AtomicU64,
@@ -189,6 +191,7 @@ impl Shared {
             worker_ports: None,
             directory: Directory::default(),
             skips: Vec::new(),
+            turned_away: Notify::new(),
             state: AtomicU8::new(NodeState::Loading as u8),
             map: RwLock::new(None),
             epoch: AtomicU64::new(0),
@@ -253,8 +256,18 @@ impl Shared {
 
     /// Installs `map` if it is newer than the current one. Returns whether it was.
     pub fn set_map(&self, map: &ClusterMap) -> bool {
+        // By a successor's map, the workers of a node that was given up for lost would delete their replicas.
+        self.set_map_if(map, |known| known.epoch < map.epoch && known.cluster_id == map.cluster_id)
+    }
+
+    /// Like [`Self::set_map`], but also takes the map of a recovered cluster. The node must have stored it.
+    pub(crate) fn set_successor(&self, map: &ClusterMap) {
+        self.set_map_if(map, |known| ringfort_wire::internal::replaces(map, known));
+    }
+
+    fn set_map_if(&self, map: &ClusterMap, replaces: impl FnOnce(&ClusterMap) -> bool) -> bool {
         let mut current = self.map.write();
-        if current.as_ref().is_some_and(|c| c.epoch >= map.epoch) {
+        if current.as_ref().is_some_and(|known| !replaces(known)) {
             return false;
         }
         *current = Some(Arc::new(map.clone()));
@@ -266,6 +279,13 @@ impl Shared {
         drop(current);
         self.epochs.send_replace(map.epoch);
         true
+    }
+
+    /// Reports why a link to a peer could not be opened.
+    pub(crate) fn link_failed(&self, error: &std::io::Error) {
+        if ringfort_net::peer::is_refusal(error) || error.kind() == std::io::ErrorKind::InvalidData {
+            self.turned_away.notify_one();
+        }
     }
 
     /// Records that the map of `epoch` is durable in the data folder.

@@ -50,7 +50,8 @@ pub enum Kind {
     /// Requests the cluster map if it is newer than an epoch (8 bytes). The node may wait for such a map for the given
     /// number of milliseconds (4 bytes, at most [`MAP_WAIT_MS_MAX`]).
     MapGet = 20,
-    /// The cluster map, as JSON. The body is empty if the node has no newer map.
+    /// The cluster map, as JSON. The body is empty if the node has no newer map. Sent to a node of level 8 or
+    /// later, it is the first map of a recovered cluster; the answer is a [`Kind::MetaAnswer`].
     Map = 21,
     /// A change for the meta group ([`crate::MetaWrite`]).
     MetaWrite = 22,

@@ -61,6 +61,14 @@ pub use request::{Reply, Request, RequestKind, Status};
 pub use ringfort_resp::level;
 pub use secret::PeerSecret;
 
+/// What Ringfort's own crates share. It is not offered to other programs.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::map::succession::{
+        change_cluster_id, has_predecessor, is_stopped, replaces, stop, succeeds,
+    };
+}
+
 /// Number of a Raft group: 0 is the meta group, partition p is group p + 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct GroupId(pub u16);

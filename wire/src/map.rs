@@ -6,6 +6,7 @@
 mod access;
 mod durability;
 mod functions;
+pub(crate) mod succession;
 mod users;
 mod worker_ports;
 
@@ -26,7 +27,7 @@ const GUARD: &[u8] = br#"{"feature_level":"of a cluster that needs Ringfort 0.2.
 /// Membership and placement at one epoch. The meta group owns it; everyone else holds a copy with its epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterMap {
-    /// A random id, generated when the cluster forms.
+    /// A random id, generated when the cluster forms, and again if it is recovered without its meta group.
     #[serde(with = "hex")]
     pub cluster_id: u128,
     /// The cluster's name.
@@ -205,6 +206,12 @@ pub struct MapGroup {
     /// The users ([`ClusterMap::user_line`]). Meta group only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     users: Option<Box<users::Users>>,
+    /// The ids that the cluster had before its recoveries, oldest first. Meta group only.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    former_ids: Vec<succession::FormerId>,
+    /// Whether all replicas must quarantine themselves, because the whole cluster is being recovered.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    is_stopped: bool,
 }
 
 /// A quarantined replica, and the end of its log.
@@ -390,6 +397,8 @@ impl MapGroup {
             access_changes: Vec::new(),
             following: None,
             users: None,
+            former_ids: Vec::new(),
+            is_stopped: false,
         }
     }
 
@@ -411,6 +420,7 @@ impl MapGroup {
         self.incarnation += 1;
         self.recovery = Some(recovery);
         self.loss_accepted_ms = None;
+        self.is_stopped = false;
     }
 
     /// Makes the new replica `replica` the only founder of a group that has lost all its data.
@@ -578,6 +588,7 @@ impl MapGroup {
     /// Whether any replica is quarantined, or the group is restarting in a new incarnation.
     pub fn is_recovering(&self) -> bool {
         !self.asides.is_empty()
+            || self.is_stopped
             || self.loss_accepted_ms.is_some()
             || self.recovery.as_ref().is_some_and(|recovery| recovery.is_awaited)
     }

@@ -9,6 +9,7 @@ use ringfort_net::link::{self, PlainLimits};
 use ringfort_net::system::now;
 use ringfort_net::{peer, resolver};
 use ringfort_wire::hello::{Channel, HelloAck};
+use ringfort_wire::internal::{replaces, succeeds};
 use ringfort_wire::{ClusterMap, Kind, frame};
 use std::collections::BTreeMap;
 use std::io;
@@ -26,7 +27,10 @@ const MAP_TIMEOUT: Duration = Duration::from_secs(1);
 const QUIET_ANSWERS_MAX: u32 = 5;
 
 const NO_CLUSTER: &str = "the node is in no cluster yet";
-const OTHER_CLUSTER: &str = "the node belongs to another cluster";
+
+#[derive(Debug, thiserror::Error)]
+#[error("the node belongs to another cluster")]
+struct OtherCluster;
 
 /// The newest map, for all workers.
 pub(super) type Maps = watch::Sender<Option<Arc<ClusterMap>>>;
@@ -69,10 +73,26 @@ fn addresses(shared: &Shared) -> Vec<String> {
 
 /// Polls one node until it fails or has no newer maps. Returns the reason.
 async fn fetch_from(address: &str, shared: &Shared) -> io::Error {
-    match try_fetch_from(address, shared).await {
-        Ok(never) => match never {},
-        Err(error) => error,
+    let Err(error) = try_fetch_from(address, shared).await;
+    if error.get_ref().is_some_and(|cause| cause.is::<OtherCluster>()) {
+        return fetch_successor(address, shared).await.err().unwrap_or(error);
     }
+    error
+}
+
+/// Takes the map of a node with another cluster id, if its cluster was recovered from the one that this proxy serves.
+async fn fetch_successor(address: &str, shared: &Shared) -> io::Result<()> {
+    let level = shared.maps.borrow().as_ref().map_or(0, |map| map.feature_level);
+    let hello = hello(Channel::Control, 0, 0, 0);
+    let secret = shared.options.secret.as_ref();
+    let (mut stream, _) =
+        link::connect_within(MAP_TIMEOUT, address, &hello, secret, level, |_| Ok(())).await?;
+    let mut bytes = Vec::new();
+    // Ask for the whole map: this proxy may have users or libraries that the successor has lost.
+    frame::put_map_get(&mut bytes, 0, 0);
+    stream.write_all(&bytes).await?;
+    timeout(MAP_TIMEOUT, stream.read_frame(&mut bytes)).await??;
+    take_map(ClusterMap::from_json(&bytes).map_err(io::Error::other)?, &shared.maps)
 }
 
 async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::convert::Infallible> {
@@ -83,7 +103,7 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
     // A host name may also resolve to a node that is in no cluster, or in another one.
     let check = |ack: &HelloAck| match ack.cluster_id {
         0 => Err(io::Error::other(NO_CLUSTER)),
-        id if cluster_id != 0 && id != cluster_id => Err(io::Error::other(OTHER_CLUSTER)),
+        id if cluster_id != 0 && id != cluster_id => Err(io::Error::other(OtherCluster)),
         _ => Ok(()),
     };
     let (mut stream, ack) = link::connect_within(MAP_TIMEOUT, address, &hello, secret, level, check).await?;
@@ -116,6 +136,9 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
         }
         if !body.is_empty() {
             let mut map = ClusterMap::from_json_after(&body, known.as_deref()).map_err(io::Error::other)?;
+            if map.cluster_id != ack.cluster_id {
+                return Err(io::Error::other(OtherCluster));
+            }
             if known.is_none() {
                 // Ask the other members too: this node may be out of date, and the first map's password admits clients.
                 map = survey(&Directory::default(), &map, &hello, secret).await.map;
@@ -139,8 +162,9 @@ pub(super) fn take_map(map: ClusterMap, maps: &Maps) -> io::Result<()> {
     let mut is_other_cluster = false;
     maps.send_if_modified(|known| {
         let is_newer = known.as_ref().is_none_or(|known| {
-            is_other_cluster = known.cluster_id != map.cluster_id || known.partitions != map.partitions;
-            !is_other_cluster && known.epoch < map.epoch
+            is_other_cluster = known.cluster_id != map.cluster_id && !succeeds(&map, known)
+                || known.partitions != map.partitions;
+            replaces(&map, known)
         });
         if is_newer {
             let ids = |map: &ClusterMap| map.nodes.iter().map(|node| node.id.clone()).collect::<Vec<_>>();
@@ -155,7 +179,7 @@ pub(super) fn take_map(map: ClusterMap, maps: &Maps) -> io::Result<()> {
         is_newer
     });
     if is_other_cluster {
-        return Err(io::Error::other(OTHER_CLUSTER));
+        return Err(io::Error::other(OtherCluster));
     }
     Ok(())
 }

@@ -3,8 +3,10 @@
 use super::cost::NodePlan;
 use super::{FORMER_NODES_MAX, ObservedCluster, ObservedGroup, Refusal, Wanted};
 use crate::config::{Durability, Place};
+use crate::meta::moves::aim_of;
 use crate::meta::partitions_named;
 use ringfort_ring::{NodeId, Placement, Seats};
+use ringfort_wire::map::MapGroup;
 use ringfort_wire::{ClusterMap, budget, level};
 use std::collections::BTreeMap;
 
@@ -67,19 +69,20 @@ pub(super) fn identity(map: &ClusterMap, wanted: &Wanted) -> Vec<Refusal> {
 
 /// Refuses the plan if a group lacks a live majority to commit its change, or would lack one afterwards.
 pub(super) fn majorities(
+    map: &ClusterMap,
     observed: &ObservedCluster,
-    (now, next): (&Placement, &Placement),
-    (meta_now, meta): (&Seats, &Seats),
+    next: &Placement,
+    meta: &Seats,
 ) -> Vec<Refusal> {
     let nothing = ObservedGroup::default();
     let mut by_reason: BTreeMap<Lack, Vec<u16>> = BTreeMap::new();
-    for ((id, was), is) in (0..).zip(&now.partitions).zip(&next.partitions) {
+    for ((id, was), is) in (0..).zip(&map.groups).zip(&next.partitions) {
         let group = observed.partitions.get(usize::from(id)).unwrap_or(&nothing);
         if let Some(reason) = lacks_majority(observed, group, was, is) {
             by_reason.entry(reason).or_default().push(id);
         }
     }
-    let of_meta = lacks_majority(observed, &observed.meta, meta_now, meta)
+    let of_meta = lacks_majority(observed, &observed.meta, &map.meta, meta)
         .map(|lack| (lack, "the meta group".to_owned()));
     let of_partitions = by_reason.into_iter().map(|(lack, ids)| (lack, partitions_named(&ids)));
     let refusal = |(Lack { why, may_pass }, who): (Lack, String)| Refusal {
@@ -117,12 +120,15 @@ struct Lack {
 fn lacks_majority(
     observed: &ObservedCluster,
     group: &ObservedGroup,
-    now: &Seats,
+    mapped: &MapGroup,
     next: &Seats,
 ) -> Option<Lack> {
-    if now.replicas == next.replicas {
+    let aim = aim_of(mapped);
+    if aim.replicas == next.replicas {
         return None;
     }
+    // A group that has yet to grow, as after a recovery, needs no vote from the nodes that it waits for.
+    let now = if mapped.seats.len() < aim.replicas.len() { mapped.placed() } else { aim };
     let names = |ids: Vec<&NodeId>| ids.iter().map(|id| id.0.as_str()).collect::<Vec<_>>().join(", ");
     let is_up = |id: &NodeId| observed.nodes.get(id).is_some_and(|node| node.is_up);
     let live = now.replicas.iter().filter(|id| group.live.contains(*id)).count();

@@ -17,10 +17,11 @@ use super::members::{ReplicaState, classify_replica};
 use super::start::{machine_index, new_machine};
 use super::{HOUSEKEEPING_TICKS, WorkerCore, ignore_disk_full, snapshots::Restore};
 use crate::log::{Disk, HardState, Identity, LogError, Recovered, SnapshotHeader, SnapshotPoint, Standing};
-use crate::meta::recover;
+use crate::meta::{MetaMachine, recover};
 use crate::shard::membership::Membership;
 use crate::shard::raft::{ENTRY_NORMAL, TICK_MS};
 use crate::shard::{Machine, skip};
+use ringfort_wire::internal::is_stopped;
 use ringfort_wire::meta::QUARANTINE_REPORTS_MAX;
 use ringfort_wire::{ClusterMap, GroupId, MetaWrite, QuarantineReport};
 use std::collections::{BTreeMap, VecDeque};
@@ -42,6 +43,8 @@ pub(super) struct Quarantine {
     replicas: BTreeMap<u16, QuarantinedReplica>,
     /// Groups whose next incarnation starts from the replica on this worker, in the order in which they are recovered.
     recovery_sources: VecDeque<u16>,
+    /// Epoch of a map that names all of these recovery sources.
+    sources_epoch: u64,
     /// Tick from which a recovery is retried after its snapshot found the disk full.
     recover_again_at: u64,
     /// For each running replica whose group cannot elect a leader: the tick since which it has had none.
@@ -77,8 +80,9 @@ impl Quarantine {
         self.replicas.insert(group, QuarantinedReplica { identity, end, write });
     }
 
-    /// Queues a quarantined replica from which its group's next incarnation starts.
-    pub(super) fn add_recovery_source(&mut self, group: u16) {
+    /// Queues a quarantined replica from which its group's next incarnation starts, according to the map of `epoch`.
+    pub(super) fn add_recovery_source(&mut self, group: u16, epoch: u64) {
+        self.sources_epoch = epoch;
         self.recovery_sources.push_back(group);
     }
 
@@ -202,7 +206,7 @@ impl<D: Disk> WorkerCore<D> {
                     self.end_replica(id)?;
                 }
                 ReplicaState::RecoverySource if !self.quarantine.recovery_sources.contains(&id) => {
-                    self.quarantine.recovery_sources.push_back(id)
+                    self.quarantine.add_recovery_source(id, map.epoch)
                 }
                 _ => {}
             }
@@ -223,6 +227,10 @@ impl<D: Disk> WorkerCore<D> {
         for group in self.groups.iter() {
             let id = group.id().0;
             let Some(spec) = map.group(GroupId(id)).filter(|_| id != GroupId::META.0) else { continue };
+            if is_stopped(spec) {
+                withdrawn.push(id);
+                continue;
+            }
             // A leader that has applied an entry of its own term has a working majority, so the quarantined replicas
             // can be replaced.
             if group.raft().is_leader() && group.raft().is_own_term_applied() {
@@ -280,7 +288,10 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Whether a recovery source is waiting, and the disk may have room for its snapshot.
     pub(super) fn can_recover(&self) -> bool {
+        // Wait until the map is stored. An older one would not know the founder, so a cluster that is recovered from that
+        // map would drop the partition's only copy.
         !self.quarantine.recovery_sources.is_empty()
+            && self.quarantine.sources_epoch <= self.shared.kept_epoch()
             && !self.log_writer.is_failing()
             && self.quarantine.recover_again_at <= self.ticks
     }
@@ -341,47 +352,12 @@ impl<D: Disk> WorkerCore<D> {
             // The snapshot exists already: an earlier attempt crashed after making it.
             Some(header) if header.incarnation == incarnation => header.term,
             _ => {
-                // Rebuild the state from the old snapshot and every entry in the log, committed or not.
-                let mut machine = new_machine(map, id);
-                let mut next = 1;
-                if let Some(reader) = reader.filter(|_| old.is_some()) {
-                    next = reader.header().index + 1;
-                    machine = Restore::of(&machine).run(reader)?;
-                }
-                let Machine::Partition(machine) = &mut machine else {
-                    anyhow::bail!("the meta group cannot restart from one replica")
+                let mut machine = match old {
+                    Some(old) => self.replay_whole_log(map, id, old)?,
+                    // The meta group restarts from the first map of a successor, which no log has.
+                    None if id == GroupId::META => Machine::Meta(Box::new(MetaMachine::of(map.clone()))),
+                    None => new_machine(map, id),
                 };
-                if let Some(old) = old {
-                    anyhow::ensure!(
-                        old.mark.index < next,
-                        "group {id}: the log starts after entry {} but the snapshot at that entry is missing: this data folder \
-                         is damaged, and the node must not run with it",
-                        old.mark.index
-                    );
-                    skip::drop_waiting(&self.shared.skips, old.identity.replica, machine);
-                    while next <= old.last_index {
-                        let log = self.log.borrow();
-                        for entry in log.read(id.0, next, old.last_index + 1, READ_BYTES)? {
-                            next = entry.index + 1;
-                            // Skip membership entries: the new incarnation has its own members.
-                            if entry.kind == ENTRY_NORMAL {
-                                let data = skip::without(
-                                    &self.shared.skips,
-                                    old.identity.replica,
-                                    entry.index,
-                                    &entry.data,
-                                );
-                                let apply = || machine.apply(entry.index, &data, |_, _| ());
-                                skip::applying(id, entry.index, apply).map_err(|error| {
-                                    anyhow::anyhow!(
-                                        "group {id}: entry {} cannot be applied: {error}",
-                                        entry.index
-                                    )
-                                })?;
-                            }
-                        }
-                    }
-                }
                 let header = SnapshotHeader {
                     group: id.0,
                     feature_level: machine.level(),
@@ -416,5 +392,41 @@ impl<D: Disk> WorkerCore<D> {
             "the group restarts from this replica's data; acknowledged writes that it does not hold are lost"
         );
         Ok(())
+    }
+
+    /// Rebuilds the state of a recovery source from its snapshot and every entry in its log, committed or not.
+    fn replay_whole_log(&self, map: &ClusterMap, id: GroupId, old: &Recovered) -> anyhow::Result<Machine> {
+        let mut state = new_machine(map, id);
+        let mut next = 1;
+        if let Some(reader) = self.snapshots.files().open(id.0)? {
+            next = reader.header().index + 1;
+            state = Restore::of(&state).run(reader)?;
+        }
+        let Machine::Partition(machine) = &mut state else {
+            anyhow::bail!("the meta group cannot restart from the log of one replica")
+        };
+        anyhow::ensure!(
+            old.mark.index < next,
+            "group {id}: the log starts after entry {} but the snapshot at that entry is missing: this data folder is \
+             damaged, and the node must not run with it",
+            old.mark.index
+        );
+        skip::drop_waiting(&self.shared.skips, old.identity.replica, machine);
+        while next <= old.last_index {
+            let log = self.log.borrow();
+            for entry in log.read(id.0, next, old.last_index + 1, READ_BYTES)? {
+                next = entry.index + 1;
+                // Skip membership entries: the new incarnation has its own members.
+                if entry.kind == ENTRY_NORMAL {
+                    let data =
+                        skip::without(&self.shared.skips, old.identity.replica, entry.index, &entry.data);
+                    let apply = || machine.apply(entry.index, &data, |_, _| ());
+                    skip::applying(id, entry.index, apply).map_err(|error| {
+                        anyhow::anyhow!("group {id}: entry {} cannot be applied: {error}", entry.index)
+                    })?;
+                }
+            }
+        }
+        Ok(state)
     }
 }

@@ -160,7 +160,7 @@ impl<D: Disk> WorkerCore<D> {
                 }
                 ReplicaState::RecoverySource => {
                     self.keep_quarantined(r, Some(0));
-                    self.quarantine.add_recovery_source(id.0);
+                    self.quarantine.add_recovery_source(id.0, map.epoch);
                     return Ok(());
                 }
                 ReplicaState::Left | ReplicaState::Unknown => None,

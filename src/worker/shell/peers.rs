@@ -133,7 +133,8 @@ impl Shell {
         let map = self.shared.map().ok_or_else(|| io::Error::other("no cluster map"))?;
         let hello = self.hello(channel, to_worker);
         let (directory, secret) = (&self.shared.directory, self.secret.as_ref());
-        let (stream, ack) = directory.connect_within(CONNECT_TIMEOUT, &map, node, &hello, secret).await?;
+        let connected = directory.connect_within(CONNECT_TIMEOUT, &map, node, &hello, secret).await;
+        let (stream, ack) = connected.inspect_err(|error| self.shared.link_failed(error))?;
         peer::expect_level(&ack, self.shared.level())?;
         Ok((stream, ack))
     }

@@ -8,6 +8,7 @@ mod failover;
 #[cfg(debug_assertions)]
 mod failpoints;
 pub(crate) mod faults;
+mod last_node;
 #[cfg(debug_assertions)]
 mod power;
 mod reads;

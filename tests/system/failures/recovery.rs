@@ -7,7 +7,7 @@ use std::fs;
 use std::time::Duration;
 
 #[track_caller]
-fn lose_folder(cluster: &mut Cluster, n: usize) {
+pub(super) fn lose_folder(cluster: &mut Cluster, n: usize) {
     cluster.kill(n);
     fs::remove_dir_all(cluster.node_folder(n)).expect("the folder is removed");
 }
@@ -59,18 +59,18 @@ fn a_folder_without_which_there_is_no_majority_is_not_given_up() {
 }
 
 /// Makes the stopped node `n` believe that its machine has crashed and rebooted.
-fn boot_again(cluster: &Cluster, n: usize) {
+pub(super) fn boot_again(cluster: &Cluster, n: usize) {
     fs::write(cluster.node_folder(n).join("boot"), "another boot").expect("written");
 }
 
-fn fill(cluster: &Cluster, value: &str) {
+pub(super) fn fill(cluster: &Cluster, value: &str) {
     let mut client = cluster.client();
     for n in 0..200 {
         assert_eq!(client.call(&format!("SET key-{n} {value}")), "+OK\r\n");
     }
 }
 
-fn assert_filled(cluster: &Cluster, value: &str) {
+pub(super) fn assert_filled(cluster: &Cluster, value: &str) {
     let mut client = cluster.client();
     for n in 0..200 {
         assert_eq!(

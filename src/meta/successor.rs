@@ -1,0 +1,131 @@
+//! Recovers a cluster whose meta group has lost its majority, as a new cluster that consists of the surviving nodes.
+//!
+//! Nobody can commit a change of the map any more, so `ringfort recover` computes the next map itself. Storing that map
+//! on one survivor, the *founder*, is the only decisive step. The rest follows from the map, by the mechanisms that
+//! repair any cluster, so a crash at any later point is harmless:
+//!
+//! ```text
+//! the founder           restarts the meta group alone, with this map as its state
+//! the other survivors   find the map at the founder, and take it (`node::succession`)
+//! every partition       is stopped: its replicas report their logs, and it restarts from the newest (`recover`)
+//! the lost nodes        are members that have yet to join; a repair gives them their replicas back (`moves`)
+//! ```
+//!
+//! The lost nodes may be a majority of the old cluster, and may return. The new cluster id keeps their links out.
+
+use super::{moves, recover};
+use ringfort_ring::{NodeId, Seats};
+use ringfort_wire::map::{MapGroup, MapRecovery, MapSeat};
+use ringfort_wire::{ClusterMap, internal as succession, level};
+use std::collections::BTreeSet;
+
+/// How far the epoch and the replica ids jump. The lost nodes may have committed maps that no survivor has seen, and a
+/// proxy that has one of them must still find the successor's map newer.
+pub(crate) const JUMP: u64 = 1_000_000;
+
+/// Builds the first map of the cluster that succeeds that of `old`. Returns `None` if no survivor is a member.
+pub(crate) fn first_map(
+    old: &ClusterMap,
+    survivors: &BTreeSet<NodeId>,
+    cluster_id: u128,
+    at_ms: u64,
+) -> Option<ClusterMap> {
+    // The choice depends on the survivors alone, so two operators ask the same founder, which accepts only one map.
+    let founder = survivors.iter().find(|id| old.node(id).is_some())?;
+    let mut map = old.clone();
+    succession::change_cluster_id(&mut map, cluster_id);
+    map.feature_level = old.feature_level.max(level::internal::CLUSTER_RECOVERY);
+    map.epoch += JUMP;
+    map.planned_epoch = map.epoch;
+    map.next_replica += JUMP;
+    for node in &mut map.nodes {
+        // A drained survivor may be the only node that can lead.
+        node.is_drained = false;
+        if !survivors.contains(&node.id) {
+            node.store_id = 0;
+        }
+    }
+    let placement: Vec<Seats> = old.all_groups().map(|(_, group)| moves::aim_of(group)).collect();
+    restart_empty(&mut map.meta, founder, &mut map.next_replica, at_ms);
+    let substitutes = survivors.iter().filter(|id| old.node(id).is_some()).cycle();
+    for (group, substitute) in map.groups.iter_mut().zip(substitutes) {
+        let mut seats: Vec<MapSeat> = surviving_seats(group, survivors).cloned().collect();
+        seats.sort_by(|a, b| a.node.cmp(&b.node));
+        let Some(first) = seats.first() else {
+            restart_empty(group, substitute, &mut map.next_replica, at_ms);
+            continue;
+        };
+        if seats.iter().all(|seat| seat.node != group.leader) {
+            group.leader = first.node.clone();
+        }
+        group.deputy = None;
+        group.set_seats(seats);
+        group.leaving.clear();
+        group.lost.clear();
+        // Restarting from a lost node's report would leave the group without a founder.
+        group.asides.retain(|report| group.seats.iter().any(|seat| seat.replica == report.replica));
+        // An earlier acceptance has had its wait, which must start again for the survivors.
+        group.loss_accepted_ms = None;
+        // Stop a group that seems to have a majority too: this map may be older than the group's voters.
+        succession::stop(group);
+        recover::restart_if_reported(group, map.feature_level, &mut map.next_replica, at_ms);
+    }
+    moves::start_repair(&mut map, &placement, at_ms);
+    Some(map)
+}
+
+/// The replicas of a group whose logs the survivors have.
+fn surviving_seats<'a>(
+    group: &'a MapGroup,
+    survivors: &'a BTreeSet<NodeId>,
+) -> impl Iterator<Item = &'a MapSeat> {
+    group.counted().filter(|seat| survivors.contains(&seat.node))
+}
+
+/// Restarts a group with one new replica on `node`, which takes over no log.
+fn restart_empty(group: &mut MapGroup, node: &NodeId, next_replica: &mut u64, at_ms: u64) {
+    let recovery = MapRecovery {
+        at_ms,
+        from: None,
+        heard: 0,
+        suspects: 0,
+        replicas: group.seats.len() as u16,
+        is_loss_accepted: true,
+        is_awaited: true,
+    };
+    group.refound(vec![MapSeat { node: node.clone(), replica: *next_replica }], recovery);
+    *next_replica += 1;
+    group.leader = node.clone();
+    group.deputy = None;
+}
+
+/// What the survivors have of a group, as far as the map knows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Remains {
+    /// No replica.
+    Nothing,
+    /// Only replicas that may not have received the group's state yet.
+    Learners,
+    /// Voters, which may lack committed entries.
+    Minority,
+    /// So many voters that one of them has every committed entry.
+    Majority,
+}
+
+impl Remains {
+    pub(crate) fn of(group: &MapGroup, survivors: &BTreeSet<NodeId>) -> Self {
+        let seats = || surviving_seats(group, survivors);
+        let voters = || seats().filter(|seat| !group.joining.contains(&seat.replica));
+        let is_intact = |seat: &&MapSeat| group.quarantined(seat.replica).is_none_or(|it| !it.is_suspect);
+        match (seats().count(), voters().count()) {
+            (0, _) => Self::Nothing,
+            (_, 0) => Self::Learners,
+            // During a change of the members, any of the old and the new replicas may vote.
+            _ if voters().filter(is_intact).count() * 2 > group.nodes().len() => Self::Majority,
+            _ => Self::Minority,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,138 @@
+//! The node's part in the recovery of a whole cluster, which [`crate::meta::successor`] describes.
+//!
+//! The founder gets the successor's first map from `ringfort recover`. Any other node of the old cluster looks for such
+//! a map when it starts, and whenever a peer turns it away. If the map lists its data folder, it is a survivor and takes
+//! the map. Otherwise it was given up for lost, and stops without changing its folder.
+
+use super::control::Control;
+use super::presence::{PeerAddress, Prober};
+use crate::meta::successor::JUMP;
+use ringfort_net::next_finished;
+use ringfort_ring::NodeId;
+use ringfort_wire::ClusterMap;
+use ringfort_wire::internal::{has_predecessor, replaces, succeeds};
+use std::time::Duration;
+
+/// Timeout of each step of a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a silent peer may delay a node's start. A slower answer is taken while the node runs.
+const START_DELAY_MAX: Duration = Duration::from_secs(1);
+/// Minimum time between two searches for a successor.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The cluster was recovered without this node's data folder.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "cluster '{cluster}' was recovered without node {node}, so this data folder must not serve again; it is left as it \
+     is. `ringfort backup --data-dir` can save its keys. To join the cluster, start the node with an empty folder"
+)]
+pub(crate) struct GivenUp {
+    cluster: String,
+    node: NodeId,
+}
+
+impl Control {
+    /// Handles the request of `ringfort recover` to found the successor whose first map is `json`.
+    ///
+    /// # Errors
+    /// The reason for the operator.
+    pub(super) async fn found_successor(&self, json: &[u8]) -> anyhow::Result<()> {
+        let map = ClusterMap::from_json(json).map_err(anyhow::Error::msg)?;
+        let base = || {
+            let is_base = |own: &ClusterMap| succeeds(&map, own) && own.epoch + JUMP <= map.epoch;
+            let own = self.shared.map().filter(|own| is_base(own) && !self.inboxes.borrow().is_empty());
+            own.ok_or_else(|| anyhow::anyhow!("it is starting, or its cluster map has changed meanwhile"))
+        };
+        let own = base()?;
+        // The operator's machine may be cut off from nodes that this one reaches.
+        let lost_store = |node: &NodeId| {
+            let store_id = own.node(node)?.store_id;
+            (store_id != 0 && map.node(node).is_some_and(|node| node.store_id == 0)).then_some(store_id)
+        };
+        let mut addresses = PeerAddress::all(&self.config, &own);
+        addresses.retain(|at| lost_store(&at.node).is_some());
+        for (PeerAddress { node, address }, presence) in self.prober(&own).probe_all(addresses).await {
+            let is_running = lost_store(&node).is_some_and(|store_id| presence.may_have(store_id));
+            anyhow::ensure!(!is_running, "it still reaches node {node} at {address}");
+        }
+        // Check again after the wait: another recovery may have come first.
+        base()?;
+        self.store_successor(&map)?;
+        self.shared.set_successor(&map);
+        Ok(())
+    }
+
+    /// Returns the map with which the node starts: the `stored` one, or that of its successor.
+    ///
+    /// # Errors
+    /// [`GivenUp`], or the successor's map cannot be stored.
+    pub(super) async fn stored_or_successor(&self, stored: ClusterMap) -> anyhow::Result<ClusterMap> {
+        match tokio::time::timeout(START_DELAY_MAX, self.find_successor(&stored)).await {
+            Ok(Some(map)) => self.store_successor(&map).map(|()| map),
+            _ => Ok(stored),
+        }
+    }
+
+    /// Follows the successors of the cluster while the node runs. Returns only if the node must stop.
+    pub(super) async fn follow_successors(&self) -> GivenUp {
+        loop {
+            self.shared.turned_away.notified().await;
+            if let Some(own) = self.shared.map()
+                && let Some(map) = self.find_successor(&own).await
+            {
+                match self.store_successor(&map).map_err(anyhow::Error::downcast) {
+                    Ok(()) => self.shared.set_successor(&map),
+                    Err(Ok(given_up)) => return given_up,
+                    Err(Err(error)) => {
+                        tracing::warn!(
+                            error = format!("{error:#}"),
+                            "the recovered cluster's map is not taken"
+                        )
+                    }
+                }
+            }
+            tokio::time::sleep(SEARCH_INTERVAL).await;
+        }
+    }
+
+    /// The JSON of the map for the answer to a probe; empty if the node has none.
+    pub(super) fn map_for_probe(&self) -> Vec<u8> {
+        // A lost node that starts at the same moment as this one must learn of the recovery too.
+        let stored = || self.folder.map().ok().flatten().filter(has_predecessor).map(|map| map.to_json());
+        self.shared.map().map(|map| map.to_json()).or_else(stored).unwrap_or_default()
+    }
+
+    /// Asks all other nodes, and returns the first map that succeeds `own`.
+    async fn find_successor(&self, own: &ClusterMap) -> Option<ClusterMap> {
+        let prober = &self.prober(own);
+        let ask = |at: PeerAddress| async move {
+            let connected = prober.connect(&at.address).await.ok();
+            let (mut link, _) = connected.filter(|(_, ack)| ack.cluster_id != own.cluster_id)?;
+            prober.map(&mut link).await.ok()?.filter(|map| succeeds(map, own))
+        };
+        let others = PeerAddress::all(&self.config, own).into_iter().filter(|at| at.node != self.node);
+        let mut running: Vec<_> = others.map(|at| Box::pin(ask(at))).collect();
+        loop {
+            if let Some(map) = next_finished(&mut running).await? {
+                return Some(map);
+            }
+        }
+    }
+
+    /// Stores a successor's map. This comes before any worker sees the map, so that a crash cannot return the node to
+    /// the old cluster.
+    fn store_successor(&self, map: &ClusterMap) -> anyhow::Result<()> {
+        if map.node(&self.node).is_none_or(|node| node.store_id != self.store_id) {
+            return Err(GivenUp { cluster: map.name.clone(), node: self.node.clone() }.into());
+        }
+        anyhow::ensure!(self.shared.map().is_none_or(|own| replaces(map, &own)), "the node has a newer map");
+        self.folder.keep_map(map)?;
+        tracing::warn!(cluster = %map.name, "the cluster was recovered without its lost nodes, and has a new id");
+        Ok(())
+    }
+
+    fn prober(&self, map: &ClusterMap) -> Prober<'_> {
+        let secret = self.secret.as_ref();
+        Prober { hello: self.hello(), secret, level: map.feature_level, timeout: PROBE_TIMEOUT }
+    }
+}
