@@ -13,6 +13,7 @@ use ringfort_loadgen::terminal::escape;
 
 use super::find;
 use super::output::{err, labelled};
+use super::progress::Progress;
 
 /// The longest line that Linux reads from a terminal.
 const ANSWER_BYTES_MAX: u64 = 4096;
@@ -48,6 +49,18 @@ impl Consent {
         let warning = labelled("warning: ", &announcement(what), stderr());
         err(&warning);
         self.ask((!stderr().is_terminal()).then_some(&warning))
+    }
+
+    /// Like [`Self::confirm`], for a command that shows its progress. Ends the current phase, whose reports would overwrite
+    /// the question.
+    ///
+    /// # Errors
+    /// The answer is not yes.
+    pub(super) fn confirm_during(self, progress: &Progress, what: &str) -> anyhow::Result<()> {
+        let announcement = announcement(what);
+        progress.end_phase();
+        progress.warn(&announcement);
+        self.ask((progress.is_json() || !stderr().is_terminal()).then_some(&announcement))
     }
 
     /// Asks if that is needed. `unseen` is the announcement, if it has not been printed on the terminal.

@@ -73,10 +73,11 @@ pub(super) struct Args {
     source_tls: source::TlsFlags,
 }
 
-pub(super) fn run(args: Args) -> anyhow::Result<()> {
+pub(super) fn run(mut args: Args) -> anyhow::Result<()> {
     let [named] = &args.sources[..] else {
         anyhow::bail!("name one source; of a Redis Cluster, any one node")
     };
+    args.load.consent = args.load.consent.reading(Path::new(named));
     let progress = Progress::new(args.progress, Stdout::Text);
     let Some(url) = Url::parse(named)? else {
         anyhow::ensure!(!args.scan, "--scan needs the URL of a running server");

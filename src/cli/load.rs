@@ -34,6 +34,7 @@ use ringfort_store::DATABASES;
 use ringfort_wire::level;
 use serde_json::json;
 
+use super::confirm::Consent;
 use super::find::Target;
 use super::output::{bytes, grouped};
 use super::progress::{Progress, Total, duration};
@@ -67,6 +68,8 @@ pub(super) struct Options {
     /// Load database FROM into database TO; may be repeated
     #[arg(long = "database", value_name = "FROM:TO")]
     pub(super) databases: Vec<Mapping>,
+    #[command(flatten)]
+    pub(super) consent: Consent,
     /// Whether the users of a backup are loaded too. Only `restore` has that flag.
     #[arg(skip)]
     pub(super) loads_users: bool,
@@ -330,19 +333,27 @@ impl<'a> Loader<'a> {
             if plan.scope == Scope::Cluster { (0..DATABASES).collect() } else { written.clone() };
         databases.extend(self.announced.get().into_iter().flatten());
         let changed = if self.options.replace { &databases } else { &written };
-        // Such a database would refuse its first write, after others were emptied.
-        if let Some(database) = fetch_status(self.target)?.following.iter().find(|it| changed.contains(it)) {
-            anyhow::bail!(
-                "database {database} is following an import: end that by `ringfort promote --database {database}`, with \
-                 --force if the import has died; nothing was changed"
-            );
-        }
+        self.refuse_following(changed)?;
         self.announce(&databases, plan.scope)?;
+        // An import may have started while the question was open.
+        self.refuse_following(changed)?;
         // Count again, since clients could write while the files were checked.
         let existing = self.check_announced(&databases)?;
         // The functions go first, because the cluster may still refuse them.
         self.install_functions(plan, changed)?;
         self.delete_keys(&existing)
+    }
+
+    /// Fails if one of `databases` follows an import. It would refuse its first write, after others were emptied.
+    fn refuse_following(&self, databases: &BTreeSet<u8>) -> anyhow::Result<()> {
+        if let Some(database) = fetch_status(self.target)?.following.iter().find(|it| databases.contains(it))
+        {
+            anyhow::bail!(
+                "database {database} is following an import: end that by `ringfort promote --database {database}`, with \
+                 --force if the import has died; nothing was changed"
+            );
+        }
+        Ok(())
     }
 
     /// Makes all further requests to the cluster fail, those of other threads too.

@@ -121,6 +121,16 @@ impl Progress {
         *phase = Some(Phase { name, total, started_us: SystemClock.now().boot_us, ..Phase::default() });
     }
 
+    /// Ends the current phase and removes the bar. Nothing is reported until the next phase.
+    pub(super) fn end_phase(&self) {
+        *self.shared.phase.lock() = None;
+    }
+
+    /// Whether messages are printed as JSON.
+    pub(super) fn is_json(&self) -> bool {
+        self.shared.form == Form::Json
+    }
+
     /// Whether the current phase has this name.
     pub(super) fn is_in(&self, name: &str) -> bool {
         self.shared.phase.lock().as_ref().is_some_and(|phase| phase.name == name)
@@ -161,7 +171,7 @@ impl Progress {
 
     /// Ends the current phase, removes the bar, and prints the final result as the event `done`.
     pub(super) fn finish(&self, text: &str, fields: Value) {
-        *self.shared.phase.lock() = None;
+        self.end_phase();
         self.say("done", text, fields);
     }
 }

@@ -40,6 +40,7 @@ pub(super) struct Args {
 
 pub(super) fn run(mut args: Args) -> anyhow::Result<()> {
     args.load.loads_users = args.users;
+    args.load.consent = args.load.consent.reading(&args.file);
     let progress = Progress::new(args.progress, Stdout::Text);
     if args.check {
         return load::check_file(&args.file, &args.load, &progress);

@@ -17,6 +17,7 @@ use super::Args;
 use super::apply::repeat;
 use super::connection::Connection;
 use super::registry::{NO_IMPORT, has_claims};
+use crate::cli::find::check_map;
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::read_peer_secret;
@@ -67,6 +68,8 @@ impl Cluster {
                 ),
             }
         };
+        // A proxy stays with the cluster of the first node that answers, and another cluster may have a dead node's address.
+        check_map(&control.call(&["RINGFORT", "MAP"])?).context("the process at a node's peer address")?;
         // The stream needs these commands, so a missing right must show before any key is deleted.
         for command in [&["SELECT", "0"][..], &["MULTI"], &["EXEC"]] {
             control.call(command).context("the cluster")?;

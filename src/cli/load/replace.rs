@@ -13,10 +13,11 @@ use crate::cli::progress::Total;
 use crate::cli::promote::{databases_named, set_of};
 
 impl Loader<'_> {
-    /// Checks the keys in `databases`, and with `--replace` says which will be deleted. Only the first call counts.
+    /// Checks the keys in `databases`, and with `--replace` says which will be deleted and asks on a terminal. Only the first
+    /// call counts.
     ///
     /// # Errors
-    /// See [`Loader::check_keys`].
+    /// [`Loader::check_keys`] fails, or the answer is not yes.
     pub(in crate::cli) fn announce(&self, databases: &BTreeSet<u8>, scope: Scope) -> anyhow::Result<()> {
         if self.announced.get().is_some() {
             return Ok(());
@@ -36,7 +37,7 @@ impl Loader<'_> {
             ),
         };
         if !announced.is_empty() {
-            self.progress.warn(&format!("the cluster will lose {loss}"));
+            self.options.consent.confirm_during(self.progress, &loss)?;
         }
         self.announced.get_or_init(|| announced);
         Ok(())

@@ -3,9 +3,11 @@
 use std::fs;
 use std::process::Command;
 
-use super::two_clusters::ONE_KEY;
+use super::two_clusters::{ONE_KEY, replace_by_new};
+use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
+use crate::support::redis::Redis;
 use crate::support::wait::eventually;
 
 const QUESTION: &str = "Continue? [y/N] ";
@@ -75,6 +77,48 @@ fn prune_asks_only_a_person_and_takes_only_yes() {
         assert_announced(&cluster, &unasked(&cluster, &format!("{prune} {ending}")), loss);
     }
     assert!(!client.call("ACL USERS").contains("app"));
+}
+
+#[test]
+fn replace_asks_before_keys_go() {
+    let cluster = one_node();
+    let mut client = cluster.client();
+    let (all, written) = ("its functions and all databases, which have 2 keys", "2 keys in database 0");
+    let mut cases = vec![
+        ("$RF restore one.rdb".to_owned(), all),
+        ("cat one.rdb | $RF restore - --json > log".to_owned(), all),
+        ("$RF import - < one.rdb".to_owned(), written),
+    ];
+    let redis = Redis::start(&[]);
+    if let Some(Redis { address, .. }) = &redis {
+        assert_eq!(
+            Client::connect(*address).call("SET loaded 1") + &client.call("MSET old 1 loaded 0"),
+            "+OK\r\n+OK\r\n"
+        );
+        let live = format!("$RF import redis://{address}");
+        assert!(!answer(&cluster, &format!("{live} --replace --config cluster.toml"), written, "n\n"));
+        assert_eq!(client.call("EXISTS old"), ":1\r\n");
+        cases.push((format!("{live} --scan"), written));
+    }
+    for (line, loss) in cases {
+        let line = format!("{line} --replace --config cluster.toml");
+        assert_eq!(client.call("MSET old 1 loaded 0"), "+OK\r\n");
+        assert!(!answer(&cluster, &line, loss, "n\n") && client.call("EXISTS old") == ":1\r\n", "{line}");
+        assert!(answer(&cluster, &line, loss, "yes\n") && client.call("EXISTS old") == ":0\r\n", "{line}");
+        unasked(&cluster, &format!("{line} --yes"));
+    }
+}
+
+#[test]
+fn an_answer_counts_only_for_the_cluster_that_was_named() {
+    let mut cluster = one_node();
+    let mut restore = on_terminal(&cluster, "$RF restore one.rdb --replace --config cluster.toml");
+    restore.wait_until_it_says(QUESTION);
+    replace_by_new(&mut cluster);
+    assert_eq!(cluster.client().call("SET new 1"), "+OK\r\n");
+    restore.send("y\n");
+    assert!(!restore.exit_status(START).success() && restore.output().contains("another cluster"));
+    assert_eq!(cluster.client().call("KEYS *"), "*1\r\n$3\r\nnew\r\n");
 }
 
 #[test]

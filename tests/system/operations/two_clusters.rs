@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use clap::CommandFactory as _;
+use rustix::process::Signal;
 
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
@@ -86,6 +87,14 @@ fn run(mut command: Command) -> (bool, String) {
 /// Returns the file of `own`, with the proxy of `other`.
 fn with_proxy_of(other: &Cluster, own: &Cluster) -> String {
     own.config_text().replace(&own.proxy_address.to_string(), &other.proxy_address.to_string())
+}
+
+/// Replaces a cluster of one node by a new one with the same name and addresses.
+pub(super) fn replace_by_new(cluster: &mut Cluster) {
+    cluster.stop_proxy();
+    cluster.kill_all();
+    fs::remove_dir_all(cluster.node_folder(0)).expect("the folder is deleted");
+    cluster.start_all();
 }
 
 #[test]
@@ -183,15 +192,33 @@ fn a_running_subcommand_ignores_a_new_cluster_at_the_same_addresses() {
         &cluster.folder.0.join("apply.log"),
     );
     apply.wait_until_it_says("waiting for n2");
-    apply.signal(rustix::process::Signal::STOP);
-    cluster.stop_proxy();
-    cluster.kill_all();
-    fs::remove_dir_all(cluster.node_folder(0)).expect("the folder is deleted");
-    cluster.start_all();
-    apply.signal(rustix::process::Signal::CONT);
+    apply.signal(Signal::STOP);
+    replace_by_new(&mut cluster);
+    apply.signal(Signal::CONT);
     assert!(
         !apply.exit_status(START).success() && apply.output().contains("another cluster"),
         "{}",
         apply.output()
     );
+}
+
+#[test]
+fn another_cluster_at_the_address_of_a_dead_node_is_not_taken_for_that_node() {
+    let mut own = Cluster::start(Options::default());
+    let mut other = Cluster::prepare(one_node());
+    other.addresses[0] = own.addresses[0];
+    fs::write(other.config_path(), other.config_text()).expect("the file is written");
+    own.kill(0);
+    other.start_all();
+    assert_eq!(other.client().call("SET foreign 1"), "+OK\r\n");
+    let before = state_of(&other);
+    let succeeds = |line: &str| {
+        let (is_success, said) = run(command(&own, "", &format!("{line} --at {}", own.addresses[1].client)));
+        assert!(is_success && state_of(&other) == before, "{line}: {said}");
+        said
+    };
+    succeeds("restore one.rdb --replace");
+    assert!(succeeds("status --json").contains("it belongs to another cluster"));
+    let backup = succeeds("backup -");
+    assert!(backup.contains("loaded") && !backup.contains("foreign"), "{backup}");
 }
