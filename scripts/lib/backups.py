@@ -1,4 +1,4 @@
-"""What scripts/backup-check and scripts/backup-figures share: clusters and real servers that end with their `with` block."""
+"""What scripts/checks/backups and scripts/checks/backup-figures share: clusters and real servers that end with their `with` block."""
 
 import contextlib
 import os

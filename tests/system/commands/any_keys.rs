@@ -203,7 +203,7 @@ fn atomic_multikey_makes_transactions(cluster: &Cluster) {
     assert_eq!(commits(&mut client), before + 7);
 }
 
-/// On a busy machine any command of this size can cause an election. So the cluster has one node, and `scripts/transactions`
+/// On a busy machine any command of this size can cause an election. So the cluster has one node, and `scripts/checks/transactions`
 /// counts the elections.
 #[test]
 fn a_large_value_is_renamed_and_a_larger_one_is_refused() {

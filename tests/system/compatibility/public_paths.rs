@@ -1,6 +1,6 @@
 //! Every public item of release 0.2.0 (5ea2956) still exists under its old path. This file only has to compile.
 //!
-//! `cargo semver-checks` cannot follow an item into another crate, so `scripts/semver-check` accepts such a finding if the
+//! `cargo semver-checks` cannot follow an item into another crate, so `scripts/checks/semver` accepts such a finding if the
 //! path is imported here. The list was made from the release's rustdoc JSON; never remove or rename an entry.
 //!
 //! There is one block per module. Methods and associated constants are named too, except for generic ones, which would need

@@ -1,4 +1,4 @@
-//! The page on the metrics port, and the commands that say why a cluster is slow. `scripts/page-check` has the browser.
+//! The page on the metrics port, and the commands that say why a cluster is slow. `scripts/checks/page` has the browser.
 
 use crate::support::client::{Client, encode};
 use crate::support::cluster::{Cluster, Options, START};
