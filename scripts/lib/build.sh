@@ -2,11 +2,14 @@
 # Sourced by scripts that compare versions: where the binaries of a version are.
 # shellcheck source=scripts/lib/paths.sh
 . "$(dirname "${BASH_SOURCE[0]}")/paths.sh"
-revisions=$(target_folder)/revisions
+revisions=$(cache_folder)/revisions-$(uname -m)
+
+# Prints the commits of the releases: RELEASED, or else all of tests/releases.txt.
+releases() { echo "${RELEASED:-$(awk '!/^#/ { print $1 }' "$top/tests/releases.txt")}"; }
 
 # Prints the folder with the release binaries of a git revision, which is built once; a folder that has them is taken as it is.
 binaries() { # REVISION_OR_FOLDER
-  local commit tree
+  local commit tree target partial
   if [ -x "$1/ringfort" ]; then
     realpath "$1"
     return
@@ -20,9 +23,13 @@ binaries() { # REVISION_OR_FOLDER
     tree=$(mktemp -d)
     git -C "$top" worktree add --quiet --force --detach "$tree" "$commit" >&2 || return
     # The next revision finds most of its dependencies built.
-    if CARGO_TARGET_DIR="$revisions/target" cargo build --release --quiet --workspace --bins --manifest-path "$tree/Cargo.toml" >&2; then
-      mkdir -p "$revisions/$commit"
-      cp "$revisions/target/release/ringfort-loadgen" "$revisions/target/release/ringfort" "$revisions/$commit/"
+    target=$(target_folder)/revisions
+    if CARGO_TARGET_DIR=$target cargo build --release --quiet --workspace --bins --manifest-path "$tree/Cargo.toml" >&2; then
+      # An interrupted copy must not pass for a build.
+      partial=$revisions/$commit.$$
+      mkdir -p "$partial"
+      cp "$target"/release/ringfort{,-loadgen} "$partial" && mv -T "$partial" "$revisions/$commit"
+      rm -rf "$partial"
     fi
     git -C "$top" worktree remove --force "$tree"
   fi

@@ -17,3 +17,14 @@ def target_folder() -> Path:
 def bin_folder() -> Path:
     """The folder of the binaries to run: RINGFORT_BIN, or else that of the release build."""
     return _ask("bin_folder")
+
+
+def cache_folder() -> Path:
+    """The folder of what outlasts `cargo clean`."""
+    return _ask("cache_folder")
+
+
+def build_release() -> Path:
+    """Builds the binaries to run, unless RINGFORT_BIN names ready ones, and returns their folder."""
+    _ask("build_release")
+    return bin_folder()

@@ -16,3 +16,6 @@ bin_folder() { realpath -m "${RINGFORT_BIN:-$(target_folder)/release}"; }
 
 # Builds the binaries of bin_folder, unless RINGFORT_BIN names ready ones.
 build_release() { [ -n "${RINGFORT_BIN:-}" ] || (cd "$top" && cargo build --release --locked); }
+
+# Prints the folder of what outlasts `cargo clean`: builds of releases, installed servers, verdicts of the release check.
+cache_folder() { realpath -m "${XDG_CACHE_HOME:-$HOME/.cache}/ringfort"; }

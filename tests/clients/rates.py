@@ -31,8 +31,7 @@ def compare(name: str, command: list[str], goals: Goals, rounds: int, waiting: i
     # An uncounted first round loads the scripts and warms up the client.
     done = subprocess.run([*command, str(rounds + 1), str(SECONDS), text], check=False, stdout=subprocess.PIPE, timeout=600)
     if done.returncode != 0:
-        print(f"{name:9} FAILED with exit code {done.returncode}", flush=True)
-        return False
+        raise SystemExit(f"{name:9} FAILED with exit code {done.returncode}")
     untagged, long, tagged, unsharded = zip(*map(json.loads, done.stdout.splitlines()[1:]), strict=True)
     figures = [
         ("jobs/s without a tag", untagged, 0, goals.untagged),
