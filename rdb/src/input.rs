@@ -8,7 +8,11 @@
 //! 110000TT                       a special string: TT 0 to 2 an integer of 1, 2 or 4 bytes, 3 LZF data
 //! ```
 
-use crate::{ReadError, lzf, texts::Text};
+use crate::{
+    ReadError, lzf,
+    packed::{Resume, Unpack, read_listpack, resume_listpack},
+    texts::Text,
+};
 
 /// A cursor over the unread input, with the limits for decoding it.
 #[derive(Debug, Clone)]
@@ -21,6 +25,8 @@ pub(crate) struct Input<'a> {
     pub(crate) packed_bytes_max: usize,
     /// Whether a whole stream may have [released](crate::StreamPending::is_released) entries.
     pub(crate) takes_released: bool,
+    /// Whether a listpack may have [short](crate::packed::Backlen::Short) backlens.
+    pub(crate) takes_short_backlens: bool,
 }
 
 enum Len {
@@ -35,7 +41,18 @@ impl<'a> Input<'a> {
             expanded_bytes_left: expanded_bytes_max,
             packed_bytes_max: usize::MAX,
             takes_released: false,
+            takes_short_backlens: true,
         }
+    }
+
+    /// The decoder for a whole listpack of this input.
+    pub(crate) fn listpack_decoder(&self) -> Unpack {
+        if self.takes_short_backlens { read_listpack::<true> } else { read_listpack::<false> }
+    }
+
+    /// The decoder for a part of a listpack of this input.
+    pub(crate) fn listpack_part_decoder(&self) -> Resume {
+        if self.takes_short_backlens { resume_listpack::<true> } else { resume_listpack::<false> }
     }
 
     /// Returns the number of unread bytes.

@@ -17,6 +17,8 @@ mod error;
 pub mod file;
 pub mod functions;
 mod input;
+#[doc(hidden)]
+pub mod internal;
 mod lzf;
 mod number;
 mod packed;

@@ -10,6 +10,7 @@ mod ziplist;
 mod zipmap;
 
 pub(crate) use intset::resume_intset;
+pub use listpack::Backlen;
 pub(crate) use listpack::{read_listpack, resume_listpack, write_listpack};
 pub(crate) use ziplist::{read_ziplist, resume_ziplist};
 pub(crate) use zipmap::read_zipmap;

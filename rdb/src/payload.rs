@@ -103,6 +103,7 @@ pub struct Parts<'a> {
     expanded_bytes_max: usize,
     /// Whether the payload was opened by [`Parts::extended`].
     is_extended: bool,
+    pub(crate) takes_short_backlens: bool,
     next: Next<'a>,
 }
 
@@ -133,6 +134,7 @@ impl<'a> Parts<'a> {
                 rest,
                 expanded_bytes_max,
                 is_extended: false,
+                takes_short_backlens: true,
                 next: Next::Type,
             })
         };
@@ -234,6 +236,7 @@ impl Iterator for Parts<'_> {
     fn next(&mut self) -> Option<Self::Item> {
         let mut input = Input::new(self.rest, self.expanded_bytes_max);
         input.packed_bytes_max = PACKED_BYTES_MAX;
+        input.takes_short_backlens = self.takes_short_backlens;
         let part = self.read(&mut input);
         self.rest = &self.rest[self.rest.len() - input.left()..];
         part.map_err(PayloadError::Value).transpose()

@@ -8,7 +8,7 @@ mod stream;
 use crate::{
     Dialect, ReadError, Value,
     input::Input,
-    packed::{read_listpack, read_ziplist, read_zipmap},
+    packed::{read_ziplist, read_zipmap},
 };
 use packed::Packed;
 
@@ -61,7 +61,7 @@ fn counted(code: u8) -> Option<ReadCounted> {
             |input, len| sorted_set(input, len, |input| input.u64().map(f64::from_bits)).map(Value::SortedSet)
         }
         14 => |input, len| quicklist(input, len, read_ziplist, false).map(Value::List),
-        18 => |input, len| quicklist(input, len, read_listpack, true).map(Value::List),
+        18 => |input, len| quicklist(input, len, input.listpack_decoder(), true).map(Value::List),
         _ => return None,
     })
 }

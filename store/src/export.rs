@@ -4,6 +4,7 @@
 
 use std::io::{self, Write};
 
+use ringfort_rdb::internal::Backlen;
 use ringfort_rdb::write::{self, code, file};
 
 use crate::{
@@ -11,7 +12,7 @@ use crate::{
     commands::{Encoding, serialize},
     record::Kind,
     task::{Pace, at_once},
-    types::value::Value,
+    types::{element::Digits, large::Body, value::Value},
 };
 
 /// Bytes of records that are collected for one write.
@@ -46,11 +47,39 @@ impl Store {
         totals: &mut Exported,
         out: &mut dyn Write,
     ) -> io::Result<()> {
-        if format == file::Format::Common && self.has_expiring_fields() {
+        let mut export = Export { format, backlen: Backlen::Padded, on_backlen_dependent: &mut |_, _| {} };
+        export.write(self, now_ms, totals, out)
+    }
+}
+
+/// How keys are written to a file.
+pub struct Export<'a> {
+    /// The version of the file.
+    pub format: file::Format,
+    /// The width of the backlens in its streams.
+    pub backlen: Backlen,
+    /// Receives the database and the name of each key that only servers with that width can read.
+    pub on_backlen_dependent: &'a mut dyn FnMut(u8, &[u8]),
+}
+
+impl Export<'_> {
+    /// Writes the keys of `store`, as [`Store::export`] describes.
+    ///
+    /// # Errors
+    /// Writing to `out` has failed, or the format cannot hold a value.
+    pub fn write(
+        &mut self,
+        store: &Store,
+        now_ms: u64,
+        totals: &mut Exported,
+        out: &mut dyn Write,
+    ) -> io::Result<()> {
+        let encoding = Encoding::File(self.format, self.backlen);
+        if self.format == file::Format::Common && store.has_expiring_fields() {
             return Err(io::Error::other("the format of the file cannot hold hash fields that expire"));
         }
         let mut buffer = Vec::with_capacity(2 * BUFFER_BYTES);
-        for (number, database) in self.databases().iter() {
+        for (number, database) in store.databases().iter() {
             // A server refuses a file that selects a database above its `databases`, even an empty one.
             let mut unselected = Some(number);
             let mut select =
@@ -65,10 +94,12 @@ impl Store {
                     file::key(expires_ms, code::STRING, key, &mut buffer);
                     write::text(string, &mut buffer);
                 } else {
-                    let encoded = at_once(serialize(record.value(), now_ms, Encoding::File(format), &mut {
-                        Pace::UNLIMITED
-                    }))
-                    .map_err(|_| io::Error::other("a value cannot be encoded"))?;
+                    if depends_on_backlen(record.value()) {
+                        (self.on_backlen_dependent)(number, key);
+                    }
+                    let encoded =
+                        at_once(serialize(record.value(), now_ms, encoding, &mut { Pace::UNLIMITED }))
+                            .map_err(|_| io::Error::other("a value cannot be encoded"))?;
                     let Some((&code, value)) = encoded.as_deref().and_then(<[u8]>::split_first) else {
                         totals.locks += 1;
                         continue;
@@ -90,6 +121,15 @@ impl Store {
         }
         flush(&mut buffer, out)
     }
+}
+
+/// Whether a value's encoding differs between the widths of backlens. Only streams are written as listpacks.
+fn depends_on_backlen(value: Value<'_>) -> bool {
+    let Value::Large(Body::Stream(stream)) = value else { return false };
+    stream.entries.entries_at(0).any(|entry| {
+        let mut elements = entry.fields().1.flat_map(<[_; 2]>::from);
+        elements.any(|element| Backlen::matters_for(element.text(&mut Digits::default()).len()))
+    })
 }
 
 fn flush(buffer: &mut Vec<u8>, out: &mut dyn Write) -> io::Result<()> {

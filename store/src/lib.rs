@@ -70,6 +70,12 @@ pub use snapshot::snapshot_bytes;
 pub use task::Task;
 pub use types::Thresholds;
 pub use types::lock::LockTokens;
+
+/// What Ringfort's other crates need, and other programs are not offered.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::export::Export;
+}
 pub use types::stream::{GroupState, StreamId};
 
 /// Maximum length of a key that a write accepts, in bytes. The limit keeps a record's header small, and bounds an index

@@ -16,7 +16,8 @@
 //! ```
 //!
 //! Each element is followed by its own length (Redis's *backlen*), for traversing backwards. It has 7 bits per byte,
-//! the most significant first, and every byte but the first has its top bit set.
+//! the most significant first, and every byte but the first has its top bit set. For three lengths, servers
+//! differ in its [width](Backlen).
 
 use super::{Position, check_len, int};
 use crate::{ReadError, Texts, number::parse_i64, texts::Text};
@@ -24,11 +25,31 @@ use crate::{ReadError, Texts, number::parse_i64, texts::Text};
 const DAMAGED: ReadError = ReadError::Damaged("a listpack");
 const HEAD_BYTES: usize = 6;
 
-pub(crate) fn read_listpack(bytes: &[u8], out: &mut Texts) -> Result<(), ReadError> {
-    resume_listpack(bytes, &mut Position::default(), usize::MAX, out).map(drop)
+/// The width of the backlen after an element of exactly 2^14 - 1, 2^21 - 1 or 2^28 - 1 bytes.
+///
+/// A server reads only its own width, and the RDB version does not say which one a file has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Backlen {
+    /// With a leading zero byte, as Redis before 8.8 and Valkey before 9.1 write it.
+    Padded,
+    /// Without that byte, as later versions write it.
+    Short,
 }
 
-pub(crate) fn resume_listpack(
+impl Backlen {
+    /// Whether the two widths differ for a string of `len` bytes.
+    pub fn matters_for(len: usize) -> bool {
+        // Strings of the sizes in question have a header of 5 bytes.
+        has_two_backlens(len.saturating_add(5))
+    }
+}
+
+/// Decodes a listpack. Without `TAKES_SHORT`, a [`Backlen::Short`] counts as damage.
+pub(crate) fn read_listpack<const TAKES_SHORT: bool>(bytes: &[u8], out: &mut Texts) -> Result<(), ReadError> {
+    resume_listpack::<TAKES_SHORT>(bytes, &mut Position::default(), usize::MAX, out).map(drop)
+}
+
+pub(crate) fn resume_listpack<const TAKES_SHORT: bool>(
     bytes: &[u8],
     at: &mut Position,
     len_max: usize,
@@ -45,7 +66,9 @@ pub(crate) fn resume_listpack(
             return Ok(false);
         }
         let (text, element_len) = element(rest).ok_or(DAMAGED)?;
-        let (len_bytes, len_len) = backlen(element_len);
+        let is_short = TAKES_SHORT && rest.get(element_len) != Some(&0);
+        let (len_bytes, len_len) =
+            backlen(element_len, if is_short { Backlen::Short } else { Backlen::Padded });
         rest = rest[element_len..].strip_prefix(&len_bytes[..len_len]).ok_or(DAMAGED)?;
         out.push_text(&text);
         at.advance(element_len + len_len);
@@ -77,15 +100,15 @@ fn element(bytes: &[u8]) -> Option<(Text<'_>, usize)> {
 }
 
 /// Encodes an element's backlen. Returns a buffer and the number of its bytes that are used.
-fn backlen(element_len: usize) -> ([u8; 5], usize) {
-    // Redis adds a byte at 2^14 - 1, 2^21 - 1, ..., one value earlier than necessary. We must match it.
-    let groups = match element_len {
-        0..=0x7f => 1,
-        0x80..0x3fff => 2,
-        0x3fff..0x1f_ffff => 3,
-        0x1f_ffff..0xfff_ffff => 4,
+fn backlen(element_len: usize, width: Backlen) -> ([u8; 5], usize) {
+    let needed = match element_len {
+        0..0x80 => 1,
+        0x80..0x4000 => 2,
+        0x4000..0x20_0000 => 3,
+        0x20_0000..0x1000_0000 => 4,
         _ => 5,
     };
+    let groups = needed + usize::from(width == Backlen::Padded && has_two_backlens(element_len));
     let mut bytes = [0; 5];
     for (at, byte) in bytes[..groups].iter_mut().enumerate() {
         let group = (element_len >> (7 * (groups - 1 - at))) as u8 & 0x7f;
@@ -94,8 +117,12 @@ fn backlen(element_len: usize) -> ([u8; 5], usize) {
     (bytes, groups)
 }
 
+fn has_two_backlens(element_len: usize) -> bool {
+    matches!(element_len, 0x3fff | 0x1f_ffff | 0xfff_ffff)
+}
+
 /// Encodes strings as a listpack. A string that is a canonical integer is stored as an integer.
-pub(crate) fn write_listpack(texts: &Texts) -> Vec<u8> {
+pub(crate) fn write_listpack(texts: &Texts, width: Backlen) -> Vec<u8> {
     let mut out = vec![0; HEAD_BYTES];
     for text in texts {
         let start = out.len();
@@ -113,7 +140,7 @@ pub(crate) fn write_listpack(texts: &Texts) -> Vec<u8> {
                 out.extend_from_slice(text);
             }
         }
-        let (bytes, len) = backlen(out.len() - start);
+        let (bytes, len) = backlen(out.len() - start, width);
         out.extend_from_slice(&bytes[..len]);
     }
     out.push(0xff);
@@ -140,7 +167,7 @@ fn write_int(n: i64, out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
-    use super::{read_listpack, write_listpack};
+    use super::{Backlen, backlen, read_listpack, write_listpack};
     use crate::Texts;
 
     #[test]
@@ -155,12 +182,29 @@ mod tests {
         {
             texts.push(&vec![b'x'; len]);
         }
-        let bytes = write_listpack(&texts);
-        let mut again = Texts::default();
-        assert_eq!(read_listpack(&bytes, &mut again), Ok(()));
-        assert!(again == texts);
-        for cut in 0..100 {
-            assert!(read_listpack(&bytes[..cut], &mut Texts::default()).is_err(), "cut at {cut}");
+        for width in [Backlen::Padded, Backlen::Short] {
+            let bytes = write_listpack(&texts, width);
+            let mut again = Texts::default();
+            assert_eq!(read_listpack::<true>(&bytes, &mut again), Ok(()));
+            assert!(again == texts);
+            assert_eq!(read_listpack::<false>(&bytes, &mut again).is_ok(), width == Backlen::Padded);
+            for cut in 0..100 {
+                assert!(read_listpack::<true>(&bytes[..cut], &mut Texts::default()).is_err(), "cut at {cut}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_widths_differ_by_a_leading_zero_at_three_lengths() {
+        for groups in 2..=4 {
+            let len = (1 << (7 * groups)) - 1;
+            for (width, first, bytes_len) in
+                [(Backlen::Short, 0x7f, groups), (Backlen::Padded, 0, groups + 1)]
+            {
+                let (bytes, used) = backlen(len, width);
+                assert_eq!(bytes[..used], [first, 0xff, 0xff, 0xff, 0xff][..bytes_len]);
+            }
+            assert_eq!([6, 5, 4].map(|less| Backlen::matters_for(len - less)), [false, true, false]);
         }
     }
 }

@@ -9,6 +9,7 @@ pub struct StreamPieces<'a> {
     cursor: Cursor,
     rest: &'a [u8],
     expanded_bytes_max: usize,
+    takes_short_backlens: bool,
 }
 
 impl<'a> Parts<'a> {
@@ -28,6 +29,7 @@ impl<'a> Parts<'a> {
             cursor: Cursor::new(format, self.is_extended),
             rest,
             expanded_bytes_max: self.expanded_bytes_max,
+            takes_short_backlens: self.takes_short_backlens,
         })
     }
 }
@@ -50,6 +52,7 @@ impl Iterator for StreamPieces<'_> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let mut input = Input::new(self.rest, self.expanded_bytes_max);
+        input.takes_short_backlens = self.takes_short_backlens;
         let piece = self.cursor.read(&mut input);
         self.rest = &self.rest[self.rest.len() - input.left()..];
         piece.map_err(PayloadError::Value).transpose()

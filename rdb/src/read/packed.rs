@@ -4,7 +4,7 @@ use super::collections::{expiring_listpack, packed_hash, packed_set, packed_sort
 use crate::{
     Dialect, ReadError, Texts, Value,
     input::Input,
-    packed::{Position, Resume, resume_intset, resume_listpack, resume_ziplist},
+    packed::{Position, Resume, resume_intset, resume_ziplist},
     texts::Text,
 };
 
@@ -31,10 +31,10 @@ impl Packed {
         let resume: Resume = match (code, dialect) {
             (10 | 12 | 13, _) => resume_ziplist,
             (11, _) => resume_intset,
-            (16 | 17 | 20, _) | (23, Dialect::Redis) => resume_listpack,
+            (16 | 17 | 20, _) | (23, Dialect::Redis) => input.listpack_part_decoder(),
             (25, Dialect::Redis) => {
                 let _earliest_expiry = input.u64()?;
-                resume_listpack
+                input.listpack_part_decoder()
             }
             _ => return Ok(None),
         };
@@ -93,7 +93,12 @@ impl PackedParts<'_> {
 #[cfg(test)]
 mod tests {
     use super::PART_LEN;
-    use crate::{Texts, Value, packed::write_listpack, payload::Parts, write};
+    use crate::{
+        Texts, Value,
+        packed::{Backlen, write_listpack},
+        payload::Parts,
+        write,
+    };
 
     #[test]
     fn every_encoding_is_read_in_parts() {
@@ -107,7 +112,8 @@ mod tests {
             ziplist
                 .extend((0..len).flat_map(|n| [if n == 0 { 0 } else { 4 }, 0xc0, n as u8, (n >> 8) as u8]));
             ziplist.push(0xff);
-            for (code, packed) in [(10, ziplist), (11, intset), (20, write_listpack(&texts))] {
+            for (code, packed) in [(10, ziplist), (11, intset), (20, write_listpack(&texts, Backlen::Padded))]
+            {
                 let mut payload = vec![code];
                 write::text(&packed, &mut payload);
                 write::seal(11, &mut payload);

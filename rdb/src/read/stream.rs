@@ -16,7 +16,6 @@ use crate::{
     ReadError, Stream, StreamId, StreamPending, Texts,
     input::Input,
     number::parse_i64,
-    packed::read_listpack,
     stream::{Piece, StreamEntries},
     texts::TextsIter,
 };
@@ -77,6 +76,7 @@ pub(super) fn read_block(input: &mut Input<'_>, after: StreamId) -> Result<Strea
     }
     let base = input.text()?.with(|id| id.try_into().map(StreamId::from_be_bytes)).map_err(|_| BLOCK)?;
     let (mut all, mut entries) = (Texts::default(), StreamEntries::default());
+    let read_listpack = input.listpack_decoder();
     input.text()?.with(|bytes| read_listpack(bytes, &mut all))?;
     let texts = &mut all.iter();
     let (valid, deleted, fields_len) = (count(texts)?, count(texts)?, count(texts)?);

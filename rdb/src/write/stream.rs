@@ -8,7 +8,11 @@
 //! consumers of each group, and [`no_producers`] follows the groups.
 
 use super::{len, text};
-use crate::{Stream, StreamEntries, StreamGroup, StreamId, Texts, packed::write_listpack, texts::TextsIter};
+use crate::{
+    Stream, StreamEntries, StreamGroup, StreamId, Texts,
+    packed::{Backlen, write_listpack},
+    texts::TextsIter,
+};
 
 /// Maximum number of entries in a block, the same as the servers' default.
 const BLOCK_LEN: usize = 100;
@@ -26,10 +30,14 @@ pub fn code(has_consumers: bool) -> u8 {
 
 /// Writes entries as blocks, and returns the number of blocks.
 pub fn blocks(entries: &StreamEntries, out: &mut Vec<u8>) -> u64 {
+    blocks_of_width(entries, Backlen::Padded, out)
+}
+
+pub(crate) fn blocks_of_width(entries: &StreamEntries, width: Backlen, out: &mut Vec<u8>) -> u64 {
     let blocks = split_into_blocks(entries);
     for (id, entries) in &blocks {
         text(&id.to_be_bytes(), out);
-        text(&write_listpack(&block(*id, entries)), out);
+        text(&write_listpack(&block(*id, entries), width), out);
     }
     blocks.len() as u64
 }

@@ -223,8 +223,12 @@ impl Estimator<'_> {
                 0
             }
             (Command::Restore, [key, _, payload, ..]) => {
-                let stream = open_stream(payload).map(|(_, pieces)| stream::restored_bytes(pieces));
-                self.replacing_growth_max(key, stream.unwrap_or_else(|| restored_bytes(payload)))
+                let stream =
+                    open_stream(payload, self.store.level).map(|(_, pieces)| stream::restored_bytes(pieces));
+                self.replacing_growth_max(
+                    key,
+                    stream.unwrap_or_else(|| restored_bytes(payload, self.store.level)),
+                )
             }
             (Command::Put, [key, change]) => {
                 let old_bytes = self.record_of(key).map_or(0, Record::logical_bytes);
@@ -373,8 +377,8 @@ fn share(bytes: u64, count: usize, len: usize) -> u64 {
 
 /// An upper bound on the bytes of a RESTORE payload's entries and expiry. For a long payload it is extrapolated from
 /// the first entries.
-fn restored_bytes(payload: &[u8]) -> u64 {
-    let Ok(mut parts) = open_payload(payload) else { return 0 };
+fn restored_bytes(payload: &[u8], level: u16) -> u64 {
+    let Ok(mut parts) = open_payload(payload, level) else { return 0 };
     let cost = |text: &[u8]| Element::new(text).encoded_len();
     let (mut bytes, mut trees) = (0, LOGICAL_TIMED_BYTES);
     while bytes < SAMPLE_BYTES

@@ -2,6 +2,7 @@
 
 use ringfort_rdb::{
     self as rdb, PayloadError, ReadError,
+    internal::Backlen,
     payload::{Checksum, Foreign, Parts, StreamPieces},
     write::{self, code, file::Format},
 };
@@ -64,10 +65,19 @@ pub(crate) enum Encoding {
     /// A payload of DUMP, in the oldest format that loses nothing. It must fit in a reply.
     Payload,
     /// A file of this format. The value may have any size.
-    File(Format),
+    File(Format, Backlen),
 }
 
 impl Encoding {
+    /// The width of the backlens in a stream. DUMP does not know its reader, and a script may store its payload, so it
+    /// keeps the width that every version of Ringfort writes and reads.
+    pub(in crate::commands) fn backlen(self) -> Backlen {
+        match self {
+            Self::Payload => Backlen::Padded,
+            Self::File(_, width) => width,
+        }
+    }
+
     /// Fails if `out` has become too long.
     pub(in crate::commands) fn check_len(self, out: &[u8]) -> Done {
         if self == Self::Payload && REPLY_BYTES_MAX < out.len() {
@@ -118,7 +128,7 @@ pub(crate) async fn serialize(
             serialize_all(start(&[code::SET], len), value.set()?.iter(), text, pace).await
         }
         Value::Large(Body::Hash(hash))
-            if hash.first_expiry().is_some() && encoding == Encoding::File(Format::Valkey) =>
+            if hash.first_expiry().is_some() && matches!(encoding, Encoding::File(Format::Valkey, _)) =>
         {
             let entry = |(field, value, expiry): Field<'_>, out: &mut Vec<u8>| {
                 text(field, out);
@@ -259,14 +269,20 @@ pub(crate) fn restore(
 }
 
 /// Opens a payload, to estimate its size. Rejects a stream, which must be read in pieces.
-pub(crate) fn open_payload(payload: &[u8]) -> Result<Parts<'_>, CommandError> {
-    divisible(Parts::extended(payload, PART_BYTES_MAX)?)
+pub(crate) fn open_payload(payload: &[u8], level: u16) -> Result<Parts<'_>, CommandError> {
+    divisible(for_level(Parts::extended(payload, PART_BYTES_MAX)?, level))
 }
 
 /// Opens a stream's payload, to estimate its size. Returns `None` if it is malformed or has another type.
-pub(crate) fn open_stream(payload: &[u8]) -> Option<(Parts<'_>, StreamPieces<'_>)> {
-    let parts = Parts::extended(payload, PART_BYTES_MAX).ok()?;
+pub(crate) fn open_stream(payload: &[u8], level: u16) -> Option<(Parts<'_>, StreamPieces<'_>)> {
+    let parts = for_level(Parts::extended(payload, PART_BYTES_MAX).ok()?, level);
     parts.stream().map(|pieces| (parts, pieces))
+}
+
+/// Makes a payload reject the backlens that older replicas of a partition at `level` reject.
+fn for_level(mut parts: Parts<'_>, level: u16) -> Parts<'_> {
+    rdb::internal::take_short_backlens(&mut parts, level >= level::internal::LISTPACK_WIDTHS);
+    parts
 }
 
 /// Rejects at once a payload that could otherwise be rejected only after long work.
@@ -305,6 +321,7 @@ fn unsupported(foreign: &Foreign) -> CommandError {
 
 /// Verifies the checksum of an opened payload, builds its value, and replies OK.
 async fn decode(parts: Parts<'_>, inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<Restored, CommandError> {
+    let parts = for_level(parts, inputs.look(|reader| reader.store().level));
     // Streams and expiring fields need feature level `SCRIPTS`. Below it they must be rejected, as older replicas do.
     let has_timed = level::SCRIPTS <= inputs.look(|reader| reader.store().level);
     if let Some(pieces) = parts.stream().filter(|_| has_timed) {

@@ -2,6 +2,7 @@
 
 use ringfort_rdb::{
     PayloadError, ReadError, StreamEntries, StreamPending, Texts,
+    internal::stream_blocks,
     payload::StreamPieces,
     stream::Piece,
     write::{self, file::Format, stream as form},
@@ -54,13 +55,13 @@ pub(in crate::commands) async fn serialize(
             batch.push(entry.id, &texts);
             bytes += entry.sum().bytes;
         }
-        blocks += form::blocks(&batch, &mut out);
+        blocks += stream_blocks(&batch, encoding.backlen(), &mut out);
         spend(encoding, &out, batch.len() * SEARCH + bytes as usize / BYTES_PER_STEP, pace)?.await;
     }
     // The number of blocks is known only now, so the header is inserted in front of them.
     let has_released = stream.groups.has_released() && encoding == Encoding::Payload;
     let has_active_times = stream.groups.has_consumers() || stream.groups.has_released();
-    let has_active_times = has_active_times && encoding != Encoding::File(Format::Common);
+    let has_active_times = has_active_times && !matches!(encoding, Encoding::File(Format::Common, _));
     let mut head = vec![if has_released { form::CODE_WITH_RELEASED } else { form::code(has_active_times) }];
     write::len(blocks, &mut head);
     out.splice(..0, head);
@@ -104,7 +105,7 @@ async fn serialize_group(
     write::len(len as u64 + u64::from(owner.is_some()), out);
     for (name, consumer) in consumers.chain(owner.as_deref().map(|name| (name, Consumer::NOBODY))) {
         match encoding {
-            Encoding::File(Format::Common) => form::consumer_of_7_0(name, consumer.seen_ms, out),
+            Encoding::File(Format::Common, _) => form::consumer_of_7_0(name, consumer.seen_ms, out),
             _ => form::consumer(name, consumer.seen_ms, consumer.active_ms, out),
         }
         spend(encoding, out, 2 * SEARCH, pace)?.await;

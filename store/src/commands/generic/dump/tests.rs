@@ -318,3 +318,36 @@ fn the_values_in_files_of_redis_and_valkey_are_restored() {
         }
     }
 }
+
+#[test]
+fn short_backlens_are_restored_only_from_their_level_on() {
+    let text = vec![b'x'; 16_378];
+    // A listpack of the text and the integer 1.
+    let listpack =
+        [&16_394_u32.to_le_bytes()[..], &[2, 0, 0xf0, 0xfa, 0x3f, 0, 0], &text, &[0x7f, 0xff, 1, 1, 0xff]];
+    let mut packed = Vec::new();
+    write::text(&listpack.concat(), &mut packed);
+    let [hash, sorted_set, set, list] =
+        [&[16][..], &[17], &[20], &[18, 1, 2]].map(|head| [head, &packed].concat());
+
+    let (mut entries, mut stream) = (rdb::StreamEntries::default(), vec![19, 1]);
+    let id = rdb::StreamId { ms: 1, seq: 1 };
+    entries.push(id, &[&b"f"[..], &text].into_iter().collect::<rdb::Texts>());
+    rdb::internal::stream_blocks(&entries, rdb::internal::Backlen::Short, &mut stream);
+    write::stream::counters(1, [id, id, rdb::StreamId::MIN], 1, &mut stream);
+    write::len(0, &mut stream);
+
+    for value in [hash, sorted_set, set, list, stream] {
+        let payload = sealed(11, &value);
+        for old in [level::SCRIPTS, level::BOUNDS] {
+            assert_eq!(restore(&mut at_level(old), "0", &payload, ""), "-ERR Bad data format");
+        }
+        let mut session = at_level(level::internal::LISTPACK_WIDTHS);
+        assert_eq!(restore(&mut session, "0", &payload, ""), "+OK");
+        // The tools decode a value and encode it again, so they can load it into an older cluster.
+        let encoded = dump(&rdb::restore(&payload, usize::MAX).unwrap(), Dialect::Redis);
+        for payload in [dumped(&mut session), encoded] {
+            assert_eq!(restore(&mut at_level(level::BOUNDS), "0", &payload, ""), "+OK");
+        }
+    }
+}
