@@ -88,6 +88,7 @@ mod index;
 mod mem_disk;
 pub(crate) mod names;
 mod pinned;
+mod read_only;
 mod record;
 mod recover;
 mod rewrite;
@@ -108,6 +109,7 @@ pub use disk::{Disk, DiskFile, FsDisk, FsFile};
 pub use error::LogError;
 pub use mem_disk::{CrashImage, MemDisk, MemFile};
 pub(crate) use pinned::{Pinned, PinnedDecoder, PinnedPart};
+pub(crate) use read_only::ReadOnlyDisk;
 pub use rewrite::{REWRITE_BYTES_MAX, REWRITE_SCAN_MAX, RewriteJob, RewriteRead};
 pub use snapshot::{
     CHUNK_BYTES_MAX, CONF_BYTES_MAX, IncomingSnapshot, SnapshotFiles, SnapshotHeader, SnapshotJob,
@@ -576,6 +578,11 @@ impl<D: Disk> Log<D> {
     #[must_use]
     pub fn term(&self, group: u16, index: u64) -> Option<u64> {
         self.index.groups.get(group)?.term(index)
+    }
+
+    /// Returns the written hard state of `group`, or `None` for an unknown group.
+    pub(crate) fn hard_state(&self, group: u16) -> Option<HardState> {
+        self.index.groups.get(group).map(|live| live.hard_state.value)
     }
 
     /// Returns the written state of `group`, as recovery would, or `None` for an unknown group.

@@ -14,9 +14,11 @@
 
 pub(super) mod layout;
 mod rebuild;
+mod stopped;
 
 pub(crate) use rebuild::delete_data;
 pub(super) use rebuild::set_aside;
+pub(crate) use stopped::StoppedFolder;
 
 use crate::failpoint::{self, Point};
 use crate::files::{self, PathContext as _};

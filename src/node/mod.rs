@@ -28,7 +28,7 @@ use crate::worker::shell::{self, Inbox, Input, ShellOptions};
 use anyhow::Context as _;
 use control::Control;
 use folder::Folder;
-pub(crate) use folder::{delete_data, kept_map, owner, read_map};
+pub(crate) use folder::{StoppedFolder, delete_data, kept_map, owner, read_map};
 use metrics::Metrics;
 use ringfort_net::http;
 use ringfort_net::page::{self, Page};

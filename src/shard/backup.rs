@@ -7,6 +7,13 @@
 mod cut;
 mod pause;
 mod replay;
+mod stored;
+
+/// What the command line and the simulator need, and other programs are not offered.
+#[doc(hidden)]
+pub mod internal {
+    pub use super::stored::{StoredCut, StoredLog, StoredPartitions, StoredReplica};
+}
 
 pub use cut::{Probe, is_cut};
 pub(super) use pause::CommitPause;

@@ -39,6 +39,7 @@
 mod announcements;
 mod backups;
 mod clients;
+mod commit_records;
 mod digests;
 mod disk_health;
 mod durability;
@@ -544,6 +545,9 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Returns the job that makes the log durable at a planned stop.
     pub fn last_sync(&mut self) -> SyncJob<D> {
+        if let Err(error) = self.record_commits() {
+            tracing::warn!(%error, "the last commit indexes are not written to the log");
+        }
         self.log.borrow_mut().last_sync_job()
     }
 
@@ -663,6 +667,7 @@ impl<D: Disk> WorkerCore<D> {
         }
         if self.ticks.is_multiple_of(PUBLISH_TICKS) {
             self.process_quarantined()?;
+            self.record_commits()?;
             self.advance_durability();
             self.report_working();
             self.finish_transactions(PUBLISH_TICKS * TICK_MS, now);
@@ -718,7 +723,7 @@ impl<D: Disk> WorkerCore<D> {
                 self.snapshots.request(id);
             }
         }
-        // This is the periodic sync of `buffered` mode. In `fsync` mode there is nothing left to sync.
+        // This is the periodic sync of `buffered` mode. In `fsync` mode only commit indexes are left to sync.
         self.sync();
         Ok(())
     }

@@ -280,7 +280,8 @@ fn distributed_transactions() {
 /// Runs only seeds with backups; see `world/backups.rs`. FIRST may name a seed of any mode.
 #[test]
 fn backups() {
-    let events: [Event; 3] = [
+    let events: [Event; 4] = [
+        ("a transaction that the backup of a folder completed", |report| report.completed_offline),
         ("a cut that paused commits", |report| report.paused_cuts),
         ("a pinned snapshot", |report| report.pinned_snapshots),
         ("a partition that a backup rebuilt", |report| report.rebuilt),

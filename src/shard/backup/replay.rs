@@ -6,10 +6,11 @@ use crate::shard::machine::{MachineRestorer, PartitionMachine, Turns};
 use crate::shard::raft::ENTRY_NORMAL;
 use ringfort_ring::{PartitionCount, PartitionId};
 use ringfort_wire::entry::Entry;
+use ringfort_wire::request::Status;
 use ringfort_wire::{GroupId, level};
 
 /// Steps of freeing deleted keys for each piece, which a replica would take between its turns.
-const RECLAIM_STEPS: usize = 64;
+pub(super) const RECLAIM_STEPS: usize = 64;
 
 /// Builds a partition from the bytes that `RINGFORT BACKUP READ` returns.
 #[derive(Debug)]
@@ -43,8 +44,10 @@ impl Replay {
                 *machine = restorer.take().ok_or("there are two snapshots")?.finish()?;
                 Ok(())
             }
-            PinnedPart::Entry { index, kind: ENTRY_NORMAL, data } => apply(machine, &mut turns, index, data)
-                .map_err(|error| format!("entry {index} cannot be applied: {error}")),
+            PinnedPart::Entry { index, kind: ENTRY_NORMAL, data } => {
+                apply(machine, &mut turns, index, data, |_, _| {})
+                    .map_err(|error| format!("entry {index} cannot be applied: {error}"))
+            }
             PinnedPart::Entry { .. } => Ok(()),
         })
     }
@@ -66,16 +69,28 @@ impl Replay {
     }
 }
 
-fn apply(machine: &mut PartitionMachine, turns: &mut Turns, index: u64, data: &[u8]) -> Result<(), String> {
-    if Entry::level_of(data) > level::NEWEST {
-        return Err(level::too_old("this program", level::NEWEST, Entry::level_of(data)));
-    }
-    Entry::check_draft(data).map_err(|other| other.data_message())?;
+/// Applies one entry to its end. `answer` receives the position and the outcome of each operation.
+pub(super) fn apply(
+    machine: &mut PartitionMachine,
+    turns: &mut Turns,
+    index: u64,
+    data: &[u8],
+    mut answer: impl FnMut(usize, Status<'_>),
+) -> Result<(), String> {
+    check_level(data)?;
     loop {
         turns.begin();
-        machine.apply_in_turns(turns, index, data, |_, _| {}).map_err(|error| error.to_string())?;
+        machine.apply_in_turns(turns, index, data, &mut answer).map_err(|error| error.to_string())?;
         if !turns.is_stopped() {
             return Ok(());
         }
     }
+}
+
+/// Fails for an entry that this program might apply differently than the nodes did.
+pub(super) fn check_level(data: &[u8]) -> Result<(), String> {
+    if Entry::level_of(data) > level::NEWEST {
+        return Err(level::too_old("this program", level::NEWEST, Entry::level_of(data)));
+    }
+    Entry::check_draft(data).map_err(|other| other.data_message())
 }

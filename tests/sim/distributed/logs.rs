@@ -4,6 +4,7 @@
 //! further copy of its partition, which is observed after every entry. These copies execute no `Try`, and are never behind
 //! anything that a client or finisher has been told.
 
+use ringfort::shard::backup::internal::StoredCut;
 use ringfort::shard::invariants::{self as laws, HoldView};
 use ringfort::shard::machine::{PartitionMachine, Turns};
 use ringfort_resp::Command;
@@ -63,6 +64,10 @@ struct Attempt {
     runs: BTreeMap<PartitionId, u32>,
     /// The index at which each partition has run the writes.
     run_at: BTreeMap<PartitionId, u64>,
+    /// The partitions for which the decision has writes.
+    writers: BTreeSet<PartitionId>,
+    /// The partition that has logged the decision.
+    home: Option<PartitionId>,
     /// For each hold, by partition and number, the lowest partition in which another hold of the attempt has waited
     /// meanwhile.
     waited: BTreeMap<(PartitionId, u8), PartitionId>,
@@ -105,6 +110,11 @@ impl Logs {
         self.partitions[usize::from(p.0)].index
     }
 
+    /// Whether a partition had holds after the entry at `index`.
+    pub(crate) fn had_holds_at(&self, p: PartitionId, index: u64) -> bool {
+        self.partitions[usize::from(p.0)].held_at.contains(&index)
+    }
+
     /// The digest that a partition had at `index`. Applies its whole log again.
     pub(crate) fn digest_at(&self, count: PartitionCount, p: PartitionId, index: u64) -> u64 {
         let (first, last) = count.slots(p);
@@ -124,6 +134,30 @@ impl Logs {
         self.attempts.iter().try_for_each(|(id, attempt)| {
             let included = attempt.run_at.iter().filter(|(p, at)| **at <= indexes[usize::from(p.0)]);
             laws::undivided_transactions(included.count(), attempt.runs.len()).map_err(|violation| {
+                laws::Violation { what: format!("{}: {id}", violation.what), ..violation }
+            })
+        })
+    }
+
+    /// Checks that the backup of a folder completes only committed attempts, and divides none without saying so.
+    /// `snapshots` has the index of each snapshot in the folder. An attempt is exempt once its home has compacted it.
+    pub(crate) fn check_stored_cut(
+        &self,
+        cut: &StoredCut,
+        snapshots: &BTreeMap<PartitionId, u64>,
+    ) -> laws::CheckResult {
+        self.attempts.iter().try_for_each(|(id, attempt)| {
+            let has_run_by =
+                |p: &PartitionId, index: &u64| attempt.run_at.get(p).is_some_and(|at| at <= index);
+            let is_compacted =
+                attempt.home.is_some_and(|p| snapshots.get(&p).is_none_or(|index| has_run_by(&p, index)));
+            if is_compacted || cut.divided.contains(id) || cut.unverified.contains(id) {
+                return Ok(());
+            }
+            let writers = cut.indexes.iter().filter(|(p, _)| attempt.writers.contains(p));
+            let ran = writers.clone().filter(|(p, index)| has_run_by(p, index)).count();
+            let completed = cut.completed.iter().filter(|(of, _)| of == id).count();
+            laws::undivided_transactions(ran + completed, writers.count()).map_err(|violation| {
                 laws::Violation { what: format!("{}: {id}", violation.what), ..violation }
             })
         })
@@ -178,7 +212,11 @@ impl Logs {
             granted.extract_if(.., |hold| hold.attempt == id && hold.number <= last).collect()
         };
         let ran = match (step, answer) {
-            (Step::Commit { decision, .. }, Some(StepAnswer::Committed)) => {
+            (Step::Commit { decision, writes, .. }, Some(StepAnswer::Committed)) => {
+                attempt.home = Some(p);
+                let with_writes =
+                    decision.chain([(p, *writes)]).filter(|(_, writes)| !writes.as_bytes().is_empty());
+                attempt.writers.extend(with_writes.map(|(writer, _)| writer));
                 self.counts.commits += u64::from(!std::mem::replace(&mut attempt.is_committed, true));
                 for partition in decision.map(|(other, _)| other).chain([p]) {
                     attempt.runs.entry(partition).or_default();

@@ -64,6 +64,9 @@ struct Reading {
 impl World {
     /// Lets the tool take a step, until the faults are healed.
     pub(super) fn use_backups(&mut self) -> Result<(), String> {
+        if self.rng.one_in(64) {
+            self.back_up_a_folder()?;
+        }
         let backup = self.backups.running.take().unwrap_or_else(|| self.start_backup());
         if !self.is_healed && self.now < backup.ends_at && !self.rng.one_in(500) {
             let stage = match backup.stage {
@@ -84,7 +87,7 @@ impl World {
         Ok(())
     }
 
-    fn logs(&self) -> &Logs {
+    pub(super) fn logs(&self) -> &Logs {
         self.invariants.logs.as_ref().expect("runs with backups have transactions")
     }
 

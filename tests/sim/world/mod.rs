@@ -10,6 +10,7 @@ mod durability;
 mod event;
 mod faults;
 mod final_checks;
+mod folder_backups;
 mod folders;
 mod functions;
 mod hubs;

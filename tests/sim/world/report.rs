@@ -101,6 +101,8 @@ pub(crate) struct Report {
     pub(crate) pinned_snapshots: u64,
     /// Partitions that a backup has rebuilt.
     pub(crate) rebuilt: u64,
+    /// Parts of transactions that the backup of a folder has completed.
+    pub(crate) completed_offline: u64,
     /// Writes that passed the fence of a lock.
     pub(crate) fenced_writes: u64,
     /// Writes that a fence refused, and that were sent after a later grant.
@@ -191,6 +193,7 @@ impl Report {
             ("paused_cuts", self.paused_cuts),
             ("pinned_snapshots", self.pinned_snapshots),
             ("rebuilt", self.rebuilt),
+            ("completed offline", self.completed_offline),
             ("fenced_writes", self.fenced_writes),
             ("old_tokens", self.old_tokens),
             ("accepted_reads", self.accepted_reads),
@@ -293,6 +296,7 @@ impl Report {
         self.paused_cuts += other.paused_cuts;
         self.pinned_snapshots += other.pinned_snapshots;
         self.rebuilt += other.rebuilt;
+        self.completed_offline += other.completed_offline;
         self.fenced_writes += other.fenced_writes;
         self.old_tokens += other.old_tokens;
         self.accepted_reads += other.accepted_reads;

@@ -30,7 +30,7 @@ PFCOUNT new:visitors\t:2\\r\\n
 EVALSHA e0e1f9fabfc9d4800c877a703b823ac0578ff8db 1 new:0\t:1\\r\\n
 FCALL new 1 new:0\t:7\\r\\n";
 
-fn entries(folder: &Path) -> Vec<PathBuf> {
+pub(crate) fn entries(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     let mut paths: Vec<_> = entries.map(|entry| entry.expect("an entry").path()).collect();
     paths.sort();

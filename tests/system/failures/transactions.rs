@@ -4,6 +4,7 @@
 //! transaction stands just before or just after its decision until the test goes on.
 
 use crate::commands::scripts::wait_for;
+use crate::operations::backup::folder::{back_up_folder, wait_until_the_folder_has};
 use crate::support::client::{Client, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::eventually;
@@ -158,6 +159,26 @@ fn a_transaction_ends_whole_whatever_becomes_of_its_proxy_or_client() {
     assert_eq!(client.exec(&undecided.increments()), BOTH_ONE);
     assert_eq!(client.exec(&decided.increments()), "*2\r\n:2\r\n:2\r\n");
     cluster.wait_until_digests_are_equal();
+}
+
+#[test]
+fn the_backup_of_a_killed_nodes_folder_has_each_transaction_whole() {
+    let mut cluster = start(Options { workers: 2, ..Options::default() });
+    cluster.wait_until_equal();
+    let [decided, undecided] =
+        [("decided", [2, 9]), ("undecided", [3, 8])].map(|(name, of)| Pair::new(&cluster, name, of));
+    refuse(&cluster, &[0, 1, 2], &["Run"]);
+    let _decided = decided.begin_until(&cluster, "Run");
+    refuse(&cluster, &[0, 1, 2], &["Commit", "Run"]);
+    let _undecided = undecided.begin_until(&cluster, "Commit");
+    (0..3).for_each(|n| wait_until_the_folder_has(&cluster, n, &decided.home));
+    cluster.kill_all();
+    for n in 0..3 {
+        let (content, said) = back_up_folder(&cluster.node_folder(n), &[]).expect("a backup");
+        let keys = [&decided.home, &decided.other, &undecided.home, &undecided.other];
+        assert_eq!(keys.map(|key| content.number(key)), [1, 1, 0, 0], "{said}");
+        assert!(said.contains("decided transactions completed: 1"), "{said}");
+    }
 }
 
 #[test]

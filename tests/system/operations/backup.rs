@@ -1,5 +1,7 @@
 //! `ringfort backup` under transactions and failures. Its files are read by our own reader, and by `redis-server`.
 
+pub(crate) mod folder;
+
 use crate::operations::metrics;
 use crate::operations::operator::ringfort;
 use crate::support::client::{Client, encode};
@@ -17,7 +19,7 @@ const ACCOUNTS: u32 = 24;
 
 /// The keys of a file, by database and name, and its libraries.
 #[derive(Default)]
-struct Content {
+pub(crate) struct Content {
     keys: BTreeMap<(u64, String), (Value, Option<u64>)>,
     libraries: Vec<Vec<u8>>,
 }
@@ -31,7 +33,7 @@ impl Content {
         loop {
             match reader.next_record().expect("an intact file").expect("a whole file") {
                 Record::Key(key) => {
-                    let name = (key.database, String::from_utf8(key.key).expect("text"));
+                    let name = (key.database, key.key.escape_ascii().to_string());
                     assert!(content.keys.insert(name, (key.value, key.expires_ms)).is_none(), "a key twice");
                 }
                 Record::Function(code) => content.libraries.push(code),
@@ -41,7 +43,7 @@ impl Content {
         }
     }
 
-    fn number(&self, key: &str) -> i64 {
+    pub(crate) fn number(&self, key: &str) -> i64 {
         match self.keys.get(&(0, key.to_owned())) {
             Some((Value::String(text), _)) => String::from_utf8_lossy(text).parse().expect("a number"),
             _ => 0,
@@ -213,4 +215,33 @@ fn redis_opens_a_backup_with_every_type() {
     let redis = Process::spawn(&mut command, &cluster.folder.0.join("redis.log"));
     redis.wait_until_it_says("Ready to accept connections");
     assert_eq!(show(&mut Client::connect(address)), expected);
+}
+
+#[test]
+fn streams_get_the_backlens_of_their_server_and_are_named() {
+    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let (mut client, path) = (cluster.client(), cluster.folder.0.join("dump.rdb"));
+    let text = "x".repeat(16_378);
+    for line in
+        ["XADD in-value 1-1 f @", "XADD in-field 1-1 @ v", "XADD harmless 1-1 f @x", "RPUSH harmless-list @"]
+    {
+        assert!(!client.call(&line.replace('@', &text)).starts_with('-'), "{line}");
+    }
+    let (padded, short) = (b"xx\x00\xff\xff", b"xxx\x7f\xff");
+    let expected = client.call("XRANGE in-value - +");
+    for (server, end) in [("redis", padded), ("valkey", padded), ("redis-8.8", short), ("valkey-9.1", short)]
+    {
+        let said = back_up(&cluster, &path, &["--json", "--for", server]);
+        assert!(
+            said.contains("in-value") && said.contains("in-field") && !said.contains("harmless"),
+            "{said}"
+        );
+        let file = std::fs::read(&path).expect("the file");
+        assert_eq!(file.windows(5).filter(|bytes| bytes == end).count(), 2, "{server}");
+    }
+    assert_eq!(client.call("FLUSHALL"), "+OK\r\n");
+    let restored =
+        ringfort(&["restore", &path.to_string_lossy(), "--config", &cluster.config_path().to_string_lossy()]);
+    assert!(restored.status.success(), "{restored:?}");
+    assert_eq!(client.call("XRANGE in-value - +"), expected);
 }

@@ -1,6 +1,6 @@
 //! What an operator uses: the command line, `ringfort up`, status reports and metrics.
 
-mod backup;
+pub(crate) mod backup;
 mod cli;
 mod confirm;
 mod first_hour;

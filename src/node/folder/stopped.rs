@@ -1,0 +1,74 @@
+//! Opens the data folder of a stopped node for reading. Nothing in it is created, repaired or removed.
+
+use super::layout::{self, BOOT_FILE, LOCK_FILE, MAP_FILE, NODE_FILE};
+use super::{BOOT_ID, CLEAN, read_identity, read_map};
+use crate::files::{self, PathContext as _};
+use crate::log::{LastStop, ReadOnlyDisk};
+use crate::shard::skip::Skip;
+use anyhow::Context as _;
+use ringfort_ring::NodeId;
+use ringfort_wire::ClusterMap;
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+/// A data folder on which no node runs.
+#[derive(Debug)]
+pub(crate) struct StoppedFolder {
+    pub(crate) node: NodeId,
+    /// The map that the node has saved last. The meta group's log may lead to a newer one.
+    pub(crate) map: ClusterMap,
+    /// The folder of each worker; at least one.
+    pub(crate) disks: Vec<ReadOnlyDisk>,
+    pub(crate) skips: Vec<Skip>,
+    pub(crate) last_stop: LastStop,
+    pub(crate) is_stop_planned: bool,
+    /// Keeps a node from starting. `None` for a copy of a folder that lacks the lock file.
+    _lock: Option<File>,
+}
+
+impl StoppedFolder {
+    /// Opens the folder at `path`.
+    ///
+    /// # Errors
+    /// A node runs on the folder, it is no data folder of a cluster's member, or it cannot be read.
+    pub(crate) fn open(path: &Path) -> anyhow::Result<Self> {
+        let shown = path.display();
+        let lock = lock_shared(path)?;
+        let identity = read_identity(path)?
+            .with_context(|| format!("{shown} is not the data folder of one node: it has no {NODE_FILE}"))?;
+        anyhow::ensure!(identity.workers != 0, "{shown}/{NODE_FILE} is damaged: it names no worker");
+        let map = read_map(path)?
+            .with_context(|| format!("{shown} has no {MAP_FILE}: its node has not joined a cluster"))?;
+        let boot = files::read_if_present(&path.join(BOOT_FILE))?.unwrap_or_default();
+        let is_stop_planned = boot.ends_with(CLEAN.as_bytes());
+        let is_same_boot = !boot.is_empty() && fs::read(BOOT_ID).is_ok_and(|id| id.trim_ascii() == boot);
+        let logs = layout::generation_path(path, identity.generation);
+        Ok(Self {
+            node: identity.node,
+            map,
+            disks: (0..identity.workers)
+                .map(|worker| ReadOnlyDisk(layout::worker_path(&logs, worker)))
+                .collect(),
+            skips: crate::node::skips::read(path)?,
+            last_stop: if is_stop_planned || is_same_boot { LastStop::Process } else { LastStop::Machine },
+            is_stop_planned,
+            _lock: lock,
+        })
+    }
+}
+
+fn lock_shared(folder: &Path) -> anyhow::Result<Option<File>> {
+    let path = folder.join(LOCK_FILE);
+    let file = match File::open(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => file.at("open", &path)?,
+    };
+    match rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockShared) {
+        Err(rustix::io::Errno::WOULDBLOCK) => {
+            anyhow::bail!("the data folder {} is in use: stop its node first", folder.display())
+        }
+        locked => locked.map_err(io::Error::from).at("lock", &path)?,
+    }
+    Ok(Some(file))
+}

@@ -1,0 +1,125 @@
+//! Rebuilds partitions from the files of one stopped node (`docs/internals/backup.md`).
+//!
+//! The node's replicas have stopped at slightly different moments, and no finisher will end their transactions. So each
+//! [`replica`] is replayed twice. The first replay notes the [`history`] of every transaction, from which the [`cut`]
+//! follows. The second one stops at the cut, and then does what the finishers would have done.
+
+mod cut;
+mod history;
+mod replica;
+#[cfg(test)]
+mod tests;
+
+pub use cut::StoredCut;
+pub use replica::{StoredLog, StoredReplica};
+
+use super::replay::apply;
+use crate::log::Disk;
+use crate::shard::machine::{PartitionMachine, Turns};
+use history::{History, Source, steps_of, writes_in};
+use ringfort_ring::{PartitionCount, PartitionId};
+use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, Writes};
+use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The partitions of a stopped node that can be read. Errors are texts for the operator.
+#[derive(Debug)]
+pub struct StoredPartitions<'a, D: Disk> {
+    count: PartitionCount,
+    replicas: BTreeMap<PartitionId, StoredReplica<'a, D>>,
+    history: History,
+}
+
+impl<'a, D: Disk> StoredPartitions<'a, D> {
+    /// Starts without any of a cluster's `count` partitions.
+    pub fn new(count: PartitionCount) -> Self {
+        Self { count, replicas: BTreeMap::new(), history: History::default() }
+    }
+
+    /// Replays the whole log of a partition's replica, and adds the partition.
+    ///
+    /// # Errors
+    /// The replica is damaged, or of a later version. It is not added.
+    pub fn add(&mut self, partition: PartitionId, replica: StoredReplica<'a, D>) -> Result<(), String> {
+        self.history.replay(partition, replica.restore(self.count, partition)?, &replica)?;
+        self.replicas.insert(partition, replica);
+        Ok(())
+    }
+
+    /// Finds the latest indexes at which each transaction can be completed, or has not begun to write. The clocks of
+    /// the leaders must have differed by at most `skew_ms`.
+    pub fn cut(&self, skew_ms: u64) -> StoredCut {
+        StoredCut::of(&self.history, skew_ms)
+    }
+
+    /// The log time of the newest entry, in ms since 1970.
+    pub(crate) fn end_ms(&self) -> u64 {
+        self.history.logs.values().map(|log| log.end_ms).max().unwrap_or(0)
+    }
+
+    /// The number of keys at the commit indexes.
+    pub(crate) fn keys(&self) -> u64 {
+        self.history.logs.values().map(|log| log.at_commit.keys).sum()
+    }
+
+    /// Whether any hash has a field that expires at `cut`.
+    pub(crate) fn has_expiring_fields(&self, cut: &StoredCut) -> Result<bool, String> {
+        for (partition, log) in &self.history.logs {
+            let is_known = cut.indexes[partition] == log.commit_index && !log.at_commit.has_holds;
+            let has_expiring_fields = match is_known {
+                true => log.at_commit.has_expiring_fields,
+                false => self.rebuild(*partition, cut)?.store().has_expiring_fields(),
+            };
+            if has_expiring_fields {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns a partition of `cut`, with all its transactions ended.
+    ///
+    /// # Errors
+    /// A file can no longer be read.
+    pub fn rebuild(&self, partition: PartitionId, cut: &StoredCut) -> Result<PartitionMachine, String> {
+        let (replica, mut index) = (&self.replicas[&partition], cut.indexes[&partition]);
+        let (mut machine, mut turns) = (replica.restore(self.count, partition)?, Turns::new(usize::MAX));
+        replica.for_each_entry(replica.snapshot_index + 1..=index, |index, data| {
+            machine.reclaim(super::replay::RECLAIM_STEPS);
+            apply(&mut machine, &mut turns, index, data, |_, _| {})
+        })?;
+        // Ending an attempt also executes the committed writes that wait for its slots.
+        let attempts: BTreeSet<_> = machine.queues().attempts().map(|(id, _)| id).collect();
+        for id in attempts {
+            let step = match cut.completed.contains(&(id, partition)) {
+                true => Step::Run { id, writes: Writes::new(&self.writes(id, partition)?) }.encode(),
+                false => Step::Release { id, number: ALL_HOLDS }.encode(),
+            };
+            let mut entry = EntryBuilder::default();
+            entry.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &step });
+            index += 1;
+            let entry = entry.finish_at(machine.level(), machine.log_time_ms(), index);
+            apply(&mut machine, &mut turns, index, &entry, |_, _| {})?;
+        }
+        Ok(machine)
+    }
+
+    /// Reads the writes that an attempt has for a partition.
+    fn writes(&self, id: AttemptId, partition: PartitionId) -> Result<Vec<u8>, String> {
+        let mut found = None;
+        match self.history.source(id, partition) {
+            Some(Source::Snapshot(writes)) => found = Some(writes.to_vec()),
+            Some(&Source::Entry(logged_in, index)) => {
+                self.replicas[&logged_in].for_each_entry(index..=index, |_, data| {
+                    let mut all = steps_of(data).flat_map(|(_, step)| writes_in(&step, logged_in));
+                    found = all
+                        .find(|(of, to, _)| (*of, *to) == (id, partition))
+                        .map(|(.., writes)| writes.as_bytes().to_vec());
+                    Ok(())
+                })?
+            }
+            None => {}
+        }
+        found.ok_or_else(|| format!("the writes of transaction {id} are no longer in the log"))
+    }
+}

@@ -1,0 +1,176 @@
+//! Reads the snapshot and the log entries of a replica that does not run.
+
+use crate::log::{Disk, Identity, LastStop, Log, LogError, LogOptions, SnapshotFiles};
+use crate::meta::MetaMachine;
+use crate::shard::backup::replay::check_level;
+use crate::shard::machine::PartitionMachine;
+use crate::shard::raft::ENTRY_NORMAL;
+use crate::shard::skip::{self, Skip};
+use ringfort_resp::Command;
+use ringfort_ring::{PartitionCount, PartitionId};
+use ringfort_wire::distributed::step_of;
+use ringfort_wire::entry::{Entry, Op, OpKind};
+use ringfort_wire::{ClusterMap, GroupId};
+use std::ops::RangeInclusive;
+
+/// Bytes of log entries that are read at a time.
+const READ_BYTES: usize = 1 << 20;
+
+/// The log and the snapshots of one worker.
+#[derive(Debug)]
+pub struct StoredLog<D: Disk> {
+    log: Log<D>,
+    snapshots: SnapshotFiles<D>,
+}
+
+/// One group's part of a [`StoredLog`].
+#[derive(Debug)]
+pub struct StoredReplica<'a, D: Disk> {
+    files: &'a StoredLog<D>,
+    group: u16,
+    pub(crate) identity: Identity,
+    /// The operations that `ringfort recover --skip` has excluded.
+    pub(crate) skips: &'a [Skip],
+    /// 0 if there is no snapshot.
+    pub snapshot_index: u64,
+    /// The last entry that counts as committed, from `snapshot_index` to `last_index`.
+    pub(crate) commit_index: u64,
+    pub(crate) last_index: u64,
+}
+
+impl<D: Disk> StoredLog<D> {
+    /// Opens a worker's files as a starting node does, so `disk` must be a copy or ignore the repairs.
+    ///
+    /// # Errors
+    /// The log is damaged, unreadable or of a later version.
+    pub fn open(disk: D, last_stop: LastStop) -> Result<Self, String> {
+        let (log, _) =
+            Log::open(disk.clone(), LogOptions { last_stop, ..LogOptions::default() }).map_err(describe)?;
+        Ok(Self { log, snapshots: SnapshotFiles::load(disk).map_err(describe)? })
+    }
+
+    /// The size of the segments without a torn tail.
+    pub(crate) fn intact_bytes(&self) -> u64 {
+        self.log.disk_bytes()
+    }
+
+    /// Finds the replica of a group. `None` if there is none, or it has not received anything yet.
+    ///
+    /// # Errors
+    /// Its snapshot is missing or damaged.
+    pub fn replica(&self, GroupId(group): GroupId) -> Result<Option<StoredReplica<'_, D>>, String> {
+        let Some(found) = self.log.group(group) else { return Ok(None) };
+        let snapshot = self.snapshots.open(group).map_err(describe)?;
+        let (index, term) = snapshot.map_or((0, 0), |reader| (reader.header().index, reader.header().term));
+        if index < found.mark.index {
+            return Err(format!("the snapshot at entry {} is missing", found.mark.index));
+        }
+        // A crash can leave a received snapshot beside the log that it replaces. The later entries are valid only if the
+        // log agrees with the snapshot at its index (Raft §7).
+        let is_continued = index == found.mark.index || self.log.term(group, index) == Some(term);
+        let last_index = if is_continued { found.last_index } else { index };
+        Ok((last_index != 0).then_some(StoredReplica {
+            files: self,
+            group,
+            identity: found.identity,
+            skips: &[],
+            snapshot_index: index,
+            commit_index: found.hard_state.commit.min(last_index).max(index),
+            last_index,
+        }))
+    }
+}
+
+impl<D: Disk> StoredReplica<'_, D> {
+    /// Counts the logged writes above `index`. Steps that only take or free slots are no writes.
+    pub(crate) fn writes_above(&self, index: u64) -> Result<u64, String> {
+        let is_write = |op: &Op<'_>| {
+            op.kind == OpKind::Command
+                && matches!(step_of(op.body), None | Some(Command::Commit | Command::Run))
+        };
+        let mut writes = 0;
+        self.for_each_entry(index + 1..=self.last_index, |_, data| {
+            writes += Entry::decode(data)
+                .iter()
+                .flat_map(Entry::ops)
+                .map_while(Result::ok)
+                .filter(is_write)
+                .count();
+            Ok(())
+        })?;
+        Ok(writes as u64)
+    }
+
+    /// Replays a replica of the meta group up to its commit index.
+    pub(crate) fn map(&self) -> Result<Option<ClusterMap>, String> {
+        let mut state = Vec::new();
+        self.for_each_chunk(|chunk| {
+            state.extend_from_slice(chunk);
+            Ok(())
+        })?;
+        let mut machine =
+            if self.snapshot_index == 0 { MetaMachine::default() } else { MetaMachine::restore(&state)? };
+        self.for_each_entry(self.snapshot_index + 1..=self.commit_index, |_, data| {
+            check_level(data)?;
+            machine.apply(data, |_, _| {}).map_err(|error| error.to_string())
+        })?;
+        Ok(machine.map().cloned())
+    }
+
+    /// Returns the state of a partition's replica at its snapshot.
+    pub(super) fn restore(
+        &self,
+        count: PartitionCount,
+        partition: PartitionId,
+    ) -> Result<PartitionMachine, String> {
+        let (first, last) = count.slots(partition);
+        let mut machine = PartitionMachine::new(first.0, last.0);
+        if self.snapshot_index != 0 {
+            let mut restorer = machine.restorer();
+            self.for_each_chunk(|chunk| restorer.push(chunk))?;
+            machine = restorer.finish()?;
+            skip::drop_waiting(self.skips, self.identity.replica, &mut machine);
+        }
+        Ok(machine)
+    }
+
+    fn for_each_chunk(&self, mut take: impl FnMut(&[u8]) -> Result<(), String>) -> Result<(), String> {
+        let Some(mut reader) = self.files.snapshots.open(self.group).map_err(describe)? else {
+            return Ok(());
+        };
+        while let Some(chunk) = reader.next_chunk().map_err(describe)? {
+            take(&chunk)?;
+        }
+        Ok(())
+    }
+
+    /// Passes the index and the data of each entry to `take`. An entry that only concerns Raft has no data.
+    pub(super) fn for_each_entry(
+        &self,
+        indexes: RangeInclusive<u64>,
+        mut take: impl FnMut(u64, &[u8]) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let (mut next, last) = indexes.into_inner();
+        while next <= last {
+            for entry in self.files.log.read(self.group, next, last + 1, READ_BYTES).map_err(describe)? {
+                let data = if entry.kind == ENTRY_NORMAL { &entry.data[..] } else { &[] };
+                take(next, &skip::without(self.skips, self.identity.replica, next, data))
+                    .map_err(|error| format!("entry {next} cannot be applied: {error}"))?;
+                next += 1;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// An error's message with its cause.
+fn describe(error: LogError) -> String {
+    // This error's own message advises `--rebuild`, which is wrong for a cluster's last folder.
+    if let LogError::Damaged { file, offset, what } = &error {
+        return format!("{file} is damaged at byte {offset}: {what}");
+    }
+    match std::error::Error::source(&error) {
+        Some(cause) => format!("{error}: {cause}"),
+        None => error.to_string(),
+    }
+}

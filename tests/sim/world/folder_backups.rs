@@ -1,0 +1,53 @@
+//! Reads a node's disks as `ringfort backup --data-dir` does, as a kill or a power loss at this moment would leave them.
+//!
+//! The node may be behind, or a deposed leader with entries that are never committed.
+
+use super::World;
+use ringfort::log::LastStop;
+use ringfort::shard::backup::internal::{StoredLog, StoredPartitions};
+use ringfort::shard::invariants as laws;
+use ringfort::worker::worker_of;
+use ringfort_wire::GroupId;
+use std::collections::BTreeMap;
+
+impl World {
+    pub(super) fn back_up_a_folder(&mut self) -> Result<(), String> {
+        let node = self.rng.index(self.nodes.len());
+        self.check_folder(node).map_err(|error| format!("the backup of the folder of node {node}: {error}"))
+    }
+
+    fn check_folder(&mut self, node: usize) -> Result<(), String> {
+        let (count, is_crash) = (self.map.partitions, self.rng.one_in(2));
+        let open = |worker: &crate::node::Worker| {
+            StoredLog::open(
+                if is_crash { worker.disk.synced() } else { worker.disk.written() },
+                LastStop::Machine,
+            )
+        };
+        let logs = self.nodes[node].workers.iter().map(open).collect::<Result<Vec<_>, _>>()?;
+        let (mut partitions, mut snapshots) = (StoredPartitions::new(count), BTreeMap::new());
+        for partition in count.iter() {
+            let group = GroupId::of(partition);
+            if let Some(replica) = logs[usize::from(worker_of(group, logs.len() as u16))].replica(group)? {
+                snapshots.insert(partition, replica.snapshot_index);
+                partitions.add(partition, replica)?;
+            }
+        }
+        // The simulated clocks may differ by any amount.
+        let cut = partitions.cut(u64::MAX);
+        self.logs().check_stored_cut(&cut, &snapshots).map_err(|violation| violation.to_string())?;
+        for (&partition, &index) in &cut.indexes {
+            let machine = partitions.rebuild(partition, &cut)?;
+            if machine.differing_writes() != 0 || index > self.logs().index(partition) {
+                return Err(format!("{partition:?} at {index} has writes that the cluster never made"));
+            }
+            // Ending a transaction leads to a state that the cluster need not have had.
+            if !self.logs().had_holds_at(partition, index) && self.rng.one_in(8) {
+                let digests = (machine.digest(), self.logs().digest_at(count, partition, index));
+                laws::exact_backup(0, index, Some(digests)).map_err(|violation| violation.to_string())?;
+            }
+        }
+        self.report.completed_offline += cut.completed.len() as u64;
+        Ok(())
+    }
+}
