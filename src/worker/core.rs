@@ -191,6 +191,8 @@ pub struct WorkerCore<D: Disk> {
     failure_detector: failure_detector::FailureDetector,
     /// Whether the node is about to stop, and is handing its leaderships over.
     is_leaving: bool,
+    /// The tick until which a stopping worker waits to learn that its last entries are committed.
+    awaits_commits_until: u64,
 
     // The disk.
     log: Rc<RefCell<Log<D>>>,
@@ -767,6 +769,7 @@ impl<D: Disk> WorkerCore<D> {
     /// Starts transferring every leadership, for a planned stop. Ticks retry until [`WorkerCore::has_left`].
     pub fn leave(&mut self) {
         self.is_leaving = true;
+        self.awaits_commits_until = self.ticks + commit_records::STOP_WAIT_TICKS;
         self.local_hub.hub.stop_claims();
         self.hand_over();
     }
@@ -781,9 +784,11 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Whether the worker may stop: it leads no group that another replica could lead, and no popped element is still
-    /// on its way to a client.
+    /// on its way to a client. It also waits briefly to learn whether its last entries are committed.
     pub fn has_left(&self) -> bool {
-        !self.has_claims() && !self.groups.iter().any(|g| g.raft().is_leader() && !g.raft().is_singleton())
+        !self.has_claims()
+            && !self.awaits_commits()
+            && !self.groups.iter().any(|g| g.raft().is_leader() && !g.raft().is_singleton())
     }
 }
 

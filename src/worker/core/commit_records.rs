@@ -5,8 +5,18 @@
 
 use super::WorkerCore;
 use crate::log::{Disk, HardState, LogError};
+use crate::shard::raft::HEARTBEAT_TICKS;
+
+/// Longest that a stopping worker waits for its leaders' commit indexes, which come with the next heartbeats.
+pub(super) const STOP_WAIT_TICKS: u64 = 2 * HEARTBEAT_TICKS as u64;
 
 impl<D: Disk> WorkerCore<D> {
+    /// Whether a stopping worker has entries whose commit it may still learn of.
+    pub(super) fn awaits_commits(&self) -> bool {
+        self.ticks < self.awaits_commits_until
+            && self.groups.iter().any(|group| group.raft().applied_index() < group.raft().last_index())
+    }
+
     /// Records each applied index that is above the commit index in the log. Nothing waits for this write's sync.
     pub(super) fn record_commits(&mut self) -> Result<(), LogError> {
         let mut log = self.log.borrow_mut();

@@ -84,6 +84,7 @@ impl<D: Disk> WorkerCore<D> {
             status: WorkerStatus::default(),
             read_age_us_max: read_age_us_max(map),
             is_leaving: false,
+            awaits_commits_until: 0,
             scratch: Vec::new(),
             batch: ReadBatch::default(),
             fast_path: FastPath::default(),

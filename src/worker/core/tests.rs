@@ -194,16 +194,22 @@ impl Cluster {
     }
 
     fn settle(&mut self, n: usize, now: Now) {
+        // A tick may have started a sync, although the node wants no turn.
+        self.run_jobs(n);
         for _ in 0..self.turns_max {
             if !self.nodes[n].wants_turn() {
                 break;
             }
             self.nodes[n].turn(&At(now)).unwrap();
-            let jobs = self.nodes[n].take_jobs();
-            match &mut self.stalled {
-                Some((stalled, held)) if *stalled == n => held.extend(jobs),
-                _ => jobs.into_iter().for_each(|job| self.nodes[n].job_done(job.run()).unwrap()),
-            }
+            self.run_jobs(n);
+        }
+    }
+
+    fn run_jobs(&mut self, n: usize) {
+        let jobs = self.nodes[n].take_jobs();
+        match &mut self.stalled {
+            Some((stalled, held)) if *stalled == n => held.extend(jobs),
+            _ => jobs.into_iter().for_each(|job| self.nodes[n].job_done(job.run()).unwrap()),
         }
     }
 

@@ -19,7 +19,7 @@ impl Cluster {
         let mut cluster = Self::new(&map, 1_000_000);
         cluster.nodes = (1..).zip(&disks).map(|(n, disk)| start(n, &map, disk, false)).collect();
         cluster.run(300_000, |_| false);
-        // A commit index reaches the disk only with the next entry.
+        // A commit index reaches the disk with the next entry, or up to 100 ms later.
         for line in [SLOW_INCR, "INCR k", "SET {k}last v"] {
             cluster.call_leader("k", line);
         }
@@ -113,5 +113,23 @@ fn the_shortest_log_is_replayed_first_and_no_turn_reads_more_than_a_batch() {
     while keys(node)[0] == 0 {
         node.turn(&At(now)).unwrap();
     }
-    assert_eq!(keys(node), [4, 1, 1]);
+    assert_eq!(keys(node), [4, 2, 2]);
+}
+
+#[test]
+fn a_follower_that_stops_right_after_a_write_records_its_commit() {
+    let mut cluster = Cluster::new(&sample_map(), 1_000_000);
+    cluster.run(300_000, |_| false);
+    let leader = cluster.leader_of("k").unwrap();
+    let follower = (leader + 1) % 3;
+    assert_eq!(cluster.call(leader, "INCR k"), ":1\r\n");
+    cluster.nodes[follower].leave();
+    for _ in 0..1000 {
+        if !cluster.nodes[follower].has_left() {
+            cluster.run(1_000, |_| false);
+        }
+    }
+    cluster.nodes[follower].last_sync().run().unwrap();
+    let written = cluster.nodes[follower].log.borrow().hard_state(group().0).unwrap();
+    assert_eq!(written.commit, cluster.slow_group(leader).raft().last_index());
 }
