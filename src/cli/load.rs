@@ -18,6 +18,7 @@ mod input;
 mod leaders;
 mod records;
 mod replace;
+mod rights;
 mod size;
 mod survey;
 mod writer;
@@ -263,6 +264,9 @@ impl<'a> Loader<'a> {
             survey = self.survey(files, Survey::silent(Sizes::exact(partitions, room.thresholds)))?;
         }
         room.admit(&survey.sizes, self.progress)?;
+        if !deleted.is_empty() {
+            self.check_rights(&status, &survey.commands, files)?;
+        }
         Ok(Plan { survey, scope })
     }
 

@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::records::{self, Item};
+use super::rights::NeededCommands;
 use super::size::Sizes;
 use super::{Filter, Input, Options, counted, quoted};
 use crate::cli::output::{self, Cell, Style, bytes, grouped};
@@ -28,6 +29,7 @@ pub(in crate::cli) struct Survey {
     /// The users of a backup, as an ACL file.
     pub(super) users: Option<String>,
     pub(super) sizes: Sizes,
+    pub(super) commands: NeededCommands,
     /// Whether an earlier pass has printed the warnings already.
     pub(super) is_silent: bool,
     listed_max: usize,
@@ -61,6 +63,7 @@ impl Survey {
             libraries: Vec::new(),
             users: None,
             sizes,
+            commands: NeededCommands::default(),
             is_silent: false,
             listed_max,
             databases: BTreeMap::new(),
@@ -128,7 +131,8 @@ impl Survey {
             Value::Hash(_) => 4,
             Value::Stream(_) => 5,
         }] += 1;
-        self.sizes.add(database, record)
+        self.sizes.add(database, record)?;
+        self.commands.add(record)
     }
 
     /// Keeps a library if the cluster would accept it. The servers of a Redis Cluster each have a copy, so a later one

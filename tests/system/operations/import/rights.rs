@@ -76,6 +76,24 @@ fn a_refusal_of_the_cluster_is_neither_skipped_nor_overlooked() {
 }
 
 #[test]
+fn a_user_who_may_delete_but_not_write_deletes_nothing() {
+    let Some(mut pair) = Pair::start() else { return println!("skipped: there is no redis-server") };
+    pair.write("SET app:1 1; SET app:2 1; SET other 1; RPUSH app:list 1");
+    let mut admin = pair.cluster.client();
+    assert_eq!(admin.call("SET app:old 1"), "+OK\r\n");
+    for (rules, is_done, text) in [
+        ("-restore", false, "'restore'"),
+        ("+restore resetkeys ~app:*", false, "NOPERM"),
+        ("~other", true, "loaded 4 keys"),
+    ] {
+        assert_eq!(admin.call(&format!("ACL SETUSER default {rules}")), "+OK\r\n");
+        pair.cluster.wait_until_the_map_has_spread();
+        pair.expect("import URL --scan --replace", is_done, text);
+        assert_eq!(admin.call("DBSIZE"), if is_done { ":4\r\n" } else { ":1\r\n" }, "{rules}");
+    }
+}
+
+#[test]
 fn users_are_not_compared_with_those_of_a_node_that_is_cut_off() {
     let mut cluster = Cluster::start(Options::default());
     cluster.kill(1);
