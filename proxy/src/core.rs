@@ -10,6 +10,8 @@
 //! The core is deterministic: it reads no clock, and its only source of randomness is the seed.
 
 mod accepted;
+mod deferred_reads;
+mod gatherings;
 mod hub;
 mod links;
 mod local_reads;
@@ -17,25 +19,25 @@ mod questions;
 mod scans;
 mod transactions;
 
+pub(crate) use gatherings::Gathering;
 pub use local_reads::LocalReplicas;
 
-use crate::gather::{Gather, Join};
 use crate::lane::LastWrites;
 use crate::limits::Limits;
-use crate::scan::Scan;
+use crate::scan::{Scan, ScanStep};
 use crate::transaction::Coordinator;
-use crate::upstream::{Origin, Outcome, Upstream, WantedLink, is_of_bundle};
+use crate::upstream::{BundledPart, Origin, Outcome, Upstream, WantedLink, WithdrawnRead, is_of_bundle};
 use bytes::Bytes;
-use ringfort_resp::{Protocol, ReplyWriter};
+use deferred_reads::DeferredReads;
+use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::clients::{Address, ConnectionPermit, WorkerClients};
 use ringfort_session::hub::{HUB_CLIENT, Hub};
+use ringfort_session::internal::{ClientMemory, HeldBytes, TOO_MANY_LARGE};
 use ringfort_session::link::{Failure, LinkId};
 use ringfort_session::meta_requests::{self, MetaRequests};
 use ringfort_session::slab::Slab;
-use ringfort_session::{
-    Answer, ClientCommand, Mode, PIPELINE_MAX, PendingReads, ProcessInfo, Session, Ticket,
-};
+use ringfort_session::{Answer, Mode, PIPELINE_MAX, PendingReads, ProcessInfo, Session, Ticket};
 use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::worker_stats::WorkerStats;
@@ -91,31 +93,6 @@ impl Client {
     }
 }
 
-/// A split command that is waiting for the replies to its parts.
-#[derive(Debug)]
-pub(crate) struct Gathering {
-    client: u64,
-    ticket: Ticket,
-    parts: Parts,
-}
-
-/// What takes the replies to a command's parts.
-#[derive(Debug)]
-enum Parts {
-    Joined(Gather),
-    Scan(Box<Scan>),
-}
-
-impl Gathering {
-    pub(crate) fn new(client: u64, command: &ClientCommand<'_>, join: Join, parts: usize) -> Self {
-        Self {
-            client,
-            ticket: command.ticket,
-            parts: Parts::Joined(Gather::new(join, command.protocol, parts)),
-        }
-    }
-}
-
 /// One proxy worker.
 ///
 /// Inputs may arrive at any time, and [`Proxy::turn`] then acts on them. Times are in µs of any monotonic clock.
@@ -125,6 +102,11 @@ pub struct Proxy {
     /// The client state that is shared with other workers.
     shared: WorkerClients,
     gatherings: Slab<Gathering>,
+    /// Whether a client may have left with unanswered commands since the last sweep.
+    has_abandoned_commands: bool,
+    deferred: DeferredReads,
+    /// The commands that clients have added to full lanes.
+    lane_excess: HeldBytes,
     meta_requests: MetaRequests,
     upstream: Upstream,
     coordinator: Coordinator,
@@ -164,6 +146,9 @@ impl Proxy {
             coordinator: Coordinator::new(seed, deadline_us, shared.clone()),
             counting: BTreeMap::new(),
             runs: local_reads::Runs::default(),
+            has_abandoned_commands: false,
+            deferred: DeferredReads::new(shared.clone()),
+            lane_excess: HeldBytes::default(),
             shared,
             output_ends: None,
             gatherings: Slab::default(),
@@ -184,6 +169,7 @@ impl Proxy {
     /// Sets the limits. They apply to new clients, and to the lanes from the next map on.
     pub fn set_limits(&mut self, limits: Limits) {
         self.pipeline_max = limits.pipeline;
+        self.deferred.set_limits(&limits);
         self.upstream.set_limits(limits);
     }
 
@@ -219,6 +205,7 @@ impl Proxy {
     /// dropped. Once all are submitted, a large reply is cancelled at its first part.
     pub fn client_close(&mut self, id: ClientId) {
         let Some(client) = self.clients.get_mut(id.0) else { return };
+        self.has_abandoned_commands |= client.session.unanswered() != 0;
         if client.session.outlives_connection() {
             self.departed.push(id.0);
             self.plan_decode(id.0);
@@ -466,10 +453,15 @@ impl Proxy {
         part: &ReplyPart<'_>,
         now_us: u64,
     ) -> Result<Option<Vec<Bytes>>, WireError> {
+        self.defer_without_room(link, part.id, part.whole_len as usize);
+        self.upstream.delay_large_replies(ClientMemory(self.shared.all()).delays_large_replies(now_us));
         let has_client = |origin| match origin {
             Origin::Whole { client, .. } => client == HUB_CLIENT || self.clients.get(client).is_some(),
             Origin::Part { gather, .. } => {
                 self.gatherings.get(gather).is_some_and(|g| self.clients.get(g.client).is_some())
+            }
+            Origin::Step(origin) if origin.step == Command::Try => {
+                self.coordinator.client_of(origin.attempt).is_some()
             }
             Origin::Step(_) | Origin::Accepted { .. } => true,
         };
@@ -488,18 +480,32 @@ impl Proxy {
 
     /// Handles a reply from a link.
     pub fn link_reply(&mut self, link: LinkId, reply: &Reply<'_>, now_us: u64) {
-        match is_of_bundle(reply) {
-            true => self.handle_bundle(link, reply, now_us),
-            false => self.handle_reply(link, reply, None, now_us),
+        if is_of_bundle(reply) {
+            return self.handle_bundle(link, reply, now_us);
         }
+        match reply.status {
+            Status::Done(bytes) if self.deferred.checks(bytes.len()) => {
+                self.defer_without_room(link, reply.id, bytes.len())
+            }
+            Status::Refused(TOO_MANY_LARGE) => self.defer_refused(link, reply.id),
+            _ => {}
+        }
+        self.handle_reply(link, reply, None, now_us);
     }
 
     fn handle_bundle(&mut self, link: LinkId, reply: &Reply<'_>, now_us: u64) {
         self.set_now(now_us);
         let mut whole = None;
-        self.upstream.handle_bundle(link, reply, |gather, part, reply| {
-            if let Some(Gathering { parts: Parts::Joined(parts), .. }) = self.gatherings.get_mut(gather)
-                && let Some(joined) = parts.answer(part as usize, reply)
+        self.upstream.handle_bundle(link, reply, |BundledPart { gather, part, partition, body }, reply| {
+            let origin = Origin::Part { gather, part };
+            if self.deferred.checks(reply.len())
+                && self.deferred.must_defer(origin, reply.len(), &self.clients, &self.gatherings)
+            {
+                let read = WithdrawnRead { partition, origin, body: body.to_vec() };
+                self.deferred.add(read, &mut self.clients, &self.gatherings);
+            } else if let Some(gathering) = self.gatherings.get_mut(gather)
+                && let Some(ScanStep::Reply(joined)) =
+                    gathering.answer(part as usize, reply, &mut self.clients)
             {
                 whole = Some((gather, joined));
             }
@@ -511,12 +517,6 @@ impl Proxy {
                 // A bundle waits in no lane.
                 self.shared.trace_on_link(mark, link, Subject::Turn, 0);
             }
-        }
-    }
-
-    fn answer_gathered(&mut self, gather: u64, joined: &[u8]) {
-        if let Some(Gathering { client, ticket, .. }) = self.gatherings.remove(gather) {
-            self.answer(client, ticket, Answer::Copied(joined));
         }
     }
 
@@ -594,6 +594,10 @@ impl Proxy {
             if !self.coordinator.is_idle() {
                 self.sweep_transactions();
             }
+            self.sweep_memory(now_us);
+        }
+        if !self.deferred.is_empty() {
+            self.resume_deferred_reads();
         }
         if self.coordinator.has_paused() {
             self.resume_scripts();
@@ -638,6 +642,16 @@ impl Proxy {
         }
     }
 
+    /// Frees and counts what no session counts, and acts on the memory of all clients.
+    fn sweep_memory(&mut self, now_us: u64) {
+        if core::mem::take(&mut self.has_abandoned_commands) {
+            self.gatherings.remove_if(|gathering| self.clients.get(gathering.client).is_none());
+        }
+        self.defer_queued_reads();
+        self.lane_excess.set(self.shared.all(), self.upstream.excess_bytes());
+        self.upstream.delay_large_replies(ClientMemory(self.shared.all()).delays_large_replies(now_us));
+    }
+
     /// Handles signals from other connections, resumes clients after CLIENT PAUSE, and disconnects idle clients.
     fn process_signalled_clients(&mut self, now_us: u64) {
         for id in self.shared.take_signalled() {
@@ -661,6 +675,8 @@ impl Proxy {
         }
         if self.next_idle_check_us <= now_us {
             self.next_idle_check_us = now_us + IDLE_CHECK_US;
+            // The hub removes some clients only after their connections have closed.
+            self.has_abandoned_commands = true;
             for id in self.clients.keys() {
                 if let Some(client) = self.clients.get_mut(id) {
                     client.session.disconnect_if_idle();
@@ -685,7 +701,9 @@ impl Proxy {
 
     /// The latest time for the next turn; `None` if none is needed until new input arrives.
     pub fn next_wakeup_us(&self) -> Option<u64> {
-        let sweep = (self.upstream.calls() > 0 || !self.coordinator.is_idle()).then_some(self.next_sweep_us);
+        let holds_memory = !self.deferred.is_empty() || self.lane_excess.get() > 0;
+        let sweep = (self.upstream.calls() > 0 || !self.coordinator.is_idle() || holds_memory)
+            .then_some(self.next_sweep_us);
         let pause_end = self.shared.pause_end_us().filter(|_| !self.paused.is_empty());
         let idle_check = (self.clients.len() > 0).then_some(self.next_idle_check_us);
         [sweep, pause_end, idle_check, self.upstream.next_wakeup_us(), self.hub.next_wakeup_us()]
@@ -724,6 +742,7 @@ impl Proxy {
                 continue;
             }
             if !command.spec.is_write {
+                client.reads.add(&command);
                 if Scan::is_for(&command)
                     && let Some(map) = ringfort_session::Host::map(&self.upstream)
                 {
@@ -731,7 +750,6 @@ impl Proxy {
                     client.start_scan(id, ticket, scan, &mut self.upstream, &mut self.gatherings);
                     continue;
                 }
-                client.reads.add(&command);
             } else if client.reads.conflicts_with(&command) {
                 // A read may be retried, and would then see this later write. Hold the write until the read is
                 // answered.
@@ -782,22 +800,6 @@ impl Proxy {
             }
             Origin::Step(origin) => self.answer_step(origin, Some(&reply.bytes())),
             Origin::Accepted { client } => self.confirm_accepted(client, &reply.bytes()),
-        }
-    }
-
-    fn deliver_part(&mut self, gather: u64, part: usize, reply: &[u8]) {
-        match self.gatherings.get_mut(gather).map(|gathering| &mut gathering.parts) {
-            Some(Parts::Joined(parts)) => {
-                if let Some(joined) = parts.answer(part, reply) {
-                    self.answer_gathered(gather, &joined);
-                }
-            }
-            Some(Parts::Scan(scan)) => {
-                if let Some(step) = scan.answer(part, Some(reply)) {
-                    self.take_scan_step(gather, step);
-                }
-            }
-            None => {}
         }
     }
 

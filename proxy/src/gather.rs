@@ -85,7 +85,8 @@ impl Gather {
         } else {
             if self.bytes.capacity() < end {
                 // Reserve for the missing replies too, which probably have a similar size.
-                self.bytes.reserve(reply.len() + (reply.len() * self.missing).min(GUESSED_BYTES_MAX));
+                let guessed = end + (reply.len() * self.missing).min(GUESSED_BYTES_MAX);
+                self.bytes.reserve_exact(guessed.max(2 * start).min(PARTS_BYTES_MAX) - start);
             }
             self.bytes.extend_from_slice(reply);
         }
@@ -97,6 +98,11 @@ impl Gather {
     /// arrived.
     pub fn push(&mut self, reply: &[u8]) -> Option<Vec<u8>> {
         self.answer(self.replies.len() - self.missing, reply)
+    }
+
+    /// The memory of the replies so far, in bytes.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.bytes.capacity()
     }
 
     /// The answer to a command that has no parts.

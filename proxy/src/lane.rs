@@ -37,6 +37,7 @@ mod backpressure;
 mod bundled;
 mod last_writes;
 mod urgent;
+mod withdrawn;
 
 pub(crate) use last_writes::LastWrites;
 
@@ -286,6 +287,12 @@ impl<O> Lane<O> {
         let queued = self.waiting.len() + self.reads.len() + self.reads_after.len();
         let (requests, bytes) = self.full;
         requests <= queued || bytes <= self.queued_bytes
+    }
+
+    /// Bytes of queued commands beyond the lane's limit.
+    pub(crate) fn excess_bytes(&self) -> usize {
+        let (_, bytes_max) = self.full;
+        self.queued_bytes.saturating_sub(bytes_max)
     }
 
     /// Whether the lane has nothing to send. It may still be waiting for replies.

@@ -144,6 +144,11 @@ impl Scan {
         Some(if self.asked == Command::Scan { self.take_batches(parts) } else { self.take_sizes(parts) })
     }
 
+    /// The memory of the keys and replies so far, in bytes.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.keys.capacity() + self.parts.iter().flat_map(|part| &part.reply).map(Vec::len).sum::<usize>()
+    }
+
     /// Joins the batches in the order of the partitions, up to the first that has not reached its partition's end.
     fn take_batches(&mut self, parts: Vec<Part>) -> ScanStep {
         for Part { partition, size, reply } in parts {

@@ -11,6 +11,7 @@
 
 mod attempt;
 mod interactive;
+mod memory;
 mod observe;
 mod plan;
 #[cfg(test)]
@@ -19,6 +20,7 @@ mod timers;
 
 use attempt::{Attempt, End};
 use interactive::Shared;
+use memory::TransactionMemory;
 use observe::Observer;
 use plan::Plan;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
@@ -45,6 +47,8 @@ const NO_ROOM_PAUSE_US: u64 = 100_000;
 /// How often a transaction pauses for that reason before its client gets `OOM`.
 const NO_ROOM_PAUSES_MAX: u8 = 3;
 
+const WORKER_FULL: &str =
+    "TRYAGAIN Too many large transactions are running in this proxy: it was not executed";
 const TOO_SLOW: &str = "TRYAGAIN The transaction did not get its keys in time: it was not executed";
 
 /// Identifies the step that an answer belongs to.
@@ -105,6 +109,7 @@ struct Transaction {
     /// How often it has paused because eviction found no room.
     pauses: u8,
     plan: Plan,
+    memory: TransactionMemory,
 }
 
 impl Transaction {
@@ -147,6 +152,9 @@ pub(crate) struct Coordinator {
     suspended: Vec<Transaction>,
     /// The transactions that wait for eviction, each after the time at which it starts again.
     paused: Vec<(u64, Transaction)>,
+    /// The transactions that wait for [memory] for their replies.
+    awaiting_memory: VecDeque<Transaction>,
+    clients: WorkerClients,
     partitions: Vec<Partition>,
     /// Whether some partition has `finished` attempts.
     has_finished: bool,
@@ -164,6 +172,8 @@ impl Coordinator {
             worker: random.next(),
             random,
             deadline_us,
+            awaiting_memory: VecDeque::new(),
+            clients: clients.clone(),
             environment: Environment {
                 now_us: 0,
                 map: None,
@@ -186,7 +196,11 @@ impl Coordinator {
     /// Whether [`Self::sweep`] has nothing to do.
     #[inline]
     pub(crate) fn is_idle(&self) -> bool {
-        self.attempts.is_empty() && self.suspended.is_empty() && self.paused.is_empty() && !self.has_finished
+        self.attempts.is_empty()
+            && self.suspended.is_empty()
+            && self.paused.is_empty()
+            && self.awaiting_memory.is_empty()
+            && !self.has_finished
     }
 
     /// The client whose transaction an attempt belongs to.
@@ -202,11 +216,20 @@ impl Coordinator {
             self.partitions.resize_with(usize::from(map.partitions.get()), Partition::default);
         }
         let (plan, deadline_us) = (Plan::of(command, map.partitions), now_us + self.deadline_us);
-        self.queued.push_back(Transaction { client, ticket: command.ticket, deadline_us, pauses: 0, plan });
+        let memory = TransactionMemory::new(&self.clients, command.args.body_bytes());
+        self.queued.push_back(Transaction {
+            client,
+            ticket: command.ticket,
+            deadline_us,
+            pauses: 0,
+            plan,
+            memory,
+        });
         self.start_queued();
     }
 
     fn start_queued(&mut self) {
+        self.grant_memory();
         while self.attempts.len() < TRANSACTIONS_MAX
             && let Some(transaction) = self.queued.pop_front()
         {
@@ -262,11 +285,15 @@ impl Coordinator {
                 .slot_busy(slot, now_us, || self.attempts.get(&number)?.0.plan.exec_with_keys_of(p)),
             _ => {}
         }
+        if step == Command::Try {
+            self.end_without_memory(number, bytes.map_or(0, <[u8]>::len));
+        }
         match self.attempts.get_mut(&number) {
             Some(entry) => {
                 let (transaction, attempt) = &mut **entry;
                 let end =
                     attempt.answer(p, bytes, &self.environment, &mut transaction.plan, &mut self.output);
+                transaction.memory.count_attempt(&self.clients, attempt.held_bytes());
                 self.follow(number, end);
             }
             // The attempt has ended, and its `Release` may have overtaken this hold.
@@ -306,6 +333,7 @@ impl Coordinator {
     fn resume(&mut self, number: u64, answers: Vec<Vec<u8>>) {
         if let Some((transaction, attempt)) = self.attempts.get_mut(&number).map(|entry| &mut **entry) {
             let end = attempt.resume(answers, &self.environment, &mut transaction.plan, &mut self.output);
+            transaction.memory.count_attempt(&self.clients, attempt.held_bytes());
             self.follow(number, end);
         }
     }
@@ -321,7 +349,15 @@ impl Coordinator {
     }
 
     fn end(&mut self, number: u64, end: End) {
-        let Some((transaction, attempt)) = self.attempts.remove(&number).map(|entry| *entry) else { return };
+        let Some((mut transaction, attempt)) = self.attempts.remove(&number).map(|entry| *entry) else {
+            return;
+        };
+        transaction.memory.count_attempt(&self.clients, 0);
+        let end = match end {
+            // A permit has not helped, so the worker's other scripts hold the memory.
+            End::AwaitsMemory if transaction.memory.has_permit() => End::NoRoom(error_reply(WORKER_FULL)),
+            end => end,
+        };
         match end {
             End::Committed { reply, decision_bytes } => {
                 if let Some(home) = attempt.home() {
@@ -346,6 +382,11 @@ impl Coordinator {
                 self.observer.restarted();
                 attempt.release(&mut self.output);
                 self.start(transaction);
+            }
+            End::AwaitsMemory => {
+                self.observer.restarted();
+                attempt.release(&mut self.output);
+                self.awaiting_memory.push_back(transaction);
             }
             // The attempt may be committed, so it must release nothing. Finishers end it once its signs of life stop.
             End::Unknown(p) => self.refuse(&transaction, error_reply(&Failure::Unknown.text(p.0))),

@@ -14,6 +14,7 @@
 mod announcements;
 mod bundles;
 mod host;
+mod memory;
 mod replies;
 mod sending;
 mod steps;
@@ -21,7 +22,8 @@ mod submit;
 mod timeouts;
 mod working;
 
-pub(crate) use bundles::is_of_bundle;
+pub(crate) use bundles::{BundledPart, is_of_bundle};
+pub(crate) use memory::WithdrawnRead;
 
 use crate::lane::{Lane, What};
 use crate::large_reply::LargeReply;
@@ -114,6 +116,8 @@ struct Link {
     starved: Vec<u16>,
     /// The large reply whose parts are being received.
     large: Option<LargeReply>,
+    /// Parts of large replies that are acknowledged once the clients have memory again.
+    unacknowledged_parts: usize,
     /// When bytes last arrived, or when a request was sent while none was in flight.
     silent_since_us: u64,
 }
@@ -224,6 +228,8 @@ pub(crate) struct Upstream {
     calls: usize,
     /// Empty command buffers, kept for reuse.
     spares: Vec<Vec<u8>>,
+    /// See [`Self::delay_large_replies`].
+    delays_large_replies: bool,
     wants_map: bool,
     /// Whether the set of wanted links may have changed.
     links_changed: bool,
@@ -257,6 +263,7 @@ impl Upstream {
             asleep: BTreeSet::new(),
             calls: 0,
             spares: Vec::new(),
+            delays_large_replies: false,
             wants_map: true,
             links_changed: false,
         }

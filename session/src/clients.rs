@@ -10,6 +10,7 @@ mod admissions;
 mod blocking;
 mod history;
 pub(crate) mod hot_keys;
+pub(crate) mod memory;
 mod pause;
 mod pushes;
 mod record;
@@ -26,6 +27,7 @@ use crate::transaction_stats::TransactionCounts;
 use crate::{open_files, protected_mode};
 use admissions::Admissions;
 use core::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use memory::{ClientMemory, SharedMemory};
 use parking_lot::Mutex;
 use pause::Pause;
 use ringfort_wire::ClusterMap;
@@ -103,6 +105,7 @@ pub struct Clients {
     /// Bytes held for all connections. Above `held_max`, clients are disconnected.
     held: AtomicUsize,
     held_max: usize,
+    memory: SharedMemory,
 }
 
 /// Copies of the cluster settings that are read for every command or connection.
@@ -200,6 +203,7 @@ impl Clients {
         Arc::new(Self {
             held: AtomicUsize::new(0),
             held_max,
+            memory: SharedMemory::default(),
             workers: (0..workers).map(|_| Worker::default()).collect(),
             records: Mutex::default(),
             advertised: OnceLock::new(),
@@ -370,11 +374,11 @@ impl Clients {
         let before = core::mem::replace(counted, held);
         if held <= before {
             self.held.fetch_sub(before - held, Relaxed);
+            ClientMemory(self).handle_freed();
             return false;
         }
         let total = self.held.fetch_add(held - before, Relaxed) + held - before;
-        let open = usize::try_from(self.open()).unwrap_or(usize::MAX).max(1);
-        total > self.held_max && held > self.held_max / open
+        total > self.held_max && held > ClientMemory(self).equal_share()
     }
 
     /// Every connection, oldest first.

@@ -91,5 +91,13 @@ pub use session::{
     BULK_BYTES, Host, Mode, OUTPUT_BYTES_MAX, OUTPUT_PAUSE_BYTES, PIPELINE_MAX, RingfortQuery, Session,
 };
 
+/// Items for the other crates of Ringfort. They are not offered to other programs.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::clients::memory::{ClientMemory, HeldBytes, PermitUse, ReplyPermit, SMALL_REPLY_BYTES};
+    pub use crate::pending_reads::oldest_read;
+    pub use crate::replies::room::{ReplyRoom, TOO_MANY_LARGE};
+}
+
 #[cfg(test)]
 mod testing;

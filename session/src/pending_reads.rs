@@ -114,6 +114,11 @@ impl PendingReads {
     }
 }
 
+/// The ticket of a client's oldest unanswered read.
+pub fn oldest_read(pending: &PendingReads) -> Option<Ticket> {
+    pending.reads.front().map(|(ticket, _)| *ticket)
+}
+
 /// Visits what a command may touch. `is_affordable` says whether so many keys of several slots are visited one by one.
 #[inline]
 fn each_access(

@@ -7,6 +7,7 @@
 pub(crate) mod output;
 pub(crate) mod pushes;
 pub(crate) mod recent_args;
+pub(crate) mod room;
 pub(crate) mod unread;
 
 use crate::Ticket;
@@ -201,6 +202,11 @@ impl ReplyQueue {
     /// Returns the total number of bytes that are ready to send.
     pub(crate) fn output_bytes(&self) -> usize {
         self.output.len()
+    }
+
+    /// Bytes of all replies in memory. That includes what has been sent of a buffer that is not freed yet.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.output.held_bytes() + self.waiting_bytes
     }
 
     /// Reserves the next ticket for a reply that arrives later.

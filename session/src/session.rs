@@ -26,6 +26,7 @@ use crate::connection::Connection;
 use crate::multi::transaction::{TRANSACTION_BYTES_MAX, Transaction};
 use crate::multi::watched::Watched;
 use crate::replies::recent_args::RecentArgs;
+use crate::replies::room::RoomState;
 use crate::replies::unread::Flow;
 use crate::replies::{ReplyQueue, pushes};
 use crate::unauthenticated::Allowance;
@@ -132,6 +133,7 @@ pub struct Session {
     pub(crate) decoder: CommandDecoder,
     pub(crate) allowance: Allowance,
     pub(crate) flow: Flow,
+    pub(crate) room: RoomState,
     /// Whether the decoder has seen all of the input and needs more.
     pub(crate) is_starved: bool,
     /// Whether decoding has stopped for good, after QUIT, a protocol error or [`Session::close`].
@@ -191,6 +193,7 @@ impl Session {
             decoder: Allowance::Unauthenticated.decoder(),
             allowance: Allowance::Unauthenticated,
             flow: Flow::Moving,
+            room: RoomState::default(),
             is_starved: true,
             is_closing: false,
             is_input_ended: false,
@@ -285,6 +288,7 @@ impl Session {
             && self.replies.unanswered() < self.pipeline_max
             && (self.replies.output_bytes() < OUTPUT_PAUSE_BYTES || self.executes_ahead())
             && self.replies.has_room()
+            && (!self.room.is_limited || self.replies.unanswered() == 0)
     }
 
     /// Adds this session's memory to the total of all clients, in steps of [`HELD_STEP`] so that small commands touch
@@ -292,9 +296,13 @@ impl Session {
     pub(crate) fn count_held(&mut self) {
         let queued = self.multi.as_ref().map_or(0, |multi| multi.held_bytes);
         let commands = self.input.len() - self.start + queued + self.executing_bytes + self.watched.bytes;
-        let held = commands + self.replies.output_bytes() + self.replies.waiting_bytes();
+        let held = commands + self.replies.held_bytes() + self.room.host_bytes;
         // Always report a drop to zero, or idle sessions would leave a remainder in the total.
         if held.abs_diff(self.counted) < HELD_STEP && (held > 0 || self.counted == 0) {
+            // Even a small reply may let the next read of a limited session go on.
+            if self.room.is_limited {
+                self.update_limited();
+            }
             return;
         }
         self.bound_held(held);
@@ -347,6 +355,7 @@ impl Session {
     /// input](Session::drops_input).
     pub fn disconnect_if_idle(&mut self) {
         self.dismiss_if_deadlocked();
+        self.disconnect_if_stalled();
         self.disconnect_if_slow(0);
         if self.replies.unanswered() == 0 && !self.is_paused && self.connection.is_idle() {
             self.is_disconnected = true;
@@ -450,6 +459,7 @@ impl Session {
     pub fn sent(&mut self, count: usize) {
         self.connection.clients.stats().sent(count);
         self.replies.sent(count);
+        self.room.stalled_checks = 0;
         self.update_held();
     }
 
@@ -470,6 +480,7 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         self.show_held_lines();
+        self.end_limited();
         self.connection.clients.all().count_held(&mut self.counted, 0);
     }
 }

@@ -15,6 +15,7 @@ use crate::upstream::Upstream;
 use core::ops::Range;
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_ring::Slot;
+use ringfort_session::internal::ClientMemory;
 use ringfort_session::slab::Slab;
 use ringfort_session::{Args, ClientCommand, FastCommand};
 
@@ -96,9 +97,12 @@ impl Proxy {
                 self.finish_run(run, replicas);
             }
         }
-        let mut to_decode = core::mem::take(&mut self.to_decode);
-        to_decode.retain(|&id| !self.start_run(id, replicas));
-        self.to_decode = to_decode;
+        // Only a read in a lane can be deferred until its reply has room.
+        if !ClientMemory(self.shared.all()).is_short() {
+            let mut to_decode = core::mem::take(&mut self.to_decode);
+            to_decode.retain(|&id| !self.start_run(id, replicas));
+            self.to_decode = to_decode;
+        }
         self.turn(now_us);
     }
 

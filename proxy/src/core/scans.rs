@@ -1,6 +1,6 @@
 //! Runs the steps of a [`Scan`] through the lanes.
 
-use super::{Client, Gathering, Parts, Proxy};
+use super::{Client, Gathering, Proxy};
 use crate::scan::{Scan, ScanStep};
 use crate::upstream::Upstream;
 use ringfort_session::Ticket;
@@ -18,11 +18,13 @@ impl Client {
         gatherings: &mut Slab<Gathering>,
     ) {
         match step {
-            ScanStep::Reply(reply) => self.session.answer(ticket, &reply),
+            ScanStep::Reply(reply) => {
+                self.reads.remove(ticket);
+                self.session.answer(ticket, &reply);
+            }
             ScanStep::Read(reads) => {
                 self.session.await_reply(ticket);
-                let gather =
-                    gatherings.insert(Gathering { client: id, ticket, parts: Parts::Scan(Box::new(scan)) });
+                let gather = gatherings.insert(Gathering::of_scan(id, ticket, scan));
                 upstream.submit_reads(id, &mut self.last_writes, gather, reads);
             }
         }

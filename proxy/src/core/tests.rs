@@ -8,6 +8,7 @@ mod changes;
 mod chaos;
 mod credit;
 mod failures;
+mod memory;
 mod order;
 mod slow_replies;
 

@@ -46,6 +46,8 @@ pub(super) enum End {
     Again,
     /// The attempt has changed nothing, because a node or this worker has no memory for it now. Holds that refusal.
     NoRoom(Vec<u8>),
+    /// The attempt has changed nothing, and the next one must wait until this proxy has [memory](super::memory) for it.
+    AwaitsMemory,
     /// The attempt may be committed, but this partition has not confirmed that.
     Unknown(PartitionId),
 }
@@ -174,6 +176,11 @@ impl Attempt {
 
     pub(super) fn started_us(&self) -> u64 {
         self.started_us
+    }
+
+    /// The memory of the attempt's replies and writes, in bytes. A running execution counts its own.
+    pub(super) fn held_bytes(&self) -> usize {
+        self.replies_bytes.max(self.reply.len()) + self.writes_bytes
     }
 
     /// The partition that logs the decision; `None` if the attempt holds nothing.

@@ -44,6 +44,15 @@ pub(super) struct Bundle {
     numbers: Vec<(u32, ReadNumber)>,
 }
 
+/// One read of a bundle.
+pub(crate) struct BundledPart<'a> {
+    pub(crate) gather: u64,
+    /// The read's index among the parts of its command.
+    pub(crate) part: u32,
+    pub(crate) partition: u16,
+    pub(crate) body: &'a [u8],
+}
+
 /// Whether the parts of a command may travel in bundles.
 pub(super) fn is_bundled(command: &ClientCommand<'_>) -> bool {
     matches!(command.spec.command, Command::MGet | Command::Exists | Command::Touch)
@@ -119,7 +128,7 @@ impl Upstream {
             bundle.bytes = many::HEADER_BYTES + bundle.parts.len();
             // `pack` checked only the header's size. If the whole bundle lacks credit, its parts use their lanes.
             if !self.takes_bundle(bundle.link, bundle.bytes) {
-                self.unpack(&bundle, &[], |_, _, _| ());
+                self.unpack(&bundle, &[], |_, _| ());
                 continue;
             }
             let link = &mut self.nodes[bundle.link.node].links[usize::from(bundle.link.worker)];
@@ -135,12 +144,12 @@ impl Upstream {
         }
     }
 
-    /// Handles the reply to a bundle. Calls `deliver` with the gather key, part index and reply of each answered part.
+    /// Handles the reply to a bundle. Calls `deliver` with each answered part and its reply.
     pub(crate) fn handle_bundle(
         &mut self,
         id: LinkId,
         reply: &Reply<'_>,
-        deliver: impl FnMut(u64, u32, &[u8]),
+        deliver: impl FnMut(BundledPart<'_>, &[u8]),
     ) {
         let key = reply.id & !ID_BIT;
         if self.bundles.get(key).is_none_or(|bundle| bundle.link != id) {
@@ -159,7 +168,7 @@ impl Upstream {
     }
 
     /// Delivers the parts that have an answer, and puts the others into their lanes.
-    fn unpack(&mut self, bundle: &Bundle, answers: &[u8], mut deliver: impl FnMut(u64, u32, &[u8])) {
+    fn unpack(&mut self, bundle: &Bundle, answers: &[u8], mut deliver: impl FnMut(BundledPart<'_>, &[u8])) {
         let mut answers = many::answers(answers);
         for ((PartitionId(p), body), &(part, number)) in many::parts(&bundle.parts).zip(&bundle.numbers) {
             let lane = &mut self.partitions[usize::from(p)].lane;
@@ -167,7 +176,7 @@ impl Upstream {
                 && lane.settle_bundled()
             {
                 self.calls -= 1;
-                deliver(bundle.gather, part, answer.reply);
+                deliver(BundledPart { gather: bundle.gather, part, partition: p, body }, answer.reply);
             } else {
                 let origin = Origin::Part { gather: bundle.gather, part };
                 lane.take_back(
@@ -197,7 +206,7 @@ impl Upstream {
         let mut bundles = core::mem::take(&mut self.bundles);
         for bundle in bundles.values_mut() {
             if is_due(self, bundle) {
-                self.unpack(bundle, &[], |_, _, _| ());
+                self.unpack(bundle, &[], |_, _| ());
                 // Keep the emptied bundle: it holds its credit until the reply arrives or the link is lost.
                 (bundle.parts, bundle.numbers) = (Vec::new(), Vec::new());
             }

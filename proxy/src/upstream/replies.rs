@@ -210,12 +210,16 @@ impl Upstream {
         id: LinkId,
         part: &ReplyPart<'_>,
     ) -> Result<Option<Vec<Bytes>>, WireError> {
+        let is_delayed = self.delays_large_replies;
         let Some(link) = self.link_mut(id) else { return Ok(None) };
         let large = link.large.get_or_insert_with(|| LargeReply::new(part));
         if !large.take(part) {
             return Err(WireError::Malformed("part of a reply"));
         }
-        frame::put(&mut link.output, Kind::PartTaken, |_| ());
+        match is_delayed {
+            true => link.unacknowledged_parts += 1,
+            false => frame::put(&mut link.output, Kind::PartTaken, |_| ()),
+        }
         let Some(whole) = link.large.take_if(|large| large.is_whole()) else { return Ok(None) };
         self.expect_large_reply(part.id);
         Ok(Some(whole.into_pieces()))

@@ -1,6 +1,6 @@
 //! Turns a client's command into calls in lanes and bundles.
 
-use super::{Origin, Upstream, bundles};
+use super::{Origin, Upstream, WithdrawnRead, bundles};
 use crate::core::Gathering;
 use crate::gather::Join;
 use crate::lane::{Call, LastWrites, NO_DEADLINE, ReadOrder};
@@ -93,15 +93,22 @@ impl Upstream {
         gather: u64,
         reads: Vec<(PartitionId, Vec<u8>)>,
     ) {
-        let sender = Sender::new(client, last_writes);
-        for ((PartitionId(p), body), part) in reads.into_iter().zip(0..) {
-            let (origin, deadline_us) = (Origin::Part { gather, part }, self.now_us + self.deadline_us);
-            self.partitions[usize::from(p)]
-                .lane
-                .push_read(Call { origin, deadline_us, body }, sender.order(p));
-            self.calls += 1;
-            self.make_ready(p);
+        for ((PartitionId(partition), body), part) in reads.into_iter().zip(0..) {
+            self.submit_read(
+                client,
+                last_writes,
+                WithdrawnRead { partition, origin: Origin::Part { gather, part }, body },
+            );
         }
+    }
+
+    /// Queues one read of a client with a new deadline, even in a full lane.
+    pub(crate) fn submit_read(&mut self, client: u64, last_writes: &mut LastWrites, read: WithdrawnRead) {
+        let WithdrawnRead { partition: p, origin, body } = read;
+        let call = Call { origin, deadline_us: self.now_us + self.deadline_us, body };
+        self.partitions[usize::from(p)].lane.push_read(call, Sender::new(client, last_writes).order(p));
+        self.calls += 1;
+        self.make_ready(p);
     }
 
     fn submit_to_all(

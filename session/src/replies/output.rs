@@ -42,6 +42,11 @@ impl Output {
         self.len
     }
 
+    /// The unsent bytes, and the sent ones that share their buffer.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.len + self.sent
+    }
+
     /// Returns the next contiguous bytes to send. Empty only if the whole output is.
     pub(crate) fn first(&self) -> &[u8] {
         self.parts.front().map_or(&[], |part| &part.bytes()[self.sent..])

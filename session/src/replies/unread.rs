@@ -76,6 +76,13 @@ impl Session {
             && self.connection.clients.all().has_room_to_spare()
     }
 
+    /// Whether the session [executes ahead](Self::executes_ahead), or has just done so and is reading more input.
+    pub(crate) fn is_writing_ahead(&self) -> bool {
+        self.is_backed_up()
+            && self.input.len() - self.start >= AHEAD_BYTES / 2
+            && self.connection.clients.all().has_room_to_spare()
+    }
+
     /// Whether an authenticated client has filled its output. Unauthenticated clients get no room beyond
     /// [`OUTPUT_PAUSE_BYTES`].
     fn is_backed_up(&self) -> bool {
@@ -88,7 +95,8 @@ impl Session {
     /// reads nothing.
     pub(crate) fn dismiss_if_deadlocked(&mut self) {
         let (now_us, unsent) = (self.connection.clients.now_us(), self.replies.output_bytes());
-        let waits_for_client = OUTPUT_PAUSE_BYTES <= unsent && self.unanswered() == 0 && !self.is_paused;
+        let awaits_cluster = self.unanswered() != 0 && !self.room.has_deferred_reads;
+        let waits_for_client = OUTPUT_PAUSE_BYTES <= unsent && !awaits_cluster && !self.is_paused;
         let here = (self.replies.first_ticket(), unsent);
         match self.flow {
             // Without unsent replies, the client waits for the answers to its earlier commands.
@@ -99,6 +107,8 @@ impl Session {
             Flow::Dismissed { .. } => self.flow = Flow::Dismissed { since_us: now_us, unsent },
             // No deadlock while the session can still read, or once the client has finished writing.
             _ if !waits_for_client || self.wants_input() || self.is_input_ended => self.flow = Flow::Moving,
+            // The deferred reads wait for the cluster or for memory, and not for the client.
+            _ if self.room.has_deferred_reads && self.executes_ahead() => self.flow = Flow::Moving,
             Flow::Stuck { since_us, at } if at == here => {
                 if since_us + DEADLOCK_US <= now_us {
                     self.dismiss(NOT_EXECUTED);
@@ -111,16 +121,8 @@ impl Session {
     /// Records that the session holds `held` bytes, and enforces the limits for all clients and for this one.
     #[inline(never)]
     pub(crate) fn bound_held(&mut self, held: usize) {
-        if self.connection.clients.all().count_held(&mut self.counted, held) {
-            // Disconnect without an error: the memory is needed now, and no error can follow a half-sent reply.
-            let client = &self.connection.record.address.peer;
-            tracing::warn!(%client, held, "clients use too much memory: disconnecting one that uses more than its share");
-            if self.has_pubsub_limit() {
-                self.disconnect_for(DisconnectReason::Slow);
-            }
-            (self.is_disconnected, self.start, self.input) = (true, 0, Vec::new());
-            self.replies.drop_all();
-            self.connection.clients.all().count_held(&mut self.counted, 0);
+        if self.connection.clients.all().count_held(&mut self.counted, held) && !self.is_disconnected {
+            self.disconnect_for_memory();
         } else if OUTPUT_BYTES_MAX < self.replies.output_bytes() + self.replies.waiting_bytes()
             && !matches!(self.flow, Flow::Dismissed { .. })
             && !self.has_pubsub_limit()
@@ -130,6 +132,19 @@ impl Session {
             self.replies.drop_waiting();
             self.dismiss(DROPPED);
         }
+        self.update_limited();
+    }
+
+    /// Disconnects without an error: the memory is needed now, and no error can follow a half-sent reply.
+    pub(crate) fn disconnect_for_memory(&mut self) {
+        let (client, held) = (&self.connection.record.address.peer, self.counted);
+        tracing::warn!(%client, held, "clients use too much memory: disconnecting one that uses more than its share");
+        if self.has_pubsub_limit() {
+            self.disconnect_for(DisconnectReason::Slow);
+        }
+        (self.is_disconnected, self.start, self.input) = (true, 0, Vec::new());
+        self.replies.drop_all();
+        self.connection.clients.all().count_held(&mut self.counted, self.room.host_bytes);
     }
 
     fn dismiss(&mut self, error: &str) {

@@ -7,6 +7,7 @@ mod databases;
 mod distributed;
 mod flow;
 mod guards;
+mod memory;
 mod monitoring;
 mod multi;
 mod ordering;

@@ -10,8 +10,6 @@ use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::distributed::{Step, StepAnswer};
 use std::sync::Arc;
 
-const WORKER_FULL: &str =
-    "TRYAGAIN Too many large transactions are running in this proxy: it was not executed";
 /// Bytes by which the answers to one request may exceed the limit on replies. They also list the writes.
 const ANSWER_MARGIN_BYTES: usize = 1 << 20;
 
@@ -140,7 +138,7 @@ fn end_of(stop: Stop, plan: &mut Plan) -> End {
     match stop {
         Stop::Refused(error) => return End::NotExecuted(error),
         Stop::WatchedKeyChanged => return End::NotExecuted(plan.nil()),
-        Stop::WorkerFull => return End::NoRoom(error_reply(WORKER_FULL)),
+        Stop::WorkerFull => return End::AwaitsMemory,
         Stop::NeedsSlots(slots) => plan.meet(slots),
         Stop::NeedsRoom(needs) => plan.needs_room(&needs),
         Stop::Again => {}

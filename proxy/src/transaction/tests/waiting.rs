@@ -89,3 +89,18 @@ fn a_transaction_that_gets_no_place_is_answered_at_its_deadline() {
     (0..TRANSACTIONS_MAX).for_each(|_| assert_eq!(bench.answer(Hold, 5, GRANTED), "Try 5"));
     assert_eq!(bench.wait(DEADLINE_US), format!("KeepAlive 5, -{TOO_SLOW}"));
 }
+
+#[test]
+fn large_replies_count_and_their_transaction_waits_for_memory_without_its_slots() {
+    let large = format!("*1 +{}", "v".repeat(100_000));
+    let mut bench = Bench::trying(PAIR, &[1, 2]);
+    bench.tried(1, &large, &[]);
+    assert!(bench.clients.all().held() > 100_000);
+    let mut others = ringfort_session::internal::HeldBytes::default();
+    others.set(bench.clients.all(), ringfort_session::clients::CLIENTS_BYTES_MAX);
+    assert_eq!(bench.tried(2, &large, &[]), "Release 1, Release 2");
+    assert_eq!(bench.wait(DEADLINE_US + 1), "");
+    drop(others);
+    assert!(bench.clients.all().held() < 1000);
+    assert_eq!(bench.wait(1), "Hold 1 #1, Hold 2 #1");
+}

@@ -1,0 +1,222 @@
+//! Discards the reply to a read whose client has no room for it, and sends the read again when it has.
+//!
+//! A link serves many clients, so the proxy cannot stop reading it for the sake of one. But a read can be repeated. Once
+//! one read of a client is *deferred*, all its later reads in flight are too, and the client decodes nothing more. They
+//! are then sent again one command at a time, each when the client needs its reply and a [`ReplyPermit`] is free.
+//!
+//! # Invariants
+//! - While a client has deferred reads, only the replies to its oldest read are kept. A client's replies for one key
+//!   arrive in order, so no later read shows an older value than the read that was repeated.
+//! - A deferred read stays among its client's pending reads, so later writes of its keys wait for it.
+//! - The replies to a read with a permit are always kept, so each permit ends with a reply that can be sent.
+
+use super::{Client, Gathering, Proxy};
+use crate::limits::Limits;
+use crate::upstream::{Origin, WithdrawnRead};
+use ringfort_session::Ticket;
+use ringfort_session::clients::WorkerClients;
+use ringfort_session::internal::{ClientMemory, PermitUse, ReplyPermit, ReplyRoom as _, oldest_read};
+use ringfort_session::link::LinkId;
+use ringfort_session::slab::Slab;
+use std::collections::{BTreeMap, VecDeque};
+
+/// Size up to which a reply starts no deferral, bytes. It takes little more memory than its request has.
+const UNCHECKED_BYTES: usize = 1 << 10;
+/// A client's reads are deferred at this multiple of [`Limits::lane_bytes`], 256 MiB, even if memory is plentiful.
+const CLIENT_LANES: usize = 16;
+
+/// The deferred reads of all clients of a worker.
+#[derive(Debug)]
+pub(super) struct DeferredReads {
+    by_client: BTreeMap<u64, ClientReads>,
+    /// The keys of `by_client`, in the order in which they get permits.
+    queue: VecDeque<u64>,
+    /// Whether a read was deferred since the lanes were last searched for reads that need not be sent.
+    has_new: bool,
+    client_bytes_max: usize,
+    shared: WorkerClients,
+}
+
+#[derive(Debug, Default)]
+struct ClientReads {
+    reads: BTreeMap<Ticket, Vec<WithdrawnRead>>,
+    /// The command that has been sent again, until it is answered.
+    resent: Option<(Ticket, ReplyPermit)>,
+}
+
+/// The client and the ticket of a read; `None` for a step of a transaction, and for a part that nobody waits for.
+fn command_of(origin: Origin, gatherings: &Slab<Gathering>) -> Option<(u64, Ticket)> {
+    match origin {
+        Origin::Whole { client, ticket } => Some((client, ticket)),
+        Origin::Part { gather, .. } => {
+            gatherings.get(gather).map(|gathering| (gathering.client, gathering.ticket))
+        }
+        Origin::Step(_) | Origin::Accepted { .. } => None,
+    }
+}
+
+impl Client {
+    fn has_read_before(&self, ticket: Ticket) -> bool {
+        oldest_read(&self.reads).is_some_and(|oldest| oldest < ticket)
+    }
+}
+
+impl DeferredReads {
+    pub(super) fn new(shared: WorkerClients) -> Self {
+        let client_bytes_max = Limits::default().lane_bytes * CLIENT_LANES;
+        Self { by_client: BTreeMap::new(), queue: VecDeque::new(), has_new: false, client_bytes_max, shared }
+    }
+
+    pub(super) fn set_limits(&mut self, limits: &Limits) {
+        self.client_bytes_max = limits.lane_bytes.saturating_mul(CLIENT_LANES);
+    }
+
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    /// Whether [`Self::must_defer`] has to be asked about a reply of this size.
+    #[inline]
+    pub(super) fn checks(&self, bytes: usize) -> bool {
+        bytes > UNCHECKED_BYTES.min(self.client_bytes_max) || !self.is_empty()
+    }
+
+    /// Whether a reply of `bytes` bytes to a read must be discarded.
+    #[inline(never)]
+    pub(super) fn must_defer(
+        &self,
+        origin: Origin,
+        bytes: usize,
+        clients: &Slab<Client>,
+        gatherings: &Slab<Gathering>,
+    ) -> bool {
+        let Some((id, ticket)) = command_of(origin, gatherings) else { return false };
+        let Some(client @ Client { session, .. }) = clients.get(id) else { return false };
+        match self.by_client.get(&id) {
+            Some(ClientReads { resent: Some((resent, _)), .. }) if *resent == ticket => return false,
+            Some(_) if client.has_read_before(ticket) => return true,
+            _ => {}
+        }
+        let has_room = session.reply_bytes() + bytes <= self.client_bytes_max && session.has_room_for(bytes);
+        // A whole reply needs no permit, because it waits for no other part.
+        let can_be_sent = || {
+            matches!(origin, Origin::Whole { .. })
+                && session.needs_reply(ticket)
+                && !ClientMemory(self.shared.all()).is_nearly_full()
+        };
+        !has_room && !can_be_sent()
+    }
+
+    /// Keeps a read for later.
+    #[cold]
+    pub(super) fn add(
+        &mut self,
+        read: WithdrawnRead,
+        clients: &mut Slab<Client>,
+        gatherings: &Slab<Gathering>,
+    ) {
+        let Some((id, ticket)) = command_of(read.origin, gatherings) else { return };
+        let Some(client) = clients.get_mut(id) else { return };
+        client.session.count_host_bytes(0, read.held_bytes());
+        let deferred = self.by_client.entry(id).or_insert_with(|| {
+            client.session.set_deferred_reads(true);
+            self.queue.push_back(id);
+            ClientReads::default()
+        });
+        deferred.reads.entry(ticket).or_default().push(read);
+        self.has_new = true;
+    }
+}
+
+impl Proxy {
+    /// Defers the read with this request id if its reply of `bytes` bytes has no room. Its lane then ignores the reply.
+    #[inline(never)]
+    pub(super) fn defer_without_room(&mut self, link: LinkId, request: u64, bytes: usize) {
+        let must_defer = |origin| self.deferred.must_defer(origin, bytes, &self.clients, &self.gatherings);
+        if let Some(read) = self.upstream.withdraw_answered(link, request, must_defer) {
+            self.deferred.add(read, &mut self.clients, &self.gatherings);
+        }
+    }
+
+    /// Defers a client's read that a node has refused, because too many large replies are waiting for the link.
+    #[cold]
+    pub(super) fn defer_refused(&mut self, link: LinkId, request: u64) {
+        let has_client = |origin| {
+            command_of(origin, &self.gatherings).is_some_and(|(id, _)| self.clients.get(id).is_some())
+        };
+        if let Some(read) = self.upstream.withdraw_answered(link, request, has_client) {
+            self.deferred.add(read, &mut self.clients, &self.gatherings);
+        }
+    }
+
+    /// Defers the reads in the lanes whose replies would only be discarded.
+    pub(super) fn defer_queued_reads(&mut self) {
+        if !self.deferred.has_new {
+            return;
+        }
+        let reads = self.upstream.withdraw_queued(|origin| {
+            command_of(origin, &self.gatherings).is_some_and(|(id, ticket)| {
+                self.deferred.by_client.contains_key(&id)
+                    && self.clients.get(id).is_some_and(|client| client.has_read_before(ticket))
+            })
+        });
+        for read in reads {
+            self.deferred.add(read, &mut self.clients, &self.gatherings);
+        }
+        self.deferred.has_new = false;
+    }
+
+    /// Sends the deferred reads that have room now, and resumes the clients that have none left.
+    #[cold]
+    pub(super) fn resume_deferred_reads(&mut self) {
+        let mut queue = core::mem::take(&mut self.deferred.queue);
+        // Return all permits first, so that they go to the clients that have waited longest.
+        queue.retain(|&id| self.settle_deferred(id));
+        let (served, waiting): (VecDeque<u64>, _) =
+            queue.into_iter().partition(|&id| self.resend_oldest(id).is_some());
+        self.deferred.queue = waiting;
+        self.deferred.queue.extend(served);
+    }
+
+    /// Returns the permit of a client's answered read. Returns whether the client still has deferred reads.
+    fn settle_deferred(&mut self, id: u64) -> bool {
+        if let Some((client, deferred)) = self.clients.get_mut(id).zip(self.deferred.by_client.get_mut(&id)) {
+            deferred.resent.take_if(|(ticket, _)| oldest_read(&client.reads) != Some(*ticket));
+            // A session that ends with an error ignores all its outstanding replies.
+            let has_reads = deferred.reads.keys().any(|ticket| !client.session.ignores_reply(*ticket));
+            if has_reads || deferred.resent.is_some() {
+                return true;
+            }
+            client.session.set_deferred_reads(false);
+            self.plan_decode(id);
+            self.touch(id);
+        }
+        for read in self.deferred.by_client.remove(&id).unwrap_or_default().reads.into_values().flatten() {
+            if let Origin::Part { gather, .. } = read.origin {
+                self.remove_gathering(gather);
+            }
+        }
+        false
+    }
+
+    /// Sends a client's oldest deferred command again. Returns `None` if it must wait.
+    fn resend_oldest(&mut self, id: u64) -> Option<()> {
+        let (client, deferred) = (self.clients.get_mut(id)?, self.deferred.by_client.get_mut(&id)?);
+        let oldest = deferred.reads.first_entry()?;
+        let ticket = *oldest.key();
+        if client.has_read_before(ticket) || !client.session.needs_reply(ticket) {
+            return None;
+        }
+        // A command that a node has refused once more still has its permit.
+        if deferred.resent.is_none() {
+            deferred.resent =
+                Some((ticket, ReplyPermit::acquire(&self.shared, PermitUse::Read, self.upstream.now_us())?));
+        }
+        for read in oldest.remove() {
+            client.session.count_host_bytes(read.held_bytes(), 0);
+            self.upstream.submit_read(id, &mut client.last_writes, read);
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,92 @@
+//! Collects the replies to the parts of split commands, and counts them towards the memory of their clients.
+
+use super::{Client, Proxy};
+use crate::gather::{Gather, Join};
+use crate::scan::{Scan, ScanStep};
+use bytes::Bytes;
+use ringfort_session::internal::ReplyRoom as _;
+use ringfort_session::slab::Slab;
+use ringfort_session::{Answer, BULK_BYTES, ClientCommand, Ticket};
+
+/// A split command that is waiting for the replies to its parts.
+#[derive(Debug)]
+pub(crate) struct Gathering {
+    pub(super) client: u64,
+    pub(super) ticket: Ticket,
+    parts: Parts,
+    /// Bytes of replies that the client's session counts for this command.
+    counted: usize,
+}
+
+/// What takes the replies to a command's parts.
+#[derive(Debug)]
+enum Parts {
+    Joined(Gather),
+    Scan(Box<Scan>),
+}
+
+impl Gathering {
+    pub(crate) fn new(client: u64, command: &ClientCommand<'_>, join: Join, parts: usize) -> Self {
+        let parts = Parts::Joined(Gather::new(join, command.protocol, parts));
+        Self { client, ticket: command.ticket, parts, counted: 0 }
+    }
+
+    pub(super) fn of_scan(client: u64, ticket: Ticket, scan: Scan) -> Self {
+        Self { client, ticket, parts: Parts::Scan(Box::new(scan)), counted: 0 }
+    }
+
+    /// Takes the reply to one part. Returns what follows, once all parts have answered.
+    #[inline]
+    pub(super) fn answer(
+        &mut self,
+        part: usize,
+        reply: &[u8],
+        clients: &mut Slab<Client>,
+    ) -> Option<ScanStep> {
+        let (step, bytes) = match &mut self.parts {
+            Parts::Joined(parts) => (parts.answer(part, reply).map(ScanStep::Reply), parts.held_bytes()),
+            Parts::Scan(scan) => (scan.answer(part, Some(reply)), scan.held_bytes()),
+        };
+        if bytes != self.counted && !matches!(step, Some(ScanStep::Reply(_))) {
+            self.count(bytes, clients);
+        }
+        step
+    }
+
+    fn count(&mut self, bytes: usize, clients: &mut Slab<Client>) {
+        if let Some(client) = clients.get_mut(self.client) {
+            client.session.count_host_bytes(core::mem::replace(&mut self.counted, bytes), bytes);
+        }
+    }
+}
+
+impl Proxy {
+    pub(super) fn deliver_part(&mut self, gather: u64, part: usize, reply: &[u8]) {
+        if let Some(gathering) = self.gatherings.get_mut(gather)
+            && let Some(step) = gathering.answer(part, reply, &mut self.clients)
+        {
+            self.take_scan_step(gather, step);
+        }
+    }
+
+    pub(super) fn answer_gathered(&mut self, gather: u64, joined: &[u8]) {
+        if let Some((client, ticket)) = self.remove_gathering(gather) {
+            self.answer(client, ticket, answer_in_pieces(joined));
+        }
+    }
+
+    /// Frees a gathering, and returns its client and ticket. Further replies to its parts are dropped.
+    pub(super) fn remove_gathering(&mut self, gather: u64) -> Option<(u64, Ticket)> {
+        let mut gathering = self.gatherings.remove(gather)?;
+        gathering.count(0, &mut self.clients);
+        Some((gathering.client, gathering.ticket))
+    }
+}
+
+/// Divides a large reply, so that a slow client frees its memory while it reads, and not only at the end.
+pub(super) fn answer_in_pieces(reply: &[u8]) -> Answer<'_> {
+    if reply.len() <= BULK_BYTES || reply.starts_with(b"-") {
+        return Answer::Copied(reply);
+    }
+    Answer::Shared(reply.chunks(BULK_BYTES).map(Bytes::copy_from_slice).collect())
+}

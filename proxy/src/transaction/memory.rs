@@ -1,0 +1,68 @@
+//! Counts what transactions hold towards the memory of all clients, and lets large ones take turns when it is short.
+//!
+//! A transaction that must wait releases its slots and drops its replies. It starts again with a [`ReplyPermit`].
+
+use super::{Coordinator, Transaction};
+use ringfort_session::clients::WorkerClients;
+use ringfort_session::internal::{ClientMemory, HeldBytes, PermitUse, ReplyPermit, SMALL_REPLY_BYTES};
+
+/// The memory of one transaction.
+#[derive(Debug)]
+pub(super) struct TransactionMemory {
+    command_bytes: usize,
+    /// The command, and the replies and writes of the present attempt.
+    held: HeldBytes,
+    permit: Option<ReplyPermit>,
+}
+
+impl TransactionMemory {
+    pub(super) fn new(clients: &WorkerClients, command_bytes: usize) -> Self {
+        let mut memory = Self { command_bytes, held: HeldBytes::default(), permit: None };
+        memory.count_attempt(clients, 0);
+        memory
+    }
+
+    pub(super) fn has_permit(&self) -> bool {
+        self.permit.is_some()
+    }
+
+    pub(super) fn count_attempt(&mut self, clients: &WorkerClients, bytes: usize) {
+        self.held.set(clients.all(), self.command_bytes + bytes);
+    }
+}
+
+impl Coordinator {
+    /// Ends an attempt if memory is too short for an answer of `bytes` bytes to its `Try`. It has sent no `Commit` yet.
+    pub(super) fn end_without_memory(&mut self, number: u64, bytes: usize) {
+        if !ClientMemory(self.clients.all()).is_short() {
+            return;
+        }
+        let Some((transaction, attempt)) = self.attempts.get_mut(&number).map(|entry| &mut **entry) else {
+            return;
+        };
+        let permit = &mut transaction.memory.permit;
+        if permit.is_some() || attempt.held_bytes() + bytes <= SMALL_REPLY_BYTES {
+            return;
+        }
+        if self.awaiting_memory.is_empty() {
+            *permit = ReplyPermit::acquire(&self.clients, PermitUse::Transaction, self.environment.now_us);
+        }
+        if permit.is_none() {
+            self.end(number, super::End::AwaitsMemory);
+        }
+    }
+
+    /// Queues the transactions for which there is a permit now.
+    pub(super) fn grant_memory(&mut self) {
+        while !self.awaiting_memory.is_empty()
+            && let Some(permit) =
+                ReplyPermit::acquire(&self.clients, PermitUse::Transaction, self.environment.now_us)
+            && let Some(mut transaction) = self.awaiting_memory.pop_front()
+        {
+            transaction.memory.permit = Some(permit);
+            // The deadline is for getting slots, and this transaction has had them once.
+            let deadline_us = self.environment.now_us + self.deadline_us;
+            self.queued.push_back(Transaction { deadline_us, ..transaction });
+        }
+    }
+}
