@@ -4,12 +4,42 @@
 //! carries them. The writes are in the log before their replies' sizes are known, so refusing them is no option, and a dropped
 //! reply would lose the popped data. The leader therefore stops applying in front of such a write until the link has room.
 //! A pause changes no outcome, so followers apply at their own pace.
+//!
+//! A pause delays all clients of the partition, so it is the last resort. The worker proposes a write only when the link
+//! has room for the reply that it expects (`src/worker/replies/admission.rs`).
 
 use super::machine::{Turns, parse};
 use super::{Group, Origin, Ports};
 use ringfort_resp::Command;
+use ringfort_store::internal::returnable_bytes;
+use ringfort_store::{Name, REPLY_BYTES_MAX, Store};
+use ringfort_wire::request::CommandBody;
+use ringfort_wire::transaction::Commands;
+
+/// Most commands of an EXEC, and most keys of a command, whose sizes are looked up.
+const EXAMINED_MAX: usize = 64;
 
 impl Group {
+    /// About the most bytes that an encoded write would return from its keys now; 0 if the whole partition is small.
+    pub(crate) fn returnable_bytes(&self, command: &[u8]) -> usize {
+        let is_large = |store: &&Store| store.logical_bytes() > self.limits.large_reply_bytes as u64;
+        let Some(store) = self.store().filter(is_large) else { return 0 };
+        let bytes = if command.starts_with(&(Command::Exec as u16).to_le_bytes())
+            && let Some((_, _, args)) = parse(command)
+            && let [_, commands] = args[..]
+        {
+            Commands(commands).take(EXAMINED_MAX).map(|command| key_bytes(store, command)).sum()
+        } else {
+            key_bytes(store, command)
+        };
+        bytes.min(REPLY_BYTES_MAX)
+    }
+
+    /// The number of the batch that holds the write which was queued last.
+    pub(crate) fn last_batch(&self) -> u64 {
+        self.last_batch
+    }
+
     /// Whether applying has paused in front of a write, or inside one, whose link still has no room for its reply.
     pub(crate) fn waits_for_link(&self, ports: &impl Ports) -> bool {
         let turns = &self.long.turns;
@@ -40,10 +70,20 @@ fn must_wait(turns: &Turns, position: usize, origin: Origin, ports: &impl Ports)
 }
 
 /// Whether an encoded write may have a reply that is far larger than its arguments.
-#[cold]
-pub(super) fn may_return_data(command: &[u8]) -> bool {
-    parse(command).is_some_and(|(_, command, args)| match command {
-        Command::Set => args.iter().skip(2).any(|option| option.eq_ignore_ascii_case(b"get")),
-        _ => command.may_return_data(),
-    })
+#[inline]
+pub(crate) fn may_return_data(command: &[u8]) -> bool {
+    let Ok(body) = CommandBody::decode(command) else { return false };
+    if body.command != Command::Set as u16 {
+        return Command::from_u16(body.command).is_some_and(Command::may_return_data);
+    }
+    body.two_args().is_none()
+        && body.args().is_ok_and(|args| args.iter().skip(2).any(|option| option.eq_ignore_ascii_case(b"get")))
+}
+
+/// About the most bytes that an encoded command other than EXEC returns from its first keys.
+fn key_bytes(store: &Store, command: &[u8]) -> usize {
+    let Some((body, command, args)) = parse(command) else { return 0 };
+    let arg = |i: usize| i.checked_sub(1).and_then(|i| args.get(i)).copied().unwrap_or_default();
+    let keys = command.spec().keys_among(args.len() + 1, arg).take(EXAMINED_MAX);
+    keys.map(|key| returnable_bytes(store, Name { key: arg(key), database: body.database() })).sum()
 }

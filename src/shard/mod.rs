@@ -18,7 +18,7 @@
 //! - A leader's read sees the state at a moment after it arrived, at which no other replica could lead.
 
 mod acceptance;
-mod backpressure;
+pub(crate) mod backpressure;
 pub mod backup;
 mod expiry;
 pub mod fast_path;
@@ -160,7 +160,12 @@ pub trait Ports {
     fn is_congested(&self, _origin: Origin) -> bool {
         false
     }
-    /// Whether `origin` is even further behind, so that a write which has started should pause too.
+    /// Whether `origin` has no room for the answer to a transaction's `Try`.
+    #[doc(hidden)]
+    fn delays_tries(&self, origin: Origin) -> bool {
+        self.is_congested(origin)
+    }
+    /// Whether `origin` is further behind than a congested one, so that a write which has started should pause too.
     fn is_full(&self, _origin: Origin) -> bool {
         false
     }

@@ -137,7 +137,7 @@ impl Group {
     ///
     /// Reads wait for batch numbers because a batch's log index is unknown until it is proposed: membership changes and
     /// empty entries may come first.
-    pub(super) fn is_batch_done(&self, batch: u64) -> bool {
+    pub(crate) fn is_batch_done(&self, batch: u64) -> bool {
         let queued = self.queue.front().map(|b| b.number);
         self.inflight.front().map(|i| i.batch).or(queued).is_none_or(|oldest| batch < oldest)
     }

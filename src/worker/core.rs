@@ -36,6 +36,7 @@
 //!
 //! The shell then sends one buffer to each peer, link and client.
 
+mod admission;
 mod announcements;
 mod backups;
 mod clients;

@@ -15,6 +15,7 @@ use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionId, Slot};
 use ringfort_session::clients::Clients;
 use ringfort_session::hub::HUB_CLIENT;
+use ringfort_session::internal::{ClientMemory, HeldBytes, SMALL_REPLY_BYTES, TOO_MANY_LARGE};
 use ringfort_session::slab::Slab;
 use ringfort_session::{Answer, InFlight, PendingReads, Session, Ticket};
 use ringfort_store::LargeValue;
@@ -34,9 +35,9 @@ const BUSY: &str = "TRYAGAIN Too much is queued for the partition; the command w
 
 const REPLY_TOO_LARGE: &[u8] = b"-ERR the reply is too large; ask for fewer keys at once\r\n";
 
-/// The reply to a read when too many reads with large replies are parked on its link.
-const TOO_MANY_LARGE: &[u8] =
-    b"-TRYAGAIN Too many large replies are on their way to this proxy; the command was not executed\r\n";
+/// The reply to KEYS or SCAN when the memory of all clients has no room for its parts.
+const NO_MEMORY_FOR_PARTS: &[u8] =
+    b"-TRYAGAIN The replies to other clients use too much memory; the command was not executed\r\n";
 
 /// Most bytes of Raft messages buffered for a peer that is not reading. Further ones are dropped, and Raft resends
 /// them.
@@ -97,7 +98,7 @@ impl Client {
 #[derive(Debug)]
 enum Gathering {
     /// A command from `parent` that is answered once all its parts have been.
-    Joined { gather: Gather, parent: Origin },
+    Joined { gather: Gather, parent: Origin, held: HeldBytes },
     /// One read of a client's SCAN.
     ScanPart { scan: u64, part: usize },
     /// A write of a client of `worker`, which was answered when it was accepted.
@@ -226,7 +227,7 @@ impl PortTable {
     pub(super) fn gather(&mut self, gather: Gather, parent: Origin) -> Origin {
         Origin::Gather {
             worker: self.worker,
-            gather: self.gathers.insert(Gathering::Joined { gather, parent }),
+            gather: self.gathers.insert(Gathering::Joined { gather, parent, held: HeldBytes::default() }),
         }
     }
 
@@ -395,7 +396,8 @@ impl PortTable {
 
     pub(super) fn gather_reply(&mut self, gather: u64, bytes: &[u8]) {
         match self.gathers.get_mut(gather) {
-            Some(Gathering::Joined { gather: parts, parent }) => {
+            Some(Gathering::Joined { gather: parts, parent, held }) => {
+                let bytes = self.all_clients.as_ref().map_or(bytes, |all| count_part(held, all, bytes));
                 let (Some(joined), parent) = (parts.push(bytes), *parent) else { return };
                 self.gathers.remove(gather);
                 self.reply_bytes(parent, &joined);
@@ -480,7 +482,7 @@ impl PortTable {
         self.has_congested_links = false;
         for link in self.links.keys() {
             let Some(state) = self.links.get_mut(link) else { continue };
-            state.replies.check_progress();
+            state.replies.check_progress(&self.limits);
             self.has_congested_links |= state.replies.is_congested(&self.limits);
         }
     }
@@ -557,6 +559,12 @@ impl PortTable {
         }
     }
 
+    /// The largest read reply for a client of any worker for which there is time and memory now, in bytes.
+    fn client_room(&self, worker: u16, client: u64, ticket: Ticket) -> usize {
+        let room = |all| ClientMemory(all).read_room((worker.into(), client), ticket, self.now_us);
+        self.all_clients.as_deref().map_or(usize::MAX, room).min(self.large_room())
+    }
+
     /// Whether a read with a large reply was executed in this turn.
     pub(super) fn is_large_read_executed(&self) -> bool {
         self.is_large_read_executed
@@ -629,6 +637,10 @@ impl Ports for PortTable {
         self.progressing_link(origin).is_some_and(|replies| replies.is_congested(&self.limits))
     }
 
+    fn delays_tries(&self, origin: Origin) -> bool {
+        matches!(origin, Origin::Link { link, .. } if !self.admits_tries(link))
+    }
+
     fn is_full(&self, origin: Origin) -> bool {
         self.progressing_link(origin).is_some_and(|replies| replies.is_full(&self.limits))
     }
@@ -679,15 +691,16 @@ impl Ports for PortTable {
                 let room = self.links.get(link).map_or(usize::MAX, |link| link.replies.room(&self.limits));
                 room.min(self.large_room())
             }
-            Origin::Client { worker, client, ticket, .. }
-                if worker == self.worker && client != HUB_CLIENT =>
+            Origin::Client { worker, client: key, ticket, .. }
+                if worker == self.worker && key != HUB_CLIENT =>
             {
-                let client = self.clients.get(client);
+                let client = self.clients.get(key);
                 // One that is gone needs no reply.
                 let room = client.map_or(self.limits.large_reply_bytes, |c| c.session.reply_room(ticket));
-                room.min(self.large_room())
+                room.min(self.client_room(worker, key, ticket))
             }
-            Origin::Client { .. } | Origin::Gather { .. } => self.large_room(),
+            Origin::Client { worker, client, ticket, .. } => self.client_room(worker, client, ticket),
+            Origin::Gather { .. } => self.large_room(),
             Origin::None | Origin::Meta { .. } | Origin::Follower { .. } => usize::MAX,
         }
     }
@@ -743,6 +756,17 @@ impl Ports for PortTable {
         let Some(peer) = self.peers.get_mut(to) else { return };
         peer.put_raft(group, incarnation, true, |out| message.encode(out));
     }
+}
+
+/// Counts one partition's reply to a command for several. Returns the reply, or an error in its place if memory is full.
+pub(super) fn count_part<'a>(held: &mut HeldBytes, clients: &Arc<Clients>, reply: &'a [u8]) -> &'a [u8] {
+    let bytes = held.get() + reply.len();
+    // The short replies of a write such as FLUSHALL must never turn into "not executed".
+    if reply.starts_with(b"*") && bytes > SMALL_REPLY_BYTES && ClientMemory(clients).is_nearly_full() {
+        return NO_MEMORY_FOR_PARTS;
+    }
+    held.set(clients, bytes);
+    reply
 }
 
 /// Whether a reply for a client says that this node does not lead the partition.

@@ -18,13 +18,16 @@
 //! - Replies to reads occupy at most `reply_room_bytes`, plus one small and one large reply. The worker's few [long
 //!   reads](crate::shard::long) come on top, and start only when there is room.
 //! - Parked reads count against the link's credit, and wait for as long as the link lasts.
-//! - Replies to writes are never parked. While a link is [congested](LinkReplies::is_congested), leaders pause the
+//! - Replies to writes are never parked, so writes wait for [admission] to the log. If replies are larger than
+//!   expected, the link may become [congested](LinkReplies::is_congested) nevertheless, and leaders pause the
 //!   writes that would add to it. A link that is too slow to wait for has a limit beyond which a write is answered
 //!   `Retry`, so that the proxy asks the partition for the reply again.
 
+pub(super) mod admission;
 mod delayed;
 
 use crate::shard::limits::Limits;
+use admission::WriteAdmission;
 use bytes::Bytes;
 use delayed::DelayedReads;
 use ringfort_net::pace::BULK_BYTES;
@@ -121,6 +124,7 @@ pub(super) struct LinkReplies {
     parked_large: VecDeque<ParkedRead>,
     delayed: DelayedReads,
     progress: Progress,
+    pub(super) admission: WriteAdmission,
 }
 
 /// How fast the proxy takes the parts of large replies, since it last showed enough progress.
@@ -161,6 +165,9 @@ impl LinkReplies {
     pub(super) fn put(&mut self, reply: &Reply<'_>, limits: &Limits) {
         match reply.status {
             Status::Done(bytes) if limits.large_reply_bytes < bytes.len() => {
+                if !self.delayed.contains(reply.id) {
+                    self.admission.record_reply(bytes.len(), limits);
+                }
                 if self.large_bytes < LARGE_BYTES_MAX {
                     return self.put_large(LargeReply::new(reply.id, [Bytes::copy_from_slice(bytes)]));
                 }
@@ -169,6 +176,16 @@ impl LinkReplies {
             _ => reply.encode(&mut self.small),
         }
         self.delayed.release(reply.id);
+    }
+
+    /// Whether a large reply is being sent.
+    pub(super) fn has_large(&self) -> bool {
+        !self.large.is_empty()
+    }
+
+    /// Bytes of the large replies that wait, and of those that are expected for the writes in flight.
+    pub(super) fn expected_bytes(&self, limits: &Limits) -> usize {
+        self.large_bytes + self.admission.reserved_bytes(limits)
     }
 
     /// Whether so many bytes of large replies wait that no write which may return data should start.
@@ -188,7 +205,8 @@ impl LinkReplies {
     }
 
     /// Counts the time for which large replies have waited. It is called every 100 ms.
-    pub(super) fn check_progress(&mut self) {
+    pub(super) fn check_progress(&mut self, limits: &Limits) {
+        self.admission.check(self.large_bytes, limits);
         match self.large.is_empty() || self.progress.parts >= PROGRESS_PARTS {
             true => self.progress = Progress::default(),
             false => self.progress.checks = self.progress.checks.saturating_add(1),
@@ -213,7 +231,8 @@ impl LinkReplies {
 
     /// The partitions and requests that wait for other replies on this link.
     pub(super) fn delayed(&self) -> Vec<Working> {
-        let groups: BTreeSet<GroupId> = self.delayed.groups().collect();
+        let groups: BTreeSet<GroupId> =
+            self.delayed.groups().chain(self.admission.delayed_groups()).collect();
         let partitions = groups.into_iter().filter_map(GroupId::partition).map(Working::Partition);
         partitions.chain(self.large.iter().map(|reply| Working::Request(reply.id))).collect()
     }

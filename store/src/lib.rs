@@ -42,6 +42,7 @@ mod keyspace;
 mod number;
 mod prefetch;
 mod record;
+mod reply_size;
 mod snapshot;
 mod task;
 mod tree;
@@ -75,6 +76,7 @@ pub use types::lock::LockTokens;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::export::Export;
+    pub use crate::reply_size::returnable_bytes;
 }
 pub use types::stream::{GroupState, StreamId};
 

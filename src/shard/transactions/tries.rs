@@ -108,7 +108,7 @@ impl Group {
         let mut answer = Vec::new();
         while executed.has_room() && self.can_try() {
             let is_ready = |waiting: &WaitingTry| {
-                self.is_batch_done(waiting.after_batch) && !ports.is_congested(waiting.origin)
+                self.is_batch_done(waiting.after_batch) && !ports.delays_tries(waiting.origin)
             };
             let Some(position) = self.transactions.tries.waiting.iter().position(is_ready) else { return };
             let (tries, Machine::Partition(machine)) = (&mut self.transactions.tries, &mut self.machine)
@@ -162,7 +162,7 @@ impl Group {
         let ticks = if self.is_trying() { 0 } else { ticks };
         let Tries { waiting, waiting_bytes, .. } = &mut self.transactions.tries;
         waiting.retain_mut(|waiting| {
-            waiting.delay_ticks += if ports.is_congested(waiting.origin) { 0 } else { ticks };
+            waiting.delay_ticks += if ports.delays_tries(waiting.origin) { 0 } else { ticks };
             let is_late = waiting.delay_ticks > DELAY_TICKS_MAX;
             if is_late {
                 *waiting_bytes -= waiting.exec.len();

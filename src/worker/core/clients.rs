@@ -132,6 +132,10 @@ impl<D: Disk> WorkerCore<D> {
             }
             let target = encode(&command, &self.view, &mut self.random, &mut self.scratch);
             let accepted = AcceptedCommand::record(&command, target, &mut state.reads, &mut state.in_flight);
+            // The parts of its reply cannot wait for room, so a client has one KEYS at a time.
+            if accepted.spec.command == Command::Keys {
+                state.session.await_reply(accepted.ticket);
+            }
             if let mark @ 1.. = state.session.import_mark() {
                 CommandBody::mark_import(&mut self.scratch, mark);
             }

@@ -124,9 +124,9 @@ impl<D: Disk> WorkerCore<D> {
         match request.kind {
             RequestKind::Read if step_of(request.command).is_some() => self.read_step(id, submission, now)?,
             RequestKind::Read => self.queue_read(id, submission, false, now),
-            RequestKind::Write => self.submit_write(id, OpKind::Command, submission),
+            RequestKind::Write => self.admit_write(id, OpKind::Command, submission),
             RequestKind::OpenSession => self.open_session(id, submission),
-            RequestKind::Skip => self.submit_write(id, OpKind::Skip, submission),
+            RequestKind::Skip => self.admit_write(id, OpKind::Skip, submission),
         }
         Ok(())
     }
@@ -243,7 +243,7 @@ impl<D: Disk> WorkerCore<D> {
         self.unpark(link, now);
     }
 
-    /// Executes the parked reads of a link whose replies now have room.
+    /// Executes the parked reads and submits the delayed writes of a link whose replies now have room.
     fn unpark(&mut self, link: u64, now: Now) {
         self.ports.now_us = now.boot_us;
         while let most = self.ports.large_room()
@@ -254,6 +254,9 @@ impl<D: Disk> WorkerCore<D> {
             let origin = Origin::Link { link, id };
             let read = Submission { origin, session, seq, acked: 0, is_after_queued: false, body: &body };
             self.submit_read(group, read, Arrival::Unparked, now);
+        }
+        if self.ports.links.get(link).is_some_and(|state| state.replies.admission.has_delayed()) {
+            self.admit_delayed_writes(link);
         }
         // Resume the reads that were waiting behind a reply which has now been sent.
         while let Some(group) = self.ports.links.get_mut(link).and_then(|state| state.replies.take_released())
@@ -267,6 +270,7 @@ impl<D: Disk> WorkerCore<D> {
     /// Calls [`Self::unpark`] for every link, since the pause after a large reply may have ended.
     pub(super) fn unpark_all(&mut self, now: Now) {
         for link in self.ports.links.keys() {
+            self.admit_delayed_writes(link);
             if self.ports.links.get(link).is_some_and(|state| state.replies.has_parked()) {
                 self.unpark(link, now);
             }

@@ -4,9 +4,10 @@ use super::WorkerCore;
 use crate::clock::Now;
 use crate::log::Disk;
 use crate::shard::{Access, Group, Origin, Submission};
-use crate::worker::ports::{LOADING, PortTable, is_not_led};
+use crate::worker::ports::{LOADING, PortTable, count_part, is_not_led};
 use crate::worker::shared::View;
 use ringfort_proxy::scan::{Scan, ScanStep};
+use ringfort_session::internal::HeldBytes;
 use ringfort_session::slab::Slab;
 use ringfort_session::{ClientCommand, Host as _, Ticket};
 use ringfort_wire::entry::OpKind;
@@ -20,6 +21,7 @@ pub(super) struct ClientScan {
     client: u64,
     ticket: Ticket,
     scan: Scan,
+    held: HeldBytes,
 }
 
 /// Starts a SCAN over the partitions that the client's port serves. Returns `None` without a cluster map.
@@ -62,7 +64,7 @@ impl<D: Disk> WorkerCore<D> {
         }
         let Some(state) = self.ports.clients.get_mut(client) else { return };
         state.session.await_reply(ticket);
-        let key = self.scans.insert(ClientScan { client, ticket, scan });
+        let key = self.scans.insert(ClientScan { client, ticket, scan, held: HeldBytes::default() });
         self.take_scan_step(key, step, now);
     }
 
@@ -72,7 +74,9 @@ impl<D: Disk> WorkerCore<D> {
         for (key, part, reply) in std::mem::take(&mut self.ports.scan_replies) {
             // A scan is never redirected. It leaves out a partition that another node has taken over.
             let reply = Some(&reply[..]).filter(|reply| !is_not_led(reply));
-            if let Some(step) = self.scans.get_mut(key).and_then(|state| state.scan.answer(part, reply)) {
+            let Some(state) = self.scans.get_mut(key) else { continue };
+            let reply = reply.map(|reply| count_part(&mut state.held, self.clients.all(), reply));
+            if let Some(step) = state.scan.answer(part, reply) {
                 self.take_scan_step(key, step, now);
             }
         }

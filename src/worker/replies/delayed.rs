@@ -21,6 +21,10 @@ impl DelayedReads {
         self.groups.insert(id, group);
     }
 
+    pub(super) fn contains(&self, id: u64) -> bool {
+        self.groups.contains_key(&id)
+    }
+
     /// Removes request `id`, because its reply has been sent or can no longer be overtaken.
     #[inline]
     pub(super) fn release(&mut self, id: u64) {

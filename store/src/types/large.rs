@@ -82,6 +82,11 @@ impl Large {
         LOGICAL_BYTES + bytes + len * self.body.logical_entry_bytes()
     }
 
+    /// The number of elements, or of a stream's entries.
+    pub(crate) fn elements(&self) -> u64 {
+        self.body.sum().len
+    }
+
     /// The collection, if it is a hash that has fields with an expiry.
     #[inline]
     pub(crate) fn timed_hash(&self) -> Option<&LargeHash> {

@@ -300,6 +300,65 @@ fn a_congested_link_pauses_only_its_own_writes_that_return_data() {
     assert_ne!(paused_groups(&mut leader), 0);
 }
 
+/// Gives each partition of a leader a value of 100,000 bytes, and a session whose first `warm_up` writes have small replies.
+/// Then sends each session the `write` of its key and an INCR, reads nothing for a while, and checks that nobody else waits.
+fn assert_slow_link_pauses_nothing(warm_up: u64, write: impl Fn(&str) -> Vec<u8>) {
+    let mut leader = Leader::new(&map_without_limit());
+    let mut sessions = Vec::new();
+    for key in leader.led_keys() {
+        leader.set(&[&key, &"v".repeat(100_000)]);
+        leader.submit(1, &key, RequestKind::OpenSession, &[]);
+        leader.run(5_000);
+        sessions.push((key, leader.take_replies().pop().unwrap().1.parse::<u64>().unwrap()));
+    }
+    let send_all = |leader: &mut Leader, seq: u64, write: &dyn Fn(&str) -> Vec<u8>| {
+        for (id, (key, session)) in (100 * seq..).zip(&sessions) {
+            let (partition, command) = (partition_of(key), &write(key));
+            leader.send(&Request {
+                id,
+                partition,
+                kind: RequestKind::Write,
+                session: *session,
+                seq,
+                acked: 0,
+                command,
+            });
+        }
+        leader.run(100_000);
+    };
+    for seq in 1..=warm_up {
+        send_all(&mut leader, seq, &|key| encode(Command::GetDel, &[&format!("{{{key}}}absent")]));
+        leader.take_replies();
+    }
+    // The link is congested from 250,000 bytes on.
+    leader.node().ports.limits.reply_room_bytes = 250_000 / 32;
+    send_all(&mut leader, warm_up + 1, &write);
+    send_all(&mut leader, warm_up + 2, &|key| encode(Command::Incr, &[&format!("{{{key}}}count")]));
+    let mut replies = Vec::new();
+    for _ in &sessions {
+        assert_eq!(paused_groups(&mut leader), 0, "{}", write("k").escape_ascii());
+        replies.extend(leader.take_replies());
+        leader.run(100_000);
+    }
+    for expected in ["large", ":1\r\n"] {
+        assert_eq!(replies.iter().filter(|(_, reply)| reply == expected).count(), sessions.len());
+    }
+    assert!(leader.reports.contains(&Working::Partition(partition_of(&sessions.last().unwrap().0))));
+}
+
+#[test]
+fn the_writes_of_a_slow_link_wait_outside_the_log() {
+    assert_slow_link_pauses_nothing(6, |key| encode(Command::GetDel, &[key]));
+    assert_slow_link_pauses_nothing(6, |key| encode(Command::Set, &[key, "new", "get"]));
+    assert_slow_link_pauses_nothing(6, |key| {
+        encode(Command::Eval, &["return redis.call('GET', KEYS[1])", "1", key])
+    });
+    // No key shows the size of this reply, but the link has not had many small ones yet.
+    assert_slow_link_pauses_nothing(2, |key| {
+        encode(Command::Eval, &["return ('v'):rep(100000)", "1", &format!("{{{key}}}absent")])
+    });
+}
+
 #[test]
 fn a_leader_does_not_wait_for_a_proxy_that_has_stalled() {
     let (mut leader, _) = congested_leader(Command::GetDel, |key| vec![key]);
