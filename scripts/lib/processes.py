@@ -76,9 +76,12 @@ class Cluster:
         offset = 0 if name == "proxy" else 4 * (self.nodes.index(name) + 1)
         return Client(self.first_port + offset, self.host, timeout)
 
-    def connect_to_proxy_of(self, node: str) -> Client:
+    def connect_to_proxy_of(self, node: str, timeout: float = WAIT_SECONDS) -> Client:
         """Connects to the proxy that is embedded in a node."""
-        return Client(self.first_port + 4 * (self.nodes.index(node) + 1) + 2, self.host, WAIT_SECONDS)
+        return Client(self.first_port + 4 * (self.nodes.index(node) + 1) + 2, self.host, timeout)
+
+    def peer_port(self, node: str) -> int:
+        return self.first_port + 4 * (self.nodes.index(node) + 1) + 1
 
     def ask(self, node: str, question: str) -> Any:
         """The JSON with which a node answers `RINGFORT question`."""
