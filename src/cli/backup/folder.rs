@@ -264,8 +264,7 @@ impl<'a> Reader<'a> {
             map.partitions.get()
         );
         if map.nodes.len() > 1 {
-            text +=
-                "\nwrites that the other nodes committed while this one was stopped or behind are missing";
+            text += "\nwrites that the other nodes committed while this one was stopped or behind are missing; a replica that was far behind may lack its part of a transaction";
             if self.takes_whole_log {
                 text += "\nthe logs are applied to their ends, so the last writes may never have been acknowledged";
             }

@@ -68,6 +68,8 @@ struct Attempt {
     writers: BTreeSet<PartitionId>,
     /// The partition that has logged the decision.
     home: Option<PartitionId>,
+    /// The index at which the home has granted its hold.
+    home_index: u64,
     /// For each hold, by partition and number, the lowest partition in which another hold of the attempt has waited
     /// meanwhile.
     waited: BTreeMap<(PartitionId, u8), PartitionId>,
@@ -140,7 +142,8 @@ impl Logs {
     }
 
     /// Checks that the backup of a folder completes only committed attempts, and divides none without saying so.
-    /// `snapshots` has the index of each snapshot in the folder. An attempt is exempt once its home has compacted it.
+    /// `snapshots` has the index of each snapshot in the folder. An attempt is exempt once its home has compacted it,
+    /// or if another partition has while the home lacks even its hold: the folder may then have no trace of it.
     pub(crate) fn check_stored_cut(
         &self,
         cut: &StoredCut,
@@ -151,7 +154,12 @@ impl Logs {
                 |p: &PartitionId, index: &u64| attempt.run_at.get(p).is_some_and(|at| at <= index);
             let is_compacted =
                 attempt.home.is_some_and(|p| snapshots.get(&p).is_none_or(|index| has_run_by(&p, index)));
-            if is_compacted || cut.divided.contains(id) || cut.unverified.contains(id) {
+            let lacks_hold = attempt
+                .home
+                .and_then(|p| cut.indexes.get(&p))
+                .is_some_and(|index| *index < attempt.home_index);
+            let is_without_trace = lacks_hold && snapshots.iter().any(|(p, index)| has_run_by(p, index));
+            if is_compacted || is_without_trace || cut.divided.contains(id) || cut.unverified.contains(id) {
                 return Ok(());
             }
             let writers = cut.indexes.iter().filter(|(p, _)| attempt.writers.contains(p));
@@ -212,8 +220,9 @@ impl Logs {
             granted.extract_if(.., |hold| hold.attempt == id && hold.number <= last).collect()
         };
         let ran = match (step, answer) {
-            (Step::Commit { decision, writes, .. }, Some(StepAnswer::Committed)) => {
+            (Step::Commit { decision, writes, index, .. }, Some(StepAnswer::Committed)) => {
                 attempt.home = Some(p);
+                attempt.home_index = *index;
                 let with_writes =
                     decision.chain([(p, *writes)]).filter(|(_, writes)| !writes.as_bytes().is_empty());
                 attempt.writers.extend(with_writes.map(|(writer, _)| writer));

@@ -69,16 +69,19 @@ impl StoredCut {
             })
             .collect();
         let has = |wanted| progress.iter().any(|(_, progress)| *progress == wanted);
+        let is_open = attempt.parts.iter().any(|part| {
+            part.holds
+                .zip(self.indexes.get(&part.partition))
+                .is_some_and(|(holds, index)| holds.last_index >= *index)
+        });
+        // A replica may have stood still while another one ran the attempt and compacted its log.
+        if is_open
+            && (!is_decided || has(Progress::Behind))
+            && may_be_in_a_snapshot(attempt, history, skew_ms)
+        {
+            self.unverified.insert(id);
+        }
         if !is_decided {
-            // The home may have committed the attempt, forgotten it and compacted its log, while another replica stood still.
-            let is_held = |part: &Part| {
-                part.holds
-                    .zip(self.indexes.get(&part.partition))
-                    .is_some_and(|(holds, index)| holds.are_granted_at(*index))
-            };
-            if (has(Progress::RanForGood) || has(Progress::Unknown)) && attempt.parts.iter().any(is_held) {
-                self.unverified.insert(id);
-            }
             return;
         }
         let is_left_out = has(Progress::Behind) && !has(Progress::RanForGood);
@@ -107,6 +110,18 @@ fn progress(attempt: &Attempt, part: &Part, log: &LogSummary, cut_index: u64, sk
         (_, None) if log.snapshot_index == 0 => Progress::Behind,
         (_, None) => progress_by_time(attempt, log, skew_ms),
     }
+}
+
+/// Whether a log that does not show an attempt may have it in its snapshot. Only the decision names all partitions of an
+/// attempt, so without it every log counts.
+fn may_be_in_a_snapshot(attempt: &Attempt, history: &History, skew_ms: u64) -> bool {
+    let part_in = |partition: PartitionId| attempt.parts.iter().find(|part| part.partition == partition);
+    let has_decision = part_in(attempt.home).is_some_and(|home| home.run.is_some());
+    history.logs.iter().any(|(partition, log)| {
+        part_in(*partition).map_or(!has_decision, |part| part.holds.is_none() && part.run.is_none())
+            && log.snapshot_index != 0
+            && progress_by_time(attempt, log, skew_ms) != Progress::Behind
+    })
 }
 
 /// Whether the writes of `part` are known, and `holds` are those under which they were tried.

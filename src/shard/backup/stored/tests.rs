@@ -152,6 +152,7 @@ fn log_time_tells_a_compacted_transaction_from_one_that_has_not_arrived() {
     assert_whole(["wait hold1.1 commit1", "snapshot"], [0, 0]);
     let (keys, cut) = back_up(["hold1.1 commit1", "hold1.1 run1 snapshot"]);
     assert_eq!((keys, cut.unverified.len()), ([1, 1], 1));
+    assert_eq!(back_up(["hold1.1", "hold1.1 run1 snapshot"]).1.unverified.len(), 1);
     assert_eq!(back_up(["hold1.1 commit1 forget1 snapshot", "hold1.1"]).1.unverified.len(), 1);
 }
 
