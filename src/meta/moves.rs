@@ -32,6 +32,7 @@ mod room;
 
 use ringfort_ring::{NodeId, Seats};
 use ringfort_wire::ClusterMap;
+use ringfort_wire::level::internal::CLUSTER_RECOVERY;
 use ringfort_wire::map::{MapChange, MapGroup, MapNode, MapSeat};
 use ringfort_wire::meta::{Apply, Down, Member};
 use std::collections::VecDeque;
@@ -110,6 +111,15 @@ pub(super) fn start_repair(map: &mut ClusterMap, placement: &[Seats], at_ms: u64
     }
     let total = aim_all(map, placement.iter());
     map.change = Some(MapChange { total, is_repair: true, ..new_change(map, at_ms) });
+}
+
+/// Aims one partition at `seats`. This starts a repair, or becomes part of the change in progress.
+pub(super) fn repair_partition(map: &mut ClusterMap, partition: usize, seats: Seats, at_ms: u64) {
+    let repair = MapChange { is_repair: true, ..new_change(map, at_ms) };
+    let group = &mut map.groups[partition];
+    group.before.get_or_insert_with(|| seats.clone());
+    aim(group, seats);
+    map.change.get_or_insert(repair).total += received(group);
 }
 
 /// Creates the record of a change, saving the current members and settings for a later abort.
@@ -191,11 +201,17 @@ fn begin_moves(map: &mut ClusterMap, epoch: u64) -> bool {
     let mut room = MoveCapacity::of(map);
     let mut is_changed = false;
     let mut exchanges = Vec::new();
+    let may_grow_in_steps = map.feature_level >= CLUSTER_RECOVERY;
     // Collect the possible next steps of settled groups, and redirect unsettled ones whose target has changed.
     for (at, group) in groups_mut(map).enumerate() {
         let Some(target) = group.target.clone().filter(|_| !group.is_recovering()) else { continue };
         if group.is_settled() {
-            let next = Exchange::next(group, &target);
+            let mut next = Exchange::next(group, &target);
+            // After a loss, a second copy must not wait for the node of the third.
+            if may_grow_in_steps && group.recovery.as_ref().is_some_and(|recovery| recovery.is_loss_accepted)
+            {
+                next.iter_mut().for_each(|exchange| exchange.leave_out_absent(&room));
+            }
             if next.is_empty() {
                 group.leader = target.leader;
                 group.target = None;

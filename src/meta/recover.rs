@@ -17,6 +17,8 @@
 //! outdated, and once the end of an incarnation is decided, none of its replicas can acknowledge anything. As in an
 //! election, the most up-to-date log (by term, then index) holds every committed entry that has survived.
 
+use super::moves;
+use ringfort_ring::NodeId;
 use ringfort_wire::internal::is_stopped;
 use ringfort_wire::map::{MapGroup, MapQuarantine, MapRecovery, MapSeat};
 use ringfort_wire::{ClusterMap, GroupId, QuarantineReport, level};
@@ -161,9 +163,39 @@ pub fn recover(
         }
         return Ok(());
     }
-    start_next_incarnation(group, &mut map.next_replica, at_ms);
+    if accept_loss && !group.asides.is_empty() && map.feature_level >= level::internal::CLUSTER_RECOVERY {
+        restart_on_survivors(map, usize::from(partition.0), at_ms);
+    } else {
+        start_next_incarnation(group, &mut map.next_replica, at_ms);
+    }
     map.epoch += 1;
     Ok(())
+}
+
+/// Restarts a partition on the nodes that have reported, and marks the others as down, so that a repair adds the missing
+/// replicas elsewhere. A seat on a lost node would keep the group unsettled, and so on one copy, for ever.
+fn restart_on_survivors(map: &mut ClusterMap, partition: usize, at_ms: u64) {
+    let group = &mut map.groups[partition];
+    let aim = moves::aim_of(group);
+    let lost: BTreeSet<NodeId> = unreported(group).map(|seat| seat.node.clone()).collect();
+    start_next_incarnation(group, &mut map.next_replica, at_ms);
+    let seats = group.seats.iter().filter(|seat| !lost.contains(&seat.node)).cloned().collect();
+    keep_only(group, seats);
+    map.nodes.iter_mut().filter(|node| lost.contains(&node.id)).for_each(|node| node.is_down = true);
+    moves::repair_partition(map, partition, aim, at_ms);
+}
+
+/// Makes `seats`, which are in order of their nodes, the only replicas of a group that does not run.
+pub(super) fn keep_only(group: &mut MapGroup, seats: Vec<MapSeat>) {
+    if let Some(first) = seats.first().filter(|_| seats.iter().all(|seat| seat.node != group.leader)) {
+        group.leader = first.node.clone();
+    }
+    group.deputy = None;
+    group.set_seats(seats);
+    group.leaving.clear();
+    group.lost.clear();
+    // Restarting from a lost node's report would leave the group without a founder.
+    group.asides.retain(|report| group.seats.iter().any(|seat| seat.replica == report.replica));
 }
 
 /// Chooses the recovery source, and gives every seat a new replica id in the next incarnation.
@@ -419,7 +451,7 @@ mod tests {
         let recovery = group(&map).recovery.clone().unwrap();
         assert!(recovery.is_loss_accepted && group(&map).loss_accepted_ms.is_none());
         assert_eq!(recovery.heard, 1);
-        assert_eq!(group(&map).founders(), [replicas(&map)[2]]);
+        assert_eq!(group(&map).founders(), [group(&map).replica_on(&map.nodes[2].id).unwrap()]);
 
         // With no replica left, the group restarts empty, in whichever folder its node has by then.
         let mut map = sample_map();

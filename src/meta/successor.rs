@@ -51,19 +51,11 @@ pub(crate) fn first_map(
     for (group, substitute) in map.groups.iter_mut().zip(substitutes) {
         let mut seats: Vec<MapSeat> = surviving_seats(group, survivors).cloned().collect();
         seats.sort_by(|a, b| a.node.cmp(&b.node));
-        let Some(first) = seats.first() else {
+        if seats.is_empty() {
             restart_empty(group, substitute, &mut map.next_replica, at_ms);
             continue;
-        };
-        if seats.iter().all(|seat| seat.node != group.leader) {
-            group.leader = first.node.clone();
         }
-        group.deputy = None;
-        group.set_seats(seats);
-        group.leaving.clear();
-        group.lost.clear();
-        // Restarting from a lost node's report would leave the group without a founder.
-        group.asides.retain(|report| group.seats.iter().any(|seat| seat.replica == report.replica));
+        recover::keep_only(group, seats);
         // An earlier acceptance has had its wait, which must start again for the survivors.
         group.loss_accepted_ms = None;
         // Stop a group that seems to have a majority too: this map may be older than the group's voters.

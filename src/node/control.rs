@@ -4,6 +4,7 @@
 //! here. All other links are passed to their worker.
 
 use super::folder::Folder;
+use super::presence::PeerAddress;
 use super::settle::{LOADING, Unsettled};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
@@ -316,7 +317,7 @@ impl Control {
 
     /// Asks every other node to accept this empty data folder in place of `old_store`. Returns the last refusal, if
     /// any.
-    async fn request_rejoin(&self, old_store: u128) -> Option<String> {
+    async fn request_rejoin(&self, map: &ClusterMap, old_store: u128) -> Option<String> {
         let write = MetaWrite::Replace {
             node: self.node.clone(),
             old_store: format!("{old_store:032x}"),
@@ -325,12 +326,13 @@ impl Control {
         let mut question = Vec::new();
         frame::put(&mut question, Kind::MetaReport, |o| o.extend_from_slice(&write.to_json()));
         let mut why = None;
-        for node in self.config.nodes.iter().filter(|n| n.id != self.node) {
+        // The meta group's leader may be a node that is leaving, which the config file no longer lists.
+        let others = PeerAddress::all(&self.config, map).into_iter().filter(|at| at.node != self.node);
+        for PeerAddress { node, address } in others {
             let mut answer = Vec::new();
-            let address = node.advertised_peer();
-            let asked = self.query(&node.id, &address, 2 * PROBE_TIMEOUT, &question, &mut answer).await;
+            let asked = self.query(&node, &address, 2 * PROBE_TIMEOUT, &question, &mut answer).await;
             if matches!(asked, Ok((Kind::MetaReport, _))) && !answer.is_empty() {
-                why = Some(format!("node {}: {}", node.id, String::from_utf8_lossy(&answer)));
+                why = Some(format!("node {node}: {}", String::from_utf8_lossy(&answer)));
             }
         }
         why
@@ -488,7 +490,9 @@ impl Control {
                 }
                 Step::Stranger(why) => anyhow::bail!("{why}"),
                 Step::Rejoin { old_store, cluster } => {
-                    let why = self.request_rejoin(old_store).await;
+                    let json = answers.pop().and_then(|(_, answer)| answer).map(|answer| answer.map);
+                    let map = ClusterMap::from_json(&json.unwrap_or_default()).map_err(anyhow::Error::msg)?;
+                    let why = self.request_rejoin(&map, old_store).await;
                     wait(NOT_JOINED, why.unwrap_or_else(|| match old_store {
                         0 => format!("cluster '{cluster}' expects node {}: it joins", self.node),
                         _ => format!(
@@ -523,7 +527,7 @@ impl Control {
             let Some(map) = self.shared.map() else { return };
             // A store id of 0 means that this node left the cluster and was added again. It must join like a new node.
             if map.node(&self.node).is_some_and(|node| node.store_id == 0) {
-                self.request_rejoin(0).await;
+                self.request_rejoin(&map, 0).await;
             }
             let is_member = map.meta.replica_on(&self.node).is_some();
             if is_member {

@@ -50,6 +50,12 @@ pub(super) fn run(target: &Target, status: &Status, consent: Option<Consent>) ->
             node.id
         );
     }
+    anyhow::ensure!(
+        loss.survivors.iter().any(|id| config.node(id).is_some()),
+        "the file lists none of the remaining nodes ({}), so empty nodes that start with it would form a second cluster: \
+         add them to the file on every machine",
+        names(&loss.survivors)
+    );
     out(&loss.describe().join("\n"));
     let lost = names(&loss.lost);
     let consent = consent.with_context(|| {
@@ -141,7 +147,8 @@ impl Loss {
         );
         if self.map.feature_level < CLUSTER_RECOVERY {
             lines.push(format!(
-                "a recovery raises the feature level to {CLUSTER_RECOVERY}, so proxies need this version too"
+                "a recovery raises the feature level to {CLUSTER_RECOVERY}, so stop every older proxy; \
+                 a lost node of an older version would serve again even where it reaches the survivors"
             ));
         }
         lines.push(format!(

@@ -1,5 +1,6 @@
 //! Rates the cluster's health and describes its problems in sentences. Does no I/O.
 
+use ringfort_wire::map::MapGroup;
 use serde::Serialize;
 
 use super::merge::{NodeState, NodeStatus, PartitionStatus};
@@ -25,7 +26,7 @@ pub(super) fn summarize(partitions: &[PartitionStatus], has_problems: bool) -> (
     let count = partitions.len();
     let seats = partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0);
     let leaderless = partitions.iter().filter(|partition| partition.leader.is_none()).count();
-    let under_replicated = partitions.iter().filter(|partition| lacks_replica(partition)).count();
+    let under_replicated = partitions.iter().filter(|it| it.leader.is_some() && it.in_sync < seats).count();
     let lacking = format!(
         "{under_replicated} {} than {seats} of {seats} replicas",
         if under_replicated == 1 { "has fewer" } else { "have fewer" }
@@ -49,6 +50,16 @@ pub(super) fn summarize(partitions: &[PartitionStatus], has_problems: bool) -> (
 
 fn lacks_replica(partition: &PartitionStatus) -> bool {
     partition.leader.is_some() && partition.in_sync < partition.replicas.len()
+}
+
+/// Names the partitions that have restarted after a loss, and have yet to get all their replicas back.
+pub(super) fn regrowing(groups: &[MapGroup]) -> Option<String> {
+    let is_short = |group: &MapGroup| {
+        group.recovery.is_some()
+            && group.target.as_ref().is_some_and(|aim| group.seats.len() < aim.replicas.len())
+    };
+    let short: Vec<u16> = (0..).zip(groups).filter(|(_, group)| is_short(group)).map(|(id, _)| id).collect();
+    (!short.is_empty()).then(|| format!("too few replicas since a recovery: {}", partitions_named(&short)))
 }
 
 /// Explains what happens to the replicas of each absent node. `awaited` holds the nodes on which the map still wants

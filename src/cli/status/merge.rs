@@ -415,6 +415,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     let mut problems = health::problems(&nodes, &partitions, meta_leader.is_some());
     let replicas = partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0);
     problems.extend(health::absences(&nodes, replicas, &awaited, map.moving.down_after_s));
+    problems.extend(health::regrowing(&map.groups));
     problems.extend(recovery::problems(&waiting));
     problems.extend(up.iter().filter_map(|answer| {
         let replaying = answer.groups.iter().filter(|group| group.is_replaying);

@@ -7,7 +7,8 @@
 
 use ringfort_ring::{NodeId, Seats};
 use ringfort_wire::ClusterMap;
-use ringfort_wire::map::{MapGroup, MapSeat};
+use ringfort_wire::level::internal::CLUSTER_RECOVERY;
+use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
@@ -53,6 +54,13 @@ impl Exchange {
         let rest = exchange(come().collect());
         if rest.come.is_empty() && rest.go.is_empty() { Vec::new() } else { vec![rest] }
     }
+
+    /// Leaves out the nodes that cannot receive a replica yet, unless none can.
+    pub(super) fn leave_out_absent(&mut self, room: &MoveCapacity) {
+        if self.come.iter().any(|node| room.joined.contains(node)) {
+            self.come.retain(|node| room.joined.contains(node));
+        }
+    }
 }
 
 /// Returns the node that sends the group's state to joining replicas, which is its leader.
@@ -84,7 +92,14 @@ pub(super) struct MoveCapacity {
 
 impl MoveCapacity {
     pub(super) fn of(map: &ClusterMap) -> Self {
-        let joined = map.nodes.iter().filter(|node| node.store_id != 0).map(|node| node.id.clone()).collect();
+        // A transfer to a node that is down would use up the sender's capacity until that node returns.
+        let is_away = |node: &MapNode| node.is_down && map.feature_level >= CLUSTER_RECOVERY;
+        let joined = map
+            .nodes
+            .iter()
+            .filter(|node| node.store_id != 0 && !is_away(node))
+            .map(|node| node.id.clone())
+            .collect();
         let (at_once, next_replica) = (map.moving.at_once.max(1), map.next_replica);
         let (receives, sends) = (BTreeMap::new(), BTreeMap::new());
         let mut room = Self { joined, receives, sends, at_once, next_replica };

@@ -114,6 +114,9 @@ fn nodes_rejoin_a_partition_that_restarted_without_them() {
     report(&mut map, 0, &node(1), 8);
     recover::recover(&mut map, 1, 1, true, recover::LOSS_ACCEPTED_MS).unwrap();
     assert!(!replace::can_lose(&map, &node(1)), "it has the only copy");
+    replace::left(&mut map, &[(1, Vec::new())]);
+    moves::advance(&mut map);
+    assert!(map.groups[0].is_settled(), "no replica waits for a lost node");
     replace::replace(&mut map, &node(2), "2", "e").unwrap();
     replace::replace(&mut map, &node(3), "3", "f").unwrap();
 }

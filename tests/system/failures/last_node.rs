@@ -1,4 +1,4 @@
-//! `ringfort recover` after the meta group has lost its majority.
+//! `ringfort recover` after the loss of several nodes, and how their replacements join.
 
 use super::recovery::{assert_filled, boot_again, fill, lose_folder};
 use crate::support::cluster::{Cluster, Options, START};
@@ -40,6 +40,13 @@ fn filled(options: Options) -> Cluster {
     fill(&cluster, "before");
     cluster.wait_until_equal();
     cluster
+}
+
+fn remove_from_file(cluster: &Cluster, lost: &[usize]) {
+    let text = cluster.config_text();
+    let is_lost = |block: &&str| lost.iter().any(|n| block.contains(&format!("\"n{}\"", n + 1)));
+    let blocks: Vec<&str> = text.split("[[node]]").filter(|block| !is_lost(block)).collect();
+    fs::write(cluster.config_path(), blocks.join("[[node]]")).expect("written");
 }
 
 fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -84,6 +91,11 @@ fn the_last_node_goes_on_and_two_that_return_together_stop() {
 
     fs::remove_dir_all(&folders[0]).expect("the folder is removed");
     cluster.start_node(0);
+    eventually("a second copy without the third node", START, || match cluster.keys_on(0)? {
+        200 => Ok(()),
+        keys => Err(format!("{keys} keys")),
+    });
+    assert!(cluster.status()["problems"].to_string().contains("too few replicas since a recovery"));
     cluster.start_node_with(1, &["--rebuild"]);
     expect(start_tool(&cluster, "apply"), 0, "");
     cluster.wait_until_whole();
@@ -122,16 +134,43 @@ fn two_survivors_of_five_keep_all_that_they_have_and_take_new_nodes() {
     assert!(said.contains("no replica is left") && said.contains("restarted with nothing"), "{said}");
 
     let new = cluster.add_node();
-    let text = cluster.config_text();
-    let is_lost = |block: &&str| lost.iter().any(|n| block.contains(&format!("\"n{}\"", n + 1)));
-    let blocks: Vec<&str> = text.split("[[node]]").filter(|block| !is_lost(block)).collect();
-    fs::write(cluster.config_path(), blocks.join("[[node]]")).expect("written");
+    remove_from_file(&cluster, &lost);
     cluster.start_node(new);
     expect(start_tool(&cluster, "apply --yes"), 0, "done");
     for (partition, key) in keys.iter().enumerate() {
         let expected = if nodes_of(partition) == lost { "$-1\r\n" } else { "$1\r\nv\r\n" };
         assert_eq!(cluster.client().call(&format!("GET {key}")), expected, "partition {partition}");
     }
+}
+
+#[test]
+fn partitions_that_lost_two_nodes_of_five_get_their_replicas_back_on_the_others() {
+    let mut cluster = Cluster::start(Options { nodes: 5, ..Options::default() });
+    fill(&cluster, "before");
+    let wait_for_all_copies = |cluster: &Cluster, nodes| {
+        eventually("three copies of each key", 2 * START, || {
+            let copies = (0..nodes).map(|n| cluster.keys_on(n)).sum::<Result<u64, String>>()?;
+            if copies == 3 * 200 { Ok(()) } else { Err(format!("{copies} copies")) }
+        });
+    };
+    wait_for_all_copies(&cluster, 5);
+    (3..5).for_each(|n| cluster.kill(n));
+    expect(start_tool(&cluster, RECOVER), 0, "restarts with what");
+    wait_for_all_copies(&cluster, 3);
+    remove_from_file(&cluster, &[3, 4]);
+    expect(start_tool(&cluster, "apply --yes"), 0, "done");
+    assert_filled(&cluster, "before");
+}
+
+#[test]
+fn a_node_joins_although_its_file_lacks_the_leader_of_the_meta_group() {
+    let mut cluster = Cluster::start(Options::default());
+    cluster.wait_for_preferred_leaders();
+    let leader = cluster.meta_leader();
+    let new = cluster.add_node();
+    remove_from_file(&cluster, &[leader]);
+    cluster.start_node(new);
+    expect(start_tool(&cluster, "apply"), 0, "done");
 }
 
 /// The survivor's machine has stopped too, so its replicas are quarantined from the start.
