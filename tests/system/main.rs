@@ -6,6 +6,7 @@
 mod commands;
 mod compatibility;
 mod connections;
+mod differential;
 mod failures;
 mod membership;
 mod operations;

@@ -1,4 +1,4 @@
-//! Single commands whose keys lie in several partitions. Their replies are compared with Redis's in `tests/differential`.
+//! Single commands whose keys lie in several partitions. Their replies are compared with Redis's in `tests/system/differential`.
 
 use super::distributed::{heard, keys, sorted};
 use super::scripts::wait_for;

@@ -1,4 +1,4 @@
-//! The unsharded databases on real processes. Their replies are compared with Redis's in `tests/differential`.
+//! The unsharded databases on real processes. Their replies are compared with Redis's in `tests/system/differential`.
 
 use crate::support::client::{Client, encode, encode_line};
 use crate::support::cluster::{Cluster, Options, START};

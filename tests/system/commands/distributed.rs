@@ -1,5 +1,5 @@
 //! What other clients see of a transaction over several partitions, and its limits. Its replies are compared with Redis's
-//! in `tests/differential`.
+//! in `tests/system/differential`.
 
 use super::scripts::wait_for;
 use crate::support::client::{Client, encode_line};

@@ -1,4 +1,4 @@
-//! Functions on real processes. Their replies are compared with Redis's in `tests/differential`.
+//! Functions on real processes. Their replies are compared with Redis's in `tests/system/differential`.
 
 use crate::commands::scripts::{pipeline, wait_for};
 use crate::support::client::{Client, encode, encode_line};

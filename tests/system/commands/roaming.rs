@@ -1,4 +1,4 @@
-//! Scripts that need more than one slot, on real processes. Their replies are compared with Redis's in `tests/differential`.
+//! Scripts that need more than one slot, on real processes. Their replies are compared with Redis's in `tests/system/differential`.
 
 use super::scripts::{pipeline, wait_for};
 use crate::support::client::{Client, encode};

@@ -1,4 +1,4 @@
-//! Scripts on real processes. Their replies are compared with Redis's in `tests/differential`.
+//! Scripts on real processes. Their replies are compared with Redis's in `tests/system/differential`.
 
 use crate::support::client::{Client, encode, encode_line, moved_to};
 use crate::support::cluster::{Cluster, Options, START};

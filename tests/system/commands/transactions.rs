@@ -1,4 +1,4 @@
-//! MULTI, EXEC, WATCH and databases on real processes. Their replies are compared with Redis's in `tests/differential`.
+//! MULTI, EXEC, WATCH and databases on real processes. Their replies are compared with Redis's in `tests/system/differential`.
 
 use crate::support::client::{Client, encode_line, moved_to};
 use crate::support::cluster::{Cluster, Options, START, assert_clean};

@@ -1,6 +1,6 @@
 //! `ringfort import` and `ringfort promote` with a real `redis-server` as the source. Without one, the tests are skipped.
 //!
-//! `tests/differential/imports.rs` imports under random commands, and while a node is killed.
+//! `tests/system/differential/imports.rs` imports under random commands, and while a node is killed.
 
 mod rights;
 mod several;

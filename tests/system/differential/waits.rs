@@ -1,10 +1,10 @@
 //! Compares blocking commands, by running a fixed script of three connections on each server.
 
-use crate::Target;
-use crate::client::Client;
-use crate::cluster::{Cluster, START};
-use crate::generator::VERSION;
-use crate::wait::eventually;
+use super::Target;
+use super::generator::VERSION;
+use crate::support::client::Client;
+use crate::support::cluster::{Cluster, START};
+use crate::support::wait::eventually;
 use std::net::SocketAddr;
 
 /// Used instead of a number of replies, for a step whose command blocks.

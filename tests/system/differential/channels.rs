@@ -1,8 +1,8 @@
 //! Compares pub/sub, by running a fixed script of two connections on each server.
 
-use crate::Target;
-use crate::client::Client;
-use crate::cluster::Cluster;
+use super::Target;
+use crate::support::client::Client;
+use crate::support::cluster::Cluster;
 use std::net::SocketAddr;
 
 /// Each step has a connection, the commands that it sends, and the number of frames that it then reads.

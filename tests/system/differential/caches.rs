@@ -2,10 +2,10 @@
 //!
 //! All keys share one hash tag, written `#`, so that the order of pushes is deterministic.
 
-use crate::Target;
-use crate::client::Client;
-use crate::cluster::Cluster;
-use crate::generator::VERSION;
+use super::Target;
+use super::generator::VERSION;
+use crate::support::client::Client;
+use crate::support::cluster::Cluster;
 use std::net::SocketAddr;
 
 const LETTERS: [&str; 7] = ["Ex", "xxgK", "EKdtexzhsl$g", "nE$", "X", "''", "KEA"];

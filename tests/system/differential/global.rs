@@ -1,9 +1,9 @@
 //! Compares commands on the whole keyspace. They run while the other connections are idle.
 
-use crate::Target;
-use crate::client::Client;
-use crate::generator::Words;
-use crate::link::{Disturbed, Link, ask, words};
+use super::Target;
+use super::generator::Words;
+use super::link::{Disturbed, Link, ask, words};
+use crate::support::client::Client;
 use ringfort_resp::reply::{array_elements, integer};
 use ringfort_ring::slot_of;
 

@@ -1,11 +1,11 @@
 //! Gives a user random rules on both servers, and compares what they print and what they deny: by ACL DRYRUN, for real,
 //! inside MULTI and in a script. Redis 7.0 words every denial differently, so this needs Redis 8.8.
 
-use crate::client::{Client, encode};
-use crate::cluster::{Cluster, Options};
-use crate::generator::{Generator, VERSION, Words, shown};
-use crate::number;
-use crate::redis::Redis;
+use super::generator::{Generator, VERSION, Words, shown};
+use super::number;
+use crate::support::client::{Client, encode};
+use crate::support::cluster::{Cluster, Options};
+use crate::support::redis::Redis;
 use ringfort_resp::commands::{self, CommandSpec, acl_categories};
 
 /// Commands that are compared for each set of rules.

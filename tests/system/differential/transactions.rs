@@ -1,9 +1,9 @@
 //! Compares transactions, with errors at every stage and a second connection that writes to watched keys. Their keys are
 //! in one slot, except for [`Target::Untagged`].
 
-use crate::Target;
-use crate::generator::{Generator, Words};
-use crate::link::{Counted, Disturbed, Link, slots, spans_slots, words};
+use super::Target;
+use super::generator::{Generator, Words};
+use super::link::{Counted, Disturbed, Link, slots, spans_slots, words};
 use ringfort_ring::slot_of;
 
 /// Commands sent before MULTI. In all lists, `@` stands for one of a few keys and `#` for a database.

@@ -4,15 +4,15 @@
 //! `SEED=n` and `COMMANDS=n` work as in the other tests. `scripts/checks/live-import` runs this with the release build and with
 //! several servers.
 
-use crate::client::{Client, encode};
-use crate::cluster::{Cluster, Options, START};
-use crate::contents::contents;
-use crate::generator::{Generator, UNSHARDED, Words};
-use crate::link::words;
-use crate::process::Process;
-use crate::redis::Redis;
-use crate::wait::eventually;
-use crate::{number, transactions};
+use super::generator::{Generator, UNSHARDED, Words};
+use super::link::words;
+use super::{number, transactions};
+use crate::support::client::{Client, encode};
+use crate::support::cluster::{Cluster, Options, START};
+use crate::support::contents::contents;
+use crate::support::process::Process;
+use crate::support::redis::Redis;
+use crate::support::wait::eventually;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::process::Command;

@@ -1,9 +1,9 @@
 //! One test connection, which sends each command to both Ringfort and Redis and compares the replies.
 
-use crate::client::{Client, encode, moved_to};
-use crate::cluster::Cluster;
-use crate::generator::{Comparison, Generator, UNSHARDED, VERSION, Words, shown};
-use crate::{Target, connection};
+use super::generator::{Comparison, Generator, UNSHARDED, VERSION, Words, shown};
+use super::{Target, connection};
+use crate::support::client::{Client, encode, moved_to};
+use crate::support::cluster::Cluster;
 use ringfort_resp::Command;
 use ringfort_resp::commands::{self, CommandSpec};
 use ringfort_resp::reply::array_elements;
@@ -269,7 +269,7 @@ impl Link {
     }
 }
 
-/// Whether the replies differ in one of the ways that [`EXPLAINED`](crate::EXPLAINED) lists.
+/// Whether the replies differ in one of the ways that [`EXPLAINED`](super::EXPLAINED) lists.
 fn is_explained(words: &Words, ours: &[u8], theirs: &[u8]) -> bool {
     match words[0].to_ascii_lowercase().as_slice() {
         b"mset" | b"msetnx" => ours.starts_with(b"-ERR wrong number") && theirs.starts_with(b"-CROSSSLOT"),

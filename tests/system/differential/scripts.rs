@@ -1,9 +1,9 @@
 //! Compares scripting: random scripts that call the generator's commands, the SCRIPT commands, and random functions.
 
-use crate::Target;
-use crate::generator::{Generator, Words};
-use crate::link::{Counted, Disturbed, Link, slots, words};
-use crate::transactions::{Others, step_of_slot, step_over_slots, step_with};
+use super::Target;
+use super::generator::{Generator, Words};
+use super::link::{Counted, Disturbed, Link, slots, words};
+use super::transactions::{Others, step_of_slot, step_over_slots, step_with};
 use ringfort_resp::reply::array_elements;
 use ringfort_script::Sha;
 

@@ -1,8 +1,8 @@
 //! Compares what only an unsharded database allows: SORT patterns without a hash tag, and commands on the whole
 //! database inside transactions and scripts. They run while the other connections are idle.
 
-use crate::link::{Counted, Disturbed, Link, words};
-use crate::{global, scripts};
+use super::link::{Counted, Disturbed, Link, words};
+use super::{global, scripts};
 
 /// Sends a SORT and sometimes the commands on the whole database, and compares the replies. `tags` are the key prefixes
 /// of all connections.

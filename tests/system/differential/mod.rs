@@ -10,43 +10,28 @@
 
 mod caches;
 mod channels;
-#[path = "../system/support/client.rs"]
-#[expect(dead_code, reason = "written for the system tests")]
-mod client;
-#[path = "../system/support/cluster.rs"]
-#[expect(dead_code, reason = "written for the system tests")]
-mod cluster;
 mod connection;
-#[path = "../system/support/contents.rs"]
-mod contents;
 mod functions;
-#[path = "../../store/tests/differential/generator.rs"]
+#[path = "../../../store/tests/differential/generator.rs"]
 mod generator;
 mod global;
 mod imports;
 mod link;
-#[path = "../system/support/process.rs"]
-#[expect(dead_code, reason = "written for the system tests")]
-mod process;
-#[path = "../../store/tests/differential/redis.rs"]
-mod redis;
 mod scripts;
 mod transactions;
 mod unsharded;
 mod untagged;
 mod users;
-#[path = "../system/support/wait.rs"]
-mod wait;
 mod waits;
 
-use client::Client;
-use cluster::{Cluster, Options, START};
+use crate::support::client::Client;
+use crate::support::cluster::{Cluster, Options, START};
+use crate::support::redis::Redis;
+use crate::support::wait::eventually;
 use link::{Counted, Disturbed, Link};
-use redis::Redis;
 use ringfort_resp::{Scope, commands};
 use std::collections::{BTreeMap, BTreeSet};
 use transactions::Others;
-use wait::eventually;
 
 /// Default number of commands in a run; `COMMANDS` overrides it.
 const COMMANDS_LEN: u64 = 30_000;

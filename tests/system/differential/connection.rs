@@ -1,7 +1,7 @@
 //! Generates connection-level commands, and malformed calls of other commands.
 
-use crate::Target;
-use crate::generator::{Generator, VERSION, Words};
+use super::Target;
+use super::generator::{Generator, VERSION, Words};
 
 /// Commands that are sent to both proxies and nodes.
 const LINES: &[&str] = &[

@@ -1,6 +1,6 @@
 //! Generates `docs/reference/commands.md` from the command table, and fails if the committed page differs.
 //!
-//! `UPDATE_DOCS=1 cargo test -p ringfort-resp --test docs` rewrites the page.
+//! `UPDATE_DOCS=1 cargo test -p ringfort-resp --test resp docs` rewrites the page.
 
 use core::fmt::Write as _;
 use ringfort_resp::commands::{find, refusal, syntax, write_command_docs};
@@ -312,7 +312,7 @@ See also the [details of expiring fields, DUMP and RESTORE](../internals/details
 
 fn redis_commands() -> BTreeMap<&'static str, Vec<&'static str>> {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for line in include_str!("data/redis_commands.txt").lines().filter(|line| !line.starts_with('#')) {
+    for line in include_str!("../data/redis_commands.txt").lines().filter(|line| !line.starts_with('#')) {
         let (name, group) = line.split_once(' ').expect("name and group");
         groups.entry(group).or_default().push(name);
     }
@@ -410,7 +410,7 @@ fn the_page_is_what_the_table_says() {
     let there = std::fs::read_to_string(path).unwrap_or_default();
     assert!(
         there == page,
-        "docs/reference/commands.md is stale: UPDATE_DOCS=1 cargo test -p ringfort-resp --test docs"
+        "docs/reference/commands.md is stale: UPDATE_DOCS=1 cargo test -p ringfort-resp --test resp docs"
     );
 }
 

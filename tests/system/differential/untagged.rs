@@ -1,10 +1,10 @@
 //! Compares what makes a proxy run a transaction of its own: commands and scripts with keys in several slots, and commands
 //! on the whole database inside transactions and scripts.
 
-use crate::generator::Words;
-use crate::link::{Counted, Disturbed, Link, words};
-use crate::transactions::{self, Others};
-use crate::{global, scripts};
+use super::generator::Words;
+use super::link::{Counted, Disturbed, Link, words};
+use super::transactions::{self, Others};
+use super::{global, scripts};
 
 /// Deletes the key `ARGV[1]`, creates `ARGV[2]`, and returns the sorted keys of a whole SCAN with the remaining arguments.
 const SCAN_ALL: &str = "redis.call('del', ARGV[1]) redis.call('set', ARGV[2], 1)

@@ -1,8 +1,8 @@
 //! Compares FUNCTION and FCALL through a proxy. Libraries are cluster-wide state, so this test starts its own cluster.
 
-use crate::client::{Client, encode};
-use crate::cluster::{Cluster, Options};
-use crate::redis::Redis;
+use crate::support::client::{Client, encode};
+use crate::support::cluster::{Cluster, Options};
+use crate::support::redis::Redis;
 
 /// Placeholders for library code. Redis lists libraries and functions in no fixed order, so the test lists only one at
 /// a time.
