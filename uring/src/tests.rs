@@ -8,7 +8,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Creates a ring, or returns `None` if the system does not provide io_uring.
 pub(crate) fn uring() -> Option<Uring> {
-    Uring::new().inspect_err(|error| eprintln!("no io_uring here: {error}")).ok()
+    let uring = Uring::new().inspect_err(|error| eprintln!("no io_uring here: {error}")).ok();
+    if ringfort_testing::require("io_uring", uring.is_some()) { uring } else { None }
 }
 
 struct Random(u64);

@@ -4,8 +4,6 @@
 
 mod client;
 mod files;
-#[path = "../../../store/tests/differential/redis.rs"]
-mod redis;
 mod streams;
 
 use std::collections::BTreeSet;
@@ -195,8 +193,8 @@ fn a_server_restores_what_is_written_here() {
 #[test]
 fn a_server_refuses_what_is_refused_here() {
     let Some(mut client) = Client::start() else { return };
-    if client.version.starts_with("6.") {
-        println!("skipped: Redis 6.2 ends itself over some of these");
+    // Redis 6.2 exits on some of these payloads.
+    if !ringfort_testing::require("Redis 7.0", !client.version.starts_with("6.")) {
         return;
     }
     // Without this, the server accepts a small hash with a duplicate field.

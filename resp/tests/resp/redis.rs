@@ -2,12 +2,8 @@
 //!
 //! Without `redis-server` in the path the test is skipped, unless `RINGFORT_REQUIRE_TOOLS` is set.
 
-use std::{
-    io::{BufRead as _, BufReader, Read as _, Write as _},
-    net::{TcpListener, TcpStream},
-    process::{Child, Command as Process, Stdio},
-    time::Duration,
-};
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 
 use ringfort_resp::commands::{self, write_command_docs, write_command_info, write_key_flags_among};
 use ringfort_resp::{CommandSpec, Keys, Protocol, ReplyWriter, Value, reply, write_command};
@@ -62,48 +58,17 @@ const NEWER: &[&str] = &["zrank", "zrevrank"];
 
 /// A `redis-server` that this test started. It is killed on drop.
 struct Redis {
-    process: Child,
     stream: TcpStream,
+    _server: ringfort_testing::redis::Redis,
 }
 
 impl Redis {
     /// Starts a server on a free port. Returns `None` if `redis-server` is not installed.
     fn start() -> Option<Self> {
-        // Retry, because another process may take the free port before the server binds it.
-        (0..5)
-            .find_map(|_| match Self::try_start() {
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                    assert!(std::env::var_os("RINGFORT_REQUIRE_TOOLS").is_none(), "there is no redis-server");
-                    Some(None)
-                }
-                Err(_) => None,
-                Ok(redis) => Some(Some(redis)),
-            })
-            .expect("redis-server is installed, but does not start")
-    }
-
-    fn try_start() -> std::io::Result<Self> {
-        let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
-        let mut process = Process::new("redis-server")
-            .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", "", "--logfile", ""])
-            .current_dir(std::env::temp_dir())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null())
-            .spawn()?;
-        // Wait for the ready line. The log ends if the server exits, so a failed start does not hang the test.
-        let log = BufReader::new(process.stdout.take().expect("standard output is piped"));
-        log.lines().map_while(Result::ok).any(|line| line.contains("Ready to accept"));
-        match TcpStream::connect(("127.0.0.1", port)) {
-            Ok(stream) => {
-                stream.set_read_timeout(Some(Duration::from_secs(30)))?;
-                Ok(Self { process, stream })
-            }
-            Err(error) => {
-                process.kill()?;
-                process.wait()?;
-                Err(error)
-            }
-        }
+        let server = ringfort_testing::redis::Redis::start(&[])?;
+        let stream = TcpStream::connect(server.address).expect("the server is ready");
+        stream.set_read_timeout(Some(ringfort_testing::wait::DEADLINE)).expect("a timeout");
+        Some(Self { stream, _server: server })
     }
 
     fn ask(&mut self, words: &[&str]) -> Vec<u8> {
@@ -116,13 +81,6 @@ impl Redis {
             got.extend_from_slice(&buffer[..len]);
         }
         got
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 
@@ -178,10 +136,7 @@ fn without_field(reply: &[u8], field: usize) -> Vec<Value> {
 
 #[test]
 fn rows_are_those_of_redis() {
-    let Some(mut redis) = Redis::start() else {
-        println!("there is no redis-server; nothing is compared");
-        return;
-    };
+    let Some(mut redis) = Redis::start() else { return };
     for (protocol, hello) in [(Protocol::Resp2, "2"), (Protocol::Resp3, "3")] {
         redis.ask(&["HELLO", hello]);
         for row in every_row() {
@@ -230,10 +185,7 @@ const WITH_OPTIONS: &[&str] = &[
 
 #[test]
 fn keys_have_the_flags_of_redis() {
-    let Some(mut redis) = Redis::start() else {
-        println!("there is no redis-server; nothing is compared");
-        return;
-    };
+    let Some(mut redis) = Redis::start() else { return };
     let is_comparable = |row: &&CommandSpec| {
         let is_newer = OWN.contains(&row.name) || row.name == NEWER_KEY_FLAGS;
         row.keys != Keys::NONE && !row.flags.contains(&"pubsub") && !is_newer

@@ -22,7 +22,6 @@
 mod crossing;
 #[expect(dead_code, reason = "the comparison of whole clusters uses the rest")]
 mod generator;
-mod redis;
 mod watch;
 
 use std::{
@@ -33,10 +32,10 @@ use std::{
 };
 
 use generator::{Comparison, Generator, UNSHARDED, Words, shown, wall_clock_ms};
-use redis::Redis;
 use ringfort_resp::{Command, Protocol, ReplyWriter, Value, reply};
 use ringfort_ring::SLOTS;
 use ringfort_store::{ApplyContext, ReadContext, Store};
+use ringfort_testing::redis::Redis;
 
 const COMMANDS_LEN: usize = 50_000;
 const FLOATS_LEN: usize = 20_000;
@@ -295,10 +294,7 @@ fn context(history: &[Words]) -> String {
 
 #[expect(clippy::print_stdout, reason = "a failing run is replayed by what it prints")]
 fn compare(protocol: Protocol, database: u8, commands_len: usize) {
-    let Some(mut redis) = Reference::start(protocol) else {
-        println!("skipped: there is no redis-server to compare with");
-        return;
-    };
+    let Some(mut redis) = Reference::start(protocol) else { return };
     let seed = number("SEED").unwrap_or(20_260_711);
     println!("SEED={seed} {protocol:?}");
     let mut generator = Generator::alone(seed);
@@ -349,10 +345,7 @@ fn compare(protocol: Protocol, database: u8, commands_len: usize) {
 
 #[test]
 fn floats_are_read_added_and_written_as_redis_does() {
-    let Some(mut redis) = Reference::start(Protocol::Resp2) else {
-        println!("skipped: there is no redis-server to compare with");
-        return;
-    };
+    let Some(mut redis) = Reference::start(Protocol::Resp2) else { return };
     let seed = number("SEED").unwrap_or(20_260_712);
     println!("SEED={seed}");
     let mut generator = Generator::alone(seed);
@@ -386,10 +379,7 @@ fn floats_are_read_added_and_written_as_redis_does() {
 
 #[test]
 fn values_end_at_the_same_length() {
-    let Some(mut redis) = Reference::start(Protocol::Resp2) else {
-        println!("skipped: there is no redis-server to compare with");
-        return;
-    };
+    let Some(mut redis) = Reference::start(Protocol::Resp2) else { return };
     let mut ours = Ours::new(Protocol::Resp2);
     let half = vec![b'x'; ringfort_store::VALUE_BYTES_MAX / 2];
     let append = |suffix: &[u8]| vec![b"APPEND".to_vec(), b"k".to_vec(), suffix.to_vec()];

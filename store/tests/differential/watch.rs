@@ -33,10 +33,7 @@ struct Case {
 
 #[test]
 fn watched_keys_change_when_they_do_in_redis() {
-    let Some(mut redis) = Reference::start(Protocol::Resp2) else {
-        println!("skipped: there is no redis-server to compare with");
-        return;
-    };
+    let Some(mut redis) = Reference::start(Protocol::Resp2) else { return };
     let seed = number("SEED").unwrap_or(20_261_225);
     let (mut generator, mut ours) = (Generator::alone(seed), Ours::new(Protocol::Resp2));
     let mut markers = BTreeSet::new();

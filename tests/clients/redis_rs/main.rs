@@ -1,7 +1,7 @@
 //! The `redis` crate, unmodified: sync, async and cluster clients, with RESP2 and RESP3, while a node dies.
 
 mod cluster;
-#[path = "../../system/support/wait.rs"]
+#[path = "../../support/src/wait.rs"]
 mod wait;
 
 use cluster::{Cluster, START};

@@ -134,12 +134,8 @@ fn cursors_survive_lua(client: &mut Client) {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "a test that checks nothing says so")]
 fn the_tools_of_redis_work(cluster: &Cluster, keys: usize) {
-    let is_there = Command::new("redis-cli").arg("--version").output().is_ok();
-    if !is_there {
-        assert!(std::env::var_os("RINGFORT_REQUIRE_TOOLS").is_none(), "there is no redis-cli");
-        println!("skipped: there is no redis-cli");
+    if !ringfort_testing::require_program("redis-cli") {
         return;
     }
     let proxy = cluster.proxy_address;

@@ -103,8 +103,10 @@ fn one_client_too_many_is_told_so() {
     let limit = getrlimit(Resource::Nofile);
     // A process reserves an eighth of its open files for other uses than clients.
     let needed = (CLIENTS_MAX as u64 + 200) * 8 / 7;
-    if limit.maximum.is_some_and(|maximum| maximum < needed) {
-        println!("skipped: {needed} open files are needed");
+    if !ringfort_testing::require(
+        "a high limit of open files",
+        limit.maximum.is_none_or(|maximum| maximum >= needed),
+    ) {
         return;
     }
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).expect("within the hard limit");

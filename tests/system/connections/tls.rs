@@ -5,7 +5,7 @@ use crate::connections::worker_ports::FIRST_PORT;
 use crate::support::client::{Client, encode, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
-use crate::support::wait::eventually;
+use crate::support::wait::{allowed, eventually};
 use ringfort_resp::reply::{Value, frame_len, parse};
 use rustix::process::Signal;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
@@ -153,9 +153,9 @@ impl TlsClient {
     }
 
     fn connect_as(address: SocketAddr, config: &Arc<ClientConfig>, name: ServerName<'static>) -> Self {
-        let tcp = TcpStream::connect_timeout(&address, TIMEOUT).expect("a connection");
-        tcp.set_read_timeout(Some(TIMEOUT)).expect("set");
-        tcp.set_write_timeout(Some(TIMEOUT)).expect("set");
+        let tcp = TcpStream::connect_timeout(&address, allowed(TIMEOUT)).expect("a connection");
+        tcp.set_read_timeout(Some(allowed(TIMEOUT))).expect("set");
+        tcp.set_write_timeout(Some(allowed(TIMEOUT))).expect("set");
         tcp.set_nodelay(true).expect("set");
         let connection = ClientConnection::new(Arc::clone(config), name).expect("a client");
         Self { stream: StreamOwned::new(connection, tcp), input: Vec::new() }

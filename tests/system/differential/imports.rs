@@ -41,9 +41,7 @@ enum Kind {
 fn a_live_import_ends_equal() {
     let mut cluster = None;
     for (node, kind) in [Kind::Standalone, Kind::Unsharded, Kind::Cluster].into_iter().enumerate() {
-        let Some(source) = start_source(kind) else {
-            return println!("skipped: there is no redis-server to import");
-        };
+        let Some(source) = start_source(kind) else { return };
         let cluster = cluster.get_or_insert_with(|| Cluster::start(Options::default()));
         import(kind, source, cluster, node);
         cluster.start_node(node);

@@ -142,10 +142,7 @@ fn number(name: &str) -> Option<u64> {
 #[expect(clippy::print_stdout, reason = "a failing run is replayed by what it prints")]
 fn compare(target: Target, seed: u64) {
     let more: &[&str] = if target == Target::Nodes { &["--cluster-enabled", "yes"] } else { &[] };
-    let Some(redis) = Redis::start(more) else {
-        println!("skipped: there is no redis-server to compare with");
-        return;
-    };
+    let Some(redis) = Redis::start(more) else { return };
     let address = redis.address;
     let mut run = Run::start(target, number("SEED").unwrap_or(seed), redis);
     if matches!(target, Target::Proxy | Target::Nodes) {

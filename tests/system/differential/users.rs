@@ -166,8 +166,7 @@ fn has_unclear_keys(words: &Words) -> bool {
 
 #[test]
 fn users_are_denied_what_redis_denies() {
-    if *VERSION < (8, 8) {
-        println!("skipped: this needs Redis 8.8; see `scripts/release-check users`");
+    if !ringfort_testing::require("Redis 8.8", *VERSION >= (8, 8)) {
         return;
     }
     let redis = Redis::start(&[]).expect("its version is known");

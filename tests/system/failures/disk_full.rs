@@ -17,9 +17,12 @@ impl Tmpfs {
     fn mount(at: &Path) -> Option<Self> {
         fs::create_dir_all(at).expect("the folder is made");
         let output = Command::new("mount").args(["-t", "tmpfs", "-o", "size=400m", "tmpfs"]).arg(at).output();
-        // A missing privilege is no failure, because the gate need not run as root.
-        assert!(output.is_ok() || std::env::var_os("RINGFORT_REQUIRE_TOOLS").is_none(), "there is no mount");
-        output.ok()?.status.success().then(|| Self(at.to_owned()))
+        let is_mounted = ringfort_testing::require_program("mount")
+            && ringfort_testing::require(
+                "the right to mount a tmpfs",
+                output.is_ok_and(|output| output.status.success()),
+            );
+        is_mounted.then(|| Self(at.to_owned()))
     }
 }
 
@@ -33,10 +36,7 @@ impl Drop for Tmpfs {
 fn a_full_disk_refuses_writes_until_there_is_room() {
     let mut cluster = Cluster::prepare(Options::default());
     let data = cluster.folder.0.join("disk");
-    let Some(_disk) = Tmpfs::mount(&data) else {
-        println!("skipped: this user may not mount a tmpfs");
-        return;
-    };
+    let Some(_disk) = Tmpfs::mount(&data) else { return };
     cluster.data = data.clone();
     cluster.start_all();
     let mut client = cluster.client();
@@ -95,10 +95,7 @@ fn wait_until_it_leads(cluster: &Cluster) {
 #[test]
 fn a_leader_whose_disk_is_almost_full_hands_over_to_others_that_have_room() {
     let mut cluster = Cluster::prepare(Options::default());
-    let Some(_disk) = Tmpfs::mount(&cluster.node_folder(0)) else {
-        println!("skipped: this user may not mount a tmpfs");
-        return;
-    };
+    let Some(_disk) = Tmpfs::mount(&cluster.node_folder(0)) else { return };
     cluster.start_all();
     wait_until_it_leads(&cluster);
     // This leaves less than 256 MiB free, but enough for all that the node itself writes.

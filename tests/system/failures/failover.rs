@@ -1,7 +1,7 @@
 //! Crashes and pauses under load: no acknowledged write is lost, no read is stale, and no write is applied twice.
 
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
-use crate::support::wait::{eventually, now};
+use crate::support::wait::{allowed, eventually, now};
 use ringfort_loadgen::check;
 use rustix::process::Signal;
 use std::time::Duration;
@@ -133,7 +133,7 @@ fn without_a_majority_clients_are_told_and_come_back() {
         assert!(is_refused || (line == "GET k" && reply.starts_with('$')), "{line}: {reply}");
     }
     let took = begin.elapsed();
-    assert!(took < Duration::from_secs(13), "two refusals took {took:?}");
+    assert!(took < allowed(Duration::from_secs(13)), "two refusals took {took:?}");
     let reply = cluster.node_client(2).call("SET k after");
     assert!(reply.starts_with("-CLUSTERDOWN") || reply.starts_with("-MOVED"), "{reply}");
     assert_eq!(client.call("PING"), "+PONG\r\n");

@@ -4,7 +4,7 @@ use crate::commands::scripts::wait_for;
 use crate::operations::metrics::ask;
 use crate::support::client::{Client, encode};
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::wait::{eventually, now};
+use crate::support::wait::{allowed, eventually, now};
 use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -43,7 +43,7 @@ fn a_stop_and_another_number_of_workers_keep_everything() {
     let begin = now();
     cluster.start_all();
     let took = begin.elapsed();
-    assert!(took < Duration::from_secs(10), "the second start took {took:?}");
+    assert!(took < allowed(Duration::from_secs(10)), "the second start took {took:?}");
     assert_filled(&cluster);
     for workers in [2, 1] {
         cluster.node(2).stop();

@@ -204,8 +204,8 @@ fn redis_opens_a_backup_with_every_type() {
     let failed = ringfort(&["backup", &path.display().to_string(), "--at", &address.to_string()]);
     assert!(!failed.status.success() && std::fs::read(&path).expect("the file") == before);
 
-    if Command::new("redis-server").arg("--version").output().is_err() {
-        return assert!(std::env::var_os("RINGFORT_REQUIRE_TOOLS").is_none(), "there is no redis-server");
+    if !ringfort_testing::require_program("redis-server") {
+        return;
     }
     let mut command = Command::new("redis-server");
     command.args(["--bind", &address.ip().to_string(), "--port", &address.port().to_string()]);

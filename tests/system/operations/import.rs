@@ -75,7 +75,7 @@ fn wait_for(client: &mut Client, line: &str, expected: &str) {
 
 #[test]
 fn a_live_import_follows_until_it_is_promoted() {
-    let Some(mut pair) = Pair::start() else { return println!("skipped: there is no redis-server") };
+    let Some(mut pair) = Pair::start() else { return };
     pair.write("SET copied 1; RPUSH list a b; HSET hash field value; EXPIRE hash 1000");
     let (mut client, mut other) = (pair.cluster.client(), pair.cluster.client());
     assert_eq!(
@@ -122,7 +122,7 @@ fn a_live_import_follows_until_it_is_promoted() {
 
 #[test]
 fn a_failed_import_leaves_its_databases_read_only_until_that_is_forced() {
-    let Some(mut pair) = Pair::start() else { return println!("skipped: there is no redis-server") };
+    let Some(mut pair) = Pair::start() else { return };
     pair.write("SET kept 1; RPUSH list 1 2");
     let import = pair.spawn("import URL --database 0:16 --json");
     import.wait_until_it_says(r#""databases":[16]"#);
@@ -138,7 +138,7 @@ fn a_failed_import_leaves_its_databases_read_only_until_that_is_forced() {
 
 #[test]
 fn a_server_that_refuses_psync_is_scanned() {
-    let Some(mut pair) = Pair::start() else { return println!("skipped: there is no redis-server") };
+    let Some(mut pair) = Pair::start() else { return };
     pair.write("SET string 1; XADD stream 1-1 field value; SELECT 3; SADD set a b; ZADD sorted 1.5 a");
     pair.source.send(&encode(&[b"FUNCTION", b"LOAD", LIBRARY])).unwrap();
     pair.source.reply();

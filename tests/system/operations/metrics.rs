@@ -1,7 +1,7 @@
 //! The HTTP port of nodes and proxies: `/metrics` and `/health`.
 
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::wait::eventually;
+use crate::support::wait::{allowed, eventually};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -14,7 +14,7 @@ pub(crate) const PAGE: &str = include_str!("../../../docs/reference/metrics.md")
 pub(crate) fn ask(address: SocketAddr, request: &str) -> Result<(u16, String), String> {
     let exchange = || {
         let mut stream = TcpStream::connect(address)?;
-        stream.set_read_timeout(Some(Duration::from_secs(10)))?;
+        stream.set_read_timeout(Some(allowed(Duration::from_secs(10))))?;
         stream.write_all(format!("{request} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes())?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer)?;

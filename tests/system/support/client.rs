@@ -1,5 +1,6 @@
 //! A blocking RESP client that returns replies as raw bytes, so that tests can compare them exactly.
 
+use super::wait::allowed;
 use ringfort_resp::reply::{Value, frame_len, parse};
 use ringfort_wire::FEATURE_LEVEL;
 use ringfort_wire::hello::{Channel, Hello};
@@ -27,10 +28,10 @@ impl Client {
 
     /// Connects to `address`.
     pub(crate) fn try_connect(address: SocketAddr) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
+        let stream = TcpStream::connect_timeout(&address, allowed(TIMEOUT))?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(TIMEOUT))?;
-        stream.set_write_timeout(Some(TIMEOUT))?;
+        stream.set_read_timeout(Some(allowed(TIMEOUT)))?;
+        stream.set_write_timeout(Some(allowed(TIMEOUT)))?;
         Ok(Self { stream, input: Vec::new(), taken: 0 })
     }
 

@@ -4,6 +4,5 @@ pub(crate) mod client;
 pub(crate) mod cluster;
 pub(crate) mod contents;
 pub(crate) mod process;
-#[path = "../../../store/tests/differential/redis.rs"]
-pub(crate) mod redis;
-pub(crate) mod wait;
+
+pub(crate) use ringfort_testing::{redis, wait};

@@ -7,8 +7,7 @@ use std::{
 };
 
 use ringfort_resp::{reply, write_command};
-
-use super::redis::Redis;
+use ringfort_testing::redis::Redis;
 
 pub(crate) struct Client {
     stream: TcpStream,
@@ -18,13 +17,9 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Starts a server and connects to it. Prints a note and returns `None` if `redis-server` is not installed.
-    #[expect(clippy::print_stdout, reason = "a skipped test says so")]
+    /// Starts a server and connects to it. Reports a skip and returns `None` if `redis-server` is not installed.
     pub(crate) fn start() -> Option<Self> {
-        let Some(server) = Redis::start(&["--databases", "16"]) else {
-            println!("skipped: there is no redis-server to compare with");
-            return None;
-        };
+        let server = Redis::start(&["--databases", "16"])?;
         let stream = TcpStream::connect(server.address).expect("the server is ready");
         stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a time-out");
         let mut client = Self { stream, version: String::new(), is_valkey: false, _server: server };

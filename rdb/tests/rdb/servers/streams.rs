@@ -82,8 +82,8 @@ fn groups_are_read_as_they_are() {
 #[test]
 fn a_server_restores_streams_that_are_written_here() {
     let Some(mut client) = Client::start() else { return };
-    if !client.has_active_times() {
-        println!("skipped: streams are written as Redis 7.2 does, this is {}", client.version);
+    // Streams are written in the format of Redis 7.2.
+    if !ringfort_testing::require("Redis 7.2", client.has_active_times()) {
         return;
     }
     for value in generate(&values::stream(), 100) {

@@ -9,7 +9,7 @@ use crate::support::wait::eventually;
 
 #[test]
 fn a_scan_copies_all_databases_and_functions_or_names_the_right() {
-    let Some(mut pair) = Pair::start() else { return println!("skipped: there is no redis-server") };
+    let Some(mut pair) = Pair::start() else { return };
     pair.write("SET a 1; SELECT 2; SET b 1; SELECT 31; SET c 1");
     pair.source.send(&encode(&[b"FUNCTION", b"LOAD", LIBRARY])).unwrap();
     pair.source.reply();
@@ -37,7 +37,7 @@ fn a_scan_copies_all_databases_and_functions_or_names_the_right() {
 
 #[test]
 fn a_scan_without_info_finds_all_primaries() {
-    let Some(mut pair) = Pair::start() else { return println!("skipped: there is no redis-server") };
+    let Some(mut pair) = Pair::start() else { return };
     let servers = [(); 2].map(|()| Redis::start(&["--cluster-enabled", "yes"]).unwrap());
     let mut clients = servers.each_ref().map(|server| Client::connect(server.address));
     let bus = clients[0].call("CONFIG GET cluster-port").lines().last().unwrap().to_owned();
@@ -57,7 +57,7 @@ fn a_scan_without_info_finds_all_primaries() {
 
 #[test]
 fn a_refusal_of_the_cluster_is_neither_skipped_nor_overlooked() {
-    let Some(mut pair) = Pair::start() else { return println!("skipped: there is no redis-server") };
+    let Some(mut pair) = Pair::start() else { return };
     pair.write("SET a 1; SELECT 1; SET b 1");
     let mut admin = pair.cluster.node_client(0);
     for right in ["select", "incr"] {

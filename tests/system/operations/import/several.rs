@@ -41,7 +41,7 @@ fn wait_for_part(client: &mut Client, line: &str, part: &str) {
 
 #[test]
 fn a_running_import_keeps_its_database() {
-    let Some(mut pair) = Pair::start() else { return println!("skipped: there is no redis-server") };
+    let Some(mut pair) = Pair::start() else { return };
     let (_redis, mut other, url) = second_source();
     pair.write("SET first 1");
     let _first = follow(&mut pair, "URL --database 0:1");
@@ -63,7 +63,7 @@ fn a_running_import_keeps_its_database() {
 
 #[test]
 fn a_killed_import_is_replaced_and_a_forced_one_has_not_cut_over() {
-    let Some(mut pair) = Pair::start() else { return println!("skipped: there is no redis-server") };
+    let Some(mut pair) = Pair::start() else { return };
     pair.write("SET key 1");
     follow(&mut pair, "URL").kill();
     let import = follow(&mut pair, "URL --replace");
@@ -78,7 +78,7 @@ fn a_killed_import_is_replaced_and_a_forced_one_has_not_cut_over() {
 
 #[test]
 fn replace_spares_a_database_that_it_has_not_announced() {
-    let Some(mut pair) = Pair::start() else { return println!("skipped: there is no redis-server") };
+    let Some(mut pair) = Pair::start() else { return };
     let mut client = pair.cluster.client();
     client.exec("SET old 1;SELECT 1;SET own 1");
     pair.write("SET key 1; CONFIG SET repl-diskless-sync-delay 1000");
@@ -95,7 +95,7 @@ fn replace_spares_a_database_that_it_has_not_announced() {
 
 #[test]
 fn a_source_changes_only_its_own_functions() {
-    let Some(mut pair) = Pair::start() else { return println!("skipped: there is no redis-server") };
+    let Some(mut pair) = Pair::start() else { return };
     let (_redis, mut other, url) = second_source();
     for name in ["first", "shared"] {
         load_library(&mut pair.source, name, 1);

@@ -31,20 +31,16 @@ const STREAM_FIELDS: &str = "length last-generated-id max-deleted-entry-id entri
 
 #[test]
 fn each_sample_file_gives_the_keys_of_a_real_server() {
-    let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared");
-    let folder = std::env::var_os("RINGFORT_SHARED").map_or(beside, Into::into).join("rdb");
     let newer = |variable, name| Some(PathBuf::from(std::env::var_os(variable)?).join(name));
     let (redis, valkey) = (newer("REDIS_8_BIN", "redis-server"), newer("VALKEY_9_BIN", "valkey-server"));
     let has_both = redis.is_some() && valkey.is_some();
+    if redis.is_none() && !ringfort_testing::require_program("redis-server") {
+        return;
+    }
     let redis = redis.unwrap_or_else(|| "redis-server".into());
-    if Command::new(&redis).arg("--version").output().is_err() {
-        assert!(std::env::var_os("RINGFORT_REQUIRE_TOOLS").is_none(), "there is no redis-server");
-        return println!("skipped: there is no redis-server to compare with");
-    }
-    if !folder.is_dir() {
-        assert!(!has_both, "the sample files are not in {}", folder.display());
-        return println!("skipped: there are no sample files");
-    }
+    let Some(folder) = ringfort_testing::sample_files() else {
+        return assert!(!has_both, "there are no sample files; RINGFORT_SHARED names their folder");
+    };
     let entries =
         |folder: PathBuf| std::fs::read_dir(folder).into_iter().flatten().map(|entry| entry.unwrap().path());
     let files =

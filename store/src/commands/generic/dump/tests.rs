@@ -286,11 +286,8 @@ fn content(payload: &[u8]) -> Vec<String> {
 /// The files are sample data outside the repository, in the folder `shared` beside it or in `RINGFORT_SHARED`.
 #[test]
 fn the_values_in_files_of_redis_and_valkey_are_restored() {
-    let beside = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared");
-    let folder = std::env::var_os("RINGFORT_SHARED").map_or(beside, Into::into).join("rdb/written");
-    if !folder.is_dir() {
-        return;
-    }
+    let Some(folder) = ringfort_testing::sample_files() else { return };
+    let folder = folder.join("written");
     for (name, len) in [
         ("redis-7.0-all", 26),
         ("redis-8.8-all", 28),

@@ -8,26 +8,19 @@ use std::{
 };
 
 /// A `redis-server` for one test, on a free port and in its own directory. It is stopped on drop.
-pub(crate) struct Redis {
+pub struct Redis {
     process: Child,
     dir: PathBuf,
-    pub(crate) address: SocketAddr,
+    /// Where the server accepts clients.
+    pub address: SocketAddr,
 }
 
 impl Redis {
-    /// Starts a server with extra arguments. Returns `None` if `redis-server` is not installed.
-    pub(crate) fn start(more: &[&str]) -> Option<Self> {
+    /// Starts a server with extra arguments. Reports a skip and returns `None` if `redis-server` is not installed.
+    pub fn start(more: &[&str]) -> Option<Self> {
         // Retry, because another process may take the free port before the server binds it.
-        (0..5)
-            .find_map(|_| match Self::try_start(more) {
-                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                    assert!(std::env::var_os("RINGFORT_REQUIRE_TOOLS").is_none(), "there is no redis-server");
-                    Some(None)
-                }
-                Err(_) => None,
-                Ok(redis) => Some(Some(redis)),
-            })
-            .expect("redis-server is installed, but does not start")
+        let start = || (0..5).find_map(|_| Self::try_start(more).ok()).expect("redis-server starts");
+        crate::require_program("redis-server").then(start)
     }
 
     fn try_start(more: &[&str]) -> std::io::Result<Self> {
