@@ -9,7 +9,10 @@
 //! | --- | --- |
 //! | `NAME=crash` | the process kills itself with SIGKILL when it reaches the step |
 //! | `NAME=eio`, `NAME=enospc`, `NAME=eacces` | the step fails with that error every time it is reached |
-//! | `limit.NAME=N` | overrides a constant ([`limit`]); read only at startup |
+//! | `limit.NAME=N` | overrides a constant ([`limit`]); sizes are read only at startup |
+//! | `limit.election_ticks=N` | a replica gives up on its leader, or a leader on its quorum, after N ticks at the earliest |
+//! | `limit.return_ticks=N` | leadership returns to the preferred replica after N ticks |
+//! | `limit.slow_sync_ticks=N` | a disk counts as slow if a sync takes over N ticks |
 //! | `limit.fatal_command=N` | applying the command with that number panics |
 //! | `limit.refuse.STEP=1` | a leader refuses that step of distributed transactions, such as `Commit`, as on a full disk |
 //! | `limit.journal=1` | every change to the data folder is recorded in `FILE.journal` ([`note`]) |
@@ -323,18 +326,18 @@ mod armed {
         std::thread::Builder::new().name("failpoints".to_owned()).spawn(move || {
             let mut ack_file = watched.control.clone().into_os_string();
             ack_file.push(".heard");
-            let mut loaded = String::new();
+            let mut loaded = None;
             loop {
                 #[expect(clippy::disallowed_methods, reason = "another process changes the control file")]
                 std::thread::sleep(POLL);
                 if let Ok(content) = std::fs::read_to_string(&watched.control)
-                    && content != loaded
+                    && loaded.as_ref() != Some(&content)
                     && let Ok(settings) = Settings::parse(&content)
                 {
                     *watched.settings.lock() = settings;
                     // Acknowledge only after the settings are in effect: a test may be waiting for this file.
                     let _ = std::fs::write(&ack_file, &content);
-                    loaded = content;
+                    loaded = Some(content);
                 }
             }
         })?;

@@ -70,7 +70,7 @@ impl Group {
     pub fn transfer_to_preferred(&mut self) -> bool {
         let preferred = self.seats.preferred;
         let begins = !self.is_preferred()
-            && self.led_ticks >= self.limits.return_ticks
+            && self.led_ticks >= crate::failpoint::limit("return_ticks", self.limits.return_ticks)
             && self.is_lease_usable()
             // The next leader would have to restart the catch-up of a learner.
             && (!self.is_seeding() || self.seats.drained.contains(&self.raft.replica()))

@@ -158,6 +158,9 @@ pub struct Raft {
     installing: Option<u64>,
     /// Whether the replica is replaying its log; see [`replay`].
     is_replaying: bool,
+    /// The part of a tick that a stretched election timer has not counted yet.
+    #[cfg(debug_assertions)]
+    tick_remainder: u64,
 }
 
 impl std::fmt::Debug for Raft {
@@ -250,6 +253,8 @@ impl Raft {
             healthy_disk_terms: BTreeMap::new(),
             installing: None,
             is_replaying: false,
+            #[cfg(debug_assertions)]
+            tick_remainder: 0,
         };
         raft.draw_timeout();
         Ok(raft)

@@ -68,6 +68,8 @@ impl Raft {
         if !self.is_leader() {
             self.recently_active.clear();
         }
+        #[cfg(debug_assertions)]
+        let ticks = self.slow_down(ticks);
         for _ in self.skip_idle_ticks(ticks)..ticks {
             self.remember_active();
             // A tick could start a campaign, which must not happen until the snapshot is durable.
@@ -89,6 +91,21 @@ impl Raft {
             let _ = self.engine.request_snapshot();
         }
         self.set_timeout();
+    }
+
+    /// Returns how many of `ticks` the election timer counts: all, unless the failpoint `limit.election_ticks` stretches
+    /// the timeout. A slower timer only makes a voter support its leader longer, so leases stay safe.
+    #[cfg(debug_assertions)]
+    fn slow_down(&mut self, ticks: u64) -> u64 {
+        const USUAL: u64 = ELECTION_TICKS_MIN as u64;
+        let stretched = crate::failpoint::limit("election_ticks", USUAL);
+        // Writes wait during an election or a transfer, so these keep their speed.
+        if stretched <= USUAL || self.leader().is_none() || self.is_transferring() {
+            return ticks;
+        }
+        let parts = self.tick_remainder + ticks * USUAL;
+        self.tick_remainder = parts % stretched;
+        parts / stretched
     }
 
     /// Skips, in one step, the next ticks in which only the crate's timer would advance. Returns how many it skipped.

@@ -43,7 +43,10 @@ impl DiskHealth {
     /// Updates whether the disk is slow, and returns the new value if it has changed. Call it at every tick. Unless
     /// `is_waited_for`, no sync counts as slow.
     pub(super) fn update(&mut self, ticks: u64, is_waited_for: bool) -> Option<bool> {
-        if self.since.is_some_and(|since| since + SLOW_TICKS < ticks) {
+        if self
+            .since
+            .is_some_and(|since| since + crate::failpoint::limit("slow_sync_ticks", SLOW_TICKS) < ticks)
+        {
             self.slow_until = ticks + COOLDOWN_TICKS;
         }
         let is_slow = is_waited_for && ticks < self.slow_until;

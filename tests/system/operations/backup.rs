@@ -91,6 +91,7 @@ fn a_bank_keeps_its_sum_under_transactions_and_a_kill() {
         assert_eq!(client.reply(), "+OK\r\n");
     }
     let victim = cluster.leader_of(&cluster.key_in(9, "any"));
+    cluster.use_real_timers();
     let victim_id =
         rustix::process::Pid::from_raw(cluster.node(victim).id().cast_signed()).expect("a process id");
     let (transfers, is_over) = (&AtomicU32::new(0), &AtomicBool::new(false));

@@ -4,6 +4,7 @@
 
 use super::client::{Client, moved_to};
 use super::process::Process;
+use super::timers::Timers;
 use super::wait::eventually;
 use ringfort::config::{Config, NodeConfig};
 use ringfort_loadgen::check::{self, Report};
@@ -106,6 +107,8 @@ pub(crate) fn free_ports(count: usize) -> Vec<SocketAddr> {
 pub(crate) struct Cluster {
     nodes: Vec<Option<Process>>,
     proxy: Option<Process>,
+    /// `None` if the nodes always have their real timers.
+    timers: Option<Timers>,
     pub(crate) addresses: Vec<Addresses>,
     pub(crate) proxy_address: SocketAddr,
     /// The standalone proxy's HTTP port for metrics and health checks.
@@ -129,8 +132,17 @@ impl Cluster {
         let nodes = (0..options.nodes).map(|_| None).collect();
         let data = folder.0.clone();
         let (proxy_address, proxy_metrics) = (ports[0], ports[1]);
-        let cluster =
-            Self { nodes, proxy: None, addresses, proxy_address, proxy_metrics, options, folder, data };
+        let cluster = Self {
+            nodes,
+            proxy: None,
+            timers: Timers::create(&folder.0),
+            addresses,
+            proxy_address,
+            proxy_metrics,
+            options,
+            folder,
+            data,
+        };
         fs::write(cluster.config_path(), cluster.config_text()).expect("the config file is written");
         cluster
     }
@@ -149,6 +161,7 @@ impl Cluster {
         let cluster = Self {
             nodes: config.nodes.iter().map(|_| None).collect(),
             proxy: None,
+            timers: None,
             addresses: config.nodes.iter().map(node).collect(),
             proxy_address: proxy.listen,
             proxy_metrics: proxy.metrics.expect("metrics of the proxy"),
@@ -174,6 +187,8 @@ impl Cluster {
     pub(crate) fn start(options: Options) -> Self {
         let mut cluster = Self::prepare(options);
         cluster.start_all();
+        // If a node was slow to start, its leaderships would return to it in the middle of the test.
+        cluster.wait_for_preferred_leaders();
         cluster
     }
 
@@ -294,6 +309,9 @@ impl Cluster {
 
     /// Starts node `n` with further arguments.
     pub(crate) fn start_node_with(&mut self, n: usize, more: &[&str]) {
+        if more.contains(&"--faults") {
+            self.use_real_timers();
+        }
         self.nodes[n] = Some(self.node_with_more(n, &self.config_path(), &self.node_folder(n), more));
     }
 
@@ -319,7 +337,18 @@ impl Cluster {
         if self.options.failpoints {
             return Process::start_with_failpoints(&args, &log, &self.control_path(n));
         }
-        Process::start(&args, &log)
+        match &self.timers {
+            Some(timers) => Process::start_with_timers(&args, &log, timers),
+            None => Process::start(&args, &log),
+        }
+    }
+
+    /// Gives the nodes their real timers for good. A test needs this if it injects faults other than by signals and
+    /// failpoints, or asserts that something causes no election.
+    pub(crate) fn use_real_timers(&mut self) {
+        if let Some(timers) = self.timers.take() {
+            timers.use_real();
+        }
     }
 
     /// Starts `ringfort up` with this cluster's config file, instead of starting each process separately.
@@ -471,6 +500,7 @@ impl Cluster {
     /// Waits until every partition is led by its preferred leader, and every replica knows its leader.
     #[track_caller]
     pub(crate) fn wait_for_preferred_leaders(&self) {
+        self.timers.iter().for_each(Timers::return_quickly);
         eventually("preferred leaders", HAND_OVER, || {
             let status = self.status();
             let partitions = status["partitions"].as_array().ok_or("no partitions")?;
@@ -481,6 +511,7 @@ impl Cluster {
             }
         });
         (0..self.nodes.len()).for_each(|n| self.wait_until_joined(n));
+        self.timers.iter().for_each(Timers::keep_leaders);
     }
 
     /// Returns the proxy's parsed reply to `RINGFORT MAP`.

@@ -4,5 +4,6 @@ pub(crate) mod client;
 pub(crate) mod cluster;
 pub(crate) mod contents;
 pub(crate) mod process;
+mod timers;
 
 pub(crate) use ringfort_testing::{redis, wait};

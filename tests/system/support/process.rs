@@ -1,5 +1,6 @@
 //! One child process, which never outlives its test.
 
+use super::timers::Timers;
 use super::wait::eventually;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
@@ -13,6 +14,8 @@ use std::time::Duration;
 pub(crate) struct Process {
     child: Child,
     log: PathBuf,
+    /// The timers of this node's cluster, which a signal resets.
+    timers: Option<Timers>,
 }
 
 impl Process {
@@ -34,12 +37,20 @@ impl Process {
         Self::spawn(command.args(args).env(ringfort::failpoint::CONTROL, control), log)
     }
 
+    /// Starts a node that follows `timers`. A release build ignores them.
+    pub(super) fn start_with_timers(args: &[&str], log: &Path, timers: &Timers) -> Self {
+        let mut command = Command::new(Self::binary());
+        let mut process = Self::spawn(command.args(args).env("RINGFORT_FAILPOINTS", timers.path()), log);
+        process.timers = Some(timers.clone());
+        process
+    }
+
     /// Starts any command, appending its output to `log`.
     pub(crate) fn spawn(command: &mut Command, log: &Path) -> Self {
         let open = || File::options().create(true).append(true).open(log).expect("a log file");
         let child =
             command.stdin(Stdio::piped()).stdout(open()).stderr(open()).spawn().expect("the binary runs");
-        Self { child, log: log.to_owned() }
+        Self { child, log: log.to_owned(), timers: None }
     }
 
     /// Returns the process id.
@@ -78,6 +89,7 @@ impl Process {
 
     /// Sends SIGKILL and waits until the process has exited.
     pub(crate) fn kill(&mut self) {
+        self.timers.iter().for_each(Timers::use_real);
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -89,6 +101,7 @@ impl Process {
 
     /// Sends a signal.
     pub(crate) fn signal(&self, signal: Signal) {
+        self.timers.iter().for_each(Timers::use_real);
         let pid = Pid::from_child(&self.child);
         kill_process(pid, signal).expect("the process is there");
     }

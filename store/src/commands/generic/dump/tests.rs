@@ -1,7 +1,5 @@
 //! Tests of RESTORE: its options, the payloads of other servers, and what it refuses.
 
-use std::path::Path;
-
 use ringfort_rdb::{
     self as rdb, Dialect, FileError, FileLimits, FileReader, Hash, Record, Value, dump, write,
 };
