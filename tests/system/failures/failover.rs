@@ -1,12 +1,13 @@
 //! Crashes and pauses under load: no acknowledged write is lost, no read is stale, and no write is applied twice.
 
+use crate::support::checker::Checker;
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
 use crate::support::wait::{allowed, eventually, now};
 use ringfort_loadgen::check;
 use rustix::process::Signal;
 use std::time::Duration;
 
-/// How long the clients write and read.
+/// How long the clients write and read in a long run.
 const LOAD: Duration = Duration::from_secs(6);
 
 /// Runs the consistency checker, and calls `disturb` once its load has produced 500 log entries.
@@ -15,23 +16,13 @@ fn check_while(
     options: check::Options,
     disturb: impl FnOnce(&mut Cluster),
 ) -> check::Report {
-    let before = commands(cluster);
-    let checking = std::thread::spawn(move || check::run(&options));
-    eventually("load", START, || match commands(cluster) - before {
-        0..500 => Err("too few commands".to_owned()),
-        _ => Ok(()),
-    });
+    let checker = Checker::start(cluster, options);
     disturb(cluster);
-    let report = checking.join().expect("the check ends").expect("the check can run");
+    // The load also covers the return of the leaderships.
+    cluster.wait_for_preferred_leaders();
+    let report = checker.finish(cluster);
     assert!(report.left_out.is_empty(), "not checked: {:?}", report.left_out);
     report
-}
-
-/// Returns the sum of the applied indexes on the first node, which grows with the load.
-fn commands(cluster: &Cluster) -> u64 {
-    let node = cluster.node_json(0).expect("the first node answers");
-    let groups = node["groups"].as_array().expect("groups");
-    groups.iter().map(|group| group["applied"].as_u64().unwrap_or(0)).sum()
 }
 
 #[test]

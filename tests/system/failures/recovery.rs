@@ -1,10 +1,9 @@
 //! Recovery from lost or damaged data folders, and from machines that stopped unplanned.
 
+use crate::support::checker::Checker;
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
 use crate::support::wait::eventually;
-use ringfort_loadgen::check;
 use std::fs;
-use std::time::Duration;
 
 #[track_caller]
 pub(super) fn lose_folder(cluster: &mut Cluster, n: usize) {
@@ -15,13 +14,12 @@ pub(super) fn lose_folder(cluster: &mut Cluster, n: usize) {
 #[test]
 fn a_lost_data_folder_is_seeded_from_the_others_under_load() {
     let mut cluster = Cluster::start(Options::default());
-    let options = cluster.check_options(Duration::from_secs(8));
-    let checking = std::thread::spawn(move || check::run(&options));
+    let checker = Checker::paced(&cluster, 8);
     cluster.wait_for_load(0);
     lose_folder(&mut cluster, 2);
     cluster.start_node(2);
     cluster.wait_until_whole();
-    let report = checking.join().expect("the check ends").expect("the check can run");
+    let report = checker.finish(&cluster);
     assert_clean(&report);
     cluster.wait_until_equal();
 
@@ -102,13 +100,12 @@ fn wait_for_incarnation(cluster: &Cluster, wanted: u64) {
 fn a_node_whose_machine_stopped_is_seeded_from_the_others_under_load() {
     let mut cluster = Cluster::start(Options::default());
     fill(&cluster, "before");
-    let options = cluster.check_options(Duration::from_secs(8));
-    let checking = std::thread::spawn(move || check::run(&options));
+    let checker = Checker::paced(&cluster, 8);
     cluster.kill(2);
     boot_again(&cluster, 2);
     cluster.start_node(2);
     cluster.wait_until_whole();
-    let report = checking.join().expect("the check ends").expect("the check can run");
+    let report = checker.finish(&cluster);
     assert_clean(&report);
     cluster.wait_until_equal();
     assert_filled(&cluster, "before");

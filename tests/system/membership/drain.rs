@@ -1,14 +1,13 @@
 //! Planned restarts by an operator: after a drain, one node after the other, or at new addresses.
 
 use crate::membership::moves::{apply, command, healthy_cluster, shares};
+use crate::support::checker::Checker;
 use crate::support::cluster::{Addresses, Cluster, HAND_OVER, START, assert_clean};
 use crate::support::process::Process;
 use crate::support::wait::eventually;
-use ringfort_loadgen::check::{self, Report};
+use ringfort_loadgen::check::Report;
 use std::fs;
 use std::net::TcpListener;
-use std::thread::JoinHandle;
-use std::time::Duration;
 
 #[track_caller]
 fn done(cluster: &Cluster, args: &[&str]) -> String {
@@ -38,26 +37,17 @@ fn wait_until_healthy(cluster: &Cluster) {
     });
 }
 
-/// Starts the consistency checker in a thread, and returns once its load has reached the nodes.
-fn load(cluster: &Cluster, seconds: u64) -> JoinHandle<Report> {
-    let options = cluster.check_options(Duration::from_secs(seconds));
-    let checking = std::thread::spawn(move || check::run(&options).expect("the check can run"));
-    cluster.wait_for_load(0);
-    checking
-}
-
-/// Waits for the checker, and asserts that it found no violation and that no request failed.
+/// Asserts that the checker found no violation and that no request failed.
 #[track_caller]
-fn assert_no_failure(checking: JoinHandle<Report>) {
-    let report = checking.join().expect("the check ends");
-    assert_clean(&report);
+fn assert_no_failure(report: &Report) {
+    assert_clean(report);
     assert_eq!((report.failed, report.unknown, report.reads_failed), (0, 0, 0), "{:?}", report.errors);
 }
 
 #[test]
 fn a_drained_node_leads_nothing_until_it_is_undrained() {
     let mut cluster = healthy_cluster();
-    let checking = load(&cluster, 10);
+    let checker = Checker::paced(&cluster, 10);
     let said = done(&cluster, &["drain", "n2"]);
     assert!(said.ends_with("n2 leads nothing: it can be stopped\n"), "{said}");
     let status = cluster.status();
@@ -69,7 +59,7 @@ fn a_drained_node_leads_nothing_until_it_is_undrained() {
     assert!(done(&cluster, &["status"]).contains(" drained "));
     wait_for_leads(&cluster, &[8, 0, 8]);
     assert!(shares(&cluster).iter().all(|(replicas, _)| *replicas == 16), "its replicas stay");
-    assert_no_failure(checking);
+    assert_no_failure(&checker.finish(&cluster));
 
     // The node stays drained after a restart, and when another node dies.
     cluster.node(1).stop();
@@ -107,7 +97,7 @@ fn a_drained_node_leads_nothing_until_it_is_undrained() {
 #[test]
 fn every_node_is_restarted_without_a_failed_request() {
     let mut cluster = healthy_cluster();
-    let checking = load(&cluster, 25);
+    let checker = Checker::paced(&cluster, 25);
     let is_drained = |cluster: &Cluster, n: usize| cluster.status()["nodes"][n]["drained"] == true;
     let (code, said) =
         command(&cluster, &["restart-all", "--config", "FILE", "--from", "n2", "--with", "false {id}"]);
@@ -139,14 +129,14 @@ fn every_node_is_restarted_without_a_failed_request() {
         cluster.start_node(n);
         wait_until_healthy(&cluster);
     }
-    assert_no_failure(checking);
+    assert_no_failure(&checker.finish(&cluster));
     cluster.wait_until_equal();
 }
 
 #[test]
 fn a_node_moves_to_other_addresses() {
     let mut cluster = healthy_cluster();
-    let checking = load(&cluster, 12);
+    let checker = Checker::paced(&cluster, 12);
     let old = cluster.addresses[1];
     let free = |address: std::net::SocketAddr| {
         let listener = TcpListener::bind((address.ip(), 0)).expect("a free port");
@@ -160,7 +150,7 @@ fn a_node_moves_to_other_addresses() {
     assert!(said.contains("done in "), "{said}");
     cluster.start_node(1);
     wait_until_healthy(&cluster);
-    assert_no_failure(checking);
+    assert_no_failure(&checker.finish(&cluster));
     cluster.wait_until_equal();
     assert_eq!(cluster.status()["nodes"][1]["client"], cluster.addresses[1].client.to_string());
     // The node leads partitions again, and clients are given its new address.

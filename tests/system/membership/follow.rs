@@ -1,11 +1,11 @@
 //! `ringfort up` follows its config file: editing the file adds, removes and moves nodes.
 
 use crate::operations::operator::ringfort;
+use crate::support::checker::Checker;
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
 use crate::support::process::Process;
 use crate::support::wait::eventually;
-use ringfort_loadgen::check;
 use serde_json::Value as Json;
 use std::fs;
 use std::net::TcpListener;
@@ -143,8 +143,7 @@ impl Up {
 #[test]
 fn a_node_comes_and_goes_by_an_edit_under_load() {
     let mut up = Up::start(Options::default());
-    let options = up.cluster.check_options(Duration::from_secs(12));
-    let checking = std::thread::spawn(move || check::run(&options));
+    let checker = Checker::paced(&up.cluster, 12);
     let three = up.text();
     up.cluster.add_node();
     up.says("[up] FILE has changed");
@@ -159,7 +158,7 @@ fn a_node_comes_and_goes_by_an_edit_under_load() {
     up.says_times("[up] done in ", 2);
     assert!(!up.listens(3));
     assert_eq!(up.members(), ["n1", "n2", "n3"]);
-    assert_clean(&checking.join().expect("the check ends").expect("the check can run"));
+    assert_clean(&checker.finish(&up.cluster));
     assert!(up.cluster.folder.0.join("up/n4").is_dir());
 
     // `plan` and `apply` refuse the id of a node that has left, because its old folder may still exist. `up` deletes
@@ -168,13 +167,12 @@ fn a_node_comes_and_goes_by_an_edit_under_load() {
     fs::write(&other, &four).expect("the file is written");
     let plan = || ringfort(&["plan", other.to_str().expect("a UTF-8 path")]);
     assert!(String::from_utf8_lossy(&plan().stderr).contains("id 'n4' was that of a node that left"));
-    let options = up.cluster.check_options(Duration::from_secs(6));
-    let checking = std::thread::spawn(move || check::run(&options));
+    let checker = Checker::paced(&up.cluster, 6);
     up.save(&four);
     up.says("n4 is deleted, it joins empty");
     up.says_times("[up] done in ", 3);
     assert_eq!(up.members(), ["n1", "n2", "n3", "n4"]);
-    assert_clean(&checking.join().expect("the check ends").expect("the check can run"));
+    assert_clean(&checker.finish(&up.cluster));
     up.is_healthy();
     assert_eq!(plan().status.code(), Some(0), "it is a member like the others");
     up.process.stop();
@@ -236,8 +234,7 @@ fn a_change_that_was_given_up_is_not_asked_for_again_by_itself() {
 fn nodes_move_to_other_addresses_by_an_edit() {
     let mut up = Up::start(Options::default());
     up.is_healthy();
-    let options = up.cluster.check_options(Duration::from_secs(15));
-    let checking = std::thread::spawn(move || check::run(&options));
+    let checker = Checker::paced(&up.cluster, 15);
     let mut text = up.text();
     let old = up.cluster.addresses.clone();
     for address in [old[1].client, old[1].peer, old[2].peer] {
@@ -258,7 +255,7 @@ fn nodes_move_to_other_addresses_by_an_edit() {
         );
         assert_eq!(is_same, [(true, true), (false, false), (true, false)][n], "{status}");
     }
-    assert_clean(&checking.join().expect("the check ends").expect("the check can run"));
+    assert_clean(&checker.finish(&up.cluster));
     // An edit made while `up` is not running is applied at its next start.
     up.process.stop();
     let text = text.replace(&format!("\"{}\"", old[0].client), &format!("\"{}\"", old[1].client));

@@ -1,9 +1,9 @@
 //! A node is killed while replicas move. The change still completes by itself, and no write is lost.
 
 use crate::membership::moves::{apply, command, healthy_cluster_of, shares, without_last};
+use crate::support::checker::Checker;
 use crate::support::cluster::{Cluster, Options, assert_clean};
 use crate::support::wait::eventually;
-use ringfort_loadgen::check;
 use std::fs;
 use std::time::Duration;
 
@@ -41,8 +41,7 @@ fn busiest_leader(cluster: &Cluster) -> usize {
 /// Applies the current config file and kills `victim` while replicas move. Once the cluster reports it as down,
 /// restarts it with `config` and waits for the change to complete.
 fn kill_in_the_middle(cluster: &mut Cluster, victim: impl Fn(&Cluster) -> usize, config: &std::path::Path) {
-    let options = cluster.check_options(Duration::from_secs(12));
-    let checking = std::thread::spawn(move || check::run(&options));
+    let checker = Checker::paced(cluster, 12);
     apply(cluster, &["--no-wait"]);
     let total = eventually("replicas that move", CHANGE, || {
         let moves = cluster.status()["moves"].clone();
@@ -66,7 +65,7 @@ fn kill_in_the_middle(cluster: &mut Cluster, victim: impl Fn(&Cluster) -> usize,
         Some(0) => Ok(()),
         _ => Err(cluster.status()["moves"].to_string()),
     });
-    assert_clean(&checking.join().expect("the check ends").expect("the check can run"));
+    assert_clean(&checker.finish(cluster));
     assert_filled(cluster);
     assert_eq!(command(cluster, &["plan", "FILE"]).0, Some(0), "it is what the file says");
 }

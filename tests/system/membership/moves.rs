@@ -1,11 +1,10 @@
 //! Adding and removing nodes with `ringfort apply` and `ringfort abort`, under load.
 
 use crate::operations::operator::ringfort;
+use crate::support::checker::Checker;
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
 use crate::support::wait::eventually;
-use ringfort_loadgen::check;
 use std::fs;
-use std::time::Duration;
 
 /// Runs `ringfort`, and returns its exit code and its stdout and stderr. In the arguments and in the output, `FILE`
 /// stands for the path of the cluster's config file.
@@ -86,8 +85,7 @@ fn a_node_comes_and_goes_under_load() {
         said if said.contains("it waits until `ringfort apply` adds it") => Ok(()),
         said => Err(said),
     });
-    let options = cluster.check_options(Duration::from_secs(10));
-    let checking = std::thread::spawn(move || check::run(&options));
+    let checker = Checker::paced(&cluster, 10);
     cluster.wait_for_load(0);
     let said = apply(&cluster, &[]);
     assert!(said.contains("12 of 48 move, the minimum") && said.contains("done in "), "{said}");
@@ -101,7 +99,7 @@ fn a_node_comes_and_goes_under_load() {
     let said = apply(&cluster, &[]);
     assert!(said.contains("12 of 48 move, the minimum") && said.contains("done in "), "{said}");
     assert_eq!(shares(&cluster).len(), 3);
-    let report = checking.join().expect("the check ends").expect("the check can run");
+    let report = checker.finish(&cluster);
     assert_clean(&report);
     assert_eq!(command(&cluster, &["plan", "FILE"]).0, Some(0));
     cluster.wait_until_equal();
@@ -179,8 +177,7 @@ fn a_receiver_that_is_lost_for_good_holds_nothing_up() {
     }
     let before = cluster.map_json()["groups"].clone();
     let n4 = cluster.add_node();
-    let options = cluster.check_options(Duration::from_secs(20));
-    let checking = std::thread::spawn(move || check::run(&options));
+    let checker = Checker::paced(&cluster, 20);
     lose_receiver(&mut cluster, n4);
     let (code, said) = command(&cluster, &["abort", "--config", "FILE"]);
     assert!(code == Some(0) && said.contains("the change is aborted"), "{said}");
@@ -198,7 +195,7 @@ fn a_receiver_that_is_lost_for_good_holds_nothing_up() {
     assert!(said.contains("done in "), "{said}");
     assert_eq!(shares(&cluster).len(), 3);
     assert_eq!(command(&cluster, &["plan", "FILE"]).0, Some(0));
-    let report = checking.join().expect("the check ends").expect("the check can run");
+    let report = checker.finish(&cluster);
     assert_clean(&report);
     cluster.wait_until_equal();
     assert_eq!(client.call("STRLEN big:7"), format!(":{}\r\n", value.len()));
@@ -221,8 +218,7 @@ fn a_node_that_stays_away_is_replaced_until_it_is_back() {
         shares if shares == [(12, 4); 4] => Ok(()),
         shares => Err(format!("{shares:?}")),
     });
-    let options = cluster.check_options(Duration::from_secs(20));
-    let checking = std::thread::spawn(move || check::run(&options));
+    let checker = Checker::paced(&cluster, 20);
     cluster.wait_for_load(3);
     cluster.kill(3);
     eventually("three live replicas of every partition", 2 * START, || {
@@ -235,7 +231,7 @@ fn a_node_that_stays_away_is_replaced_until_it_is_back() {
     });
     let problems = cluster.status()["problems"].to_string();
     assert!(problems.contains("the replicas of n4 are on other nodes"), "{problems}");
-    let report = checking.join().expect("the check ends").expect("the check can run");
+    let report = checker.finish(&cluster);
     assert_clean(&report);
 
     cluster.start_node(3);

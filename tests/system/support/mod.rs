@@ -1,5 +1,6 @@
 //! What the tests share: clusters of real processes, a raw RESP client, and waiting with a deadline.
 
+pub(crate) mod checker;
 pub(crate) mod client;
 pub(crate) mod cluster;
 pub(crate) mod contents;
