@@ -69,7 +69,7 @@ const CAPACITY_SEEDS_LEN: u64 = 3;
 /// Default number of seeds with membership changes in liveness mode.
 const MOVING_LIVENESS_SEEDS_LEN: u64 = 4;
 /// The most seeds that a test adds to its default number while it waits for a rare event.
-const EXTRA_SEEDS_MAX: usize = 60;
+const EXTRA_SEEDS_MAX: u64 = 60;
 /// Default number of trace lines to print for a failure. The variable LINES overrides it.
 const LINES: u64 = 200;
 
@@ -145,7 +145,7 @@ fn run_all(seeds: &[u64]) -> Report {
 type Event = (&'static str, fn(&Report) -> u64);
 
 /// Runs the first `len` of `seeds`, and then further ones until each of `events` has happened. A change of the simulator
-/// makes every seed draw other events, so no fixed range would keep the rare ones.
+/// makes every seed draw other events, so no fixed range would keep the rare ones. Only a long run starts with all `len`.
 ///
 /// If the variable SEEDS is set, exactly that many seeds run, and nothing is demanded of them.
 fn run_until_seen(mut seeds: impl Iterator<Item = u64>, len: u64, events: &[Event]) {
@@ -154,13 +154,13 @@ fn run_until_seen(mut seeds: impl Iterator<Item = u64>, len: u64, events: &[Even
         run_next(len);
         return;
     }
-    let mut report = run_next(len);
-    let mut extra = 0;
+    let mut done = ringfort_testing::repetitions(len);
+    let mut report = run_next(done);
     while let Some((name, _)) = events.iter().find(|(_, count)| count(&report) == 0) {
-        assert!(extra < EXTRA_SEEDS_MAX, "no run had {name}");
+        assert!(done < len + EXTRA_SEEDS_MAX, "no run had {name}");
         println!("no run has had {name} yet");
         report.add(&run_next(2));
-        extra += 2;
+        done += 2;
     }
 }
 

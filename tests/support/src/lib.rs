@@ -6,3 +6,8 @@ pub mod wait;
 
 pub use require::{require, require_program, sample_files};
 pub use wait::is_long_run;
+
+/// Returns how many seeds or random inputs a test tries: `full` in a long run, and otherwise a third of that.
+pub fn repetitions(full: u64) -> u64 {
+    if is_long_run() { full } else { full.div_ceil(3) }
+}

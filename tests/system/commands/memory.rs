@@ -19,11 +19,11 @@ const PIPELINE: u64 = 256;
 const OOM: &str = "-OOM command not allowed when used memory > 'maxmemory'.";
 const SETTLE: Duration = Duration::from_secs(30);
 
-/// Writes all keys; returns how many writes were refused.
-fn fill(client: &mut Client, is_expiring: bool) -> u64 {
+/// Writes `count` keys; returns how many writes were refused.
+fn fill(client: &mut Client, count: u64, is_expiring: bool) -> u64 {
     let mut refused = 0;
-    for first in (0..KEYS).step_by(PIPELINE as usize) {
-        let keys = first..KEYS.min(first + PIPELINE);
+    for first in (0..count).step_by(PIPELINE as usize) {
+        let keys = first..count.min(first + PIPELINE);
         let mut commands = Vec::new();
         for i in keys.clone() {
             let key = format!("{i:08}");
@@ -84,13 +84,14 @@ fn ten_times_more_data_than_allowed() {
         }
         // The previous policy may have evicted until the flush.
         let evicted_before = count_evicted();
-        let refused = fill(&mut client, policy.is_volatile());
+        let count = if policy == Policy::AllKeysLru { KEYS } else { ringfort_testing::repetitions(KEYS) };
+        let refused = fill(&mut client, count, policy.is_volatile());
         cluster.wait_until_equal();
         cluster.wait_until_digests_are_equal();
         let bytes = sum(&of_groups(&cluster, 0, "bytes").expect("the node answers"));
         let evicted = count_evicted();
         println!(
-            "{name}: {KEYS} writes, {refused} refused, {} evicted, {bytes} bytes of {MAXMEMORY}",
+            "{name}: {count} writes, {refused} refused, {} evicted, {bytes} bytes of {MAXMEMORY}",
             evicted - evicted_before
         );
         assert!((MAXMEMORY * 9 / 10..=MAXMEMORY * 11 / 10).contains(&bytes), "{name}: {bytes}");
