@@ -12,6 +12,7 @@
 //! | `limit.NAME=N` | overrides a constant ([`limit`]); sizes are read only at startup |
 //! | `limit.election_ticks=N` | a replica gives up on its leader, or a leader on its quorum, after N ticks at the earliest |
 //! | `limit.return_ticks=N` | leadership returns to the preferred replica after N ticks |
+//! | `limit.request_deadline_ms=N` | a standalone proxy gives up on a request after N ms; read only at startup |
 //! | `limit.slow_sync_ticks=N` | a disk counts as slow if a sync takes over N ticks |
 //! | `limit.fatal_command=N` | applying the command with that number panics |
 //! | `limit.refuse.STEP=1` | a leader refuses that step of distributed transactions, such as `Commit`, as on a full disk |

@@ -4,6 +4,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::num::NonZeroU8;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context as _;
 
@@ -69,6 +70,9 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let seeds = config.nodes.iter().map(|node| node.advertised_peer()).collect();
     let metrics = args.page.map_or(proxy.metrics, |address| TcpListener::bind(address).ok().map(|_| address));
     let options = ProxyOptions { tls, workers, metrics, secret, ..ProxyOptions::new(proxy.listen, seeds) };
+    crate::failpoint::watch().context("the control file of failpoints")?;
+    let deadline_ms = crate::failpoint::limit("request_deadline_ms", options.deadline.as_millis() as u64);
+    let options = ProxyOptions { deadline: Duration::from_millis(deadline_ms), ..options };
     let page = page::new(&config, &args.config, None, args.parent_pipe);
     run_with_page(options, proxy.named_front(), Some(page))
         .with_context(|| format!("the proxy of {}", args.config.display()))

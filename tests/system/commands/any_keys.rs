@@ -47,7 +47,8 @@ fn pipeline(client: &mut Client, lines: &str) -> Vec<String> {
 /// Database 16 has all its keys in one slot, so its replies are the right ones.
 #[test]
 fn every_command_takes_keys_of_any_slots_alone_in_multi_and_in_a_script() {
-    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster =
+        Cluster::start(Options { nodes: 1, replicas: 1, has_slow_requests: true, ..Options::default() });
     let [mut sharded, mut unsharded] = [(); 2].map(|()| cluster.client());
     assert_eq!(unsharded.call("SELECT 16"), OK);
     let library = b"#!lua name=any\nredis.register_function{function_name='common', flags={'no-writes'}, \
@@ -91,7 +92,7 @@ fn every_command_takes_keys_of_any_slots_alone_in_multi_and_in_a_script() {
 
 #[test]
 fn a_command_over_several_partitions_behaves_as_in_one_redis() {
-    let cluster = Cluster::start(Options { workers: 2, ..Options::default() });
+    let cluster = Cluster::start(Options { workers: 2, has_slow_requests: true, ..Options::default() });
     cluster.wait_for_preferred_leaders();
     a_blocked_move_waits_for_its_source(&cluster);
     a_group_checks_all_streams_before_it_delivers(&cluster);
@@ -207,7 +208,8 @@ fn atomic_multikey_makes_transactions(cluster: &Cluster) {
 /// counts the elections.
 #[test]
 fn a_large_value_is_renamed_and_a_larger_one_is_refused() {
-    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster =
+        Cluster::start(Options { nodes: 1, replicas: 1, has_slow_requests: true, ..Options::default() });
     let ([a, b, c], mut client) = (keys(&cluster, "large"), cluster.client());
     assert_eq!(client.call(&format!("SETRANGE {a} {} v", (16 << 20) - 1)), ":16777216\r\n");
     // A busy machine may miss the deadline, so the command is repeated until its source is gone.

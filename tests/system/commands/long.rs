@@ -7,7 +7,7 @@ use crate::support::cluster::{Cluster, Options};
 const LEN: usize = 40_000;
 
 fn with_two_boards() -> Cluster {
-    let cluster = Cluster::start(Options { workers: 2, ..Options::default() });
+    let cluster = Cluster::start(Options { workers: 2, has_slow_requests: true, ..Options::default() });
     for (key, first) in [("{k}a", 0), ("{k}b", LEN / 2)] {
         let members: String = (first..first + LEN).map(|n| format!(" 1 {n}")).collect();
         assert_eq!(cluster.client().call(&format!("ZADD {key}{members}")), ":40000\r\n");

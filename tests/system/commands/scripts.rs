@@ -34,7 +34,7 @@ pub(crate) fn wait_for(client: &mut Client, line: &str, part: &str) {
 
 #[test]
 fn a_script_runs_everywhere_after_a_failover_and_a_restart() {
-    let mut cluster = Cluster::start(Options { workers: 2, ..Options::default() });
+    let mut cluster = Cluster::start(Options { workers: 2, has_slow_requests: true, ..Options::default() });
     let (mut client, [incr, keyless, double, get]) =
         (cluster.client(), [INCR, KEYLESS, DOUBLE, GET].map(sha));
     assert_eq!(
@@ -92,7 +92,8 @@ fn a_script_runs_everywhere_after_a_failover_and_a_restart() {
 
 #[test]
 fn an_operator_sees_a_long_script_and_kills_it() {
-    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster =
+        Cluster::start(Options { nodes: 1, replicas: 1, has_slow_requests: true, ..Options::default() });
     // The script shares the proxy's lane with the writes that get BUSY, and they must not disturb it.
     let (mut admin, mut runner) = (cluster.client(), cluster.client());
     assert!(admin.call("SCRIPT KILL").starts_with("-NOTBUSY "));

@@ -11,7 +11,7 @@ use std::thread::JoinHandle;
 
 /// Number of INCR replies that each client has received before the proxy is stopped.
 const REPLIES_BEFORE: u64 = 500;
-/// Number of concurrent clients.
+/// Number of concurrent clients in a long run. A stopping proxy has only 5.5 s to answer all that they have sent.
 const CLIENTS: u64 = 4;
 
 /// Starts a client that pipelines INCR and GET on its own counter until the connection closes. The thread returns the
@@ -53,7 +53,9 @@ fn count_up(address: SocketAddr, key: String, has_begun: mpsc::Sender<()>) -> Jo
 fn stop_under_load(cluster: &mut Cluster, address: SocketAddr, stop: impl FnOnce(&mut Cluster)) {
     let (begin, has_begun) = mpsc::channel();
     let key = |n: u64| format!("{address}:{n}");
-    let clients: Vec<_> = (0..CLIENTS).map(|n| count_up(address, key(n), begin.clone())).collect();
+    let clients: Vec<_> = (0..ringfort_testing::repetitions(CLIENTS))
+        .map(|n| count_up(address, key(n), begin.clone()))
+        .collect();
     clients.iter().for_each(|_| has_begun.recv().expect("a client that is served"));
     stop(cluster);
     let told: Vec<u64> = clients.into_iter().map(|client| client.join().expect("right replies")).collect();

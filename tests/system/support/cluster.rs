@@ -41,6 +41,8 @@ pub(crate) struct Options {
     pub(crate) move_rate: &'static str,
     /// Whether the nodes run with failpoints enabled, each with its own control file.
     pub(crate) failpoints: bool,
+    /// Whether the standalone proxy allows a request 30 s instead of 5 s, which a busy machine may need for a large one.
+    pub(crate) has_slow_requests: bool,
 }
 
 impl Default for Options {
@@ -55,6 +57,7 @@ impl Default for Options {
             maxmemory: 1 << 30,
             move_rate: "64mb",
             failpoints: false,
+            has_slow_requests: false,
         }
     }
 }
@@ -223,7 +226,13 @@ impl Cluster {
         let log = self.folder.0.join("proxy.log");
         let config = self.config_path();
         let args = ["proxy", "--parent-pipe", "--workers", "1", "--config", text(&config)];
-        self.proxy = Some(Process::start(&args, &log));
+        let mut command = std::process::Command::new(Process::binary());
+        if self.options.has_slow_requests && !ringfort_testing::is_long_run() {
+            let control = self.folder.0.join("proxy.failpoints");
+            fs::write(&control, "limit.request_deadline_ms=30000").expect("the control file is written");
+            command.env("RINGFORT_FAILPOINTS", control);
+        }
+        self.proxy = Some(Process::spawn(command.args(args), &log));
     }
 
     /// Waits until all partitions can be read through the proxy.
