@@ -15,7 +15,7 @@ use std::fmt::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
-/// Default number of mutated inputs per target; `FUZZ_INPUTS` overrides it.
+/// Default number of mutated inputs per target in a long run; `FUZZ_INPUTS` overrides it.
 const INPUTS: u64 = 10_000;
 
 fn number(name: &str) -> Option<u64> {
@@ -57,7 +57,7 @@ fn check_target(target: &str) {
     };
     inputs.iter().for_each(|input| run("a file", input));
     let mut change = change::Change::new(number("FUZZ_SEED").unwrap_or(1));
-    for n in 0..number("FUZZ_INPUTS").unwrap_or(INPUTS) {
+    for n in 0..number("FUZZ_INPUTS").unwrap_or_else(|| ringfort_testing::repetitions(INPUTS)) {
         run(&format!("changed input {n}"), &change.one(&inputs));
     }
 }

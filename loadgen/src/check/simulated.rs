@@ -311,7 +311,7 @@ fn correct_histories_are_clean() {
         Kind::Queue,
         Kind::Leaderboard,
     ] {
-        for seed in 0..SEEDS {
+        for seed in 0..ringfort_testing::repetitions(SEEDS) {
             let mut simulation = Simulation::new(kind, seed);
             simulation.run();
             assert!(simulation.acknowledged > 10, "{kind:?} seed {seed}");
@@ -324,7 +324,7 @@ fn correct_histories_are_clean() {
 #[test]
 fn a_dropped_acknowledged_write_is_lost() {
     for kind in [Kind::Register, Kind::Counter, Kind::List] {
-        for seed in 0..SEEDS {
+        for seed in 0..ringfort_testing::repetitions(SEEDS) {
             let mut simulation = Simulation::new(kind, seed);
             simulation.run();
             simulation.orphaned.clear();
@@ -360,7 +360,7 @@ fn a_dropped_acknowledged_write_is_lost() {
 
 #[test]
 fn a_foreign_final_value_of_a_mixed_key_is_detected() {
-    for seed in 0..SEEDS {
+    for seed in 0..ringfort_testing::repetitions(SEEDS) {
         let mut simulation = Simulation::new(Kind::Mixed, seed);
         simulation.run();
         // Written values are so far apart that no sequence of INCRs reaches this one.
@@ -372,7 +372,7 @@ fn a_foreign_final_value_of_a_mixed_key_is_detected() {
 
 #[test]
 fn an_increment_of_a_mixed_key_done_twice_is_seen() {
-    for seed in 0..SEEDS {
+    for seed in 0..ringfort_testing::repetitions(SEEDS) {
         let mut simulation = Simulation::new(Kind::Mixed, seed);
         simulation.refuses = false;
         simulation.run();
@@ -395,7 +395,7 @@ fn an_increment_of_a_mixed_key_done_twice_is_seen() {
 
 #[test]
 fn a_write_done_twice_is_duplicated() {
-    for seed in 0..SEEDS {
+    for seed in 0..ringfort_testing::repetitions(SEEDS) {
         let mut simulation = Simulation::new(Kind::List, seed);
         simulation.run();
         let text = simulation.value.clone().expect("something was appended");
@@ -404,7 +404,7 @@ fn a_write_done_twice_is_duplicated() {
         let (violations, _) = simulation.check();
         assert_eq!((violations.lost, violations.duplicated), (0, 1), "seed {seed}: {violations:?}");
     }
-    for seed in 0..SEEDS {
+    for seed in 0..ringfort_testing::repetitions(SEEDS) {
         let mut simulation = Simulation::new(Kind::Counter, seed);
         // A rejection lost in a disconnect is an unknown outcome, which would excuse the surplus.
         simulation.refuses = false;
@@ -481,7 +481,7 @@ const WRITES: [(Kind, &str); 8] = [
 #[test]
 fn an_acknowledged_write_of_an_element_that_was_dropped_is_lost() {
     for (kind, name) in WRITES {
-        for seed in 0..SEEDS {
+        for seed in 0..ringfort_testing::repetitions(SEEDS) {
             let mut simulation = quiet(kind, seed);
             write(&mut simulation, name, 0);
             let (violations, complaints) = simulation.check();
@@ -497,7 +497,7 @@ fn an_acknowledged_write_of_an_element_that_was_dropped_is_lost() {
 #[test]
 fn a_write_of_an_element_done_twice_is_seen() {
     for (kind, name) in WRITES {
-        for seed in 0..SEEDS {
+        for seed in 0..ringfort_testing::repetitions(SEEDS) {
             let mut simulation = quiet(kind, seed);
             write(&mut simulation, name, 2);
             let (violations, complaints) = simulation.check();
@@ -513,7 +513,7 @@ fn a_write_of_an_element_done_twice_is_seen() {
 #[test]
 fn a_read_from_before_the_last_write_of_an_element_is_stale() {
     for (kind, name) in WRITES {
-        for seed in 0..SEEDS {
+        for seed in 0..ringfort_testing::repetitions(SEEDS) {
             let mut simulation = quiet(kind, seed);
             let before = write(&mut simulation, name, 1);
             let after = std::mem::replace(&mut simulation.elements, before);

@@ -225,7 +225,7 @@ fn a_change_from_an_older_plan_or_without_sense_does_nothing() {
 /// an abort.
 #[test]
 fn any_series_of_changes_ends_where_the_last_wish_is() {
-    for seed in 0..100 {
+    for seed in 0..ringfort_testing::repetitions(100) {
         let random = &mut Random(seed);
         let mut map = sample_map();
         let (mut aim, mut nodes) = (placed(&map), 3);
@@ -352,7 +352,7 @@ fn what_left_a_lost_folder_is_not_turned_back_to() {
 /// Receivers are lost one after another at random moments, and the operator aborts or picks another node.
 #[test]
 fn lost_receivers_hold_nothing_up() {
-    for seed in 0..50 {
+    for seed in 0..ringfort_testing::repetitions(50) {
         let random = &mut Random(seed);
         let mut map = sample_map();
         let mut lost = BTreeSet::new();
