@@ -33,7 +33,7 @@ use ringfort_resp::{Scope, commands};
 use std::collections::{BTreeMap, BTreeSet};
 use transactions::Others;
 
-/// Default number of commands in a run; `COMMANDS` overrides it.
+/// Default number of commands in a long run; `COMMANDS` overrides it.
 const COMMANDS_LEN: u64 = 30_000;
 /// Number of concurrent connections.
 const LINKS: u64 = 4;
@@ -156,7 +156,12 @@ fn compare(target: Target, seed: u64) {
         Target::Untagged => COMMANDS_LEN / 4,
     });
     println!("SEED={} COMMANDS={commands_len} {target:?}", run.seed);
-    while run.compared < commands_len {
+    let commands_min = number("COMMANDS").unwrap_or_else(|| ringfort_testing::repetitions(commands_len));
+    let needs_all = matches!(target, Target::Proxy | Target::Nodes);
+    // A short run goes on until it has sent every command.
+    while run.compared < commands_min
+        || (needs_all && run.compared < commands_len && run.unsent_command().is_some())
+    {
         let round = if target == Target::Untagged { run.untagged_round() } else { run.round() };
         if let Err(Disturbed(reply)) = round {
             println!("disturbed: {reply}");
@@ -179,7 +184,7 @@ fn compare(target: Target, seed: u64) {
             }
         }
         Target::Unsharded if commands_len < COMMANDS_LEN => {}
-        _ => run.assert_all_commands_were_sent(),
+        _ => assert_eq!(run.unsent_command(), None, "a command was never sent"),
     }
     run.cluster.stop_all();
 }
@@ -330,13 +335,14 @@ impl Run {
         }
     }
 
-    /// Checks coverage: a new command needs a row in the generator, or an entry in `EXPLAINED`.
-    fn assert_all_commands_were_sent(&self) {
-        for spec in commands::all().iter().filter(|spec| spec.scope != Scope::Connection) {
-            let is_explained = EXPLAINED.iter().any(|(names, _)| *names == spec.name)
-                || !generator::fields::is_of_this_run(spec.name);
-            assert!(is_explained || self.names.contains(spec.name), "{} was never sent", spec.name);
-        }
+    /// Returns a command that has not been sent. A new command needs a row in the generator, or an entry in `EXPLAINED`.
+    fn unsent_command(&self) -> Option<&'static str> {
+        let specs = commands::all().iter().filter(|spec| spec.scope != Scope::Connection);
+        specs.map(|spec| spec.name).find(|&name| {
+            let is_explained =
+                EXPLAINED.iter().any(|(names, _)| *names == name) || !generator::fields::is_of_this_run(name);
+            !is_explained && !self.names.contains(name)
+        })
     }
 }
 
