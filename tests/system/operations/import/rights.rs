@@ -77,7 +77,7 @@ fn a_refusal_of_the_cluster_is_neither_skipped_nor_overlooked() {
 
 #[test]
 fn a_user_who_may_delete_but_not_write_deletes_nothing() {
-    let Some(mut pair) = Pair::start() else { return println!("skipped: there is no redis-server") };
+    let Some(mut pair) = Pair::start() else { return };
     pair.write("SET app:1 1; SET app:2 1; SET other 1; RPUSH app:list 1");
     let mut admin = pair.cluster.client();
     assert_eq!(admin.call("SET app:old 1"), "+OK\r\n");
