@@ -52,7 +52,8 @@ pub(crate) fn copy(from: &Path, to: &Path) {
 /// use them at a time.
 fn claim_addresses() -> File {
     let path = std::env::temp_dir().join("ringfort-system-data.lock");
-    let file = File::options().create(true).truncate(false).write(true).open(path).expect("a lock file");
+    // The file may belong to another user, and a lock needs no right to write.
+    let file = File::open(&path).or_else(|_| File::create(&path)).expect("a lock file");
     file.lock().expect("the lock");
     file
 }

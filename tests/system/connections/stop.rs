@@ -11,7 +11,7 @@ use std::thread::JoinHandle;
 
 /// Number of INCR replies that each client has received before the proxy is stopped.
 const REPLIES_BEFORE: u64 = 500;
-/// Number of concurrent clients in a long run. A stopping proxy has only 5.5 s to answer all that they have sent.
+/// Number of concurrent clients.
 const CLIENTS: u64 = 4;
 
 /// Starts a client that pipelines INCR and GET on its own counter until the connection closes. The thread returns the
@@ -20,8 +20,14 @@ fn count_up(address: SocketAddr, key: String, has_begun: mpsc::Sender<()>) -> Jo
     std::thread::spawn(move || {
         let mut client = Client::connect(address);
         let mut sender = client.sender();
-        let batch =
-            [encode_line(&format!("INCR {key}")), encode_line(&format!("GET {key}"))].concat().repeat(50);
+        // Each GET costs a round trip, and a stopping proxy has only 5.5 s for all commands that it has read.
+        let writes_per_read: u64 = if ringfort_testing::is_long_run() { 1 } else { 25 };
+        let batch = [
+            encode_line(&format!("INCR {key}")).repeat(writes_per_read as usize),
+            encode_line(&format!("GET {key}")),
+        ]
+        .concat()
+        .repeat(50);
         let sending = std::thread::spawn(move || while sender.write_all(&batch).is_ok() {});
         let mut last = 0;
         let error = loop {
@@ -33,6 +39,9 @@ fn count_up(address: SocketAddr, key: String, has_begun: mpsc::Sender<()>) -> Jo
             assert_eq!(reply, format!(":{last}\r\n"));
             if last == REPLIES_BEFORE {
                 has_begun.send(()).expect("the test listens");
+            }
+            if last % writes_per_read > 0 {
+                continue;
             }
             match client.try_reply() {
                 // No other client writes to the key.
@@ -53,9 +62,7 @@ fn count_up(address: SocketAddr, key: String, has_begun: mpsc::Sender<()>) -> Jo
 fn stop_under_load(cluster: &mut Cluster, address: SocketAddr, stop: impl FnOnce(&mut Cluster)) {
     let (begin, has_begun) = mpsc::channel();
     let key = |n: u64| format!("{address}:{n}");
-    let clients: Vec<_> = (0..ringfort_testing::repetitions(CLIENTS))
-        .map(|n| count_up(address, key(n), begin.clone()))
-        .collect();
+    let clients: Vec<_> = (0..CLIENTS).map(|n| count_up(address, key(n), begin.clone())).collect();
     clients.iter().for_each(|_| has_begun.recv().expect("a client that is served"));
     stop(cluster);
     let told: Vec<u64> = clients.into_iter().map(|client| client.join().expect("right replies")).collect();
