@@ -304,7 +304,7 @@ impl Raft {
     }
 
     /// Takes the pending heartbeats and heartbeat responses, provided that no other message is pending. The caller must
-    /// have no hard state waiting for the disk, so that the term which a response promises is already in the log.
+    /// have no term or vote waiting for the disk, so that the term which a response promises is already in the log.
     ///
     /// They could also go through a [`Ready`], at several times the cost.
     pub fn take_heartbeats(&mut self) -> impl Iterator<Item = Message> {

@@ -38,7 +38,7 @@ pub(super) struct Taken {
 /// State that waits for a log write to become durable.
 #[derive(Debug, Default)]
 pub(super) struct Unpersisted {
-    /// The last round with a hard state, until it is durable.
+    /// The last round with a new term or vote, until it is durable.
     hard_state_round: Option<u64>,
     /// Messages that are held back, each with the number of the round that must be durable first.
     messages: VecDeque<(u64, Message)>,
@@ -86,8 +86,9 @@ impl Group {
             panic!("{violation}");
         }
         self.check_role(ports);
-        // Record this before sending: no response may promise a term that is not yet durable.
-        if round.hard_state.is_some() {
+        // Record this before sending: no response may promise a term that is not yet durable. A new commit index must
+        // not hold heartbeat responses back, or followers with full disks would make their leader step down.
+        if round.changes_term_or_vote {
             self.unpersisted.hard_state_round = Some(round.number);
         }
         if self.raft.has_messages() {

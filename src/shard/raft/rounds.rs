@@ -55,6 +55,8 @@ pub(crate) struct Round {
     /// Number of entries to append. [`Raft::entries_of`] lends them.
     entries_len: usize,
     pub(crate) hard_state: Option<HardState>,
+    /// Whether the hard state has a new term or vote, and not only a new commit index.
+    pub(crate) changes_term_or_vote: bool,
     /// Whether the round's messages must wait until it is durable.
     pub(crate) holds_messages: bool,
 }
@@ -216,6 +218,8 @@ impl Raft {
         let must_write = has_grown || (role_state.term, role_state.vote) != (before.term, before.vote);
         let state = HardState { term: role_state.term, vote: role_state.vote, commit: self.commit_index() };
         let hard_state = (must_write && state != self.hard_state).then_some(state);
+        let changes_term_or_vote = hard_state
+            .is_some_and(|new| (new.term, new.vote) != (self.hard_state.term, self.hard_state.vote));
         self.hard_state = hard_state.unwrap_or(self.hard_state);
         if !self.engine.read_states.is_empty() {
             let states = self.engine.read_states.drain(..);
@@ -232,7 +236,7 @@ impl Raft {
             self.engine.become_follower(role_state.term, raft::INVALID_ID);
         }
         self.set_timeout();
-        Some(Round { number, snapshot, entries_len, hard_state, holds_messages })
+        Some(Round { number, snapshot, entries_len, hard_state, changes_term_or_vote, holds_messages })
     }
 
     /// Takes the committed entries without a full round, if they are cached and there is no other work. Returns whether
