@@ -167,6 +167,19 @@ impl Workload {
             }
             self.maintain()?;
         }
+        self.free_all_segments()?;
+        (1..=GROUPS).try_for_each(|group| self.remove(group))?;
+        self.free_all_segments()
+    }
+
+    /// Replaces every segment, as a worker does when disk space is short.
+    fn free_all_segments(&mut self) -> Result<(), LogError> {
+        self.log.seal(0);
+        self.log.set_freeing_sealed(true);
+        for _ in 0..3 * (self.log.segments_len() + 1) {
+            self.maintain()?;
+        }
+        assert!(!self.log.has_sealed(), "a sealed segment is left");
         Ok(())
     }
 

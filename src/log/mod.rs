@@ -443,7 +443,9 @@ impl<D: Disk> Log<D> {
         // includes the segment header.
         let current = self.segments.last_key_value().map(|(&sequence, segment)| (sequence, segment.bytes));
         let (sequence, old_bytes, start) = match current {
-            Some((sequence, bytes)) if bytes + added <= self.options.segment_bytes => {
+            Some((sequence, bytes))
+                if bytes + added <= self.options.segment_bytes && !self.rewrite.is_sealed(sequence) =>
+            {
                 (sequence, bytes, SEGMENT_HEADER_BYTES)
             }
             current => {

@@ -25,6 +25,17 @@ pub(super) struct Rewrite {
     /// Where the search resumes, or `None` if no segment is being copied.
     cursor: Option<Cursor>,
     step: Step,
+    /// The segments up to this sequence take no more writes.
+    sealed: u32,
+    /// Whether sealed segments are copied however much of them is live.
+    is_freeing_sealed: bool,
+}
+
+impl Rewrite {
+    #[inline]
+    pub(super) fn is_sealed(&self, sequence: u32) -> bool {
+        sequence <= self.sealed
+    }
 }
 
 /// The position at which the search for live records resumes.
@@ -114,6 +125,12 @@ impl<D: Disk> Log<D> {
         if self.staged_records != 0 {
             return Ok(());
         }
+        if self.must_free_oldest() && self.segments.len() == 1 && self.oldest_live_bytes() == 0 {
+            // The newest segment is never deleted, and there is nothing to copy into a newer one. The log has no group, so
+            // this record changes nothing.
+            self.stage_remove_group(0)?;
+            self.write().inspect_err(|_| self.drop_staged())?;
+        }
         match std::mem::take(&mut self.rewrite.step) {
             Step::Read(read) => {
                 // If the write fails, the cursor does not advance, so the batch is searched and read again.
@@ -175,6 +192,43 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
+    /// Seals all segments, so that the next write starts a new one. The newest is left out if it is smaller than `bytes_min`,
+    /// or repeated calls could leave any number of open files.
+    pub(crate) fn seal(&mut self, bytes_min: u64) {
+        if let Some((&sequence, newest)) = self.segments.last_key_value() {
+            self.rewrite.sealed = sequence - u32::from(newest.bytes < bytes_min);
+            self.rewrite.is_freeing_sealed = false;
+        }
+    }
+
+    /// Sets whether [`Self::maintain`] frees the sealed segments, however much of them is live.
+    pub(crate) fn set_freeing_sealed(&mut self, is_freeing: bool) {
+        self.rewrite.is_freeing_sealed = is_freeing;
+    }
+
+    /// Whether a sealed segment is still part of the log.
+    pub(crate) fn has_sealed(&self) -> bool {
+        self.segments.keys().next().is_some_and(|&oldest| self.rewrite.is_sealed(oldest))
+    }
+
+    /// The bytes of the segments that no live record needs.
+    pub(crate) fn dead_bytes(&self) -> u64 {
+        self.disk_bytes() - self.live_bytes()
+    }
+
+    /// The bytes that must be copied before the oldest segment can be deleted.
+    pub(crate) fn oldest_live_bytes(&self) -> u64 {
+        self.segments.keys().next().map_or(0, |&oldest| self.index.ledger.live_bytes(oldest))
+    }
+
+    fn live_bytes(&self) -> u64 {
+        self.segments.keys().map(|&segment| self.index.ledger.live_bytes(segment)).sum()
+    }
+
+    fn must_free_oldest(&self) -> bool {
+        self.rewrite.is_freeing_sealed && self.has_sealed()
+    }
+
     /// Whether the entry is live and stored in the oldest segment.
     fn is_in_first(&self, group: u16, index: u64) -> bool {
         let place = self.index.groups.get(group).and_then(|group| group.place(index));
@@ -204,7 +258,7 @@ impl<D: Disk> Log<D> {
     fn choose_rewrite(&self) -> Option<Cursor> {
         let (&segment, first) = self.segments.first_key_value()?;
         let live = self.index.ledger.live_bytes(segment);
-        if self.segments.len() < 2 || live == 0 {
+        if self.segments.len() < 2 && !self.must_free_oldest() || live == 0 {
             return None;
         }
         // Finish a segment whose copying has started, without checking the thresholds again.
@@ -212,12 +266,14 @@ impl<D: Disk> Log<D> {
             return Some(cursor);
         }
         let total = self.disk_bytes();
-        let live_total: u64 =
-            self.segments.keys().map(|&segment| self.index.ledger.live_bytes(segment)).sum();
         let is_first_mostly_dead = live <= first.bytes / 4;
         // A mostly live oldest segment is worth copying too, if it blocks the deletion of many dead ones.
-        let is_log_mostly_dead = 2 * live_total + 2 * self.options.segment_bytes < total;
-        (is_first_mostly_dead || is_log_mostly_dead).then_some(Cursor { segment, group: 0, index: 0 })
+        let is_log_mostly_dead = 2 * self.live_bytes() + 2 * self.options.segment_bytes < total;
+        (is_first_mostly_dead || is_log_mostly_dead || self.must_free_oldest()).then_some(Cursor {
+            segment,
+            group: 0,
+            index: 0,
+        })
     }
 
     /// Collects the next batch of the segment's live records, starting at `cursor`.

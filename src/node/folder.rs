@@ -2,7 +2,7 @@
 //!
 //! | file | what |
 //! | --- | --- |
-//! | `lock` | held by the running node |
+//! | `lock` | held by the running node; has the [`super::ballast`] |
 //! | `node.json` | [`Identity`]: written at the first start, and when the number of workers changes |
 //! | `cluster.json` | the last cluster map seen |
 //! | `boot` | the machine's boot id at the last start, if it has one; followed by `clean` after a planned stop |
@@ -64,7 +64,7 @@ pub(super) struct Folder {
     identity: Identity,
     /// The machine's current boot id, or `None` if the system does not expose it.
     boot_id: Option<String>,
-    _lock: File,
+    lock: File,
 }
 
 /// Returns the cluster map in the data folder at `path`, or `None` if it is missing or unreadable.
@@ -160,7 +160,8 @@ impl Folder {
         );
         // A folder that this build cannot use must be refused before anything in it changes.
         read_map(path)?;
-        let mut folder = Self { path: path.to_owned(), identity, boot_id, _lock: lock };
+        let mut folder = Self { path: path.to_owned(), identity, boot_id, lock };
+        folder.adjust_ballast();
         if folder.identity.workers != workers {
             let divided =
                 folder.redistribute_logs(workers).inspect_err(|error| folder.forget_boot_after(error));
@@ -187,6 +188,11 @@ impl Folder {
         };
         sync().with_context(|| format!("cannot sync the data folder {shown}"))?;
         Ok(folder)
+    }
+
+    /// Allocates or frees the [`super::ballast`], as the free space requires.
+    pub(super) fn adjust_ballast(&self) {
+        super::ballast::adjust(&self.lock);
     }
 
     /// Returns the folder's random id.

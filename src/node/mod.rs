@@ -4,6 +4,7 @@
 
 mod addresses;
 mod admissions;
+mod ballast;
 mod control;
 mod folder;
 mod leaders;
@@ -159,6 +160,7 @@ async fn run_node(options: NodeOptions, page: Option<Page>) -> anyhow::Result<()
     });
     // Serve the peer port before joining: nodes that form a cluster must answer each other's probes.
     spawn_local(Rc::clone(&control).serve(peer_listener));
+    spawn_local(keep_ballast(Rc::clone(&control)));
     spawn_local(sample_process_usage(Arc::clone(&shared)));
     spawn_local(page::record_history(Arc::clone(&shared.clients)));
     let mut stop = Stop::new()?;
@@ -397,6 +399,14 @@ async fn start_workers(
         }
     }
     Ok((inboxes, ended))
+}
+
+/// Periodically allocates or frees the [`ballast`].
+async fn keep_ballast(control: Rc<Control>) {
+    loop {
+        tokio::time::sleep(ballast::INTERVAL).await;
+        control.folder.adjust_ballast();
+    }
 }
 
 /// Periodically samples the uptime and resource usage that INFO reports.

@@ -33,6 +33,19 @@ impl Group {
         self.transfer_now(|_| true)
     }
 
+    /// Like [`Group::hand_over`], for a leader that cannot write its log. It stays if its followers may be no better off: an
+    /// election in which nobody can store a vote would stop the reads too.
+    pub(crate) fn hand_over_from_full_disk(&mut self) -> bool {
+        // If the followers have committed what this replica cannot store, they can write, and it can serve no read.
+        let is_behind = self.raft.applied_index() < self.raft.commit_index();
+        self.transfer_now(|transferee| transferee.is_fit || is_behind)
+    }
+
+    /// Keeps a leader from transferring because of its disk for the next `ticks`.
+    pub(crate) fn postpone_transfer(&mut self, ticks: u64) {
+        self.retry_ticks = self.retry_ticks.max(ticks);
+    }
+
     /// Starts a transfer to a follower that is known to be healthy. A lagging leader does not wait for a possible
     /// membership change to end: it has applied nothing of its term, and will not soon.
     pub(super) fn transfer_to_healthy(&mut self) -> bool {

@@ -40,6 +40,7 @@ mod replay;
 mod rounds;
 pub mod scripts;
 pub(crate) mod skip;
+mod snapshot_size;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -332,6 +333,7 @@ pub struct Group {
     memory: Memory,
     /// Index and term of the snapshot that is being written.
     snapshot: Option<(u64, u64)>,
+    snapshot_sizes: snapshot_size::SnapshotSizes,
     /// Ticks of uninterrupted leadership since the last attempt to return it to the preferred replica.
     led_ticks: u64,
     /// Number of transfers that this leader has started because it must leave the group.
@@ -383,6 +385,7 @@ impl Group {
             expired_keys: 0,
             expired_fields: 0,
             raft,
+            snapshot_sizes: snapshot_size::SnapshotSizes::new(&start.machine),
             machine: start.machine,
             led_term: 0,
             queue: VecDeque::new(),
@@ -782,6 +785,7 @@ impl Group {
         self.machine.snapshot_begin();
         self.long.logged_steps = 0;
         self.snapshot = Some((index, term));
+        self.snapshot_sizes.begin(&self.machine);
         self.snapshot
     }
 
@@ -798,7 +802,10 @@ impl Group {
 
     /// Appends roughly `bytes` bytes of the current snapshot to `out`. Returns `true` when the snapshot is complete.
     pub fn snapshot_next(&mut self, bytes: usize, out: &mut Vec<u8>) -> bool {
-        self.machine.snapshot_next(bytes, out)
+        let before = out.len();
+        let is_complete = self.machine.snapshot_next(bytes, out);
+        self.snapshot_sizes.add_encoded(out.len() - before);
+        is_complete
     }
 
     /// Aborts the current snapshot.
@@ -820,6 +827,7 @@ impl Group {
         members: Membership,
     ) -> impl std::fmt::Debug + Send + use<> {
         self.snapshot = None;
+        self.snapshot_sizes.complete();
         self.raft.compacted(index, term, members)
     }
 
@@ -834,6 +842,7 @@ impl Group {
     /// Replaces the state with that of an installed snapshot, and returns the old state.
     pub fn install(&mut self, machine: Machine) -> Machine {
         self.snapshot = None;
+        self.snapshot_sizes = snapshot_size::SnapshotSizes::new(&machine);
         // Hit and miss counters are local statistics, so they survive the replacement.
         if let Machine::Partition(new) = &machine {
             new.store().set_lookups(self.lookups());

@@ -41,8 +41,10 @@ mod announcements;
 mod backups;
 mod clients;
 mod commit_records;
+mod compaction;
 mod digests;
 mod disk_health;
+mod disk_space;
 mod durability;
 mod expiry;
 mod failure_detector;
@@ -75,6 +77,7 @@ mod timings;
 mod transactions;
 
 pub use backups::{BackupPiece, BackupRead};
+pub(crate) use disk_space::RESERVE_END_DIVISOR;
 use groups::Groups;
 pub use jobs::{Job, JobDone};
 use lifecycle::Lifecycle;
@@ -109,7 +112,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Free disk space below which writes are refused. The log must still have room for the entries in flight.
+/// Free disk space below which writes are refused. A node whose snapshots need more room refuses them earlier.
 pub const DISK_FREE_MIN: u64 = 256 << 20;
 /// A partition's log is compacted once it is larger than both this and the partition's data.
 pub const COMPACT_BYTES_MIN: u64 = 64 << 20;
@@ -119,6 +122,8 @@ const HOUSEKEEPING_TICKS: u64 = 1000 / TICK_MS;
 const FIRST_CAMPAIGN_TICKS: u64 = 30 / TICK_MS;
 /// Ticks between two attempts to transfer leaderships (50 ms).
 const HAND_OVER_TICKS: u64 = 50 / TICK_MS;
+/// Ticks between two checks of the free disk space (100 ms). While it is short, every tick checks it.
+const DISK_SPACE_TICKS: u64 = 100 / TICK_MS;
 /// Ticks between two checks of expired keys and of the memory limit (100 ms).
 const EXPIRE_TICKS: u64 = 100 / TICK_MS;
 /// Ticks between repetitions of a membership report to the meta group (200 ms; 1 s when idle). A changed report is sent
@@ -198,6 +203,8 @@ pub struct WorkerCore<D: Disk> {
     // The disk.
     log: Rc<RefCell<Log<D>>>,
     log_writer: LogWriter,
+    disk_space: disk_space::DiskSpace,
+    compaction: compaction::Compaction,
     durability: durability::Durability,
     snapshots: Snapshots<D>,
     backups: backups::Backups<D>,
@@ -347,8 +354,19 @@ impl<D: Disk> WorkerCore<D> {
         if message.snapshot_index().is_some() {
             return Err(r.malformed()); // a snapshot must come on its own connection, with its bytes
         }
-        if self.log_writer.is_failing() && message.is_append() {
-            return Ok(()); // the disk is full; the leader will resend
+        if message.is_append() {
+            if !self.can_append(bytes.len()) {
+                return Ok(()); // the disk is full; the leader will resend
+            }
+            self.disk_space.count_append(bytes.len());
+        }
+        if message.is_timeout_now() {
+            // The disk may have filled up since the last report to the leader. A campaign that cannot be stored would only
+            // depose a leader that still serves reads.
+            self.check_disk_space();
+            if !self.has_reserve_for(0) {
+                return Ok(());
+            }
         }
         // Drop messages for another incarnation or replica id: they are meant for a replica that ran here earlier, or
         // has yet to start.
@@ -614,12 +632,21 @@ impl<D: Disk> WorkerCore<D> {
         let share = || self.view.cluster_map().map(|map| memory::share(map)).unwrap_or_default();
         let limit = self.ticks.is_multiple_of(EXPIRE_TICKS).then(share);
         let scripts = limit.and_then(|_| self.view.cluster_map()).map(|map| ScriptSettings::of(map));
+        if self.ticks.is_multiple_of(DISK_SPACE_TICKS)
+            || self.disk_space.is_low()
+            || self.compaction.is_running()
+        {
+            self.check_disk_space();
+        }
+        let lacks_space = self.disk_space.is_low() || self.log_writer.is_failing();
+        let write_refusal = self.is_disk_full().then_some(links::DISK_FULL);
         self.log_writer.check_sync_time(self.ticks, self.durability.is_fsync());
-        let is_disk_degraded = self.log_writer.is_disk_full() || self.log_writer.is_disk_slow();
+        let is_disk_degraded = lacks_space || self.log_writer.is_disk_slow();
         // Tick every replica. Every 100 ms, also let it expire keys and follow the memory limit and script settings.
         for &id in &ids {
             let Some(group) = self.groups.get_mut(id) else { continue };
             group.set_disk_degraded(is_disk_degraded);
+            group.refuse_tried_writes(write_refusal);
             let mut is_busy = group.tick(ticks, is_beat, &mut self.ports);
             is_busy |= group.age_acceptance(ticks, now);
             if self.ticks.is_multiple_of(FIRST_CAMPAIGN_TICKS) && group.awaits_first_leader() {
@@ -655,7 +682,9 @@ impl<D: Disk> WorkerCore<D> {
         // An idle worker's status rarely changes, so it is published less often.
         let publishes_every = if self.is_idle() { HOUSEKEEPING_TICKS } else { PUBLISH_TICKS };
         let publishes = self.ticks.is_multiple_of(publishes_every);
-        if !self.is_leaving && self.ticks.is_multiple_of(PUBLISH_TICKS) {
+        // Without space, a leader has handed over already unless the other disks are full too. It then stays, if it may.
+        let stays = lacks_space && !self.is_drained();
+        if !self.is_leaving && !stays && self.ticks.is_multiple_of(PUBLISH_TICKS) {
             // Transfer one leadership at a time: each stalls its partition for a few milliseconds.
             let handed = self.groups.iter_mut().find_map(|g| g.transfer_to_preferred().then(|| g.id().0));
             if let Some(group) = handed {
@@ -714,18 +743,10 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Does the work that is due once a second.
     fn housekeeping(&mut self) -> anyhow::Result<()> {
-        let free = self.log.borrow().disk_free();
-        self.log_writer.check_free_space(free.ok(), self.options.disk_free_min);
         self.expire_pins();
         self.process_idle_clients();
         self.run_failure_detector();
-        for group in self.groups.iter() {
-            let id = group.id().0;
-            let bytes = self.log.borrow().group_bytes(id);
-            if group.is_compaction_due(bytes, self.options.compact_bytes_min) {
-                self.snapshots.request(id);
-            }
-        }
+        self.compact_large_logs();
         // This is the periodic sync of `buffered` mode. In `fsync` mode only commit indexes are left to sync.
         self.sync();
         Ok(())
@@ -746,7 +767,7 @@ impl<D: Disk> WorkerCore<D> {
             links: links.len() as u64,
             proxy_level: links.values().map(|link| link.level).min(),
             link_requests: links.values().map(|link| link.unanswered as u64).sum(),
-            is_disk_full: self.log_writer.is_disk_full(),
+            is_disk_full: self.is_disk_full(),
             is_disk_slow: self.log_writer.is_disk_slow(),
             ..self.status.clone()
         };
@@ -775,10 +796,20 @@ impl<D: Disk> WorkerCore<D> {
         self.hand_over();
     }
 
+    fn is_drained(&self) -> bool {
+        self.ports
+            .map
+            .as_ref()
+            .and_then(|map| map.node(&self.options.node))
+            .is_some_and(|node| node.is_drained)
+    }
+
+    /// Transfers the leaderships of a worker that is stopping, or cannot write its log.
     fn hand_over(&mut self) {
+        let transfer = if self.is_leaving { Group::hand_over } else { Group::hand_over_from_full_disk };
         let ids: Vec<u16> = self.groups.iter().map(|group| group.id().0).collect();
         for id in ids {
-            if self.groups.get_mut(id).is_some_and(Group::hand_over) {
+            if self.groups.get_mut(id).is_some_and(transfer) {
                 self.schedule(id);
             }
         }

@@ -111,6 +111,8 @@ pub struct Shared {
     kept_epoch: AtomicU64,
     /// For each worker, the epoch of the last request for `fsync` for which it has synced its log.
     synced_epochs: Vec<AtomicU64>,
+    /// For each worker, the disk space that compacting its log would take, in bytes.
+    compaction_needs: Vec<AtomicU64>,
     /// Why the node has no map yet, once it has asked the other nodes.
     pub(crate) join_obstacle: Mutex<Option<String>>,
     pub(crate) leaders: Arc<Leaders>,
@@ -198,6 +200,7 @@ impl Shared {
             epochs: watch::Sender::new(0),
             level: AtomicU16::new(0),
             kept_epoch: AtomicU64::new(0),
+            compaction_needs: (0..workers).map(|_| AtomicU64::new(0)).collect(),
             synced_epochs: (0..workers).map(|_| AtomicU64::new(0)).collect(),
             join_obstacle: Mutex::default(),
             memory: Arc::default(),
@@ -308,6 +311,15 @@ impl Shared {
     /// Whether every worker has done its part of the change to `fsync` that was requested at `epoch`.
     pub(super) fn are_all_synced(&self, epoch: u64) -> bool {
         self.synced_epochs.iter().all(|synced| synced.load(Ordering::Acquire) == epoch)
+    }
+
+    /// Records the disk space that compacting a worker's log would take. Returns the sum over all workers, which may compact
+    /// at the same time.
+    pub(super) fn publish_compaction_need(&self, worker: u16, bytes: u64) -> u64 {
+        if let Some(need) = self.compaction_needs.get(usize::from(worker)) {
+            need.store(bytes, Ordering::Relaxed);
+        }
+        self.compaction_needs.iter().map(|need| need.load(Ordering::Relaxed)).sum()
     }
 
     /// The logical bytes that the node's replicas may hold together; 0 if there is no limit.

@@ -60,6 +60,11 @@ impl Message {
         matches!(self.0.get_msg_type(), MessageType::MsgAppend | MessageType::MsgSnapshot)
     }
 
+    /// Whether the message tells its receiver to campaign, because the leader transfers its leadership.
+    pub(crate) fn is_timeout_now(&self) -> bool {
+        self.0.get_msg_type() == MessageType::MsgTimeoutNow
+    }
+
     /// The sender and round number, if this is a follower's ReadIndex request.
     pub fn as_read_index_request(&self) -> Option<(u64, u64)> {
         Some((self.0.from, self.round_of(MessageType::MsgReadIndex)?))

@@ -24,6 +24,17 @@ pub(super) struct Tries {
     waiting: VecDeque<WaitingTry>,
     waiting_bytes: usize,
     running: Option<RunningTry>,
+    /// The error for a `Try` that has writes, while the node accepts none.
+    write_refusal: Option<&'static [u8]>,
+}
+
+impl Tries {
+    /// The error that takes the place of a `Try`'s answer, if its writes are refused. Its proxy then releases the holds.
+    fn refusal_of(&self, answer: &[u8]) -> Option<&'static [u8]> {
+        self.write_refusal.filter(|_| {
+            matches!(StepAnswer::decode(answer), Some(StepAnswer::Tried { writes, .. }) if !writes.as_bytes().is_empty())
+        })
+    }
 }
 
 #[derive(Debug)]
@@ -91,6 +102,11 @@ impl Group {
         }
     }
 
+    /// Sets the error for transactions that would write to this partition; `None` admits them.
+    pub(crate) fn refuse_tried_writes(&mut self, error: Option<&'static [u8]>) {
+        self.transactions.tries.write_refusal = error;
+    }
+
     #[inline]
     pub(crate) fn has_waiting_tries(&self) -> bool {
         !self.transactions.tries.waiting.is_empty()
@@ -125,7 +141,7 @@ impl Group {
                 (TryRequest { id, seed, options, exec: &exec }, executed.drafts.get_or_insert_default());
             match machine.dry_run(request, drafts, self.limits.turn_steps, &mut answer) {
                 Some(long) => tries.running = Some(RunningTry { origin, id, number: options.number, long }),
-                None => ports.reply(origin, Status::Done(&answer)),
+                None => ports.reply(origin, Status::Done(tries.refusal_of(&answer).unwrap_or(&answer))),
             }
             executed.count(TRY_STEPS + machine.store().take_spent() + answer.len() / BYTES_PER_STEP);
             // The hold now counts with the growth that its `Try` has found.
@@ -147,7 +163,8 @@ impl Group {
             return false;
         };
         let Some(answer) = machine.resume_dry_run(&mut running.long) else { return false };
-        ports.reply_owned(running.origin, answer);
+        let origin = running.origin;
+        ports.reply_owned(origin, self.transactions.tries.refusal_of(&answer).map_or(answer, <[u8]>::to_vec));
         self.transactions.tries.running = None;
         self.update_account();
         true

@@ -211,7 +211,7 @@ impl<D: Disk> WorkerCore<D> {
     pub(super) fn expire_pins(&mut self) {
         let is_over = |&(&(id, _), pin): &(&(u16, u64), &Pin<D>)| {
             self.ticks > pin.used_ticks + PIN_MS / TICK_MS
-                || self.log_writer.is_disk_full()
+                || self.is_disk_full()
                     && pin
                         .files
                         .keeps_removed_files(&self.log.borrow(), machine_index(self.snapshots.files(), id))

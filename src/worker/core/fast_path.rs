@@ -154,8 +154,7 @@ impl<D: Disk> WorkerCore<D> {
         args: &[Range<usize>],
         now: Now,
     ) -> usize {
-        let (level, is_full) =
-            (self.view.map().map_or(0, |map| map.feature_level), self.log_writer.is_disk_full());
+        let (level, is_full) = (self.view.map().map_or(0, |map| map.feature_level), self.is_disk_full());
         let Some(state) = self.ports.clients.get_mut(client) else { return 0 };
         let (worker, is_tls) = (self.options.worker, state.session.is_tls());
         let waited_us = state.scheduled_at.map_or(0, |then| now.boot_us.saturating_sub(then.boot_us));

@@ -1,6 +1,7 @@
 //! Decodes the requests on proxy links, and submits reads and writes to their groups.
 
 use super::WorkerCore;
+use super::disk_space::may_use_reserve;
 use crate::clock::Now;
 use crate::log::Disk;
 use crate::shard::functions::may_call;
@@ -19,7 +20,7 @@ use ringfort_wire::many::ReadMany;
 use ringfort_wire::request::{CREDIT_REQUESTS, CommandBody, Request, RequestKind, Status};
 
 /// The reply to a write while the disk is almost full. MISCONF is Redis's prefix for a server that cannot persist.
-const DISK_FULL: &[u8] =
+pub(super) const DISK_FULL: &[u8] =
     b"-MISCONF Ringfort refuses writes: the disk of the leader is almost full; free space or add a node\r\n";
 
 /// The reply to a command that needs a higher feature level than the cluster's.
@@ -175,12 +176,15 @@ impl<D: Disk> WorkerCore<D> {
         let is_command = kind == OpKind::Command && id != GroupId::META;
         if is_command
             && may_call(submission.body)
-            && !self.log_writer.is_disk_full()
+            && !self.is_disk_full()
             && self.provide_functions(id, submission.origin, submission.body).is_none()
         {
             return;
         }
-        let is_full = self.log_writer.is_disk_full();
+        // Sessions and skips may use the reserve, because a `Hold` needs them. So may the meta group, to add a node.
+        let is_full = self.is_disk_full()
+            && !(self.has_reserve_for(submission.body.len())
+                && (!is_command || may_use_reserve(submission.body)));
         #[cfg(debug_assertions)]
         let is_full = is_full || is_command && crate::failpoint::refuses_step(submission.body);
         // Only the leader refuses a write. Any other replica must redirect it, because the leader may well accept it.

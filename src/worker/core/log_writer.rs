@@ -23,8 +23,6 @@ pub(super) struct LogWriter {
     /// Rounds that wait for the disk, oldest first.
     pending: VecDeque<PendingRound>,
     health: DiskHealth,
-    /// Whether free space was below the configured minimum at the last check.
-    is_space_low: bool,
     /// Whether the last write failed because the disk is full.
     is_failing: bool,
     /// Tick from which a failed write is retried.
@@ -132,12 +130,6 @@ impl LogWriter {
         self.is_failing
     }
 
-    /// Whether clients' writes are refused for lack of disk space.
-    #[inline]
-    pub(super) fn is_disk_full(&self) -> bool {
-        self.is_space_low || self.is_failing
-    }
-
     /// Whether syncs take so long that other nodes should lead.
     pub(super) fn is_disk_slow(&self) -> bool {
         self.health.is_slow()
@@ -152,25 +144,6 @@ impl LogWriter {
             ),
             Some(false) => tracing::info!("the disk is no longer slow"),
             None => {}
-        }
-    }
-
-    /// Updates [`Self::is_disk_full`] from the disk's free bytes. `None` means that they are unknown, which counts as enough.
-    pub(super) fn check_free_space(&mut self, free: Option<u64>, free_min: u64) {
-        // Require an eighth more once space is low. Otherwise a disk near the limit would refuse writes and hand over its
-        // leaderships again and again.
-        let least = if self.is_space_low { free_min + free_min / 8 } else { free_min };
-        let is_low = free.is_some_and(|free| free < least);
-        if is_low != self.is_space_low {
-            self.is_space_low = is_low;
-            if is_low {
-                tracing::error!(
-                    "the disk is almost full, under {} MiB are free: writes are refused until there is room",
-                    least >> 20
-                );
-            } else {
-                tracing::info!("the disk has room again: writes are accepted");
-            }
         }
     }
 

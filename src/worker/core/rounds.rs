@@ -28,10 +28,13 @@ impl<D: Disk> WorkerCore<D> {
     #[inline]
     pub(super) fn step_fast(&mut self, id: u16, incarnation: u32, message: &FastMessage<'_>) -> bool {
         self.prefetch_group(id);
+        let bytes = message.data.map_or(0, <[u8]>::len);
+        let can_append = self.can_append(bytes);
         let is_recipient =
             |group: &&mut Group| (group.incarnation(), group.raft().replica()) == (incarnation, message.to);
         let Some(group) = self.groups.get_mut(id).filter(is_recipient) else { return false };
-        let is_handled = !self.log_writer.is_failing() && group.step_fast(message);
+        let is_handled = can_append && group.step_fast(message);
+        self.disk_space.count_append(if is_handled { bytes } else { 0 });
         // The acknowledgement of an entry that is already committed needs no round.
         if is_handled && group.has_work() {
             self.run_queue.push(id);

@@ -149,6 +149,11 @@ impl<D: Disk> Snapshots<D> {
         }
     }
 
+    /// Whether a snapshot of a group is queued.
+    pub(super) fn is_requested(&self, group: u16) -> bool {
+        self.wanted.contains(&group)
+    }
+
     /// Whether a turn could start a snapshot or read its next piece. `is_paused` says whether a group waits for a link:
     /// such a group cannot start a snapshot, and turns that ask it again and again would only burn CPU time.
     #[inline]
@@ -338,8 +343,10 @@ impl<D: Disk> WorkerCore<D> {
         if self.snapshots.building.is_none() && !self.begin_snapshot()? {
             return Ok(());
         }
-        // A full disk makes the snapshot urgent, because only a snapshot lets the log shrink.
-        let is_pressing = PRESSING_GROUPS <= self.snapshots.wanted.len() || self.log_writer.is_disk_full();
+        // A lack of disk space makes the snapshot urgent, because only a snapshot lets the log shrink.
+        let is_pressing = PRESSING_GROUPS <= self.snapshots.wanted.len()
+            || self.is_disk_full()
+            || self.compaction.is_running();
         let Some(building) = &mut self.snapshots.building else { return Ok(()) };
         let (Some(_), Some(group)) = (&building.writer, self.groups.get_mut(building.group)) else {
             return Ok(());

@@ -59,6 +59,8 @@ impl<D: Disk> WorkerCore<D> {
             groups: Groups::default(),
             log,
             log_writer: Default::default(),
+            disk_space: super::disk_space::DiskSpace::new(options.disk_free_min),
+            compaction: Default::default(),
             durability: Durability::new(map),
             snapshots: Snapshots::new(snapshots),
             backups: Default::default(),

@@ -2,6 +2,7 @@
 
 mod bounds;
 mod clients;
+mod disk_space;
 mod durability;
 mod hubs;
 mod local_reads;
@@ -30,11 +31,21 @@ impl Clock for Still {
 
 /// The first worker of node `n`, counted from 1, with links to all others.
 pub(super) fn start(n: u64, map: &ClusterMap, disk: &MemDisk, has_run: bool) -> WorkerCore<MemDisk> {
+    start_adjusted(n, map, disk, has_run, |_| {})
+}
+
+fn start_adjusted(
+    n: u64,
+    map: &ClusterMap,
+    disk: &MemDisk,
+    has_run: bool,
+    adjust: fn(&mut WorkerOptions),
+) -> WorkerCore<MemDisk> {
     let node = NodeId(format!("n{n}"));
     let store_id = map.node(&node).unwrap().store_id;
     let shared = Arc::new(Shared::new(node.clone(), store_id, 1, 1, 7000, 10));
     shared.set_map(map);
-    let options = WorkerOptions {
+    let mut options = WorkerOptions {
         worker: 0,
         node,
         log: LogOptions { last_stop: LastStop::Process, ..LogOptions::default() },
@@ -46,6 +57,7 @@ pub(super) fn start(n: u64, map: &ClusterMap, disk: &MemDisk, has_run: bool) -> 
         disk_free_min: 0,
         limits: Limits::default(),
     };
+    adjust(&mut options);
     let mut core = WorkerCore::new(options, shared, map, disk.clone()).unwrap();
     map.nodes.iter().for_each(|node| core.peer_up_at(node.id.clone(), 1, FEATURE_LEVEL));
     core

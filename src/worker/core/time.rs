@@ -133,7 +133,9 @@ impl<D: Disk> WorkerCore<D> {
         let is_moving = self.ports.map.as_ref().is_none_or(|map| map.change.is_some());
         let is_active = is_moving
             || self.is_leaving
-            || self.log_writer.is_disk_full()
+            || self.log_writer.is_failing()
+            || self.disk_space.is_low()
+            || self.compaction.is_running()
             || self.log_writer.is_disk_slow()
             || self.lifecycle.is_starting()
             || self.has_background_work()

@@ -1,7 +1,8 @@
 //! A real disk fills up. Nodes with free space take over the leaderships. If no node has any, writes are refused and
 //! reads continue, until there is space again.
 
-use crate::support::cluster::{Cluster, Options};
+use crate::support::client::{Client, encode};
+use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::eventually;
 use rustix::process::Signal;
 use std::fs;
@@ -110,4 +111,84 @@ fn a_leader_whose_disk_is_almost_full_hands_over_to_others_that_have_room() {
     fs::remove_file(filler).expect("removed");
     wait_until_it_leads(&cluster);
     cluster.wait_until_equal();
+}
+
+/// Starts a cluster with two workers in each node, on one tmpfs. Returns `None` if this user may not mount.
+fn start_on_tmpfs() -> Option<(Cluster, Tmpfs)> {
+    let mut cluster = Cluster::prepare(Options { workers: 2, ..Options::default() });
+    cluster.data = cluster.folder.0.join("disk");
+    let Some(disk) = Tmpfs::mount(&cluster.data) else {
+        println!("skipped: this user may not mount a tmpfs");
+        return None;
+    };
+    cluster.start_all();
+    Some((cluster, disk))
+}
+
+#[track_caller]
+fn wait_for_reply(client: &mut Client, command: &str, expected: &str) {
+    eventually(expected, START, || match client.call(command) {
+        reply if reply == expected => Ok(()),
+        reply => Err(reply),
+    });
+}
+
+#[test]
+fn reads_over_several_slots_work_on_full_disks_and_writes_change_nothing() {
+    const BOTH: &str = "*2\r\n$1\r\n1\r\n$1\r\n2\r\n";
+    const READ: &str = "return{redis.call('get',KEYS[1]),redis.call('get',KEYS[2])}";
+    let Some((mut cluster, disk)) = start_on_tmpfs() else { return };
+    assert_eq!(cluster.client().call("MSET a 1 b 2"), "+OK\r\n");
+    fs::write(disk.0.join("filler"), vec![0_u8; 200 << 20]).expect("the filler fits");
+    eventually("all workers notice", START, || {
+        let has_noticed = |n| cluster.node(n).output().matches("the disk is almost full").count() == 2;
+        if (0..3).all(has_noticed) { Ok(()) } else { Err("not all".to_owned()) }
+    });
+    // A new proxy has no sessions yet.
+    cluster.restart_proxy();
+    let mut client = cluster.client();
+    wait_for_reply(&mut client, "MGET a b", BOTH);
+    for write in ["SET a 3", "RENAME a b", "COPY a c", "EVAL redis.pcall('incr',KEYS[2]) 2 a b"] {
+        let reply = client.call(write);
+        assert!(reply.starts_with("-MISCONF"), "{write}: {reply}");
+    }
+    assert!(client.exec("GET a; INCR b").starts_with("-MISCONF"));
+    assert_eq!(client.call("WATCH a b"), "+OK\r\n");
+    assert_eq!(client.exec("GET a; GET b"), BOTH);
+    assert_eq!(client.call(&format!("EVAL {READ} 2 a b")), BOTH);
+    assert_eq!(client.call(&format!("EVAL_RO {READ} 2 a b")), BOTH);
+    let loaded = client.call(&format!("SCRIPT LOAD {READ};"));
+    assert_eq!(client.call(&format!("EVALSHA {} 2 a b", loaded.lines().nth(1).expect("a SHA1"))), BOTH);
+    assert_eq!(client.call("SUNION c d"), "*0\r\n");
+    assert_eq!(client.call("DEL a c"), ":1\r\n");
+    assert_eq!(client.call("FLUSHALL"), "+OK\r\n");
+    cluster.wait_until_equal();
+}
+
+#[test]
+fn nodes_start_on_a_disk_without_a_free_byte_and_compact_their_logs() {
+    let Some((mut cluster, disk)) = start_on_tmpfs() else { return };
+    let mut client = cluster.client();
+    for number in 0..70 {
+        let key = format!("k{}", number % 4);
+        client.send(&encode(&[b"SET", key.as_bytes(), &vec![b'v'; 100_000]])).expect("sent");
+        assert_eq!(client.reply(), "+OK\r\n");
+    }
+    cluster.wait_until_equal();
+    cluster.kill_all();
+    fs::write(disk.0.join("filler"), vec![0_u8; 400 << 20]).expect_err("no room for so much");
+    cluster.start_all();
+    eventually("space", START, || {
+        let stat = rustix::fs::statvfs(&disk.0).expect("it is mounted");
+        let has_compacted = |n| {
+            let folder = |worker| cluster.node_folder(n).join(format!("logs-1/worker-{worker}"));
+            (0..2).any(|worker| !folder(worker).join("log-0000000001.seg").exists())
+        };
+        if (0..3).all(has_compacted) { Ok(()) } else { Err(format!("{} blocks are free", stat.f_bavail)) }
+    });
+    let mut client = cluster.client();
+    wait_for_reply(&mut client, "EXISTS k0 k1 k2 k3", ":4\r\n");
+    assert_eq!(client.exec("STRLEN k0; STRLEN k1"), "*2\r\n:100000\r\n:100000\r\n");
+    fs::remove_file(disk.0.join("filler")).expect("removed");
+    wait_for_reply(&mut client, "SET k0 again", "+OK\r\n");
 }

@@ -152,11 +152,15 @@ impl Trio {
 
     /// Writes one entry per key, and waits until all connected nodes have applied them.
     fn write(&mut self, keys: std::ops::Range<u8>) {
+        self.write_keys(keys.map(|key| vec![key]));
+    }
+
+    fn write_keys(&mut self, keys: impl Iterator<Item = Vec<u8>>) {
         self.until("a leader", |trio| trio.leader().is_some());
         let leader = self.leader().expect("it was awaited");
         for key in keys {
             let mut body = Vec::new();
-            let args: [&[u8]; 2] = [&[key], VALUE];
+            let args: [&[u8]; 2] = [&key, VALUE];
             CommandBody::encode(&mut body, Command::Set as u16, Protocol::Resp2, args.iter());
             let write = Submission {
                 origin: Origin::None,
@@ -329,4 +333,30 @@ fn only_snapshots_with_a_permit_are_restored_as_they_arrive() {
     assert!(receive().restore.is_none(), "it waits in its file");
     receives.pop();
     assert!(receive().restore.is_some(), "a place that is free is taken");
+}
+
+#[test]
+fn a_late_piece_of_a_snapshot_is_larger() {
+    let count_pieces = |late_us: u64| {
+        let mut trio = Trio::new();
+        let partitions = trio.map.partitions;
+        let keys = (0..u32::MAX).map(|number| number.to_le_bytes().to_vec());
+        trio.write_keys(
+            keys.filter(|key| GroupId::of(partitions.of(ringfort_ring::slot_of(key))) == GROUP).take(50),
+        );
+        let core = &mut trio.cores[0];
+        core.options.limits.snapshot_step_bytes = 64;
+        core.snapshots.request(GROUP.0);
+        let mut pieces = 0;
+        while core.has_background_work() {
+            core.ports.now_us += late_us;
+            core.build_snapshot().unwrap();
+            core.take_jobs().into_iter().for_each(|job| core.job_done(job.run()).unwrap());
+            pieces += 1;
+        }
+        pieces
+    };
+    let late_us = PIECE_STEPS_MAX as u64 * STEP_US;
+    assert!(count_pieces(late_us) < count_pieces(STEP_US));
+    assert_eq!(count_pieces(100 * late_us), count_pieces(late_us), "a piece is bounded");
 }
