@@ -36,6 +36,7 @@ impl Drop for Tmpfs {
 #[test]
 fn a_full_disk_refuses_writes_until_there_is_room() {
     let mut cluster = Cluster::prepare(Options::default());
+    cluster.use_real_timers();
     let data = cluster.folder.0.join("disk");
     let Some(_disk) = Tmpfs::mount(&data) else { return };
     cluster.data = data.clone();
@@ -96,6 +97,7 @@ fn wait_until_it_leads(cluster: &Cluster) {
 #[test]
 fn a_leader_whose_disk_is_almost_full_hands_over_to_others_that_have_room() {
     let mut cluster = Cluster::prepare(Options::default());
+    cluster.use_real_timers();
     let Some(_disk) = Tmpfs::mount(&cluster.node_folder(0)) else { return };
     cluster.start_all();
     wait_until_it_leads(&cluster);
@@ -116,11 +118,9 @@ fn a_leader_whose_disk_is_almost_full_hands_over_to_others_that_have_room() {
 /// Starts a cluster with two workers in each node, on one tmpfs. Returns `None` if this user may not mount.
 fn start_on_tmpfs() -> Option<(Cluster, Tmpfs)> {
     let mut cluster = Cluster::prepare(Options { workers: 2, ..Options::default() });
+    cluster.use_real_timers();
     cluster.data = cluster.folder.0.join("disk");
-    let Some(disk) = Tmpfs::mount(&cluster.data) else {
-        println!("skipped: this user may not mount a tmpfs");
-        return None;
-    };
+    let disk = Tmpfs::mount(&cluster.data)?;
     cluster.start_all();
     Some((cluster, disk))
 }
