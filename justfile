@@ -5,12 +5,12 @@ check:
     cargo fmt --all --check
     scripts/lint
     scripts/docs-check
-    cargo clippy --workspace --all-targets -- -D warnings
+    cargo clippy --workspace --all-targets --features bench -- -D warnings
     RUSTDOCFLAGS="-D warnings" cargo doc --no-deps --workspace
 
 # Formats, and applies what clippy can apply.
 fix:
-    cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+    cargo clippy --workspace --all-targets --features bench --fix --allow-dirty --allow-staged
     cargo fmt --all
 
 # All tests.

@@ -1,7 +1,7 @@
 //! Compares Ringfort's ring with a ketama-style ring, rendezvous hashing and jump hashing: lookup time, balance, and
 //! how many keys move when a node joins or leaves.
 //!
-//! Run it with `cargo bench --bench ring`. It prints the table of balance and movement first, then the timings.
+//! Run it with `cargo bench -F bench --bench ring`. It prints the table of balance and movement first, then the timings.
 #![expect(clippy::print_stdout, reason = "the table is this program's output")]
 
 use std::hint::black_box;

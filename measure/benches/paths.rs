@@ -2,7 +2,7 @@
 //! through a proxy; appending to the log; writing and reading a snapshot. On three nodes, each write is replicated,
 //! committed by a majority and applied.
 //!
-//! Run them with `cargo bench -p ringfort-measure`. `scripts/instructions` counts the instructions of the same paths.
+//! Run them with `cargo bench -F bench -p ringfort-measure`. `scripts/instructions` counts the instructions of the same paths.
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};

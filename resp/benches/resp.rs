@@ -1,6 +1,6 @@
 //! Decoding pipelines of 16 commands, encoding their replies, and finding a command by its name.
 //!
-//! Run with `cargo bench -p ringfort-resp`.
+//! Run with `cargo bench -F bench -p ringfort-resp`.
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use ringfort_resp::{CommandDecoder, Limits, Protocol, ReplyWriter, Status, commands, write_command};

@@ -1,7 +1,7 @@
 //! Benchmarks of the store: GET and SET on a million keys, in one store and in a node's 64; inserts that grow the
 //! tables; and other operations on 100,000 keys.
 //!
-//! Run with `cargo bench -p ringfort-store`. Keys have 16 bytes, values 32. For memory use and worst-case latency, see
+//! Run with `cargo bench -F bench -p ringfort-store`. Keys have 16 bytes, values 32. For memory use and worst-case latency, see
 //! `examples/figures.rs`.
 
 mod node;

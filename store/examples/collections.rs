@@ -1,11 +1,11 @@
 //! Measures the memory of each collection type, and the slowest slice of operations on a whole large collection.
 //!
 //! ```text
-//! cargo run --release -p ringfort-store --example collections -- hashes 1000000     so many small hashes of 5 fields
-//! cargo run --release -p ringfort-store --example collections -- set 10000000       one set of so many members
-//! cargo run --release -p ringfort-store --example collections -- list 1000000       one list of so many elements
-//! cargo run --release -p ringfort-store --example collections -- zset 1000000       one sorted set of so many members
-//! cargo run --release -p ringfort-store --example collections -- stream 1000000     one stream of so many entries
+//! cargo run --release -p ringfort-store -F bench --example collections -- hashes 1000000     so many small hashes of 5 fields
+//! cargo run --release -p ringfort-store -F bench --example collections -- set 10000000       one set of so many members
+//! cargo run --release -p ringfort-store -F bench --example collections -- list 1000000       one list of so many elements
+//! cargo run --release -p ringfort-store -F bench --example collections -- zset 1000000       one sorted set of so many members
+//! cargo run --release -p ringfort-store -F bench --example collections -- stream 1000000     one stream of so many entries
 //! ```
 //!
 //! The `set` run snapshots, copies, deletes and expires the set in the slices that a node's worker uses, while members

@@ -1,6 +1,6 @@
 //! Compares the store's miss ratio under eviction with exact LRU, Redis's sampled LRU and LFU, and S3-FIFO.
 //!
-//! Run `cargo run --release -p ringfort-store --example eviction -- [REQUESTS] [LOAD]`. Each miss is followed by a
+//! Run `cargo run --release -p ringfort-store -F bench --example eviction -- [REQUESTS] [LOAD]`. Each miss is followed by a
 //! write of the key (cache-aside), and the first half of the requests is warm-up. The caches hold 1, 10 and 25 % of the
 //! keys. Misses are printed in percent. All seeds are fixed, so two runs print the same.
 #![expect(clippy::print_stdout, reason = "the figures are this program's output")]

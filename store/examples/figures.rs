@@ -1,6 +1,6 @@
 //! Measures the store's costs: memory per key, CPU time per command, the slowest insert, and memory after deletions.
 //!
-//! `cargo run --release -p ringfort-store --example figures -- KEYS STORES [ttl]` spreads KEYS keys of 16 bytes, with
+//! `cargo run --release -p ringfort-store -F bench --example figures -- KEYS STORES [ttl]` spreads KEYS keys of 16 bytes, with
 //! values of 32, over STORES stores, like the partitions of a node. With `ttl`, each key has an expiry. One process
 //! makes one run, so compare two builds only by alternating their runs.
 //!
