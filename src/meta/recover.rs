@@ -372,8 +372,7 @@ mod tests {
     /// A map in which partition 2 has just been given a fourth and a fifth seat.
     fn growing_to_five() -> ClusterMap {
         let mut map = sample_map();
-        let new =
-            (4..=5).map(|n| MapSeat { node: ringfort_ring::NodeId(format!("n{n}")), replica: 1000 + n });
+        let new = (4..=5).map(|n| MapSeat { node: NodeId(format!("n{n}")), replica: 1000 + n });
         let seats = group(&map).seats.iter().cloned().chain(new).collect();
         map.groups[2].set_seats(seats);
         map

@@ -107,6 +107,7 @@ fn full_map(config: &Config) -> ClusterMap {
     first.deputy = Some(old[1].node.clone());
     first.asides.push(MapQuarantine { replica: old[0].replica, is_suspect: true, term: 1, index: 1 });
     first.loss_accepted_ms = Some(1);
+    ringfort_wire::internal::stop(first);
     let recovery = |from: Option<&MapSeat>| {
         let (is_loss_accepted, is_awaited) = (true, true);
         let from = from.cloned();
@@ -115,6 +116,7 @@ fn full_map(config: &Config) -> ClusterMap {
     first.recovery = recovery(Some(&old[0]));
     second.recovery = recovery(None);
     map.meta.clone_from(first);
+    ringfort_wire::internal::change_cluster_id(&mut map, 2);
     map.record_access_change(1);
     map.change_durability(&DurabilityStep::Request { fsync: true, planned_epoch: 1 })
         .expect("a current plan");
