@@ -246,7 +246,7 @@ pub fn run_with_page(options: ProxyOptions, front: Front, page: Option<Page>) ->
         // Tokio keeps the handler installed after the drop, so SIGHUP does not end the process.
         drop(signal(SignalKind::hangup()).map_err(ServerError::Start)?);
         let tls = options.tls.as_ref().map(|options| Arc::clone(&options.tls));
-        let running = start_workers(start_ports(options, front, page)?)?;
+        let running = start_workers(start_ports(options, front, page, Clients::new)?)?;
         let watch_files = async {
             match tls {
                 Some(tls) => tls.reload_on_change().await,
@@ -298,7 +298,25 @@ fn start_workers((mut running, workers): (Running, Vec<NewWorker>)) -> Result<Ru
 /// # Errors
 /// The proxy cannot start; see [`ServerError`].
 pub fn start_hosted(options: ProxyOptions, front: Front) -> Result<(Running, Vec<NewWorker>), ServerError> {
-    start_ports(options, front, None)
+    start_ports(options, front, None, Clients::new)
+}
+
+/// What a node needs of its proxy. It is not offered to other programs.
+#[doc(hidden)]
+pub mod internal {
+    use super::{Clients, Front, NewWorker, ProxyOptions, Running, ServerError, start_ports};
+
+    /// Like [`start_hosted`](super::start_hosted), with one limit for the memory of the proxy's and the `node`'s clients.
+    ///
+    /// # Errors
+    /// A port cannot be bound, or a thread cannot be started.
+    pub fn start_in_node(
+        options: ProxyOptions,
+        front: Front,
+        node: &Clients,
+    ) -> Result<(Running, Vec<NewWorker>), ServerError> {
+        start_ports(options, front, None, |workers| node.of_other_port(workers))
+    }
 }
 
 /// Binds the ports, and starts all threads but the workers'.
@@ -306,6 +324,7 @@ fn start_ports(
     options: ProxyOptions,
     front: Front,
     page: Option<Page>,
+    new_clients: impl FnOnce(usize) -> Arc<Clients>,
 ) -> Result<(Running, Vec<NewWorker>), ServerError> {
     if options.seeds.is_empty() {
         return Err(ServerError::NoSeeds);
@@ -323,7 +342,7 @@ fn start_ports(
         tls_addr: tls.as_ref().map(|(_, (_, addr))| *addr),
         started: now(),
         run_id: format!("{:016x}{:016x}{:08x}", random(), random(), random() >> 32),
-        clients: Clients::new(options.workers.max(1)),
+        clients: new_clients(options.workers.max(1)),
         maps: watch::Sender::new(None),
         map_wanted: Notify::new(),
         directory: Directory::default(),

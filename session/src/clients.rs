@@ -102,8 +102,8 @@ pub struct Clients {
     /// Whether the last map left the cluster open to anybody.
     is_exposed: AtomicBool,
     limits: Limits,
-    /// Bytes held for all connections. Above `held_max`, clients are disconnected.
-    held: AtomicUsize,
+    /// Bytes held for all connections of the process. Above `held_max`, clients are disconnected.
+    held: Arc<AtomicUsize>,
     held_max: usize,
     memory: SharedMemory,
 }
@@ -199,9 +199,19 @@ impl Clients {
 
     /// Like [`Clients::new`], with `held_max` in place of [`CLIENTS_BYTES_MAX`].
     pub fn with_held_max(workers: usize, held_max: usize) -> Arc<Self> {
+        Self::counting_in(workers, Arc::default(), held_max)
+    }
+
+    /// Creates the clients of another port of this process. The memory of both ports counts towards one limit.
+    #[doc(hidden)]
+    pub fn of_other_port(&self, workers: usize) -> Arc<Self> {
+        Self::counting_in(workers, Arc::clone(&self.held), self.held_max)
+    }
+
+    fn counting_in(workers: usize, held: Arc<AtomicUsize>, held_max: usize) -> Arc<Self> {
         let OutputLimit { hard_bytes, soft_bytes, soft_s } = OutputLimit::default();
         Arc::new(Self {
-            held: AtomicUsize::new(0),
+            held,
             held_max,
             memory: SharedMemory::default(),
             workers: (0..workers).map(|_| Worker::default()).collect(),

@@ -34,6 +34,7 @@ use metrics::Metrics;
 use ringfort_net::http;
 use ringfort_net::page::{self, Page};
 use ringfort_net::tls::Tls;
+use ringfort_proxy::server::internal::start_in_node;
 use ringfort_proxy::server::{ProxyOptions, TlsOptions};
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
@@ -236,9 +237,8 @@ async fn run_node(options: NodeOptions, page: Option<Page>) -> anyhow::Result<()
             secret: control.secret.clone(),
             ..ProxyOptions::new(listen, seeds)
         };
-        let (proxy, workers) =
-            ringfort_proxy::server::start_hosted(options, control.config.front_within(&node))
-                .context("the node's own proxy")?;
+        let (proxy, workers) = start_in_node(options, control.config.front_within(&node), &shared.clients)
+            .context("the node's own proxy")?;
         inboxes.iter().zip(workers).for_each(|(inbox, worker)| inbox.start_proxy(worker));
         anyhow::Ok(proxy)
     });

@@ -11,6 +11,17 @@ fn open(clients: &Arc<Clients>, mode: Mode) -> Session {
 }
 
 #[test]
+fn the_ports_of_a_node_share_one_limit() {
+    let own = Clients::with_held_max(1, HELD_MAX);
+    let proxy = own.of_other_port(1);
+    let mut session = open(&proxy, Mode::Proxy);
+    hold(&mut session, HELD_MAX / 2);
+    assert!(ClientMemory(&own).is_short());
+    drop(session);
+    assert_eq!(own.held(), 0);
+}
+
+#[test]
 fn a_partly_sent_reply_counts_until_its_buffer_is_freed() {
     let clients = Clients::new(1);
     let mut session = open(&clients, Mode::Proxy);
