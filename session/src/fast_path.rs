@@ -215,6 +215,7 @@ impl Session {
         };
         let whole = &self.input[core::mem::replace(&mut self.start, fast.end)..fast.end];
         let asked = self.connection.record_command(fast.spec, whole, args, &mut self.recent_args);
+        self.replies.check_set_options(fast.spec, args);
         let ticket = self.replies.expect_one(asked);
         self.client_command(ticket, fast.spec, Slots::One(fast.slot), args)
     }

@@ -10,11 +10,11 @@ pub(crate) mod recent_args;
 pub(crate) mod room;
 pub(crate) mod unread;
 
-use crate::Ticket;
+use crate::{Args, Ticket};
 use bytes::Bytes;
 use output::Output;
 use recent_args::ArgsRange;
-use ringfort_resp::{CommandSpec, Protocol, ReplyWriter};
+use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter};
 use ringfort_wire::carried;
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -212,13 +212,26 @@ impl ReplyQueue {
     /// Reserves the next ticket for a reply that arrives later.
     #[inline]
     pub(crate) fn expect_one(&mut self, asked: CommandInfo) -> Ticket {
-        // Raise the estimate, so that `has_room` admits at most `RETURNING_WRITES_MAX` such commands however small the
-        // earlier replies were.
         if asked.spec.command.may_return_data() {
-            self.large_reply_bytes = self.large_reply_bytes.max(EXPECTED_BYTES_MAX / RETURNING_WRITES_MAX);
+            self.expect_data();
         }
         self.waiting.push_back(Waiting { asked: Some(asked), reply: None });
         self.last_ticket()
+    }
+
+    /// Notices a SET with the option GET, the only write whose name does not show that it returns data.
+    #[inline]
+    pub(crate) fn check_set_options(&mut self, spec: &CommandSpec, args: Args<'_>) {
+        if spec.command == Command::Set && (3..args.len()).any(|i| args.get(i).eq_ignore_ascii_case(b"get")) {
+            self.expect_data();
+        }
+    }
+
+    /// Raises the estimate, so that [`Self::has_room`] admits at most [`RETURNING_WRITES_MAX`] writes that return data,
+    /// however small the earlier replies were.
+    #[inline]
+    fn expect_data(&mut self) {
+        self.large_reply_bytes = self.large_reply_bytes.max(EXPECTED_BYTES_MAX / RETURNING_WRITES_MAX);
     }
 
     /// Returns the newest ticket.
@@ -394,7 +407,6 @@ impl ReplyQueue {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringfort_resp::Command;
 
     fn asked() -> CommandInfo {
         CommandInfo { spec: Command::Get.spec(), at_us: 0, args: ArgsRange::default(), is_silent: false }

@@ -142,12 +142,9 @@ impl Session {
     #[inline]
     pub(crate) fn expect(&mut self, spec: &'static CommandSpec, start: usize) -> Ticket {
         let whole = &self.input[start..self.start];
-        let asked = self.connection.record_command(
-            spec,
-            whole,
-            Args::new(&self.decoder, whole, 0),
-            &mut self.recent_args,
-        );
+        let args = Args::new(&self.decoder, whole, 0);
+        let asked = self.connection.record_command(spec, whole, args, &mut self.recent_args);
+        self.replies.check_set_options(spec, args);
         self.replies.expect_one(CommandInfo { is_silent: self.is_silent, ..asked })
     }
 

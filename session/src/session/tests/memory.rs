@@ -72,3 +72,17 @@ fn workers_take_turns_with_permits_and_wait_for_full_memory_only_for_a_while() {
     assert!(acquire(0, 10_000_000).is_none() && acquire(1, 10_000_000).is_some());
     assert!(acquire(1, 11_000_000).is_some(), "the other worker no longer asks");
 }
+
+#[test]
+fn few_sets_that_return_the_old_value_are_in_flight_after_small_replies() {
+    for (line, in_flight) in [("SET k v\r\n", 200), ("SET k v EX 9 get\r\n", 64)] {
+        let (mut session, host) = (session(Mode::Proxy), proxy());
+        for _ in 0..1000 {
+            session.push_input(b"INCR n\r\n");
+            let ticket = session.next(&host).unwrap().ticket;
+            session.answer(ticket, b":1\r\n");
+        }
+        session.push_input(line.repeat(200).as_bytes());
+        assert_eq!(std::iter::from_fn(|| session.next(&host).map(drop)).count(), in_flight, "{line}");
+    }
+}
