@@ -52,6 +52,8 @@ fn rights_hold_on_every_port_and_in_every_script_until_they_are_revoked() {
         "#!lua name=l\nredis.register_function('get', function(_, a) return redis.call('get', a[1]) end)";
     admin.send(&crate::support::client::encode(&[b"FUNCTION", b"LOAD", library.as_bytes()])).unwrap();
     assert_eq!(admin.reply(), "$1\r\nl\r\n");
+    // The other ports learn of the library a moment after the proxy that has loaded it.
+    cluster.wait_until_the_map_has_spread();
     let ports = ports(&cluster, "app");
     for (address, key) in &ports {
         check_commands(&mut log_in(*address, "app pw"), key);
