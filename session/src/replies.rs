@@ -234,6 +234,12 @@ impl ReplyQueue {
         self.large_reply_bytes = self.large_reply_bytes.max(EXPECTED_BYTES_MAX / RETURNING_WRITES_MAX);
     }
 
+    /// Whether the outstanding replies may be large, judging by their commands or by recent replies.
+    #[inline]
+    pub(crate) fn expects_large(&self) -> bool {
+        self.large_reply_bytes >= EXPECTED_BYTES_MAX / RETURNING_WRITES_MAX
+    }
+
     /// Returns the newest ticket.
     pub(crate) fn last_ticket(&self) -> Ticket {
         // Wraps if no ticket has been issued yet; callers that add one then get ticket 0.

@@ -289,6 +289,7 @@ impl Session {
             && (self.replies.output_bytes() < OUTPUT_PAUSE_BYTES || self.executes_ahead())
             && self.replies.has_room()
             && (!self.room.is_limited || self.replies.unanswered() == 0)
+            && (!self.replies.expects_large() || self.may_await_more())
     }
 
     /// Adds this session's memory to the total of all clients, in steps of [`HELD_STEP`] so that small commands touch

@@ -15,6 +15,8 @@ pub const TOO_MANY_LARGE: &[u8] =
 const LIMITED_BYTES: usize = OUTPUT_BYTES_MAX - (33 << 20);
 /// While memory is short, a client may have its equal share divided by this. All these fit between 7/8 and 15/16 of the limit.
 const SHORT_SHARE_DIVISOR: usize = 32;
+/// Most unanswered commands, while memory is short, of a session whose replies may be large.
+const SHORT_IN_FLIGHT_MAX: usize = 2;
 /// Idle checks, a second apart, after which a client that has read nothing may lose its connection to free memory.
 const STALLED_CHECKS_MAX: u8 = 6;
 
@@ -100,6 +102,13 @@ impl Session {
             let free = Some(self.replies.first_ticket()).filter(|ticket| self.needs_reply(*ticket));
             self.memory().limit_reads(self.worker_and_key(), free);
         }
+    }
+
+    /// Whether a session that expects large replies may send another command. The reply to a write can neither wait nor be
+    /// discarded, so a full window of them would exceed the limit and disconnect a client that reads.
+    #[inline(never)]
+    pub(crate) fn may_await_more(&self) -> bool {
+        self.replies.unanswered() < SHORT_IN_FLIGHT_MAX || !self.memory().is_short()
     }
 
     pub(crate) fn end_limited(&mut self) {

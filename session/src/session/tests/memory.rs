@@ -86,3 +86,15 @@ fn few_sets_that_return_the_old_value_are_in_flight_after_small_replies() {
         assert_eq!(std::iter::from_fn(|| session.next(&host).map(drop)).count(), in_flight, "{line}");
     }
 }
+
+#[test]
+fn two_writes_that_return_data_are_in_flight_while_memory_is_short() {
+    let (clients, host) = (Clients::with_held_max(1, HELD_MAX), proxy());
+    let [mut other, mut session] = [(); 2].map(|()| open(&clients, Mode::Proxy));
+    hold(&mut other, HELD_MAX / 2);
+    session.push_input("GETDEL k\r\n".repeat(10).as_bytes());
+    let mut count_sent = || std::iter::from_fn(|| session.next(&host).map(drop)).count();
+    assert_eq!(count_sent(), 2);
+    drop(other);
+    assert_eq!(count_sent(), 8);
+}
