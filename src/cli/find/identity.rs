@@ -132,7 +132,7 @@ pub(in crate::cli) fn adopt(map: &ringfort_wire::ClusterMap) -> anyhow::Result<(
     Ok(())
 }
 
-/// Lets the next search choose a cluster anew.
+/// Lets the next search choose a cluster again.
 pub(in crate::cli) fn forget() {
     *CHOSEN.lock() = None;
 }

@@ -8,7 +8,7 @@
 //! 2. It writes a snapshot of each group for which that is worthwhile, one after the other.
 //! 3. It copies what is still live out of the sealed segments, and deletes them.
 //!
-//! None of this is recorded. After a crash the worker finds the space short again, and starts anew.
+//! None of this is recorded. After a crash the worker finds the space short again, and starts another compaction.
 
 use super::disk_space::GRACE_TICKS;
 use super::{HOUSEKEEPING_TICKS, WorkerCore};

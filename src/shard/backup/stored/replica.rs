@@ -57,7 +57,7 @@ impl<D: Disk> StoredLog<D> {
     /// Finds the replica of a group. `None` if there is none, or it has not received anything yet.
     ///
     /// # Errors
-    /// Its snapshot is missing or damaged.
+    /// The replica's snapshot is missing or damaged.
     pub fn replica(&self, GroupId(group): GroupId) -> Result<Option<StoredReplica<'_, D>>, String> {
         let Some(found) = self.log.group(group) else { return Ok(None) };
         let snapshot = self.snapshots.open(group).map_err(describe)?;
