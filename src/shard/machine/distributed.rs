@@ -150,6 +150,7 @@ impl PartitionMachine {
 
     /// Aborts an undecided attempt of which this partition is the home.
     fn abort(&mut self, id: AttemptId) -> StepAnswer<'static> {
+        debug_assert!(!self.decisions.contains(id), "a committed attempt is never aborted");
         self.release(id, ALL_HOLDS);
         self.decisions.raise_fence(self.index);
         StepAnswer::Aborted
@@ -171,6 +172,7 @@ impl PartitionMachine {
             let bytes = self.store.logical_bytes() + claimed;
             // The slots' waiting writes and holds go on only after this operation, even if it takes several turns.
             self.release(id, ALL_HOLDS);
+            debug_assert!(self.queues.grant_of(id, FIRST_HOLD).is_none(), "no hold is left for a second run");
             if let Some(task) = self.execute_writes(granted, writes, answer, op_context.steps) {
                 self.long_claim = Some(LongClaim { index: self.index, bytes });
                 return Outcome::Pending(task);

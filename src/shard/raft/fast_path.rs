@@ -131,6 +131,7 @@ impl Raft {
     /// Appends an entry to the leader's log, and returns its index. [`Raft::replicate`] must follow.
     #[inline]
     pub(in crate::shard) fn propose_fast(&mut self, data: Vec<u8>) -> u64 {
+        debug_assert!(self.can_propose_fast(), "the crate would do more than append the entry");
         let index = self.engine.store().last_index + 1;
         self.store_unwritten(LogEntry { index, term: self.term(), kind: ENTRY_NORMAL, data: data.into() });
         index
@@ -141,6 +142,12 @@ impl Raft {
     #[inline]
     pub(in crate::shard) fn replicate(&mut self, mut send: impl FnMut(&FastMessage<'_>)) {
         let (own, index) = (self.replica(), self.last_index());
+        debug_assert!(self.is_leader(), "only a leader replicates");
+        debug_assert_eq!(
+            self.engine.store().cache.back().map(|entry| entry.index),
+            Some(index),
+            "the entry that was just proposed is the last in the cache"
+        );
         // An append that the crate has built may still wait for the round, and must not be overtaken.
         let is_in_order = self.engine.msgs.is_empty();
         let (mut ready, mut lagging) = (Replicas::new(), Replicas::new());
@@ -252,6 +259,9 @@ impl Raft {
     /// Appends an entry straight to the storage. The next round returns it for writing.
     #[inline]
     fn store_unwritten(&mut self, entry: LogEntry) {
+        debug_assert!(self.ends_in_current_term(), "the crate holds no entry that this one would pass");
+        debug_assert_eq!(entry.index, self.last_index() + 1, "the fast path never replaces an entry");
+        debug_assert_eq!(entry.term, self.term(), "the fast path appends only in the current term");
         self.rounds.first_unwritten.get_or_insert(entry.index);
         let log = &mut self.engine.raft_log;
         log.unstable.offset = entry.index + 1;

@@ -40,6 +40,7 @@ impl Decisions {
 
     /// Keeps a new decision. Returns `false` if there is no room for it.
     pub(super) fn insert(&mut self, id: AttemptId, decision: Decision<'_>) -> bool {
+        debug_assert!(!self.contains(id), "an attempt is committed once");
         let bytes = self.bytes + ENTRY_BYTES + decision.as_bytes().len();
         let has_room = bytes <= DECISION_BYTES_MAX;
         if has_room {

@@ -111,6 +111,11 @@ pub(in crate::shard::machine) struct Grant<'a> {
 }
 
 impl Member {
+    /// Whether the member is first in all its queues.
+    pub(super) fn is_first(&self) -> bool {
+        self.blocked == 0
+    }
+
     fn hold(&self) -> Option<&Hold> {
         match &self.operation {
             Operation::Hold(hold) => Some(hold),
@@ -347,6 +352,7 @@ impl Queues {
         self.growth += member.claim.growth;
         self.by_attempt.extend(member.hold().map(|hold| (hold.attempt, id)));
         if let Some(grant) = member.grant() {
+            debug_assert_eq!(blocked, 0, "a hold is granted at once only if its slots are free");
             self.by_grant.insert((grant.time_ms, id));
         } else {
             self.by_sender.insert((sender, id));
@@ -361,6 +367,7 @@ impl Queues {
         if let Some(member) = self.members.get_mut(&id)
             && let Operation::Hold(hold) = &mut member.operation
         {
+            debug_assert!(hold.grant.is_none(), "a hold is granted once");
             hold.grant(conditions);
             self.by_sender.remove(&(member.sender, id));
             self.waiting_bytes -= member.bytes();
@@ -378,15 +385,18 @@ impl Queues {
         if let Some(grant) = member.grant() {
             self.by_grant.remove(&(grant.time_ms, id));
         } else {
-            self.by_sender.remove(&(member.sender, id));
+            let was_waiting = self.by_sender.remove(&(member.sender, id));
+            debug_assert!(was_waiting, "a member without a grant is among those that wait");
             self.waiting_bytes -= member.bytes();
         }
         for &slot in &member.slots {
-            self.by_slot.remove(&(slot, id));
+            let was_queued = self.by_slot.remove(&(slot, id));
+            debug_assert!(was_queued, "a member stands in the queues of all its slots");
             // Ids ascend along a queue, so a first member with a higher id has just become first.
             if let Some(next_id) = self.first(slot).filter(|first| *first > id)
                 && let Some(next) = self.members.get_mut(&next_id)
             {
+                debug_assert!(next.grant().is_none(), "no granted hold stands behind another member");
                 next.blocked -= 1;
                 self.due.extend((next.blocked == 0).then_some(Due::Turn(next_id)));
             }

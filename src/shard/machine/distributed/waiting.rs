@@ -189,6 +189,7 @@ impl PartitionMachine {
         answers: &mut dyn Answers,
     ) -> Result<(), (Task, Runner)> {
         let Some(member) = self.queues.member(id) else { return Ok(()) };
+        debug_assert!(member.is_first(), "a member has its turn when it is first in all its queues");
         let sender = member.sender;
         let Operation::Write(command) = &member.operation else {
             self.queues.grant(id, self.conditions());
