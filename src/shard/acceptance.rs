@@ -11,7 +11,6 @@
 
 mod forecast;
 
-use super::machine::distributed::slots_of;
 use super::machine::parse;
 use super::raft::TICK_MS;
 use super::{Group, Machine, Ports};
@@ -49,8 +48,8 @@ struct AcceptedEntry {
 }
 
 impl Acceptance {
-    /// The entry of the last accepted write of a slot. [`slots_of`] has one number beyond the slots, for all unsharded
-    /// databases.
+    /// The entry of the last accepted write of a slot. [`slots_of`](super::machine::distributed::slots_of) has one number
+    /// beyond the slots, for all unsharded databases.
     fn last_in(&self, slot: u16) -> AcceptedEntry {
         if slot < SLOTS { self.by_slot.get(&slot).copied().unwrap_or_default() } else { self.last }
     }
@@ -75,25 +74,18 @@ impl Group {
         slots.filter(|(_, entry)| entry.index > self.raft.commit_index()).map(|(slot, _)| *slot)
     }
 
-    /// The batch that must be applied before an encoded read is executed, so that it sees all accepted writes; 0 if none.
+    /// Whether a write that this leader has answered is not applied yet.
     #[inline]
-    pub(super) fn accepted_batch_for(&self, read: &[u8]) -> u64 {
-        if self.acceptance.is_none() { 0 } else { self.find_accepted_batch(read) }
+    pub(super) fn has_accepted_writes(&self) -> bool {
+        self.acceptance.as_ref().is_some_and(|acceptance| acceptance.last.index > self.raft.applied_index())
     }
 
-    fn find_accepted_batch(&self, read: &[u8]) -> u64 {
-        let (Some(acceptance), Machine::Partition(machine)) = (&self.acceptance, &self.machine) else {
-            return 0;
-        };
-        let applied = self.raft.applied_index();
-        if acceptance.last.index <= applied {
-            return 0;
-        }
+    /// The batch that must be applied before a read of `slots` is executed, so that it sees all accepted writes.
+    pub(super) fn accepted_batch_in(&self, slots: &[u16]) -> Option<u64> {
+        let acceptance = self.acceptance.as_ref()?;
         // A read without slots looks at all keys, like SCAN, or is a follower's request for the index that it must apply.
-        let in_slots = slots_of(read, machine.slots()).into_iter().map(|slot| acceptance.last_in(slot)).max();
-        Some(in_slots.unwrap_or(acceptance.last))
-            .filter(|entry| entry.index > applied)
-            .map_or(0, |entry| entry.batch)
+        let last = slots.iter().map(|slot| acceptance.last_in(*slot)).max().unwrap_or(acceptance.last);
+        (last.index > self.raft.applied_index()).then_some(last.batch)
     }
 
     /// Notes that the write which was queued last is marked.

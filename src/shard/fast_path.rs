@@ -11,6 +11,7 @@ use crate::clock::Now;
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_store::{KeyLocation, ReadContext};
 use ringfort_wire::request::Args;
+use smallvec::SmallVec;
 
 /// A read whose only key is its first argument.
 #[derive(Debug)]
@@ -72,23 +73,13 @@ impl Group {
     ) -> bool {
         let FastRead { command, mut args, spot: location, room } = read;
         let Machine::Partition(machine) = &self.machine else { return false };
-        // The general path waits for a slot that has a queue. The location tells the slot only if it is that of a key.
-        if !machine.queues().is_empty()
-            && (command.spec().keys.first != 1
-                || machine.queues().has_queue(machine.store().slot_at(location)))
-        {
+        // The location tells the slot only if it is that of a key.
+        let waits = self.slot_waits(|machine| match command.spec().keys.first {
+            1 => SmallVec::from_buf([machine.store().slot_at(location)]),
+            _ => SmallVec::new(),
+        });
+        if waits.must_wait() {
             return false;
-        }
-        // The general path also waits for an accepted write.
-        if self.acceptance.is_some() {
-            let has_key = command.spec().keys.first == 1;
-            let index = match has_key {
-                true => self.accepted_index_in(machine.store().slot_at(location)),
-                false => self.accepted_index(),
-            };
-            if index > self.raft.applied_index() {
-                return false;
-            }
         }
         let (store, start) = (machine.store(), reply.len());
         let lookups = store.lookups();

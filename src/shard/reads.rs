@@ -18,6 +18,7 @@ mod follower;
 mod many;
 mod order;
 mod rounds;
+mod waits;
 
 pub(super) use executed::BYTES_PER_STEP;
 pub use executed::{ExecutedRead, ExecutedReads};
@@ -283,13 +284,14 @@ impl Group {
             self.answer_not_leader(s.origin, ports);
             return;
         }
+        let accepted_batch = || self.slot_waits_of(s.body).accepted_batch.unwrap_or(0);
         let mut read = ReadCommand {
             origin: s.origin,
             session: s.session,
             seq: s.seq,
             body: s.body,
             since_us: now.boot_us,
-            after_batch: if s.is_after_queued { self.last_batch } else { self.accepted_batch_for(s.body) },
+            after_batch: if s.is_after_queued { self.last_batch } else { accepted_batch() },
             time_ms: None,
             may_follow,
             queued: None,
@@ -389,7 +391,10 @@ impl Group {
         let (now_ms, lookups) = (self.floor.time_ms(machine.log_time_ms(), now), self.lookups());
         let mut read_ms = read.time_ms.unwrap_or(now_ms).max(machine.log_time_ms());
         // The read's place in the queues is behind its client's writes, so those must be applied first.
-        if !machine.queues().is_empty() && !is_followers && machine.is_applied(read.session, read.seq) {
+        if !is_followers
+            && self.slot_waits_of(read.body).has_queue
+            && machine.is_applied(read.session, read.seq)
+        {
             let mut noted = None;
             let queued = read.queued.unwrap_or_else(|| noted.insert(machine.queue_read(read.body)));
             let after = (read.seq != 0 || read.after_batch != 0).then_some((read.session, read.seq));

@@ -11,6 +11,7 @@ mod handover;
 mod long;
 mod membership;
 mod order;
+mod read_paths;
 mod reads;
 mod scripts;
 mod transactions;

@@ -27,10 +27,7 @@ impl Group {
         }
         let Machine::Partition(machine) = &self.machine else { return PartRead::Declined };
         // Check the size first, to avoid copying megabytes that would be thrown away.
-        if room <= machine.value_bytes(body)
-            || machine.meets_queue(body)
-            || self.accepted_batch_for(body) != 0
-        {
+        if room <= machine.value_bytes(body) || self.slot_waits_of(body).must_wait() {
             return PartRead::Declined;
         }
         let (start, lookups) = (out.len(), self.lookups());

@@ -8,7 +8,7 @@ use ringfort_store::KEY_BYTES_MAX;
 /// The request id of writes whose answers no test looks at.
 const OTHER: u64 = 0;
 
-fn marked(text: &str) -> Vec<u8> {
+pub(super) fn marked(text: &str) -> Vec<u8> {
     let mut body = command(text);
     CommandBody::mark_acceptable(&mut body);
     body
@@ -16,7 +16,7 @@ fn marked(text: &str) -> Vec<u8> {
 
 impl Trio {
     /// Brings the group to the newest level, and gives its leader a lease. Then the followers receive nothing more.
-    fn with_distant_followers(mut self) -> Self {
+    pub(super) fn with_distant_followers(mut self) -> Self {
         self.groups.iter_mut().for_each(|group| group.seats.level = ringfort_wire::FEATURE_LEVEL);
         self.tick(1);
         self.propose_in(0, 0, OTHER, &command("DEL none"));
@@ -32,12 +32,12 @@ impl Trio {
         !std::mem::take(&mut self.ports[0].accepted).is_empty()
     }
 
-    fn accepts(&mut self, body: &[u8]) -> bool {
+    pub(super) fn accepts(&mut self, body: &[u8]) -> bool {
         self.propose_in(0, 0, OTHER, body)
     }
 
     /// Lets the followers catch up, and cuts them off again.
-    fn commit(&mut self) {
+    pub(super) fn commit(&mut self) {
         self.cut.clear();
         self.tick(2 * HEARTBEAT_TICKS);
         assert!(!self.groups[0].has_inflight());
@@ -45,7 +45,7 @@ impl Trio {
     }
 
     /// Submits the read of a client that has written nothing.
-    fn read_text(&mut self, id: u64, text: &str) {
+    pub(super) fn read_text(&mut self, id: u64, text: &str) {
         let body = command(text);
         let read = Submission { is_after_queued: false, ..Self::submission(id, &body) };
         self.groups[0].read(read, self.now, &mut self.ports[0], &mut self.executed[0]);

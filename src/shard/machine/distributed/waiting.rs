@@ -279,13 +279,6 @@ impl PartitionMachine {
         begun
     }
 
-    /// Whether one of the slots of an encoded command has a queue.
-    #[inline]
-    pub(in crate::shard) fn meets_queue(&self, command: &[u8]) -> bool {
-        !self.queues.is_empty()
-            && slots_of(command, self.slots).iter().any(|slot| self.queues.has_queue(*slot))
-    }
-
     /// Notes what a read must wait for. The leader must be able to execute it otherwise.
     pub(in crate::shard) fn queue_read(&self, command: &[u8]) -> QueuedRead {
         let slots = slots_of(command, self.slots);
