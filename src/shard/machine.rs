@@ -25,6 +25,7 @@ mod turns;
 mod undo;
 
 pub use prefetch::fetch_records;
+pub(crate) use prefetch::{has_further_keys, prefetch_further_keys, prefetch_keys};
 pub use read::ReadOutcome;
 pub(crate) use sessions::PARTITION_REPLY_BYTES_MAX;
 pub use sessions::SessionBytes;

@@ -452,6 +452,14 @@ impl<'a> CommandBody<'a> {
         Reader::new(self.args, "command arguments").bytes().ok().filter(|_| self.argc & ARGC_BITS > 0)
     }
 
+    /// The arguments, decoded one by one. A malformed one ends them.
+    #[doc(hidden)]
+    #[inline]
+    pub fn each_arg(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let mut r = Reader::new(self.args, "command arguments");
+        (0..self.argc & ARGC_BITS).map_while(move |_| r.bytes().ok())
+    }
+
     /// The arguments, if there are exactly two.
     #[inline(always)]
     pub fn two_args(&self) -> Option<[&'a [u8]; 2]> {

@@ -3,11 +3,14 @@
 
 use super::{PartitionMachine, Turns, locate_key, parse};
 use ringfort_resp::Command;
-use ringfort_store::{KeyLocation, PrefetchStage, Store, prefetch};
+use ringfort_store::{KeyLocation, Name, PrefetchStage, Store, prefetch};
 use ringfort_wire::entry::{Op, OpKind};
+use ringfort_wire::request::CommandBody;
 
 /// Number of operations whose records are prefetched together.
 const PREFETCH_OPS: usize = 16;
+/// Most keys of a command that are prefetched besides its first. More would push each other out of the CPU's cache.
+const FURTHER_KEYS_MAX: usize = 31;
 
 /// The key locations of upcoming operations, in log order.
 #[derive(Debug, Default)]
@@ -15,6 +18,8 @@ pub(super) struct PrefetchedKeys {
     locations: Vec<UpcomingOp>,
     /// Number of `locations` already consumed.
     taken: usize,
+    /// The locations of the keys that are not the first of their operation.
+    further: Vec<KeyLocation>,
 }
 
 #[derive(Debug)]
@@ -29,11 +34,12 @@ struct UpcomingOp {
 impl PrefetchedKeys {
     pub(super) fn clear(&mut self) {
         self.locations.clear();
+        self.further.clear();
         self.taken = 0;
     }
 
     /// Adds up to [`PREFETCH_OPS`] operations of an entry from `position` on, and prefetches the first step of each
-    /// lookup.
+    /// lookup. It adds fewer if they have many keys.
     #[inline]
     pub(super) fn add<'a>(
         &mut self,
@@ -42,6 +48,7 @@ impl PrefetchedKeys {
         ops: impl Iterator<Item = Op<'a>>,
         mut visit: impl FnMut(KeyLocation),
     ) {
+        let further_end = self.further.len() + PREFETCH_OPS;
         for (position, op) in (position..position + PREFETCH_OPS).zip(ops) {
             let location = if op.kind == OpKind::Command { locate_key(store, op.body) } else { None };
             if let Some(location) = location {
@@ -50,6 +57,15 @@ impl PrefetchedKeys {
             }
             let needs_collection = changes_collection(op.body) && location.is_some();
             self.locations.push(UpcomingOp { at: (index, position), location, needs_collection });
+            if has_further_keys(op.body) && location.is_some() {
+                prefetch_further_keys(store, op.body, &mut |location| {
+                    self.further.push(location);
+                    visit(location);
+                });
+                if self.further.len() >= further_end {
+                    break;
+                }
+            }
         }
     }
 
@@ -93,6 +109,42 @@ impl PrefetchedKeys {
         if self.locations.len() > 1 {
             fetch_records(self.locations.iter().filter_map(|next| Some((store, next.location?))));
         }
+        if !self.further.is_empty() {
+            fetch_records(self.further.iter().map(|location| (store, *location)));
+        }
+    }
+}
+
+/// Prefetches the first step of the lookup of each key of an encoded command, and visits the key's location. The caller
+/// prefetches the rest, with [`fetch_records`].
+#[inline]
+pub(crate) fn prefetch_keys(store: &Store, command: &[u8], mut visit: impl FnMut(KeyLocation)) {
+    let Some(first) = locate_key(store, command) else { return };
+    store.prefetch(first, PrefetchStage::Slot);
+    visit(first);
+    if has_further_keys(command) {
+        prefetch_further_keys(store, command, &mut visit);
+    }
+}
+
+/// Whether an encoded command is one of those that take any number of keys, and do little more than look them up.
+#[inline]
+pub(crate) fn has_further_keys(command: &[u8]) -> bool {
+    use Command::{Del, Exists, MGet, MSet, MSetNx, Touch, Unlink};
+    let number = command.first_chunk().map(|number| u16::from_le_bytes(*number));
+    [MGet, Exists, Touch, MSet, MSetNx, Del, Unlink].iter().any(|command| number == Some(*command as u16))
+}
+
+/// Like [`prefetch_keys`] without the first key, for a command that [`has_further_keys`].
+#[inline(never)]
+pub(crate) fn prefetch_further_keys(store: &Store, command: &[u8], visit: &mut dyn FnMut(KeyLocation)) {
+    let Ok(body) = CommandBody::decode(command) else { return };
+    let step = Command::from_u16(body.command).map_or(1, |command| command.spec().keys.step.max(1));
+    for key in body.each_arg().step_by(step.into()).skip(1).take(FURTHER_KEYS_MAX) {
+        if let Some(location) = store.key_location(Name { key, database: body.database() }) {
+            store.prefetch(location, PrefetchStage::Slot);
+            visit(location);
+        }
     }
 }
 
@@ -129,4 +181,26 @@ pub fn fetch_records<'a>(locations: impl Iterator<Item = (&'a Store, KeyLocation
     locations.clone().for_each(|(store, location)| store.prefetch(location, PrefetchStage::Segment));
     locations.clone().for_each(|(store, location)| store.prefetch(location, PrefetchStage::Bucket));
     locations.for_each(|(store, location)| store.prefetch(location, PrefetchStage::Record));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shard::machine::distributed::testing::command;
+
+    #[test]
+    fn all_keys_of_a_command_are_prefetched_up_to_a_limit() {
+        let store = Store::new(0, 16_383);
+        let prefetched = |text: &str| {
+            let mut locations = Vec::new();
+            prefetch_keys(&store, &command(text), |location| locations.push(location));
+            locations
+        };
+        let [a, b, c] = [b"a", b"b", b"c"].map(|key| store.key_location(&key[..]).unwrap());
+        for text in ["MGET a b c", "DEL a b c", "MSET a 1 b 2 c 3"] {
+            assert_eq!(prefetched(text), [a, b, c], "{text}");
+        }
+        assert_eq!(prefetched("HSET a b c"), [a]);
+        assert_eq!(prefetched(&format!("EXISTS{}", " a".repeat(100))).len(), 1 + FURTHER_KEYS_MAX);
+    }
 }

@@ -13,7 +13,7 @@ use super::links::{LEVEL_TOO_LOW, level_of};
 use crate::clock::Now;
 use crate::log::Disk;
 use crate::shard::fast_path::FastRead;
-use crate::shard::machine::{fetch_records, locate_key, parse};
+use crate::shard::machine::{fetch_records, has_further_keys, locate_key, parse, prefetch_further_keys};
 use crate::shard::reads::Arrival;
 use crate::shard::{Group, Origin, Ports as _, Submission};
 use ringfort_resp::{ReplyWriter, Scope};
@@ -130,6 +130,9 @@ impl<D: Disk> WorkerCore<D> {
                     is_after_queued: read.is_after_queued,
                     body: &batch.bodies[read.body.clone()],
                 };
+                if has_further_keys(submission.body) {
+                    self.fetch_further_keys(read.group, submission.body);
+                }
                 if !may_use_fast_path || self.answer_on_fast_path(read, &submission, now).is_none() {
                     let arrival = if read.allows_follower { Arrival::ForReplica } else { Arrival::ForLeader };
                     self.submit_read(read.group, submission, arrival, now);
@@ -140,6 +143,15 @@ impl<D: Disk> WorkerCore<D> {
         batch.bodies.clear();
         batch.bodies.shrink_to(BATCH_BYTES);
         self.batch = batch;
+    }
+
+    /// Prefetches the records of a command's keys besides the first, which has been prefetched with its batch.
+    #[inline(never)]
+    fn fetch_further_keys(&self, group: GroupId, command: &[u8]) {
+        let Some(store) = self.groups.get(group.0).and_then(Group::store) else { return };
+        let mut locations: SmallVec<[KeyLocation; BATCH_READS]> = SmallVec::new();
+        prefetch_further_keys(store, command, &mut |location| locations.push(location));
+        fetch_records(locations.iter().map(|location| (store, *location)));
     }
 
     /// Answers a read from a proxy or another worker on the [fast path](crate::shard::fast_path). `None` if it must

@@ -7,12 +7,12 @@
 use super::{WorkerCore, level_of};
 use crate::clock::Now;
 use crate::log::Disk;
-use crate::shard::machine::locate_key;
+use crate::shard::machine::{fetch_records, prefetch_keys};
 use crate::shard::reads::PartRead;
-use crate::shard::{Origin, Ports as _};
+use crate::shard::{Group, Origin, Ports as _};
 use ringfort_resp::Command;
 use ringfort_session::Host as _;
-use ringfort_store::{KeyLocation, PrefetchStage, Store};
+use ringfort_store::{KeyLocation, Store};
 use ringfort_wire::many::{self, Answered, PARTS_MAX, ReadMany};
 use ringfort_wire::request::{CommandBody, Reply, Status};
 use ringfort_wire::{FEATURE_LEVEL, GroupId};
@@ -23,8 +23,8 @@ use std::ops::Range;
 const BYTES_MAX: usize = 16 << 20;
 /// Capacity that each buffer keeps between turns, bytes.
 const KEPT_BYTES: usize = 256 << 10;
-/// Parts that are prefetched together.
-const FETCH_PARTS: usize = 32;
+/// Keys that are prefetched together.
+const FETCH_KEYS: usize = 32;
 /// The commands allowed in a bundle. None of them runs long.
 const COMMANDS: [u16; 3] = [Command::MGet as u16, Command::Exists as u16, Command::Touch as u16];
 
@@ -99,10 +99,9 @@ impl<D: Disk> WorkerCore<D> {
     /// Executes the parts that have arrived since the last call.
     pub(super) fn execute_many(&mut self, now: Now) {
         while self.batch.many.tried_len < self.batch.many.parts.len() {
-            let next = self.batch.many.tried_len
-                ..self.batch.many.parts.len().min(self.batch.many.tried_len + FETCH_PARTS);
+            let first = self.batch.many.tried_len;
+            let next = first..first + self.fetch_parts(first);
             self.batch.many.tried_len = next.end;
-            self.fetch_parts(next.clone());
             self.execute_parts(next, now);
         }
     }
@@ -112,19 +111,22 @@ impl<D: Disk> WorkerCore<D> {
         self.execute_parts(0..self.batch.many.tried_len, now);
     }
 
-    /// Prefetches the record of each part's first key.
-    fn fetch_parts(&self, parts: Range<usize>) {
-        let find = |part: &Part| {
-            let store = self.groups.get(part.group)?.store()?;
-            let location = locate_key(store, &self.batch.many.bodies[part.body.clone()])?;
-            store.prefetch(location, PrefetchStage::Slot);
-            Some((store, location))
-        };
-        let locations: SmallVec<[(&Store, KeyLocation); FETCH_PARTS]> =
-            self.batch.many.parts[parts].iter().filter_map(find).collect();
-        for stage in PrefetchStage::AFTER_SLOT {
-            locations.iter().for_each(|(store, location)| store.prefetch(*location, stage));
+    /// Prefetches the records of about [`FETCH_KEYS`] keys, from the part `first` on. Returns the number of those parts.
+    fn fetch_parts(&self, first: usize) -> usize {
+        let mut locations: SmallVec<[(&Store, KeyLocation); 2 * FETCH_KEYS]> = SmallVec::new();
+        let mut fetched = 0;
+        for part in &self.batch.many.parts[first..] {
+            if locations.len() >= FETCH_KEYS {
+                break;
+            }
+            if let Some(store) = self.groups.get(part.group).and_then(Group::store) {
+                let body = &self.batch.many.bodies[part.body.clone()];
+                prefetch_keys(store, body, |location| locations.push((store, location)));
+            }
+            fetched += 1;
         }
+        fetch_records(locations.iter().copied());
+        fetched
     }
 
     fn execute_parts(&mut self, parts: Range<usize>, now: Now) {
