@@ -30,6 +30,7 @@ pub mod limits;
 pub mod route;
 pub mod scan;
 pub mod server;
+mod slot_filter;
 mod transaction;
 mod upstream;
 

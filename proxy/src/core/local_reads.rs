@@ -11,10 +11,10 @@
 //!   is unanswered, so it overtakes none.
 
 use super::{Client, Gathering, Proxy};
+use crate::slot_filter::SlotFilter;
 use crate::upstream::Upstream;
 use core::ops::Range;
 use ringfort_resp::{Command, ReplyWriter};
-use ringfort_ring::Slot;
 use ringfort_session::internal::ClientMemory;
 use ringfort_session::slab::Slab;
 use ringfort_session::{Args, ClientCommand, FastCommand};
@@ -68,20 +68,6 @@ impl Runs {
             run.args.shrink_to(4 * RUN_COMMANDS_MAX);
             self.spares.push(Run { taken: 0, ..run });
         }
-    }
-}
-
-/// A set of slots that may report a false member, but misses none.
-#[derive(Default)]
-struct SlotFilter([u64; 16]);
-
-impl SlotFilter {
-    fn insert(&mut self, Slot(slot): Slot) {
-        self.0[usize::from(slot / 64 % 16)] |= 1 << (slot % 64);
-    }
-
-    fn may_contain(&self, Slot(slot): Slot) -> bool {
-        self.0[usize::from(slot / 64 % 16)] & 1 << (slot % 64) != 0
     }
 }
 

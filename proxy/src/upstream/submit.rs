@@ -40,6 +40,9 @@ impl Upstream {
         command: &ClientCommand<'_>,
         gathers: &mut Slab<Gathering>,
     ) -> Option<u16> {
+        if command.spec.is_write {
+            last_writes.add_slots(command);
+        }
         let sender = &mut Sender::new(client, last_writes);
         match route(command, self.map.as_ref()?.partitions) {
             Route::One(partition) => {
@@ -61,9 +64,12 @@ impl Upstream {
         }
     }
 
-    /// Whether one of a client's writes to the partition of `slot` is still in its lane.
+    /// Whether a client's write that may change `slot` may still be in its lane.
     #[inline]
     pub(crate) fn has_open_write(&self, slot: Slot, last_writes: &LastWrites) -> bool {
+        if !last_writes.may_change(slot) {
+            return false;
+        }
         let Some(PartitionId(p)) = self.map.as_ref().map(|map| map.partitions.of(slot)) else { return true };
         let last = last_writes.get(p);
         last != 0 && self.partitions[usize::from(p)].lane.has_open_write(last)

@@ -49,6 +49,41 @@ impl Hosted {
         key
     }
 
+    /// Like [`Self::key_led_by`], for a key in the partition of `key` but in another slot.
+    fn key_beside(&mut self, key: &str) -> String {
+        let (slot, group) = (slot_of(key.as_bytes()), self.group_of(0, key).id());
+        let is_beside = |other: &String| {
+            self.group_of(0, other).id() == group && slot_of(other.as_bytes()).0 % 1024 != slot.0 % 1024
+        };
+        let other = (0..).map(|n| format!("k{n}")).find(is_beside).unwrap();
+        assert_eq!(self.ask(&[&format!("SET {other} old")], |_| false), "+OK\r\n");
+        other
+    }
+
+    /// The reads that the first node's replicas have answered as leaders.
+    fn lease_reads(&self) -> u64 {
+        self.cluster.nodes[0].groups().map(|group| group.status().activity.lease_reads).sum()
+    }
+
+    /// Connects a client whose `write` is in its lane, and has not been sent to a node yet.
+    fn connect_with_open_write(&mut self, write: &str) -> ClientId {
+        let client = self.connect();
+        self.push(client, write);
+        self.proxy.turn_with(self.cluster.now_us, &mut self.cluster.nodes[0]);
+        client
+    }
+
+    /// Sends a pipeline, and runs the proxy and the first node without their link. Returns the number of keys that were
+    /// read locally.
+    fn read_without_link(&mut self, client: ClientId, commands: &[&str]) -> u64 {
+        let (before, now) = (self.lease_reads(), at(self.cluster.now_us));
+        self.send(client, commands);
+        self.proxy.turn_with(now.boot_us, &mut self.cluster.nodes[0]);
+        self.cluster.nodes[0].turn(&At(now)).unwrap();
+        self.proxy.turn_with(now.boot_us, &mut self.cluster.nodes[0]);
+        self.lease_reads() - before
+    }
+
     /// Runs the proxy and then the nodes for 1 ms. A node for which `is_off` holds gets no messages from its peers.
     fn step(&mut self, is_off: impl Fn(usize) -> bool) {
         let now = at(self.cluster.now_us);
@@ -220,6 +255,28 @@ fn a_pipeline_keeps_its_order_across_local_reads_and_lanes() {
             "$3\r\nold\r\n:4\r\n$4\r\noldx\r\n:5\r\n$5\r\noldxx\r\n"
         );
         assert_eq!(hosted.ask(&[&append, &get], |_| false), ":6\r\n$6\r\noldxxx\r\n");
+    }
+}
+
+#[test]
+fn an_open_write_moves_only_the_reads_of_its_slot_into_the_lane() {
+    let mut hosted = Hosted::new();
+    let key = hosted.key_led_by(0);
+    let other = hosted.key_beside(&key);
+    let client = hosted.connect_with_open_write(&format!("SET {key} new"));
+    assert_eq!(hosted.read_without_link(client, &[&format!("GET {other}"), &format!("GET {key}")]), 1);
+    assert_eq!(hosted.replies(client, |_| false), "+OK\r\n$3\r\nold\r\n$3\r\nnew\r\n");
+}
+
+#[test]
+fn an_open_write_without_a_single_slot_moves_all_reads_of_its_partitions_into_the_lanes() {
+    let mut hosted = Hosted::new();
+    let key = hosted.key_led_by(0);
+    let mset = format!("MSET {} new {key} new", hosted.key_beside(&key));
+    for (write, reply) in [(&*mset, "$3\r\nnew\r\n"), ("FLUSHALL", "$-1\r\n")] {
+        let client = hosted.connect_with_open_write(write);
+        assert_eq!(hosted.read_without_link(client, &[&format!("GET {key}")]), 0, "{write}");
+        assert_eq!(hosted.replies(client, |_| false), format!("+OK\r\n{reply}"));
     }
 }
 
