@@ -5,19 +5,24 @@
 //! prefetch their records together. It then answers each one straight from the input buffer ([`Session::answer_fast`])
 //! or takes it as a [`ClientCommand`] ([`Session::take_fast`]), and finishes with [`Session::end_run`].
 //!
+//! On a node's proxy port, a run may also hold an MGET or EXISTS of several keys ([`Session::look_ahead_with_slots`]).
+//!
 //! Only a node's workers take such runs, on both of the node's ports. A separate proxy calls `Session::next`, which uses
 //! the same test, `classify_fast`.
 
 use crate::clients::hot_keys::Sample;
 use crate::connection::{Connection, Silence};
+use crate::distributed::is_distributed;
 use crate::replies::recent_args;
-use crate::{Args, ClientCommand, Session, Slots, Ticket};
+use crate::{Args, ClientCommand, Host, Session, Slots, Ticket};
 use core::ops::Range;
 use ringfort_resp::decode::split_whole;
 use ringfort_resp::{Command, CommandSpec, Keys, ReplyWriter, Scope};
 use ringfort_ring::{Slot, slot_in};
 
 const FIRST_ARGUMENT: Keys = Keys { first: 1, last: 1, step: 1, count: 0 };
+/// Most keys of an MGET or EXISTS in a run. It bounds the work that is wasted if the last key is declined.
+const KEYS_MAX: usize = 64;
 
 /// A fast-path command that [`Session::look_ahead`] has found and the host has not taken yet.
 #[derive(Debug, Clone)]
@@ -26,6 +31,8 @@ pub struct FastCommand {
     pub spec: &'static CommandSpec,
     /// Hash slot of the command's key.
     pub slot: Slot,
+    /// The slots of all keys, if the command has several.
+    slots: Slots,
     /// Indices of the command's arguments among the ranges that [`Session::look_ahead`] filled in.
     args: Range<usize>,
     /// Offset in the input just past the command.
@@ -54,8 +61,9 @@ impl Connection {
 
     /// Samples a command that was answered in place. `bytes` counts the command and its reply.
     #[cold]
-    fn sample_fast(&self, args: Args<'_>, us: u64, bytes: usize) {
-        self.clients.sample(|| Sample { keys: vec![recent_args::shown_arg(args.get(1))], us, bytes });
+    fn sample_fast(&self, spec: &CommandSpec, args: Args<'_>, us: u64, bytes: usize) {
+        let keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| recent_args::shown_arg(args.get(i)));
+        self.clients.sample(|| Sample { keys: keys.collect(), us, bytes });
     }
 
     /// Returns the command's spec and its key's slot, or `None` if the command needs the general path.
@@ -73,6 +81,41 @@ impl Connection {
             return None;
         }
         Some((spec, slot_in(args.database, key)))
+    }
+
+    /// Like [`Self::classify_fast`], for an MGET or EXISTS of several keys. Appends the slot of each key to `key_slots`,
+    /// unless it returns `None`.
+    #[inline(never)]
+    fn classify_several_keys(
+        &mut self,
+        args: Args<'_>,
+        host: &dyn Host,
+        key_slots: &mut Vec<Slot>,
+    ) -> Option<(&'static CommandSpec, Slots)> {
+        let spec = self.look_up(args.get(0))?;
+        if !matches!(spec.command, Command::MGet | Command::Exists)
+            || !(2..=KEYS_MAX).contains(&args.rest().len())
+        {
+            return None;
+        }
+        if self.rights.as_ref().is_some_and(|rights| !args.rest().all(|key| rights.allow_at_once(spec, key)))
+        {
+            return None;
+        }
+        let start = key_slots.len();
+        key_slots.extend(args.rest().map(|key| slot_in(args.database, key)));
+        let first = key_slots[start];
+        let slots = if key_slots[start..].iter().all(|slot| *slot == first) {
+            Slots::One(first)
+        } else {
+            Slots::Many
+        };
+        // Under `atomic-multikey`, the command is a transaction.
+        if is_distributed(spec, slots, args, host) {
+            key_slots.truncate(start);
+            return None;
+        }
+        Some((spec, slots))
     }
 }
 
@@ -116,11 +159,56 @@ impl Session {
         ranges: &mut Vec<Range<usize>>,
         mut found: impl FnMut(FastCommand, &[u8]),
     ) {
+        self.scan_ahead(max, ranges, |connection, args, indices, end| {
+            let (spec, slot) = connection.classify_fast(args)?;
+            found(FastCommand { spec, slot, slots: Slots::One(slot), args: indices, end }, args.get(1));
+            Some(1)
+        });
+    }
+
+    /// Like [`Session::look_ahead`], but also finds an MGET or EXISTS of several keys, and stops once it has found
+    /// `keys_max` keys. Appends the slot of each key to `key_slots`, and passes `found` their indices.
+    #[doc(hidden)]
+    #[inline]
+    pub fn look_ahead_with_slots(
+        &mut self,
+        host: &dyn Host,
+        keys_max: usize,
+        ranges: &mut Vec<Range<usize>>,
+        key_slots: &mut Vec<Slot>,
+        mut found: impl FnMut(FastCommand, Range<usize>),
+    ) {
+        self.scan_ahead(keys_max, ranges, |connection, args, indices, end| {
+            let first = key_slots.len();
+            let (spec, slots) = match connection.classify_fast(args) {
+                Some((spec, slot)) => {
+                    key_slots.push(slot);
+                    (spec, Slots::One(slot))
+                }
+                None => connection.classify_several_keys(args, host, key_slots)?,
+            };
+            found(
+                FastCommand { spec, slot: key_slots[first], slots, args: indices, end },
+                first..key_slots.len(),
+            );
+            Some(key_slots.len() - first)
+        });
+    }
+
+    /// Passes `visit` each of the next commands, with the indices of its arguments in `ranges` and the offset of its end.
+    /// `visit` returns the command's number of keys, or `None` if it does not qualify.
+    #[inline(always)]
+    fn scan_ahead(
+        &mut self,
+        keys_max: usize,
+        ranges: &mut Vec<Range<usize>>,
+        mut visit: impl FnMut(&mut Connection, Args<'_>, Range<usize>, usize) -> Option<usize>,
+    ) {
         if !self.can_use_fast_path() {
             return;
         }
-        let mut start = self.start;
-        for _ in 0..max {
+        let (mut start, mut keys) = (self.start, 0);
+        while keys < keys_max {
             let first = ranges.len();
             // The run ends at the first command that is incomplete or does not qualify; the general path handles that
             // one.
@@ -134,8 +222,8 @@ impl Session {
                 is_acceptable: false,
                 has_rights: false,
             };
-            let Some((spec, slot)) = self.connection.classify_fast(args) else { break };
-            found(FastCommand { spec, slot, args: first..ranges.len(), end }, args.get(1));
+            let Some(count) = visit(&mut self.connection, args, first..ranges.len(), end) else { break };
+            keys += count;
             start = end;
         }
     }
@@ -169,7 +257,7 @@ impl Session {
             if is_answered {
                 connection.count(fast.spec, us, out[start..].strip_prefix(b"-"));
                 if connection.clients.is_sample_due() {
-                    connection.sample_fast(args, us, fast.end - command_start + out.len() - start);
+                    connection.sample_fast(fast.spec, args, us, fast.end - command_start + out.len() - start);
                 }
             } else {
                 // Free whatever capacity the abandoned attempt added.
@@ -196,7 +284,7 @@ impl Session {
             is_acceptable: false,
             has_rights: false,
         };
-        self.client_command(Ticket(0), fast.spec, Slots::One(fast.slot), args)
+        self.client_command(Ticket(0), fast.spec, fast.slots, args)
     }
 
     /// Takes the next command as [`Session::next`] would, except that it cannot be put back.
@@ -217,7 +305,7 @@ impl Session {
         let asked = self.connection.record_command(fast.spec, whole, args, &mut self.recent_args);
         self.replies.check_set_options(fast.spec, args);
         let ticket = self.replies.expect_one(asked);
-        self.client_command(ticket, fast.spec, Slots::One(fast.slot), args)
+        self.client_command(ticket, fast.spec, fast.slots, args)
     }
 
     /// Finishes a run. `last` is the last command that was answered or taken.

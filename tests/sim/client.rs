@@ -292,6 +292,11 @@ impl Workload {
                 client.last_tokens.insert(key, token);
                 Request::Append(key, token)
             }
+            77..80 if is_proxy => {
+                let n = rng.below(LISTS);
+                let keys = [Key::Register(n % REGISTERS), Key::List(n)];
+                Request::MGetOwn(keys, client.last_tokens.get(&keys[1]).copied())
+            }
             74..80 => {
                 let key = Key::List(rng.below(LISTS));
                 Request::GetOwn(key, client.last_tokens.get(&key).copied())

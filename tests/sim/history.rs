@@ -95,6 +95,8 @@ pub(crate) enum Request {
     Get(Key),
     /// Reads a list. The token is the last one that this connection appended to it.
     GetOwn(Key, Option<Token>),
+    /// Reads a register and then a list with one MGET. The token is as in `GetOwn`.
+    MGetOwn([Key; 2], Option<Token>),
     Set(Key, u64),
     SetExpiring(Key, u64),
     Incr(Key),
@@ -174,6 +176,10 @@ impl Request {
                 args.push("MGET".to_owned());
                 args.extend(keys.iter().map(|k| k.name(is_hot)));
             }
+            Self::MGetOwn(keys, _) => {
+                args.push("MGET".to_owned());
+                args.extend(keys.map(|k| k.name(is_hot)));
+            }
             Self::MSet(pairs) => {
                 args.push("MSET".to_owned());
                 args.extend(pairs.iter().flat_map(|(k, v)| [k.name(is_hot), v.to_string()]));
@@ -200,6 +206,7 @@ impl Request {
         match self {
             Self::Get(k)
             | Self::GetOwn(k, _)
+            | Self::MGetOwn([k, _], _)
             | Self::Set(k, _)
             | Self::SetExpiring(k, _)
             | Self::Incr(k)
@@ -297,12 +304,15 @@ impl History {
         let span = Span { invoke, ret: if answer.is_some() { now } else { NEVER } };
         let strange = || format!("{ask:?} was answered {answer:?}");
         match (ask, answer) {
-            (Request::Get(_) | Request::GetOwn(..) | Request::MGet(_), None) => {}
+            (Request::Get(_) | Request::GetOwn(..) | Request::MGet(_) | Request::MGetOwn(..), None) => {}
             (Request::GetOwn(key, token), Some(Answer::Values(values))) if values.len() == 1 => {
-                self.record_read(*key, values[0].as_deref(), span)?;
-                let list = self.lists.entry(*key).or_default();
-                let seen = list.reads.last().map_or(0, |r| r.0.len());
-                list.own.extend(token.map(|token| (token, seen)));
+                self.record_own_read(*key, *token, values[0].as_deref(), span)?;
+            }
+            (Request::MGetOwn([register, list], token), Some(Answer::Values(values)))
+                if values.len() == 2 =>
+            {
+                self.record_read(*register, values[0].as_deref(), span)?;
+                self.record_own_read(*list, *token, values[1].as_deref(), span)?;
             }
             (Request::Get(key), Some(Answer::Values(values))) if values.len() == 1 => {
                 self.record_read(*key, values[0].as_deref(), span)?;
@@ -373,6 +383,21 @@ impl History {
             }
             _ => return Err(strange()),
         }
+        Ok(())
+    }
+
+    /// Records the read of a list, which must show the `token` that its connection has appended before.
+    fn record_own_read(
+        &mut self,
+        key: Key,
+        token: Option<Token>,
+        value: Option<&[u8]>,
+        span: Span,
+    ) -> Result<(), String> {
+        self.record_read(key, value, span)?;
+        let list = self.lists.entry(key).or_default();
+        let seen = list.reads.last().map_or(0, |r| r.0.len());
+        list.own.extend(token.map(|token| (token, seen)));
         Ok(())
     }
 

@@ -166,10 +166,11 @@ fn run_until_seen(mut seeds: impl Iterator<Item = u64>, len: u64, events: &[Even
 
 #[test]
 fn seeds() {
-    let events: [Event; 16] = [
+    let events: [Event; 17] = [
         ("a read that a follower answered", |report| report.follower_reads),
         ("a follower's read for its node's proxy", |report| report.local_follower_reads),
         ("a read that a proxy's node declined", |report| report.local_reads_declined),
+        ("both outcomes of a local MGET", |report| report.local_mgets.min(report.local_mgets_declined)),
         ("a worker that came to rest", |report| report.rests),
         ("an answered part of a bundle", |report| report.parts_answered),
         ("a declined part of a bundle", |report| report.parts_declined),

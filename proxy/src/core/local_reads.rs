@@ -1,26 +1,27 @@
-//! Lets a proxy inside a node answer single-key reads from that node's replicas.
+//! Lets a proxy inside a node answer reads from that node's replicas: those of one key, and MGET and EXISTS.
 //!
 //! A client's next [fast-path](ringfort_session::FastCommand) commands form a *run*. Its reads go to the
 //! [`LocalReplicas`] as one batch, and the run stays in the client's input until that batch is ready. Then its commands
 //! are taken in order: a read is answered straight into the output, and a write, or a read that the replica declines,
-//! goes into its lane.
+//! goes into its lane. A read of several keys is answered or declined as a whole.
 //!
 //! # Invariants
 //! - A client with a run decodes nothing else, so no later command overtakes a local read.
-//! - A read is local only if no earlier command of its client on that slot is in a lane, and no earlier script
-//!   is unanswered, so it overtakes none.
+//! - A read is local only if no earlier command of its client on any of its slots is in a lane, and no earlier
+//!   script is unanswered, so it overtakes none.
 
 use super::{Client, Gathering, Proxy};
 use crate::slot_filter::SlotFilter;
 use crate::upstream::Upstream;
 use core::ops::Range;
 use ringfort_resp::{Command, ReplyWriter};
+use ringfort_ring::Slot;
 use ringfort_session::internal::ClientMemory;
 use ringfort_session::slab::Slab;
 use ringfort_session::{Args, ClientCommand, FastCommand};
 
-/// Most commands in a run: about as many GETs as one read from a socket brings. Each run waits for one round trip.
-const RUN_COMMANDS_MAX: usize = 512;
+/// Keys at which a run ends: about as many GETs as one read from a socket brings. Each run waits for one round trip.
+const RUN_KEYS_MAX: usize = 512;
 /// Most finished runs that are kept for their allocations.
 const SPARES_MAX: usize = 64;
 
@@ -40,6 +41,26 @@ pub trait LocalReplicas {
     /// Answers the read that was added as number `index`, from 0, to the batch that [`Self::take_ready`] returned last.
     /// Returns `false`, with nothing written, if its leader must answer.
     fn answer_read(&mut self, index: usize, args: Args<'_>, reply: &mut ReplyWriter<'_>) -> bool;
+
+    /// Adds an MGET or EXISTS to the open batch, as one read for each key; `slots` has their slots. Returns `false`, and
+    /// adds nothing, if any key is better sent to its leader.
+    #[doc(hidden)]
+    fn add_keys(&mut self, _read: &ClientCommand<'_>, _slots: &[Slot]) -> bool {
+        false
+    }
+
+    /// Like [`Self::answer_read`], for a command that [`Self::add_keys`] has added from number `first` on. Its keys of
+    /// one partition are read from one state.
+    #[doc(hidden)]
+    fn answer_keys(
+        &mut self,
+        _first: usize,
+        _command: Command,
+        _args: Args<'_>,
+        _reply: &mut ReplyWriter<'_>,
+    ) -> bool {
+        false
+    }
 }
 
 /// The runs that wait for their batches, by tag.
@@ -53,19 +74,30 @@ pub(super) struct Runs {
 struct Run {
     client: u64,
     since_us: u64,
-    /// Each command, and whether it is a read in the batch.
-    commands: Vec<(FastCommand, bool)>,
+    commands: Vec<RunCommand>,
     args: Vec<Range<usize>>,
+    /// The slot of each key of the commands.
+    slots: Vec<Slot>,
     /// Number of leading `commands` that are answered or in their lanes.
     taken: usize,
+}
+
+#[derive(Debug)]
+struct RunCommand {
+    fast: FastCommand,
+    /// The indices of the command's keys in [`Run::slots`].
+    keys: Range<usize>,
+    /// Whether the command is a read in the batch.
+    is_local: bool,
 }
 
 impl Runs {
     fn reuse(&mut self, mut run: Run) {
         if self.spares.len() < SPARES_MAX {
             run.commands.clear();
+            run.slots.clear();
             run.args.clear();
-            run.args.shrink_to(4 * RUN_COMMANDS_MAX);
+            run.args.shrink_to(4 * RUN_KEYS_MAX);
             self.spares.push(Run { taken: 0, ..run });
         }
     }
@@ -100,15 +132,20 @@ impl Proxy {
         };
         client.forget_answered_writes();
         let mut run = self.runs.spares.pop().unwrap_or_default();
-        client
-            .session
-            .look_ahead(RUN_COMMANDS_MAX, &mut run.args, |fast, _| run.commands.push((fast, false)));
+        let Run { commands, args, slots, .. } = &mut run;
+        client.session.look_ahead_with_slots(&self.upstream, RUN_KEYS_MAX, args, slots, |fast, keys| {
+            commands.push(RunCommand { fast, keys, is_local: false });
+        });
         let (mut has_reads, mut may_roam) = (false, None);
-        for (fast, is_local) in &mut run.commands {
+        for RunCommand { fast, keys, is_local } in &mut run.commands {
+            let slots = &run.slots[keys.clone()];
             // A script that roams runs later, on any keys, and a local read would overtake it unnoticed.
-            *is_local = client.may_read_locally(fast, &self.upstream)
+            *is_local = client.may_read_locally(fast, slots, &self.upstream)
                 && !*may_roam.get_or_insert_with(|| client.session.may_roam())
-                && replicas.add_read(&client.session.peek_fast(fast, &run.args));
+                && match (client.session.peek_fast(fast, &run.args), slots) {
+                    (read, [_]) => replicas.add_read(&read),
+                    (read, _) => replicas.add_keys(&read, slots),
+                };
             has_reads |= *is_local;
             if !has_reads {
                 let is_taken =
@@ -139,22 +176,26 @@ impl Proxy {
             let (mut in_lanes, mut index) = (SlotFilter::default(), 0);
             // MONITOR or CLIENT PAUSE may have started meanwhile.
             let commands = if client.session.can_use_fast_path() { &run.commands[run.taken..] } else { &[] };
-            for (fast, is_local) in commands {
+            for RunCommand { fast, keys, is_local } in commands {
                 // A session that has ended has dropped its input, and with it the run's arguments.
                 if !client.wants_next() {
                     break;
                 }
+                let slots = &run.slots[keys.clone()];
                 let is_answered = *is_local
-                    && !in_lanes.may_contain(fast.slot)
-                    && client.session.answer_fast(fast, &run.args, waited_us, |args, reply| {
-                        replicas.answer_read(index, args, reply)
+                    && !slots.iter().any(|slot| in_lanes.may_contain(*slot))
+                    && client.session.answer_fast(fast, &run.args, waited_us, |args, reply| match slots {
+                        [_] => replicas.answer_read(index, args, reply),
+                        _ => replicas.answer_keys(index, fast.spec.command, args, reply),
                     });
-                index += usize::from(*is_local);
+                if *is_local {
+                    index += slots.len();
+                }
                 if !is_answered {
                     if !client.submit_fast(id, (fast, &run.args), &mut self.upstream, &mut self.gatherings) {
                         break;
                     }
-                    in_lanes.insert(fast.slot);
+                    slots.iter().for_each(|slot| in_lanes.insert(*slot));
                 }
                 run.taken += 1;
             }
@@ -169,17 +210,17 @@ impl Proxy {
 impl Client {
     /// Whether a command is a read that any replica can answer, and that has no earlier command to wait for.
     #[inline]
-    fn may_read_locally(&self, fast: &FastCommand, upstream: &Upstream) -> bool {
+    fn may_read_locally(&self, fast: &FastCommand, slots: &[Slot], upstream: &Upstream) -> bool {
         // TOUCH is meant for the leader's eviction, and only the leader knows who waits for a lock.
         let needs_leader =
             matches!(fast.spec.command, Command::Touch | Command::LockFence | Command::LockInfo);
         !fast.spec.is_write
             && !needs_leader
-            && !self.reads.has(fast.slot)
-            && !upstream.has_open_write(fast.slot, &self.last_writes)
+            && !slots.iter().any(|slot| self.reads.has(*slot))
+            && !slots.iter().any(|slot| upstream.has_open_write(*slot, &self.last_writes))
     }
 
-    /// Puts the next command into its lane. Returns `false` if it is a write that has to wait for an earlier read.
+    /// Puts the next command into its lanes or bundles. Returns `false` if it is a write that has to wait for an earlier read.
     fn submit_fast(
         &mut self,
         id: u64,
@@ -203,8 +244,8 @@ impl Client {
     }
 
     fn end_run(&mut self, run: &Run) {
-        if let Some((last, _)) = run.commands[..run.taken].last() {
-            self.session.end_run(last);
+        if let Some(last) = run.commands[..run.taken].last() {
+            self.session.end_run(&last.fast);
         }
     }
 }

@@ -4,11 +4,14 @@
 //! needs only the lease. For a partition that it follows, the batch waits for the leader's [index](read_index). The reads
 //! of other workers' partitions [cross](crossing) to those workers, where they wait as batches of their own.
 //!
+//! An MGET or EXISTS is [one read for each key](several_keys).
+//!
 //! A read is tried once. If it is declined, the proxy sends it to the leader, so no failure needs handling here beyond a
 //! bound on the wait.
 
 mod crossing;
 mod read_index;
+mod several_keys;
 
 use super::WorkerCore;
 use crate::clock::Now;
@@ -163,23 +166,19 @@ impl Batch {
 
 impl<D: Disk> LocalReplicas for WorkerCore<D> {
     fn add_read(&mut self, read: &ClientCommand<'_>) -> bool {
-        let (Some(map), Slots::One(slot)) = (&self.ports.map, read.slots) else { return false };
-        let partition = map.partitions.of(slot);
-        let owner = worker_of(GroupId::of(partition), self.shared.workers);
-        if owner == self.options.worker {
-            return self.add_own_read(
-                read.spec,
-                slot,
-                Name { key: read.args.get(1), database: read.database() },
-            );
+        let Slots::One(slot) = read.slots else { return false };
+        let name = Name { key: read.args.get(1), database: read.database() };
+        match self.other_owner(slot) {
+            None => self.add_own_read(read.spec, slot, name),
+            Some(owner) => {
+                let is_added = self.add_other_read(slot);
+                if is_added {
+                    let LocalReads { crossing, open, .. } = &mut self.local_reads;
+                    crossing.add(owner, open.reads.len() - 1, |out| read.encode(out));
+                }
+                is_added
+            }
         }
-        let is_seated = self.local_reads.is_seated(partition, map, &self.options.node);
-        if is_seated {
-            let LocalReads { crossing, open, .. } = &mut self.local_reads;
-            crossing.add(owner, open.reads.len(), read);
-            open.reads.push(Read::Elsewhere(None));
-        }
-        is_seated
     }
 
     fn submit_reads(&mut self, tag: u64) {
@@ -200,6 +199,52 @@ impl<D: Disk> LocalReplicas for WorkerCore<D> {
     }
 
     fn answer_read(&mut self, index: usize, args: Args<'_>, reply: &mut ReplyWriter<'_>) -> bool {
+        self.answer_ready_read(index, args.rest(), reply)
+    }
+
+    fn add_keys(&mut self, read: &ClientCommand<'_>, slots: &[Slot]) -> bool {
+        self.add_several_keys(read, slots)
+    }
+
+    fn answer_keys(
+        &mut self,
+        first: usize,
+        command: Command,
+        args: Args<'_>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> bool {
+        self.answer_several_keys(first, command, args, reply)
+    }
+}
+
+impl<D: Disk> WorkerCore<D> {
+    /// The worker that owns the partition of `slot`, unless that is this one.
+    #[inline]
+    fn other_owner(&self, slot: Slot) -> Option<u16> {
+        let partition = self.ports.map.as_ref()?.partitions.of(slot);
+        Some(worker_of(GroupId::of(partition), self.shared.workers))
+            .filter(|owner| *owner != self.options.worker)
+    }
+
+    /// Adds the place for another worker's reply to the open batch, unless this node has no replica for `slot`.
+    #[inline]
+    fn add_other_read(&mut self, slot: Slot) -> bool {
+        let Some(map) = &self.ports.map else { return false };
+        let is_seated = self.local_reads.is_seated(map.partitions.of(slot), map, &self.options.node);
+        if is_seated {
+            self.local_reads.open.reads.push(Read::Elsewhere(None));
+        }
+        is_seated
+    }
+
+    /// Answers the read with this index in the first ready batch. `args` lacks the command's name.
+    #[inline(always)]
+    fn answer_ready_read<'a>(
+        &mut self,
+        index: usize,
+        args: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
+        reply: &mut ReplyWriter<'_>,
+    ) -> bool {
         let Some(batch) = self.local_reads.ready.front() else { return false };
         match batch.reads.get(index) {
             Some(&Read::Here(read)) => {
@@ -207,7 +252,7 @@ impl<D: Disk> LocalReplicas for WorkerCore<D> {
                 if batch.fetched <= index {
                     fetch_ahead(self.local_reads.ready.iter_mut(), index, |group| self.groups.get(group));
                 }
-                self.execute_local_read(read, request, args.rest(), reply)
+                self.execute_local_read(read, request, args, reply)
             }
             Some(Read::Elsewhere(Some(range))) => {
                 reply.raw(&batch.bytes[range.clone()]);
@@ -216,9 +261,7 @@ impl<D: Disk> LocalReplicas for WorkerCore<D> {
             Some(Read::Elsewhere(None)) | None => false,
         }
     }
-}
 
-impl<D: Disk> WorkerCore<D> {
     /// Adds a read of one of this worker's partitions to the open batch, unless it is better sent to the leader.
     #[inline]
     fn add_own_read(&mut self, spec: &CommandSpec, slot: Slot, name: Name<'_>) -> bool {

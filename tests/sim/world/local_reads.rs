@@ -7,12 +7,13 @@
 use super::World;
 use crate::options::PARTITIONS;
 use ringfort::log::MemDisk;
-use ringfort::shard::invariants::{CheckResult, current_read};
+use ringfort::shard::invariants::current_read;
 use ringfort::worker::WorkerCore;
 use ringfort_proxy::LocalReplicas;
-use ringfort_resp::ReplyWriter;
+use ringfort_resp::{Command, ReplyWriter};
+use ringfort_ring::Slot;
 use ringfort_session::{Args, ClientCommand, Slots};
-use ringfort_wire::GroupId;
+use ringfort_wire::{GroupId, level};
 use std::collections::BTreeMap;
 
 /// The node in whose first worker the first proxy runs, in three runs of seven.
@@ -50,16 +51,55 @@ struct CheckedReplicas<'a> {
     batches: &'a mut LocalBatches,
     commits: [(u32, u64); PARTITIONS as usize],
     report: &'a mut super::Report,
-    result: CheckResult,
+    result: Result<(), String>,
+}
+
+fn group_of(slot: Slot) -> GroupId {
+    GroupId(slot.0 / (ringfort_ring::SLOTS / PARTITIONS) + 1)
+}
+
+impl CheckedReplicas<'_> {
+    /// Records the arrival of a read, if the node has added it. A worker must add one whose partitions it leads, or the
+    /// read would cause a request.
+    fn record_added(&mut self, read: &ClientCommand<'_>, slots: &[Slot], is_added: bool) {
+        let groups = slots.iter().map(|slot| group_of(*slot));
+        let Some(core) = &self.core else { return };
+        let is_led = |id| core.group(id).is_some_and(|group| group.raft().is_leader());
+        if is_added {
+            self.batches.open.extend(groups.map(|id| (id, self.commits[usize::from(id.0 - 1)])));
+        } else if read.spec.feature_level <= level::FIRST && groups.clone().all(is_led) {
+            self.result =
+                Err(format!("{} of {slots:?} goes to the lanes on the leader itself", read.spec.name));
+        }
+    }
+
+    /// Checks the state from which the read with this index was answered.
+    fn check_answered(&mut self, index: usize) {
+        let (id, (incarnation, commit)) = self.batches.answering[index];
+        let Some(group) = self.core.as_ref().and_then(|core| core.group(id)) else {
+            self.report.local_reads_crossed += 1;
+            return;
+        };
+        self.report.local_follower_reads += u64::from(!group.raft().is_leader());
+        if group.incarnation() == incarnation && self.result.is_ok() {
+            self.result =
+                current_read(id, group.raft().applied_index(), commit).map_err(|law| law.to_string());
+        }
+    }
 }
 
 impl LocalReplicas for CheckedReplicas<'_> {
     fn add_read(&mut self, read: &ClientCommand<'_>) -> bool {
         let is_added = self.core.as_mut().is_some_and(|core| core.add_read(read));
-        if let (true, Slots::One(slot)) = (is_added, read.slots) {
-            let p = slot.0 / (ringfort_ring::SLOTS / PARTITIONS);
-            self.batches.open.push((GroupId(p + 1), self.commits[usize::from(p)]));
+        if let Slots::One(slot) = read.slots {
+            self.record_added(read, &[slot], is_added);
         }
+        is_added
+    }
+
+    fn add_keys(&mut self, read: &ClientCommand<'_>, slots: &[Slot]) -> bool {
+        let is_added = self.core.as_mut().is_some_and(|core| core.add_keys(read, slots));
+        self.record_added(read, slots, is_added);
         is_added
     }
 
@@ -84,21 +124,33 @@ impl LocalReplicas for CheckedReplicas<'_> {
     }
 
     fn answer_read(&mut self, index: usize, args: Args<'_>, reply: &mut ReplyWriter<'_>) -> bool {
-        let (Some(core), Some(&(id, (incarnation, commit)))) =
-            (&mut self.core, self.batches.answering.get(index))
-        else {
+        let Some(core) = self.core.as_mut().filter(|_| index < self.batches.answering.len()) else {
             return false;
         };
         let is_answered = core.answer_read(index, args, reply);
-        match (is_answered, core.group(id)) {
-            (false, _) => self.report.local_reads_declined += 1,
-            (true, None) => self.report.local_reads_crossed += 1,
-            (true, Some(group)) => {
-                self.report.local_follower_reads += u64::from(!group.raft().is_leader());
-                if group.incarnation() == incarnation && self.result.is_ok() {
-                    self.result = current_read(id, group.raft().applied_index(), commit);
-                }
-            }
+        match is_answered {
+            true => self.check_answered(index),
+            false => self.report.local_reads_declined += 1,
+        }
+        is_answered
+    }
+
+    fn answer_keys(
+        &mut self,
+        first: usize,
+        command: Command,
+        args: Args<'_>,
+        reply: &mut ReplyWriter<'_>,
+    ) -> bool {
+        let Some(core) = self.core.as_mut().filter(|_| first < self.batches.answering.len()) else {
+            return false;
+        };
+        let is_answered = core.answer_keys(first, command, args, reply);
+        if is_answered {
+            self.report.local_mgets += 1;
+            (first..first + args.rest().len()).for_each(|index| self.check_answered(index));
+        } else {
+            self.report.local_mgets_declined += 1;
         }
         is_answered
     }

@@ -88,6 +88,9 @@ pub(crate) struct Report {
     pub(crate) local_follower_reads: u64,
     pub(crate) local_reads_crossed: u64,
     pub(crate) local_reads_declined: u64,
+    /// Reads of several keys that a proxy's node answered. The next field counts those that it declined.
+    pub(crate) local_mgets: u64,
+    pub(crate) local_mgets_declined: u64,
     /// Parts of bundles that were answered. The next field counts those that were declined.
     pub(crate) parts_answered: u64,
     pub(crate) parts_declined: u64,
@@ -186,6 +189,8 @@ impl Report {
             ("local_follower_reads", self.local_follower_reads),
             ("local_reads_crossed", self.local_reads_crossed),
             ("local_reads_declined", self.local_reads_declined),
+            ("local_mgets", self.local_mgets),
+            ("local_mgets_declined", self.local_mgets_declined),
             ("parts_answered", self.parts_answered),
             ("parts_declined", self.parts_declined),
             ("rests", self.rests),
@@ -289,6 +294,8 @@ impl Report {
         self.local_follower_reads += other.local_follower_reads;
         self.local_reads_crossed += other.local_reads_crossed;
         self.local_reads_declined += other.local_reads_declined;
+        self.local_mgets += other.local_mgets;
+        self.local_mgets_declined += other.local_mgets_declined;
         self.parts_answered += other.parts_answered;
         self.parts_declined += other.parts_declined;
         self.rests += other.rests;

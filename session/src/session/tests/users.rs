@@ -259,6 +259,26 @@ fn a_restricted_user_stays_on_the_fast_path_until_it_changes() {
 }
 
 #[test]
+fn a_read_of_several_keys_joins_a_run_only_with_the_right_to_each() {
+    let cases = [
+        ("MGET a:1 r:1", 2),
+        ("EXISTS a:1 a:2 a:3", 0),
+        ("MGET a:1 b", 0),
+        ("MGET b a:1", 0),
+        ("MGET a:1 w:1", 0),
+    ];
+    for (line, keys) in cases {
+        let mut pair = Pair::with_user("+@all -exists ~a:* %R~r:* %W~w:*");
+        assert_eq!(pair.say(USER, "ACL WHOAMI"), "$1\r\nu\r\n");
+        let (session, mut input, mut slots) = (&mut pair.sessions[USER], Vec::new(), Vec::new());
+        write_command(&line.split(' ').collect::<Vec<_>>(), &mut input);
+        session.push_input(&input);
+        session.look_ahead_with_slots(&proxy(), 9, &mut Vec::new(), &mut slots, |_, _| ());
+        assert_eq!(slots.len(), keys, "{line}");
+    }
+}
+
+#[test]
 fn exec_judges_again_and_gives_scripts_the_rights() {
     let mut pair = Pair::with_user("+@all -sort_ro ~{t}*");
     assert!(pair.say(USER, "MULTI\r\nGET b\r\nEXEC").ends_with("because of previous errors.\r\n"));

@@ -9,7 +9,6 @@ use crate::shard::machine::parse;
 use crate::worker::exchange::Item;
 use ringfort_resp::ReplyWriter;
 use ringfort_ring::slot_in;
-use ringfort_session::ClientCommand;
 use ringfort_store::Name;
 use ringfort_wire::frame::Reader;
 
@@ -29,13 +28,14 @@ pub(super) struct Crossing {
 }
 
 impl Crossing {
-    pub(super) fn add(&mut self, worker: u16, index: usize, read: &ClientCommand<'_>) {
+    /// Adds the read with this index in the open batch. `encode` appends its command.
+    pub(super) fn add(&mut self, worker: u16, index: usize, encode: impl FnOnce(&mut Vec<u8>)) {
         let at = usize::from(worker);
         if self.parts.len() <= at {
             self.parts.resize_with(at + 1, Vec::new);
         }
         put_part(&mut self.parts[at], index as u16, |out| {
-            read.encode(out);
+            encode(out);
             true
         });
     }

@@ -1,5 +1,7 @@
 //! A proxy inside the first of three nodes.
 
+mod several_keys;
+
 use super::*;
 use ringfort_proxy::{ClientId, LinkId, Proxy};
 use ringfort_ring::slot_of;
@@ -16,7 +18,11 @@ struct Hosted {
 
 impl Hosted {
     fn new() -> Self {
-        let map = ClusterMap { feature_level: FEATURE_LEVEL, ..sample_map() };
+        Self::with_map(sample_map())
+    }
+
+    fn with_map(map: ClusterMap) -> Self {
+        let map = ClusterMap { feature_level: FEATURE_LEVEL, ..map };
         let mut cluster = Cluster::new(&map, 1_000_000);
         cluster.run(2_000_000, |_| false);
         let mut proxy = Proxy::new(1, 5_000_000, Clients::new(1).worker(0));
