@@ -250,8 +250,31 @@ impl Proxied {
             self.proxy_receives();
             self.proxy_turn();
         }
-        assert_eq!(self.proxy.take_touched().len(), pipelines.len());
-        for &client in &self.clients[..pipelines.len()] {
+        self.take_replies(pipelines.len(), reply_bytes);
+    }
+
+    /// Like [`Self::ask_together`], with the proxy inside the node, as on its proxy port.
+    #[doc(hidden)]
+    pub fn ask_on_proxy_port(&mut self, pipelines: &[impl AsRef<[u8]>], reply_bytes: usize) {
+        for (&client, pipeline) in self.clients.iter().zip(pipelines) {
+            self.proxy.client_data(client, pipeline.as_ref());
+        }
+        loop {
+            self.proxy.turn_with(NOW.boot_us, &mut self.cluster.nodes[0]);
+            self.take_requests();
+            if self.to_node.is_empty() && !self.cluster.nodes[0].wants_turn() {
+                return self.take_replies(pipelines.len(), reply_bytes);
+            }
+            self.node_answers();
+            self.proxy_receives();
+        }
+    }
+
+    /// Consumes the replies of the first `count` clients.
+    #[inline]
+    fn take_replies(&mut self, count: usize, reply_bytes: usize) {
+        assert_eq!(self.proxy.take_touched().len(), count);
+        for &client in &self.clients[..count] {
             assert_eq!(self.proxy.client_output(client).len(), reply_bytes);
             self.proxy.client_sent(client, reply_bytes);
         }
@@ -259,6 +282,10 @@ impl Proxied {
 
     fn proxy_turn(&mut self) {
         self.proxy.turn(NOW.boot_us);
+        self.take_requests();
+    }
+
+    fn take_requests(&mut self) {
         for link in self.proxy.links_with_output() {
             assert_eq!(link, self.link, "there is one");
             self.proxy.take_link_output(link, &mut self.to_node);

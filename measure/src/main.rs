@@ -47,6 +47,7 @@ fn paths() {
     hot_keys();
     scripts();
     users(clients, pipeline);
+    proxy_port(clients, pipeline);
 }
 
 /// Parses the number that follows the flag `name`, or returns `default` if the flag is absent.
@@ -221,6 +222,24 @@ fn proxy(clients: usize, len: usize) {
             });
         }
     }
+}
+
+/// Measures a node together with its own proxy.
+fn proxy_port(clients: usize, len: usize) {
+    let mut proxied = Proxied::with_clients(1, clients);
+    let mut measure = |name: String, pipelines: Pipelines| {
+        path(&format!("proxy port, {name}"), || {
+            for turn in pipelines.requests.chunks(clients) {
+                proxied.ask_on_proxy_port(turn, pipelines.reply_bytes);
+            }
+        });
+    };
+    for (spread, partitions) in SPREADS {
+        measure(format!("a key of MSET, {len} keys of {partitions}"), Pipelines::msets_of(spread, len));
+        measure(format!("a key of MGET, {len} keys of {partitions}"), Pipelines::mgets_of(spread, len));
+        measure(format!("GET, {len} keys of {partitions}"), Pipelines::gets_of(spread, len));
+    }
+    measure(format!("GET behind a SET, {len} slots of one partition"), Pipelines::gets_behind_a_set(len));
 }
 
 /// Measures GET on the same connections, first as `default` and then as a user with three key patterns.

@@ -69,6 +69,28 @@ impl Pipelines {
         Self { requests, reply_bytes: b"+OK\r\n".len() }
     }
 
+    /// GETs of keys in `len` slots of one partition. Each pipeline starts with a SET in place of its first GET. The
+    /// keys of the GETs do not exist.
+    #[doc(hidden)]
+    pub fn gets_behind_a_set(len: usize) -> Self {
+        let is_in_first_partition = |tag: &String| ringfort_ring::slot_of(tag.as_bytes()).0 < 256;
+        let tags: Vec<String> =
+            (0..).map(|n| format!("{n:05}")).filter(is_in_first_partition).take(len).collect();
+        let pipeline = |number: usize| {
+            let mut out = Vec::new();
+            for (i, tag) in tags.iter().enumerate() {
+                let key = format!("{{{tag}}}:{number:08}");
+                match i {
+                    0 => write_command(&[b"SET", key.as_bytes(), &VALUE], &mut out),
+                    _ => write_command(&[b"GET", key.as_bytes()], &mut out),
+                }
+            }
+            out
+        };
+        let reply_bytes = b"+OK\r\n".len() + (len - 1) * b"$-1\r\n".len();
+        Self { requests: (0..KEYS / len).map(pipeline).collect(), reply_bytes }
+    }
+
     /// SETs of all keys of one slot. Each pipeline is one transaction of `len` SETs.
     pub fn transactions_of(len: usize) -> Self {
         let sets = Self::sets_of(Spread::One, len);
