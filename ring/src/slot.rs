@@ -162,30 +162,34 @@ pub fn slot_in(database: u8, key: &[u8]) -> Slot {
     unsharded_slot(database).unwrap_or_else(|| slot_of(key))
 }
 
-/// Maximum length of a key that [`hash_tag`] first checks with [`has_byte`], because `memchr` takes longer to start up.
+/// Most bytes that [`position`] searches itself, because `memchr` takes longer to start up.
 const SHORT_KEY_BYTES: usize = 64;
 
-/// Whether `byte` occurs in `bytes`. Checks eight bytes at a time.
-fn has_byte(bytes: &[u8], byte: u8) -> bool {
+/// The index of the first `byte` in `bytes`.
+#[inline(always)]
+fn position(bytes: &[u8], byte: u8) -> Option<usize> {
     const ONES: u64 = u64::from_ne_bytes([1; 8]);
+    if bytes.len() > SHORT_KEY_BYTES {
+        return memchr::memchr(byte, bytes);
+    }
     let (words, rest) = bytes.as_chunks::<8>();
-    // After the xor, a matching byte is zero. Subtracting 1 from each byte sets a top bit that was clear only if some
-    // byte was zero.
-    let is_in = |word: &[u8; 8]| {
-        let differing = u64::from_ne_bytes(*word) ^ (ONES * u64::from(byte));
-        differing.wrapping_sub(ONES) & !differing & (ONES << 7) != 0
-    };
-    words.iter().any(is_in) || rest.contains(&byte)
+    for (i, word) in words.iter().enumerate() {
+        // After the xor, a matching byte is zero. Subtracting 1 from each byte sets the top bit of the first such byte,
+        // and no top bit before it that was clear.
+        let differing = u64::from_le_bytes(*word) ^ (ONES * u64::from(byte));
+        let found = differing.wrapping_sub(ONES) & !differing & (ONES << 7);
+        if found != 0 {
+            return Some(8 * i + found.trailing_zeros() as usize / 8);
+        }
+    }
+    rest.iter().position(|other| *other == byte).map(|i| 8 * words.len() + i)
 }
 
 /// The bytes between the first `{` and the next `}`; `None` when either is missing or nothing is between them.
+#[inline(always)]
 fn hash_tag(key: &[u8]) -> Option<&[u8]> {
-    if key.len() <= SHORT_KEY_BYTES && !has_byte(key, b'{') {
-        return None;
-    }
-    let open = memchr::memchr(b'{', key)?;
-    let after = &key[open + 1..];
-    let close = memchr::memchr(b'}', after)?;
+    let after = &key[position(key, b'{')? + 1..];
+    let close = position(after, b'}')?;
     (close > 0).then(|| &after[..close])
 }
 
@@ -218,10 +222,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_byte_is_found_wherever_it_is(bytes in proptest::collection::vec(any::<u8>(), 0..40), byte: u8) {
-            prop_assert_eq!(has_byte(&bytes, byte), bytes.contains(&byte));
-            for wanted in &bytes {
-                prop_assert!(has_byte(&bytes, *wanted));
+        fn a_byte_is_found_wherever_it_is(bytes in proptest::collection::vec(any::<u8>(), 0..80), byte: u8) {
+            for wanted in bytes.iter().chain([&byte]) {
+                prop_assert_eq!(position(&bytes, *wanted), bytes.iter().position(|other| other == wanted));
             }
         }
     }
