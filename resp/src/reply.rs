@@ -332,6 +332,12 @@ pub fn item(buf: &[u8], at: usize) -> Result<Option<(Item<'_>, usize)>, ReplyErr
     let Some((&kind, rest)) = buf.get(at..).and_then(<[u8]>::split_first) else {
         return Ok(None);
     };
+    // Most items are short bulk strings, whose length needs neither a search for the line's end nor a general parser.
+    if kind == b'$'
+        && let Some((len, line_bytes)) = short_length(rest)
+    {
+        return bulk(kind, buf, at + 1 + line_bytes, len);
+    }
     // Check the type first, so that garbage fails at once instead of waiting for a line ending.
     if !b"+-:$*_#,(=!%~>|".contains(&kind) {
         return Err(ReplyError::UnknownType(kind));
@@ -356,20 +362,29 @@ pub fn item(buf: &[u8], at: usize) -> Result<Option<(Item<'_>, usize)>, ReplyErr
         b'~' => Item::Set(count(line)?),
         b'>' => Item::Push(count(line)?),
         b'|' => Item::Attribute(count(line)?),
-        _ => return bulk(kind, buf, next, line),
+        _ => return bulk(kind, buf, next, length(line, BULK_BYTES_MAX)?),
     };
     Ok(Some((item, next)))
 }
 
-/// Reads the body at `start` of a bulk string (`$`), bulk error (`!`) or verbatim string (`=`). `len` is the length as
-/// written in its header line.
-fn bulk<'a>(
-    kind: u8,
-    buf: &'a [u8],
-    start: usize,
-    len: &[u8],
-) -> Result<Option<(Item<'a>, usize)>, ReplyError> {
-    let end = start + length(len, BULK_BYTES_MAX)?;
+/// Reads a line with a number below 1000. Returns the number and the bytes of the line with its CR LF.
+#[inline(always)]
+fn short_length(buf: &[u8]) -> Option<(usize, usize)> {
+    let value = |digit: &u8| usize::from(digit - b'0');
+    match buf {
+        [a @ b'0'..=b'9', b'\r', b'\n', ..] => Some((value(a), 3)),
+        [a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', b'\n', ..] => Some((10 * value(a) + value(b), 4)),
+        [a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            Some((100 * value(a) + 10 * value(b) + value(c), 5))
+        }
+        _ => None,
+    }
+}
+
+/// Reads the body of `len` bytes at `start` of a bulk string (`$`), bulk error (`!`) or verbatim string (`=`).
+#[inline(always)]
+fn bulk(kind: u8, buf: &[u8], start: usize, len: usize) -> Result<Option<(Item<'_>, usize)>, ReplyError> {
+    let end = start + len;
     let Some(line_end) = buf.get(end..end + 2) else {
         return Ok(None);
     };
