@@ -80,6 +80,7 @@ struct Client {
 }
 
 impl Client {
+    #[inline(always)]
     fn wants_next(&self) -> bool {
         !self.is_blocked && !self.is_held && !self.has_run && self.session.wants_next()
     }
@@ -468,12 +469,22 @@ impl Proxy {
         if !self.upstream.is_waited_for(part, has_client) {
             self.upstream.refuse_part(link, part);
             // Settle the request as `Done`: a write has been executed even though its reply is dropped.
-            self.handle_reply(link, &Reply { id: part.id, status: Status::Done(UNWANTED) }, None, now_us);
+            self.handle_large_reply(
+                link,
+                &Reply { id: part.id, status: Status::Done(UNWANTED) },
+                None,
+                now_us,
+            );
             return Ok(None);
         }
         let whole = self.upstream.take_part(link, part)?;
         if let Some(pieces) = &whole {
-            self.handle_reply(link, &Reply { id: part.id, status: Status::Done(&[]) }, Some(pieces), now_us);
+            self.handle_large_reply(
+                link,
+                &Reply { id: part.id, status: Status::Done(&[]) },
+                Some(pieces),
+                now_us,
+            );
         }
         Ok(whole)
     }
@@ -493,6 +504,7 @@ impl Proxy {
         self.handle_reply(link, reply, None, now_us);
     }
 
+    #[inline(never)]
     fn handle_bundle(&mut self, link: LinkId, reply: &Reply<'_>, now_us: u64) {
         self.set_now(now_us);
         let mut whole = None;
@@ -518,6 +530,12 @@ impl Proxy {
                 self.shared.trace_on_link(mark, link, Subject::Turn, 0);
             }
         }
+    }
+
+    /// Calls [`Self::handle_reply`], which is inlined only for small replies.
+    #[inline(never)]
+    fn handle_large_reply(&mut self, link: LinkId, reply: &Reply<'_>, pieces: Option<&[Bytes]>, now_us: u64) {
+        self.handle_reply(link, reply, pieces, now_us);
     }
 
     /// Handles the reply to a lane's request. For a large reply, `pieces` replaces the payload and is not copied.
@@ -792,6 +810,7 @@ impl Proxy {
         }
     }
 
+    #[inline(always)]
     fn deliver(&mut self, origin: Origin, reply: Answer<'_>) {
         match origin {
             Origin::Whole { client, ticket } => self.answer(client, ticket, reply),

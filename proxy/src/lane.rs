@@ -516,6 +516,7 @@ impl<O> Lane<O> {
         self.last_open(after).is_none_or(|open| open <= sent)
     }
 
+    #[inline(always)]
     fn outgoing(&self, what: What) -> Outgoing<'_> {
         let acked = self.acked();
         match what {

@@ -33,6 +33,7 @@ impl Key {
 }
 
 /// Routes a command; the parts are ordered by partition.
+#[inline(always)]
 pub(crate) fn route(command: &ClientCommand<'_>, partitions: PartitionCount) -> Route {
     match command.slots {
         Slots::One(slot) => Route::One(partitions.of(slot)),
@@ -43,6 +44,7 @@ pub(crate) fn route(command: &ClientCommand<'_>, partitions: PartitionCount) -> 
     }
 }
 
+#[inline(never)]
 fn split(command: &ClientCommand<'_>, partitions: PartitionCount) -> Route {
     let keys = sort_keys(command, |key| partitions.of(slot_of(key)));
     match keys[..] {
@@ -119,14 +121,24 @@ pub(crate) fn encode_part(command: &ClientCommand<'_>, keys: &[Key], mut buffer:
     if command.spec.command == Command::MSetEx {
         return encode_msetex_part(command, keys, buffer);
     }
-    let step = usize::from(command.spec.keys.step.max(1));
-    let args = (0..keys.len() * step).map(|i| command.args.get(keys[i / step].arg() + i % step));
-    buffer.reserve_exact(7 + args.clone().map(|arg| 4 + arg.len()).sum::<usize>());
-    encode(command, args, &mut buffer);
+    match command.spec.keys.step {
+        0 | 1 => put_with_step::<1>(command, keys, &mut buffer),
+        step => {
+            debug_assert_eq!(step, 2, "a key of a split command has at most one value");
+            put_with_step::<2>(command, keys, &mut buffer);
+        }
+    }
     if command.is_acceptable() {
         CommandBody::mark_acceptable(&mut buffer);
     }
     buffer
+}
+
+/// Appends a part in which each key and its own arguments are `STEP` arguments. The constant spares each a division.
+fn put_with_step<const STEP: usize>(command: &ClientCommand<'_>, keys: &[Key], out: &mut Vec<u8>) {
+    let args = (0..keys.len() * STEP).map(|i| command.args.get(keys[i / STEP].arg() + i % STEP));
+    out.reserve_exact(7 + args.clone().map(|arg| 4 + arg.len()).sum::<usize>());
+    encode(command, args, out);
 }
 
 /// Encodes one part of MSETEX: its own number of keys, its pairs, and the options of the whole command.

@@ -602,6 +602,7 @@ impl WorkerClients {
     }
 
     /// Returns the time from the last [`WorkerClients::set_now`], µs.
+    #[inline]
     pub fn now_us(&self) -> u64 {
         self.me().now_us.load(Relaxed)
     }
@@ -699,6 +700,7 @@ impl WorkerClients {
         record
     }
 
+    #[inline]
     fn me(&self) -> &Worker {
         &self.clients.workers[self.worker]
     }

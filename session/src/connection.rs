@@ -193,7 +193,7 @@ impl Connection {
     }
 
     /// Counts a command that was answered after `us`, perhaps with the text of an error.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn count(&self, spec: &CommandSpec, us: u64, error: Option<&[u8]>) {
         self.clients.stats().answered(spec, us, error.is_some());
         if let Some(error) = error {

@@ -51,6 +51,7 @@ impl Access {
 
 impl PendingReads {
     /// Records a read that was handed to the host.
+    #[inline]
     pub fn add(&mut self, command: &ClientCommand<'_>) {
         let recorded = self.reads.len();
         each_access(

@@ -69,6 +69,7 @@ impl Answer<'_> {
     }
 
     /// Returns the whole reply as one slice. Shared pieces are copied.
+    #[inline]
     pub fn bytes(&self) -> Cow<'_, [u8]> {
         match self {
             Self::Copied(bytes) => Cow::Borrowed(bytes),
@@ -210,7 +211,7 @@ impl ReplyQueue {
     }
 
     /// Reserves the next ticket for a reply that arrives later.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn expect_one(&mut self, asked: CommandInfo) -> Ticket {
         if asked.spec.command.may_return_data() {
             self.expect_data();

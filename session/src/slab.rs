@@ -70,6 +70,7 @@ impl<T> Slab<T> {
     }
 
     /// Removes a value.
+    #[inline(always)]
     pub fn remove(&mut self, key: u64) -> Option<T> {
         let entry = self.entry(key)?;
         self.free.push(entry as u32);

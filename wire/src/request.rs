@@ -100,6 +100,7 @@ const REQUEST_HEADER_BYTES: usize = 35;
 
 impl<'a> Request<'a> {
     /// Appends the frame.
+    #[inline(always)]
     pub fn encode(&self, out: &mut Vec<u8>) {
         frame::put(out, Kind::Request, |out| {
             let mut head = [0u8; REQUEST_HEADER_BYTES];

@@ -17,6 +17,7 @@ const SPARE_BYTES_MAX: usize = 1 << 10;
 
 impl Upstream {
     /// Handles a reply from a link, and returns its partition and its outcome. Duplicate and late replies are ignored.
+    #[inline(always)]
     pub(crate) fn handle_reply(&mut self, link: LinkId, reply: &Reply<'_>) -> (u16, Outcome) {
         if self.flights.get(flight_key(reply.id)).is_none_or(|flight| flight.link != link) {
             return (0, Outcome::Nothing);
@@ -113,6 +114,7 @@ impl Upstream {
     }
 
     /// Handles an unsuccessful reply of the current round.
+    #[cold]
     fn handle_refusal(&mut self, p: u16, status: Status<'_>) -> Outcome {
         let partition = &mut self.partitions[usize::from(p)];
         match status {

@@ -117,6 +117,7 @@ impl Upstream {
         self.make_ready(p);
     }
 
+    #[inline(never)]
     fn submit_to_all(
         &mut self,
         gather: u64,
@@ -145,6 +146,7 @@ impl Upstream {
         full
     }
 
+    #[inline(never)]
     fn submit_parts(
         &mut self,
         gather: u64,
@@ -170,6 +172,7 @@ impl Upstream {
     }
 
     /// Queues a call in lane `p`. Returns `p` if the lane is now full.
+    #[inline(always)]
     fn push(
         &mut self,
         p: u16,

@@ -57,7 +57,7 @@ impl Session {
 
     /// Records an answered command in the statistics and the slow log. `is_oldest` is true if all earlier commands were
     /// answered.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn answered(
         &mut self,
         asked: &CommandInfo,
@@ -139,7 +139,7 @@ impl Session {
     }
 
     /// Reserves a ticket for the reply to the command that starts at `start`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn expect(&mut self, spec: &'static CommandSpec, start: usize) -> Ticket {
         let whole = &self.input[start..self.start];
         let args = Args::new(&self.decoder, whole, 0);
