@@ -1,15 +1,20 @@
 //! A connection's settings, and the commands that it answers without a partition.
 
+pub(crate) mod cache;
+pub(crate) mod order;
+pub(crate) mod rights;
+pub(crate) mod unauthenticated;
+
 use crate::acknowledge::Acknowledgement;
 use crate::clients::{Address, ConnectionPermit, Held, Record, SlowEntry, WorkerClients};
 use crate::commands::{
     acl, cluster, command, config, hot_keys, info, latency, memory, monitor, partition, server, slow_log,
 };
-use crate::order::Order;
 use crate::replies::CommandInfo;
 use crate::replies::recent_args::{self, RecentArgs};
 use crate::{Args, Host, RingfortQuery};
 use core::sync::atomic::Ordering::Relaxed;
+use order::Order;
 use ringfort_resp::commands::{self, write_help, wrong_arity_error};
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, Scope};
 use ringfort_ring::{PartitionId, UNSHARDED_DATABASES, unsharded_slot};
@@ -63,12 +68,12 @@ pub(crate) struct Connection {
     pub(crate) is_monitor: bool,
     /// Whether it has any subscription.
     pub(crate) is_subscriber: bool,
-    pub(crate) cache: crate::cache::Cache,
+    pub(crate) cache: cache::Cache,
     /// The command that was looked up last: most are followed by another of the same name.
     last_command: Option<&'static CommandSpec>,
     /// Whether the connection has checked if a password is required. That is unknown until the first cluster map.
     pub(crate) knows_password: bool,
-    /// The [rights](crate::rights) by which the last command was judged; `None` if its user may do everything.
+    /// The [rights](crate::connection::rights) by which the last command was judged; `None` if its user may do everything.
     pub(crate) rights: Option<Arc<Rights>>,
     /// The comparisons that judging has taken since the session last yielded.
     pub(crate) judging_work: usize,

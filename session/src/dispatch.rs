@@ -2,11 +2,16 @@
 //!
 //! Nothing is executed here. `Session::dispatch_classified` acts on the resulting [`Dispatch`].
 
+pub(crate) mod cross_slot;
+pub(crate) mod distributed;
+pub(crate) mod monitoring;
+pub(crate) mod paused;
+
 use crate::commands::{acl, backup, cluster, config, function, import, info, partition, script, transfer};
 use crate::connection::{Connection, NO_UNSHARDED_DATABASES, integer};
-use crate::distributed::can_distribute;
 use crate::session::NO_MAP;
 use crate::{Args, Host, Mode, Slots};
+use distributed::can_distribute;
 use ringfort_resp::commands::{READ_ONLY_ERROR, unknown_command_error};
 use ringfort_resp::scan::check_cursor;
 use ringfort_resp::{Command, CommandSpec, ScanArgs, Scope};

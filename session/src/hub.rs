@@ -22,8 +22,8 @@ pub use questions::PendingInfo;
 pub use waits::{HUB_CLIENT, InternalCommand};
 
 use crate::clients::WorkerClients;
-use crate::hub_ops::HubOp;
 use crate::link::LinkId;
+use crate::session::hub_ops::HubOp;
 use crate::{Session, Ticket};
 use core::mem::take;
 use pubsub::{

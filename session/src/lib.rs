@@ -41,52 +41,39 @@
 
 pub mod acknowledge;
 pub mod advertised;
-mod blocked;
-mod cache;
 mod client_command;
 pub mod clients;
 mod commands;
 mod compat;
 mod connection;
-mod cross_slot;
 pub mod data_stats;
-mod departed;
 mod dispatch;
-mod distributed;
-mod fast_path;
 pub mod functions;
 pub mod hub;
-mod hub_ops;
 pub mod link;
 pub mod meta_requests;
 pub mod metrics;
-mod monitoring;
 mod multi;
 pub mod open_files;
-mod order;
-mod paused;
-mod pending_reads;
 pub mod protected_mode;
 pub mod random;
 mod replies;
-mod rights;
 pub mod script_cache;
 pub mod script_client;
 mod session;
 pub mod slab;
 pub mod stats;
 pub mod transaction_stats;
-mod unauthenticated;
 pub mod viewers;
 
 pub use client_command::{Args, ClientCommand, Slots, Ticket};
 pub use commands::auth::tool_login;
 pub use commands::cluster::map_json;
 pub use commands::info::{FollowerReads, Keyspace, ProcessInfo, Usage};
-pub use fast_path::{FastCommand, InFlight};
 pub use multi::{OwnedCommand, QueuedCommands};
-pub use pending_reads::PendingReads;
 pub use replies::Answer;
+pub use session::fast_path::{FastCommand, InFlight};
+pub use session::pending_reads::PendingReads;
 pub use session::{
     BULK_BYTES, Host, Mode, OUTPUT_BYTES_MAX, OUTPUT_PAUSE_BYTES, PIPELINE_MAX, RingfortQuery, Session,
 };
@@ -95,8 +82,8 @@ pub use session::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::clients::memory::{ClientMemory, HeldBytes, PermitUse, ReplyPermit, SMALL_REPLY_BYTES};
-    pub use crate::pending_reads::oldest_read;
     pub use crate::replies::room::{ReplyRoom, TOO_MANY_LARGE};
+    pub use crate::session::pending_reads::oldest_read;
 }
 
 #[cfg(test)]

@@ -14,8 +14,13 @@
 //! their replies.
 
 mod answers;
+mod blocked;
 mod decode;
+mod departed;
+pub(crate) mod fast_path;
 mod host;
+pub(crate) mod hub_ops;
+pub(crate) mod pending_reads;
 
 pub use host::{Host, RingfortQuery};
 
@@ -23,14 +28,14 @@ use crate::clients::{Address, ConnectionPermit, HELD_STEP, Held, WorkerClients};
 use crate::commands::memory::MemoryStats;
 use crate::commands::script;
 use crate::connection::Connection;
+use crate::connection::unauthenticated::Allowance;
 use crate::multi::transaction::{TRANSACTION_BYTES_MAX, Transaction};
 use crate::multi::watched::Watched;
 use crate::replies::recent_args::RecentArgs;
 use crate::replies::room::RoomState;
 use crate::replies::unread::Flow;
 use crate::replies::{ReplyQueue, pushes};
-use crate::unauthenticated::Allowance;
-use crate::{Slots, Ticket, hub_ops};
+use crate::{Slots, Ticket};
 use ringfort_resp::{CommandDecoder, CommandSpec, Protocol};
 use ringfort_wire::MetaWrite;
 use std::collections::BTreeMap;
@@ -106,7 +111,7 @@ pub(crate) enum Due {
 pub(crate) enum Next {
     /// A command just decoded, which starts at `Session::last_start` in the input.
     Decoded(&'static CommandSpec, Slots),
-    /// Like `Decoded`, for a command that the host executes as a [distributed](crate::distributed) transaction.
+    /// Like `Decoded`, for a command that the host executes as a [distributed](crate::dispatch::distributed) transaction.
     Distributed(&'static CommandSpec),
     /// Like `Decoded`, for a script that [may roam](script::roaming) but is not awaited.
     Script(&'static CommandSpec, Slots),

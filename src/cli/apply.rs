@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use ringfort_wire::map::DurabilityStep;
 use ringfort_wire::{ClusterMap, MetaWrite};
 
-use super::confirm::Consent;
-use super::find::{Proposal, Target, address_of, connect, query_json};
-use super::meta_group::MetaGroup;
-use super::output::{ColorChoice, Style, bar, bytes, cut, out, out_in_place, width};
+use super::access::find::{Proposal, Target, address_of, connect, query_json};
+use super::access::meta_group::MetaGroup;
+use super::access::poller::Poller;
 use super::plan::{Planned, fetch_cluster};
-use super::poller::Poller;
 use super::status::{Moves, durability_sentence};
+use super::terminal::confirm::Consent;
+use super::terminal::output::{ColorChoice, Style, bar, bytes, cut, out, out_in_place, width};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
 

@@ -6,8 +6,8 @@ use ringfort_session::protected_mode;
 
 use crate::config::{Config, ConfigError, LogConfig, Place};
 
-use super::output::out;
 use super::process;
+use super::terminal::output::out;
 
 /// Check a config file without starting anything.
 ///

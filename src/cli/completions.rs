@@ -4,7 +4,7 @@ use clap::CommandFactory as _;
 use clap_complete::Shell;
 
 use super::Cli;
-use super::output::out;
+use super::terminal::output::out;
 
 /// Print the completion script for a shell.
 ///

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::CommandFactory as _;
 
 use super::Cli;
-use super::output::out;
+use super::terminal::output::out;
 use crate::config::reason;
 
 /// Write the manual pages, one for each subcommand, into a folder.

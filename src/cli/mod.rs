@@ -1,41 +1,23 @@
-//! The command line: one file per subcommand.
+//! The command line: one file per subcommand, here or in `admin/` and `data/`. They share `access/` and `terminal/`.
 //!
 //! The exit code is 0 for success, 1 for failure and 2 for wrong usage. `plan` also exits with 2 if there are changes.
 //! An error is one line on stderr that starts with `error: `.
 
+mod access;
+mod admin;
 mod apply;
-mod backup;
 mod check_config;
-mod client;
 mod completions;
-mod confirm;
-mod drain;
-mod find;
-mod import;
-mod load;
-mod log_level;
+mod data;
 mod man;
-mod meta_group;
 mod node;
-mod output;
 mod page;
 mod plan;
-mod poller;
-mod port_offset;
 mod process;
-mod program;
-mod progress;
-mod promote;
 mod proxy;
-mod recover;
-mod restart_all;
-mod restore;
 mod status;
-mod transfer;
-mod transport;
+mod terminal;
 mod up;
-mod upgrade;
-mod users;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -43,6 +25,10 @@ use std::process::ExitCode;
 use clap::builder::styling::{AnsiColor, Styles};
 use clap::{Parser, Subcommand};
 use ringfort_net::logging::{self, Format};
+
+use admin::{drain, log_level, recover, restart_all, transfer, upgrade, users};
+use data::{backup, import, promote, restore};
+use terminal::output;
 
 /// The config file that is used without `--config`.
 const DEFAULT_CONFIG: &str = "configs/local.toml";

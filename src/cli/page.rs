@@ -71,8 +71,8 @@ pub(super) fn new(config: &Config, file: &Path, node: Option<&NodeId>, is_under_
     let server = Server {
         node: node.cloned(),
         launcher: if is_under_up { "up" } else { launcher() },
-        program: super::program::typed(),
-        config: super::program::word(file),
+        program: super::terminal::program::typed(),
+        config: super::terminal::program::word(file),
     };
     let hosts =
         config.nodes.iter().map(|node| &node.hosts).chain(config.proxy.as_ref().map(|proxy| &proxy.hosts));

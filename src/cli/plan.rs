@@ -9,10 +9,10 @@ use std::time::Duration;
 use anyhow::Context as _;
 use serde::Deserialize as _;
 
-use super::find::{IS_IT_RUNNING, OtherName, Proposal, Target, map_of};
-use super::output::{ColorChoice, Style, out, width};
+use super::access::find::{IS_IT_RUNNING, OtherName, Proposal, Target, map_of};
 use super::process::pause;
 use super::status::{self, NodeState, Status, fetch_status_of};
+use super::terminal::output::{ColorChoice, Style, out, width};
 use crate::config::{Config, ConfigError};
 use crate::meta::plan::{ObservedCluster, ObservedGroup, ObservedNode, Plan, Refusal, Wanted, plan};
 use ringfort_ring::NodeId;

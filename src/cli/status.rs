@@ -12,8 +12,8 @@ mod view;
 use std::io::{IsTerminal as _, Write as _};
 use std::time::Duration;
 
-use super::find::{self, Target, in_parallel, query_node, try_each_address};
-use super::output::{ColorChoice, Style, WIDTH_UNLIMITED, cut, out, terminal_size};
+use super::access::find::{self, Target, in_parallel, query_node, try_each_address};
+use super::terminal::output::{ColorChoice, Style, WIDTH_UNLIMITED, cut, out, terminal_size};
 use crate::clock::{Clock as _, SystemClock};
 pub(super) use health::durability_sentence;
 pub(super) use merge::{ClusterMap, Moves, NodeState, NodeStatus, PartitionStatus, Status};
@@ -107,7 +107,7 @@ pub(super) fn merge_json(
     let mut status = merge(&serde_json::from_str(map)?, answers.collect())?;
     status.at_ms = SystemClock.now().wall_ms;
     let mut notes = view::sections(&status);
-    notes.push(("upgrade", super::upgrade::Upgrade::of(&status).sentence().into_iter().collect()));
+    notes.push(("upgrade", super::admin::upgrade::Upgrade::of(&status).sentence().into_iter().collect()));
     Ok((status, notes))
 }
 

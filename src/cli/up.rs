@@ -31,9 +31,10 @@ use ringfort_net::logging::{self, Format};
 
 use crate::config::{Config, Durability};
 
-use super::output::{ColorChoice, Style, labelled, out};
-use super::port_offset::PortOffset;
-use super::{default_data_dir, process, program};
+use super::access::port_offset::PortOffset;
+use super::terminal::output::{ColorChoice, Style, labelled, out};
+use super::terminal::program;
+use super::{default_data_dir, process};
 use child::{Child, ChildSpec, Phase};
 use follow::Reconciler;
 use logs::LogTo;
@@ -124,7 +125,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let proxy = config.proxy.as_ref().with_context(|| {
         format!("{} has no [proxy] section: add it with listen = \"127.0.0.1:6379\"", file.display())
     })?;
-    super::find::look_up_listeners(&config);
+    super::access::find::look_up_listeners(&config);
     let crate::config::ProxyConfig { listen, metrics, .. } = proxy.looked_up()?;
     config.load_tls(&file)?;
     config.load_peer_secret()?;
@@ -176,7 +177,7 @@ fn start(config: Config, file: &Path, data_dir: &Path) -> anyhow::Result<decide:
     // Only a cluster that has yet to form needs the file. Later it merely lets `up` authenticate.
     let is_gone = map.is_some() && config.password_file().is_some_and(|path| !path.exists());
     if !is_gone && let Some(password) = config.load_password()? {
-        super::client::use_first_password(password);
+        super::access::client::use_first_password(password);
     }
     let Some(map) = map else {
         return Ok(decide::Start { running: config.clone(), file: config, ignored: Vec::new() });
@@ -233,7 +234,7 @@ async fn announce<'a>(plan: &Plan, nodes: impl Iterator<Item = &'a Child>) {
     let program = program::typed();
     ready::wait(plan.listen, |problem| report(&format!("still waiting for the cluster: {problem}"))).await;
     let pids: Vec<(String, Option<u32>)> = nodes.map(|node| (node.label().to_owned(), node.pid())).collect();
-    let default = super::find::config_file(None);
+    let default = super::access::find::config_file(None);
     let map = prepare::newest_map(&plan.data_dir).ok().flatten();
     let banner = ready::Banner {
         durability: map.map_or(plan.config.cluster.durability, |map| Durability::of(map.fsync)),

@@ -4,10 +4,10 @@
 //! stays authenticated when its password changes, unless it was admitted by an outdated map (`clients/admissions.rs`).
 
 use crate::clients::Claim;
+use crate::connection::unauthenticated::Allowance;
 use crate::connection::{Connection, Outcome};
 use crate::protected_mode::is_protected;
 use crate::session::NO_MAP;
-use crate::unauthenticated::Allowance;
 use crate::{Args, Host, Session};
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_wire::ClusterMap;

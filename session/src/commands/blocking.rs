@@ -3,9 +3,9 @@
 //! A malformed command is handed to the host unchanged, because the store knows Redis's error for it.
 
 use crate::connection::integer;
-use crate::distributed::is_distributed;
-use crate::hub_ops::HubOp;
+use crate::dispatch::distributed::is_distributed;
 use crate::session::Next;
+use crate::session::hub_ops::HubOp;
 use crate::{Args, Host, Session, Slots};
 use core::ops::Range;
 use ringfort_resp::lock::AcquireArgs;

@@ -2,8 +2,8 @@
 
 use crate::connection::{Connection, Outcome};
 use crate::dispatch::{Dispatch, slots_of};
-use crate::hub_ops::HubOp;
 use crate::session::NO_MAP;
+use crate::session::hub_ops::HubOp;
 use crate::{Args, Host, Slots};
 use ringfort_resp::{Command, CommandSpec, Protocol};
 use ringfort_wire::hub::{LEVEL, NAME_BYTES_MAX, Topic};

@@ -16,10 +16,10 @@ pub(crate) mod roaming;
 
 pub(crate) use job::{Job, Request};
 
-use crate::dispatch::{Dispatch, slots_of};
+use crate::dispatch::{Dispatch, monitoring, slots_of};
 use crate::script_cache::{Reach, ScriptKey, ScriptUse, Traits};
 use crate::session::{Due, NAMES_MAX, Next, Pending};
-use crate::{Answer, Args, ClientCommand, Host, Mode, Session, Slots, Ticket, monitoring};
+use crate::{Answer, Args, ClientCommand, Host, Mode, Session, Slots, Ticket};
 use job::Progress;
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_ring::slot_in;

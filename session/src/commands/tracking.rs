@@ -1,10 +1,10 @@
 //! CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO.
 
 use super::client::on_or_off;
-use crate::cache::Tracking;
+use crate::connection::cache::Tracking;
 use crate::connection::{Connection, Outcome, integer};
-use crate::hub_ops::HubOp;
 use crate::session::NO_MAP;
+use crate::session::hub_ops::HubOp;
 use crate::{Args, Host, Session};
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{CommandSpec, ReplyWriter};

@@ -2,8 +2,8 @@
 
 use super::evaluated::Evaluated;
 use super::watched::Watched;
-use crate::cross_slot;
-use crate::distributed::can_distribute;
+use crate::dispatch::cross_slot;
+use crate::dispatch::distributed::can_distribute;
 use crate::{Args, Host, Slots};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec, Protocol};

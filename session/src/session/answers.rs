@@ -4,8 +4,8 @@
 use super::{Host, Mode, Pending, Session};
 use crate::clients::hot_keys::Sample;
 use crate::commands::{info, monitor};
+use crate::connection::unauthenticated::Allowance;
 use crate::replies::{self, CommandInfo, recent_args};
-use crate::unauthenticated::Allowance;
 use crate::{Answer, Args, Ticket};
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
 use ringfort_ring::slot_of;

@@ -3,8 +3,7 @@
 use super::{Due, Host, Mode, Next, Pending, Session};
 use crate::commands::memory::MemoryStats;
 use crate::commands::{auth, info, pubsub, tracking};
-use crate::cross_slot;
-use crate::dispatch::{CROSSSLOT, Dispatch, classify};
+use crate::dispatch::{CROSSSLOT, Dispatch, classify, cross_slot};
 use crate::{Args, ClientCommand, Slots, Ticket, multi};
 use core::ops::ControlFlow;
 use ringfort_resp::{Command, CommandSpec, Scope, Status};

@@ -1,6 +1,6 @@
 //! Formats a [`Plan`] as text. Does no I/O.
 
-use crate::cli::output::{Cell, Column, Paint, Style, bytes, cut, fitted_table, grouped, wrap};
+use crate::cli::terminal::output::{Cell, Column, Paint, Style, bytes, cut, fitted_table, grouped, wrap};
 use crate::meta::plan::{Difference, MetaMove, NodeChange, NodePlan, Plan};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::Moving;

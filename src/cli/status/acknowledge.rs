@@ -1,6 +1,6 @@
 //! Says what `acknowledge leader` gives up, and sums up the writes that the nodes have answered under it. Does no I/O.
 
-use crate::cli::output::grouped;
+use crate::cli::terminal::output::grouped;
 use serde::{Deserialize, Serialize};
 
 /// The setting and the counts of one node's own port, or their sums over all nodes that answer.

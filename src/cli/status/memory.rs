@@ -1,7 +1,7 @@
 //! Describes the nodes that have used up their memory budgets, and the unsharded databases. Does no I/O.
 
 use super::merge::{NodeStatus, Status};
-use crate::cli::output::{bytes, grouped};
+use crate::cli::terminal::output::{bytes, grouped};
 use ringfort_ring::{NodeId, PartitionId};
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! Sums up what the nodes report of transactions over several slots, and describes stuck slots. Does no I/O.
 
-use crate::cli::output::grouped;
+use crate::cli::terminal::output::grouped;
 use crate::shard::StuckSlots;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

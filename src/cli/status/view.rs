@@ -3,8 +3,8 @@
 use super::health::{Health, durability_sentence};
 use super::merge::{NodeState, NodeStatus, Status};
 use super::{Section, memory, recovery};
-use crate::cli::output::{Cell, Column, Paint, Style, bytes, cut, fitted_table, grouped, wrap};
-use crate::cli::upgrade::Upgrade;
+use crate::cli::admin::upgrade::Upgrade;
+use crate::cli::terminal::output::{Cell, Column, Paint, Style, bytes, cut, fitted_table, grouped, wrap};
 use std::collections::BTreeSet;
 
 const COLUMNS: [Column<NodeStatus>; 11] = [
@@ -95,7 +95,7 @@ pub(super) fn render(status: &Status, style: Style, width: usize) -> String {
 /// What there is to say beside the problems. A section without sentences is not shown.
 pub(super) fn sections(status: &Status) -> Vec<Section> {
     vec![
-        ("import", crate::cli::promote::sentences(&status.following)),
+        ("import", crate::cli::data::promote::sentences(&status.following)),
         ("durability", Vec::from_iter(durability_sentence(&status.awaited_for_fsync))),
         ("memory", memory::sentences(status)),
         ("transactions", status.transactions.sentences()),

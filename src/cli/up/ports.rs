@@ -7,7 +7,7 @@ use std::path::Path;
 
 use ringfort_proxy::server::listen_among;
 
-use crate::cli::port_offset::PortOffset;
+use crate::cli::access::port_offset::PortOffset;
 use crate::config::{Config, NodeConfig, reason};
 
 /// Offsets at which to search for free ports. They are round, so that the file's ports stay recognisable.

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use rustix::fs::{FlockOperation, flock};
 
 use super::follow::{Stamp, stamp};
-use crate::cli::output::bytes;
+use crate::cli::terminal::output::bytes;
 use crate::cli::{built_in_path, config_path};
 use crate::config::{Config, LOCAL_TOML, reason};
 use crate::files;

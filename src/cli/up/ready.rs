@@ -8,11 +8,11 @@ use std::time::Duration;
 use anyhow::Context as _;
 use tokio::time::sleep;
 
-use crate::cli::client::{AccessDenied, Client};
-use crate::cli::find::query_json;
-use crate::cli::output::{Paint, Style, wrap};
-use crate::cli::program::word;
+use crate::cli::access::client::{AccessDenied, Client};
+use crate::cli::access::find::query_json;
 use crate::cli::status::ClusterMap;
+use crate::cli::terminal::output::{Paint, Style, wrap};
+use crate::cli::terminal::program::word;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::{Config, Durability};
 

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::child::Phase;
 use super::logs::{LogFile, LogFilter};
 use super::report;
-use crate::cli::output::{err, labelled, relay};
+use crate::cli::terminal::output::{err, labelled, relay};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::reason;
 

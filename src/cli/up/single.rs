@@ -11,8 +11,8 @@ use rustix::process::{Signal, getpid, kill_process};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{prepare, ready};
-use crate::cli::output::{err, out};
 use crate::cli::process;
+use crate::cli::terminal::output::{err, out};
 use crate::config::Config;
 use crate::node::{self, NodeOptions};
 

@@ -173,7 +173,7 @@ pub(crate) struct Job {
     /// A cache entry that was added although some partition could not be reached. It is removed if the script fails
     /// too.
     doubted: Option<ScriptKey>,
-    /// The script's own line for MONITOR, which is [held](crate::monitoring) until the job ends.
+    /// The script's own line for MONITOR, which is [held](crate::dispatch::monitoring) until the job ends.
     pub(crate) monitor_line: Option<Vec<u8>>,
     /// The name under which the worker records whether the script stays in its slot.
     pub(super) script: Option<ScriptUse>,

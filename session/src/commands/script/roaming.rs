@@ -10,7 +10,7 @@
 //! - A script is sent again only if no later command of its client has been executed, or can be until it is answered.
 
 use super::{Job, Request, first_key};
-use crate::distributed::can_distribute;
+use crate::dispatch::distributed::can_distribute;
 use crate::script_cache::ScriptUse;
 use crate::session::Due;
 use crate::{Args, Host, Mode, Session, Ticket};

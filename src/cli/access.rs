@@ -1,0 +1,8 @@
+//! How a subcommand finds a running cluster and talks to its processes.
+
+pub(super) mod client;
+pub(super) mod find;
+pub(super) mod meta_group;
+pub(super) mod poller;
+pub(super) mod port_offset;
+pub(super) mod transport;

@@ -1,0 +1,271 @@
+//! Finds the cluster that a subcommand was given, and keeps the subcommand away from every other one.
+//!
+//! [`search`] asks the process at `--at`, or the processes of the config file. [`identity`] chooses the cluster from their
+//! answers, and remembers its id. Every later search and every [`connect`] checks that id.
+
+mod identity;
+mod search;
+
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::num::NonZeroU16;
+use std::path::{Path, PathBuf};
+use std::sync::Once;
+
+use anyhow::Context as _;
+use ringfort_loadgen::terminal::escape;
+use ringfort_loadgen::tls;
+use ringfort_net::{LOOKUP_WAIT_MAX, SLOW_LOOKUP, resolver};
+use ringfort_wire::map::MapNode;
+use serde::de::DeserializeOwned;
+
+use crate::config::{Config, LOCAL_TOML};
+
+use super::client::{AccessDenied, Client};
+use super::port_offset::PortOffset;
+use crate::cli::terminal::output;
+use crate::cli::{BUILT_IN_CONFIG, config_path};
+pub(in crate::cli) use identity::{
+    Answer, OtherCluster, OtherName, SeveralClusters, adopt, check_map, choose, description, forget,
+};
+pub(in crate::cli) use search::{Process, map_of};
+
+/// Hint at the end of every error about a cluster that does not answer.
+pub(in crate::cli) const IS_IT_RUNNING: &str = "is the cluster running? start it with `ringfort up`";
+
+/// The arguments that select a cluster.
+#[derive(Debug, Clone, clap::Args)]
+pub(in crate::cli) struct Target {
+    /// The file that describes the cluster [default: configs/local.toml, else data/demo/local.toml]
+    #[arg(long, value_name = "FILE", conflicts_with = "at")]
+    pub(in crate::cli) config: Option<PathBuf>,
+    /// Client address of any node, or of a proxy
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(in crate::cli) at: Option<String>,
+    #[command(flatten)]
+    pub(in crate::cli) tls: tls::Flags,
+}
+
+/// The arguments of `plan` and `apply`: the desired configuration, and where to find the cluster.
+#[derive(Debug, Clone, clap::Args)]
+pub(in crate::cli) struct Proposal {
+    /// The config file that describes the desired cluster
+    #[arg(value_name = "FILE")]
+    pub(in crate::cli) file: PathBuf,
+    /// Client address of any node or proxy [default: all addresses in the file]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(in crate::cli) at: Option<String>,
+    /// Offset the file's ports as `up --port N` does [default: the offset of the `up` that runs this file in
+    /// data/CLUSTER]
+    #[arg(long, value_name = "N")]
+    port: Option<NonZeroU16>,
+    /// Let new nodes take the ids of nodes that have left; stop the old processes and delete their folders first
+    #[arg(long)]
+    pub(in crate::cli) reuse_ids: bool,
+    /// Leave out the file's nodes that have not joined yet, and keep `replicas` from growing
+    #[arg(long)]
+    pub(in crate::cli) without_new_nodes: bool,
+    #[command(flatten)]
+    tls: tls::Flags,
+}
+
+impl Proposal {
+    /// Loads the desired configuration.
+    ///
+    /// # Errors
+    /// The file is unreadable or invalid.
+    pub(in crate::cli) fn config(&self) -> anyhow::Result<Config> {
+        self.tls.install()?;
+        load(&self.file, self.port)
+    }
+
+    /// Returns where to find the cluster: at `--at` if given, otherwise at the file's addresses.
+    pub(in crate::cli) fn target(&self) -> Target {
+        let config = self.at.is_none().then(|| self.file.clone());
+        Target { config, at: self.at.clone(), tls: self.tls.clone() }
+    }
+}
+
+impl Target {
+    /// Loads the config file. Returns it with its name for messages.
+    ///
+    /// # Errors
+    /// The file is unreadable or invalid.
+    pub(in crate::cli) fn file(&self) -> anyhow::Result<(Config, String)> {
+        self.tls.install()?;
+        config_file(self.config.clone())
+    }
+
+    /// Finds the cluster, and returns its map with the greatest `order`, usually the epoch.
+    ///
+    /// # Errors
+    /// No process of the cluster answers, or the file leads to another cluster too. The message says what to do.
+    pub(in crate::cli) fn map<T: DeserializeOwned, K: Ord>(
+        &self,
+        order: impl Fn(&T) -> K,
+    ) -> anyhow::Result<T> {
+        if let Some(at) = &self.at {
+            self.tls.install()?;
+            return search::map_at(at);
+        }
+        let (config, file) = self.file()?;
+        map_of(&config, &file, order)
+    }
+
+    /// Finds the cluster, and connects to the process at `--at` or to each process of the file. Unlike [`Self::map`], this
+    /// also reaches nodes that have no map yet, or that do not show it to this user.
+    ///
+    /// # Errors
+    /// The arguments are invalid, or the file's node addresses lead to another cluster.
+    pub(in crate::cli) fn connect_all(&self) -> anyhow::Result<search::Connections> {
+        if let Some(at) = &self.at {
+            self.tls.install()?;
+            return search::connection_at(at);
+        }
+        let (config, file) = self.file()?;
+        search::connections_of(&config, &file)
+    }
+}
+
+/// Loads the config file `named`, or the default one. Returns it with its name for messages.
+///
+/// # Errors
+/// The file is unreadable or invalid.
+pub(in crate::cli) fn config_file(named: Option<PathBuf>) -> anyhow::Result<(Config, String)> {
+    match config_path(named, None) {
+        Some(path) => Ok((load(&path, None)?, path.display().to_string())),
+        None => Ok((Config::parse(LOCAL_TOML, BUILT_IN_CONFIG)?, BUILT_IN_CONFIG.to_owned())),
+    }
+}
+
+/// Returns the address at which this process reaches a node: with TLS its `tls_client`, otherwise its `client`.
+pub(in crate::cli) fn address_of(node: &MapNode) -> &str {
+    node.address(tls::installed().is_some())
+}
+
+/// Loads a config file and offsets its ports by `port` or, without one, like the `up` that is running the file.
+fn load(file: &Path, port: Option<NonZeroU16>) -> anyhow::Result<Config> {
+    let config = Config::load(file)?;
+    let offset = match port {
+        Some(port) => PortOffset::to(port, &config)?,
+        None => PortOffset::recorded(file, &config),
+    };
+    offset.apply(config)
+}
+
+/// Resolves `HOST:PORT`. The first slow lookup of this process prints a warning on stderr while it is still running.
+///
+/// # Errors
+/// The address is malformed, or its lookup fails.
+pub(in crate::cli) fn resolve(at: &str) -> anyhow::Result<Vec<SocketAddr>> {
+    static REPORTED: Once = Once::new();
+    match resolver().resolve_blocking(at, SLOW_LOOKUP) {
+        Err(error) if error.kind() == ErrorKind::InvalidInput => {
+            Err(error).with_context(|| format!("'{at}' is not a HOST:PORT address"))
+        }
+        Err(error) if error.kind() == ErrorKind::TimedOut => {
+            REPORTED.call_once(|| output::err(&format!("warning: {error}")));
+            Ok(resolver().resolve_blocking(at, LOOKUP_WAIT_MAX)?)
+        }
+        outcome => Ok(outcome?),
+    }
+}
+
+/// Resolves all host names that the processes of `config` listen on, in parallel.
+pub(in crate::cli) fn look_up_listeners(config: &Config) {
+    let nodes = config.nodes.iter().map(|node| &node.hosts);
+    let hosts = nodes.chain(config.proxy.as_ref().map(|proxy| &proxy.hosts));
+    let names: Vec<String> = hosts.flat_map(|hosts| hosts.names_to_bind()).collect();
+    names.iter().for_each(|name| resolver().prefetch(name));
+    // A failure is reported later, together with the config key that holds the name.
+    names.iter().for_each(|name| drop(resolve(name)));
+}
+
+/// Connects to a process of the cluster that was found, by its client address, with TLS if the command line asked for it.
+///
+/// # Errors
+/// The process does not answer, or does not belong to that cluster.
+pub(in crate::cli) fn connect(address: &str) -> anyhow::Result<Client> {
+    try_each_address(address, |mut client| {
+        check_map(&client.call(&["RINGFORT", "MAP"])?)?;
+        Ok(client)
+    })
+}
+
+/// Sends `RINGFORT NODE` to a node of the cluster that was found, or to one that has no map yet, and parses the reply.
+///
+/// # Errors
+/// The node does not answer, or belongs to another cluster.
+pub(in crate::cli) fn query_node<T: DeserializeOwned>(client: &mut Client) -> anyhow::Result<T> {
+    let node: serde_json::Value = query_json(client, "NODE")?;
+    // A node of 0.3.0 or older names its cluster only in the map, which costs it more to send.
+    if !node["cluster_id"].as_str().is_some_and(identity::is_chosen_id) {
+        let map = client.try_call(&["RINGFORT", "MAP"])?;
+        if map.as_error().is_none() {
+            check_map(&map)?;
+        }
+    }
+    serde_json::from_value(node).context("RINGFORT NODE returned JSON of another version")
+}
+
+/// Connects to each address of `HOST:PORT` in turn and calls `query`, until that succeeds. Each address has its own
+/// timeouts. Unlike [`connect`], this does not check which cluster answers.
+///
+/// # Errors
+/// The lookup's error, or that of the last address. [`AccessDenied`] is returned without trying further addresses.
+pub(in crate::cli) fn try_each_address<T>(
+    at: &str,
+    query: impl Fn(Client) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let mut last = anyhow::anyhow!("the name has no address");
+    for address in resolve(at)? {
+        match Client::open(at, address, tls::installed()).and_then(Client::log_in).and_then(&query) {
+            Ok(answer) => {
+                resolver().prefer(at, address);
+                return Ok(answer);
+            }
+            Err(error) if error.is::<AccessDenied>() => return Err(error),
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
+}
+
+/// Sends `RINGFORT <what>` and parses the reply as JSON. Its strings are [escaped](escape), because the commands print
+/// them.
+///
+/// # Errors
+/// There is no reply, or it is not the expected JSON.
+pub(in crate::cli) fn query_json<T: DeserializeOwned>(client: &mut Client, what: &str) -> anyhow::Result<T> {
+    let value = client.call(&["RINGFORT", what])?;
+    let json = value.as_bytes().with_context(|| format!("RINGFORT {what} returned no text"))?;
+    serde_json::from_slice(json)
+        .and_then(|json| serde_json::from_value(escape_strings(json)))
+        .with_context(|| format!("RINGFORT {what} returned JSON of another version"))
+}
+
+fn escape_strings(json: serde_json::Value) -> serde_json::Value {
+    use serde_json::Value;
+    match json {
+        Value::String(text) => escape(&text).into(),
+        Value::Array(items) => items.into_iter().map(escape_strings).collect(),
+        Value::Object(fields) => {
+            // The code of a function library is never printed, and escapes could take it beyond its limit.
+            let field = |(name, value): (String, _)| {
+                (escape(&name), if name == "code" { value } else { escape_strings(value) })
+            };
+            Value::Object(fields.into_iter().map(field).collect())
+        }
+        other => other,
+    }
+}
+
+/// Calls `query` for every item on its own thread, so that several dead nodes cost one timeout in total.
+pub(in crate::cli) fn in_parallel<I: Sync, T: Send>(items: &[I], query: impl Fn(&I) -> T + Sync) -> Vec<T> {
+    std::thread::scope(|scope| {
+        let query = &query;
+        let threads: Vec<_> = items.iter().map(|item| scope.spawn(move || query(item))).collect();
+        let joined = threads.into_iter().map(std::thread::ScopedJoinHandle::join);
+        joined.map(|answer| answer.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
+    })
+}

@@ -1,0 +1,207 @@
+//! Asks the processes of a config file, or the one at `--at`, which cluster they belong to.
+
+use anyhow::Context as _;
+use ringfort_loadgen::terminal::escape;
+use ringfort_loadgen::tls;
+use serde::de::DeserializeOwned;
+
+use super::identity::{Answer, Origin, OtherCluster, choose, is_chosen};
+use super::{IS_IT_RUNNING, in_parallel, query_json, resolve, try_each_address};
+use crate::cli::access::client::{AccessDenied, Client, not_permitted};
+use crate::cli::access::meta_group::{MetaGroup, PeerPortsUnreachable};
+use crate::cli::terminal::output::err;
+use crate::config::Config;
+use crate::meta::form::{NOT_FORMED, NOT_JOINED};
+
+/// A node or proxy that the command line names, itself or through its config file.
+pub(in crate::cli) struct Process {
+    pub(in crate::cli) name: String,
+    pub(in crate::cli) address: String,
+    /// Whether this is the `[proxy]` of the file, whose address the files of other clusters may have too.
+    pub(in crate::cli) is_proxy: bool,
+}
+
+/// Processes, each with a connection or the reason why it cannot be used.
+pub(in crate::cli) type Connections = Vec<(Process, anyhow::Result<Client>)>;
+
+/// A process's map, and the connection on which it came.
+type Reply = anyhow::Result<(Answer, Client)>;
+
+/// Finds the cluster of `config`, and returns its map with the greatest `order`. `file` names the config in messages.
+///
+/// # Errors
+/// No process of that cluster answers, or the file leads to another cluster too. The message says what to do.
+pub(in crate::cli) fn map_of<T: DeserializeOwned, K: Ord>(
+    config: &Config,
+    file: &str,
+    order: impl Fn(&T) -> K,
+) -> anyhow::Result<T> {
+    let (mut maps, mut failures) = (Vec::new(), Vec::new());
+    for (process, reply) in search(config, file)? {
+        match reply.and_then(|(answer, _)| parse(answer)) {
+            Ok(map) => maps.push(map),
+            Err(error) => failures.push((process, error)),
+        }
+    }
+    maps.into_iter().max_by_key(order).ok_or_else(|| explain(file, &failures))
+}
+
+/// Returns the map of the process at `at`.
+pub(super) fn map_at<T: DeserializeOwned>(at: &str) -> anyhow::Result<T> {
+    resolve(at)?;
+    match search_at(at).and_then(|(answer, _)| parse(answer)) {
+        Err(error) if let Some(text) = forming(&error) => anyhow::bail!(text),
+        Err(error) if error.is::<OtherCluster>() => {
+            Err(error.context(format!("the process at {at} has changed")))
+        }
+        Err(error) if !error.is::<AccessDenied>() => {
+            anyhow::bail!("{at} does not answer: {error:#}; {IS_IT_RUNNING}")
+        }
+        outcome => outcome,
+    }
+}
+
+/// Finds the cluster of `config`, and connects to each of its processes.
+pub(super) fn connections_of(config: &Config, file: &str) -> anyhow::Result<Connections> {
+    let replies = search(config, file)?;
+    let is_denied =
+        |(process, reply): &(Process, Reply)| !process.is_proxy && reply.as_ref().is_err_and(lacks_right);
+    let is_map_denied = !is_chosen() && replies.iter().any(is_denied);
+    if is_map_denied {
+        search_peer_ports(config, file)?;
+    }
+    let connect = |(process, reply): (Process, Reply)| {
+        let client = match reply {
+            // Without a map, only the address speaks for a process. That is too little for a proxy.
+            Err(error)
+                if !process.is_proxy
+                    && (forming(&error).is_some() || is_map_denied && lacks_right(&error)) =>
+            {
+                try_each_address(&process.address, Ok)
+            }
+            reply => reply.map(|(_, client)| client),
+        };
+        (process, client)
+    };
+    Ok(replies.into_iter().map(connect).collect())
+}
+
+/// Connects to the process at `at`. If that is the first contact, the process need not show a map.
+pub(super) fn connection_at(at: &str) -> anyhow::Result<Connections> {
+    resolve(at)?;
+    let client = match search_at(at) {
+        Err(error) if !is_chosen() && (lacks_right(&error) || !error.is::<AccessDenied>()) => {
+            try_each_address(at, Ok)
+        }
+        reply => reply.map(|(_, client)| client),
+    };
+    Ok(vec![(Process { name: at.to_owned(), address: at.to_owned(), is_proxy: false }, client)])
+}
+
+/// Asks all processes of `config` and chooses its cluster. The reply of any other cluster becomes [`OtherCluster`].
+fn search(config: &Config, file: &str) -> anyhow::Result<Vec<(Process, Reply)>> {
+    let processes = processes_of(config)?;
+    let replies = in_parallel(&processes, |process| -> Reply {
+        let (mut answer, mut client) = ask(&process.address)?;
+        if process.is_proxy {
+            answer.origin = Origin::Proxy;
+        } else if !is_chosen() && !answer.identity.is_described_by(config) && is_proxy(&mut client)? {
+            answer.origin = Origin::ProxyAtNodeAddress;
+        }
+        Ok((answer, client))
+    });
+    choose(config, file, &replies.iter().flatten().map(|(answer, _)| answer).collect::<Vec<_>>())?;
+    let checked = |reply: Reply| -> Reply {
+        let (answer, client) = reply?;
+        answer.check()?;
+        Ok((answer, client))
+    };
+    Ok(processes.into_iter().zip(replies.into_iter().map(checked)).collect())
+}
+
+fn search_at(at: &str) -> Reply {
+    ask(at).inspect(|(answer, _)| answer.adopt())
+}
+
+/// Chooses the cluster for a user who may not read the map: `ringfort users` needs no right but `+acl`. It needs no peer
+/// secret either, so without access to the peer ports the login at the file's node addresses has to be enough.
+fn search_peer_ports(config: &Config, file: &str) -> anyhow::Result<()> {
+    let unchecked =
+        format!("without the right +ringfort|map, it is not certain that this is the cluster of {file}");
+    match MetaGroup::of(config, "users").map(|meta_group| meta_group.map(config)) {
+        Ok(Ok(_)) => {}
+        Ok(Err(error)) if !error.is::<PeerPortsUnreachable>() => return Err(error.context(unchecked)),
+        _ => err(&format!("warning: {unchecked}")),
+    }
+    Ok(())
+}
+
+fn ask(address: &str) -> Reply {
+    try_each_address(address, |mut client| {
+        let answer = Answer::new(address, query_json(&mut client, "MAP")?)?;
+        // A host name may have several addresses, of which only a later one leads to the chosen cluster.
+        if is_chosen() {
+            answer.check()?;
+        }
+        Ok((answer, client))
+    })
+}
+
+/// Whether a process refuses `RINGFORT NODE` as only a proxy does.
+fn is_proxy(client: &mut Client) -> anyhow::Result<bool> {
+    Ok(client.try_call(&["RINGFORT", "NODE"])?.as_error().is_some_and(|error| error.starts_with("ERR")))
+}
+
+fn parse<T: DeserializeOwned>(answer: Answer) -> anyhow::Result<T> {
+    serde_json::from_value(answer.map).context("RINGFORT MAP returned JSON of another version")
+}
+
+/// Lists the processes of `config` with their client addresses, or with TLS those that have a TLS address.
+fn processes_of(config: &Config) -> anyhow::Result<Vec<Process>> {
+    let is_tls = tls::installed().is_some();
+    let nodes = config.nodes.iter().filter_map(|node| {
+        let address = if is_tls { node.advertised_tls_client()? } else { node.advertised_client() };
+        Some(Process { name: node.id.to_string(), address, is_proxy: false })
+    });
+    let proxy = config.proxy.iter().filter_map(|proxy| {
+        let (key, address) =
+            if is_tls { ("tls_listen", proxy.tls_listen?) } else { ("listen", proxy.listen) };
+        Some(Process { name: "proxy".to_owned(), address: proxy.hosts.written(key, address), is_proxy: true })
+    });
+    let all: Vec<_> = nodes.chain(proxy).collect();
+    anyhow::ensure!(!all.is_empty(), "the config file has no TLS address: give each node a `tls_client`");
+    Ok(all)
+}
+
+/// Returns the most useful error for a file of which no process has answered with a map.
+fn explain(file: &str, failures: &[(Process, anyhow::Error)]) -> anyhow::Error {
+    // A proxy that denies access may be another cluster's, so it does not show that this one is running.
+    let mut own = failures.iter().filter(|(process, _)| !process.is_proxy || failures.len() == 1);
+    if let Some((&denied, error)) =
+        own.find_map(|(_, error)| Some((error.downcast_ref::<AccessDenied>()?, error)))
+    {
+        // The server's reply names the missing right.
+        return if lacks_right(error) { not_permitted(&error.to_string()) } else { denied.into() };
+    }
+    if let Some(text) = failures.iter().find_map(|(_, error)| forming(error)) {
+        return anyhow::anyhow!(text);
+    }
+    // An error from a process that listens but cannot answer is more useful than "connection refused".
+    let listening = failures.iter().find(|(_, error)| error.to_string() != "connection refused");
+    let why =
+        listening.map(|(process, error)| format!(" ({}: {error:#})", process.address)).unwrap_or_default();
+    anyhow::anyhow!("no node of {file} answers{why}; {IS_IT_RUNNING}")
+}
+
+fn lacks_right(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(AccessDenied::NotPermitted))
+}
+
+/// If `error` is the reply of a node that is still forming or joining its cluster, returns what that node waits for.
+fn forming(error: &anyhow::Error) -> Option<String> {
+    let text = format!("{error:#}");
+    let said = &text[text.find(NOT_FORMED).or_else(|| text.find(NOT_JOINED))?..];
+    let advice =
+        "; every node in the file must run, and reach the others' `peer` addresses with the same peer secret";
+    Some(format!("{}{}", escape(said), if said.ends_with("answer yet") { advice } else { "" }))
+}

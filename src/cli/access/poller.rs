@@ -1,0 +1,39 @@
+//! Polls a cluster repeatedly, and tolerates it being unreachable for a short time.
+
+use std::time::Duration;
+
+use super::find::OtherCluster;
+use crate::cli::process::pause;
+
+/// Time between two polls.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// Number of consecutive polls that may fail before giving up, which is about 10 s.
+const FAILED_MAX: u32 = 40;
+
+/// Counts consecutive failed polls.
+#[derive(Debug, Default)]
+pub(in crate::cli) struct Poller {
+    failed: u32,
+}
+
+impl Poller {
+    /// Records the result of a poll and returns its value. After a tolerated failure it sleeps and returns `None`, and
+    /// the caller polls again.
+    ///
+    /// # Errors
+    /// Too many polls in a row have failed, or another cluster has taken the address of `--at`. The error is the last poll's.
+    pub(in crate::cli) fn record<T>(&mut self, result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+        if result.as_ref().is_err_and(|error| !error.is::<OtherCluster>()) && self.failed < FAILED_MAX {
+            self.failed += 1;
+            Self::pause();
+            return Ok(None);
+        }
+        self.failed = 0;
+        result.map(Some)
+    }
+
+    /// Sleeps until the next poll.
+    pub(in crate::cli) fn pause() {
+        pause(INTERVAL);
+    }
+}

@@ -1,0 +1,130 @@
+//! Restarts partitions that have lost their majority, in a cluster whose meta group still has one.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use ringfort_ring::NodeId;
+use ringfort_wire::map::MapGroup;
+use ringfort_wire::{ClusterMap, MetaWrite};
+
+use super::survey::{Survey, names};
+use crate::cli::access::find::Target;
+use crate::cli::access::meta_group::MetaGroup;
+use crate::cli::process::pause;
+use crate::cli::status::{NodeState, PartitionStatus, Status};
+use crate::cli::terminal::confirm::Consent;
+use crate::cli::terminal::output::out;
+use crate::clock::{Clock as _, SystemClock};
+use crate::meta::partitions_named;
+use crate::meta::recover::unreported;
+
+/// Timeout for the partitions to restart. The surviving replicas need a few seconds to report where their logs end.
+const WAIT_US: u64 = 60_000_000;
+/// Time between two rounds of recovery requests.
+const POLL: Duration = Duration::from_secs(1);
+
+/// Lists the `lost` partitions, and with `consent` restarts them.
+pub(super) fn run(
+    target: &Target,
+    status: &Status,
+    lost: &[u16],
+    consent: Option<Consent>,
+) -> anyhow::Result<()> {
+    if lost.is_empty() {
+        out("every selected partition has a leader: there is nothing to recover");
+        return Ok(());
+    }
+    for partition in status.partitions.iter().filter(|p| lost.contains(&p.id.0)) {
+        out(&format!(
+            "partition {} has no leader; its replicas: {}",
+            partition.id.0,
+            replicas(status, partition)
+        ));
+    }
+    let Some(consent) = consent else {
+        out(
+            "start the nodes that are down if possible; otherwise --accept-loss continues with the remaining replicas",
+        );
+        return Ok(());
+    };
+    let config = target.file()?.0;
+    let meta_group = MetaGroup::of(&config, "recover")?;
+    let before: ClusterMap = target.map(|map: &ClusterMap| map.epoch)?;
+    let running = Survey::of(&meta_group, &config, &before).survivor_ids();
+    let restarting: Vec<u16> = selected(&before, lost)
+        .filter(|(_, group)| is_restarting(group, &running))
+        .map(|(id, _)| id)
+        .collect();
+    anyhow::ensure!(
+        restarting.is_empty(),
+        "an earlier recovery is still restarting {}: wait for it with `ringfort status --watch`",
+        partitions_named(&restarting)
+    );
+    consent.confirm(&format!("all that only the lost replicas held of {}", partitions_named(lost)))?;
+
+    let started_us = SystemClock.now().boot_us;
+    let mut map = before.clone();
+    loop {
+        let survey = Survey::of(&meta_group, &config, &map);
+        let running = survey.survivor_ids();
+        map = survey.map.filter(|newer| newer.epoch > map.epoch).unwrap_or(map);
+        // A partition has restarted once its incarnation changes. Each request names the old incarnation, so repeating it
+        // cannot restart the partition twice.
+        let pairs = selected(&map, lost).zip(selected(&before, lost));
+        let waiting: Vec<_> =
+            pairs.filter(|(now, was)| now.1.incarnation == was.1.incarnation).map(|(now, _)| now).collect();
+        if waiting.is_empty() {
+            break;
+        }
+        let mut awaited = BTreeSet::new();
+        for (partition, group) in &waiting {
+            // The restart deletes every log that was not reported, so it waits for a node that is only slow.
+            let slow: Vec<_> =
+                unreported(group).map(|seat| &seat.node).filter(|id| running.contains(id)).collect();
+            if slow.is_empty() || group.loss_accepted_ms.is_none() {
+                let write = MetaWrite::Recover {
+                    group: partition + 1,
+                    incarnation: group.incarnation,
+                    accept_loss: true,
+                };
+                meta_group.write(&map, &write).map_err(anyhow::Error::msg).context("the meta group")?;
+            }
+            awaited.extend(slow);
+        }
+        if SystemClock.now().boot_us >= started_us + WAIT_US {
+            let cure = match awaited.is_empty() {
+                true => "try again".to_owned(),
+                false => format!(
+                    "try again once {} can report where their logs end, or are stopped",
+                    names(awaited)
+                ),
+            };
+            anyhow::bail!("{} partitions have not restarted in time: {cure}", waiting.len());
+        }
+        pause(POLL);
+    }
+    for (partition, group) in selected(&map, lost) {
+        out(&format!("partition {partition} restarts with {}", super::restarted_with(group)));
+    }
+    Ok(())
+}
+
+fn selected<'a>(map: &'a ClusterMap, partitions: &'a [u16]) -> impl Iterator<Item = (u16, &'a MapGroup)> {
+    (0..).zip(&map.groups).filter(|(partition, _)| partitions.contains(partition))
+}
+
+/// Whether a group has no leader only because its founder, on a running node, has yet to take over the old log.
+fn is_restarting(group: &MapGroup, running: &BTreeSet<NodeId>) -> bool {
+    let mut voters = group.seats.iter().filter(|seat| !group.is_unproven(seat.replica));
+    group.recovery.as_ref().is_some_and(|recovery| recovery.is_awaited)
+        && voters.all(|seat| running.contains(&seat.node) && group.quarantined(seat.replica).is_none())
+}
+
+fn replicas(status: &Status, partition: &PartitionStatus) -> String {
+    let state = |id: &NodeId| {
+        let node = status.nodes.iter().find(|node| node.id == *id);
+        format!("{id} ({})", node.map_or(NodeState::Down, |node| node.state).as_str())
+    };
+    partition.replicas.iter().map(state).collect::<Vec<_>>().join(", ")
+}

@@ -1,0 +1,371 @@
+//! `ringfort users` makes the cluster's users equal to those of an ACL file. `ringfort restore --users` does the same with
+//! those of a backup.
+
+mod reset;
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use ringfort_loadgen::conn::login;
+use ringfort_loadgen::terminal::escape;
+use ringfort_resp::{Value, commands};
+use ringfort_wire::acl::{DEFAULT_USER, OPEN_LINE, USERS_BYTES_MAX, USERS_MAX, User, check_name};
+
+use crate::cli::access::client::{AccessDenied, Client};
+use crate::cli::access::find::{IS_IT_RUNNING, Process, Target};
+use crate::cli::terminal::confirm::Consent;
+use crate::cli::terminal::output::out;
+use crate::config::{FILE_BYTES_MAX, reason};
+
+/// The auxiliary field of a backup that holds its users, as the text of an ACL file.
+pub(in crate::cli) const AUX_NAME: &str = "ringfort-users";
+
+/// How long one change may take. A process gives up on the meta group before that, and says why.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Give the cluster the users of a Redis ACL file.
+///
+/// Each line is `user NAME RULES...`. The whole file is checked first, and the difference is printed before it is
+/// applied. Each user in the file gets exactly its rules. Other users stay, unless --prune is given; `default` is never
+/// deleted. A file is refused if no user could run ACL SETUSER afterwards.
+///
+/// --reset-default ends a lock-out. It needs no login: the meta group is contacted at its peer ports, with the config
+/// file's peer secret. The new password is that in RINGFORT_PASSWORD, or else that of `password_file`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ringfort users users.acl --dry-run    only print the difference
+  ringfort users users.acl              create and change users
+  ringfort users users.acl --prune      and delete those that it lacks
+  ringfort users --reset-default        let `default` do everything again")]
+pub(in crate::cli) struct Args {
+    /// The ACL file, or - for stdin
+    #[arg(value_name = "FILE", required_unless_present = "reset_default")]
+    file: Option<PathBuf>,
+    /// Delete the users that the file does not have
+    #[arg(long)]
+    prune: bool,
+    /// Print the difference, and change nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// Turn the user `default` on, with all rights and a new password
+    #[arg(long, conflicts_with_all = ["file", "prune", "dry_run", "at"])]
+    reset_default: bool,
+    #[command(flatten)]
+    consent: Consent,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Users by name.
+#[derive(Debug, Clone, Default)]
+pub(in crate::cli) struct Users(BTreeMap<String, User>);
+
+/// The changes that make a cluster's users the wanted ones, and the connection that makes them.
+pub(in crate::cli) struct Plan {
+    client: Client,
+    edits: Vec<Edit>,
+    /// Whether the `default` of a backup is left out, because it would open the cluster.
+    keeps_default: bool,
+}
+
+/// Where the wanted users come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::cli) enum Source {
+    /// An ACL file. `prunes` deletes the users that it lacks.
+    File { prunes: bool },
+    /// A backup, which may be that of a cluster without a password.
+    Backup,
+}
+
+/// One user before and after; `None` where it does not exist.
+#[derive(Debug)]
+struct Edit {
+    name: String,
+    was: Option<User>,
+    wanted: Option<User>,
+}
+
+pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
+    let Some(file) = args.file.filter(|_| !args.reset_default) else { return reset::run(&args.target) };
+    let wanted = Users::parse(&read(&file)?, &file.display().to_string())?;
+    let plan = Plan::new(&args.target, wanted, Source::File { prunes: args.prune })?;
+    for line in plan.difference() {
+        out(&line);
+    }
+    if let Some(loss) = plan.loss().filter(|_| !args.dry_run) {
+        args.consent.reading(&file).confirm(&loss)?;
+    }
+    let summary = match args.dry_run {
+        true => format!("{}; nothing was changed", plan.summary(["to create", "to change", "to delete"])),
+        false => plan.apply()?,
+    };
+    out(&summary);
+    Ok(())
+}
+
+fn read(path: &Path) -> anyhow::Result<String> {
+    let unreadable =
+        |error: std::io::Error| anyhow::anyhow!("cannot read {}: {}", path.display(), reason(&error));
+    let path = if path == Path::new("-") { Path::new("/dev/stdin") } else { path };
+    let (file, mut text) = (std::fs::File::open(path).map_err(unreadable)?, String::new());
+    file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text).map_err(unreadable)?;
+    anyhow::ensure!(
+        text.len() as u64 <= FILE_BYTES_MAX,
+        "{} is larger than 1 MiB: is it an ACL file?",
+        path.display()
+    );
+    Ok(text)
+}
+
+/// Turns the reply to ACL LIST into an ACL file. An untouched `default` is left out, so that restoring the backup of a
+/// cluster without a password does not remove the password of another.
+pub(in crate::cli) fn file_of(list: &Value) -> anyhow::Result<String> {
+    let open = format!("user {DEFAULT_USER} {OPEN_LINE}");
+    Ok(lines_of(list)?.into_iter().filter(|line| *line != open).flat_map(|line| [line, "\n"]).collect())
+}
+
+fn lines_of(list: &Value) -> anyhow::Result<Vec<&str>> {
+    let Value::Array(lines) = list else { anyhow::bail!("ACL LIST returned no list") };
+    let lines: Option<_> = lines.iter().map(|line| str::from_utf8(line.as_bytes()?).ok()).collect();
+    lines.context("ACL LIST returned no text")
+}
+
+impl Users {
+    /// Parses an ACL file. `file` names it in errors.
+    ///
+    /// # Errors
+    /// Each wrong line, with its number; or the users exceed a limit.
+    pub(in crate::cli) fn parse(text: &str, file: &str) -> anyhow::Result<Self> {
+        let (mut users, mut problems) = (Self::default(), Vec::new());
+        for (number, line) in (1..).zip(text.lines()) {
+            problems.extend(users.add(line).err().map(|why| format!("{file}:{number}: {}", escape(&why))));
+        }
+        anyhow::ensure!(problems.is_empty(), "{}", problems.join("\n"));
+        let bytes: usize = users.0.iter().map(|(name, user)| name.len() + user.to_string().len()).sum();
+        anyhow::ensure!(
+            users.0.keys().filter(|name| *name != DEFAULT_USER).count() < USERS_MAX
+                && bytes <= USERS_BYTES_MAX,
+            "{file}: a cluster has at most {USERS_MAX} users, with 256 KiB of rules in all"
+        );
+        Ok(users)
+    }
+
+    /// Whether `default` is among the users, and needs no password.
+    fn is_open(&self) -> bool {
+        self.0.get(DEFAULT_USER).is_some_and(|user| user.accepts(None))
+    }
+
+    fn add(&mut self, line: &str) -> Result<(), String> {
+        let without_code = |error: &str| error.trim_start_matches("ERR ").to_owned();
+        let mut words = line.split_ascii_whitespace();
+        let name = match (words.next(), words.next()) {
+            (None, _) => return Ok(()),
+            (Some(first), _) if first.starts_with('#') => return Ok(()),
+            (Some("user"), Some(name)) => check_name(name.as_bytes()).map_err(without_code)?,
+            _ => return Err("write `user NAME RULES...`".to_owned()),
+        };
+        let user = User::default().with_rules(words).map_err(|error| without_code(&error.to_string()))?;
+        match self.0.insert(name.to_owned(), user) {
+            Some(_) => Err(format!("the user '{name}' is there twice")),
+            None => Ok(()),
+        }
+    }
+}
+
+impl Plan {
+    /// Compares `wanted` with the users of the first process of `target` that answers.
+    ///
+    /// # Errors
+    /// No process answers, access is denied, or nobody could change the users afterwards.
+    pub(in crate::cli) fn new(target: &Target, mut wanted: Users, source: Source) -> anyhow::Result<Self> {
+        let own = login().map_or_else(|| DEFAULT_USER.to_owned(), |(user, _)| user);
+        let mut failure = anyhow::anyhow!("the cluster has no address");
+        for (Process { address, .. }, client) in target.connect_all()? {
+            match client.and_then(|mut client| Ok((current_list(&mut client, &own)?, client))) {
+                Ok((list, client)) => {
+                    let current = Users::parse(&lines_of(&list)?.join("\n"), "ACL LIST")?;
+                    let keeps_default = source == Source::Backup && wanted.is_open() && !current.is_open();
+                    if keeps_default {
+                        wanted.0.remove(DEFAULT_USER);
+                    }
+                    let prunes = source == Source::File { prunes: true };
+                    anyhow::ensure!(
+                        leaves_an_administrator(&current, &wanted, prunes),
+                        "afterwards no user could log in and run ACL SETUSER, so no user was changed: give one of them \
+                         `on`, a password and `+acl`"
+                    );
+                    return Ok(Self { client, edits: edits(current, wanted, prunes, &own), keeps_default });
+                }
+                Err(error) if error.is::<AccessDenied>() => return Err(error),
+                Err(error) => {
+                    failure = anyhow::anyhow!("{address} does not list its users: {error:#}; {IS_IT_RUNNING}")
+                }
+            }
+        }
+        Err(failure)
+    }
+
+    /// The lines that go and come. No password or hash is shown.
+    pub(in crate::cli) fn difference(&self) -> Vec<String> {
+        let kept = "the user default stays as it is: in the backup it needs no password, which would open this cluster";
+        self.edits.iter().flat_map(Edit::lines).chain(self.keeps_default.then(|| kept.to_owned())).collect()
+    }
+
+    /// Names the users that are deleted, if there are any.
+    fn loss(&self) -> Option<String> {
+        let names: Vec<&str> =
+            self.edits.iter().filter(|edit| edit.wanted.is_none()).map(|edit| &*edit.name).collect();
+        let noun = if names.len() == 1 { "user" } else { "users" };
+        (!names.is_empty()).then(|| format!("{} {noun} ({})", names.len(), names.join(", ")))
+    }
+
+    /// Makes the changes, each user's at once. Returns a summary.
+    ///
+    /// # Errors
+    /// A change is refused or not confirmed. The earlier ones stay.
+    pub(in crate::cli) fn apply(mut self) -> anyhow::Result<String> {
+        for (done, Edit { name, wanted, .. }) in self.edits.iter().enumerate() {
+            let line = wanted.as_ref().map(User::to_string);
+            let command = match &line {
+                Some(line) => ["ACL", "SETUSER", name, "reset"].into_iter().chain(line.split(' ')).collect(),
+                None => vec!["ACL", "DELUSER", name],
+            };
+            self.client.call(&command).with_context(|| {
+                format!(
+                    "stopped at the user '{}', after {done} of {} changes",
+                    escape(name),
+                    self.edits.len()
+                )
+            })?;
+        }
+        Ok(self.summary(["created", "changed", "deleted"]))
+    }
+
+    /// Counts the users that are new, changed and deleted, with these three words.
+    fn summary(&self, words: [&str; 3]) -> String {
+        let count = |kind| {
+            self.edits.iter().filter(|edit| (edit.was.is_some(), edit.wanted.is_some()) == kind).count()
+        };
+        let [new, changed, deleted] = [(false, true), (true, true), (true, false)].map(count);
+        format!("users: {new} {}, {changed} {}, {deleted} {}", words[0], words[1], words[2])
+    }
+}
+
+/// Returns the reply to ACL LIST, once the process has all committed changes. One that is cut off lists the users as they
+/// were, so that a user who must be changed or deleted could seem to need nothing. `own` is the user of the connection.
+fn current_list(client: &mut Client, own: &str) -> anyhow::Result<Value> {
+    // Find out within the short timeout whether the process answers at all.
+    let list = client.call(&["ACL", "LIST"])?;
+    client.set_timeout(CHANGE_TIMEOUT);
+    // A change brings the process up to date even if it has no effect.
+    let nobody = format!("ringfort-nobody-{:016x}", ringfort_net::system::random());
+    for change in [["ACL", "DELUSER", &nobody], ["ACL", "SETUSER", own]] {
+        match client.call(&change) {
+            Err(error) if matches!(error.downcast_ref(), Some(AccessDenied::NotPermitted)) => {}
+            changed => return changed.and_then(|_| client.call(&["ACL", "LIST"])),
+        }
+    }
+    // This user can only compare: each change will be refused.
+    Ok(list)
+}
+
+/// Whether some user can log in and run ACL SETUSER after the [`edits`].
+fn leaves_an_administrator(current: &Users, wanted: &Users, prunes: bool) -> bool {
+    let words: [&[u8]; 3] = [b"ACL", b"SETUSER", DEFAULT_USER.as_bytes()];
+    let spec = commands::lookup(words[0]).and_then(|acl| acl.validate(words[1..].iter().copied()).ok());
+    let spec = spec.expect("the command table has ACL SETUSER");
+    let stays = |name: &String| !wanted.0.contains_key(name) && (!prunes || name == DEFAULT_USER);
+    current.0.iter().filter(|(name, _)| stays(name)).chain(&wanted.0).any(|(name, user)| {
+        user.accepts(user.passwords().first())
+            && user
+                .restrictions(name)
+                .is_none_or(|rights| rights.judge(spec, words.len(), &|i| words[i], &mut 0).is_ok())
+    })
+}
+
+/// Lists the changes. That of the user `own` comes last, because it may take the right to make the others.
+fn edits(mut current: Users, wanted: Users, prunes: bool, own: &str) -> Vec<Edit> {
+    let edit = |(name, user): (String, User)| Edit { was: current.0.remove(&name), name, wanted: Some(user) };
+    let mut edits: Vec<Edit> =
+        wanted.0.into_iter().map(edit).filter(|edit| edit.was != edit.wanted).collect();
+    let others = current.0.into_iter().filter(|(name, _)| prunes && name != DEFAULT_USER);
+    edits.extend(others.map(|(name, user)| Edit { name, was: Some(user), wanted: None }));
+    edits.sort_by_key(|edit| edit.name == own);
+    edits
+}
+
+impl Edit {
+    fn lines(&self) -> impl Iterator<Item = String> {
+        let before = self.was.as_ref().map(User::to_string).unwrap_or_default();
+        let shown = move |sign: char, user: &User| {
+            let line = user.to_string();
+            let words = line.split(' ').map(|word| match word.starts_with('#') {
+                true if before.split(' ').any(|known| known == word) => "(password)",
+                true => "(new password)",
+                false => word,
+            });
+            escape(&format!("{sign} user {} {}", self.name, words.collect::<Vec<_>>().join(" ")))
+        };
+        [self.was.as_ref().map(|user| shown('-', user)), self.wanted.as_ref().map(|user| shown('+', user))]
+            .into_iter()
+            .flatten()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_wrong_line_is_named() {
+        let text = "# a comment\n\nuser a on\nusr b\nuser c +nosuch\nuser a off\nuser d \x1b[2J\n";
+        assert_eq!(
+            Users::parse(text, "f").unwrap_err().to_string(),
+            "f:4: write `user NAME RULES...`\n\
+             f:5: Error in ACL SETUSER modifier '+nosuch': Unknown command or category name in ACL\n\
+             f:6: the user 'a' is there twice\n\
+             f:7: Error in ACL SETUSER modifier '\\u{1b}[2J': Syntax error"
+        );
+    }
+
+    #[test]
+    fn somebody_must_be_able_to_change_the_users_afterwards() {
+        let current = Users::parse("user default off nopass +@all\nuser ops on >a +@all", "").unwrap();
+        for (file, prunes, is_accepted) in [
+            ("", false, true),
+            ("", true, false),
+            ("user ops off >a +@all", false, false),
+            ("user ops on +@all", false, false),
+            ("user ops on >a +@all -acl|setuser", false, false),
+            ("user new on >a (+acl|setuser)", true, true),
+            ("user default on nopass +acl", true, true),
+        ] {
+            let wanted = Users::parse(file, "").unwrap();
+            assert_eq!(leaves_an_administrator(&current, &wanted, prunes), is_accepted, "{file}");
+        }
+    }
+
+    #[test]
+    fn the_difference_hides_passwords_and_ends_with_the_own_user() {
+        let lines = |prunes| {
+            let current =
+                Users::parse("user admin on >a\nuser default on\nuser same +get\nuser old", "").unwrap();
+            let wanted = Users::parse("user admin on >a >b\nuser new\nuser same -@all +GET", "").unwrap();
+            edits(current, wanted, prunes, "admin").iter().flat_map(Edit::lines).collect::<Vec<_>>()
+        };
+        assert_eq!(
+            lines(true),
+            [
+                "+ user new off sanitize-payload resetchannels -@all",
+                "- user old off sanitize-payload resetchannels -@all",
+                "- user admin on sanitize-payload (password) resetchannels -@all",
+                "+ user admin on sanitize-payload (password) (new password) resetchannels -@all",
+            ]
+        );
+        assert_eq!(lines(false).len(), 3);
+    }
+}

@@ -1,0 +1,47 @@
+//! `ringfort users --reset-default` ends a lock-out. The peer secret authorizes it, so it needs no user's password.
+
+use anyhow::Context as _;
+use ringfort_loadgen::conn::{PASSWORD, login};
+use ringfort_wire::acl::{Change, DEFAULT_USER, Request};
+use ringfort_wire::level;
+
+use crate::cli::access::find::Target;
+use crate::cli::access::meta_group::MetaGroup;
+use crate::cli::terminal::output::out;
+use crate::config::Config;
+
+pub(super) fn run(target: &Target) -> anyhow::Result<()> {
+    let (config, _) = target.file()?;
+    let (password, source) = new_password(&config)?;
+    let meta_group = MetaGroup::of(&config, "users")?;
+    let map = meta_group.map(&config)?;
+    // At a lower level, the meta group would store the change as a setting.
+    anyhow::ensure!(
+        map.feature_level >= level::BOUNDS,
+        "the feature level of the cluster has no users; nothing was changed"
+    );
+    let password = format!(">{password}");
+    let rules = ["reset", "on", password.as_str(), "~*", "&*", "+@all"].map(str::as_bytes);
+    let reset = || {
+        let request = Request::set(DEFAULT_USER.as_bytes(), rules.into_iter())?;
+        // The change is a compare-and-set, and the node that has answered may be behind.
+        let map = meta_group.write(&map, &Change::default().to_write())?;
+        meta_group.write(&map, &request.to_change(&map)?.to_write())
+    };
+    reset().map_err(anyhow::Error::msg)?;
+    out(&format!("the user default is on and may do everything; its only password is that of {source}"));
+    Ok(())
+}
+
+/// Returns the password and where it comes from. There must be one, so that a reset never opens a cluster.
+fn new_password(config: &Config) -> anyhow::Result<(String, &'static str)> {
+    if let Some((_, password)) =
+        login().filter(|(user, password)| user == DEFAULT_USER && !password.is_empty())
+    {
+        return Ok((password, PASSWORD));
+    }
+    let password = config.load_password()?.with_context(|| {
+        format!("default needs a password: set {PASSWORD} without RINGFORT_USER, or password_file in the config file")
+    })?;
+    Ok((password, "password_file"))
+}

@@ -1,0 +1,7 @@
+//! The subcommands that copy keys out of a cluster or into it.
+
+pub(super) mod backup;
+pub(super) mod import;
+mod load;
+pub(super) mod promote;
+pub(super) mod restore;

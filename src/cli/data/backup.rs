@@ -1,0 +1,161 @@
+//! `ringfort backup` writes a running cluster as one RDB file (`docs/internals/backup.md`).
+//!
+//! It takes a [`cut`], has the replicas keep their files for it ([`pins`]), rebuilds one partition after the other from
+//! those ([`read`]), and has the [`writer`] put their keys in the [`mod@file`]. With `--data-dir` the partitions come from
+//! a stopped node's [`folder`] instead.
+
+mod cut;
+mod file;
+mod folder;
+mod nodes;
+mod pins;
+mod read;
+mod writer;
+
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use ringfort_wire::level;
+
+use crate::cli::access::client::AccessDenied;
+use crate::cli::access::find::Target;
+use crate::cli::admin::users;
+use crate::cli::terminal::progress::{self, Progress, Stdout, Total};
+use crate::clock::{Clock as _, SystemClock};
+use cut::Cut;
+use file::RdbFile;
+use nodes::{Cluster, Patience};
+use pins::Pins;
+use writer::{Head, Server, Writer, Written};
+
+/// Nice value at which partitions are rebuilt. On a busy CPU the tool then gets half of a node's share.
+#[cfg(target_os = "linux")]
+const NICE: i32 = 3;
+
+/// Write the whole cluster as one RDB file, while clients go on.
+///
+/// The file has every key, expiry, database, function and user, but no setting or lock, and of a password only its hash. It
+/// holds every write that was acknowledged before the backup began, and never half a transaction. It appears under its name only when it is complete
+/// and synced. Redis 7.0 and later, Valkey and `ringfort restore` open it.
+///
+/// The backup goes on if a node fails. It needs up to twice the memory of the largest partition.
+///
+/// With --data-dir it reads the folder of a stopped node instead, changes nothing there, and says what may be missing.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ringfort backup cluster.rdb
+  ringfort backup cluster.rdb --config /etc/ringfort/cluster.toml
+  ringfort backup dump.rdb --at 127.0.0.1:7001 --for valkey
+  ringfort backup last.rdb --data-dir /var/lib/ringfort/cache-1
+  ringfort backup - | zstd > cluster.rdb.zst")]
+pub(in crate::cli) struct Args {
+    /// The file to write, or - for standard output
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// The server that must open the file; a version also means all later ones. It matters only if hash fields expire,
+    /// or a stream has an element of 16,378 or 2,097,146 bytes
+    #[arg(long = "for", value_enum, value_name = "SERVER", default_value = "redis")]
+    server: Server,
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    folder: folder::FolderArgs,
+    #[command(flatten)]
+    progress: progress::Options,
+}
+
+pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
+    let started_us = SystemClock.now().boot_us;
+    args.folder.check_output(&args.file)?;
+    // Open the file first, so that a wrong path costs the cluster nothing.
+    let file = RdbFile::create(&args.file)?;
+    let progress = Progress::new(args.progress, if file.is_stdout() { Stdout::Data } else { Stdout::Text });
+    let written = match &args.folder.data_dir {
+        Some(path) => folder::back_up(path, &args.folder, file, args.server, &progress)?,
+        None => back_up_cluster(&args, file, &progress)?,
+    };
+    written.report(&progress, started_us);
+    Ok(())
+}
+
+fn back_up_cluster(args: &Args, file: RdbFile, progress: &Progress) -> anyhow::Result<Written> {
+    let mut cluster = Cluster::find(&args.target)?;
+    progress.phase("preparing", Total::Unknown);
+    cut::shorten_logs(&cluster);
+    let (cut, pins) = pinned_cut(&mut cluster)?;
+    let head = Head {
+        map: &cluster.map,
+        at_ms: cut.at_ms,
+        has_expiring_fields: cut.probes.iter().any(|probe| probe.has_expiring_fields),
+        libraries: libraries(&cluster)?,
+        users: acl_file(&cluster, progress)?,
+    };
+    let mut writer = Writer::begin(file, args.server, &head, progress)?;
+
+    lower_priority();
+    progress.phase("writing", Total::Keys(cut.probes.iter().map(|probe| probe.keys).sum()));
+    let mut reader = read::Reader::new(&cluster, &cut, progress);
+    for partition in cluster.map.partitions.iter() {
+        let machine = reader.read(partition)?;
+        pins.release_through(partition);
+        writer.write(&machine)?;
+    }
+    let written = writer.finish()?;
+    drop(pins);
+
+    let done = ["RINGFORT", "BACKUP", "DONE", &(cut.at_ms / 1000).to_string()];
+    if let Err(error) = cluster.ask_any(&done) {
+        progress
+            .warn(&format!("the backup is complete, but the metric of its time is not updated: {error:#}"));
+    }
+    Ok(written)
+}
+
+/// Takes cuts until one is pinned in every partition.
+fn pinned_cut(cluster: &mut Cluster) -> anyhow::Result<(Cut, Pins)> {
+    let mut patience = Patience::new();
+    loop {
+        let pinned = Cut::take(cluster).and_then(|cut| Ok((Pins::start(cluster, &cut)?, cut)));
+        match pinned {
+            Ok((pins, cut)) => return Ok((cut, pins)),
+            Err(error) if error.is::<pins::TooManyBackups>() => return Err(error),
+            Err(error) => patience.wait_after(error).context("the backup cannot start")?,
+        }
+        cluster.refresh();
+    }
+}
+
+/// Fetches the sources of the function libraries.
+fn libraries(cluster: &Cluster) -> anyhow::Result<Vec<Vec<u8>>> {
+    use ringfort_wire::functions::{FUNCTIONS_MAX, LIBRARIES_BYTES_MAX};
+    if cluster.map.feature_level < level::SCRIPTS {
+        return Ok(Vec::new());
+    }
+    let dump = cluster.ask_any(&["FUNCTION", "DUMP"]).context("cannot fetch the functions")?;
+    ringfort_rdb::functions::restore(dump.as_bytes().unwrap_or_default(), FUNCTIONS_MAX, LIBRARIES_BYTES_MAX)
+        .context("cannot read the functions")
+}
+
+/// Fetches the users as an ACL file. `None` if the cluster has none yet, or this user may not list them.
+fn acl_file(cluster: &Cluster, progress: &Progress) -> anyhow::Result<Option<String>> {
+    if cluster.map.feature_level < level::BOUNDS {
+        return Ok(None);
+    }
+    match cluster.ask_any(&["ACL", "LIST"]) {
+        Err(error) if matches!(error.downcast_ref(), Some(AccessDenied::NotPermitted)) => {
+            progress.warn("the file will have no users, because this user lacks +acl|list");
+            Ok(None)
+        }
+        list => list.and_then(|list| users::file_of(&list)).map(Some).context("cannot fetch the users"),
+    }
+}
+
+/// Lets the nodes on this machine, if any, run first. The threads that renew the pins keep their priority.
+fn lower_priority() {
+    // A failure only leaves the priority as it is.
+    #[cfg(target_os = "linux")]
+    if rustix::process::getpriority_process(Some(rustix::thread::gettid())).is_ok_and(|nice| nice < NICE) {
+        let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICE);
+    }
+}

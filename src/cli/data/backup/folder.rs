@@ -1,0 +1,292 @@
+//! `ringfort backup --data-dir` writes the partitions in a stopped node's data folder, and says what may be missing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use ringfort_resp::reply::Value;
+use ringfort_wire::{ClusterMap, GroupId, level};
+use serde_json::json;
+
+use super::file::{RdbFile, folder_of};
+use super::writer::{Head, Server, Writer, Written};
+use crate::cli::admin::users;
+use crate::cli::process;
+use crate::cli::terminal::output::grouped;
+use crate::cli::terminal::progress::{Progress, Total};
+use crate::log::{Identity, LastStop, ReadOnlyDisk, Standing};
+use crate::meta::partitions_named;
+use crate::node::StoppedFolder;
+use crate::shard::backup::internal::{StoredCut, StoredLog, StoredPartitions, StoredReplica};
+use crate::worker::worker_of;
+
+/// The difference between the clocks of two nodes that is allowed for; see [`StoredPartitions::cut`].
+const CLOCK_SKEW_MS: u64 = 1_000;
+/// Up to this feature level, a node may be too old to record that the last entry of a log is committed.
+const LAST_LEVEL_WITHOUT_COMMIT_RECORDS: u16 = level::BOUNDS;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct FolderArgs {
+    /// Read this data folder of a stopped node, instead of a running cluster
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["config", "at"])]
+    pub(super) data_dir: Option<PathBuf>,
+    /// Write the file although the folder lacks partitions, or parts of transactions
+    #[arg(long, requires = "data_dir", conflicts_with_all = ["config", "at"])]
+    accept_loss: bool,
+    /// Also apply the last logged writes, which the node did not know to be committed; they may or may not have been
+    /// acknowledged
+    #[arg(long, requires = "data_dir", conflicts_with_all = ["config", "at"])]
+    whole_log: bool,
+}
+
+/// The files of a stopped node, and the losses that reading them has shown.
+struct Reader<'a> {
+    folder: &'a StoppedFolder,
+    /// By worker.
+    logs: &'a [Result<StoredLog<ReadOnlyDisk>, String>],
+    progress: &'a Progress,
+    /// The newest map that is known.
+    map: ClusterMap,
+    takes_whole_log: bool,
+    /// Each loss that needs `--accept-loss`.
+    losses: Vec<String>,
+}
+
+impl FolderArgs {
+    /// Refuses a file within the data folder, where it might replace one of the node's.
+    pub(super) fn check_output(&self, file: &Path) -> anyhow::Result<()> {
+        let Some(Ok(folder)) = self.data_dir.as_deref().map(Path::canonicalize) else { return Ok(()) };
+        let place = file.canonicalize().or_else(|_| folder_of(file).canonicalize());
+        anyhow::ensure!(
+            file == Path::new("-") || !place.is_ok_and(|place| place.starts_with(folder)),
+            "{} is within the data folder, which a backup does not change: name a file elsewhere",
+            file.display()
+        );
+        Ok(())
+    }
+}
+
+/// Writes the data folder at `path` to `file`.
+///
+/// # Errors
+/// The folder is in use or unreadable, or lacks data whose loss is not accepted.
+pub(super) fn back_up(
+    path: &Path,
+    args: &FolderArgs,
+    file: RdbFile,
+    server: Server,
+    progress: &Progress,
+) -> anyhow::Result<Written> {
+    // Every segment stays open.
+    process::raise_open_files();
+    let folder = &StoppedFolder::open(path)?;
+    super::lower_priority();
+    progress.phase("preparing", Total::Unknown);
+    let logs: Vec<_> =
+        folder.disks.iter().map(|disk| StoredLog::open(disk.clone(), folder.last_stop)).collect();
+    let takes_whole_log = args.whole_log || folder.map.feature_level <= LAST_LEVEL_WITHOUT_COMMIT_RECORDS;
+    let mut reader = Reader {
+        folder,
+        logs: &logs,
+        progress,
+        map: folder.map.clone(),
+        takes_whole_log,
+        losses: Vec::new(),
+    };
+    reader.check_log_ends()?;
+    reader.read_map();
+    let partitions = reader.read_partitions();
+    let cut = partitions.cut(CLOCK_SKEW_MS);
+    reader.judge_losses(&cut, args)?;
+    reader.report(&cut).map_err(anyhow::Error::msg)?;
+
+    let map = &reader.map;
+    let head = Head {
+        map,
+        at_ms: partitions.end_ms(),
+        has_expiring_fields: partitions.has_expiring_fields(&cut).map_err(anyhow::Error::msg)?,
+        libraries: map.functions().libraries.iter().map(|library| library.code.to_vec()).collect(),
+        users: (map.feature_level >= level::BOUNDS).then(|| acl_file(map)).transpose()?,
+    };
+    let mut writer = Writer::begin(file, server, &head, progress)?;
+    progress.phase("writing", Total::Keys(partitions.keys()));
+    for &partition in cut.indexes.keys() {
+        let machine = partitions.rebuild(partition, &cut);
+        writer.write(&machine.map_err(|why| anyhow::anyhow!("partition {}: {why}", partition.0))?)?;
+    }
+    writer.finish()
+}
+
+impl<'a> Reader<'a> {
+    /// Reports the logs that end in an incomplete write. After a planned stop, that is damage.
+    fn check_log_ends(&mut self) -> std::io::Result<()> {
+        for (disk, log) in self.folder.disks.iter().zip(self.logs) {
+            if let Ok(log) = log
+                && log.intact_bytes() < disk.segments_bytes()?
+            {
+                let text = format!("the log in {} ends in an incomplete write", disk.0.display());
+                match self.folder.is_stop_planned {
+                    true => self.losses.push(format!("{text} despite a planned stop, so its end is lost")),
+                    false => self.progress.warn(&format!("{text}, which is ignored")),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Replays the meta group, because the saved map may lack the last changes of functions and users.
+    fn read_map(&mut self) {
+        let logged = self.replica(GroupId::META).and_then(|replica| {
+            let Some(replica) = replica else { return Ok(None) };
+            if replica.writes_above(replica.commit_index)? != 0 {
+                self.progress.warn("a last change of the cluster map, which holds the functions and users, is not known to be committed: --whole-log applies it");
+            }
+            replica.map()
+        });
+        match logged {
+            Ok(Some(map)) if map.epoch > self.map.epoch => self.map = map,
+            Ok(_) => {}
+            Err(why) => {
+                self.progress.warn(&format!("the last changes of functions and users may be missing: {why}"))
+            }
+        }
+    }
+
+    fn read_partitions(&mut self) -> StoredPartitions<'a, ReadOnlyDisk> {
+        let mut partitions = StoredPartitions::new(self.map.partitions);
+        let mut by_loss: BTreeMap<String, Vec<u16>> = BTreeMap::new();
+        for partition in self.map.partitions.iter() {
+            let group = GroupId::of(partition);
+            let added = self.replica(group).and_then(|replica| {
+                let replica = replica.ok_or("this node has no copy")?;
+                let identity = replica.identity;
+                partitions.add(partition, replica).map(|()| identity)
+            });
+            let loss = match added {
+                Ok(identity) if self.is_member(group, identity) => continue,
+                Ok(_) => "perhaps far behind: this node's replica was still joining, or had been replaced"
+                    .to_owned(),
+                Err(why) => format!("missing: {why}"),
+            };
+            by_loss.entry(loss).or_default().push(partition.0);
+        }
+        self.losses.extend(by_loss.iter().map(|(loss, of)| format!("{} {loss}", partitions_named(of))));
+        partitions
+    }
+
+    fn replica(&self, group: GroupId) -> Result<Option<StoredReplica<'a, ReadOnlyDisk>>, String> {
+        let worker = worker_of(group, self.logs.len() as u16);
+        let log = self.logs[usize::from(worker)].as_ref().map_err(|why| format!("worker {worker}: {why}"))?;
+        let Some(mut replica) = log.replica(group)? else { return Ok(None) };
+        replica.skips = &self.folder.skips;
+        // A group's only replica commits an entry by writing it.
+        let own = [replica.identity.replica];
+        let is_alone =
+            self.map.group(group).is_some_and(|group| group.peers().map(|seat| seat.replica).eq(own));
+        if is_alone || self.takes_whole_log {
+            replica.commit_index = replica.last_index;
+        }
+        Ok(Some(replica))
+    }
+
+    /// Whether a replica had been filled, and still counted for its group.
+    fn is_member(&self, group: GroupId, Identity { replica, incarnation, .. }: Identity) -> bool {
+        self.map.group(group).is_some_and(|group| {
+            group.is_recovered_from(replica, incarnation)
+                || group.counts(replica) && !group.joining.contains(&replica)
+        })
+    }
+
+    /// Fails if data is lost and that is not accepted, or if nothing is left.
+    fn judge_losses(&mut self, cut: &StoredCut, args: &FolderArgs) -> anyhow::Result<()> {
+        if !cut.divided.is_empty() {
+            let advice = if self.takes_whole_log { "" } else { "; --whole-log may complete them" };
+            let count = grouped(cut.divided.len() as u64);
+            self.losses.push(format!(
+                "transactions that this node has in only some of their partitions: {count}{advice}"
+            ));
+        }
+        let losses = self.losses.join("\n");
+        anyhow::ensure!(!cut.indexes.is_empty(), "the folder has no partition that can be read\n{losses}");
+        anyhow::ensure!(
+            args.accept_loss || losses.is_empty(),
+            "the folder lacks data, so no file was written\n{losses}\nuse another node's folder, or add --accept-loss to \
+             write the rest"
+        );
+        self.losses.iter().for_each(|loss| self.progress.warn(loss));
+        Ok(())
+    }
+
+    /// Says what the file will have, and what it may lack.
+    fn report(&self, cut: &StoredCut) -> Result<(), String> {
+        let (mut left_out, mut shortened, mut quarantined) = (0, Vec::new(), Vec::new());
+        for (partition, index) in &cut.indexes {
+            let Some(replica) = self.replica(GroupId::of(*partition))? else { continue };
+            let writes = replica.writes_above(*index)?;
+            left_out += writes;
+            shortened.extend((writes != 0).then_some(partition.0));
+            quarantined.extend((replica.identity.standing != Standing::Active).then_some(partition.0));
+        }
+        if left_out != 0 {
+            let why = match self.takes_whole_log {
+                true => "they begin with a transaction that another partition lacks",
+                false => {
+                    "the node did not know them, or a transaction before them, to be committed; they may have been acknowledged, and --whole-log applies them"
+                }
+            };
+            let (count, named) = (grouped(left_out), partitions_named(&shortened));
+            self.progress.warn(&format!("logged writes left out: {count}, the last of {named}: {why}"));
+        }
+        if !quarantined.is_empty() {
+            let named = partitions_named(&quarantined);
+            self.progress.warn(&format!(
+                "{named}: quarantined, so writes from a second before the quarantine on may be missing"
+            ));
+        }
+        if self.folder.last_stop == LastStop::Machine && !self.folder.map.fsync {
+            self.progress.warn("the node stopped unplanned: if its machine crashed, the last second of writes may be missing");
+        }
+        if !cut.unverified.is_empty() {
+            let count = grouped(cut.unverified.len() as u64);
+            self.progress.warn(&format!("transactions that cannot be shown to be whole, because a snapshot has replaced their part of a log: {count}"));
+        }
+        self.summarise(cut, left_out);
+        Ok(())
+    }
+
+    fn summarise(&self, cut: &StoredCut, left_out: u64) {
+        let (map, node) = (&self.map, &self.folder.node);
+        let completed = cut.completed.iter().map(|(id, _)| id).collect::<BTreeSet<_>>().len();
+        let missing: Vec<_> =
+            map.partitions.iter().filter(|p| !cut.indexes.contains_key(p)).map(|p| p.0).collect();
+        let mut text = format!(
+            "node {node} of cluster {}: {} of {} partitions; decided transactions completed: {completed}",
+            map.name,
+            cut.indexes.len(),
+            map.partitions.get()
+        );
+        if map.nodes.len() > 1 {
+            text += "\nwrites that the other nodes committed while this one was stopped or behind are missing; a replica that was far behind may lack its part of a transaction";
+            if self.takes_whole_log {
+                text += "\nthe logs are applied to their ends, so the last writes may never have been acknowledged";
+            }
+        }
+        let fields = json!({
+            "node": node,
+            "cluster": map.name,
+            "missing_partitions": missing,
+            "writes_left_out": left_out,
+            "transactions_completed": completed,
+            "transactions_divided": cut.divided.len(),
+            "transactions_unverified": cut.unverified.len(),
+        });
+        self.progress.say("folder", &text, fields);
+    }
+}
+
+/// The users of a map as an ACL file, from the lines that ACL LIST would return.
+fn acl_file(map: &ClusterMap) -> anyhow::Result<String> {
+    let line = |name| format!("user {name} {}", map.user_line(name).unwrap_or_default());
+    users::file_of(&Value::Array(
+        map.user_names().into_iter().map(|name| Value::Bulk(line(name).into())).collect(),
+    ))
+}

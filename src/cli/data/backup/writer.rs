@@ -1,0 +1,229 @@
+//! Writes rebuilt partitions as an RDB file for one kind of server, and reports the result.
+
+use std::io::Write as _;
+
+use ringfort_rdb::internal::Backlen;
+use ringfort_rdb::write::file::{self as records, Format};
+use ringfort_ring::UNSHARDED_DATABASES;
+use ringfort_store::Exported;
+use ringfort_store::internal::Export;
+use ringfort_wire::ClusterMap;
+use serde_json::json;
+
+use super::file::RdbFile;
+use crate::cli::admin::users;
+use crate::cli::data::promote;
+use crate::cli::terminal::output::{bytes, grouped};
+use crate::cli::terminal::progress::{self, Progress};
+use crate::clock::{Clock as _, SystemClock};
+use crate::config::reason;
+use crate::shard::machine::PartitionMachine;
+
+/// The server that must be able to read a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Server {
+    Redis,
+    Valkey,
+    #[value(name = "redis-8.8")]
+    RedisFrom8_8,
+    #[value(name = "valkey-9.1")]
+    ValkeyFrom9_1,
+}
+
+/// All that must be known before the first key is written.
+pub(super) struct Head<'a> {
+    pub(super) map: &'a ClusterMap,
+    /// The time that the file shows, in ms since 1970.
+    pub(super) at_ms: u64,
+    pub(super) has_expiring_fields: bool,
+    pub(super) libraries: Vec<Vec<u8>>,
+    /// The users, as an ACL file.
+    pub(super) users: Option<String>,
+}
+
+/// A backup whose head is written.
+pub(super) struct Writer<'a> {
+    file: RdbFile,
+    progress: &'a Progress,
+    written: Written,
+}
+
+/// What a backup has written.
+pub(super) struct Written {
+    name: String,
+    server: Server,
+    format: Format,
+    at_ms: u64,
+    totals: Exported,
+    libraries: usize,
+    backlen_dependent_keys: u64,
+    file_bytes: u64,
+}
+
+impl Server {
+    fn is_redis(self) -> bool {
+        matches!(self, Self::Redis | Self::RedisFrom8_8)
+    }
+
+    fn backlen(self) -> Backlen {
+        match self {
+            Self::Redis | Self::Valkey => Backlen::Padded,
+            Self::RedisFrom8_8 | Self::ValkeyFrom9_1 => Backlen::Short,
+        }
+    }
+}
+
+impl<'a> Writer<'a> {
+    /// Writes all that precedes the keys.
+    pub(super) fn begin(
+        mut file: RdbFile,
+        server: Server,
+        head: &Head<'_>,
+        progress: &'a Progress,
+    ) -> anyhow::Result<Self> {
+        let format = match (head.has_expiring_fields, server.is_redis()) {
+            (false, _) => Format::Common,
+            (true, true) => Format::Redis,
+            (true, false) => Format::Valkey,
+        };
+        let uses_server = |code: &Vec<u8>| code.windows(24).any(|text| text == b"server.register_function");
+        if server.is_redis() && head.libraries.iter().any(uses_server) {
+            progress.warn(
+            "only Valkey will open this file: a function library uses `server`, which Redis calls `redis`",
+        );
+        }
+        if let databases @ 1.. = head.map.following().databases() {
+            let named = promote::databases_named(databases);
+            progress
+                .warn(&format!("{named}: following an import, so the file may hold only a part of the keys"));
+        }
+
+        let name = file.name().to_owned();
+        file.write_all(&head.encode(format)).map_err(|error| cannot_write(&name, &error))?;
+        let written = Written {
+            name,
+            server,
+            format,
+            at_ms: head.at_ms,
+            totals: Exported::default(),
+            libraries: head.libraries.len(),
+            backlen_dependent_keys: 0,
+            file_bytes: 0,
+        };
+        Ok(Self { file, progress, written })
+    }
+
+    /// Writes the keys of a partition.
+    pub(super) fn write(&mut self, machine: &PartitionMachine) -> anyhow::Result<()> {
+        let Self { file, progress, written } = self;
+        let backlen = written.server.backlen();
+        let on_backlen_dependent = &mut |database: u8, key: &[u8]| {
+            written.backlen_dependent_keys += 1;
+            progress.warn(&backlen_warning(backlen, database, key));
+        };
+        Export { format: written.format, backlen, on_backlen_dependent }
+            .write(machine.store(), machine.log_time_ms(), &mut written.totals, file)
+            .map_err(|error| cannot_write(&written.name, &error))?;
+        progress.set(written.totals.keys, file.bytes());
+        Ok(())
+    }
+
+    /// Completes the file, and gives it its name.
+    pub(super) fn finish(self) -> anyhow::Result<Written> {
+        let file_bytes = self.file.finish().map_err(|error| cannot_write(&self.written.name, &error))?;
+        Ok(Written { file_bytes, ..self.written })
+    }
+}
+
+impl Head<'_> {
+    fn encode(&self, format: Format) -> Vec<u8> {
+        let mut out = Vec::new();
+        records::header(format, &mut out);
+        records::aux("ctime", &(self.at_ms / 1000).to_string(), &mut out);
+        records::aux("ringfort-ver", env!("CARGO_PKG_VERSION"), &mut out);
+        records::aux("ringfort-cluster", &self.map.name, &mut out);
+        self.users.iter().for_each(|file| records::aux(users::AUX_NAME, file, &mut out));
+        self.libraries.iter().for_each(|code| records::library(code, &mut out));
+        out
+    }
+}
+
+impl Written {
+    /// Prints the result of a backup that began at the boot time `started_us`.
+    pub(super) fn report(self, progress: &Progress, started_us: u64) {
+        let Self { name, server, format, at_ms, totals, libraries, backlen_dependent_keys, file_bytes } =
+            self;
+        let seconds = SystemClock.now().boot_us.saturating_sub(started_us) as f64 / 1e6;
+        let (version, readers) = match format {
+            Format::Redis => {
+                (12, "Redis 7.4 and later; hash fields expire, so Valkey needs a backup with --for valkey")
+            }
+            Format::Valkey => {
+                (80, "Valkey 9.0 and later; hash fields expire, so Redis needs a backup with --for redis")
+            }
+            _ => (10, "Redis 7.0 and later, and for Valkey"),
+        };
+        let readers = match (backlen_dependent_keys, format, server.backlen()) {
+            (0, ..) => readers,
+            (_, Format::Redis, Backlen::Padded) => "Redis from 7.4 but before 8.8",
+            (_, Format::Redis, Backlen::Short) => "Redis 8.8 and later",
+            (_, Format::Valkey, Backlen::Padded) => "Valkey 9.0",
+            (_, Format::Valkey, Backlen::Short) => "Valkey 9.1 and later",
+            (.., Backlen::Padded) => "Redis from 7.0 but before 8.8, and for Valkey before 9.1",
+            (.., Backlen::Short) => "Redis 8.8, Valkey 9.1 and later",
+        };
+        let mut text = format!(
+            "wrote {} {} to {name} in {}: {}, for {readers}",
+            grouped(totals.keys),
+            if totals.keys == 1 { "key" } else { "keys" },
+            progress::duration(seconds),
+            bytes(file_bytes)
+        );
+        if totals.last_database >= UNSHARDED_DATABASES.start {
+            text += &format!(
+                "\nit has keys in database {}: start Redis or Valkey with `--databases {}`",
+                totals.last_database, UNSHARDED_DATABASES.end
+            );
+        }
+        if totals.locks != 0 {
+            text += &format!("\nlocks are not backed up: {} left out", grouped(totals.locks));
+        }
+        let fields = json!({
+            "keys": totals.keys,
+            "bytes": file_bytes,
+            "seconds": seconds,
+            "libraries": libraries,
+            "locks_left_out": totals.locks,
+            "last_database": totals.last_database,
+            "rdb_version": version,
+            "at_ms": at_ms,
+            "version_dependent_keys": backlen_dependent_keys,
+        });
+        progress.finish(&text, fields);
+    }
+}
+
+fn backlen_warning(width: Backlen, database: u8, key: &[u8]) -> String {
+    let flags = match width {
+        Backlen::Padded => "--for redis-8.8 or --for valkey-9.1",
+        Backlen::Short => "--for redis or --for valkey",
+    };
+    format!(
+        "the stream \"{}\" in database {database} would crash {}, which encode an element of its length differently: \
+         back up with {flags} for them",
+        key.escape_ascii(),
+        servers_without(width)
+    )
+}
+
+/// The servers that cannot read backlens of this width.
+fn servers_without(width: Backlen) -> &'static str {
+    match width {
+        Backlen::Padded => "Redis from 8.8 and Valkey from 9.1",
+        Backlen::Short => "Redis before 8.8 and Valkey before 9.1",
+    }
+}
+
+fn cannot_write(name: &str, error: &std::io::Error) -> anyhow::Error {
+    anyhow::anyhow!("cannot write {name}: {}", reason(error))
+}

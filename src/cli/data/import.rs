@@ -1,0 +1,109 @@
+//! `ringfort import` brings the data of an RDB file, or of a running Redis or Valkey, into the cluster.
+//!
+//! Every source first becomes RDB files, which [`load`] checks and writes. For a running server they come from PSYNC
+//! ([`receive`]) or from SCAN and DUMP ([`scan`]). After PSYNC, [`live`] goes on to follow the server until the cut-over.
+
+mod apply;
+mod claim;
+mod cluster;
+mod connection;
+mod cut_over;
+mod inspect;
+mod libraries;
+mod live;
+mod receive;
+mod registry;
+mod scan;
+mod source;
+mod spool;
+mod url;
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use super::load::{self, Expired, Loader, Scope};
+use crate::cli::access::find::Target;
+use crate::cli::terminal::progress::{self, Progress, Stdout, Total};
+pub(in crate::cli) use cut_over::PAUSE_S;
+pub(in crate::cli) use registry::{Registry, has_claims};
+use source::Source;
+use url::Url;
+
+/// Bring the data of an RDB file, or of a running Redis or Valkey, into the cluster.
+///
+/// From a URL, the tool copies the server like a replica and then follows its writes, until `ringfort promote` cuts over.
+/// Meanwhile clients can read the imported databases, and their writes get READONLY. For a Redis Cluster, name any node.
+///
+/// Only the databases that the source uses are touched. If they have keys, --replace or --merge is needed. The copy and
+/// the writes that are not applied yet are kept in temporary files, in TMPDIR or /var/tmp.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ringfort import dump.rdb
+  ringfort import redis://old-cache:6379 --check
+  ringfort import redis://old-cache:6379 --database 0:16
+  ringfort import rediss://app@old-cache:6380 --scan
+
+Environment:
+  RINGFORT_SOURCE_PASSWORD  the source's password, unless the URL has one")]
+pub(in crate::cli) struct Args {
+    /// An RDB file, - for stdin, or redis://[USER[:PASSWORD]@]HOST[:PORT]; rediss:// uses TLS
+    // Further values are refused later, because the parser's error would show them with their passwords.
+    #[arg(value_name = "SOURCE", required = true)]
+    sources: Vec<OsString>,
+    /// Only read the source, and print what it holds and what cannot be imported; needs no cluster
+    #[arg(long)]
+    check: bool,
+    /// Copy once by SCAN and DUMP, for a server that refuses PSYNC; its writes must rest meanwhile
+    #[arg(long)]
+    scan: bool,
+    #[command(flatten)]
+    load: load::Options,
+    /// Seconds for which the source's writes stay paused after the cut-over
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, conflicts_with_all = ["check", "scan"])]
+    hold: u32,
+    #[command(flatten)]
+    target: Target,
+    /// With --at, the cluster's peer secret, which following a server needs
+    #[arg(long, value_name = "FILE", requires = "at")]
+    peer_secret_file: Option<PathBuf>,
+    #[command(flatten)]
+    progress: progress::Options,
+    #[command(flatten)]
+    source_tls: source::TlsFlags,
+}
+
+pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
+    let [named] = &args.sources[..] else {
+        anyhow::bail!("name one source; of a Redis Cluster, any one node")
+    };
+    args.load.consent = args.load.consent.reading(Path::new(named));
+    let progress = Progress::new(args.progress, Stdout::Text);
+    let Some(url) = Url::parse(named)? else {
+        anyhow::ensure!(!args.scan, "--scan needs the URL of a running server");
+        return match args.check {
+            true => load::check_file(Path::new(named), &args.load, &progress),
+            false => load::load_file(Path::new(named), &args.target, &args.load, Scope::Written, &progress),
+        };
+    };
+    let source = Source::discover(url, &args.source_tls)?;
+    if args.check {
+        match source.unsupported_commands() {
+            Ok(warnings) => warnings.iter().for_each(|warning| progress.warn(warning)),
+            // The commands of the source's clients matter only to a live import.
+            Err(error) if args.scan => progress.warn(&format!("{error:#}; --scan works without that")),
+            Err(error) => anyhow::bail!("{error:#}; --check --scan checks only the data"),
+        }
+        let files =
+            if args.scan { scan::copy(&source, &progress) } else { receive::copy(&source, &progress) };
+        let files = files?;
+        progress.phase("checking", Total::Unknown);
+        return load::check_files(files, &args.load, &progress);
+    }
+    if args.scan {
+        let loader = Loader::connect(&args.target, &args.load, &progress, Expired::Skip, &[])?;
+        loader.announce(&loader.filter()?.databases(&source.databases()?), Scope::Written)?;
+        return loader.load_all(Scope::Written, || scan::copy(&source, &progress));
+    }
+    live::run(&args, &source, &progress)
+}

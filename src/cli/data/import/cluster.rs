@@ -1,0 +1,226 @@
+//! The import's access to the cluster: a proxy in this process, and the state of the import in the cluster map.
+//!
+//! The proxy's lanes resend a write until it is answered, and the partitions execute it once. Since the proxy lives as long
+//! as the import and has a long deadline, a failover only delays the stream.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use parking_lot::Mutex;
+use ringfort_proxy::server::{self, ProxyOptions, Running};
+use ringfort_wire::ClusterMap;
+use ringfort_wire::following::databases_in;
+
+use super::Args;
+use super::apply::repeat;
+use super::connection::Connection;
+use super::registry::{NO_IMPORT, has_claims};
+use crate::cli::access::find::check_map;
+use crate::cli::process::pause;
+use crate::clock::{Clock as _, SystemClock};
+use crate::config::read_peer_secret;
+
+/// How long a partition may be away. A partition forgets an idle session after ten minutes.
+pub(super) const DEADLINE: Duration = Duration::from_secs(300);
+/// How long the proxy may take to get its first map.
+const START_US: u64 = 15_000_000;
+/// The pause before a refused command is sent again.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// The errors of commands that were not executed, and may succeed later.
+const PASSING: [&str; 5] = ["TRYAGAIN", "CLUSTERDOWN", "MISCONF", "BUSY ", "LOADING"];
+
+/// The cluster as one import sees it.
+pub(super) struct Cluster {
+    proxy: Running,
+    /// The import's id in the map.
+    id: u32,
+    /// The databases that follow this import, with bit n for database n.
+    databases: AtomicU32,
+    /// The connection for reading and changing the map.
+    control: Mutex<Connection>,
+}
+
+impl Cluster {
+    /// Starts the proxy of import `id`, and waits until it has reached the cluster.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or its peer ports do not.
+    pub(super) fn connect(args: &Args, id: u32) -> anyhow::Result<Self> {
+        let map: ClusterMap = args.target.map(|map: &ClusterMap| map.epoch)?;
+        let secret = match &args.target.at {
+            None => args.target.file()?.0.load_peer_secret()?,
+            Some(_) => args.peer_secret_file.as_deref().map(read_peer_secret).transpose()?,
+        };
+        let seeds = map.nodes.iter().map(|node| node.peer.clone()).collect();
+        let options = ProxyOptions::new(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), seeds);
+        let proxy = server::start(ProxyOptions { secret, deadline: DEADLINE, ..options })
+            .context("the import's proxy")?;
+        let until_us = SystemClock.now().boot_us + START_US;
+        let mut control = loop {
+            match open(proxy.addr(), id) {
+                Ok(connection) => break connection,
+                Err(_) if SystemClock.now().boot_us < until_us => pause(RETRY_PAUSE),
+                Err(error) => anyhow::bail!(
+                    "following a server needs the nodes' peer ports, and their secret by --config or --peer-secret-file \
+                     ({error:#})"
+                ),
+            }
+        };
+        // A proxy stays with the cluster of the first node that answers, and another cluster may have a dead node's address.
+        check_map(&control.call(&["RINGFORT", "MAP"])?).context("the process at a node's peer address")?;
+        // The stream needs these commands, so a missing right must show before any key is deleted.
+        for command in [&["SELECT", "0"][..], &["MULTI"], &["EXEC"]] {
+            control.call(command).context("the cluster")?;
+        }
+        Ok(Self { proxy, id, databases: AtomicU32::new(0), control: Mutex::new(control) })
+    }
+
+    /// Opens a connection whose writes are those of the import.
+    ///
+    /// # Errors
+    /// The system refuses the connection.
+    pub(super) fn open(&self) -> anyhow::Result<Connection> {
+        let mut connection = open(self.proxy.addr(), self.id)?;
+        // A write behind a refused SELECT runs in the database that was selected before, which must not be another import's.
+        if let Some(database) = databases_in(self.databases()).next() {
+            connection.call(&["SELECT", &database.to_string()])?;
+        }
+        Ok(connection)
+    }
+
+    /// The databases that follow this import, with bit n for database n.
+    pub(super) fn databases(&self) -> u32 {
+        self.databases.load(SeqCst)
+    }
+
+    /// Waits until every partition knows that the import has claimed `databases`. An import that one of them has followed
+    /// can write no more from then on.
+    ///
+    /// # Errors
+    /// The cluster fails for long.
+    pub(super) fn follow(&self, databases: u32) -> anyhow::Result<()> {
+        // SYNC sends what the proxy's map has, and the claim went through a node.
+        let updated = self.update_map();
+        self.databases.fetch_or(databases, SeqCst);
+        updated.and_then(|()| self.sync())
+    }
+
+    /// Answers probes and `ringfort promote`, to show that the import is alive. Returns whether the cut-over has been
+    /// requested since the last call.
+    ///
+    /// # Errors
+    /// The cluster fails for long.
+    pub(super) fn answer(&self) -> anyhow::Result<bool> {
+        let Some(import) = self.map()?.following().import(self.id) else { return Ok(false) };
+        if import.answered_probes < import.probes {
+            self.change(&["ANSWER", &self.id.to_string(), &import.probes.to_string()])?;
+        }
+        if import.is_promotion_requested {
+            self.change(&["ACKNOWLEDGE", &self.id.to_string()])?;
+        }
+        Ok(import.is_promotion_requested)
+    }
+
+    /// Checks that the import may still write.
+    ///
+    /// # Errors
+    /// The import has lost a database to `ringfort promote --force` or to another import.
+    pub(super) fn check_listed(&self) -> anyhow::Result<()> {
+        if self.databases() != 0 {
+            self.map()?.following().import(self.id).filter(|import| !import.is_replaced).ok_or(TakenAway)?;
+        }
+        Ok(())
+    }
+
+    /// Whether no other import has a database.
+    ///
+    /// # Errors
+    /// The proxy does not answer.
+    pub(super) fn is_only_import(&self) -> anyhow::Result<bool> {
+        Ok(self.map()?.following().databases() & !self.databases() == 0)
+    }
+
+    /// Ends the state of the import's databases, and waits until every partition takes the writes of clients.
+    ///
+    /// # Errors
+    /// The import has lost a database, or the cluster fails for long.
+    pub(super) fn promote(&self) -> anyhow::Result<()> {
+        self.check_listed()?;
+        self.change(&["PROMOTE", &self.id.to_string()])?;
+        // The change also succeeds for an import that has just lost its databases.
+        self.check_listed()?;
+        self.databases.store(0, SeqCst);
+        self.sync()
+    }
+
+    /// Removes the import from the map, and tells `ringfort promote` that `databases` are promoted, and that the source
+    /// stays paused for `hold_s` seconds.
+    ///
+    /// # Errors
+    /// The cluster fails for long.
+    pub(super) fn complete(&self, databases: u32, hold_s: u32) -> anyhow::Result<()> {
+        let [id, databases, hold_s] = [self.id, databases, hold_s].map(|number| number.to_string());
+        match has_claims(&self.map()?) {
+            true => self.change(&["COMPLETE", &id, &databases, &hold_s]),
+            false => self.change(&["FORGET", &id]),
+        }
+    }
+
+    /// Waits until the proxy's map has all changes that are committed.
+    ///
+    /// # Errors
+    /// The cluster fails for long.
+    pub(super) fn update_map(&self) -> anyhow::Result<()> {
+        self.change(&["ACKNOWLEDGE", &NO_IMPORT.to_string()])
+    }
+
+    fn map(&self) -> anyhow::Result<ClusterMap> {
+        let reply = self.control.lock().call(&["RINGFORT", "MAP"])?;
+        Ok(serde_json::from_slice(reply.as_bytes().unwrap_or_default())?)
+    }
+
+    fn sync(&self) -> anyhow::Result<()> {
+        // A partition may be away for minutes. On the control connection, that would keep the import from answering probes.
+        send(&mut self.open()?, &["SYNC"])
+    }
+
+    fn change(&self, action: &[&str]) -> anyhow::Result<()> {
+        send(&mut self.control.lock(), action)
+    }
+}
+
+/// The import's databases follow it no longer.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the databases no longer follow this import: `ringfort promote --force` or another import has taken them"
+)]
+pub(super) struct TakenAway;
+
+/// Whether a command that was first sent at `started_us`, and is now refused with `error`, should be sent again.
+pub(super) fn may_pass(error: &str, started_us: u64) -> bool {
+    let why = error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(error);
+    PASSING.iter().any(|code| why.starts_with(code))
+        && Duration::from_micros(SystemClock.now().boot_us - started_us) < DEADLINE
+}
+
+/// Sends an action of RINGFORT IMPORT until it succeeds. Each is idempotent.
+fn send(connection: &mut Connection, action: &[&str]) -> anyhow::Result<()> {
+    let command: Vec<&[u8]> =
+        ["RINGFORT", "IMPORT"].iter().chain(action).map(|word| word.as_bytes()).collect();
+    repeat(connection, &command).map(drop)
+}
+
+fn open(proxy: SocketAddr, id: u32) -> anyhow::Result<Connection> {
+    let mut connection = Connection::open(&proxy.to_string(), None, 2 * DEADLINE)?;
+    if let Some((user, password)) = ringfort_loadgen::conn::login() {
+        connection.call(&ringfort_session::tool_login(&user, &password))?;
+    }
+    connection.call(&["RINGFORT", "IMPORT", "WRITES", &id.to_string()])?;
+    // The setting `pipeline-order` could otherwise make each command wait for the one before.
+    connection.call(&["CLIENT", "ORDER", "KEY"])?;
+    // Under the setting `acknowledge leader`, an answered write could be lost when this proxy ends.
+    connection.call(&["CLIENT", "ACKNOWLEDGE", "MAJORITY"])?;
+    Ok(connection)
+}

@@ -1,0 +1,347 @@
+//! A live import from start to end: copies the source, follows it, and cuts over (`docs/internals/following.md`).
+//!
+//! Each primary has a thread that [receives](super::receive) and one that [applies](super::apply). The main thread loads the
+//! copy, shows the lag, and watches the map for `ringfort promote`.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::thread::Scope as Threads;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use parking_lot::{Condvar, Mutex};
+use ringfort_store::DATABASES;
+use ringfort_wire::following::databases_in;
+use serde_json::json;
+
+use super::Args;
+use super::apply::Applier;
+use super::claim::Claims;
+use super::cluster::{Cluster, TakenAway};
+use super::connection::Connection;
+use super::cut_over;
+use super::libraries::Libraries;
+use super::receive::{Feed, Receiver};
+use super::source::Source;
+use crate::cli::data::load::{Expired, Filter, Loader, Scope};
+use crate::cli::data::promote::{databases_named, set_of};
+use crate::cli::process::pause;
+use crate::cli::terminal::output::{bytes, grouped};
+use crate::cli::terminal::progress::{Progress, Total};
+use crate::clock::{Clock as _, SystemClock};
+
+/// Time between two looks at the cluster map.
+const POLL: Duration = Duration::from_millis(250);
+/// Most skipped commands, and most writes after the cut-over, that are listed.
+const LISTED_MAX: u64 = 20;
+
+/// What the threads of a live import share.
+pub(super) struct Live<'a> {
+    pub(super) args: &'a Args,
+    pub(super) source: &'a Source,
+    pub(super) progress: &'a Progress,
+    pub(super) cluster: Cluster,
+    pub(super) feeds: Vec<Feed<'a>>,
+    loader: Loader<'a>,
+    claims: Mutex<Claims>,
+    pub(super) libraries: Mutex<Libraries>,
+    filter: Filter,
+    /// For each database of the cluster that is ready for the stream, the source's database. The lock is held while a
+    /// database is being prepared.
+    pub(super) sources: Mutex<[Option<u64>; DATABASES as usize]>,
+    /// Connections to the cluster that no thread uses now.
+    idle: Mutex<Vec<Connection>>,
+    /// Commands of the stream that were applied, skipped, and found after the cut-over.
+    pub(super) commands: AtomicU64,
+    pub(super) skipped: AtomicU64,
+    pub(super) late: AtomicU64,
+    /// Whether the stream must change nothing any more.
+    pub(super) is_promoted: AtomicBool,
+    /// Primaries that have gone away since the cut-over.
+    pub(super) gone: AtomicU64,
+    is_requested: AtomicBool,
+    is_over: AtomicBool,
+    /// The first error of any thread.
+    error: Mutex<Option<anyhow::Error>>,
+    has_failed: Condvar,
+}
+
+/// Runs a live import until its cut-over has been held for long enough.
+///
+/// # Errors
+/// The source or the cluster refuses or fails. The message says in which state that leaves the cluster.
+pub(super) fn run(args: &Args, source: &Source, progress: &Progress) -> anyhow::Result<()> {
+    source.check_followable()?;
+    let claims = Claims::register(&args.target, args.load.merge)?;
+    let id = claims.id();
+    let greeting: [&[&str]; 1] = [&["RINGFORT", "IMPORT", "WRITES", &id.to_string()]];
+    let loader = Loader::connect(&args.target, &args.load, progress, Expired::Write, &greeting)?;
+    let filter = loader.filter()?;
+    if args.load.merge {
+        progress.warn("with --merge, a key that the source creates later is changed on top of the cluster's key of that name");
+    }
+    let (sources, idle, commands, skipped, late, gone) = Default::default();
+    let (is_promoted, is_requested, is_over, error, has_failed) = Default::default();
+    let live = Live {
+        args,
+        source,
+        progress,
+        cluster: Cluster::connect(args, id)?,
+        feeds: source.primaries.iter().map(Feed::new).collect(),
+        loader,
+        claims: Mutex::new(claims),
+        libraries: Mutex::default(),
+        filter,
+        sources,
+        idle,
+        commands,
+        skipped,
+        late,
+        is_promoted,
+        gone,
+        is_requested,
+        is_over,
+        error,
+        has_failed,
+    };
+    let outcome = std::thread::scope(|threads| {
+        let outcome = live.import(threads);
+        live.is_over.store(true, SeqCst);
+        outcome
+    });
+    outcome.map_err(|error| live.explain(&error))?;
+    live.claims.lock().finish();
+    Ok(())
+}
+
+impl<'a> Live<'a> {
+    fn import<'s>(&'s self, threads: &'s Threads<'s, '_>) -> anyhow::Result<()> {
+        // The import is listed already, and others would take it for dead if it did not answer during the copy.
+        self.spawn(threads, || self.watch())?;
+        let announced = self.announce()?;
+        self.progress.phase("receiving", Total::Unknown);
+        for feed in &self.feeds {
+            self.spawn(threads, move || {
+                Receiver::new(self.source, feed, self.progress)
+                    .run_until_promoted(|| self.is_over(), &self.is_promoted)?;
+                self.gone.fetch_add(1, SeqCst);
+                Ok(())
+            })?;
+        }
+        self.wait_until(|| self.feeds.iter().all(|feed| feed.file.lock().is_some()))?;
+        self.load(announced)?;
+        for feed in &self.feeds {
+            let failed = || format!("cannot follow the source {}", feed.primary.address);
+            self.spawn(threads, move || Applier::new(self, feed).run().with_context(failed))?;
+        }
+        self.wait_until(|| self.is_requested.load(SeqCst))?;
+        cut_over::run(self)
+    }
+
+    /// Refuses what is known now, before the source forks for nothing, and announces what `--replace` deletes. Returns the
+    /// source's databases that this was done for.
+    fn announce(&self) -> anyhow::Result<BTreeSet<u64>> {
+        let mut sources = self.source.databases()?;
+        if self.filter.databases(&sources).is_empty() {
+            // Even an empty source needs a database to promote, which is the one that its clients probably use.
+            sources.insert(self.args.load.databases.iter().map(|mapping| mapping.from).min().unwrap_or(0));
+        }
+        let databases = self.filter.databases(&sources);
+        self.claims.lock().check(set_of(&databases), self.progress)?;
+        self.loader.announce(&databases, Scope::Written)?;
+        Ok(sources)
+    }
+
+    /// Checks the received files, makes their databases and the source's databases `sources` follow, and loads the files.
+    fn load(&self, mut sources: BTreeSet<u64>) -> anyhow::Result<()> {
+        let input = |feed: &Feed<'_>| Some(feed.primary.input(feed.file.lock().take()?));
+        let mut files: Vec<_> = self.feeds.iter().filter_map(input).collect();
+        let plan = self.loader.check(&mut files, Scope::Written)?;
+        sources.extend(plan.survey.source_databases());
+        self.prepare(&sources, &mut self.sources.lock(), || {
+            let before = self.loader.install_functions(&plan, &self.filter.databases(&sources))?;
+            *self.libraries.lock() = Libraries::new(plan.codes(), &before);
+            Ok(())
+        })?;
+        self.progress.phase("loading", Total::Bytes(plan.survey.file_bytes));
+        let keys = files.into_iter().map(|file| self.loader.load(file)).sum::<anyhow::Result<u64>>()?;
+        self.progress.phase("following", Total::Unknown);
+        let text = format!(
+            "copied {}; following the source in {}: `ringfort promote` cuts over",
+            plan.survey.contents(keys),
+            databases_named(self.cluster.databases())
+        );
+        let databases: Vec<u8> = databases_in(self.cluster.databases()).collect();
+        self.progress.say("following", &text, json!({ "keys": keys, "databases": databases }));
+        Ok(())
+    }
+
+    /// Makes the cluster's databases for some of the source's follow, and refuses or deletes their keys. `before_deleting`
+    /// may still refuse.
+    fn prepare(
+        &self,
+        new: &BTreeSet<u64>,
+        sources: &mut [Option<u64>; DATABASES as usize],
+        before_deleting: impl FnOnce() -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let mut prepared = *sources;
+        for &source in new {
+            let Some(database) = self.filter.database(source) else { continue };
+            let known = *prepared[usize::from(database)].get_or_insert(source);
+            anyhow::ensure!(
+                known == source,
+                "databases {known} and {source} would both go into database {database}: move one elsewhere with --database"
+            );
+        }
+        let databases = self.filter.databases(new);
+        let mut claims = self.claims.lock();
+        // A refusal must not leave a database of other clients read-only.
+        claims.check(set_of(&databases), self.progress)?;
+        self.loader.check_announced(&databases)?;
+        before_deleting()?;
+        claims.claim(set_of(&databases), self.progress)?;
+        self.cluster.follow(set_of(&databases))?;
+        // Count again, since clients could write until now.
+        self.loader.delete_keys(&self.loader.check_announced(&databases)?)?;
+        *sources = prepared;
+        Ok(())
+    }
+
+    /// The cluster's database for one of the source, which follows from now on. `None` if its commands are skipped.
+    ///
+    /// # Errors
+    /// The cluster has no such database, or has keys or another import in it.
+    pub(super) fn database(&self, source: u64) -> anyhow::Result<Option<u8>> {
+        let Some(database) = self.filter.database(source) else {
+            return self.skip(&format!("its database {source} needs --database {source}:TO")).map(|()| None);
+        };
+        let mut sources = self.sources.lock();
+        if sources[usize::from(database)] != Some(source) {
+            self.prepare(&[source].into(), &mut sources, || Ok(()))
+                .with_context(|| format!("the source has begun to write database {source}"))?;
+            self.progress.phase("following", Total::Unknown);
+        }
+        Ok(Some(database))
+    }
+
+    /// Calls `work` with a connection to the cluster.
+    ///
+    /// # Errors
+    /// The system refuses a connection, or `work` fails.
+    pub(super) fn with_connection<T>(
+        &self,
+        work: impl FnOnce(&mut Connection) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        // The cluster's setting `timeout` may have closed a connection that was idle.
+        let idle = self.idle.lock().pop();
+        let idle = idle.and_then(|mut connection| connection.call(&["PING"]).is_ok().then_some(connection));
+        let mut connection = idle.map_or_else(|| self.cluster.open(), Ok)?;
+        let outcome = work(&mut connection)?;
+        self.idle.lock().push(connection);
+        Ok(outcome)
+    }
+
+    /// Passes over a command of the stream that cannot be applied, for the reason `what`.
+    ///
+    /// # Errors
+    /// `--skip-unsupported` is not given.
+    pub(super) fn skip(&self, what: &str) -> anyhow::Result<()> {
+        anyhow::ensure!(self.args.load.skip_unsupported, "{what}; --skip-unsupported would leave that out");
+        if self.skipped.fetch_add(1, SeqCst) < LISTED_MAX {
+            self.progress.warn(&format!("skipped: {what}"));
+        }
+        Ok(())
+    }
+
+    /// Reports a write that the source has executed after the cut-over.
+    pub(super) fn report_late(&self, what: &str) {
+        if self.late.fetch_add(1, SeqCst) < LISTED_MAX {
+            self.progress
+                .warn(&format!("the source has executed {what} after the cut-over, and the cluster has not"));
+        }
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.is_over.load(SeqCst)
+    }
+
+    /// Waits until `is_done`, which is checked every two milliseconds.
+    ///
+    /// # Errors
+    /// Another thread has failed.
+    pub(super) fn wait_until(&self, mut is_done: impl FnMut() -> bool) -> anyhow::Result<()> {
+        loop {
+            let mut error = self.error.lock();
+            anyhow::ensure!(error.is_none(), "another thread has failed");
+            if is_done() {
+                return Ok(());
+            }
+            self.has_failed.wait_for(&mut error, Duration::from_millis(2));
+        }
+    }
+
+    /// Shows the lag, and answers probes and `ringfort promote`, until the import ends.
+    fn watch(&self) -> anyhow::Result<()> {
+        while !self.is_over() {
+            match self.cluster.check_listed().and_then(|()| self.cluster.answer()) {
+                Ok(is_requested) => _ = self.is_requested.fetch_or(is_requested, SeqCst),
+                Err(_) if self.is_promoted.load(SeqCst) => {}
+                Err(error) => return Err(error),
+            }
+            let lags = self.feeds.iter().map(Feed::lag);
+            let (lag_bytes, lag_us) = lags.fold((0, 0), |all, lag| (all.0 + lag.0, all.1.max(lag.1)));
+            let (commands, lag_s) = (self.commands.load(SeqCst), lag_us as f64 / 1e6);
+            if self.progress.is_in("following") {
+                let text = format!(
+                    "{} commands applied, {lag_s:.1} s behind ({})",
+                    grouped(commands),
+                    bytes(lag_bytes)
+                );
+                let fields = json!({ "commands": commands, "lag_seconds": lag_s, "lag_bytes": lag_bytes });
+                self.progress.detail(text, fields);
+            }
+            pause(POLL);
+        }
+        Ok(())
+    }
+
+    /// Starts a thread whose error ends the import.
+    fn spawn<'s>(
+        &'s self,
+        threads: &'s Threads<'s, '_>,
+        work: impl FnOnce() -> anyhow::Result<()> + Send + 's,
+    ) -> anyhow::Result<()> {
+        let spawned =
+            std::thread::Builder::new().name("import".to_owned()).spawn_scoped(threads, move || {
+                if let Err(error) = work() {
+                    // The main thread may be loading, and must not go on writing for an import that has failed.
+                    self.error.lock().get_or_insert(error);
+                    self.loader.abandon();
+                    self.has_failed.notify_all();
+                }
+            });
+        spawned.map(drop).context("cannot start a thread")
+    }
+
+    /// Adds the state of the cluster, and its cure, to the error that has ended the import.
+    fn explain(&self, error: &anyhow::Error) -> anyhow::Error {
+        // If another thread has failed, the main thread knows only that it was stopped.
+        let cause = self.error.lock().take();
+        let error = cause.as_ref().unwrap_or(error);
+        match self.cluster.databases() {
+            _ if error.is::<TakenAway>() => anyhow::anyhow!("{error:#}"),
+            0 if self.is_promoted.load(SeqCst) => anyhow::anyhow!("{error:#}"),
+            0 => anyhow::anyhow!("{error:#}; no key was changed"),
+            databases => anyhow::anyhow!(
+                "{error:#}\nclients cannot write to {}: import again with --replace, or keep the incomplete data by \
+                 `ringfort promote --force`",
+                databases_named(databases)
+            ),
+        }
+    }
+}
+
+/// The time since the machine booted.
+pub(super) fn uptime() -> Duration {
+    Duration::from_micros(SystemClock.now().boot_us)
+}

@@ -1,0 +1,142 @@
+//! Reads and changes the list of imports in the cluster map, over a node's client port.
+//!
+//! An import that has died stays listed. To tell it from a running one, a tool writes a *probe* into the map, which a running
+//! import answers there.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use ringfort_wire::following::Import;
+use ringfort_wire::{ClusterMap, level};
+
+use crate::cli::access::client::{AccessDenied, Client};
+use crate::cli::access::find::{Target, address_of, connect, query_json};
+use crate::cli::access::poller::Poller;
+
+/// An id that no import has, so that a change of it only brings a node's map up to date.
+pub(super) const NO_IMPORT: u32 = u32::MAX;
+/// Polls, of a quarter of a second each, after which an import that has not answered a probe counts as dead.
+const PROBE_POLLS: u32 = 40;
+/// How long the meta group may take for a change. That outlasts an election.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A connection to any node. Its maps never get older, and each shows all changes that were sent before.
+pub(in crate::cli) struct Registry {
+    /// The addresses to connect to, the next one first.
+    addresses: Vec<String>,
+    client: Option<Client>,
+}
+
+impl Registry {
+    /// Finds the cluster.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or its feature level has no imports.
+    pub(in crate::cli) fn find(target: &Target) -> anyhow::Result<Self> {
+        let cluster: ClusterMap = target.map(|map: &ClusterMap| map.epoch)?;
+        anyhow::ensure!(
+            cluster.feature_level >= level::BOUNDS,
+            "the cluster's feature level has no live imports"
+        );
+        let addresses = match &target.at {
+            Some(at) => vec![at.clone()],
+            None => cluster.nodes.iter().map(|node| address_of(node).to_owned()).collect(),
+        };
+        Ok(Self { addresses, client: None })
+    }
+
+    /// Returns the node's map, which may lag behind that of the meta group.
+    ///
+    /// # Errors
+    /// Access is denied, or the cluster fails for long.
+    pub(in crate::cli) fn map(&mut self) -> anyhow::Result<ClusterMap> {
+        self.retry(|client| query_json(client, "MAP"))
+    }
+
+    /// Returns a map with all changes that were committed before this call.
+    ///
+    /// # Errors
+    /// See [`Registry::map`].
+    pub(in crate::cli) fn current_map(&mut self) -> anyhow::Result<ClusterMap> {
+        self.change("ACKNOWLEDGE", &[NO_IMPORT])
+    }
+
+    /// Sends an action of RINGFORT IMPORT, and returns the map after it.
+    ///
+    /// # Errors
+    /// See [`Registry::map`].
+    pub(in crate::cli) fn change(&mut self, action: &str, numbers: &[u32]) -> anyhow::Result<ClusterMap> {
+        self.retry(|client| send(client, action, numbers))?;
+        self.map()
+    }
+
+    /// Sends an action that may be lost, so that a cluster which is down delays the caller only briefly.
+    pub(super) fn try_change(&mut self, action: &str, id: u32) {
+        for _ in 0..2 {
+            if self.attempt(|client| send(client, action, &[id])).is_ok() {
+                return;
+            }
+        }
+    }
+
+    /// Probes an import. Returns its entry if it has died, and `None` if it has answered or left the map. The cluster must
+    /// [have probes](has_claims).
+    ///
+    /// # Errors
+    /// See [`Registry::map`].
+    pub(in crate::cli) fn probe(&mut self, mut import: Import) -> anyhow::Result<Option<Import>> {
+        let probe = import.probes.saturating_add(1);
+        // Each poll repeats the change, so only time counts in which the meta group would have taken the answer.
+        for _ in 0..PROBE_POLLS {
+            match self.change("PROBE", &[import.id, probe])?.following().import(import.id) {
+                Some(listed) if listed.is_replaced => return Ok(Some(listed)),
+                Some(listed) if listed.answered_probes < probe => import = listed,
+                _ => return Ok(None),
+            }
+            Poller::pause();
+        }
+        Ok(Some(import))
+    }
+
+    fn retry<T>(&mut self, query: impl Fn(&mut Client) -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let mut poller = Poller::default();
+        loop {
+            let outcome = self.attempt(&query);
+            if outcome.as_ref().is_err_and(anyhow::Error::is::<AccessDenied>) {
+                return outcome;
+            }
+            if let Some(answer) = poller.record(outcome).context("the cluster does not list its imports")? {
+                return Ok(answer);
+            }
+        }
+    }
+
+    fn attempt<T>(&mut self, query: impl Fn(&mut Client) -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let mut client = self.client.take().map_or_else(|| self.connect_to_next(), Ok)?;
+        let answer = query(&mut client)?;
+        self.client = Some(client);
+        Ok(answer)
+    }
+
+    fn connect_to_next(&mut self) -> anyhow::Result<Client> {
+        let address = self.addresses.first().context("the cluster has no node")?.clone();
+        self.addresses.rotate_left(1);
+        let mut client = connect(&address)?;
+        client.set_timeout(REPLY_TIMEOUT);
+        // This node may be behind the previous one, and an import that it does not list yet would seem to have ended.
+        send(&mut client, "ACKNOWLEDGE", &[NO_IMPORT])?;
+        Ok(client)
+    }
+}
+
+/// Whether the cluster's feature level has claims, probes and the list of completed imports.
+pub(in crate::cli) fn has_claims(map: &ClusterMap) -> bool {
+    map.feature_level >= level::internal::IMPORT_CLAIMS
+}
+
+fn send(client: &mut Client, action: &str, numbers: &[u32]) -> anyhow::Result<()> {
+    let numbers: Vec<String> = numbers.iter().map(u32::to_string).collect();
+    let command: Vec<&str> =
+        ["RINGFORT", "IMPORT", action].into_iter().chain(numbers.iter().map(String::as_str)).collect();
+    client.call(&command).map(drop)
+}

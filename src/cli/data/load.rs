@@ -1,0 +1,420 @@
+//! Loads RDB files into a running cluster, for `ringfort restore` and `ringfort import`.
+//!
+//! A file is read twice, so that nothing changes unless all of it can be loaded:
+//!
+//! 1. [`Loader::check`] reads it to the end ([`survey`]), and refuses it if it is damaged, has values that Ringfort
+//!    cannot hold ([`filter`]) or does not fit into memory ([`size`]), or if the cluster has keys.
+//! 2. [`Loader::prepare`] installs its functions, and with `--replace` deletes the keys.
+//! 3. [`Loader::load`] reads it again and writes its keys ([`writer`]) to the partitions' leaders ([`leaders`]).
+//!
+//! [`load_file`] does all three. Keys that come from no file go through [`Loader::announce`],
+//! [`Loader::check_announced`], [`Loader::delete_keys`] and [`Loader::writer`].
+
+mod commands;
+mod diagnose;
+mod filter;
+mod functions;
+mod input;
+mod leaders;
+mod records;
+mod replace;
+mod rights;
+mod size;
+mod survey;
+mod writer;
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::Seek as _;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+
+use anyhow::Context as _;
+use ringfort_ring::{PartitionCount, PartitionId, unsharded_slot};
+use ringfort_store::DATABASES;
+use ringfort_wire::level;
+use serde_json::json;
+
+use super::promote::{databases_named, set_of};
+use crate::cli::access::find::Target;
+use crate::cli::admin::users::{self, Users};
+use crate::cli::status::fetch_status;
+use crate::cli::terminal::confirm::Consent;
+use crate::cli::terminal::output::{bytes, grouped};
+use crate::cli::terminal::progress::{Progress, Total, duration};
+use crate::clock::{Clock as _, SystemClock};
+use commands::Batch;
+pub(in crate::cli) use filter::{Expired, Filter, Mapping, Slots};
+pub(in crate::cli) use functions::{Codes, codes_in};
+pub(in crate::cli) use input::{no_room, spool_file};
+use leaders::{Connections, Leaders};
+use records::Item;
+use size::Sizes;
+pub(in crate::cli) use survey::Survey;
+pub(in crate::cli) use writer::Writer;
+
+/// The arguments that say how data is loaded.
+#[derive(Debug, Clone, Default, clap::Args)]
+#[group(id = "load")]
+pub(in crate::cli) struct Options {
+    /// Delete the existing keys first
+    #[arg(long, conflicts_with = "merge")]
+    pub(in crate::cli) replace: bool,
+    /// Keep the existing keys, except those that are loaded again
+    #[arg(long)]
+    pub(in crate::cli) merge: bool,
+    /// Leave out what Ringfort cannot hold, such as a module's values
+    #[arg(long)]
+    pub(in crate::cli) skip_unsupported: bool,
+    /// Load database FROM into database TO; may be repeated
+    #[arg(long = "database", value_name = "FROM:TO")]
+    pub(in crate::cli) databases: Vec<Mapping>,
+    #[command(flatten)]
+    pub(in crate::cli) consent: Consent,
+    /// Whether the users of a backup are loaded too. Only `restore` has that flag.
+    #[arg(skip)]
+    pub(in crate::cli) loads_users: bool,
+}
+
+/// What the refusal of existing keys and `--replace` apply to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::cli) enum Scope {
+    /// All databases, and the functions.
+    Cluster,
+    /// The databases in which the files have keys.
+    Written,
+}
+
+/// An open RDB file, of which the keys in `slots` are loaded.
+pub(in crate::cli) struct Input {
+    pub(in crate::cli) file: File,
+    pub(in crate::cli) slots: Slots,
+}
+
+impl From<File> for Input {
+    fn from(file: File) -> Self {
+        Self { file, slots: Slots::default() }
+    }
+}
+
+/// A connection to the cluster that is loaded.
+pub(in crate::cli) struct Loader<'a> {
+    options: &'a Options,
+    progress: &'a Progress,
+    expired: Expired,
+    target: &'a Target,
+    leaders: Arc<Leaders>,
+    /// The databases that `--replace` may empty.
+    announced: OnceLock<BTreeSet<u8>>,
+}
+
+/// The keys that some databases had before the load.
+pub(in crate::cli) struct Existing {
+    /// Each database and partition that has keys, with their number.
+    counts: Vec<(u8, PartitionId, u64)>,
+}
+
+impl Existing {
+    fn keys(&self) -> u64 {
+        self.counts.iter().map(|(.., keys)| keys).sum()
+    }
+
+    fn databases(&self) -> BTreeSet<u8> {
+        self.counts.iter().map(|(database, ..)| *database).collect()
+    }
+}
+
+/// What [`Loader::check`] has accepted.
+pub(in crate::cli) struct Plan {
+    pub(in crate::cli) survey: Survey,
+    scope: Scope,
+}
+
+/// Loads the file at `path`, which may be `-` for stdin, and prints the result.
+///
+/// # Errors
+/// The file or the cluster is refused, and nothing has changed; or the cluster fails for long, as the message says.
+pub(in crate::cli) fn load_file(
+    path: &Path,
+    target: &Target,
+    options: &Options,
+    scope: Scope,
+    progress: &Progress,
+) -> anyhow::Result<()> {
+    let source = input::open(path)?;
+    let loader = Loader::connect(target, options, progress, Expired::Skip, &[])?;
+    if scope == Scope::Cluster && source.total() == Total::Unknown {
+        // Refuse a cluster with keys before a long pipe is copied.
+        loader.check_keys(&(0..DATABASES).collect())?;
+    }
+    loader.load_all(scope, || Ok(vec![source.into_file(progress)?.into()]))
+}
+
+/// Reads the file at `path`, which may be `-` for stdin, and prints what it holds. Needs no cluster.
+///
+/// # Errors
+/// No cluster would accept the file with these options.
+pub(in crate::cli) fn check_file(path: &Path, options: &Options, progress: &Progress) -> anyhow::Result<()> {
+    let source = input::open(path)?;
+    progress.phase("checking", source.total());
+    check_files(vec![source.file.into()], options, progress)
+}
+
+/// Like [`check_file`], for open files that hold different keys. Their bytes are added to the current phase.
+///
+/// # Errors
+/// No cluster would accept the files with these options.
+pub(in crate::cli) fn check_files(
+    files: Vec<Input>,
+    options: &Options,
+    progress: &Progress,
+) -> anyhow::Result<()> {
+    // Only the sum of the sizes is shown, so any number of partitions will do.
+    let partitions = PartitionCount::try_from(16)?;
+    let mut survey = Survey::new(Sizes::exact(partitions, Default::default()), usize::MAX);
+    let mut filter = Filter::new(options, Expired::Skip)?;
+    files.iter().try_for_each(|file| survey.add(file, &mut filter, progress))?;
+    survey.warn_of_mappings(options, progress);
+    progress.finish(&survey.report(), survey.json());
+    survey.refuse_unsupported(options)
+}
+
+impl<'a> Loader<'a> {
+    /// Finds the cluster. Every connection to it starts with the commands of `greeting`.
+    ///
+    /// # Errors
+    /// The cluster does not answer, or its feature level is too low.
+    pub(in crate::cli) fn connect(
+        target: &'a Target,
+        options: &'a Options,
+        progress: &'a Progress,
+        expired: Expired,
+        greeting: &[&[&str]],
+    ) -> anyhow::Result<Self> {
+        let status = fetch_status(target)?;
+        anyhow::ensure!(
+            status.feature_level >= level::BOUNDS,
+            "the cluster is at feature level {}, and loading needs {}: run `ringfort upgrade`",
+            status.feature_level,
+            level::BOUNDS
+        );
+        let leaders = Arc::new(Leaders::new(&status, greeting)?);
+        Ok(Self { options, progress, expired, target, leaders, announced: OnceLock::new() })
+    }
+
+    /// Checks and loads the files that `receive` returns, and prints the result.
+    ///
+    /// # Errors
+    /// See [`load_file`].
+    pub(in crate::cli) fn load_all(
+        &self,
+        scope: Scope,
+        receive: impl FnOnce() -> anyhow::Result<Vec<Input>>,
+    ) -> anyhow::Result<()> {
+        let started_us = SystemClock.now().boot_us;
+        let (mut files, progress) = (receive()?, self.progress);
+        let unchanged = |error: anyhow::Error| anyhow::anyhow!("{error:#}; nothing was changed");
+        let plan = self.check(&mut files, scope).map_err(unchanged)?;
+        let users = self.check_users(&plan).map_err(unchanged)?;
+        self.prepare(&plan)?;
+        progress.phase("loading", Total::Bytes(plan.survey.file_bytes));
+        let keys = files.into_iter().map(|file| self.load(file)).sum::<anyhow::Result<u64>>().map_err(|error| {
+        anyhow::anyhow!(
+            "{error:#}; the cluster has only a part of the file: load it again with --replace or --merge"
+        )
+    })?;
+        // The users come last, because they may change the password with which the keys are written.
+        if let Some(users) = users {
+            let users = users::Plan::new(self.target, users, users::Source::Backup)?;
+            for line in users.difference() {
+                progress.say("user", &line, json!({ "line": line }));
+            }
+            let summary = users.apply().context("the keys are loaded, but not all users")?;
+            progress.say("users", &summary, json!({}));
+        }
+        let (survey, seconds) = (&plan.survey, (SystemClock.now().boot_us - started_us) as f64 / 1e6);
+        let mut text = format!(
+            "loaded {} from {} in {}",
+            survey.contents(keys),
+            bytes(survey.file_bytes),
+            duration(seconds)
+        );
+        text.extend(survey.left_out().map(|left_out| format!("; left out {left_out}")));
+        let mut fields = survey.json();
+        (fields["keys"], fields["seconds"]) = (json!(keys), json!(seconds));
+        progress.finish(&text, fields);
+        Ok(())
+    }
+
+    /// Reads `files`, which hold different keys, and decides whether they can be loaded. Changes nothing, and leaves
+    /// each file at its start.
+    ///
+    /// # Errors
+    /// A file is damaged or has unsupported values, the cluster has keys, or the keys exceed its memory.
+    pub(in crate::cli) fn check(&self, files: &mut [Input], scope: Scope) -> anyhow::Result<Plan> {
+        // Refuse a cluster with keys before a long file is read.
+        let of_cluster =
+            (scope == Scope::Cluster).then(|| self.check_keys(&(0..DATABASES).collect())).transpose()?;
+        let partitions = self.leaders.partitions;
+        let mut survey = self.survey(files, Survey::new(Sizes::bounded(partitions), survey::LISTED_MAX))?;
+        survey.warn_of_mappings(self.options, self.progress);
+        survey.refuse_unsupported(self.options)?;
+        let existing = of_cluster.map_or_else(|| self.check_keys(&survey.databases()), Ok)?;
+        let deleted = if self.options.replace { &existing.counts[..] } else { &[] };
+        // Ask only now, since the cluster may have changed while a long file was read.
+        let status = fetch_status(self.target)?;
+        let room = size::Room::new(&mut Connections::new(self.leaders.clone()), &status, deleted)?;
+        if !room.is_ample(&survey.sizes) && !survey.sizes.is_exact() {
+            survey = self.survey(files, Survey::silent(Sizes::exact(partitions, room.thresholds)))?;
+        }
+        room.admit(&survey.sizes, self.progress)?;
+        if !deleted.is_empty() {
+            self.check_rights(&status, &survey.commands, files)?;
+        }
+        Ok(Plan { survey, scope })
+    }
+
+    /// Parses the users of a checked backup, if they are to be loaded.
+    fn check_users(&self, plan: &Plan) -> anyhow::Result<Option<Users>> {
+        let file = plan.survey.users.as_deref().context("the file has no users: leave out --users");
+        let users = self.options.loads_users.then(|| Users::parse(file?, "the file's users")).transpose()?;
+        if let Some(users) = &users {
+            // Meet a refusal before any key is changed.
+            users::Plan::new(self.target, users.clone(), users::Source::Backup)?;
+        }
+        Ok(users)
+    }
+
+    fn survey(&self, files: &mut [Input], mut survey: Survey) -> anyhow::Result<Survey> {
+        let lens = files.iter_mut().map(|input| input.file.seek(std::io::SeekFrom::End(0)));
+        let total = Total::Bytes(lens.sum::<Result<_, _>>()?);
+        self.progress.phase(if survey.is_silent { "measuring" } else { "checking" }, total);
+        let mut filter = self.filter()?;
+        for input in files {
+            input.file.rewind()?;
+            survey.add(input, &mut filter, self.progress)?;
+            input.file.rewind()?;
+        }
+        Ok(survey)
+    }
+
+    /// Counts the keys in `databases`.
+    ///
+    /// # Errors
+    /// There are some, and neither `--replace` nor `--merge` is given.
+    pub(in crate::cli) fn check_keys(&self, databases: &BTreeSet<u8>) -> anyhow::Result<Existing> {
+        let (mut connections, mut counts) = (Connections::new(self.leaders.clone()), Vec::new());
+        let partitions = self.leaders.partitions;
+        for partition in partitions.iter() {
+            let is_here =
+                |database: &u8| unsharded_slot(*database).is_none_or(|slot| partitions.of(slot) == partition);
+            let (asked, mut batch) = (databases.iter().copied().filter(is_here), Batch::default());
+            for database in asked.clone() {
+                batch.select(database, partition);
+                batch.push(&[b"DBSIZE"]);
+            }
+            let replies = connections.run(partition, &batch)?;
+            for (database, keys) in asked.zip(replies.iter().skip(1).step_by(2)) {
+                let keys = keys.as_integer().context("DBSIZE returned no number")?.unsigned_abs();
+                counts.extend((keys != 0).then_some((database, partition, keys)));
+            }
+        }
+        let existing = Existing { counts };
+        let keys = existing.keys();
+        anyhow::ensure!(
+            keys == 0 || self.options.replace || self.options.merge,
+            "the cluster has {} in {}: add --replace to delete them, or --merge to keep them",
+            counted(keys, "key", "keys"),
+            databases_named(set_of(&existing.databases()))
+        );
+        Ok(existing)
+    }
+
+    /// Installs the functions of the checked files, and with `--replace` deletes the existing keys.
+    ///
+    /// # Errors
+    /// A database follows an import or has got keys, or the functions conflict with those of the cluster, and nothing has
+    /// changed; or the cluster fails for long.
+    pub(in crate::cli) fn prepare(&self, plan: &Plan) -> anyhow::Result<()> {
+        let written = plan.survey.databases();
+        let mut databases =
+            if plan.scope == Scope::Cluster { (0..DATABASES).collect() } else { written.clone() };
+        databases.extend(self.announced.get().into_iter().flatten());
+        let changed = if self.options.replace { &databases } else { &written };
+        self.refuse_following(changed)?;
+        self.announce(&databases, plan.scope)?;
+        // An import may have started while the question was open.
+        self.refuse_following(changed)?;
+        // Count again, since clients could write while the files were checked.
+        let existing = self.check_announced(&databases)?;
+        // The functions go first, because the cluster may still refuse them.
+        self.install_functions(plan, changed)?;
+        self.delete_keys(&existing)
+    }
+
+    /// Fails if one of `databases` follows an import. It would refuse its first write, after others were emptied.
+    fn refuse_following(&self, databases: &BTreeSet<u8>) -> anyhow::Result<()> {
+        if let Some(database) = fetch_status(self.target)?.following.iter().find(|it| databases.contains(it))
+        {
+            anyhow::bail!(
+                "database {database} is following an import: end that by `ringfort promote --database {database}`, with \
+                 --force if the import has died; nothing was changed"
+            );
+        }
+        Ok(())
+    }
+
+    /// Makes all further requests to the cluster fail, those of other threads too.
+    pub(in crate::cli) fn abandon(&self) {
+        self.leaders.abandon();
+    }
+
+    /// Writes the keys of a checked file, and returns their number once all are acknowledged. Keys
+    /// and bytes are added to the current phase of the progress.
+    ///
+    /// # Errors
+    /// The file is invalid, or the cluster refuses a write or fails for long. Some keys may have been written.
+    pub(in crate::cli) fn load(&self, input: Input) -> anyhow::Result<u64> {
+        let (mut writer, mut keys) = (self.writer()?, 0);
+        records::read(input.file, &input.slots, &mut self.filter()?, self.progress, |item| match item {
+            Item::Key(database, record) => {
+                keys += 1;
+                writer.put(database, record)
+            }
+            Item::Unsupported(what) if !self.options.skip_unsupported => anyhow::bail!("{what}"),
+            _ => Ok(()),
+        })?;
+        writer.finish()?;
+        Ok(keys)
+    }
+
+    /// Returns the filter that decides where a key goes.
+    ///
+    /// # Errors
+    /// The values of `--database` contradict each other.
+    pub(in crate::cli) fn filter(&self) -> anyhow::Result<Filter> {
+        Filter::new(self.options, self.expired)
+    }
+
+    /// Starts the threads that write keys.
+    ///
+    /// # Errors
+    /// The system refuses a thread.
+    pub(in crate::cli) fn writer(&self) -> anyhow::Result<Writer> {
+        Writer::start(&self.leaders)
+    }
+}
+
+/// Formats a number with its noun, as in `1 key` or `1,200 keys`.
+fn counted(count: u64, one: &str, many: &str) -> String {
+    format!("{} {}", grouped(count), if count == 1 { one } else { many })
+}
+
+/// Quotes a key for a message, shortened and with its special characters escaped.
+fn quoted(key: &[u8]) -> String {
+    const SHOWN_BYTES_MAX: usize = 200;
+    let shown = &key[..key.len().min(SHOWN_BYTES_MAX)];
+    let text = str::from_utf8(shown)
+        .map_or_else(|_| shown.escape_ascii().to_string(), ringfort_loadgen::terminal::escape);
+    format!("'{text}{}'", if shown.len() < key.len() { "..." } else { "" })
+}

@@ -1,0 +1,118 @@
+//! One pass over an RDB file, which sorts its records into what is loaded and what is left out.
+
+use std::io::{ErrorKind, Read};
+
+use ringfort_rdb::{FileError, FileLimits, FileReader, KeyRecord, ReadError, Record};
+use ringfort_ring::slot_of;
+
+use super::diagnose;
+use super::filter::{Destination, Filter, Slots, describe};
+use crate::cli::terminal::progress::Progress;
+use crate::config::reason;
+
+/// Maximum size of one value, both in the file and unpacked. A value is held in memory whole.
+pub(super) const VALUE_BYTES_MAX: usize = 8 << 30;
+
+/// Bytes that are read at once.
+const READ_BYTES: usize = 256 << 10;
+
+/// What a file holds.
+pub(super) enum Item<'a> {
+    /// A key, with its database in the cluster.
+    Key(u8, &'a KeyRecord),
+    /// The code of a function library.
+    Library(&'a [u8]),
+    /// An auxiliary field and its value.
+    Aux(&'a [u8], &'a [u8]),
+    Expired,
+    /// A key outside the slots of the file's server.
+    Misplaced,
+    /// A key that Ringfort cannot hold, as a sentence.
+    Unsupported(String),
+    /// The end of the file, with the reader's findings and whether more bytes follow.
+    End(&'a FileReader, bool),
+}
+
+/// Passes each item of `file`, whose server has `slots`, to `take`, and counts keys and bytes in `progress`.
+///
+/// # Errors
+/// The file is unreadable, invalid or incomplete, or `take` fails.
+pub(super) fn read(
+    mut file: impl Read,
+    slots: &Slots,
+    filter: &mut Filter,
+    progress: &Progress,
+    mut take: impl FnMut(Item<'_>) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let unread = |error: std::io::Error| anyhow::anyhow!("cannot read the file: {}", reason(&error));
+    let limits = FileLimits { record_bytes_max: VALUE_BYTES_MAX, expanded_bytes_max: VALUE_BYTES_MAX };
+    let (mut reader, mut buffer) =
+        (FileReader::extended(limits), diagnose::read_head(&mut file).map_err(unread)?);
+    diagnose::check_head(&buffer)?;
+    let (mut len, mut pushed) = (buffer.len(), 0);
+    buffer.resize(READ_BYTES, 0);
+    while len != 0 {
+        reader.push(&buffer[..len]);
+        pushed += len as u64;
+        let mut keys = 0;
+        let has_ended = take_records(&mut reader, slots, filter, |item| {
+            keys += u64::from(matches!(item, Item::Key(..)));
+            take(item)
+        })?;
+        progress.add(keys, len as u64);
+        if has_ended {
+            let after = len - (pushed - reader.position()) as usize;
+            let tail = diagnose::read_head(&mut (&buffer[after..len]).chain(file)).map_err(unread)?;
+            diagnose::check_tail(&tail)?;
+            return take(Item::End(&reader, !tail.is_empty()));
+        }
+        len = loop {
+            match file.read(&mut buffer) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                read => break read.map_err(unread)?,
+            }
+        };
+    }
+    Err(diagnose::cut_off(pushed))
+}
+
+/// Passes on the records that are complete. Returns whether the file has ended.
+fn take_records(
+    reader: &mut FileReader,
+    slots: &Slots,
+    filter: &mut Filter,
+    mut take: impl FnMut(Item<'_>) -> anyhow::Result<()>,
+) -> anyhow::Result<bool> {
+    loop {
+        match reader.next_record() {
+            Ok(None) => return Ok(false),
+            Ok(Some(Record::End)) => return Ok(true),
+            Ok(Some(Record::Aux(name, value))) => take(Item::Aux(&name, &value))?,
+            Ok(Some(Record::Function(code))) => take(Item::Library(&code))?,
+            Ok(Some(Record::Key(record))) if is_partial_copy(reader, &record.key) => {}
+            Ok(Some(Record::Key(record))) if !slots.serves(&record.key) => take(Item::Misplaced)?,
+            Ok(Some(Record::Key(record))) => take(match filter.route(&record)? {
+                Destination::Database(database) => Item::Key(database, &record),
+                Destination::Expired => Item::Expired,
+                Destination::Unsupported(what) => Item::Unsupported(what),
+            })?,
+            // Old servers could save a collection without elements, which means that the key does not exist.
+            Err(FileError::Key { error: ReadError::Empty, .. }) => {}
+            Err(error) => {
+                let why = match (&error, reader.foreign()) {
+                    (FileError::Key { key, .. }, Some(foreign)) => (key, format!("holds {foreign}")),
+                    (FileError::Key { key, error: ReadError::TooLarge }, None) => {
+                        (key, format!("unpacks to over {} GiB", VALUE_BYTES_MAX >> 30))
+                    }
+                    _ => return Err(diagnose::of_error(&error)),
+                };
+                take(Item::Unsupported(describe(reader.database(), why.0, &why.1)))?;
+            }
+        }
+    }
+}
+
+/// Whether a key belongs to another server, from which the file's server was only receiving it.
+fn is_partial_copy(reader: &FileReader, key: &[u8]) -> bool {
+    reader.imported_slots().iter().any(|slots| slots.contains(&slot_of(key).0.into()))
+}

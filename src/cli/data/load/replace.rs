@@ -1,0 +1,80 @@
+//! `--replace` announces the databases that it will empty, and later empties no others.
+//!
+//! Minutes may pass in between, in which the source begins to use a further database, or others fill one in the cluster.
+
+use std::collections::BTreeSet;
+
+use anyhow::Context as _;
+
+use super::commands::Batch;
+use super::leaders::Connections;
+use super::{Existing, Loader, Scope, counted};
+use crate::cli::data::promote::{databases_named, set_of};
+use crate::cli::terminal::progress::Total;
+
+impl Loader<'_> {
+    /// Checks the keys in `databases`, and with `--replace` says which will be deleted and asks on a terminal. Only the first
+    /// call counts.
+    ///
+    /// # Errors
+    /// [`Loader::check_keys`] fails, or the answer is not yes.
+    pub(in crate::cli) fn announce(&self, databases: &BTreeSet<u8>, scope: Scope) -> anyhow::Result<()> {
+        if self.announced.get().is_some() {
+            return Ok(());
+        }
+        let existing = self.check_keys(databases)?;
+        if !self.options.replace {
+            return Ok(());
+        }
+        let keys = counted(existing.keys(), "key", "keys");
+        let (announced, loss) = match scope {
+            Scope::Cluster => {
+                (databases.clone(), format!("its functions and all databases, which have {keys}"))
+            }
+            Scope::Written => (
+                existing.databases(),
+                format!("{keys} in {}", databases_named(set_of(&existing.databases()))),
+            ),
+        };
+        if !announced.is_empty() {
+            self.options.consent.confirm_during(self.progress, &loss)?;
+        }
+        self.announced.get_or_init(|| announced);
+        Ok(())
+    }
+
+    /// Like [`Loader::check_keys`], once the deletion has been [announced](Loader::announce).
+    ///
+    /// # Errors
+    /// Also if `--replace` would empty a database that it has not announced.
+    pub(in crate::cli) fn check_announced(&self, databases: &BTreeSet<u8>) -> anyhow::Result<Existing> {
+        let existing = self.check_keys(databases)?;
+        let others = set_of(&existing.databases()) & !self.announced.get().map_or(0, set_of);
+        anyhow::ensure!(
+            !self.options.replace || others == 0,
+            "the cluster has keys in {}, which --replace has not announced at its start: run the command again to delete \
+             them, or keep them by --database FROM:TO",
+            databases_named(others)
+        );
+        Ok(existing)
+    }
+
+    /// With `--replace`, empties the databases that [`Loader::check_announced`] has found. Otherwise does nothing.
+    ///
+    /// # Errors
+    /// The cluster fails for long.
+    pub(in crate::cli) fn delete_keys(&self, existing: &Existing) -> anyhow::Result<()> {
+        if !self.options.replace {
+            return Ok(());
+        }
+        self.progress.phase("deleting", Total::Keys(existing.keys()));
+        let mut connections = Connections::new(self.leaders.clone());
+        for &(database, partition, keys) in &existing.counts {
+            let mut batch = Batch::of(database, partition);
+            batch.push(&[b"FLUSHDB"]);
+            connections.run(partition, &batch).context("cannot delete all existing keys")?;
+            self.progress.add(keys, 0);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,334 @@
+//! The first pass over RDB files, which counts what they hold and lists what cannot be loaded.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ringfort_loadgen::terminal::escape;
+use ringfort_rdb::{FileReader, KeyRecord, Value};
+use ringfort_session::functions::{examine, named};
+use ringfort_wire::functions::{FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, Library};
+use serde::Serialize;
+use serde_json::json;
+
+use super::records::{self, Item};
+use super::rights::NeededCommands;
+use super::size::Sizes;
+use super::{Filter, Input, Options, counted, quoted};
+use crate::cli::terminal::output::{self, Cell, Style, bytes, grouped};
+use crate::cli::terminal::progress::Progress;
+
+/// Most unsupported values that a load lists. `--check` lists all.
+pub(super) const LISTED_MAX: usize = 20;
+
+/// The types, by the names that TYPE gives them.
+const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
+
+/// What some files hold.
+pub(in crate::cli) struct Survey {
+    pub(in crate::cli) file_bytes: u64,
+    pub(super) libraries: Vec<Library>,
+    /// The users of a backup, as an ACL file.
+    pub(super) users: Option<String>,
+    pub(super) sizes: Sizes,
+    pub(super) commands: NeededCommands,
+    /// Whether an earlier pass has printed the warnings already.
+    pub(super) is_silent: bool,
+    listed_max: usize,
+    /// The keys by their database in the cluster.
+    databases: BTreeMap<u8, Counts>,
+    expired: u64,
+    unsupported: u64,
+    /// The RDB version, the writing program and the Unix time of the last file.
+    version: u16,
+    written_by: Option<String>,
+    written_s: Option<u64>,
+}
+
+/// The keys of one database.
+#[derive(Debug, Default, Serialize)]
+struct Counts {
+    /// The database's number in the file.
+    from: u64,
+    keys: u64,
+    expiring: u64,
+    /// The keys of each of the [`TYPES`].
+    #[serde(skip)]
+    types: [u64; TYPES.len()],
+}
+
+impl Survey {
+    /// Starts a survey that prints up to `listed_max` unsupported values.
+    pub(super) fn new(sizes: Sizes, listed_max: usize) -> Self {
+        Self {
+            file_bytes: 0,
+            libraries: Vec::new(),
+            users: None,
+            sizes,
+            commands: NeededCommands::default(),
+            is_silent: false,
+            listed_max,
+            databases: BTreeMap::new(),
+            expired: 0,
+            unsupported: 0,
+            version: 0,
+            written_by: None,
+            written_s: None,
+        }
+    }
+
+    /// Starts a survey that prints nothing.
+    pub(super) fn silent(sizes: Sizes) -> Self {
+        Self { is_silent: true, ..Self::new(sizes, 0) }
+    }
+
+    /// Reads a file to its end.
+    ///
+    /// # Errors
+    /// The file is unreadable, invalid or incomplete.
+    pub(super) fn add(
+        &mut self,
+        input: &Input,
+        filter: &mut Filter,
+        progress: &Progress,
+    ) -> anyhow::Result<()> {
+        let mut misplaced = 0;
+        records::read(&input.file, &input.slots, filter, progress, |item| {
+            match item {
+                Item::Key(database, record) => return self.add_key(database, record),
+                Item::Library(code) => {
+                    if let Err(error) = self.add_library(code) {
+                        let line = quoted(code.split(|byte| *byte == b'\n').next().unwrap_or_default());
+                        self.list(&format!("the library {line} is refused: {}", escape(&error)), progress);
+                    }
+                }
+                Item::Aux(name, value) => self.add_aux(name, value, progress),
+                Item::Expired => self.expired += 1,
+                Item::Misplaced => misplaced += 1,
+                Item::Unsupported(what) => self.list(&what, progress),
+                Item::End(reader, has_tail) => self.end_file(reader, has_tail, progress),
+            }
+            Ok(())
+        })?;
+        if misplaced != 0 {
+            let keys = counted(misplaced, "key", "keys");
+            self.warn(
+                &format!("left out {keys} that a primary holds outside its slots, hidden from clients"),
+                progress,
+            );
+        }
+        Ok(())
+    }
+
+    fn add_key(&mut self, database: u8, record: &KeyRecord) -> anyhow::Result<()> {
+        let counts = self.databases.entry(database).or_default();
+        counts.from = record.database;
+        counts.keys += 1;
+        counts.expiring += u64::from(record.expires_ms.is_some());
+        counts.types[match record.value {
+            Value::String(_) => 0,
+            Value::List(_) => 1,
+            Value::Set(_) => 2,
+            Value::SortedSet(_) => 3,
+            Value::Hash(_) => 4,
+            Value::Stream(_) => 5,
+        }] += 1;
+        self.sizes.add(database, record)?;
+        self.commands.add(record)
+    }
+
+    /// Keeps a library if the cluster would accept it. The servers of a Redis Cluster each have a copy, so a later one
+    /// replaces an earlier one of its name.
+    fn add_library(&mut self, code: &[u8]) -> Result<(), String> {
+        let mut library = [named(code)?];
+        examine(&mut library)?;
+        let [library] = library;
+        self.libraries.retain(|other| other.name != library.name);
+        let all = || self.libraries.iter().chain([&library]);
+        let functions: usize = all().map(|library| library.functions.len()).sum();
+        if all().map(Library::bytes).sum::<usize>() > LIBRARIES_BYTES_MAX || functions > FUNCTIONS_MAX {
+            return Err(format!("all libraries together may have 4 MiB and {FUNCTIONS_MAX} functions"));
+        }
+        self.libraries.push(library);
+        Ok(())
+    }
+
+    fn add_aux(&mut self, name: &[u8], value: &[u8], progress: &Progress) {
+        let text = || escape(&String::from_utf8_lossy(&value[..value.len().min(40)]));
+        match name {
+            // Others also state the version of Redis that they imitate.
+            b"redis-ver" => drop(self.written_by.get_or_insert_with(|| format!("Redis {}", text()))),
+            b"valkey-ver" => self.written_by = Some(format!("Valkey {}", text())),
+            b"ringfort-ver" => self.written_by = Some(format!("Ringfort {}", text())),
+            b"ctime" => self.written_s = text().parse().ok(),
+            _ if name == crate::cli::admin::users::AUX_NAME.as_bytes() => {
+                self.users = String::from_utf8(value.to_vec()).ok()
+            }
+            b"aof-base" if value == b"1" => self.warn(
+                "this is the base of an append-only file (AOF), which lacks all later writes",
+                progress,
+            ),
+            _ => {}
+        }
+    }
+
+    fn end_file(&mut self, reader: &FileReader, has_tail: bool, progress: &Progress) {
+        self.file_bytes += reader.position();
+        self.version = reader.version();
+        if !reader.has_checksum() {
+            self.warn("the file has no checksum, so damage inside its strings cannot be noticed", progress);
+        }
+        if has_tail {
+            self.warn(
+                &format!("the bytes after the file's end at byte {} are ignored", reader.position()),
+                progress,
+            );
+        }
+        for module in reader.skipped_modules() {
+            self.warn(
+                &format!("the data that the module type '{module}' keeps outside of keys is ignored"),
+                progress,
+            );
+        }
+        for slots in reader.imported_slots() {
+            let (first, last) = (slots.start(), slots.end());
+            let text =
+                format!("slots {first} to {last} are left out, because the server was still receiving them");
+            self.warn(&text, progress);
+        }
+    }
+
+    fn list(&mut self, what: &str, progress: &Progress) {
+        self.unsupported += 1;
+        if self.unsupported <= self.listed_max as u64 {
+            self.warn(what, progress);
+        } else if self.unsupported - 1 == self.listed_max as u64 {
+            self.warn("there are more such values; --check lists them all", progress);
+        }
+    }
+
+    fn warn(&self, text: &str, progress: &Progress) {
+        if !self.is_silent {
+            progress.warn(text);
+        }
+    }
+
+    /// Warns of each `--database` that applies to no key, which is probably a mistake.
+    pub(super) fn warn_of_mappings(&self, options: &Options, progress: &Progress) {
+        for from in options.databases.iter().map(|mapping| mapping.from) {
+            if self.databases.values().all(|counts| counts.from != from) {
+                progress
+                    .warn(&format!("--database names database {from}, in which the file has no key to load"));
+            }
+        }
+    }
+
+    /// Fails if there are unsupported values and `--skip-unsupported` is not given.
+    pub(super) fn refuse_unsupported(&self, options: &Options) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            self.unsupported == 0 || options.skip_unsupported,
+            "the file has {} that Ringfort cannot hold: add --skip-unsupported to load the rest",
+            counted(self.unsupported, "value", "values")
+        );
+        Ok(())
+    }
+
+    /// The cluster's databases that get keys.
+    pub(in crate::cli) fn databases(&self) -> BTreeSet<u8> {
+        self.databases.keys().copied().collect()
+    }
+
+    /// The files' numbers of the databases that have keys to load.
+    pub(in crate::cli) fn source_databases(&self) -> impl Iterator<Item = u64> {
+        self.databases.values().map(|counts| counts.from)
+    }
+
+    /// The number of keys to load.
+    pub(in crate::cli) fn keys(&self) -> u64 {
+        self.databases.values().map(|counts| counts.keys).sum()
+    }
+
+    /// Formats `keys` and the libraries, as in `28 keys and 1 function library`.
+    pub(in crate::cli) fn contents(&self, keys: u64) -> String {
+        let keys = counted(keys, "key", "keys");
+        match self.libraries.len() as u64 {
+            0 => keys,
+            len => format!("{keys} and {}", counted(len, "function library", "function libraries")),
+        }
+    }
+
+    /// Formats what is left out, as in `2 expired keys and 1 unsupported value`.
+    pub(super) fn left_out(&self) -> Option<String> {
+        let expired = (self.expired != 0).then(|| counted(self.expired, "expired key", "expired keys"));
+        let unsupported = (self.unsupported != 0)
+            .then(|| counted(self.unsupported, "unsupported value", "unsupported values"));
+        expired.into_iter().chain(unsupported).reduce(|first, second| format!("{first} and {second}"))
+    }
+
+    /// Formats the result of `--check`.
+    pub(super) fn report(&self) -> String {
+        let mut text = format!("RDB version {}, {}", self.version, bytes(self.file_bytes));
+        text.extend(self.written_by.iter().map(|program| format!(", written by {program}")));
+        text.extend(self.written_s.map(|at| format!(", at {}", utc(at))));
+        let head = ["DATABASE", "KEYS", "EXPIRING"].into_iter().chain(TYPES);
+        let mut rows = vec![head.map(|name| Cell::plain(name.to_uppercase())).collect::<Vec<_>>()];
+        for (database, counts) in &self.databases {
+            let from = counts.from;
+            let name =
+                if from == u64::from(*database) { from.to_string() } else { format!("{from}:{database}") };
+            let numbers = [counts.keys, counts.expiring].into_iter().chain(counts.types).map(grouped);
+            rows.push([name].into_iter().chain(numbers).map(Cell::plain).collect());
+        }
+        if !self.databases.is_empty() {
+            let right: Vec<usize> = (1..rows[0].len()).collect();
+            text +=
+                &format!("\n{}", output::table(&rows, &right, Style::of_stdout(output::ColorChoice::Never)));
+        }
+        text +=
+            &format!("\n{}, using {} of maxmemory", self.contents(self.keys()), bytes(self.sizes.total()));
+        text.extend(self.left_out().map(|left_out| format!("; also {left_out}")));
+        text
+    }
+
+    /// The fields of the result with `--json`.
+    pub(super) fn json(&self) -> serde_json::Value {
+        let databases = self.databases.iter().map(|(database, counts)| {
+            let types: BTreeMap<&str, u64> = TYPES.into_iter().zip(counts.types).collect();
+            let mut json = json!(counts);
+            (json["database"], json["types"]) = (json!(database), json!(types));
+            json
+        });
+        json!({
+            "rdb_version": self.version,
+            "written_by": self.written_by,
+            "written_at_s": self.written_s,
+            "bytes": self.file_bytes,
+            "keys": self.keys(),
+            "libraries": self.libraries.len(),
+            "expired": self.expired,
+            "unsupported": self.unsupported,
+            "memory_bytes": self.sizes.is_exact().then(|| self.sizes.total()),
+            "databases": databases.collect::<Vec<_>>(),
+        })
+    }
+}
+
+/// Formats a Unix time, as in `2026-03-01 04:30 UTC`.
+fn utc(unix_s: u64) -> String {
+    // Years are counted from March, so that the leap day is the last of its year. An era has 400 years.
+    let days = unix_s / 86_400 + 719_468;
+    let (era, of_era) = (days / 146_097, days % 146_097);
+    let year = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
+    let of_year = of_era - (365 * year + year / 4 - year / 100);
+    let month = (5 * of_year + 2) / 153;
+    let day = of_year - (153 * month + 2) / 5 + 1;
+    let (year, month) = (era * 400 + year + u64::from(month >= 10), (month + 2) % 12 + 1);
+    format!("{year}-{month:02}-{day:02} {:02}:{:02} UTC", unix_s / 3600 % 24, unix_s / 60 % 60)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn times_are_shown_in_utc() {
+        let times = ["1970-01-01 00:00 UTC", "2024-02-29 23:59 UTC", "2100-01-01 00:00 UTC"];
+        assert_eq!([0, 1_709_251_199, 4_102_444_800].map(super::utc), times);
+    }
+}

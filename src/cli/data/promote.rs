@@ -1,0 +1,175 @@
+//! `ringfort promote` asks the running imports to cut over, through the cluster map, and waits until they have.
+//!
+//! It says "switch now" once, and only if every import that it has asked has cut over.
+
+mod request;
+
+use std::time::Duration;
+
+use ringfort_wire::ClusterMap;
+use ringfort_wire::following::{Following, Import, databases_in};
+
+use super::import::{Registry, has_claims};
+use crate::cli::access::find::Target;
+use crate::cli::process::pause;
+use crate::cli::terminal::output::{err, out};
+use crate::clock::{Clock as _, SystemClock};
+use request::{REPEAT_US, Request};
+
+/// Time between two looks at the map. The source's writes are paused until the user has read the result.
+const POLL: Duration = Duration::from_millis(50);
+
+/// End a live import: cut over from its source to this cluster.
+///
+/// The import catches up, pauses the source's writes, applies the last of them, and lets clients write here. Switch the
+/// clients when this command says so. The import then keeps the source paused for a while, and reports any write to it.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ringfort promote
+  ringfort promote --database 16 --at 127.0.0.1:7001
+  ringfort promote --force")]
+pub(in crate::cli) struct Args {
+    /// Promote only the import that writes this database of the cluster
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..32))]
+    database: Option<u8>,
+    /// Do not ask the import, as when it has died; the data stays as it is, and may be incomplete
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
+pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
+    let mut registry = Registry::find(&args.target)?;
+    let mut map = registry.map()?;
+    // The check keeps one source from being paused in vain because the import of another has died.
+    if has_claims(&map) && !args.force && args.imports(map.following()).len() > 1 {
+        check_alive(&mut registry, &args.imports(map.following()))?;
+        map = registry.map()?;
+    }
+    let imports = args.imports(map.following());
+    let asked =
+        args.database.map_or_else(|| "the cluster".to_owned(), |database| format!("database {database}"));
+    anyhow::ensure!(!imports.is_empty(), "no live import is writing {asked}, so there is nothing to promote");
+    if !args.force {
+        return report(&cut_over(&mut registry, &args, map)?);
+    }
+    let [import] = imports[..] else {
+        anyhow::bail!("several imports are listed: name a database of the one that has died by --database")
+    };
+    registry.change("FORGET", &[import.id])?;
+    let databases = databases_named(import.databases);
+    out(&format!(
+        "clients can write to {databases} within a second; what the import had not applied is missing"
+    ));
+    Ok(())
+}
+
+impl Args {
+    /// The imports to promote. They include those that still receive their copy, and so have no database yet.
+    fn imports(&self, following: &Following) -> Vec<Import> {
+        let is_wanted = |import: &Import| match self.database {
+            Some(database) => import.databases >> database & 1 == 1,
+            None => import.databases != 0 || !self.force,
+        };
+        following.imports().iter().copied().filter(is_wanted).collect()
+    }
+}
+
+/// Fails if one of the imports has died and left databases behind.
+fn check_alive(registry: &mut Registry, imports: &[Import]) -> anyhow::Result<()> {
+    for import in imports {
+        if let Some(dead) = registry.probe(*import)? {
+            anyhow::ensure!(
+                dead.databases == 0,
+                "{}; no import was asked to cut over",
+                advice_for_dead(&dead)
+            );
+            registry.change("ABANDON", &[dead.id])?;
+            err("warning: an import that has no database does not answer, and is left out");
+        }
+    }
+    Ok(())
+}
+
+/// Asks the imports for the cut-over, also those that start meanwhile, and waits for the outcome of each.
+fn cut_over(registry: &mut Registry, args: &Args, mut map: ClusterMap) -> anyhow::Result<Vec<Request>> {
+    let has_records = has_claims(&map);
+    let mut requests: Vec<Request> = Vec::new();
+    let mut notice_us = Some(SystemClock.now().boot_us + REPEAT_US);
+    loop {
+        for request in requests.iter_mut().filter(|request| request.failure.is_none()) {
+            request.step(registry, map.following(), has_records)?;
+        }
+        // After a failure, a new import is probably the next attempt, which nobody has asked to cut over.
+        if requests.iter().all(|request| request.failure.is_none()) {
+            for import in args.imports(map.following()) {
+                if requests.iter().all(|request| request.id != import.id) {
+                    let mut request = Request::new(&import);
+                    request.step(registry, map.following(), has_records)?;
+                    requests.push(request);
+                }
+            }
+        }
+        if requests.iter().all(|request| request.failure.is_some() || !request.is_listed) {
+            return Ok(requests);
+        }
+        if notice_us.take_if(|at_us| SystemClock.now().boot_us > *at_us).is_some() {
+            err("waiting for each import to catch up; it cuts over even if this command is interrupted");
+        }
+        pause(POLL);
+        map = registry.map()?;
+    }
+}
+
+fn report(requests: &[Request]) -> anyhow::Result<()> {
+    let done = requests.iter().filter(|request| request.failure.is_none());
+    let promoted = done.fold(0, |set, request| set | request.databases);
+    let named = databases_named(promoted);
+    let mut failures: Vec<String> = requests.iter().filter_map(|request| request.failure.clone()).collect();
+    if failures.is_empty() {
+        out(&format!("switch now: clients can write to {named}"));
+        return Ok(());
+    }
+    if promoted != 0 {
+        failures.push(format!(
+            "the cut-over is complete only for {named}, whose clients must move to the cluster"
+        ));
+    }
+    anyhow::bail!(failures.join("\n"))
+}
+
+/// Says what to do about an import that has died with databases.
+fn advice_for_dead(import: &Import) -> String {
+    format!(
+        "the import into {} {}: run it again with --replace, or keep its incomplete data by `ringfort promote --force \
+         --database {}`",
+        databases_named(import.databases),
+        if import.is_replaced { "has failed" } else { "does not answer" },
+        import.databases.trailing_zeros()
+    )
+}
+
+/// Describes the following `databases` and how to end that state, for `ringfort status`. Empty if there are none.
+pub(in crate::cli) fn sentences(databases: &[u8]) -> Vec<String> {
+    if databases.is_empty() {
+        return Vec::new();
+    }
+    let named = databases_named(set_of(databases));
+    vec![
+        format!("{named}: following an import, so clients' writes get READONLY"),
+        "`ringfort promote` cuts over; add --force if the import has died".to_owned(),
+    ]
+}
+
+/// Formats a set of databases, as in `database 0` or `databases 0, 3`.
+pub(in crate::cli) fn databases_named(set: u32) -> String {
+    let numbers: Vec<String> = databases_in(set).map(|database| database.to_string()).collect();
+    format!("{} {}", if numbers.len() == 1 { "database" } else { "databases" }, numbers.join(", "))
+}
+
+/// Turns the numbers of databases into a set with bit n for database n.
+pub(in crate::cli) fn set_of<'a>(databases: impl IntoIterator<Item = &'a u8>) -> u32 {
+    databases.into_iter().fold(0, |set, database| set | 1 << database)
+}

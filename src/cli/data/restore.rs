@@ -1,0 +1,50 @@
+//! `ringfort restore` loads a backup, or any other RDB file, into a running cluster.
+
+use std::path::PathBuf;
+
+use super::load::{self, Scope};
+use crate::cli::access::find::Target;
+use crate::cli::terminal::progress::{self, Progress, Stdout};
+
+/// Load a backup, or any RDB file of Redis or Valkey, into a running cluster.
+///
+/// The cluster may have any number of nodes and partitions. If it has keys, --replace or --merge is needed. --replace
+/// deletes all databases and functions; with --database, it deletes only the databases that are written.
+///
+/// The whole file is checked first. If it is damaged, cut off or too large for maxmemory, nothing is changed. A pipe is
+/// copied to a temporary file for that, in TMPDIR or /var/tmp.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ringfort restore backup.rdb
+  ringfort restore --check backup.rdb
+  zstd -dc backup.rdb.zst | ringfort restore --replace -
+  ringfort restore dump.rdb --database 0:16 --at 127.0.0.1:7001")]
+pub(in crate::cli) struct Args {
+    /// The RDB file, or - for stdin
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Only read the file, and print what it holds; needs no cluster
+    #[arg(long)]
+    check: bool,
+    /// Also give the cluster the backup's users, with their passwords; other users stay
+    #[arg(long, conflicts_with = "check")]
+    users: bool,
+    #[command(flatten)]
+    load: load::Options,
+    #[command(flatten)]
+    target: Target,
+    #[command(flatten)]
+    progress: progress::Options,
+}
+
+pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
+    args.load.loads_users = args.users;
+    args.load.consent = args.load.consent.reading(&args.file);
+    let progress = Progress::new(args.progress, Stdout::Text);
+    if args.check {
+        return load::check_file(&args.file, &args.load, &progress);
+    }
+    let scope = if args.load.databases.is_empty() { Scope::Cluster } else { Scope::Written };
+    load::load_file(&args.file, &args.target, &args.load, scope, &progress)
+}

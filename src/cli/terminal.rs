@@ -1,0 +1,6 @@
+//! What the subcommands show to the person at the terminal, and what they ask.
+
+pub(super) mod confirm;
+pub(super) mod output;
+pub(super) mod program;
+pub(super) mod progress;
