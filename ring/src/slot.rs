@@ -162,22 +162,34 @@ pub fn slot_in(database: u8, key: &[u8]) -> Slot {
     unsharded_slot(database).unwrap_or_else(|| slot_of(key))
 }
 
-/// Most bytes that [`position`] searches itself, because `memchr` takes longer to start up.
+/// Most bytes that are searched eight at a time instead of with `memchr`, which takes longer to start up.
 const SHORT_KEY_BYTES: usize = 64;
+
+/// Returns 0 if `byte` is not in `word`. Otherwise the lowest set bit lies in its first occurrence.
+#[inline(always)]
+fn find_in_word(word: [u8; 8], byte: u8) -> u64 {
+    const ONES: u64 = u64::from_ne_bytes([1; 8]);
+    // After the xor, a matching byte is zero. Subtracting 1 from each byte sets the top bit of the first such byte, and no
+    // top bit before it that was clear.
+    let differing = u64::from_le_bytes(word) ^ (ONES * u64::from(byte));
+    differing.wrapping_sub(ONES) & !differing & (ONES << 7)
+}
+
+/// Whether `byte` occurs in `bytes`.
+fn has_byte(bytes: &[u8], byte: u8) -> bool {
+    let (words, rest) = bytes.as_chunks::<8>();
+    words.iter().any(|word| find_in_word(*word, byte) != 0) || rest.contains(&byte)
+}
 
 /// The index of the first `byte` in `bytes`.
 #[inline(always)]
 fn position(bytes: &[u8], byte: u8) -> Option<usize> {
-    const ONES: u64 = u64::from_ne_bytes([1; 8]);
     if bytes.len() > SHORT_KEY_BYTES {
         return memchr::memchr(byte, bytes);
     }
     let (words, rest) = bytes.as_chunks::<8>();
     for (i, word) in words.iter().enumerate() {
-        // After the xor, a matching byte is zero. Subtracting 1 from each byte sets the top bit of the first such byte,
-        // and no top bit before it that was clear.
-        let differing = u64::from_le_bytes(*word) ^ (ONES * u64::from(byte));
-        let found = differing.wrapping_sub(ONES) & !differing & (ONES << 7);
+        let found = find_in_word(*word, byte);
         if found != 0 {
             return Some(8 * i + found.trailing_zeros() as usize / 8);
         }
@@ -188,6 +200,10 @@ fn position(bytes: &[u8], byte: u8) -> Option<usize> {
 /// The bytes between the first `{` and the next `}`; `None` when either is missing or nothing is between them.
 #[inline(always)]
 fn hash_tag(key: &[u8]) -> Option<&[u8]> {
+    // Most keys have no tag, and ruling one out is cheaper than keeping track of a position.
+    if key.len() <= SHORT_KEY_BYTES && !has_byte(key, b'{') {
+        return None;
+    }
     let after = &key[position(key, b'{')? + 1..];
     let close = position(after, b'}')?;
     (close > 0).then(|| &after[..close])
@@ -224,6 +240,7 @@ mod tests {
         #[test]
         fn a_byte_is_found_wherever_it_is(bytes in proptest::collection::vec(any::<u8>(), 0..80), byte: u8) {
             for wanted in bytes.iter().chain([&byte]) {
+                prop_assert_eq!(has_byte(&bytes, *wanted), bytes.contains(wanted));
                 prop_assert_eq!(position(&bytes, *wanted), bytes.iter().position(|other| other == wanted));
             }
         }
