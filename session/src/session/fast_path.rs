@@ -12,7 +12,7 @@
 
 use crate::clients::hot_keys::Sample;
 use crate::connection::{Connection, Silence};
-use crate::distributed::is_distributed;
+use crate::dispatch::distributed::is_distributed;
 use crate::replies::recent_args;
 use crate::{Args, ClientCommand, Host, Session, Slots, Ticket};
 use core::ops::Range;
