@@ -53,8 +53,41 @@ pub async fn write_by(
     write: &MetaWrite,
     time: Duration,
 ) -> Result<ClusterMap, String> {
+    send(directory, map, hello, secret, write.to_json(), time).await
+}
+
+/// Items for Ringfort's own crates. They are not offered to other programs.
+#[doc(hidden)]
+pub mod internal {
+    use super::{ClusterMap, Directory, Duration, Hello, PeerSecret};
+    use ringfort_wire::internal::MetaChange;
+
+    /// Like [`write_by`](super::write_by), for any operation of the meta group.
+    ///
+    /// # Errors
+    /// The text of the error reply: the change was refused, or the leader did not confirm it in time.
+    pub async fn submit(
+        directory: &Directory,
+        map: &ClusterMap,
+        hello: &Hello,
+        secret: Option<&PeerSecret>,
+        change: &MetaChange,
+        time: Duration,
+    ) -> Result<ClusterMap, String> {
+        super::send(directory, map, hello, secret, change.to_json(), time).await
+    }
+}
+
+async fn send(
+    directory: &Directory,
+    map: &ClusterMap,
+    hello: &Hello,
+    secret: Option<&PeerSecret>,
+    json: Vec<u8>,
+    time: Duration,
+) -> Result<ClusterMap, String> {
     let mut question = Vec::new();
-    frame::put(&mut question, Kind::MetaWrite, |out| out.extend_from_slice(&write.to_json()));
+    frame::put(&mut question, Kind::MetaWrite, |out| out.extend(json));
     let asker = Asker { directory, map, hello, secret, question, is_in_doubt: Cell::new(false) };
     match timeout(time, asker.ask_all()).await {
         Ok(outcome) => outcome,

@@ -1,12 +1,14 @@
 //! Carries out a client's request to the meta group, such as CONFIG SET, ACL SETUSER or FUNCTION LOAD.
 
-use crate::meta;
+use crate::directory::Directory;
+use crate::meta::internal::submit;
 use crate::system::random;
 use core::time::Duration;
 use ringfort_session::clients::CLOCK_SKEW_MAX_MS;
 use ringfort_session::functions::examine;
 use ringfort_wire::functions::Change;
 use ringfort_wire::hello::Hello;
+use ringfort_wire::internal::MetaChange;
 use ringfort_wire::map::ACCESS_SETTINGS;
 use ringfort_wire::{ClusterMap, MetaWrite, PeerSecret, acl};
 use tokio::sync::Mutex;
@@ -29,36 +31,37 @@ static CHANGING_FUNCTIONS: Mutex<()> = Mutex::const_new(());
 /// # Errors
 /// The text of the error reply.
 pub async fn run(
-    mut write: MetaWrite,
+    write: MetaWrite,
     (hello, secret): (&Hello, Option<&PeerSecret>),
     time: Duration,
     known: impl FnOnce() -> Option<ClusterMap>,
     take: impl FnOnce(ClusterMap) -> Result<(), String>,
 ) -> Result<(), String> {
+    let mut write = MetaChange::from(write);
     let _turn;
-    if let MetaWrite::Functions(change) = &mut write {
+    if let MetaChange::Functions(change) = &mut write {
         _turn = tokio::time::timeout(time, CHANGING_FUNCTIONS.lock()).await.map_err(|_| QUEUED)?;
         prepare(change).await?;
     }
     let map = known().ok_or("LOADING Ringfort is starting: no cluster map yet")?;
-    if let Some(request) = acl::Request::from_write(&write) {
-        let (base_epoch, map) = change_users(&request, map, (hello, secret), time).await?;
+    if let MetaChange::UserRequest(request) = &write {
+        let (base_epoch, map) = change_users(request, map, (hello, secret), time).await?;
         let has_changed_access = map.access_outdated_ms(base_epoch).is_some();
         return install(map, take, has_changed_access).await;
     }
-    if let MetaWrite::Functions(change) = &mut write {
+    if let MetaChange::Functions(change) = &mut write {
         change.known_epoch = map.epoch;
     }
     let known_epoch = map.epoch;
-    let map = meta::write(&map, hello, secret, &write, time).await?;
+    let map = submit(&Directory::default(), &map, hello, secret, &write, time).await?;
     let error = match &write {
-        MetaWrite::Functions(change) => map
+        MetaChange::Functions(change) => map
             .functions()
             .outcome(change.id)
             .map_or_else(|| Some(FORGOTTEN.to_owned()), |outcome| outcome.error.clone()),
         _ => None,
     };
-    let sets_access = matches!(&write, MetaWrite::Set(pairs) if ACCESS_SETTINGS.iter().any(|name| pairs.contains_key(*name)));
+    let sets_access = matches!(&write, MetaChange::Set(pairs) if ACCESS_SETTINGS.iter().any(|name| pairs.contains_key(*name)));
     let has_changed_access = sets_access && map.access_outdated_ms(known_epoch).is_some();
     // Install the map even before an error: a client that is told that a library exists must be able to call it.
     install(map, take, has_changed_access).await?;
@@ -88,14 +91,15 @@ async fn change_users(
 ) -> Result<(u64, ClusterMap), String> {
     let deadline = Instant::now() + time;
     let left = || deadline.saturating_duration_since(Instant::now());
+    let no_change = MetaChange::Users(acl::Change::default());
     loop {
         // This process's map may be a moment behind, and would then refuse a valid rule or miss a user to delete.
-        map = meta::write(&map, hello, secret, &acl::Change::default().to_write(), left()).await?;
+        map = submit(&Directory::default(), &map, hello, secret, &no_change, left()).await?;
         let change = request.to_change(&map)?;
         if change.is_empty() {
             return Ok((map.epoch, map));
         }
-        match meta::write(&map, hello, secret, &change.to_write(), left()).await {
+        match submit(&Directory::default(), &map, hello, secret, &MetaChange::Users(change), left()).await {
             Err(error) if acl::is_conflict(&error) && !left().is_zero() => {}
             outcome => return outcome.map(|changed| (map.epoch, changed)),
         }

@@ -16,7 +16,8 @@ use ringfort_resp::commands::{READ_ONLY_ERROR, unknown_command_error};
 use ringfort_resp::scan::check_cursor;
 use ringfort_resp::{Command, CommandSpec, ScanArgs, Scope};
 use ringfort_ring::{SLOTS, Slot, UNSHARDED_DATABASES, slot_of, unsharded_slot};
-use ringfort_wire::{MetaWrite, level};
+use ringfort_wire::internal::MetaChange;
+use ringfort_wire::level;
 
 /// The error of a node's own port for keys in several slots, as in Redis Cluster.
 pub(crate) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
@@ -33,7 +34,7 @@ pub(crate) enum Dispatch {
     /// MULTI, EXEC, DISCARD or UNWATCH, which the session executes.
     Transaction(&'static CommandSpec),
     /// A change that the meta group must commit.
-    MetaRequest(&'static CommandSpec, MetaWrite),
+    MetaRequest(&'static CommandSpec, MetaChange),
     /// The reply is this constant.
     Reply(&'static CommandSpec, &'static [u8]),
     /// The keys are in several slots, and the command cannot be split. It is rejected unless `Session::allow_slots`

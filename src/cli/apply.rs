@@ -1,11 +1,12 @@
 //! `ringfort apply` changes the cluster to match a config file and shows the progress. `ringfort abort` reverts that
 //! change.
 
+use ringfort_wire::internal::MetaChange;
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
+use ringfort_wire::ClusterMap;
 use ringfort_wire::map::DurabilityStep;
-use ringfort_wire::{ClusterMap, MetaWrite};
 
 use super::access::find::{Proposal, Target, address_of, connect, query_json};
 use super::access::meta_group::MetaGroup;
@@ -130,7 +131,7 @@ pub(super) fn abort(args: AbortArgs) -> anyhow::Result<()> {
             "another change has replaced this one, so nothing was aborted: see `ringfort status`"
         );
     }
-    let map = MetaGroup::of(&config, "abort")?.write(&map, &MetaWrite::Abort);
+    let map = MetaGroup::of(&config, "abort")?.write(&map, &MetaChange::Abort);
     let map = map.map_err(anyhow::Error::msg)?;
     out("the change is aborted: the cluster returns to its previous state");
     if args.no_wait {
@@ -169,13 +170,13 @@ fn loss(map: &ClusterMap, replicas: u16, removed: &[&str]) -> Option<String> {
 /// # Errors
 /// The peer secret cannot be read.
 pub(super) fn propose(planned: &Planned) -> anyhow::Result<Result<u64, String>> {
-    let change = MetaWrite::Apply(Box::new(planned.plan.request(&planned.map, &planned.wanted)));
+    let change = MetaChange::Apply(Box::new(planned.plan.request(&planned.map, &planned.wanted)));
     let meta_group = MetaGroup::of(&planned.config, "apply")?;
     let map = meta_group.write(&planned.map, &change).and_then(|map| match planned.wanted.fsync {
         fsync if fsync == planned.map.wants_fsync() => Ok(map),
         fsync => {
             let request = DurabilityStep::Request { fsync, planned_epoch: map.planned_epoch };
-            meta_group.write(&map, &request.to_write())
+            meta_group.write(&map, &MetaChange::Durability(request))
         }
     });
     Ok(map.map(|map| map.planned_epoch))

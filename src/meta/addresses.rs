@@ -2,15 +2,16 @@
 
 use super::MALFORMED;
 use super::moves::{aim_of, member_of};
+use ringfort_wire::internal::MetaChange;
 use ringfort_wire::map::MapNode;
 use ringfort_wire::meta::Addresses;
-use ringfort_wire::{Apply, ClusterMap, MetaWrite, level};
+use ringfort_wire::{Apply, ClusterMap, level};
 use std::collections::BTreeMap;
 
 /// The entry of the map's settings in which nodes keep the table of their Sentinel ports. CONFIG does not know it.
 pub(crate) const SENTINELS: &str = "sentinels";
 
-/// Whether a [`MetaWrite::Set`] only replaces the table of Sentinel ports.
+/// Whether a [`MetaChange::Set`] only replaces the table of Sentinel ports.
 pub(crate) fn is_sentinel_report(pairs: &BTreeMap<String, String>) -> bool {
     pairs.len() == 1 && pairs.contains_key(SENTINELS)
 }
@@ -20,7 +21,7 @@ pub(crate) fn is_from_member(reported: &Addresses, node: &MapNode) -> bool {
     node.id == reported.node && format!("{:032x}", node.store_id) == reported.store
 }
 
-/// Applies [`MetaWrite::Addresses`].
+/// Applies [`MetaChange::Addresses`].
 pub(super) fn set(map: &mut ClusterMap, reported: Addresses) -> Result<(), &'static [u8]> {
     // Below this level, reply exactly like an older version that cannot parse the operation.
     if map.feature_level < level::TRANSACTIONS {
@@ -41,25 +42,25 @@ pub(super) fn set(map: &mut ClusterMap, reported: Addresses) -> Result<(), &'sta
 
 /// Returns the write that puts this node's addresses into the map, or `None` if they are up to date or cannot be
 /// reported right now.
-pub(crate) fn next_write(map: &ClusterMap, own: &Addresses) -> Option<MetaWrite> {
+pub(crate) fn next_write(map: &ClusterMap, own: &Addresses) -> Option<MetaChange> {
     let node = map.nodes.iter().find(|node| is_from_member(own, node))?;
     let has_moved = node.client != own.client || node.peer != own.peer;
     if !has_moved && node.tls_client == own.tls_client {
         return None;
     }
     if level::TRANSACTIONS <= map.feature_level {
-        return Some(MetaWrite::Addresses(own.clone()));
+        return Some(MetaChange::Addresses(own.clone()));
     }
     if !has_moved {
         let address = own.tls_client.as_deref().map(str::parse).transpose().ok()?;
-        return Some(MetaWrite::TlsClient(own.node.clone(), address));
+        return Some(MetaChange::TlsClient(own.node.clone(), address));
     }
     // Older versions accept new addresses only in a membership change, as sent by `ringfort apply`. Build one that
     // keeps the placement, and only while no other change is in progress.
     let mut nodes: Vec<_> = map.nodes.iter().filter(|node| !node.is_leaving).map(member_of).collect();
     let member = nodes.iter_mut().find(|member| member.id == own.node).filter(|_| map.change.is_none())?;
     (member.client, member.peer) = (own.client.clone(), own.peer.clone());
-    Some(MetaWrite::Apply(Box::new(Apply {
+    Some(MetaChange::Apply(Box::new(Apply {
         planned_epoch: map.planned_epoch,
         nodes,
         replicas: map.replicas,
@@ -102,7 +103,7 @@ mod tests {
         let mut map = ClusterMap { feature_level: level::FIRST, ..sample_map() };
         let own = moved(&map);
         assert_eq!(set(&mut map, own.clone()), Err(MALFORMED));
-        let Some(MetaWrite::Apply(wanted)) = next_write(&map, &own) else { panic!("no apply") };
+        let Some(MetaChange::Apply(wanted)) = next_write(&map, &own) else { panic!("no apply") };
         moves::apply(&mut map, &wanted, 1).unwrap();
         moves::advance(&mut map);
         assert_eq!((&map.nodes[0].peer, &map.change, &map.groups), (&own.peer, &None, &sample_map().groups));

@@ -5,7 +5,7 @@
 //!
 //! - A [`Change`] replaces the whole map by compare-and-set. It names the epoch that it is based on and is refused at
 //!   any other, so two operators, or a leader and its successor, never overwrite each other.
-//! - A [`MetaWrite`] edits whichever map is current when it is applied. It is idempotent, so it can be resent safely.
+//! - A `MetaChange` edits whichever map is current when it is applied. It is idempotent, so it can be resent safely.
 
 pub(crate) mod addresses;
 pub mod down;
@@ -21,11 +21,12 @@ pub(crate) mod successor;
 use ringfort_ring::NodeId;
 use ringfort_wire::entry::{Entry, OpKind};
 use ringfort_wire::frame::WireError;
-use ringfort_wire::map::{ACCESS_SETTINGS, DurabilityStep, WorkerPorts};
+use ringfort_wire::internal::MetaChange;
+use ringfort_wire::map::{ACCESS_SETTINGS, WorkerPorts};
 use ringfort_wire::meta::{SETTINGS_BYTES_MAX, SETTINGS_MAX};
 use ringfort_wire::request::Status;
 use ringfort_wire::settings::REQUIREPASS;
-use ringfort_wire::{ClusterMap, MetaWrite, acl, following, level};
+use ringfort_wire::{ClusterMap, level};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -50,7 +51,7 @@ impl Change {
 #[serde(untagged)]
 enum Operation {
     Change(Box<Change>),
-    Write(MetaWrite),
+    Edit(MetaChange),
 }
 
 const NO_MAP: &[u8] = b"-LOADING the cluster has not formed yet\r\n";
@@ -106,57 +107,7 @@ impl MetaMachine {
             // an error would stop all of them for good.
             let outcome = match serde_json::from_slice(op.body) {
                 Ok(Operation::Change(change)) => self.change(*change),
-                Ok(Operation::Write(MetaWrite::Set(pairs))) => self.set(pairs, entry.log_time_ms),
-                Ok(Operation::Write(MetaWrite::TlsClient(node, address))) => {
-                    self.tls_client(&node, address.map(|a| a.to_string()))
-                }
-                Ok(Operation::Write(MetaWrite::WorkerPorts(node, ports))) => self.worker_ports(&node, ports),
-                Ok(Operation::Write(MetaWrite::Addresses(reported))) => {
-                    self.map.as_mut().ok_or(NO_MAP).and_then(|map| addresses::set(map, reported))
-                }
-                Ok(Operation::Write(MetaWrite::Lead(partition, node))) => self.lead(partition, node),
-                Ok(Operation::Write(MetaWrite::Drain(node, is_drained))) => {
-                    self.map.as_mut().ok_or(NO_MAP).and_then(|map| drain::drain(map, &node, is_drained))
-                }
-                Ok(Operation::Write(MetaWrite::Replace { node, old_store, new_store })) => {
-                    let map = self.map.as_mut().ok_or(NO_MAP);
-                    map.and_then(|map| replace::replace(map, &node, &old_store, &new_store))
-                }
-                Ok(Operation::Write(MetaWrite::Apply(wanted))) => {
-                    let map = self.map.as_mut().ok_or(NO_MAP);
-                    map.and_then(|map| moves::apply(map, &wanted, entry.log_time_ms))
-                }
-                Ok(Operation::Write(MetaWrite::Down(wanted))) => {
-                    let map = self.map.as_mut().ok_or(NO_MAP);
-                    map.and_then(|map| moves::down(map, &wanted, entry.log_time_ms))
-                }
-                Ok(Operation::Write(MetaWrite::Functions(change))) => {
-                    self.map.as_mut().ok_or(NO_MAP).and_then(|map| functions::change(map, &change))
-                }
-                Ok(Operation::Write(MetaWrite::Here(_))) => Ok(()),
-                Ok(Operation::Write(MetaWrite::Level(level))) => self.raise(level),
-                Ok(Operation::Write(MetaWrite::Abort)) => {
-                    self.map.as_mut().ok_or(NO_MAP).and_then(moves::abort)
-                }
-                Ok(Operation::Write(MetaWrite::Arrived(replicas))) => {
-                    self.map.as_mut().ok_or(NO_MAP).map(|map| moves::arrived(map, &replicas))
-                }
-                Ok(Operation::Write(MetaWrite::Left(gone))) => {
-                    self.map.as_mut().ok_or(NO_MAP).map(|map| replace::left(map, &gone))
-                }
-                Ok(Operation::Write(MetaWrite::Aside(said))) => {
-                    let map = self.map.as_mut().ok_or(NO_MAP);
-                    map.map(|map| recover::record_quarantined(map, &said, entry.log_time_ms))
-                }
-                Ok(Operation::Write(MetaWrite::Reseat(replicas))) => {
-                    self.map.as_mut().ok_or(NO_MAP).map(|map| recover::reseat(map, &replicas))
-                }
-                Ok(Operation::Write(MetaWrite::Recover { group, incarnation, accept_loss })) => {
-                    let map = self.map.as_mut().ok_or(NO_MAP);
-                    map.and_then(|map| {
-                        recover::recover(map, group, incarnation, accept_loss, entry.log_time_ms)
-                    })
-                }
+                Ok(Operation::Edit(change)) => self.edit(change.at_level(self.level()), entry.log_time_ms),
                 Err(_) => Err(MALFORMED),
             };
             // Any operation may allow the next replica move or require a deputy leader, so derive both from the map
@@ -183,23 +134,45 @@ impl MetaMachine {
         }
     }
 
+    fn edit(&mut self, change: MetaChange, log_time_ms: u64) -> Result<(), &'static [u8]> {
+        let map = self.map.as_mut().ok_or(NO_MAP);
+        match change {
+            MetaChange::Set(pairs) => self.set(pairs, log_time_ms),
+            MetaChange::TlsClient(node, address) => self.tls_client(&node, address.map(|a| a.to_string())),
+            MetaChange::WorkerPorts(node, ports) => self.worker_ports(&node, ports),
+            MetaChange::Addresses(reported) => addresses::set(map?, reported),
+            MetaChange::Lead(partition, node) => self.lead(partition, node),
+            MetaChange::Drain(node, is_drained) => drain::drain(map?, &node, is_drained),
+            MetaChange::Replace { node, old_store, new_store } => {
+                replace::replace(map?, &node, &old_store, &new_store)
+            }
+            MetaChange::Apply(wanted) => moves::apply(map?, &wanted, log_time_ms),
+            MetaChange::Abort => moves::abort(map?),
+            MetaChange::Here(_) => Ok(()),
+            MetaChange::Down(wanted) => moves::down(map?, &wanted, log_time_ms),
+            MetaChange::Level(level) => self.raise(level),
+            MetaChange::Arrived(replicas) => map.map(|map| moves::arrived(map, &replicas)),
+            MetaChange::Left(replicas) => map.map(|map| replace::left(map, &replicas)),
+            MetaChange::Aside(reports) => {
+                map.map(|map| recover::record_quarantined(map, &reports, log_time_ms))
+            }
+            MetaChange::Reseat(replicas) => map.map(|map| recover::reseat(map, &replicas)),
+            MetaChange::Recover { group, incarnation, accept_loss } => {
+                recover::recover(map?, group, incarnation, accept_loss, log_time_ms)
+            }
+            MetaChange::Functions(change) => functions::change(map?, &change),
+            MetaChange::Durability(step) => map?.change_durability(&step),
+            MetaChange::Import(change) => map.map(|map| map.change_following(change)),
+            MetaChange::Users(change) => map?.change_users(&change, log_time_ms).map_err(str::as_bytes),
+            // No operation of the log is decoded as this variant.
+            MetaChange::UserRequest(_) => Err(MALFORMED),
+        }
+    }
+
     /// Merges `pairs` into the settings. Names and values are not validated here, because versions that know different
     /// settings must still apply the entry identically.
     fn set(&mut self, pairs: BTreeMap<String, String>, log_time_ms: u64) -> Result<(), &'static [u8]> {
         let map = self.map.as_mut().ok_or(NO_MAP)?;
-        if let Some(step) = DurabilityStep::from_pairs(&pairs).filter(|_| map.feature_level >= level::BOUNDS)
-        {
-            return map.change_durability(&step);
-        }
-        if let Some(change) =
-            following::Change::from_pairs(&pairs).filter(|change| map.feature_level >= change.level())
-        {
-            map.change_following(change);
-            return Ok(());
-        }
-        if let Some(change) = acl::Change::from_pairs(&pairs).filter(|_| map.feature_level >= level::BOUNDS) {
-            return map.change_users(&change, log_time_ms).map_err(str::as_bytes);
-        }
         let sets_password = pairs.contains_key(REQUIREPASS);
         let mut settings = map.settings.clone();
         settings.extend(pairs);
@@ -332,7 +305,9 @@ mod tests {
         assert_eq!(partitions_named(&[3]), "partition 3");
         assert_eq!(partitions_named(&[0, 1, 2, 5, 7, 8]), "partitions 0-2, 5, 7-8");
     }
+    use ringfort_wire::acl;
     use ringfort_wire::entry::{EntryBuilder, Op};
+    use ringfort_wire::map::DurabilityStep;
 
     fn entry(expected_epoch: u64, epoch: u64) -> Vec<u8> {
         let map = ClusterMap { epoch, ..form::tests::sample_map() };
@@ -356,7 +331,7 @@ mod tests {
     fn set(pairs: &[(&str, &str)]) -> Vec<u8> {
         let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let mut builder = EntryBuilder::default();
-        let body = MetaWrite::Set(pairs).to_json();
+        let body = MetaChange::Set(pairs).to_json();
         builder.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &body });
         builder.finish_at(1, 0, 0)
     }
@@ -400,7 +375,7 @@ mod tests {
     }
 
     fn take_step(machine: &mut MetaMachine, step: &DurabilityStep) -> bool {
-        let MetaWrite::Set(pairs) = step.to_write() else { panic!("another kind of write") };
+        let pairs = MetaChange::Durability(step.clone()).to_settings().unwrap();
         is_done(machine, &set(&pairs.iter().map(|(name, json)| (&**name, &**json)).collect::<Vec<_>>()))
     }
 
@@ -438,8 +413,8 @@ mod tests {
     fn set_user(machine: &mut MetaMachine, base: &ClusterMap, words: &str) -> Result<(), &'static [u8]> {
         let mut words = words.split(' ').map(str::as_bytes);
         let request = acl::Request::set(words.next().unwrap(), words).unwrap();
-        let MetaWrite::Set(pairs) = request.to_change(base).unwrap().to_write() else { panic!("not a Set") };
-        machine.set(pairs, 0)
+        let json = MetaChange::Users(request.to_change(base).unwrap()).to_json();
+        machine.edit(MetaChange::from_json(&json).unwrap(), 0)
     }
 
     #[test]
@@ -506,7 +481,7 @@ mod tests {
         let write = |node: &str, port: Option<u16>| {
             let address = port.map(|port| ([127, 0, 0, 1], port).into());
             let mut builder = EntryBuilder::default();
-            let body = MetaWrite::TlsClient(NodeId(node.to_owned()), address).to_json();
+            let body = MetaChange::TlsClient(NodeId(node.to_owned()), address).to_json();
             builder.push(&Op {
                 kind: OpKind::Command,
                 database: 0,
@@ -553,7 +528,7 @@ mod tests {
         let first = machine.map().unwrap().to_json();
         for (wanted, epoch) in [(2, 2), (2, 2), (1, 2)] {
             let mut builder = EntryBuilder::default();
-            let body = MetaWrite::Level(wanted).to_json();
+            let body = MetaChange::Level(wanted).to_json();
             builder.push(&Op {
                 kind: OpKind::Command,
                 database: 0,

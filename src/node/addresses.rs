@@ -3,8 +3,9 @@
 use super::control::Control;
 use crate::meta::addresses::{is_from_member, next_write};
 use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
+use ringfort_wire::internal::MetaChange;
 use ringfort_wire::meta::Addresses;
-use ringfort_wire::{ClusterMap, MetaWrite, level};
+use ringfort_wire::{ClusterMap, level};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
@@ -49,14 +50,14 @@ impl Control {
         }
     }
 
-    async fn report(&self, map: &ClusterMap, write: MetaWrite, own: &Addresses) -> Result<(), String> {
-        if !matches!(write, MetaWrite::Apply(_)) {
+    async fn report(&self, map: &ClusterMap, write: MetaChange, own: &Addresses) -> Result<(), String> {
+        if !matches!(write, MetaChange::Apply(_)) {
             return self.change_map(map, &write).await;
         }
         // An `Apply` repeats the whole placement, so it must not be built from a stale map. Send a no-op write first,
         // whose reply brings the current map.
         let tls = map.node(&self.node).and_then(|node| node.tls_client.as_deref()?.parse().ok());
-        self.change_map(map, &MetaWrite::TlsClient(self.node.clone(), tls)).await?;
+        self.change_map(map, &MetaChange::TlsClient(self.node.clone(), tls)).await?;
         match self.shared.map().and_then(|map| Some((next_write(&map, own)?, map))) {
             Some((write, map)) => self.change_map(&map, &write).await,
             None => Err("the cluster is being changed".to_owned()),
@@ -92,7 +93,7 @@ impl Control {
     /// Starts using a member's new address before the meta group commits it, because the commit may need that member's
     /// vote.
     pub(super) fn record_pending_address(&self, write: &[u8]) {
-        if let Ok(MetaWrite::Addresses(reported)) = MetaWrite::from_json(write)
+        if let Ok(MetaChange::Addresses(reported)) = MetaChange::from_json(write)
             && self
                 .shared
                 .map()

@@ -20,7 +20,8 @@ use ringfort_ring::NodeId;
 use ringfort_session::open_files;
 use ringfort_wire::frame::{self, Kind, MAP_WAIT_MS_MAX};
 use ringfort_wire::hello::{Channel, Hello, HelloAck, ProbeAck};
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, MetaAnswer, MetaWrite, PeerSecret, level};
+use ringfort_wire::internal::MetaChange;
+use ringfort_wire::{ClusterMap, FEATURE_LEVEL, MetaAnswer, PeerSecret, level};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -294,8 +295,8 @@ impl Control {
     ///
     /// `Ok` does not mean that it was committed. The requester sees that in the map.
     async fn admit_rejoin(&self, body: &[u8]) -> Result<(), String> {
-        let write = MetaWrite::from_json(body)?;
-        let MetaWrite::Replace { node, new_store, .. } = &write else {
+        let write = MetaChange::from_json(body)?;
+        let MetaChange::Replace { node, new_store, .. } = &write else {
             return Err("a data folder was expected".into());
         };
         let map = self.shared.map().ok_or(NOT_FORMED)?;
@@ -318,7 +319,7 @@ impl Control {
     /// Asks every other node to accept this empty data folder in place of `old_store`. Returns the last refusal, if
     /// any.
     async fn request_rejoin(&self, map: &ClusterMap, old_store: u128) -> Option<String> {
-        let write = MetaWrite::Replace {
+        let write = MetaChange::Replace {
             node: self.node.clone(),
             old_store: format!("{old_store:032x}"),
             new_store: format!("{:032x}", self.store_id),
@@ -359,9 +360,10 @@ impl Control {
     }
 
     /// Sends a write to the meta group, and adopts the resulting map.
-    pub(super) async fn change_map(&self, map: &ClusterMap, write: &MetaWrite) -> Result<(), String> {
+    pub(super) async fn change_map(&self, map: &ClusterMap, write: &MetaChange) -> Result<(), String> {
         let (directory, secret) = (&self.shared.directory, self.secret.as_ref());
-        let map = meta::write_by(directory, map, &self.hello(), secret, write, META_WRITE_TIMEOUT).await?;
+        let map =
+            meta::internal::submit(directory, map, &self.hello(), secret, write, META_WRITE_TIMEOUT).await?;
         self.shared.set_map(&map);
         Ok(())
     }
@@ -644,7 +646,7 @@ impl Control {
         if wanted.is_some() && self.shared.level() < level::TRANSACTIONS {
             tracing::info!("the workers' ports are advertised to clients after `ringfort upgrade --finish`");
         }
-        let write = MetaWrite::WorkerPorts(self.node.clone(), wanted);
+        let write = MetaChange::WorkerPorts(self.node.clone(), wanted);
         while let Some(map) = self.shared.map() {
             let may_report = level::TRANSACTIONS <= map.feature_level && map.node(&self.node).is_some();
             if !may_report || map.worker_ports(&self.node) == wanted {

@@ -1,4 +1,6 @@
-//! The names of version 0.2.0 for items that have since been renamed. New code does not use them.
+//! Released names and forms of items that have since been renamed or replaced. New code does not use them.
+
+mod meta_write;
 
 use crate::functions::{ChangeOutcome, Functions};
 use crate::hub::Topic;

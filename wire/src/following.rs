@@ -4,14 +4,10 @@
 //! internal command `Follow`, whose arguments are the version (8 bytes), and the set (4) with the
 //! [writers](Following::writers) (8). A set of databases has bit n for database n.
 
+use crate::level;
 use crate::request::CommandBody;
-use crate::{MetaWrite, level};
 use ringfort_resp::{Command, Protocol};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
-
-/// The name under which a [`Change`] travels in [`MetaWrite::Set`]. No setting has this name.
-const CHANGE_NAME: &str = "ringfort import";
 
 /// Number of marks by which the log tells imports apart.
 const MARKS: u32 = 63;
@@ -254,17 +250,6 @@ impl Change {
             | Self::Complete(_) => level::internal::IMPORT_CLAIMS,
         }
     }
-
-    /// The request to the meta group.
-    pub fn to_write(self) -> MetaWrite {
-        let json = serde_json::to_string(&self).expect("a change has only plain values");
-        MetaWrite::Set([(CHANGE_NAME.to_owned(), json)].into())
-    }
-
-    /// The change that the pairs of a [`MetaWrite::Set`] stand for; `None` if they are settings.
-    pub fn from_pairs(pairs: &BTreeMap<String, String>) -> Option<Self> {
-        serde_json::from_str(pairs.get(CHANGE_NAME)?).ok()
-    }
 }
 
 /// The mark, from 1 to 63, that the writes of an import carry in the log.
@@ -284,6 +269,7 @@ fn is_zero(number: &u32) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::MetaWrite;
 
     fn claim(following: &mut Following, id: u32, databases: u32) {
         following.apply(Change::Claim { id, databases, version: following.version() as u32 });

@@ -67,6 +67,7 @@ pub mod internal {
     pub use crate::map::succession::{
         change_cluster_id, has_predecessor, is_stopped, replaces, stop, succeeds,
     };
+    pub use crate::meta::change::MetaChange;
 }
 
 /// Number of a Raft group: 0 is the meta group, partition p is group p + 1.

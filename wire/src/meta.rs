@@ -7,6 +7,9 @@
 //!
 //! Every [`MetaWrite`] is idempotent, so a sender that gets no answer simply retries.
 
+pub(crate) mod change;
+pub(crate) mod codec;
+
 use crate::frame::{self, Kind, Reader, WireError};
 use crate::map::{MapQuarantine, Moving, WorkerPorts};
 use core::net::SocketAddr;

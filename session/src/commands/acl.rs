@@ -8,7 +8,8 @@ use crate::{Args, Host, Session, Ticket};
 use ringfort_resp::commands::{self, acl_categories, write_help, wrong_arity_error};
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
 use ringfort_wire::acl::{Reason, Request, Selector, User};
-use ringfort_wire::{ClusterMap, MetaWrite, level};
+use ringfort_wire::internal::MetaChange;
+use ringfort_wire::{ClusterMap, level};
 
 const NOT_INTEGER: &str = "ERR value is not an integer or out of range";
 const NO_FILE: &str =
@@ -30,15 +31,15 @@ pub(crate) fn classify(spec: &'static CommandSpec, args: Args<'_>, host: &dyn Ho
         _ if host.map().is_none_or(|map| map.feature_level < level::BOUNDS) => {
             Dispatch::Error(Some(spec), LEVEL_TOO_LOW.to_owned())
         }
-        Ok(request) => Dispatch::MetaRequest(spec, request.to_write()),
+        Ok(request) => Dispatch::MetaRequest(spec, MetaChange::UserRequest(request)),
         Err(error) => Dispatch::Error(Some(spec), error),
     }
 }
 
 impl Session {
     /// If the meta request is an ACL DELUSER, keeps its reply: how many of the names this process knows as users.
-    pub(crate) fn record_deletion(&mut self, ticket: Ticket, write: &MetaWrite, host: &dyn Host) {
-        if let (Some(Request::Delete(names)), Some(map)) = (Request::from_write(write), host.map()) {
+    pub(crate) fn record_deletion(&mut self, ticket: Ticket, write: &MetaChange, host: &dyn Host) {
+        if let (MetaChange::UserRequest(Request::Delete(names)), Some(map)) = (write, host.map()) {
             let count = names.iter().filter(|name| map.user_line(name).is_some()).count();
             self.pending.insert(ticket, Pending::Deletion(count));
         }

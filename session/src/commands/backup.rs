@@ -5,8 +5,8 @@ use crate::dispatch::Dispatch;
 use crate::session::NO_MAP;
 use crate::{Args, Host, Mode, Slots};
 use ringfort_resp::CommandSpec;
-use ringfort_wire::MetaWrite;
 use ringfort_wire::backup::{LAST_BACKUP, Request};
+use ringfort_wire::internal::MetaChange;
 
 /// Sends a [`Request`] to the worker of its partition, and `RINGFORT BACKUP DONE seconds` to the meta group.
 #[cold]
@@ -20,7 +20,7 @@ pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, h
     {
         return Dispatch::MetaRequest(
             spec,
-            MetaWrite::Set([(LAST_BACKUP.to_owned(), seconds.to_string())].into()),
+            MetaChange::Set([(LAST_BACKUP.to_owned(), seconds.to_string())].into()),
         );
     }
     match Request::parse(&words) {

@@ -6,8 +6,9 @@ use crate::protected_mode::is_protected;
 use crate::{Args, Host};
 use ringfort_resp::glob::Glob;
 use ringfort_resp::{CommandSpec, ReplyWriter};
+use ringfort_wire::internal::MetaChange;
+use ringfort_wire::level;
 use ringfort_wire::settings::{self, Setting};
-use ringfort_wire::{MetaWrite, level};
 
 const NO_REWRITE: &str = "ERR CONFIG REWRITE is not needed: the cluster itself keeps what CONFIG SET changes, and the config file is \
                           not touched";
@@ -68,7 +69,7 @@ pub(crate) fn change(
     spec: &'static CommandSpec,
     args: Args<'_>,
     host: &dyn Host,
-) -> Result<Option<MetaWrite>, String> {
+) -> Result<Option<MetaChange>, String> {
     if spec.short_name() != "set" {
         return Ok(None);
     }
@@ -86,5 +87,5 @@ pub(crate) fn change(
             "ERR until `ringfort upgrade` has run, only the config file turns protected mode off".to_owned()
         );
     }
-    Ok((!pairs.is_empty()).then_some(MetaWrite::Set(pairs)))
+    Ok((!pairs.is_empty()).then_some(MetaChange::Set(pairs)))
 }

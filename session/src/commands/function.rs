@@ -11,11 +11,11 @@ use ringfort_rdb::{PayloadError, ReadError};
 use ringfort_resp::glob::Glob;
 use ringfort_resp::{CommandSpec, ReplyWriter, parse_i64};
 use ringfort_script::Flags;
-use ringfort_wire::MetaWrite;
 use ringfort_wire::functions::{
     Action, Change, FUNCTIONS_MAX, Function, Functions, LIBRARIES_BYTES_MAX, Library, NOT_FOUND, TOO_LARGE,
     Text,
 };
+use ringfort_wire::internal::MetaChange;
 
 const ENGINE: &[u8] = b"LUA";
 
@@ -50,7 +50,7 @@ pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, h
         Ok((action, libraries)) => {
             // `id` and `known_epoch` are filled in by the code that executes the meta request.
             let change = Change { id: 0, known_epoch: 0, may_repeat: mode == Mode::Node, action, libraries };
-            Dispatch::MetaRequest(spec, MetaWrite::Functions(Box::new(change)))
+            Dispatch::MetaRequest(spec, MetaChange::Functions(Box::new(change)))
         }
     }
 }
@@ -197,8 +197,8 @@ pub(crate) fn write_stats(running: Option<&[u8]>, counts: [usize; 2], out: &mut 
 
 impl Session {
     /// If the meta request is a FUNCTION LOAD, keeps the library's name, which becomes the reply.
-    pub(crate) fn record_load(&mut self, ticket: Ticket, spec: &CommandSpec, write: &MetaWrite) {
-        if let ("load", MetaWrite::Functions(change)) = (spec.short_name(), write) {
+    pub(crate) fn record_load(&mut self, ticket: Ticket, spec: &CommandSpec, write: &MetaChange) {
+        if let ("load", MetaChange::Functions(change)) = (spec.short_name(), write) {
             self.pending.extend(
                 change.libraries.first().map(|library| (ticket, Pending::Load(library.name.clone()))),
             );

@@ -7,6 +7,7 @@ use crate::{Args, Host, Mode, Session, Slots};
 use ringfort_resp::{Command, CommandSpec, parse_i64};
 use ringfort_wire::following::Change;
 use ringfort_wire::following::internal::Completed;
+use ringfort_wire::internal::MetaChange;
 use ringfort_wire::level;
 
 const LEVEL_TOO_LOW: &str = "ERR a live import needs feature level 7: run `ringfort upgrade --finish`";
@@ -46,7 +47,7 @@ pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, h
     if map.feature_level < change.level() {
         return refuse("ERR this action needs a higher feature level: run `ringfort upgrade --finish`");
     }
-    Dispatch::MetaRequest(spec, change.to_write())
+    Dispatch::MetaRequest(spec, MetaChange::Import(change))
 }
 
 impl Session {

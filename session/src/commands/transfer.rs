@@ -3,10 +3,11 @@
 use crate::session::NO_MAP;
 use crate::{Args, Host};
 use ringfort_ring::NodeId;
-use ringfort_wire::{ClusterMap, MetaWrite};
+use ringfort_wire::ClusterMap;
+use ringfort_wire::internal::MetaChange;
 
 /// Parses `RINGFORT TRANSFER partition node` into a meta request. The error is the text of the error reply.
-pub(crate) fn change(args: Args<'_>, host: &dyn Host) -> Result<MetaWrite, String> {
+pub(crate) fn change(args: Args<'_>, host: &dyn Host) -> Result<MetaChange, String> {
     let map = host.map().ok_or(NO_MAP)?;
     let text = |i| String::from_utf8_lossy(args.get(i)).into_owned();
     let (partition, node) = (text(2), NodeId(text(3)));
@@ -25,23 +26,23 @@ pub(crate) fn change(args: Args<'_>, host: &dyn Host) -> Result<MetaWrite, Strin
             "ERR {node} has no replica of partition {number}; its replicas are on {holders}"
         ));
     }
-    Ok(MetaWrite::Lead(number, node))
+    Ok(MetaChange::Lead(number, node))
 }
 
 /// Parses `RINGFORT DRAIN node` or `UNDRAIN node` into a meta request. The error is the text of the error reply.
-pub(crate) fn drain(args: Args<'_>, is_drained: bool, host: &dyn Host) -> Result<MetaWrite, String> {
+pub(crate) fn drain(args: Args<'_>, is_drained: bool, host: &dyn Host) -> Result<MetaChange, String> {
     let map = host.map().ok_or(NO_MAP)?;
     let node = NodeId(String::from_utf8_lossy(args.get(2)).into_owned());
     check_member(map, &node)?;
-    Ok(MetaWrite::Drain(node, is_drained))
+    Ok(MetaChange::Drain(node, is_drained))
 }
 
 /// Parses `RINGFORT UPGRADE level` into a meta request. The error is the text of the error reply.
-pub(crate) fn upgrade(args: Args<'_>, host: &dyn Host) -> Result<MetaWrite, String> {
+pub(crate) fn upgrade(args: Args<'_>, host: &dyn Host) -> Result<MetaChange, String> {
     let map = host.map().ok_or(NO_MAP)?;
     let level = core::str::from_utf8(args.get(2)).ok().and_then(|text| text.parse().ok());
     match level {
-        Some(level) if map.feature_level <= level => Ok(MetaWrite::Level(level)),
+        Some(level) if map.feature_level <= level => Ok(MetaChange::Level(level)),
         Some(_) => {
             Err(format!("ERR the cluster is at feature level {}: there is no way back", map.feature_level))
         }

@@ -8,6 +8,7 @@ use crate::{Args, ClientCommand, Slots, Ticket, multi};
 use core::ops::ControlFlow;
 use ringfort_resp::{Command, CommandSpec, Scope, Status};
 use ringfort_ring::slot_in;
+use ringfort_wire::internal::MetaChange;
 use ringfort_wire::{MetaWrite, level};
 
 impl Session {
@@ -176,7 +177,7 @@ impl Session {
         let dispatch = classify(self.mode, args, &mut self.connection, host);
         let dispatch = self.allow_slots(dispatch, host);
         // A change of the functions waits under any order: an FCALL in flight could otherwise run the changed library.
-        let changes_functions = matches!(dispatch, Dispatch::MetaRequest(_, MetaWrite::Functions(_)));
+        let changes_functions = matches!(dispatch, Dispatch::MetaRequest(_, MetaChange::Functions(_)));
         // So does a distributed transaction, whose steps are not ordered with other commands.
         let is_distributed = self.begins_distributed(&dispatch, args, host);
         if self.replies.unanswered() != 0 && (changes_functions || is_distributed)
@@ -251,7 +252,7 @@ impl Session {
                 let ticket = self.expect(spec, start);
                 self.record_load(ticket, spec, &write);
                 self.record_deletion(ticket, &write, host);
-                self.meta_request = Some((ticket, write));
+                self.meta_request = Some((ticket, write.into()));
                 // Later commands must see the change, so stop decoding until it is answered.
                 self.awaited = Some(ticket);
             }

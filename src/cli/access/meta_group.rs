@@ -1,5 +1,7 @@
 //! Sends changes to the meta group, through the peer ports of its nodes.
 
+use ringfort_net::directory::Directory;
+use ringfort_wire::internal::MetaChange;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -7,7 +9,7 @@ use anyhow::Context as _;
 use ringfort_loadgen::terminal::escape;
 use ringfort_net::{meta, peer};
 use ringfort_wire::hello::{Channel, Hello};
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL, Kind, MetaAnswer, MetaWrite, PeerSecret, level};
+use ringfort_wire::{ClusterMap, FEATURE_LEVEL, Kind, MetaAnswer, PeerSecret, level};
 
 use super::find::{Answer, choose, in_parallel};
 use crate::config::Config;
@@ -123,7 +125,16 @@ impl MetaGroup {
     ///
     /// # Errors
     /// The text of the error reply: the change was refused, or was not confirmed in time.
-    pub(in crate::cli) fn write(&self, map: &ClusterMap, change: &MetaWrite) -> Result<ClusterMap, String> {
-        self.runtime.block_on(meta::write(map, &self.hello, self.secret.as_ref(), change, REQUEST_TIMEOUT))
+    pub(in crate::cli) fn write(&self, map: &ClusterMap, change: &MetaChange) -> Result<ClusterMap, String> {
+        let directory = Directory::default();
+        let answer = meta::internal::submit(
+            &directory,
+            map,
+            &self.hello,
+            self.secret.as_ref(),
+            change,
+            REQUEST_TIMEOUT,
+        );
+        self.runtime.block_on(answer)
     }
 }

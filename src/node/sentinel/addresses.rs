@@ -7,7 +7,8 @@
 use crate::config::{Config, NodeConfig};
 use crate::meta::addresses::SENTINELS;
 use ringfort_ring::NodeId;
-use ringfort_wire::{ClusterMap, MetaWrite};
+use ringfort_wire::ClusterMap;
+use ringfort_wire::internal::MetaChange;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -76,7 +77,7 @@ pub(super) fn table(map: &ClusterMap) -> Table {
 }
 
 /// Returns the write that corrects the row of node `own`, or `None` if that is right or there is no room for it.
-pub(super) fn next_write(map: &ClusterMap, own: &NodeId, config: &Config) -> Option<MetaWrite> {
+pub(super) fn next_write(map: &ClusterMap, own: &NodeId, config: &Config) -> Option<MetaChange> {
     map.node(own)?;
     let (mut table, wanted) = (table(map), config.node(own).and_then(Addresses::of));
     if table.remove(own) == wanted || table.len() >= SENTINELS_MAX {
@@ -90,7 +91,7 @@ pub(super) fn next_write(map: &ClusterMap, own: &NodeId, config: &Config) -> Opt
             table.entry(node.id.clone()).or_insert(addresses);
         }
     }
-    Some(MetaWrite::Set([(SENTINELS.to_owned(), serde_json::to_string(&table).ok()?)].into()))
+    Some(MetaChange::Set([(SENTINELS.to_owned(), serde_json::to_string(&table).ok()?)].into()))
 }
 
 #[cfg(test)]
@@ -119,7 +120,7 @@ pub(super) mod tests {
 
     /// Applies the next write of node `n`, and returns whether there was one.
     fn report(map: &mut ClusterMap, n: usize, config: &Config) -> bool {
-        let Some(MetaWrite::Set(pairs)) = next_write(map, &id(n), config) else { return false };
+        let Some(MetaChange::Set(pairs)) = next_write(map, &id(n), config) else { return false };
         map.settings.extend(pairs);
         map.epoch += 1;
         true

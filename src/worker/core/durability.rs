@@ -8,6 +8,7 @@
 use super::WorkerCore;
 use crate::log::Disk;
 use ringfort_wire::ClusterMap;
+use ringfort_wire::internal::MetaChange;
 use ringfort_wire::map::DurabilityStep;
 
 /// The durability that one worker keeps, which during a change may be stricter than the cluster promises.
@@ -70,9 +71,10 @@ impl<D: Disk> WorkerCore<D> {
         }
         self.shared.set_synced(self.options.worker, epoch);
         if self.options.worker == 0 && self.shared.are_all_synced(epoch) {
-            self.report_to_meta(
-                &DurabilityStep::Synced { node: self.options.node.clone(), epoch }.to_write(),
-            );
+            self.report_to_meta(&MetaChange::Durability(DurabilityStep::Synced {
+                node: self.options.node.clone(),
+                epoch,
+            }));
         }
     }
 }

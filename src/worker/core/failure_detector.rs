@@ -7,7 +7,8 @@ use crate::meta::down::{down_change, is_monitored};
 use crate::shard::Machine;
 use crate::shard::raft::TICK_MS;
 use ringfort_ring::NodeId;
-use ringfort_wire::{GroupId, MetaWrite};
+use ringfort_wire::GroupId;
+use ringfort_wire::internal::MetaChange;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Longest gap between two heartbeats of a live node, in ticks (3 s). They are sent every second.
@@ -67,7 +68,7 @@ impl<D: Disk> WorkerCore<D> {
             self.failure_detector = FailureDetector::default();
             return;
         }
-        let here = MetaWrite::Here(self.options.node.clone()).to_json();
+        let here = MetaChange::Here(self.options.node.clone()).to_json();
         for node in map.meta.nodes().into_iter().filter(|node| **node != self.options.node) {
             self.ports.send_meta(node, &here);
         }
@@ -118,7 +119,7 @@ impl<D: Disk> WorkerCore<D> {
                 _ => {}
             }
         }
-        self.propose_meta_write(&MetaWrite::Down(Box::new(change)).to_json());
+        self.propose_meta_write(&MetaChange::Down(Box::new(change)).to_json());
     }
 }
 

@@ -12,8 +12,9 @@ use crate::shard::{Group, Machine, Origin, Submission};
 use crate::worker::WorkerMessage;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::frame::WireError;
+use ringfort_wire::internal::MetaChange;
 use ringfort_wire::map::DurabilityStep;
-use ringfort_wire::{ClusterMap, GroupId, MetaWrite};
+use ringfort_wire::{ClusterMap, GroupId};
 
 /// Most new replicas that the leaders of one worker seed with state at a time.
 const SEEDING_MAX: usize = 2;
@@ -165,15 +166,15 @@ impl<D: Disk> WorkerCore<D> {
         let is_due = self.ticks.is_multiple_of(REPORT_TICKS);
         let (is_arrival, is_departure) = self.lifecycle.update_reports(&arrived, &gone);
         if !arrived.is_empty() && (is_due || is_arrival) {
-            self.report_to_meta(&MetaWrite::Arrived(arrived));
+            self.report_to_meta(&MetaChange::Arrived(arrived));
         }
         if !gone.is_empty() && (is_due || is_departure) {
-            self.report_to_meta(&MetaWrite::Left(gone));
+            self.report_to_meta(&MetaChange::Left(gone));
         }
     }
 
     /// Sends a report to every member of the meta group, since any of them may be its leader.
-    pub(super) fn report_to_meta(&mut self, write: &MetaWrite) {
+    pub(super) fn report_to_meta(&mut self, write: &MetaChange) {
         let Some(map) = self.ports.map.clone() else { return };
         let body = write.to_json();
         for node in map.meta.nodes() {
@@ -193,22 +194,21 @@ impl<D: Disk> WorkerCore<D> {
     /// # Errors
     /// The report is malformed. The caller drops the link.
     pub fn meta_report(&mut self, body: &[u8]) -> Result<(), WireError> {
-        match MetaWrite::from_json(body) {
-            Ok(MetaWrite::Arrived(_) | MetaWrite::Left(_) | MetaWrite::Aside(_) | MetaWrite::Reseat(_)) => {
-                self.propose_meta_write(body)
-            }
-            Ok(MetaWrite::Set(pairs))
-                if let Some(DurabilityStep::Synced { .. }) = DurabilityStep::from_pairs(&pairs) =>
-            {
-                self.propose_meta_write(body)
-            }
-            Ok(MetaWrite::Here(node)) => self.receive_node_heartbeat(node),
+        match MetaChange::from_json(body) {
+            Ok(
+                MetaChange::Arrived(_)
+                | MetaChange::Left(_)
+                | MetaChange::Aside(_)
+                | MetaChange::Reseat(_)
+                | MetaChange::Durability(DurabilityStep::Synced { .. }),
+            ) => self.propose_meta_write(body),
+            Ok(MetaChange::Here(node)) => self.receive_node_heartbeat(node),
             _ => return Err(WireError::Malformed("report to the meta group")),
         }
         Ok(())
     }
 
-    /// Proposes a [`MetaWrite`] if this worker leads the meta group, and otherwise drops it. Nobody gets a reply.
+    /// Proposes a change, given as JSON, if this worker leads the meta group, and otherwise drops it. Nobody gets a reply.
     pub fn propose_meta_write(&mut self, body: &[u8]) {
         let Some(group) = self.groups.get_mut(GroupId::META.0) else { return };
         let is_known = matches!(group.machine(), Machine::Meta(m) if m.map().is_some());

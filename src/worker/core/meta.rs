@@ -7,10 +7,10 @@ use crate::meta::Change;
 use crate::shard::{Machine, Origin, Submission};
 use ringfort_session::meta_requests;
 use ringfort_wire::entry::OpKind;
+use ringfort_wire::internal::MetaChange;
 use ringfort_wire::map::DurabilityStep;
 use ringfort_wire::settings;
 use ringfort_wire::{GroupId, MetaAnswer, MetaWrite, level};
-use std::collections::BTreeMap;
 
 impl<D: Disk> WorkerCore<D> {
     /// Submits a cluster map change. [`Self::take_meta_answers`] returns its answer under `number`.
@@ -19,7 +19,7 @@ impl<D: Disk> WorkerCore<D> {
             Ok(write) => {
                 // Function libraries may be megabytes and the checks do not alter them, so skip encoding them again.
                 let body =
-                    if matches!(write, MetaWrite::Functions(_)) { body.to_vec() } else { write.to_json() };
+                    if matches!(write, MetaChange::Functions(_)) { body.to_vec() } else { write.to_json() };
                 let submission = Submission {
                     origin: Origin::Meta { number },
                     session: 0,
@@ -36,13 +36,13 @@ impl<D: Disk> WorkerCore<D> {
 
     /// On the meta group's leader, refuses to raise the feature level beyond what any node or linked proxy knows, and
     /// to change the durability at a level whose nodes would not follow.
-    fn check_level(&self, write: MetaWrite) -> Result<MetaWrite, String> {
+    fn check_level(&self, write: MetaChange) -> Result<MetaChange, String> {
         let leads = self.groups.get(GroupId::META.0).is_some_and(|group| group.raft().is_leader());
-        let is_durability = matches!(&write, MetaWrite::Set(pairs) if is_durability_request(pairs));
+        let is_durability = matches!(&write, MetaChange::Durability(_));
         if leads && is_durability && self.shared.level() < level::BOUNDS {
             return Err("ERR run `ringfort upgrade --finish` before you change the durability".to_owned());
         }
-        let (&MetaWrite::Level(level), Some(map)) = (&write, &self.ports.map) else { return Ok(write) };
+        let (&MetaChange::Level(level), Some(map)) = (&write, &self.ports.map) else { return Ok(write) };
         if !leads || level <= map.feature_level {
             return Ok(write);
         }
@@ -127,45 +127,39 @@ impl<D: Disk> WorkerCore<D> {
     }
 }
 
-fn is_durability_request(pairs: &BTreeMap<String, String>) -> bool {
-    matches!(DurabilityStep::from_pairs(pairs), Some(DurabilityStep::Request { .. }))
-}
-
 /// Decodes and validates a change before it is logged. Once it is in the log, every version must accept it.
-fn checked(body: &[u8]) -> Result<MetaWrite, String> {
-    match MetaWrite::from_json(body).map_err(|error| format!("ERR {error}"))? {
-        MetaWrite::Set(pairs) if let Some(change) = ringfort_wire::following::Change::from_pairs(&pairs) => {
-            Ok(change.to_write())
+fn checked(body: &[u8]) -> Result<MetaChange, String> {
+    match MetaChange::from_json(body).map_err(|error| format!("ERR {error}"))? {
+        write @ (MetaChange::Import(_)
+        | MetaChange::Users(_)
+        | MetaChange::Durability(DurabilityStep::Request { .. })) => Ok(write),
+        MetaChange::Set(pairs) if ringfort_wire::backup::is_report(&pairs) => Ok(MetaChange::Set(pairs)),
+        MetaChange::Set(pairs) if crate::meta::addresses::is_sentinel_report(&pairs) => {
+            Ok(MetaChange::Set(pairs))
         }
-        MetaWrite::Set(pairs) if is_durability_request(&pairs) => Ok(MetaWrite::Set(pairs)),
-        MetaWrite::Set(pairs) if let Some(change) = ringfort_wire::acl::Change::from_pairs(&pairs) => {
-            Ok(change.to_write())
-        }
-        MetaWrite::Set(pairs) if ringfort_wire::backup::is_report(&pairs) => Ok(MetaWrite::Set(pairs)),
-        MetaWrite::Set(pairs) if crate::meta::addresses::is_sentinel_report(&pairs) => {
-            Ok(MetaWrite::Set(pairs))
-        }
-        MetaWrite::Set(pairs) => {
+        // The two operations are not a client's to send, and are refused as unknown settings.
+        write @ (MetaChange::Set(_) | MetaChange::Durability(_) | MetaChange::UserRequest(_)) => {
+            let pairs = write.to_settings().unwrap_or_default();
             let args: Vec<&[u8]> =
                 pairs.iter().flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]).collect();
-            settings::parse_pairs(&args).map(MetaWrite::Set)
+            settings::parse_pairs(&args).map(MetaChange::Set)
         }
-        write @ (MetaWrite::TlsClient(..)
-        | MetaWrite::Addresses(_)
-        | MetaWrite::WorkerPorts(..)
-        | MetaWrite::Functions(_)
-        | MetaWrite::Lead(..)
-        | MetaWrite::Drain(..)) => Ok(write),
+        write @ (MetaChange::TlsClient(..)
+        | MetaChange::Addresses(_)
+        | MetaChange::WorkerPorts(..)
+        | MetaChange::Functions(_)
+        | MetaChange::Lead(..)
+        | MetaChange::Drain(..)) => Ok(write),
         // Only an operator can accept data loss. The cluster starts the other recoveries itself.
-        write @ MetaWrite::Recover { accept_loss: true, .. } => Ok(write),
-        write @ (MetaWrite::Apply(_) | MetaWrite::Abort | MetaWrite::Level(_)) => Ok(write),
-        MetaWrite::Replace { .. }
-        | MetaWrite::Arrived(_)
-        | MetaWrite::Left(_)
-        | MetaWrite::Aside(_)
-        | MetaWrite::Reseat(_)
-        | MetaWrite::Here(_)
-        | MetaWrite::Down(_)
-        | MetaWrite::Recover { .. } => Err("ERR this change is not a client's to make".to_owned()),
+        write @ MetaChange::Recover { accept_loss: true, .. } => Ok(write),
+        write @ (MetaChange::Apply(_) | MetaChange::Abort | MetaChange::Level(_)) => Ok(write),
+        MetaChange::Replace { .. }
+        | MetaChange::Arrived(_)
+        | MetaChange::Left(_)
+        | MetaChange::Aside(_)
+        | MetaChange::Reseat(_)
+        | MetaChange::Here(_)
+        | MetaChange::Down(_)
+        | MetaChange::Recover { .. } => Err("ERR this change is not a client's to make".to_owned()),
     }
 }

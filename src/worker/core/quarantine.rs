@@ -21,9 +21,10 @@ use crate::meta::{MetaMachine, recover};
 use crate::shard::membership::Membership;
 use crate::shard::raft::{ENTRY_NORMAL, TICK_MS};
 use crate::shard::{Machine, skip};
+use ringfort_wire::internal::MetaChange;
 use ringfort_wire::internal::is_stopped;
 use ringfort_wire::meta::QUARANTINE_REPORTS_MAX;
-use ringfort_wire::{ClusterMap, GroupId, MetaWrite, QuarantineReport};
+use ringfort_wire::{ClusterMap, GroupId, QuarantineReport};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Ticks without a leader after which a replica of a group that has lost its majority is quarantined (3 s, several
@@ -257,10 +258,10 @@ impl<D: Disk> WorkerCore<D> {
         }
         let reports = self.quarantine.reports(&map, self.log.borrow().synced());
         for chunk in reports.chunks(QUARANTINE_REPORTS_MAX) {
-            self.report_to_meta(&MetaWrite::Aside(chunk.to_vec()));
+            self.report_to_meta(&MetaChange::Aside(chunk.to_vec()));
         }
         if !reseats.is_empty() {
-            self.report_to_meta(&MetaWrite::Reseat(reseats));
+            self.report_to_meta(&MetaChange::Reseat(reseats));
         }
         self.recover_after_timeout(&map);
         Ok(())
@@ -280,7 +281,7 @@ impl<D: Disk> WorkerCore<D> {
             let since = *self.quarantine.unreported.entry(group).or_insert(self.ticks);
             if can_restart && self.ticks >= since + RECOVERY_WAIT_TICKS {
                 self.propose_meta_write(
-                    &MetaWrite::Recover { group, incarnation, accept_loss: false }.to_json(),
+                    &MetaChange::Recover { group, incarnation, accept_loss: false }.to_json(),
                 );
             }
         }

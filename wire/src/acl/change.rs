@@ -5,15 +5,10 @@
 
 use super::user::without_password;
 use super::{DEFAULT_USER, LINE_BYTES_MAX, RuleError, USERS_MAX, User, check_name};
-use crate::{ClusterMap, MetaWrite};
-use serde::de::DeserializeOwned;
+use crate::ClusterMap;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The names under which a [`Request`] and a [`Change`] travel in [`MetaWrite::Set`]. No setting has these names.
-const REQUEST_NAME: &str = "ringfort acl";
-const CHANGE_NAME: &str = "ringfort users";
 
 /// The meta group's reply to a [`Change`] that is based on an outdated line.
 pub(crate) const CONFLICT: &str =
@@ -100,17 +95,6 @@ impl Request {
         edits.retain(|name, edit| edit.was != edit.line || name == DEFAULT_USER);
         Ok(Change { edits })
     }
-
-    /// The form in which a session hands the request to its host.
-    pub fn to_write(&self) -> MetaWrite {
-        wrapped(REQUEST_NAME, self)
-    }
-
-    /// The inverse of [`Request::to_write`]; `None` for any other change.
-    pub fn from_write(write: &MetaWrite) -> Option<Self> {
-        let MetaWrite::Set(pairs) = write else { return None };
-        unwrapped(REQUEST_NAME, pairs)
-    }
 }
 
 impl Change {
@@ -118,23 +102,4 @@ impl Change {
     pub fn is_empty(&self) -> bool {
         self.edits.is_empty()
     }
-
-    /// The request to the meta group. From [`level::BOUNDS`](crate::level::BOUNDS) on.
-    pub fn to_write(&self) -> MetaWrite {
-        wrapped(CHANGE_NAME, self)
-    }
-
-    /// The change that the pairs of a [`MetaWrite::Set`] stand for; `None` if they are anything else.
-    pub fn from_pairs(pairs: &BTreeMap<String, String>) -> Option<Self> {
-        unwrapped(CHANGE_NAME, pairs)
-    }
-}
-
-fn wrapped(name: &str, value: &impl Serialize) -> MetaWrite {
-    let json = serde_json::to_string(value).expect("it has only string keys and plain values");
-    MetaWrite::Set([(name.to_owned(), json)].into())
-}
-
-fn unwrapped<T: DeserializeOwned>(name: &str, pairs: &BTreeMap<String, String>) -> Option<T> {
-    serde_json::from_str(pairs.get(name).filter(|_| pairs.len() == 1)?).ok()
 }

@@ -5,13 +5,9 @@
 //! first, and each node goes on waiting for syncs until it has stored that map.
 
 use super::ClusterMap;
-use crate::MetaWrite;
 use ringfort_ring::NodeId;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
-
-/// The name under which a [`DurabilityStep`] travels in [`MetaWrite::Set`]. No setting has this name.
-const STEP_NAME: &str = "ringfort durability";
+use std::collections::BTreeSet;
 
 /// The last change of the durability.
 ///
@@ -57,19 +53,6 @@ impl DurabilityChange {
     /// The nodes that have yet to sync their logs before the cluster promises `fsync`. Empty once the change is over.
     pub fn awaited(&self) -> &BTreeSet<NodeId> {
         &self.awaited
-    }
-}
-
-impl DurabilityStep {
-    /// The request to the meta group.
-    pub fn to_write(&self) -> MetaWrite {
-        let json = serde_json::to_string(self).expect("a step has only plain values");
-        MetaWrite::Set([(STEP_NAME.to_owned(), json)].into())
-    }
-
-    /// The step that the pairs of a [`MetaWrite::Set`] stand for; `None` if they are anything else.
-    pub fn from_pairs(pairs: &BTreeMap<String, String>) -> Option<Self> {
-        serde_json::from_str(pairs.get(STEP_NAME).filter(|_| pairs.len() == 1)?).ok()
     }
 }
 

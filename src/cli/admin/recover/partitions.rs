@@ -1,12 +1,13 @@
 //! Restarts partitions that have lost their majority, in a cluster whose meta group still has one.
 
+use ringfort_wire::internal::MetaChange;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_ring::NodeId;
+use ringfort_wire::ClusterMap;
 use ringfort_wire::map::MapGroup;
-use ringfort_wire::{ClusterMap, MetaWrite};
 
 use super::survey::{Survey, names};
 use crate::cli::access::find::Target;
@@ -83,7 +84,7 @@ pub(super) fn run(
             let slow: Vec<_> =
                 unreported(group).map(|seat| &seat.node).filter(|id| running.contains(id)).collect();
             if slow.is_empty() || group.loss_accepted_ms.is_none() {
-                let write = MetaWrite::Recover {
+                let write = MetaChange::Recover {
                     group: partition + 1,
                     incarnation: group.incarnation,
                     accept_loss: true,

@@ -3,6 +3,7 @@
 use anyhow::Context as _;
 use ringfort_loadgen::conn::{PASSWORD, login};
 use ringfort_wire::acl::{Change, DEFAULT_USER, Request};
+use ringfort_wire::internal::MetaChange;
 use ringfort_wire::level;
 
 use crate::cli::access::find::Target;
@@ -25,8 +26,8 @@ pub(super) fn run(target: &Target) -> anyhow::Result<()> {
     let reset = || {
         let request = Request::set(DEFAULT_USER.as_bytes(), rules.into_iter())?;
         // The change is a compare-and-set, and the node that has answered may be behind.
-        let map = meta_group.write(&map, &Change::default().to_write())?;
-        meta_group.write(&map, &request.to_change(&map)?.to_write())
+        let map = meta_group.write(&map, &MetaChange::Users(Change::default()))?;
+        meta_group.write(&map, &MetaChange::Users(request.to_change(&map)?))
     };
     reset().map_err(anyhow::Error::msg)?;
     out(&format!("the user default is on and may do everything; its only password is that of {source}"));

@@ -241,7 +241,7 @@ fn a_leaving_leader_of_the_meta_group_receives_reports_as_well() {
     map.meta.set_seats(seats);
     follow(&mut core, &map);
     core.ports.send_to_peers(false, |_, _, _| {});
-    core.report_to_meta(&MetaWrite::Left(vec![(3, vec![8])]));
+    core.report_to_meta(&MetaChange::Left(vec![(3, vec![8])]));
     let mut recipients = Vec::new();
     core.ports.send_to_peers(false, |node, _, _| recipients.push(node.clone()));
     assert!(recipients.contains(&leader) && recipients.contains(&NodeId("n4".into())), "{recipients:?}");

@@ -1,0 +1,86 @@
+//! The operations of the meta group. A new one is a variant here, because the released [`MetaWrite`](super::MetaWrite)
+//! cannot grow.
+
+use super::{Addresses, Apply, Down, QuarantineReport};
+use crate::map::{DurabilityStep, WorkerPorts};
+use crate::{acl, following};
+use core::net::SocketAddr;
+use ringfort_ring::NodeId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// An idempotent change of whichever cluster map is current when it is applied.
+///
+/// The names of variants and fields are stored in logs. The variants that serde skips have another encoding, so use
+/// [`Self::to_json`] and [`Self::from_json`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MetaChange {
+    /// Changes the given [settings](crate::settings), and keeps the others.
+    Set(BTreeMap<String, String>),
+    /// Sets a node's address for TLS clients; `None` if it has none.
+    TlsClient(NodeId, Option<SocketAddr>),
+    /// Sets the ports of a node's workers; `None` if they have none of their own. Needs
+    /// [`level::TRANSACTIONS`](crate::level::TRANSACTIONS).
+    WorkerPorts(NodeId, Option<WorkerPorts>),
+    /// Sets a node's addresses. Needs [`level::TRANSACTIONS`](crate::level::TRANSACTIONS).
+    Addresses(Addresses),
+    /// Makes a node the preferred leader of a partition. The node must hold one of its replicas.
+    Lead(u16, NodeId),
+    /// With `true`, drains a node: it leads no group that another node can lead. `false` undoes that.
+    Drain(NodeId, bool),
+    /// Replaces every replica in a node's lost data folder with a new one in its current folder.
+    Replace {
+        /// The node.
+        node: NodeId,
+        /// The folder that the cluster knew, as hexadecimal digits.
+        old_store: String,
+        /// The folder that the node has now.
+        new_store: String,
+    },
+    /// Sets the members and the target placement of the partitions.
+    Apply(Box<Apply>),
+    /// Aborts the membership change in progress, and restores the previous state.
+    Abort,
+    /// A node's heartbeat to the leader of the meta group. It is never written to the log.
+    Here(NodeId),
+    /// Sets which nodes are down, as determined by the leader of the meta group.
+    Down(Box<Down>),
+    /// Raises the cluster's feature level; a lower level changes nothing. The meta leader first checks that everyone
+    /// supports it.
+    Level(u16),
+    /// Reports, per group, the replicas that have become voters.
+    Arrived(Vec<(u16, Vec<u64>)>),
+    /// Reports, per group, the replicas that no longer take part.
+    Left(Vec<(u16, Vec<u64>)>),
+    /// Reports quarantined replicas.
+    Aside(Vec<QuarantineReport>),
+    /// Gives the seats of quarantined replicas to new ones, in groups that have a leader. Holds pairs of group and
+    /// replica.
+    Reseat(Vec<(u16, u64)>),
+    /// Restarts a group from its surviving data, if it is still in the given incarnation.
+    Recover {
+        /// The group.
+        group: u16,
+        /// The group's current incarnation.
+        incarnation: u32,
+        /// Whether an operator accepts that more than the last second of writes may be lost.
+        #[serde(default)]
+        accept_loss: bool,
+    },
+    /// Changes the function libraries. The outcome is recorded in the map. Needs
+    /// [`level::SCRIPTS`](crate::level::SCRIPTS).
+    Functions(Box<crate::functions::Change>),
+    /// Takes a step in a change of the durability.
+    #[serde(skip)]
+    Durability(DurabilityStep),
+    /// Changes the running imports.
+    #[serde(skip)]
+    Import(following::Change),
+    /// Replaces the lines of some users.
+    #[serde(skip)]
+    Users(acl::Change),
+    /// A client's command that changes users. Its own process turns it into [`Self::Users`], so it is never sent.
+    #[serde(skip)]
+    UserRequest(acl::Request),
+}
