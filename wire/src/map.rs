@@ -4,6 +4,7 @@
 //! actually vote, and the group reports its progress to the meta group.
 
 mod access;
+mod cluster_state;
 mod durability;
 mod functions;
 pub(crate) mod succession;
@@ -16,6 +17,7 @@ pub use worker_ports::WorkerPorts;
 
 use crate::following::{self, Following};
 use crate::{GroupId, level};
+use cluster_state::ClusterState;
 use ringfort_ring::{NodeId, PartitionCount, PartitionId, Seats};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -188,27 +190,9 @@ pub struct MapGroup {
     /// When an operator accepted data loss so that the group can restart, in ms since 1970. Cleared by the restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub loss_accepted_ms: Option<u64>,
-    /// The last change of the durability ([`ClusterMap::durability_change`]). Meta group only.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    durability: Option<Box<DurabilityChange>>,
-    /// The worker ports that nodes have reported ([`ClusterMap::worker_ports`]). Meta group only.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    worker_ports: Vec<worker_ports::NodePorts>,
-    /// The function libraries ([`ClusterMap::functions`]). Meta group only.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    functions: Option<Box<crate::functions::Functions>>,
-    /// Recent changes of the access settings ([`ClusterMap::access_outdated_ms`]), oldest first. Meta group only.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    access_changes: Vec<access::AccessChange>,
-    /// The running imports ([`ClusterMap::following`]). Meta group only.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    following: Option<Box<Following>>,
-    /// The users ([`ClusterMap::user_line`]). Meta group only.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    users: Option<Box<users::Users>>,
-    /// The ids that the cluster had before its recoveries, oldest first. Meta group only.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    former_ids: Vec<succession::FormerId>,
+    /// Empty except in the meta group.
+    #[serde(flatten)]
+    cluster: ClusterState,
     /// Whether all replicas must quarantine themselves, because the whole cluster is being recovered.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     is_stopped: bool,
@@ -288,7 +272,7 @@ impl ClusterMap {
 
     /// The running imports, and the databases that follow their sources.
     pub fn following(&self) -> &Following {
-        self.meta.following.as_deref().unwrap_or(Following::NONE)
+        self.state().following.as_deref().unwrap_or(Following::NONE)
     }
 
     /// Changes the running imports, and raises the epoch if that has an effect. From [`level::BOUNDS`] on.
@@ -296,7 +280,7 @@ impl ClusterMap {
         let mut following = self.following().clone();
         following.apply(change);
         if following != *self.following() {
-            self.meta.following = Some(Box::new(following));
+            self.state_mut().following = Some(Box::new(following));
             self.epoch += 1;
         }
     }
@@ -391,13 +375,7 @@ impl MapGroup {
             asides: Vec::new(),
             recovery: None,
             loss_accepted_ms: None,
-            durability: None,
-            worker_ports: Vec::new(),
-            functions: None,
-            access_changes: Vec::new(),
-            following: None,
-            users: None,
-            former_ids: Vec::new(),
+            cluster: ClusterState::default(),
             is_stopped: false,
         }
     }

@@ -24,16 +24,17 @@ pub(super) struct AccessChange {
 impl ClusterMap {
     /// Records that this epoch changes who is admitted. From [`level::BOUNDS`](crate::level::BOUNDS) on.
     pub fn record_access_change(&mut self, at_ms: u64) {
-        let changes = &mut self.meta.access_changes;
+        let epoch = self.epoch;
+        let changes = &mut self.state_mut().access_changes;
         changes.drain(..changes.len().saturating_sub(CHANGES_MAX - 1));
-        changes.push(AccessChange { epoch: self.epoch, at_ms });
+        changes.push(AccessChange { epoch, at_ms });
     }
 
     /// When the access settings of the map of `epoch` ceased to hold, ms since 1970.
     ///
     /// `None`: no change is recorded after that epoch. `Some(0)`: the first such change may have been forgotten.
     pub fn access_outdated_ms(&self, epoch: u64) -> Option<u64> {
-        let changes = &self.meta.access_changes;
+        let changes = &self.state().access_changes;
         let index = changes.iter().position(|change| change.epoch > epoch)?;
         Some(if index == 0 && changes.len() >= CHANGES_MAX { 0 } else { changes[index].at_ms })
     }
@@ -41,7 +42,7 @@ impl ClusterMap {
     /// Removes the recorded changes, from a copy that is shown to clients.
     #[must_use]
     pub fn without_access_changes(mut self) -> Self {
-        self.meta.access_changes.clear();
+        self.state_mut().access_changes.clear();
         self
     }
 

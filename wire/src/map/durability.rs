@@ -59,7 +59,7 @@ impl DurabilityChange {
 impl ClusterMap {
     /// The last change of the durability.
     pub fn durability_change(&self) -> &DurabilityChange {
-        self.meta.durability.as_deref().unwrap_or(DurabilityChange::NONE)
+        self.state().durability.as_deref().unwrap_or(DurabilityChange::NONE)
     }
 
     /// Whether the durability is `fsync`, or is changing to it.
@@ -83,7 +83,7 @@ impl ClusterMap {
                 self.planned_epoch = self.epoch;
                 // A replica that is added later starts from a map with this request, so it never acknowledges early.
                 let awaited = if *fsync { self.holders().cloned().collect() } else { BTreeSet::new() };
-                self.meta.durability = Some(Box::new(DurabilityChange { epoch: self.epoch, awaited }));
+                self.state_mut().durability = Some(Box::new(DurabilityChange { epoch: self.epoch, awaited }));
                 self.fsync = false;
             }
             // A report on an earlier request is void: the node may have acknowledged unsynced writes since.
@@ -112,7 +112,7 @@ impl ClusterMap {
     }
 
     fn stop_awaiting(&mut self, is_done: impl Fn(&NodeId) -> bool) {
-        let Some(change) = &mut self.meta.durability else { return };
+        let Some(change) = &mut self.state_mut().durability else { return };
         let before = change.awaited.len();
         change.awaited.retain(|node| !is_done(node));
         if change.awaited.len() < before {

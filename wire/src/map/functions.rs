@@ -11,18 +11,18 @@ static NONE: Functions =
 impl ClusterMap {
     /// The cluster's libraries.
     pub fn functions(&self) -> &Functions {
-        self.meta.functions.as_deref().unwrap_or(&NONE)
+        self.state().functions.as_deref().unwrap_or(&NONE)
     }
 
     /// The cluster's libraries, for the meta group to change. Needs [`level::SCRIPTS`](crate::level::SCRIPTS).
     pub fn functions_mut(&mut self) -> &mut Functions {
-        self.meta.functions.get_or_insert_default()
+        self.state_mut().functions.get_or_insert_default()
     }
 
     /// A copy of the map without the function libraries.
     pub fn without_functions(&self) -> Self {
         let mut map = self.clone();
-        map.meta.functions = None;
+        map.state_mut().functions = None;
         map
     }
 
@@ -36,7 +36,7 @@ impl ClusterMap {
         if self.has_libraries_of(epoch) {
             map.functions_mut().libraries.clear();
         }
-        if let Some(users) = map.meta.users.as_mut().filter(|_| self.has_users_of(epoch)) {
+        if let Some(users) = map.state_mut().users.as_mut().filter(|_| self.has_users_of(epoch)) {
             users.by_name.clear();
         }
         map.to_json()
@@ -53,7 +53,7 @@ impl ClusterMap {
             map.functions_mut().libraries.clone_from(&known.functions().libraries);
         }
         if let Some(known) = known.filter(|known| map.has_users_of(known.epoch)) {
-            map.meta.users.clone_from(&known.meta.users);
+            map.state_mut().users.clone_from(&known.state().users);
         }
         Ok(map)
     }

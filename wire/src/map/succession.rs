@@ -15,20 +15,20 @@ pub(super) struct FormerId(#[serde(with = "super::hex")] u128);
 
 /// Gives the cluster a new id, and remembers the present one.
 pub fn change_cluster_id(map: &mut ClusterMap, cluster_id: u128) {
-    let former = &mut map.meta.former_ids;
+    let present = core::mem::replace(&mut map.cluster_id, cluster_id);
+    let former = &mut map.state_mut().former_ids;
     former.drain(..former.len().saturating_sub(FORMER_IDS_MAX - 1));
-    former.push(FormerId(map.cluster_id));
-    map.cluster_id = cluster_id;
+    former.push(FormerId(present));
 }
 
 /// Whether the cluster has had another id.
 pub fn has_predecessor(map: &ClusterMap) -> bool {
-    !map.meta.former_ids.is_empty()
+    !map.state().former_ids.is_empty()
 }
 
 /// Whether `map` belongs to a cluster that was recovered from the cluster of `earlier`.
 pub fn succeeds(map: &ClusterMap, earlier: &ClusterMap) -> bool {
-    map.meta.former_ids.contains(&FormerId(earlier.cluster_id)) && map.partitions == earlier.partitions
+    map.state().former_ids.contains(&FormerId(earlier.cluster_id)) && map.partitions == earlier.partitions
 }
 
 /// Whether a process that has the map `known` may take `map` in its place.

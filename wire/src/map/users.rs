@@ -56,7 +56,7 @@ impl ClusterMap {
 
     /// The names of all users, in order.
     pub fn user_names(&self) -> Vec<&str> {
-        let stored = self.meta.users.iter().flat_map(|users| users.by_name.keys());
+        let stored = self.state().users.iter().flat_map(|users| users.by_name.keys());
         let mut names: Vec<&str> = stored.map(String::as_str).chain([DEFAULT_USER]).collect();
         names.sort_unstable();
         names.dedup();
@@ -84,7 +84,7 @@ impl ClusterMap {
 
     /// The epoch at which a stored user was last changed; 0 for never.
     pub fn users_version(&self) -> u64 {
-        self.meta.users.as_ref().map_or(0, |users| users.version)
+        self.state().users.as_ref().map_or(0, |users| users.version)
     }
 
     /// Applies a change at the log time `at_ms`, and raises the epoch if that has an effect. From
@@ -93,7 +93,7 @@ impl ClusterMap {
     /// # Errors
     /// The whole error reply. Nothing has changed.
     pub fn change_users(&mut self, change: &Change, at_ms: u64) -> Result<(), &'static str> {
-        let before = self.meta.users.as_deref().cloned().unwrap_or_default();
+        let before = self.state().users.as_deref().cloned().unwrap_or_default();
         let (mut by_name, mut changes_credentials) = (before.by_name.clone(), false);
         for (name, edit) in &change.edits {
             let current = self.user_line(name);
@@ -121,7 +121,7 @@ impl ClusterMap {
         let had_requirepass = sets_default && self.settings.remove(REQUIREPASS).is_some();
         if by_name != before.by_name || had_requirepass {
             self.epoch += 1;
-            self.meta.users = Some(Box::new(Users { version: self.epoch, by_name }));
+            self.state_mut().users = Some(Box::new(Users { version: self.epoch, by_name }));
         }
         if changes_credentials {
             self.record_access_change(at_ms);
@@ -149,17 +149,18 @@ impl ClusterMap {
     /// Removes the users, from a copy that is shown to clients.
     #[must_use]
     pub fn without_users(mut self) -> Self {
-        self.meta.users = None;
+        self.state_mut().users = None;
         self
     }
 
     fn stored_user(&self, name: &str) -> Option<&StoredUser> {
-        self.meta.users.as_ref()?.by_name.get(name)
+        self.state().users.as_ref()?.by_name.get(name)
     }
 
     fn store_default_user(&mut self, line: String) {
-        let users = self.meta.users.get_or_insert_default();
-        users.version = self.epoch;
+        let epoch = self.epoch;
+        let users = self.state_mut().users.get_or_insert_default();
+        users.version = epoch;
         users.by_name.insert(DEFAULT_USER.to_owned(), StoredUser { line, created_epoch: 0 });
     }
 }

@@ -46,14 +46,15 @@ impl WorkerPorts {
 impl ClusterMap {
     /// The ports of a node's workers; `None` if they have none of their own.
     pub fn worker_ports(&self, node: &NodeId) -> Option<WorkerPorts> {
-        self.meta.worker_ports.iter().find(|told| told.node == *node).map(|told| told.ports)
+        self.state().worker_ports.iter().find(|told| told.node == *node).map(|told| told.ports)
     }
 
     /// Records the ports of a member's workers, and drops those of former members.
     pub fn set_worker_ports(&mut self, node: &NodeId, ports: Option<WorkerPorts>) {
-        let all = &mut self.meta.worker_ports;
+        let mut all = core::mem::take(&mut self.state_mut().worker_ports);
         all.retain(|told| told.node != *node && self.nodes.iter().any(|member| member.id == told.node));
         all.extend(ports.map(|ports| NodePorts { node: node.clone(), ports }));
+        self.state_mut().worker_ports = all;
     }
 
     /// The address to give to a client for a partition on `node`: its worker's port if it has one, else the node's.
