@@ -14,7 +14,9 @@ use crate::shard::{Group, Ports};
 use crate::worker::WorkerCore;
 use ringfort_resp::ReplyWriter;
 use ringfort_store::{KeyLocation, Store, Task};
-use ringfort_wire::MetaWrite;
+use ringfort_wire::hello::Channel;
+use ringfort_wire::internal::FrameKind;
+use ringfort_wire::{Kind, MetaWrite, WireError};
 
 pub(crate) mod log {
     #[doc(no_inline)]
@@ -216,6 +218,14 @@ impl<D: Disk> WorkerCore<D> {
     #[deprecated(since = "0.3.0", note = "renamed to `meta_request_done`")]
     pub fn errand_done(&mut self, number: u64, outcome: &Result<(), String>) {
         self.meta_request_done(number, outcome)
+    }
+
+    /// Handles a frame from a worker of another node.
+    ///
+    /// # Errors
+    /// The frame is malformed. The caller drops the link.
+    pub fn peer_frame(&mut self, kind: Kind, body: &[u8], now: Now) -> Result<(), WireError> {
+        self.handle_peer_frame(FrameKind::decode(kind as u8, Channel::Raft)?, body, now)
     }
 }
 

@@ -12,6 +12,8 @@ use ringfort_session::clients::{Address, Clients};
 use ringfort_session::link::LinkId;
 use ringfort_wire::acl::Request;
 use ringfort_wire::frame;
+use ringfort_wire::hello::Channel;
+use ringfort_wire::internal::next_frame;
 use ringfort_wire::request::Reply;
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL};
 use std::sync::Arc;
@@ -101,8 +103,9 @@ impl Cluster {
             let to =
                 others.iter_mut().find(|other| other.shared().node == *to).expect("it is a node of the map");
             let mut rest = bytes;
-            while let Some(frame) = frame::next(rest).expect("a node sends whole frames") {
-                to.peer_frame(frame.kind, frame.body, NOW).expect("a node sends what nodes understand");
+            while let Some(frame) = next_frame(rest, Channel::Raft).expect("a node sends whole frames") {
+                to.handle_peer_frame(frame.kind, frame.body, NOW)
+                    .expect("a node sends what nodes understand");
                 rest = &rest[frame.consumed..];
             }
         });

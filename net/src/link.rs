@@ -23,6 +23,8 @@ use core::cell::RefCell;
 use core::future::poll_fn;
 use core::pin::Pin;
 use core::task::{Context, Poll, ready};
+use ringfort_wire::hello::Channel;
+use ringfort_wire::internal::FrameKind;
 use ringfort_wire::{FRAME_BYTES_MAX, Kind};
 use std::io;
 use tokio::io::{AsyncRead, ReadBuf};
@@ -94,6 +96,13 @@ impl Link {
     /// The link ends, or the frame is invalid.
     pub async fn read_frame(&mut self, body: &mut Vec<u8>) -> io::Result<Kind> {
         read_frame_up_to(FRAME_BYTES_MAX, self, body).await
+    }
+
+    /// Like [`Self::read_frame`], for every kind of frame that a control link can carry.
+    #[doc(hidden)]
+    pub async fn read_control_frame(&mut self, body: &mut Vec<u8>) -> io::Result<FrameKind> {
+        let kind_of = |number| FrameKind::decode(number, Channel::Control).ok();
+        crate::peer::read_frame_as(kind_of, FRAME_BYTES_MAX, self, body).await
     }
 }
 

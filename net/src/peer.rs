@@ -122,13 +122,23 @@ pub(crate) async fn read_frame_up_to(
     stream: &mut (impl AsyncRead + Unpin),
     body: &mut Vec<u8>,
 ) -> io::Result<Kind> {
+    read_frame_as(Kind::from_u8, max, stream, body).await
+}
+
+/// Reads a frame of at most `max` bytes, and returns what `kind_of` makes of its kind's number.
+pub(crate) async fn read_frame_as<K>(
+    kind_of: fn(u8) -> Option<K>,
+    max: usize,
+    stream: &mut (impl AsyncRead + Unpin),
+    body: &mut Vec<u8>,
+) -> io::Result<K> {
     let mut head = [0; frame::FRAME_HEADER_BYTES];
     stream.read_exact(&mut head).await?;
     let len = u32::from_le_bytes([head[0], head[1], head[2], head[3]]) as usize;
     if !(1..=max).contains(&len) {
         return Err(invalid(format!("frame of {len} bytes is out of range")));
     }
-    let kind = Kind::from_u8(head[4]).ok_or_else(|| invalid(format!("frame of unknown kind {}", head[4])))?;
+    let kind = kind_of(head[4]).ok_or_else(|| invalid(format!("frame of unknown kind {}", head[4])))?;
     body.clear();
     // Grow the buffer as bytes arrive, so that a false length cannot allocate memory.
     stream.take(len as u64 - 1).read_to_end(body).await?;

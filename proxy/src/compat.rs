@@ -1,8 +1,13 @@
 //! The paths and names of version 0.2.0 for items that have since been moved or renamed. New code does not use them.
 
+use crate::forwarder::Forwarder;
 use crate::{LinkId, Proxy};
+use ringfort_ring::NodeId;
 use ringfort_session::ProcessInfo;
-use ringfort_wire::{MetaWrite, WireError};
+use ringfort_session::hub::Hub;
+use ringfort_wire::hello::Channel;
+use ringfort_wire::internal::FrameKind;
+use ringfort_wire::{Kind, MetaWrite, WireError};
 
 pub(crate) mod root {
     #[doc(no_inline)]
@@ -136,5 +141,21 @@ impl Proxy {
     #[inline]
     pub fn link_note(&mut self, link: LinkId, body: &[u8], now_us: u64) -> Result<(), WireError> {
         self.link_hub_event(link, body, now_us)
+    }
+}
+
+impl Forwarder {
+    /// Handles a frame from a worker, and passes the replies to internal commands on to the hub.
+    ///
+    /// # Errors
+    /// The frame is malformed. The caller should drop the link.
+    pub fn take_frame(
+        &mut self,
+        from: (&NodeId, u16),
+        (kind, body): (Kind, &[u8]),
+        now_us: u64,
+        hub: &mut Hub,
+    ) -> Result<(), WireError> {
+        self.handle_frame(from, (FrameKind::decode(kind as u8, Channel::Requests)?, body), now_us, hub)
     }
 }

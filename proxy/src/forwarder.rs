@@ -14,10 +14,11 @@ use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::hub::{Hub, InternalCommand};
 use ringfort_session::link::{Failure, LinkId};
 use ringfort_wire::distributed::step_of;
+use ringfort_wire::internal::FrameKind;
 use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::working::Working;
-use ringfort_wire::{ClusterMap, Kind, Reply, Status, WireError, level};
+use ringfort_wire::{ClusterMap, Reply, Status, WireError, level};
 
 /// How long a finisher's step is retried, in µs. Its finisher may have stopped leading, and sends it again otherwise.
 const STEP_DEADLINE_US: u64 = 10_000_000;
@@ -93,18 +94,19 @@ impl Forwarder {
     ///
     /// # Errors
     /// The frame is malformed. The caller should drop the link.
-    pub fn take_frame(
+    #[doc(hidden)]
+    pub fn handle_frame(
         &mut self,
         (node, worker): (&NodeId, u16),
-        (kind, body): (Kind, &[u8]),
+        (kind, body): (FrameKind, &[u8]),
         now_us: u64,
         hub: &mut Hub,
     ) -> Result<(), WireError> {
         let Some(link) = self.upstream.link_to(node, worker) else { return Ok(()) };
         self.upstream.set_now(now_us);
-        match (kind, body) {
-            (Kind::Reply, _) => self.take_reply(link, &Reply::decode(body)?, hub),
-            (Kind::ReplyPart, _) => {
+        match kind {
+            FrameKind::Reply => self.take_reply(link, &Reply::decode(body)?, hub),
+            FrameKind::ReplyPart => {
                 let part = ReplyPart::decode(body)?;
                 if let Some(pieces) = self.upstream.take_part(link, &part)? {
                     self.take_reply(
@@ -114,8 +116,8 @@ impl Forwarder {
                     );
                 }
             }
-            (Kind::Leads, _) => self.upstream.handle_leads(link, &Leads::decode(body)?),
-            (Kind::Working, _) => {
+            FrameKind::Leads => self.upstream.handle_leads(link, &Leads::decode(body)?),
+            FrameKind::Working => {
                 let refused = self.upstream.working(link, Working::decode(body)?);
                 debug_assert!(refused.is_empty(), "patient orders wait for an overdue script");
             }

@@ -20,7 +20,7 @@ use ringfort_ring::NodeId;
 use ringfort_session::open_files;
 use ringfort_wire::frame::{self, Kind, MAP_WAIT_MS_MAX};
 use ringfort_wire::hello::{Channel, Hello, HelloAck, ProbeAck};
-use ringfort_wire::internal::MetaChange;
+use ringfort_wire::internal::{FrameKind, MetaChange, put_frame};
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, MetaAnswer, PeerSecret, level};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -230,47 +230,47 @@ impl Control {
     async fn answer_queries(&self, mut stream: Link) -> anyhow::Result<()> {
         let mut body = Vec::new();
         loop {
-            let kind = stream.read_frame(&mut body).await?;
+            let kind = stream.read_control_frame(&mut body).await?;
             let mut out = Vec::new();
             match kind {
-                Kind::Probe => ProbeAck {
+                FrameKind::Probe => ProbeAck {
                     node: self.node.0.clone(),
                     store_id: self.store_id,
                     config_hash: self.config.hash(),
                     map: self.map_for_probe(),
                 }
                 .encode(&mut out),
-                Kind::Leads => self.shared.leaders.own_leads().encode(&mut out),
-                Kind::Tally => self.metrics.put_report(&mut out),
-                Kind::MapGet => {
+                FrameKind::Leads => self.shared.leaders.own_leads().encode(&mut out),
+                FrameKind::PageReport => self.metrics.put_report(&mut out),
+                FrameKind::MapGet => {
                     let mut r = frame::Reader::new(&body, "question for the map");
                     let (epoch, wait_ms) = (r.u64()?, r.u32()?.min(MAP_WAIT_MS_MAX));
                     let wait = Duration::from_millis(wait_ms.into());
                     // Long poll. If no newer map arrives in time, the reply is empty.
                     let _ = tokio::time::timeout(wait, self.shared.newer_than(epoch)).await;
                     let newer = self.shared.map().filter(|m| m.epoch > epoch);
-                    frame::put(&mut out, Kind::Map, |o| {
+                    put_frame(&mut out, FrameKind::Map, |o| {
                         if let Some(map) = newer {
                             o.extend_from_slice(&map.to_json_after(epoch));
                         }
                     });
                 }
-                Kind::MetaWrite if body.len() <= META_WRITE_BYTES_MAX => {
+                FrameKind::MetaChange if body.len() <= META_WRITE_BYTES_MAX => {
                     self.record_pending_address(&body);
                     self.meta_write(&body).await?.encode(&mut out)
                 }
-                Kind::Map => match self.found_successor(&body).await {
+                FrameKind::Map => match self.found_successor(&body).await {
                     Ok(()) => MetaAnswer::Done(self.map_for_probe()).encode(&mut out),
                     Err(error) => MetaAnswer::Refused(format!("{error:#}")).encode(&mut out),
                 },
-                Kind::LogEnds => {
+                FrameKind::LogEnds => {
                     let ends = serde_json::to_vec(&self.log_ends())?;
-                    frame::put(&mut out, Kind::LogEnds, |o| o.extend_from_slice(&ends));
+                    put_frame(&mut out, FrameKind::LogEnds, |o| o.extend_from_slice(&ends));
                 }
-                Kind::MetaReport => {
+                FrameKind::MetaReport => {
                     let outcome = self.admit_rejoin(&body).await;
                     let text = outcome.err().unwrap_or_default();
-                    frame::put(&mut out, Kind::MetaReport, |o| o.extend_from_slice(text.as_bytes()));
+                    put_frame(&mut out, FrameKind::MetaReport, |o| o.extend_from_slice(text.as_bytes()));
                 }
                 _ => anyhow::bail!("a frame of another kind on a control link"),
             }

@@ -8,7 +8,8 @@ use ringfort_net::http::{Request, Response};
 use ringfort_net::page::{Page, Process};
 use ringfort_session::clients::Clients;
 use ringfort_session::{Host as _, RingfortQuery};
-use ringfort_wire::frame::{self, Kind, put_bytes};
+use ringfort_wire::frame::put_bytes;
+use ringfort_wire::internal::{FrameKind, put_frame};
 use ringfort_wire::{ClusterMap, PeerSecret};
 use std::sync::Arc;
 
@@ -21,13 +22,13 @@ impl Metrics {
         }
     }
 
-    /// Appends the answer to a [`Kind::Tally`] on a control link.
+    /// Appends the answer to a [`FrameKind::PageReport`] on a control link.
     pub(super) fn put_report(&self, out: &mut Vec<u8>) {
         let (view, now_ms) = (View::new(Arc::clone(&self.shared)), SystemClock.now().wall_ms);
         let ports = [Some(&self.shared.clients), self.proxy.get()].into_iter().flatten();
         let ports: Vec<String> = ports.map(|clients| clients.activity_json(now_ms)).collect();
         let largest = view.largest_keys().unwrap_or_else(|| "null".to_owned());
-        frame::put(out, Kind::Tally, |out| {
+        put_frame(out, FrameKind::PageReport, |out| {
             put_bytes(out, view.ringfort(RingfortQuery::Node).unwrap_or_default().as_bytes());
             put_bytes(out, format!(r#"{{"ports":[{}],"largest":{largest}}}"#, ports.join(",")).as_bytes());
         });

@@ -85,6 +85,7 @@ use log_writer::LogWriter;
 use quarantine::Quarantine;
 use reads::ReadBatch;
 pub(crate) use replay::ReplayFailed;
+use ringfort_wire::internal::FrameKind;
 use run_queue::RunQueue;
 use snapshots::Snapshots;
 pub use snapshots::{Restore, SnapshotReceive, SnapshotSend};
@@ -104,7 +105,7 @@ use ringfort_ring::NodeId;
 use ringfort_session::clients::WorkerClients;
 use ringfort_session::meta_requests::MetaRequests;
 use ringfort_session::random::Random;
-use ringfort_wire::frame::{Kind, Reader, WireError};
+use ringfort_wire::frame::{Reader, WireError};
 use ringfort_wire::leads::Leads;
 use ringfort_wire::{ClusterMap, GroupId, settings};
 use std::cell::RefCell;
@@ -329,17 +330,18 @@ impl<D: Disk> WorkerCore<D> {
     ///
     /// # Errors
     /// The frame is malformed. The caller drops the link.
-    pub fn peer_frame(&mut self, kind: Kind, body: &[u8], now: Now) -> Result<(), WireError> {
+    #[doc(hidden)]
+    pub fn handle_peer_frame(&mut self, kind: FrameKind, body: &[u8], now: Now) -> Result<(), WireError> {
         // Count overdue ticks before the message. Counted after it, they would shorten the time for which this voter
         // supports its leader, on which the leader's lease relies.
         self.pass_time(now);
         match kind {
-            Kind::Raft => self.raft_frame(body),
-            Kind::ReadMany => self.read_index_request(body, now),
-            Kind::Reply => self.read_index_reply(body),
-            Kind::MetaReport => self.meta_report(body),
-            Kind::Leads => Leads::decode(body).map(|leads| self.shared.leaders.receive(&leads)),
-            other => Err(WireError::UnknownKind(other as u8)),
+            FrameKind::Raft => self.raft_frame(body),
+            FrameKind::ReadIndex => self.read_index_request(body, now),
+            FrameKind::ReadIndexReply => self.read_index_reply(body),
+            FrameKind::MetaReport => self.meta_report(body),
+            FrameKind::Leads => Leads::decode(body).map(|leads| self.shared.leaders.receive(&leads)),
+            other => Err(WireError::UnknownKind(other.number())),
         }
     }
 

@@ -1,5 +1,7 @@
 //! Framing: every message between Ringfort's processes is a length, a kind and a body.
 
+pub(crate) mod kind;
+
 /// Largest frame: one command of the largest size with its headers, or one batch of log entries.
 pub const FRAME_BYTES_MAX: usize = 64 << 20;
 
@@ -149,22 +151,32 @@ pub struct Frame<'a> {
 /// # Errors
 /// The length or the kind is invalid. The caller should drop the link.
 pub fn next(buf: &[u8]) -> Result<Option<Frame<'_>>, WireError> {
+    let Some((number, consumed)) = header(buf)? else { return Ok(None) };
+    let kind = Kind::from_u8(number).ok_or(WireError::UnknownKind(number))?;
+    Ok(buf.get(FRAME_HEADER_BYTES..consumed).map(|body| Frame { kind, body, consumed }))
+}
+
+/// The number of the first frame's kind, and that frame's whole size; `None` while its header is incomplete.
+#[inline]
+fn header(buf: &[u8]) -> Result<Option<(u8, usize)>, WireError> {
     let Some(header) = buf.first_chunk::<4>() else { return Ok(None) };
     let len = u32::from_le_bytes(*header) as usize;
     // Check the length before the body has arrived, so that a bad peer cannot make the caller buffer gigabytes.
     if len == 0 || len > FRAME_BYTES_MAX {
         return Err(WireError::FrameLength(len));
     }
-    let Some(&kind) = buf.get(4) else { return Ok(None) };
-    let kind = Kind::from_u8(kind).ok_or(WireError::UnknownKind(kind))?;
-    let Some(body) = buf.get(FRAME_HEADER_BYTES..4 + len) else { return Ok(None) };
-    Ok(Some(Frame { kind, body, consumed: 4 + len }))
+    Ok(buf.get(4).map(|&number| (number, 4 + len)))
 }
 
 /// Appends a frame whose body `write` appends.
 pub fn put(out: &mut Vec<u8>, kind: Kind, write: impl FnOnce(&mut Vec<u8>)) {
+    put_numbered(out, kind as u8, write);
+}
+
+#[inline]
+fn put_numbered(out: &mut Vec<u8>, number: u8, write: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
-    out.extend_from_slice(&[0, 0, 0, 0, kind as u8]);
+    out.extend_from_slice(&[0, 0, 0, 0, number]);
     write(out);
     let len = out.len() - start - 4;
     assert!(len <= FRAME_BYTES_MAX, "a frame of {len} bytes was built; the limit is {FRAME_BYTES_MAX}");

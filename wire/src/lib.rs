@@ -64,6 +64,7 @@ pub use secret::PeerSecret;
 /// What Ringfort's own crates share. It is not offered to other programs.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::frame::kind::{FrameKind, LinkFrame, next_frame, put_frame};
     pub use crate::map::succession::{
         change_cluster_id, has_predecessor, is_stopped, replaces, stop, succeeds,
     };

@@ -1,7 +1,7 @@
 //! ReadIndex (Ongaro's thesis, 6.4) for many partitions at once: a follower's worker asks a leader's worker how far each
 //! of its replicas must apply before it answers reads.
 //!
-//! Both frames travel on Raft links, from [`level::BOUNDS`](crate::level::BOUNDS) on. A request is a [`Kind::ReadMany`]:
+//! Both frames travel on Raft links, from [`level::BOUNDS`](crate::level::BOUNDS) on. A request has:
 //!
 //! | size | field |
 //! | --- | --- |
@@ -11,10 +11,11 @@
 //! | 4 + n | the groups, 2 bytes each |
 //! | .. | keys that the follower has read, for eviction: each a database (1) and a key (4 + n) |
 //!
-//! A reply is a [`Kind::Reply`]: the request's number (8), then a [`ReadIndex`] for each group that the follower may read,
+//! A reply has the request's number (8), then a [`ReadIndex`] for each group that the follower may read,
 //! with its fields in their order (46 bytes).
 
-use crate::frame::{self, Kind, Reader, WireError};
+use crate::frame::{self, Reader, WireError};
+use crate::internal::{FrameKind, put_frame};
 
 /// A follower's request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +34,7 @@ pub struct ReadIndexRequest<'a> {
 impl<'a> ReadIndexRequest<'a> {
     /// Appends the frame of a request from a node's worker. `uses` was filled by [`put_use`].
     pub fn encode(out: &mut Vec<u8>, number: u64, (node, worker): (&str, u16), groups: &[u16], uses: &[u8]) {
-        frame::put(out, Kind::ReadMany, |out| {
+        put_frame(out, FrameKind::ReadIndex, |out| {
             out.extend_from_slice(&number.to_le_bytes());
             out.extend_from_slice(&worker.to_le_bytes());
             frame::put_bytes(out, node.as_bytes());
@@ -112,7 +113,7 @@ impl ReadIndex {
 
     /// Appends the frame that answers request `number`.
     pub fn encode_reply(out: &mut Vec<u8>, number: u64, answers: impl Iterator<Item = Self>) {
-        frame::put(out, Kind::Reply, |out| {
+        put_frame(out, FrameKind::ReadIndexReply, |out| {
             out.extend_from_slice(&number.to_le_bytes());
             for answer in answers {
                 out.extend_from_slice(&answer.group.to_le_bytes());

@@ -2,8 +2,10 @@
 
 use super::Proxy;
 use ringfort_session::link::LinkId;
+use ringfort_wire::hello::Channel;
+use ringfort_wire::internal::{FrameKind, next_frame};
 use ringfort_wire::request::ReplyPart;
-use ringfort_wire::{Kind, Reply, WireError, frame};
+use ringfort_wire::{Reply, WireError};
 
 impl Proxy {
     /// Handles the complete frames at the start of `bytes`, and returns their total length.
@@ -13,16 +15,17 @@ impl Proxy {
     pub fn link_data(&mut self, link: LinkId, bytes: &[u8], now_us: u64) -> Result<usize, WireError> {
         let mut consumed = 0;
         self.link_received(link, now_us);
-        while let Some(frame) = frame::next(&bytes[consumed..])? {
+        while let Some(frame) = next_frame(&bytes[consumed..], Channel::Requests)? {
             match frame.kind {
-                Kind::Reply => self.link_reply(link, &Reply::decode(frame.body)?, now_us),
-                Kind::ReplyPart => drop(self.link_part(link, &ReplyPart::decode(frame.body)?, now_us)?),
-                Kind::Leads => self.link_leads(link, frame.body, now_us)?,
-                // `Note` frames carry all events for the hub, such as the offer of an element to a blocked client.
-                Kind::Note => self.link_hub_event(link, frame.body, now_us)?,
-                Kind::Tally => self.link_worker_stats(link, frame.body)?,
-                Kind::Working => self.link_working(link, frame.body, now_us)?,
-                kind => return Err(WireError::UnknownKind(kind as u8)),
+                FrameKind::Reply => self.link_reply(link, &Reply::decode(frame.body)?, now_us),
+                FrameKind::ReplyPart => {
+                    drop(self.link_part(link, &ReplyPart::decode(frame.body)?, now_us)?)
+                }
+                FrameKind::Leads => self.link_leads(link, frame.body, now_us)?,
+                FrameKind::HubEvent => self.link_hub_event(link, frame.body, now_us)?,
+                FrameKind::WorkerStats => self.link_worker_stats(link, frame.body)?,
+                FrameKind::Working => self.link_working(link, frame.body, now_us)?,
+                kind => return Err(WireError::UnknownKind(kind.number())),
             }
             consumed += frame.consumed;
         }

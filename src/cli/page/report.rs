@@ -7,8 +7,9 @@ use anyhow::Context as _;
 use ringfort_net::next_finished;
 use ringfort_net::page::Process;
 use ringfort_ring::{HashRing, NodeId, NodeSpec, TOKENS_PER_WEIGHT};
-use ringfort_wire::frame::{self, Kind, Reader};
+use ringfort_wire::frame::Reader;
 use ringfort_wire::hello::{Channel, Hello};
+use ringfort_wire::internal::{FrameKind, put_frame};
 use ringfort_wire::map::MapGroup;
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, level, settings};
 use serde::Serialize;
@@ -125,10 +126,12 @@ async fn ask(map: &ClusterMap, process: &dyn Process, node: &NodeId) -> anyhow::
     let (mut stream, ack) = link.await.map_err(plain)?;
     anyhow::ensure!(ack.feature_level >= level::BOUNDS, TooOld(node.clone()));
     let mut bytes = Vec::new();
-    frame::put(&mut bytes, Kind::Tally, |_| ());
+    put_frame(&mut bytes, FrameKind::PageReport, |_| ());
     stream.write_all(&bytes).await.map_err(plain)?;
-    let kind = stream.read_frame(&mut bytes).await.map_err(plain)?;
-    let mut r = (kind == Kind::Tally).then(|| Reader::new(&bytes, "report")).context("it sends no report")?;
+    let kind = stream.read_control_frame(&mut bytes).await.map_err(plain)?;
+    let mut r = (kind == FrameKind::PageReport)
+        .then(|| Reader::new(&bytes, "report"))
+        .context("it sends no report")?;
     Ok(Answer { node: r.text()?.to_owned(), activity: r.text()?.to_owned() })
 }
 

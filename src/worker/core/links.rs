@@ -15,7 +15,9 @@ use ringfort_session::Host as _;
 use ringfort_wire::GroupId;
 use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::OpKind;
-use ringfort_wire::frame::{self, Kind, WireError};
+use ringfort_wire::frame::WireError;
+use ringfort_wire::hello::Channel;
+use ringfort_wire::internal::{FrameKind, next_frame};
 use ringfort_wire::many::ReadMany;
 use ringfort_wire::request::{CREDIT_REQUESTS, CommandBody, Request, RequestKind, Status};
 
@@ -73,17 +75,16 @@ impl<D: Disk> WorkerCore<D> {
     /// Handles the complete frames at the start of `input`, and returns their total length.
     fn requests(&mut self, link: u64, input: &[u8], now: Now) -> Result<usize, WireError> {
         let mut start = 0;
-        while let Some(frame) = frame::next(&input[start..])? {
+        while let Some(frame) = next_frame(&input[start..], Channel::Requests)? {
             match frame.kind {
-                Kind::Request => self.request(link, &Request::decode(frame.body)?, now)?,
-                Kind::ReadMany => {
+                FrameKind::Request => self.request(link, &Request::decode(frame.body)?, now)?,
+                FrameKind::ReadMany => {
                     self.take_credit(link)?;
                     self.queue_many(link, &ReadMany::decode(frame.body)?);
                 }
-                // `Watch` frames carry all requests of a hub, such as waiting for BLPOP. They are unrelated to WATCH.
-                Kind::Watch => self.take_hub_request(HubRoute::Link(link), frame.body)?,
-                Kind::PartTaken => self.ports.part_taken(link),
-                Kind::RestUnwanted => {
+                FrameKind::HubRequest => self.take_hub_request(HubRoute::Link(link), frame.body)?,
+                FrameKind::PartTaken => self.ports.part_taken(link),
+                FrameKind::RestUnwanted => {
                     let id =
                         frame.body.try_into().map_err(|_| WireError::Malformed("id of an unwanted reply"))?;
                     self.ports.drop_rest(link, u64::from_le_bytes(id));

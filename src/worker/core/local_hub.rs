@@ -18,7 +18,9 @@ use ringfort_session::hub::{HUB_CLIENT, Hub, HubClients, InternalCommand};
 use ringfort_session::link::LinkId;
 use ringfort_session::random::Random;
 use ringfort_session::{Host as _, Session, Ticket};
-use ringfort_wire::{ClusterMap, GroupId, Kind, WireError, frame};
+use ringfort_wire::hello::Channel;
+use ringfort_wire::internal::{FrameKind, next_frame};
+use ringfort_wire::{ClusterMap, GroupId, WireError};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Time allowed for a command, µs. The same as a proxy's default.
@@ -185,11 +187,11 @@ impl<D: Disk> WorkerCore<D> {
     pub fn hub_link_data(&mut self, link: LinkId, bytes: &[u8], now: Now) -> Result<usize, WireError> {
         self.clients.set_now(now.boot_us);
         let (LocalHub { hub, nodes, forwarder, .. }, mut start) = (&mut self.local_hub, 0);
-        while let Some(frame) = frame::next(&bytes[start..])? {
-            if frame.kind == Kind::Note {
+        while let Some(frame) = next_frame(&bytes[start..], Channel::Requests)? {
+            if frame.kind == FrameKind::HubEvent {
                 hub.handle_event(link, frame.body, now.boot_us, &mut self.ports)?;
             } else if let Some(forwarder) = forwarder {
-                forwarder.take_frame(
+                forwarder.handle_frame(
                     (&nodes[link.node], link.worker),
                     (frame.kind, frame.body),
                     now.boot_us,
@@ -275,7 +277,7 @@ impl<D: Disk> WorkerCore<D> {
     /// Handles requests from the hub of a worker of this node.
     pub(super) fn take_local_hub_requests(&mut self, worker: u16, mut frames: &[u8], now: Now) {
         self.ports.now_us = now.boot_us;
-        while let Ok(Some(frame)) = frame::next(frames) {
+        while let Ok(Some(frame)) = next_frame(frames, Channel::Requests) {
             let taken = self.take_hub_request(HubRoute::Worker(worker), frame.body);
             debug_assert!(taken.is_ok(), "a hub keeps its bounds");
             frames = &frames[frame.consumed..];

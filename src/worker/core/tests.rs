@@ -17,7 +17,7 @@ use crate::meta::form::tests::sample_map;
 use crate::shard::limits::Limits;
 use crate::shard::{Origin, Submission};
 use ringfort_wire::entry::OpKind;
-use ringfort_wire::{FEATURE_LEVEL, MetaAnswer, MetaWrite};
+use ringfort_wire::{FEATURE_LEVEL, Kind, MetaAnswer, MetaWrite};
 use std::collections::BTreeSet;
 
 /// A clock that stands still.

@@ -10,7 +10,8 @@ use ringfort_net::stream::{self, ClientStream};
 use ringfort_net::{meta_request, peer};
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
-use ringfort_wire::{FEATURE_LEVEL, MetaWrite, frame};
+use ringfort_wire::internal::next_frame;
+use ringfort_wire::{FEATURE_LEVEL, MetaWrite};
 use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
@@ -194,9 +195,9 @@ impl Shell {
             let now = self.clock.now();
             let mut start = 0;
             loop {
-                match frame::next(&input[start..]) {
+                match next_frame(&input[start..], Channel::Raft) {
                     Ok(Some(f)) => {
-                        let outcome = self.core.borrow_mut().peer_frame(f.kind, f.body, now);
+                        let outcome = self.core.borrow_mut().handle_peer_frame(f.kind, f.body, now);
                         if let Err(error) = outcome {
                             tracing::warn!(%error, "a peer's link is dropped");
                             return;

@@ -5,6 +5,8 @@ use crate::net::{Conn, Host, Packet, Use};
 use crate::options::SECOND;
 use ringfort_session::clients::Address;
 use ringfort_wire::frame::{self, Kind};
+use ringfort_wire::hello::Channel;
+use ringfort_wire::internal::next_frame;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::{Reply, Status};
 use std::cmp::Reverse;
@@ -124,8 +126,10 @@ impl World {
                 let now = self.nodes[to].clocks.now(self.now);
                 let Some(core) = &mut self.nodes[to].workers[worker].core else { return Ok(()) };
                 let mut rest = &packet.bytes[..];
-                while let Some(f) = frame::next(rest).map_err(|e| format!("a node sent a bad frame: {e}"))? {
-                    core.peer_frame(f.kind, f.body, now)
+                while let Some(f) =
+                    next_frame(rest, Channel::Raft).map_err(|e| format!("a node sent a bad frame: {e}"))?
+                {
+                    core.handle_peer_frame(f.kind, f.body, now)
                         .map_err(|e| format!("a node sent a bad Raft frame: {e}"))?;
                     rest = &rest[f.consumed..];
                 }
