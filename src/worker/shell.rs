@@ -130,8 +130,8 @@ fn first_cause(error: anyhow::Error, inbox: &Inbox) -> anyhow::Error {
     if !matches!(error.downcast_ref(), Some(LogError::Failed)) {
         return error;
     }
-    while let Some(input) = inbox.queue.pop() {
-        if let Input::Job(JobDone::Synced(Err(cause)), _) = input {
+    for done in inbox.drain_jobs() {
+        if let JobDone::Synced(Err(cause)) = done {
             return cause.into();
         }
     }
@@ -141,13 +141,13 @@ fn first_cause(error: anyhow::Error, inbox: &Inbox) -> anyhow::Error {
 /// Returns the error of any job that hit a failed sync while the worker was stopping. Such a stop must not count as
 /// clean.
 fn late_failure(inbox: &Inbox) -> anyhow::Result<()> {
-    while let Some(input) = inbox.queue.pop() {
-        match input {
-            Input::Job(JobDone::Synced(Err(error)), _) => return Err(error.into()),
-            Input::Job(JobDone::Snapshot(_, _, Err(error)), _) if error.is_failed_sync() => {
+    for done in inbox.drain_jobs() {
+        match done {
+            JobDone::Synced(Err(error)) => return Err(error.into()),
+            JobDone::Snapshot(_, _, Err(error)) if error.is_failed_sync() => {
                 return Err(error.into());
             }
-            Input::Job(JobDone::Received(_, _, _, Err(error)), _)
+            JobDone::Received(_, _, _, Err(error))
                 if error.downcast_ref().is_some_and(LogError::is_failed_sync) =>
             {
                 return Err(error);

@@ -48,12 +48,28 @@ pub enum Input {
     Stop,
 }
 
+/// An element of a worker's queue. A new kind of input is a variant here, because the released [`Input`] cannot grow.
+#[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "the large variant is the frequent one, and a box would cost an allocation"
+)]
+enum InboxMessage {
+    Input(Input),
+    /// A link with or without TLS that the peer port has accepted.
+    Link(Box<AcceptedLink>),
+}
+
+impl From<Input> for InboxMessage {
+    fn from(input: Input) -> Self {
+        Self::Input(input)
+    }
+}
+
 /// A worker's queue of inputs.
 #[derive(Debug, Default)]
 pub struct Inbox {
-    pub(super) queue: SegQueue<Input>,
-    /// Links with or without TLS, for which the released type [`Input`] has no variant.
-    links: SegQueue<AcceptedLink>,
+    queue: SegQueue<InboxMessage>,
     pub(super) proxy_queue: SegQueue<ProxyInput>,
     /// Bytes of replies in `proxy_queue`.
     pub(super) proxy_reply_bytes: std::sync::atomic::AtomicUsize,
@@ -64,13 +80,13 @@ pub struct Inbox {
 impl Inbox {
     /// Hands an input to the worker.
     pub fn push(&self, input: Input) {
-        self.queue.push(input);
+        self.queue.push(input.into());
         self.turns.request();
     }
 
     /// Hands the worker a link that the peer port has accepted.
     pub(crate) fn push_link(&self, link: AcceptedLink) {
-        self.links.push(link);
+        self.queue.push(InboxMessage::Link(Box::new(link)));
         self.turns.request();
     }
 
@@ -84,6 +100,14 @@ impl Inbox {
         self.turns.request();
     }
 
+    /// Empties the queue of a worker that has stopped, and yields the finished jobs in it.
+    pub(super) fn drain_jobs(&self) -> impl Iterator<Item = JobDone<FsDisk>> {
+        std::iter::from_fn(|| self.queue.pop()).filter_map(|message| match message {
+            InboxMessage::Input(Input::Job(done, _)) => Some(done),
+            _ => None,
+        })
+    }
+
     /// Whether every leadership has been handed over since [`Input::Leave`].
     pub fn has_left(&self) -> bool {
         self.has_left.load(Ordering::Acquire)
@@ -93,10 +117,14 @@ impl Inbox {
 impl Shell {
     /// Handles the inputs from other threads. Returns whether the worker must stop.
     pub(super) fn take_inputs(self: &Rc<Self>) -> anyhow::Result<bool> {
-        while let Some(link) = self.inbox.links.pop() {
-            self.accept_link(link);
-        }
-        while let Some(input) = self.inbox.queue.pop() {
+        while let Some(message) = self.inbox.queue.pop() {
+            let input = match message {
+                InboxMessage::Input(input) => input,
+                InboxMessage::Link(link) => {
+                    self.accept_link(*link);
+                    continue;
+                }
+            };
             match input {
                 Input::Client(socket, permit) => self.accept_client(socket, permit),
                 Input::Link(stream, channel, level, permit) => {
