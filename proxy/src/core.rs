@@ -38,9 +38,9 @@ use ringfort_session::link::{Failure, LinkId};
 use ringfort_session::meta_requests::{self, MetaRequests};
 use ringfort_session::slab::Slab;
 use ringfort_session::{Answer, Mode, PIPELINE_MAX, PendingReads, ProcessInfo, Session, Ticket};
+use ringfort_wire::internal::WorkerReport;
 use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;
-use ringfort_wire::worker_stats::WorkerStats;
 use ringfort_wire::working::{Subject, Working};
 use ringfort_wire::{ClusterMap, MetaWrite, Reply, Status, WireError};
 use std::collections::BTreeMap;
@@ -430,12 +430,12 @@ impl Proxy {
         Leads::decode(body).map(|leads| self.upstream.handle_leads(link, &leads))
     }
 
-    /// Handles a [`WorkerStats`] frame.
+    /// Handles a frame of [worker stats](ringfort_wire::worker_stats).
     ///
     /// # Errors
     /// The frame is malformed. The caller should drop the link.
     pub fn link_worker_stats(&mut self, link: LinkId, body: &[u8]) -> Result<(), WireError> {
-        WorkerStats::decode(body).map(|stats| self.upstream.handle_worker_stats(link, stats))
+        WorkerReport::decode(body).map(|report| self.upstream.handle_worker_report(link, report))
     }
 
     /// The node that is known to lead a partition.

@@ -14,6 +14,7 @@ pub use reach::Reach;
 use pipelining::Pipelining;
 use ringfort_ring::PartitionId;
 use ringfort_script::Flags;
+use ringfort_wire::internal::WorkerReport;
 use std::collections::BTreeMap;
 
 /// Most entries of a worker's cache. A full cache is cleared; each entry costs one read to learn again.
@@ -31,7 +32,7 @@ const CROWDED_US: u64 = 1_000_000;
 
 /// Pseudo partition ids under which worker stats report the number and the bytes of the scripts in the worker's fullest
 /// partition.
-pub const IN_WORKER_STATS: [PartitionId; 2] = [PartitionId(u16::MAX - 2), PartitionId(u16::MAX - 1)];
+pub const IN_WORKER_STATS: [PartitionId; 2] = WorkerReport::SCRIPT_IDS;
 
 /// The properties of a script's text that decide how it is sent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -69,6 +69,7 @@ pub mod internal {
         change_cluster_id, has_predecessor, is_stopped, replaces, stop, succeeds,
     };
     pub use crate::meta::change::MetaChange;
+    pub use crate::worker_stats::report::WorkerReport;
 }
 
 /// Number of a Raft group: 0 is the meta group, partition p is group p + 1.

@@ -1,14 +1,14 @@
 //! A worker's memory use and counters, which it sends to proxies for INFO in a [`Kind::Tally`] frame.
 //!
 //! The body is the fields of [`WorkerStats`] in their order: 8 bytes for each number, 2 for each partition.
-//! The count of expired hash fields comes last, as if it were partition 65535. It is sent only if it is not zero, and
+//! The count of expired hash fields comes last, as if it were a partition. It is sent only if it is not zero, and
 //! by then all proxies understand it.
 
-use crate::frame::{self, Kind, Reader, WireError};
-use ringfort_ring::PartitionId;
+pub(crate) mod report;
 
-/// The pseudo-partition whose number is the count of expired hash fields.
-const FIELDS: PartitionId = PartitionId(u16::MAX);
+use crate::frame::{self, Kind, Reader, WireError};
+use report::EXPIRED_FIELDS;
+use ringfort_ring::PartitionId;
 
 /// Counters of key events. Each event is counted by only one replica: the one that answered, or the leader.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -62,14 +62,20 @@ pub struct WorkerStats {
 impl WorkerStats {
     /// Appends the frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_with(&[], out);
+    }
+
+    /// Appends the frame, with those of the `gauges` that are not zero after the partitions.
+    fn encode_with(&self, gauges: &[(PartitionId, u64)], out: &mut Vec<u8>) {
         let KeyEvents { hits, misses, expired, expired_fields, evicted } = self.events;
-        let fields = (expired_fields != 0).then_some((FIELDS, expired_fields));
+        let fields = [(EXPIRED_FIELDS, expired_fields)];
+        let others = gauges.iter().chain(&fields).filter(|(_, number)| *number != 0);
         frame::put(out, Kind::Tally, |out| {
             for number in [self.run, hits, misses, expired, evicted, self.resident_bytes, self.replica_bytes]
             {
                 out.extend(number.to_le_bytes());
             }
-            for (partition, bytes) in self.led_bytes.iter().chain(&fields) {
+            for (partition, bytes) in self.led_bytes.iter().chain(others) {
                 out.extend(partition.0.to_le_bytes());
                 out.extend(bytes.to_le_bytes());
             }
@@ -89,7 +95,7 @@ impl WorkerStats {
             led_bytes.push((PartitionId(r.u16()?), r.u64()?));
         }
         let expired_fields =
-            led_bytes.pop_if(|last| matches!(*last, (FIELDS, 1..))).map_or(0, |(_, count)| count);
+            led_bytes.pop_if(|last| matches!(*last, (EXPIRED_FIELDS, 1..))).map_or(0, |(_, count)| count);
         let events = KeyEvents { hits, misses, expired, expired_fields, evicted };
         Ok(Self { run, events, resident_bytes, replica_bytes, led_bytes })
     }

@@ -4,10 +4,10 @@
 use super::{Next, Upstream};
 use ringfort_session::data_stats::DataStats;
 use ringfort_session::link::LinkId;
-use ringfort_session::script_cache::IN_WORKER_STATS;
-use ringfort_session::transaction_stats::{self, PartitionStats};
+use ringfort_session::transaction_stats::PartitionStats;
+use ringfort_wire::internal::WorkerReport;
 use ringfort_wire::leads::{self, LeaderTerm, Leads};
-use ringfort_wire::worker_stats::{KeyEvents, WorkerStats};
+use ringfort_wire::worker_stats::KeyEvents;
 use std::collections::BTreeMap;
 
 /// The latest announcements of all nodes.
@@ -18,7 +18,7 @@ pub(super) struct Announcements {
     /// For each partition, its size in bytes as last reported by its leader.
     bytes: Vec<u64>,
     peak_bytes: u64,
-    worker_stats: BTreeMap<LinkId, WorkerStats>,
+    reports: BTreeMap<LinkId, WorkerReport>,
     /// The final counters of processes that have since restarted, so that the totals never decrease.
     past: KeyEvents,
 }
@@ -29,44 +29,48 @@ impl Announcements {
         for term in &mut self.terms {
             term.take_if(|(_, by)| *by == link);
         }
-        if let Some(stats) = self.worker_stats.get_mut(&link) {
-            (stats.resident_bytes, stats.replica_bytes) = (0, 0);
-            stats.led_bytes.retain(|(id, _)| !transaction_stats::IN_WORKER_STATS.contains(id));
+        if let Some(report) = self.reports.get_mut(&link) {
+            (report.stats.resident_bytes, report.stats.replica_bytes) = (0, 0);
+            (report.held_slots, report.waiting_writes, report.decisions) = (0, 0, 0);
         }
     }
 
     /// The totals for the cluster; `None` until a node has reported its stats.
     pub(super) fn figures(&self) -> Option<DataStats> {
         let mut events = self.past;
-        self.worker_stats.values().for_each(|stats| events.add(stats.events));
-        let sum =
-            |of: fn(&WorkerStats) -> u64| self.worker_stats.values().map(of).fold(0, u64::saturating_add);
-        (!self.worker_stats.is_empty()).then(|| DataStats {
+        self.reports.values().for_each(|report| events.add(report.stats.events));
+        (!self.reports.is_empty()).then(|| DataStats {
             events,
             partitions: self.bytes.len() as u64,
             used_bytes: self.used_bytes(),
             peak_bytes: self.peak_bytes,
-            resident_bytes: sum(|stats| stats.resident_bytes),
-            replica_bytes: sum(|stats| stats.replica_bytes),
+            resident_bytes: self.sum(|report| report.stats.resident_bytes),
+            replica_bytes: self.sum(|report| report.stats.replica_bytes),
         })
     }
 
     /// The logical bytes of all replicas on a node; 0 while its links are down.
     pub(super) fn replica_bytes(&self, node: usize) -> u64 {
-        let of_node = self.worker_stats.iter().filter(|(link, _)| link.node == node);
-        of_node.map(|(_, stats)| stats.replica_bytes).fold(0, u64::saturating_add)
+        let of_node = self.reports.iter().filter(|(link, _)| link.node == node);
+        of_node.map(|(_, report)| report.stats.replica_bytes).fold(0, u64::saturating_add)
     }
 
     pub(super) fn scripts(&self) -> [u64; 2] {
-        let told = || self.worker_stats.values().flat_map(|stats| &stats.led_bytes);
-        IN_WORKER_STATS.map(|id| told().filter(|told| told.0 == id).map(|told| told.1).max().unwrap_or(0))
+        let max = |of: fn(&WorkerReport) -> u64| self.reports.values().map(of).max().unwrap_or(0);
+        [max(|report| report.scripts), max(|report| report.script_bytes)]
     }
 
     /// The gauges of transactions, summed over the workers whose links are up.
     pub(super) fn transactions(&self) -> PartitionStats {
-        let told = || self.worker_stats.values().flat_map(|stats| &stats.led_bytes);
-        let sum = |id| told().filter(|told| told.0 == id).map(|told| told.1).fold(0, u64::saturating_add);
-        PartitionStats::of_gauges(transaction_stats::IN_WORKER_STATS.map(sum))
+        PartitionStats::of_gauges([
+            self.sum(|report| report.held_slots),
+            self.sum(|report| report.waiting_writes),
+            self.sum(|report| report.decisions),
+        ])
+    }
+
+    fn sum(&self, of: fn(&WorkerReport) -> u64) -> u64 {
+        self.reports.values().map(of).fold(0, u64::saturating_add)
     }
 
     fn used_bytes(&self) -> u64 {
@@ -116,24 +120,21 @@ impl Upstream {
     }
 
     /// Stores the stats that a worker has reported.
-    pub(crate) fn handle_worker_stats(&mut self, link: LinkId, mut stats: WorkerStats) {
+    pub(crate) fn handle_worker_report(&mut self, link: LinkId, mut report: WorkerReport) {
         let announcements = &mut self.announcements;
         announcements.bytes.resize(self.partitions.len(), 0);
-        for (partition, bytes) in core::mem::take(&mut stats.led_bytes) {
+        for (partition, bytes) in core::mem::take(&mut report.stats.led_bytes) {
             if let Some(known) = announcements.bytes.get_mut(usize::from(partition.0)) {
                 *known = bytes;
-            } else if IN_WORKER_STATS.contains(&partition)
-                || transaction_stats::IN_WORKER_STATS.contains(&partition)
-            {
-                stats.led_bytes.push((partition, bytes));
             }
         }
         announcements.peak_bytes = announcements.peak_bytes.max(announcements.used_bytes());
         // A different run id means that the node has restarted, and its counters have started again from zero.
-        let run = stats.run;
-        if let Some(ended) = announcements.worker_stats.insert(link, stats).filter(|before| before.run != run)
+        let run = report.stats.run;
+        if let Some(ended) =
+            announcements.reports.insert(link, report).filter(|before| before.stats.run != run)
         {
-            announcements.past.add(ended.events);
+            announcements.past.add(ended.stats.events);
         }
     }
 }

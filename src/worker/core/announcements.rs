@@ -11,8 +11,8 @@ use crate::log::Disk;
 use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
 use crate::worker::totals::Totals;
-use ringfort_session::script_cache::IN_WORKER_STATS;
-use ringfort_session::transaction_stats;
+use ringfort_session::transaction_stats::PartitionStats;
+use ringfort_wire::internal::WorkerReport;
 use ringfort_wire::leads::{self, LeaderTerm, Leads};
 use ringfort_wire::worker_stats::WorkerStats;
 
@@ -33,7 +33,7 @@ pub(super) struct Announcements {
     pub(super) is_due: bool,
     /// Proxy links that lack the latest announcement or worker stats.
     pub(super) stale_links: Vec<u64>,
-    stats: WorkerStats,
+    report: WorkerReport,
     /// The counters of replicas that have been removed.
     past: Totals,
     finisher_log: FinisherLog,
@@ -125,7 +125,7 @@ impl<D: Disk> WorkerCore<D> {
             if has_room {
                 link.replies.put_frames(|out| {
                     out.extend_from_slice(&self.announcements.frame);
-                    self.announcements.stats.encode(out);
+                    self.announcements.report.encode(out);
                 });
                 self.ports.touched_links.push(id);
             }
@@ -159,9 +159,7 @@ impl<D: Disk> WorkerCore<D> {
         self.announcements.finisher_log.follow(&totals.transactions, self.ticks * TICK_MS);
         let resident_bytes = self.shared.usage.lock().rss_bytes.next_multiple_of(RESIDENT_STEP_BYTES);
         let scripts = self.groups.iter().filter_map(|group| Some(group.script_status()?.kept)).max();
-        let scripts = IN_WORKER_STATS.into_iter().zip(scripts.unwrap_or_default());
-        let transactions = transaction_stats::IN_WORKER_STATS.into_iter().zip(totals.transactions.gauges());
-        led_bytes.extend(scripts.chain(transactions).filter(|entry| entry.1 != 0));
+        let [scripts, script_bytes] = scripts.unwrap_or_default();
         let stats = WorkerStats {
             run: self.shared.run_id as u64,
             events: totals.events,
@@ -169,8 +167,10 @@ impl<D: Disk> WorkerCore<D> {
             replica_bytes,
             led_bytes,
         };
-        if stats != self.announcements.stats {
-            self.announcements.stats = stats;
+        let PartitionStats { held_slots, waiting_writes, decisions, .. } = totals.transactions;
+        let report = WorkerReport { stats, scripts, script_bytes, held_slots, waiting_writes, decisions };
+        if report != self.announcements.report {
+            self.announcements.report = report;
             self.announcements.stale_links = self.ports.links.keys();
         }
     }

@@ -1,0 +1,100 @@
+//! All that a worker reports to proxies, including the numbers for which the released [`WorkerStats`] has no field.
+//!
+//! Each of those is encoded as the size of a partition that cannot exist, which an older proxy ignores. A zero is left out.
+
+use super::WorkerStats;
+use crate::WireError;
+use ringfort_ring::PartitionId;
+
+const HELD_SLOTS: PartitionId = PartitionId(65530);
+const WAITING_WRITES: PartitionId = PartitionId(65531);
+const DECISIONS: PartitionId = PartitionId(65532);
+const SCRIPTS: PartitionId = PartitionId(65533);
+const SCRIPT_BYTES: PartitionId = PartitionId(65534);
+pub(super) const EXPIRED_FIELDS: PartitionId = PartitionId(65535);
+
+/// A worker's statistics and gauges.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct WorkerReport {
+    /// The memory use and the counters of key events.
+    pub stats: WorkerStats,
+    /// Number of scripts in the worker's fullest partition.
+    pub scripts: u64,
+    /// Bytes of those scripts.
+    pub script_bytes: u64,
+    /// Slots that a transaction holds, in the partitions that the worker leads.
+    pub held_slots: u64,
+    /// Writes and holds that wait for those slots.
+    pub waiting_writes: u64,
+    /// Decisions of transactions that those partitions keep.
+    pub decisions: u64,
+}
+
+impl WorkerReport {
+    /// The value of the released constant `script_cache::IN_WORKER_STATS`.
+    pub const SCRIPT_IDS: [PartitionId; 2] = [SCRIPTS, SCRIPT_BYTES];
+    /// The value of the released constant `transaction_stats::IN_WORKER_STATS`.
+    pub const TRANSACTION_IDS: [PartitionId; 3] = [HELD_SLOTS, WAITING_WRITES, DECISIONS];
+
+    /// Appends the frame.
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let gauges = [
+            (SCRIPTS, self.scripts),
+            (SCRIPT_BYTES, self.script_bytes),
+            (HELD_SLOTS, self.held_slots),
+            (WAITING_WRITES, self.waiting_writes),
+            (DECISIONS, self.decisions),
+        ];
+        self.stats.encode_with(&gauges, out);
+    }
+
+    /// Reads the frame's body. The gauges of a later version remain among the partitions.
+    ///
+    /// # Errors
+    /// The body is malformed.
+    pub fn decode(body: &[u8]) -> Result<Self, WireError> {
+        let mut report = Self { stats: WorkerStats::decode(body)?, ..Self::default() };
+        report.stats.led_bytes.retain(|&(id, number)| {
+            match id {
+                SCRIPTS => report.scripts = number,
+                SCRIPT_BYTES => report.script_bytes = number,
+                HELD_SLOTS => report.held_slots = number,
+                WAITING_WRITES => report.waiting_writes = number,
+                DECISIONS => report.decisions = number,
+                _ => return true,
+            }
+            false
+        });
+        Ok(report)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::frame::FRAME_HEADER_BYTES;
+
+    #[test]
+    fn gauges_follow_the_partitions_unless_they_are_zero() {
+        let mut stats = WorkerStats { led_bytes: vec![(PartitionId(3), 9)], ..WorkerStats::default() };
+        stats.events.expired_fields = 6;
+        let idle = WorkerReport { stats: stats.clone(), ..WorkerReport::default() };
+        let busy = WorkerReport {
+            stats,
+            scripts: 1,
+            script_bytes: 2,
+            held_slots: 3,
+            waiting_writes: 4,
+            decisions: 5,
+        };
+        let all = [(3, 9), (65533, 1), (65534, 2), (65530, 3), (65531, 4), (65532, 5)]
+            .map(|(id, number)| (PartitionId(id), number));
+        for (report, entries) in [(idle, &all[..1]), (busy, &all[..])] {
+            let mut frame = Vec::new();
+            report.encode(&mut frame);
+            let body = &frame[FRAME_HEADER_BYTES..];
+            assert_eq!(WorkerStats::decode(body).unwrap().led_bytes, entries);
+            assert_eq!(WorkerReport::decode(body), Ok(report));
+        }
+    }
+}
