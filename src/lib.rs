@@ -8,6 +8,9 @@
 //! - [`worker`]: one thread that drives many groups.
 //! - [`node`]: the process that starts and connects the workers.
 //! - [`replication`]: the reader of a Redis primary's stream, for `ringfort import`.
+//!
+//! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
+//! offered to other programs, and may change in any release.
 
 pub mod cli;
 pub mod clock;

@@ -9,6 +9,9 @@
 //! - [`report`] renders the results of [`load`] or [`compare`] as one HTML file.
 //! - [`cli`] is the command line, and [`terminal`] escapes what it prints of a server.
 //! - [`reply`], [`encode`], [`conn`] and [`routes`] are a minimal Redis client, and [`tls`] encrypts it.
+//!
+//! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
+//! offered to other programs, and may change in any release.
 
 pub mod check;
 pub mod cli;

@@ -19,6 +19,9 @@
 //!
 //! The process: [`logging`], [`process`] (its use of memory and CPU), [`system`] (clocks and seeds), and [`faults`], which
 //! injects failures for tests.
+//!
+//! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
+//! offered to other programs, and may change in any release.
 
 mod compat;
 pub mod current_map;

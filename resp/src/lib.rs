@@ -11,6 +11,9 @@
 //! - [`lock`] parses the arguments of the commands on locks.
 //! - [`commands`] has the name, arity, flags and key positions of every command.
 //! - [`level`] defines the feature levels of a cluster.
+//!
+//! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
+//! offered to other programs, and may change in any release.
 
 pub mod commands;
 mod compat;

@@ -38,6 +38,9 @@
 //! - [`advertised`], [`protected_mode`]: the address that a proxy reports, and who is served without a password.
 //! - [`viewers`]: who may see the page.
 //! - [`functions`]: checking a library before FUNCTION LOAD stores it.
+//!
+//! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
+//! offered to other programs, and may change in any release.
 
 pub mod acknowledge;
 pub mod advertised;

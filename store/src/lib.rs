@@ -30,6 +30,9 @@
 //! | `guests` | commands whose keys lie in several stores |
 //! | `task` | commands that run over several turns, and the counting of work |
 //! | `number` | parsing and formatting of numbers exactly as in Redis |
+//!
+//! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
+//! offered to other programs, and may change in any release.
 
 mod apply;
 mod commands;

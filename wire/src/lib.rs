@@ -27,6 +27,9 @@
 //! - [`acl`]: users, their rules and their rights.
 //! - [`secret`]: the peer secret and its proofs.
 //! - [`settings`]: the table of the cluster's settings.
+//!
+//! Modules named `internal`, and other items that this documentation hides, serve Ringfort's own crates. They are not
+//! offered to other programs, and may change in any release.
 
 pub mod acl;
 pub mod backup;
