@@ -65,9 +65,82 @@ pub const DRAFT: u8 = 1;
 /// The newest level that will not change any more.
 pub const NEWEST_FINAL: u16 = if DRAFT == 0 { NEWEST } else { NEWEST - 1 };
 
-/// The level of each feature that is not released yet. These names are not offered to other programs.
+/// The level from which each feature exists, so that a branch can name its reason. These names are not offered to other programs.
 #[doc(hidden)]
 pub mod internal {
+    use super::BOUNDS;
+
+    /// A leader may acknowledge a write before its commit.
+    pub const ACCEPTANCE: u16 = BOUNDS;
+    /// The map records when a password was changed.
+    pub const ACCESS_CHANGES: u16 = BOUNDS;
+    /// Nodes have memory budgets, in place of an equal share for each partition.
+    pub const BUDGETS: u16 = BOUNDS;
+    /// Commands on bitmaps and streams, LCS and HSCAN have corrected limits and replies.
+    pub const COMMAND_CORRECTIONS: u16 = BOUNDS;
+    /// A connection can have its commands executed in the order in which it sent them.
+    pub const CONNECTION_ORDER: u16 = BOUNDS;
+    /// Transactions and scripts may use keys of several slots.
+    pub const DISTRIBUTED: u16 = BOUNDS;
+    /// The durability of a running cluster can change.
+    pub const DURABILITY_CHANGES: u16 = BOUNDS;
+    /// Links with a peer secret use TLS.
+    pub const ENCRYPTED_LINKS: u16 = BOUNDS;
+    /// Each watched key has a version of its own.
+    pub const EXACT_WATCH: u16 = BOUNDS;
+    /// A partition may have five replicas.
+    pub const FIVE_REPLICAS: u16 = BOUNDS;
+    /// Followers answer reads after a ReadIndex request.
+    pub const FOLLOWER_READS: u16 = BOUNDS;
+    /// An EXEC checks that its partition has the functions that it calls.
+    pub const FUNCTIONS_IN_EXEC: u16 = BOUNDS;
+    /// Databases can follow an import.
+    pub const IMPORTS: u16 = BOUNDS;
+    /// The report that a replica has left overrides a report of its arrival.
+    pub const LATE_ARRIVALS: u16 = BOUNDS;
+    /// The LOCK commands.
+    pub const LOCKS: u16 = BOUNDS;
+    /// Lua collects its garbage.
+    pub const LUA_COLLECTOR: u16 = BOUNDS;
+    /// MONITOR shows the commands of a script.
+    pub const MONITORED_SCRIPTS: u16 = BOUNDS;
+    /// The setting `client-output-buffer-limit`.
+    pub const OUTPUT_LIMITS: u16 = BOUNDS;
+    /// A node reports its activity to the status page.
+    pub const PAGE_REPORTS: u16 = BOUNDS;
+    /// RINGFORT SELECT.
+    pub const PARTITION_SELECT: u16 = BOUNDS;
+    /// Every PUBLISH goes through one partition.
+    pub const PUBLISH_PARTITION: u16 = BOUNDS;
+    /// RESTORE reads the encodings of all supported servers, which loading an RDB file needs.
+    pub const RDB_LOADING: u16 = BOUNDS;
+    /// The replies that a partition keeps are bounded in bytes.
+    pub const REPLY_BOUNDS: u16 = BOUNDS;
+    /// Cursors are short and never negative, and the work of one scan is bounded.
+    pub const SCAN_BOUNDS: u16 = BOUNDS;
+    /// Scripts are charged for the work that they do.
+    pub const SCRIPT_CHARGES: u16 = BOUNDS;
+    /// Lua's libraries, and the commands that a script calls, have corrected limits and replies.
+    pub const SCRIPT_CORRECTIONS: u16 = BOUNDS;
+    /// A partition evicts its least recently used scripts.
+    pub const SCRIPT_EVICTION: u16 = BOUNDS;
+    /// Scripts of one millisecond get distinct answers from TIME.
+    pub const SCRIPT_TIME: u16 = BOUNDS;
+    /// MODULE, and the subcommands of MEMORY that describe the server.
+    pub const SERVER_COMMANDS: u16 = BOUNDS;
+    /// Snapshots are written in ranges.
+    pub const SNAPSHOT_RANGES: u16 = BOUNDS;
+    /// DELEX, DIGEST, MSETEX and all conditions of SET.
+    pub const STRING_CONDITIONS: u16 = BOUNDS;
+    /// A script or an EXEC that meets a limit is undone.
+    pub const UNDO: u16 = BOUNDS;
+    /// Databases 16 to 31.
+    pub const UNSHARDED: u16 = BOUNDS;
+    /// Users and their rights.
+    pub const USERS: u16 = BOUNDS;
+    /// Nodes report overdue scripts, single requests and timings to proxies.
+    pub const WORK_REPORTS: u16 = BOUNDS;
+
     /// From this level on, RESTORE reads both widths of a listpack entry's trailing length.
     pub const LISTPACK_WIDTHS: u16 = 8;
 
@@ -82,7 +155,7 @@ pub mod internal {
 /// The number of databases at `level`. The unsharded databases, 16 to 31, come with [`BOUNDS`].
 #[inline]
 pub const fn databases(level: u16) -> u8 {
-    if level < BOUNDS { 16 } else { 32 }
+    if level < internal::UNSHARDED { 16 } else { 32 }
 }
 
 /// Returns this build's draft number for `level`, or 0 if the level is final.

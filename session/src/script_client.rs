@@ -162,8 +162,10 @@ impl ScriptClient {
             return Err(WRONG_ARITY);
         }
         // The table has the flags of Redis 7.0, which lets no script send a blocking pop or WAIT.
-        let is_wait =
-            || self.level >= level::BOUNDS && matches!(spec.command, Command::Wait | Command::WaitAof);
+        let is_wait = || {
+            self.level >= level::internal::SCRIPT_CORRECTIONS
+                && matches!(spec.command, Command::Wait | Command::WaitAof)
+        };
         if spec.is_noscript && !spec.is_blocking && !is_wait() {
             return Err(NOT_ALLOWED);
         }
@@ -206,7 +208,9 @@ impl ScriptClient {
                 carried::put(&mut self.published, command == Command::SPublish, channel, payload);
                 reply.integer(0);
             }
-            (Command::Wait | Command::WaitAof, [counts @ .., timeout]) if self.level >= level::BOUNDS => {
+            (Command::Wait | Command::WaitAof, [counts @ .., timeout])
+                if self.level >= level::internal::SCRIPT_CORRECTIONS =>
+            {
                 answer_wait(counts, timeout, reply)?;
             }
             (Command::Cluster, [what, key]) if what.eq_ignore_ascii_case(b"keyslot") => {
@@ -248,7 +252,8 @@ impl ScriptClient {
 /// The limits of a run, in the units of the engine, given the settings `script-units` and `script-bytes`.
 #[inline]
 pub fn limits(level: u16, units: u64, bytes: u64) -> Limits {
-    let units = if level >= level::BOUNDS { units.saturating_mul(STEPS_PER_UNIT) } else { units };
+    let units =
+        if level >= level::internal::SCRIPT_CHARGES { units.saturating_mul(STEPS_PER_UNIT) } else { units };
     Limits { units, bytes: bytes.clamp(64 << 10, 1 << 30) as usize }
 }
 

@@ -185,7 +185,7 @@ impl MetaMachine {
                 ACCESS_SETTINGS.iter().any(|name| settings.get(*name) != map.settings.get(*name));
             map.settings = settings;
             map.epoch += 1;
-            if changes_access && map.feature_level >= level::BOUNDS {
+            if changes_access && map.feature_level >= level::internal::ACCESS_CHANGES {
                 map.record_access_change(log_time_ms);
             }
         }

@@ -75,7 +75,8 @@ pub(super) fn restart_if_reported(
 ///
 /// During a membership change the voters may still be the old ones: two suspects of three stop a group that is to have five.
 pub(crate) fn lacks_majority(group: &MapGroup, feature_level: u16) -> bool {
-    group.lacks_majority() || feature_level >= level::BOUNDS && old_voters_lack_majority(group)
+    group.lacks_majority()
+        || feature_level >= level::internal::FIVE_REPLICAS && old_voters_lack_majority(group)
 }
 
 fn old_voters_lack_majority(group: &MapGroup) -> bool {

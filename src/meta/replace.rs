@@ -124,7 +124,7 @@ pub fn left(map: &mut ClusterMap, gone: &[(u16, Vec<u64>)]) {
         // A stopped group keeps all its logs until it restarts.
         let Some(group) = group.filter(|group| !is_stopped(group)) else { continue };
         // A report of arrival carries no epoch, so it may be older than the replica's removal. This report is final.
-        if level::BOUNDS <= map.feature_level {
+        if level::internal::LATE_ARRIVALS <= map.feature_level {
             let is_proven = |id: &u64| replicas.contains(id) && !group.is_unproven(*id);
             let wrongly_proven: Vec<u64> =
                 group.seats.iter().map(|seat| seat.replica).filter(is_proven).collect();

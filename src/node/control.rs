@@ -472,7 +472,7 @@ impl Control {
                 Step::Form(mut map) => {
                     if let Some(password) = self.config.load_password()? {
                         anyhow::ensure!(
-                            level >= level::BOUNDS,
+                            level >= level::internal::USERS,
                             "password_file needs this version on every node"
                         );
                         map.set_first_password(password.as_bytes());

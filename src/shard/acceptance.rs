@@ -132,7 +132,7 @@ impl Group {
             return;
         };
         let accepted = AcceptedEntry { index: proposed.index, batch: proposed.batch };
-        let may_accept = is_covered && entry.feature_level >= level::BOUNDS;
+        let may_accept = is_covered && entry.feature_level >= level::internal::ACCEPTANCE;
         let mut forecast = acceptance.forecast.of_entry(machine, applied, proposed.index, growth);
         for (op, origin) in entry.ops().flatten().zip(&mut proposed.origins) {
             // The forecast must see every operation, also while nothing may be accepted.

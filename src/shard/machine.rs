@@ -97,7 +97,7 @@ pub struct PartitionMachine {
     /// needs to hold this.
     full_node: String,
     /// The size up to which the leader has reserved room for scripts and transactions, in logical bytes. 0 if they may
-    /// use the whole quota and the overdraft, and always below [`level::BOUNDS`].
+    /// use the whole quota and the overdraft, and always below [`level::internal::BUDGETS`].
     reserved_bytes: u64,
     /// The partition's logical bytes when the store's undo log was last opened.
     bytes_before_run: u64,
@@ -390,7 +390,7 @@ impl PartitionMachine {
                     // The position in the log is unique, and the same on every replica.
                     let id = index << 16 | position as u64;
                     // Snapshots of older levels cannot store a session's bound.
-                    let bound = if level::BOUNDS <= self.level { op.body } else { &[] };
+                    let bound = if level::internal::REPLY_BOUNDS <= self.level { op.body } else { &[] };
                     self.sessions.open(id, bound, self.idle_clock_ms());
                     answers.answer(position, Status::Opened(id));
                 }
@@ -409,7 +409,8 @@ impl PartitionMachine {
                 OpKind::Limit => {
                     if let Some((limit, node)) = decode_limit(&op, entry.feature_level) {
                         self.store.set_limit(limit);
-                        self.reserved_bytes = if level::BOUNDS <= entry.feature_level { op.acked } else { 0 };
+                        self.reserved_bytes =
+                            if level::internal::BUDGETS <= entry.feature_level { op.acked } else { 0 };
                         node.clone_into(&mut self.full_node);
                     }
                 }
@@ -453,7 +454,7 @@ impl PartitionMachine {
         Ok(())
     }
 
-    /// The database of an `Expire` or `Evict`. Below [`level::BOUNDS`] its fifth bit means nothing.
+    /// The database of an `Expire` or `Evict`. Below [`level::internal::UNSHARDED`] its fifth bit means nothing.
     fn database_of(&self, op: &Op<'_>) -> u8 {
         op.database % level::databases(self.level)
     }
@@ -487,7 +488,9 @@ impl PartitionMachine {
             Some(Seq::Gap { last }) => return Outcome::Refused(Status::Gap(last)),
             // The proxy distinguishes this from a real gap by its seq being `last + 1`. A skip adds no bytes, so it
             // always passes.
-            Some(Seq::Full { last }) if level::BOUNDS <= self.level && op.kind != OpKind::Skip => {
+            Some(Seq::Full { last })
+                if level::internal::REPLY_BOUNDS <= self.level && op.kind != OpKind::Skip =>
+            {
                 return Outcome::Refused(Status::Gap(last));
             }
             Some(Seq::Repeated(Some(kept))) => {
@@ -630,7 +633,7 @@ impl PartitionMachine {
                 }
             }
             // A step has fields in place of arguments.
-            _ if level::BOUNDS <= self.level && step_of(op.body).is_some() => {
+            _ if level::internal::DISTRIBUTED <= self.level && step_of(op.body).is_some() => {
                 return self.apply_step(op, op_context, reply);
             }
             _ => ReplyWriter::new(reply, Protocol::Resp2).error(MALFORMED),

@@ -492,13 +492,15 @@ impl PortTable {
         for link in self.links.keys() {
             let Some(state) = self.links.get_mut(link) else { continue };
             let working = match overdue {
-                Some(overdue) if level::BOUNDS <= state.level => Working::Overdue(partition, overdue),
+                Some(overdue) if level::internal::WORK_REPORTS <= state.level => {
+                    Working::Overdue(partition, overdue)
+                }
                 _ => Working::Partition(partition),
             };
             // Report even to a link without requests: a lane that is between two attempts has none here, but its
             // deadlines must be extended too.
-            let is_wanted =
-                level::BOUNDS <= state.level || state.unanswered != 0 && level::LISTS <= state.level;
+            let is_wanted = level::internal::WORK_REPORTS <= state.level
+                || state.unanswered != 0 && level::LISTS <= state.level;
             if is_wanted && state.replies.put_working(working, &self.limits) {
                 self.touched_links.push(link);
             }
@@ -512,7 +514,8 @@ impl PortTable {
 
     /// Sends a report about one request, unless the link is congested. The request's reply follows in any case.
     pub(super) fn report(&mut self, link: u64, working: Working) {
-        if let Some(state) = self.links.get_mut(link).filter(|state| level::BOUNDS <= state.level)
+        if let Some(state) =
+            self.links.get_mut(link).filter(|state| level::internal::WORK_REPORTS <= state.level)
             && state.replies.put_working(working, &self.limits)
         {
             self.touched_links.push(link);
@@ -522,7 +525,9 @@ impl PortTable {
     /// Reports to the proxies which of their requests only wait for other replies to be sent.
     pub(super) fn report_sending(&mut self) {
         for link in self.links.keys() {
-            let Some(state) = self.links.get_mut(link).filter(|state| level::BOUNDS <= state.level) else {
+            let Some(state) =
+                self.links.get_mut(link).filter(|state| level::internal::WORK_REPORTS <= state.level)
+            else {
                 continue;
             };
             for working in state.replies.delayed() {

@@ -77,7 +77,7 @@ pub(crate) const VERSION_OF_RANGES: u8 = 3;
 pub(crate) fn version(level: u16) -> u8 {
     match level {
         ..level::COLLECTIONS => 1,
-        level::COLLECTIONS..level::BOUNDS => 2,
+        level::COLLECTIONS..level::internal::SNAPSHOT_RANGES => 2,
         _ => VERSION_OF_RANGES,
     }
 }

@@ -242,7 +242,7 @@ impl Change {
             | Self::Request(_)
             | Self::Acknowledge(_)
             | Self::Promote(_)
-            | Self::Forget(_) => level::BOUNDS,
+            | Self::Forget(_) => level::internal::IMPORTS,
             Self::Claim { .. }
             | Self::Probe(..)
             | Self::Answer(..)

@@ -53,7 +53,9 @@ impl Engine {
                 Phase::Running => self.run(),
                 // A command that takes the run over its budget ends the run before the reply has any effect, because
                 // another replica may have stopped inside that command.
-                Phase::Reading if self.balance() < 0 && self.level() >= level::BOUNDS => Ok(()),
+                Phase::Reading if self.balance() < 0 && self.level() >= level::internal::SCRIPT_CHARGES => {
+                    Ok(())
+                }
                 Phase::Reading => self.read(),
                 Phase::Writing => {
                     self.write();
@@ -138,8 +140,10 @@ impl Engine {
         };
         if let Some((_, Request::Permission)) = core.waiting {
             let has_wrong_arity = || match command {
-                [name, arguments @ ..] if core.heap.level >= level::BOUNDS => commands::lookup(name)
-                    .is_some_and(|spec| spec.validate(arguments.iter().copied()).is_err()),
+                [name, arguments @ ..] if core.heap.level >= level::internal::SCRIPT_CORRECTIONS => {
+                    commands::lookup(name)
+                        .is_some_and(|spec| spec.validate(arguments.iter().copied()).is_err())
+                }
                 _ => false,
             };
             self.reply.extend_from_slice(match host.may_call(command) {

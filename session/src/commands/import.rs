@@ -20,7 +20,7 @@ const LEVEL_TOO_LOW: &str = "ERR a live import needs feature level 7: run `ringf
 pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
     let refuse = |error: &str| Dispatch::Error(Some(spec), error.to_owned());
     let Some(map) = host.map() else { return refuse(NO_MAP) };
-    if map.feature_level < level::BOUNDS {
+    if map.feature_level < level::internal::IMPORTS {
         return refuse(LEVEL_TOO_LOW);
     }
     let numbers: Option<Vec<u32>> = args.iter().skip(3).map(|arg| parse_i64(arg)?.try_into().ok()).collect();

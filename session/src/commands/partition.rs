@@ -19,7 +19,7 @@ use ringfort_wire::level;
 /// Parses the database and the partition. The error is the text of the error reply.
 pub(crate) fn parse(args: Args<'_>, host: &dyn Host) -> Result<(u8, PartitionId), String> {
     let map = host.map().ok_or(NO_MAP)?;
-    if map.feature_level < level::BOUNDS {
+    if map.feature_level < level::internal::PARTITION_SELECT {
         return Err(
             "ERR the feature level of the cluster has no RINGFORT SELECT; run `ringfort upgrade`".to_owned()
         );

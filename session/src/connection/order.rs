@@ -99,7 +99,7 @@ impl Connection {
             None
         } else if !is("connection") {
             return Err("ERR syntax error".to_owned());
-        } else if host.map().is_some_and(|map| map.feature_level < level::BOUNDS) {
+        } else if host.map().is_some_and(|map| map.feature_level < level::internal::CONNECTION_ORDER) {
             // Below this level, the messages of different channels go through different partitions.
             return Err(
                 "ERR the feature level of the cluster has only the order `key`; run `ringfort upgrade`"

@@ -10,7 +10,8 @@ use ringfort_wire::level;
 
 /// Whether the host can execute a transaction over several slots.
 pub(crate) fn can_distribute(host: &dyn Host) -> bool {
-    host.my_node().is_none() && host.map().is_some_and(|map| map.feature_level >= level::BOUNDS)
+    host.my_node().is_none()
+        && host.map().is_some_and(|map| map.feature_level >= level::internal::DISTRIBUTED)
 }
 
 /// Whether a blocking command needs its keys together, so that the hub cannot claim them one by one.

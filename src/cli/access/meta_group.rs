@@ -84,7 +84,7 @@ impl MetaGroup {
 
     async fn map_at(&self, address: &str) -> anyhow::Result<ClusterMap> {
         // A cluster whose links may still be plain has no users.
-        let prober = self.prober(level::BOUNDS);
+        let prober = self.prober(level::internal::ENCRYPTED_LINKS);
         let (mut link, _) = prober.connect(address).await?;
         prober.map(&mut link).await?.context("it has no map yet")
     }

@@ -139,7 +139,7 @@ fn libraries(cluster: &Cluster) -> anyhow::Result<Vec<Vec<u8>>> {
 
 /// Fetches the users as an ACL file. `None` if the cluster has none yet, or this user may not list them.
 fn acl_file(cluster: &Cluster, progress: &Progress) -> anyhow::Result<Option<String>> {
-    if cluster.map.feature_level < level::BOUNDS {
+    if cluster.map.feature_level < level::internal::USERS {
         return Ok(None);
     }
     match cluster.ask_any(&["ACL", "LIST"]) {

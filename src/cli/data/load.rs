@@ -193,10 +193,10 @@ impl<'a> Loader<'a> {
     ) -> anyhow::Result<Self> {
         let status = fetch_status(target)?;
         anyhow::ensure!(
-            status.feature_level >= level::BOUNDS,
+            status.feature_level >= level::internal::RDB_LOADING,
             "the cluster is at feature level {}, and loading needs {}: run `ringfort upgrade`",
             status.feature_level,
-            level::BOUNDS
+            level::internal::RDB_LOADING
         );
         let leaders = Arc::new(Leaders::new(&status, greeting)?);
         Ok(Self { options, progress, expired, target, leaders, announced: OnceLock::new() })

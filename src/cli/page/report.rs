@@ -124,7 +124,7 @@ async fn ask(map: &ClusterMap, process: &dyn Process, node: &NodeId) -> anyhow::
     let plain = |error: std::io::Error| anyhow::anyhow!(crate::config::reason(&error));
     let link = process.directory().connect_within(TIMEOUT, map, node, &hello, process.secret());
     let (mut stream, ack) = link.await.map_err(plain)?;
-    anyhow::ensure!(ack.feature_level >= level::BOUNDS, TooOld(node.clone()));
+    anyhow::ensure!(ack.feature_level >= level::internal::PAGE_REPORTS, TooOld(node.clone()));
     let mut bytes = Vec::new();
     put_frame(&mut bytes, FrameKind::PageReport, |_| ());
     stream.write_all(&bytes).await.map_err(plain)?;

@@ -35,7 +35,7 @@ pub(super) fn identity(map: &ClusterMap, wanted: &Wanted) -> Vec<Refusal> {
             format!("partitions is {is}, the cluster has {was}: the number never changes"),
         );
     }
-    if map.wants_fsync() != wanted.fsync && map.feature_level < level::BOUNDS {
+    if map.wants_fsync() != wanted.fsync && map.feature_level < level::internal::DURABILITY_CHANGES {
         let [is, was] = [wanted.fsync, map.fsync].map(|fsync| Durability::of(fsync).as_str());
         refuse(
             Place::Cluster("durability"),
@@ -45,7 +45,7 @@ pub(super) fn identity(map: &ClusterMap, wanted: &Wanted) -> Vec<Refusal> {
         );
     }
     // Before that level, a group that grows to five could restart without the voters that have its newest entries.
-    if wanted.replicas > map.replicas.max(3) && map.feature_level < level::BOUNDS {
+    if wanted.replicas > map.replicas.max(3) && map.feature_level < level::internal::FIVE_REPLICAS {
         let text = format!("replicas is {}: run `ringfort upgrade --finish` first", wanted.replicas);
         refuse(Place::Cluster("replicas"), text);
     }

@@ -101,7 +101,9 @@ impl EntryForecast<'_> {
         match op.kind {
             OpKind::Command | OpKind::Skip => return self.follow_write(op),
             OpKind::OpenSession => self.forecast.unsure_until = self.index,
-            OpKind::Limit => self.forecast.limit = decode_limit(op, level::BOUNDS).map(|(limit, _)| limit),
+            OpKind::Limit => {
+                self.forecast.limit = decode_limit(op, level::internal::BUDGETS).map(|(limit, _)| limit)
+            }
             OpKind::Expire | OpKind::Evict | OpKind::Track => {}
         }
         false

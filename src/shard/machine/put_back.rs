@@ -18,7 +18,9 @@ impl PartitionMachine {
             [b"lpush", _, _, ..] => Command::LPush,
             [b"rpush", _, _, ..] => Command::RPush,
             [b"zadd", _, _, _, ..] => Command::ZAdd,
-            [b"lock.release", _, _, lock::UNDELIVERED] if self.level >= level::BOUNDS => Command::LockRelease,
+            [b"lock.release", _, _, lock::UNDELIVERED] if self.level >= level::internal::LOCKS => {
+                Command::LockRelease
+            }
             _ => {
                 reply.error(MALFORMED);
                 return None;

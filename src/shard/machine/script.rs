@@ -84,9 +84,9 @@ struct State {
     /// Running hash of the units and bytes of all logged runs. It exposes replicas that executed differently even if
     /// their keys agree.
     trace: u64,
-    /// Logged scripts that have a reduced budget; empty below [`level::BOUNDS`].
+    /// Logged scripts that have a reduced budget; empty below [`level::internal::SCRIPT_CHARGES`].
     exhausted: Exhausted,
-    /// The last answer of TIME to a logged script, in microseconds since 1970; 0 below [`level::BOUNDS`].
+    /// The last answer of TIME to a logged script, in microseconds since 1970; 0 below [`level::internal::SCRIPT_TIME`].
     time_us: u64,
     /// Not replicated: read-only scripts that have a reduced budget on this replica.
     exhausted_reads: Exhausted,
@@ -150,7 +150,7 @@ impl ScriptContext {
             return Ok(());
         };
         // A read may arrive before the partition has applied an entry of the level that brought its database.
-        (self.slot, self.level) = (Some(slot.0), self.level.max(level::BOUNDS));
+        (self.slot, self.level) = (Some(slot.0), self.level.max(level::internal::UNSHARDED));
         (store.first_slot()..=store.last_slot()).contains(&slot.0).then_some(()).ok_or(MISPLACED)
     }
 }
@@ -188,7 +188,7 @@ pub(super) enum Begun {
 pub(super) struct Ended {
     /// What the run costs its transaction, in the units of the engine.
     pub(super) units: u64,
-    /// Set if a limit has ended the run, whose writes must then be undone. Never set below [`level::BOUNDS`].
+    /// Set if a limit has ended the run, whose writes must then be undone. Never set below [`level::internal::UNDO`].
     pub(super) abort: Option<Box<Abort>>,
     /// What the script has done, if it has started in a dry run.
     pub(super) effects: Option<Box<Effects>>,
@@ -539,7 +539,9 @@ impl Scripts {
     ) -> Begun {
         let mut run = match self.start(keyspace, script_context, invocation, reply.protocol()) {
             Ok(run) => run,
-            Err(StartError { error, limit: Some(limit), units }) if script_context.level >= level::BOUNDS => {
+            Err(StartError { error, limit: Some(limit), units })
+                if script_context.level >= level::internal::UNDO =>
+            {
                 return Begun::Ended(Ended { units, abort: Some(Abort::new(limit, &error)), effects: None });
             }
             Err(StartError { error, units, .. }) => {
@@ -565,7 +567,7 @@ impl Scripts {
         script_context.confine(invocation.database, keys, keyspace.store())?;
         // Below this level a run cannot be undone. An unsharded database is in no distributed transaction.
         script_context.may_roam = invocation.may_roam
-            && script_context.level >= level::BOUNDS
+            && script_context.level >= level::internal::UNDO
             && unsharded_slot(invocation.database).is_none();
         if let FirstSlot::Named(slot) = &mut script_context.first_slot {
             *slot = named_slot(invocation.args[1]).map(|slot| slot.0);
@@ -582,7 +584,7 @@ impl Scripts {
             Input { keys, arguments, seed: script_context.seed, is_resp3: protocol == Protocol::Resp3 };
         let Started { mut engine, flags, grant } =
             state.start(invocation, script, &input, keyspace, &script_context)?;
-        if script_context.level >= level::BOUNDS {
+        if script_context.level >= level::internal::SCRIPT_CHARGES {
             engine.set_turn_units(STEPS_PER_UNIT as u8);
         }
         let has = |flag| flags.is_some_and(|flags| flags.has(flag));
@@ -599,7 +601,8 @@ impl Scripts {
         let may_write = !is_read && !is_ro && !has(Flags::NO_WRITES);
         // Scripts of one millisecond get distinct times, because rate limiters name their requests by them.
         let last_us = state.time_us.max(script_context.dry_time_us.unwrap_or(0));
-        let earliest_us = if script_context.level >= level::BOUNDS { last_us.saturating_add(1) } else { 0 };
+        let earliest_us =
+            if script_context.level >= level::internal::SCRIPT_TIME { last_us.saturating_add(1) } else { 0 };
         let time_us = script_context.now_ms.saturating_mul(1000).max(earliest_us);
         let mut client = ScriptClient::new(script_context.level, invocation.database, time_us, may_write);
         if let Some(rights) = invocation.rights {

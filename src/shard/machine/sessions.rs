@@ -1,7 +1,7 @@
 //! The sessions of a partition, and the replies that it keeps for them (RIFL, Lee et al. 2015).
 //!
 //! A reply is kept until its proxy acknowledges it, so that a resent write is answered without being executed again.
-//! Every replica keeps these replies, and a single one may be 48 MiB. From [`level::BOUNDS`] on they are bounded in
+//! Every replica keeps these replies, and a single one may be 48 MiB. From [`level::internal::REPLY_BOUNDS`] on they are bounded in
 //! bytes:
 //!
 //! - A session whose unacknowledged replies reach its bound is *full*. Its next write is not executed until the proxy
@@ -121,7 +121,7 @@ impl KeptReply {
     }
 
     /// Encodes a tag and its payload: 0 is OK; 1 is skipped; 2 has a length (4) and the bytes; 3, from
-    /// [`level::BOUNDS`] on, has a length (4) and a hash (8); 4, from that level on, is waiting.
+    /// [`level::internal::REPLY_BOUNDS`] on, has a length (4) and a hash (8); 4, from that level on, is waiting.
     fn encode(&self, is_hashed: bool, out: &mut Vec<u8>) {
         match self {
             Self::Ok => out.push(0),
@@ -144,8 +144,10 @@ impl KeptReply {
             0 => Ok(Self::Ok),
             1 => Ok(Self::Skipped),
             2 => Ok(Self::Bytes(r.bytes()?.into())),
-            3 if level::BOUNDS <= level => Ok(Self::Dropped { len: r.u32()?, hash: r.u64()? }),
-            4 if level::BOUNDS <= level => Ok(Self::Waiting),
+            3 if level::internal::REPLY_BOUNDS <= level => {
+                Ok(Self::Dropped { len: r.u32()?, hash: r.u64()? })
+            }
+            4 if level::internal::DISTRIBUTED <= level => Ok(Self::Waiting),
             _ => Err(r.malformed()),
         }
     }
@@ -275,7 +277,7 @@ impl Sessions {
     #[cold]
     pub(super) fn drop_replies(&mut self, bytes_max: usize, spared: u64, level: u16) {
         // Snapshots and digests of older levels cannot represent a dropped reply.
-        if level < level::BOUNDS {
+        if level < level::internal::REPLY_BOUNDS {
             return;
         }
         let mut sessions: Vec<_> =
@@ -345,7 +347,7 @@ impl Sessions {
         })
     }
 
-    /// Appends the count (4) and each session: id, last, used (8 each), from [`level::BOUNDS`] on its bound (4) and
+    /// Appends the count (4) and each session: id, last, used (8 each), from [`level::internal::REPLY_BOUNDS`] on its bound (4) and
     /// `late_until` (8), the count of
     /// its replies (4), and [each reply](KeptReply::encode).
     pub(super) fn encode(&self, level: u16, purpose: Purpose, out: &mut Vec<u8>) {
@@ -354,12 +356,12 @@ impl Sessions {
             for n in [*id, session.last, session.used_ms] {
                 out.extend_from_slice(&n.to_le_bytes());
             }
-            if level::BOUNDS <= level {
+            if level::internal::REPLY_BOUNDS <= level {
                 out.extend_from_slice(&session.bytes_max.to_le_bytes());
                 out.extend_from_slice(&session.late_until.to_le_bytes());
             }
             out.extend_from_slice(&(session.replies.len() as u32).to_le_bytes());
-            let is_hashed = level::BOUNDS <= level && purpose == Purpose::Digest;
+            let is_hashed = level::internal::REPLY_BOUNDS <= level && purpose == Purpose::Digest;
             session.replies.iter().for_each(|reply| reply.encode(is_hashed, out));
         }
     }
@@ -368,8 +370,11 @@ impl Sessions {
         let mut by_id = BTreeMap::new();
         for _ in 0..r.u32()? {
             let (id, last, used_ms) = (r.u64()?, r.u64()?, r.u64()?);
-            let (bytes_max, late_until) =
-                if level::BOUNDS <= level { (r.u32()?, r.u64()?) } else { (SESSION_BYTES, 0) };
+            let (bytes_max, late_until) = if level::internal::REPLY_BOUNDS <= level {
+                (r.u32()?, r.u64()?)
+            } else {
+                (SESSION_BYTES, 0)
+            };
             let mut replies = VecDeque::new();
             for _ in 0..r.u32()? {
                 replies.push_back(KeptReply::decode(r, level)?);

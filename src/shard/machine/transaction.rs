@@ -153,7 +153,7 @@ impl PartitionMachine {
                     return Err(Store::READ_ONLY);
                 }
                 true if command.is_function_call()
-                    && self.level >= level::BOUNDS
+                    && self.level >= level::internal::FUNCTIONS_IN_EXEC
                     && self.lacks_functions(&body) =>
                 {
                     return Err(OUTDATED);
@@ -227,7 +227,7 @@ pub(super) fn apply_one(
     steps: usize,
     reply: &mut ReplyWriter<'_>,
 ) -> Option<Task> {
-    // From `level::BOUNDS` on this is never true, because the command that passes the limit aborts the transaction.
+    // From `level::internal::UNDO` on this is never true, because the command that passes the limit aborts the transaction.
     let is_overdrawn = bytes_max < store.logical_bytes();
     if !is_overdrawn && !store.is_importing() && apply_fast_set(store, location, context, command) {
         reply.ok();

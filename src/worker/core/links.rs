@@ -137,7 +137,10 @@ impl<D: Disk> WorkerCore<D> {
     /// one.
     fn open_session(&mut self, id: GroupId, submission: Submission<'_>) {
         let bound = u32::try_from(self.options.limits.reply_room_bytes / 4).unwrap_or(u32::MAX).to_le_bytes();
-        let has_bounds = self.view.map().is_some_and(|map| ringfort_wire::level::BOUNDS <= map.feature_level);
+        let has_bounds = self
+            .view
+            .map()
+            .is_some_and(|map| ringfort_wire::level::internal::REPLY_BOUNDS <= map.feature_level);
         let body = if has_bounds { &bound[..] } else { &[] };
         self.submit_write(id, OpKind::OpenSession, Submission { body, ..submission });
     }
@@ -308,7 +311,7 @@ pub(super) fn level_of(body: &[u8]) -> u16 {
     match body.database() {
         0 => level,
         1..16 => level.max(ringfort_wire::level::TRANSACTIONS),
-        _ => level.max(ringfort_wire::level::BOUNDS),
+        _ => level.max(ringfort_wire::level::internal::UNSHARDED),
     }
 }
 

@@ -39,7 +39,7 @@ impl<D: Disk> WorkerCore<D> {
     fn check_level(&self, write: MetaChange) -> Result<MetaChange, String> {
         let leads = self.groups.get(GroupId::META.0).is_some_and(|group| group.raft().is_leader());
         let is_durability = matches!(&write, MetaChange::Durability(_));
-        if leads && is_durability && self.shared.level() < level::BOUNDS {
+        if leads && is_durability && self.shared.level() < level::internal::DURABILITY_CHANGES {
             return Err("ERR run `ringfort upgrade --finish` before you change the durability".to_owned());
         }
         let (&MetaChange::Level(level), Some(map)) = (&write, &self.ports.map) else { return Ok(write) };

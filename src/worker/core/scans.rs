@@ -29,12 +29,13 @@ pub(super) fn start(command: &ClientCommand<'_>, view: &View) -> Option<(Scan, S
     Some(Scan::start(command, view.map()?, |partition| view.leads(partition)))
 }
 
-/// Makes a leader with keys log an entry without effect if its log has not reached [`level::BOUNDS`], which the map has.
+/// Makes a leader with keys log an entry without effect if its log has not reached [`level::internal::SCAN_BOUNDS`], which the map has.
 ///
 /// The format of a partition's cursors follows the level of its log, and only an entry raises that level. A partition
 /// that nobody writes to would otherwise keep its long cursors.
 pub(super) fn follow_level(group: &mut Group, map_level: u16, ports: &mut PortTable) {
-    let is_behind = group.machine().level() < level::BOUNDS && level::BOUNDS <= map_level;
+    let is_behind =
+        group.machine().level() < level::internal::SCAN_BOUNDS && level::internal::SCAN_BOUNDS <= map_level;
     if is_behind && group.takes_writes() && group.store().is_some_and(|store| store.logical_bytes() != 0) {
         let nothing = Submission {
             origin: Origin::None,

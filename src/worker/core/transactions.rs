@@ -39,7 +39,7 @@ impl<D: Disk> WorkerCore<D> {
             return Ok(());
         }
         let Step::Try { exec, .. } = step else { return Err(WireError::Malformed("step of a transaction")) };
-        if self.view.map().is_none_or(|map| map.feature_level < level::BOUNDS) {
+        if self.view.map().is_none_or(|map| map.feature_level < level::internal::DISTRIBUTED) {
             self.ports.reply(origin, Status::Refused(LEVEL_TOO_LOW));
         } else if let Some(is_after_queued) = self.provide_functions(id, origin, exec) {
             match self.groups.get_mut(id.0) {

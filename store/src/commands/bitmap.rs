@@ -7,7 +7,7 @@ use core::ops::Range;
 
 use ringfort_resp::{ReplyWriter, level};
 
-use super::{Done, has_level_bounds, is_option, list::parse, string::check_value_len};
+use super::{Done, has_corrections, is_option, list::parse, string::check_value_len};
 use crate::{
     Store, VALUE_BYTES_MAX,
     error::CommandError,
@@ -50,17 +50,17 @@ pub(crate) enum BitError {
 enum Offsets {
     /// The offsets that Redis accepts. A write beyond the largest value is refused for the length that it would need.
     OfRedis,
-    /// Only offsets within the largest value, as below [`level::BOUNDS`].
+    /// Only offsets within the largest value, as below [`level::internal::COMMAND_CORRECTIONS`].
     OfLargestValue,
 }
 
 impl Offsets {
     fn of_write(store: &Store) -> Self {
-        if store.level >= level::BOUNDS { Self::OfRedis } else { Self::OfLargestValue }
+        if store.level >= level::internal::COMMAND_CORRECTIONS { Self::OfRedis } else { Self::OfLargestValue }
     }
 
     fn of_read(reader: &Reader<'_>) -> Self {
-        if has_level_bounds(reader) { Self::OfRedis } else { Self::OfLargestValue }
+        if has_corrections(reader) { Self::OfRedis } else { Self::OfLargestValue }
     }
 
     /// Parses an offset that is given in units of `unit` bits, and returns it in bits.
@@ -116,7 +116,7 @@ pub(super) fn getbit(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
 pub(super) fn bitcount(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, range @ ..] = args else { return Err(CommandError::Arity("bitcount")) };
     // Since Redis 7.4 the range is validated first, and so for a missing key too.
-    if has_level_bounds(reader) {
+    if has_corrections(reader) {
         check_counted_range(range)?;
     }
     let bits = match (reader.get(key)?.map(Record::string).transpose()?, range) {
@@ -147,7 +147,7 @@ pub(super) fn bitpos(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
     let wanted = as_bit(parse(bit)?).ok_or(BitError::BitToFind)?;
     let search = parse_searched_range(range);
     // Since Redis 7.4 the range is validated first, and so for a missing key too.
-    if has_level_bounds(reader) {
+    if has_corrections(reader) {
         search.clone()?;
     }
     let (bits, has_zeroes_behind) = match reader.get(key)?.map(Record::string).transpose()? {

@@ -62,10 +62,10 @@ pub(crate) fn is_use(command: Command) -> bool {
     )
 }
 
-/// Whether a read is answered as from [`level::BOUNDS`] on. A read outside the log always is: its reply is not replicated,
+/// Whether a read is answered as from [`level::internal::COMMAND_CORRECTIONS`] on. A read outside the log always is: its reply is not replicated,
 /// and a partition learns the cluster's level only with its next entry.
-fn has_level_bounds(reader: &Reader<'_>) -> bool {
-    !reader.is_logged() || reader.store().level >= level::BOUNDS
+fn has_corrections(reader: &Reader<'_>) -> bool {
+    !reader.is_logged() || reader.store().level >= level::internal::COMMAND_CORRECTIONS
 }
 
 /// Executes a command that may change the keyspace.

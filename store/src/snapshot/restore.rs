@@ -236,8 +236,10 @@ impl Restorer {
         else {
             return Ok(None);
         };
-        let level = if self.version < VERSION_OF_RANGES { level::SCRIPTS } else { level::BOUNDS };
-        let is_invalid_lock = kind == Kind::Lock && (level < level::BOUNDS || expires_at_ms.is_none());
+        let level =
+            if self.version < VERSION_OF_RANGES { level::SCRIPTS } else { level::internal::SNAPSHOT_RANGES };
+        let is_invalid_lock =
+            kind == Kind::Lock && (level < level::internal::LOCKS || expires_at_ms.is_none());
         if name.database >= level::databases(level) || is_invalid_lock {
             return Err(invalid);
         }

@@ -69,7 +69,7 @@ const fn fixed(name: &'static str, default: &'static str, why: &'static str) -> 
 /// Every setting, sorted by name.
 pub static ALL: &[Setting] = &[
     Setting {
-        level: level::BOUNDS,
+        level: level::internal::ACCEPTANCE,
         ..own(
             "acknowledge",
             Kind::Enum(&["majority", "leader"]),
@@ -87,7 +87,7 @@ pub static ALL: &[Setting] = &[
     fixed("appendfsync", "everysec", LOG),
     fixed("appendonly", "no", LOG),
     Setting {
-        level: level::BOUNDS,
+        level: level::internal::DISTRIBUTED,
         ..own(
             "atomic-multikey",
             Kind::Bool,
@@ -100,7 +100,7 @@ pub static ALL: &[Setting] = &[
     fixed("bind", "", FILE),
     BUSY_REPLY,
     Setting {
-        level: level::BOUNDS,
+        level: level::internal::OUTPUT_LIMITS,
         ..own(
             "client-output-buffer-limit",
             Kind::Text,
@@ -198,7 +198,7 @@ pub static ALL: &[Setting] = &[
     fixed("min-slaves-to-write", "0", RAFT),
     of_scripts("notify-keyspace-events", Kind::Text, "", "The classes of keyspace events to publish."),
     Setting {
-        level: level::BOUNDS,
+        level: level::internal::CONNECTION_ORDER,
         ..own(
             "pipeline-order",
             Kind::Enum(&["key", "connection"]),

@@ -27,7 +27,8 @@ mod transactions;
 
 use super::spec::row;
 use super::{Command, CommandSpec, Scope, padded};
-use crate::level::{BOUNDS, SCRIPTS, TRANSACTIONS};
+use crate::level::internal::{DISTRIBUTED, IMPORTS, SCRIPT_TIME};
+use crate::level::{SCRIPTS, TRANSACTIONS};
 
 const GROUPS: &[&[CommandSpec]] = &[
     bitmap::ROWS,
@@ -64,24 +65,24 @@ pub(super) static INTERNAL: [CommandSpec; 25] = [
     row(Command::ScriptFlush, "script|flush", 1, Scope::AllPartitions).flags(&["write"]).level(SCRIPTS),
     row(Command::ScriptKill, "script|kill", 2, Scope::AllPartitions).level(SCRIPTS),
     row(Command::ScriptBudget, "script", 3, Scope::AllPartitions).flags(&["write"]).level(SCRIPTS),
-    row(Command::ScriptTime, "script", 2, Scope::AllPartitions).flags(&["write"]).level(BOUNDS),
+    row(Command::ScriptTime, "script", 2, Scope::AllPartitions).flags(&["write"]).level(SCRIPT_TIME),
     row(Command::FunctionKeep, "function|load", 2, Scope::AllPartitions).flags(&["write"]).level(SCRIPTS),
     row(Command::FunctionStats, "function|stats", 1, Scope::AllPartitions).level(SCRIPTS),
-    row(Command::Follow, "ringfort|import", 3, Scope::AllPartitions).flags(&["write"]).level(BOUNDS),
-    row(Command::Hold, "exec", 1, Scope::Slot).flags(&["write"]).level(BOUNDS),
-    row(Command::Try, "exec", 1, Scope::Slot).level(BOUNDS),
-    row(Command::Commit, "exec", 1, Scope::Slot).flags(&["write"]).level(BOUNDS),
-    row(Command::Run, "exec", 1, Scope::Slot).flags(&["write"]).level(BOUNDS),
-    row(Command::Release, "exec", 1, Scope::Slot).flags(&["write"]).level(BOUNDS),
-    row(Command::Resolve, "exec", 1, Scope::Slot).flags(&["write"]).level(BOUNDS),
-    row(Command::Forget, "exec", 1, Scope::Slot).flags(&["write"]).level(BOUNDS),
-    row(Command::KeepAlive, "exec", 1, Scope::Slot).level(BOUNDS),
-    row(Command::Export, "exec", 2, Scope::Slot).key(&[&["RO", "access"]]).level(BOUNDS),
-    row(Command::WithGuests, "exec", -2, Scope::Slot).level(BOUNDS),
+    row(Command::Follow, "ringfort|import", 3, Scope::AllPartitions).flags(&["write"]).level(IMPORTS),
+    row(Command::Hold, "exec", 1, Scope::Slot).flags(&["write"]).level(DISTRIBUTED),
+    row(Command::Try, "exec", 1, Scope::Slot).level(DISTRIBUTED),
+    row(Command::Commit, "exec", 1, Scope::Slot).flags(&["write"]).level(DISTRIBUTED),
+    row(Command::Run, "exec", 1, Scope::Slot).flags(&["write"]).level(DISTRIBUTED),
+    row(Command::Release, "exec", 1, Scope::Slot).flags(&["write"]).level(DISTRIBUTED),
+    row(Command::Resolve, "exec", 1, Scope::Slot).flags(&["write"]).level(DISTRIBUTED),
+    row(Command::Forget, "exec", 1, Scope::Slot).flags(&["write"]).level(DISTRIBUTED),
+    row(Command::KeepAlive, "exec", 1, Scope::Slot).level(DISTRIBUTED),
+    row(Command::Export, "exec", 2, Scope::Slot).key(&[&["RO", "access"]]).level(DISTRIBUTED),
+    row(Command::WithGuests, "exec", -2, Scope::Slot).level(DISTRIBUTED),
     row(Command::Put, "exec", 3, Scope::Slot)
         .flags(&["write", "denyoom"])
         .key(&[&["OW", "update"]])
-        .level(BOUNDS),
+        .level(DISTRIBUTED),
 ];
 
 const LEN: usize = {

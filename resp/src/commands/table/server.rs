@@ -1,7 +1,8 @@
 //! The rows of the server management commands.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::{BOUNDS, TRANSACTIONS};
+use crate::level::TRANSACTIONS;
+use crate::level::internal::{SERVER_COMMANDS, USERS};
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::Acl, "acl", -2, Scope::Connection)
@@ -10,19 +11,19 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .subcommands(&[
             row(Command::Acl, "acl|cat", -2, Scope::Connection)
                 .flags(&["noscript", "loading", "stale"])
-                .level(BOUNDS)
+                .level(USERS)
                 .about("server", "6.0.0", "List the ACL categories or the commands inside a category")
                 .complexity("O(1) since the categories and commands are a fixed set.")
                 .arguments("categoryname:string?"),
             row(Command::Acl, "acl|deluser", -3, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
-                .level(BOUNDS)
+                .level(USERS)
                 .about("server", "6.0.0", "Remove the specified ACL users and the associated rules")
                 .complexity("O(1) amortized time considering the typical user.")
                 .arguments("username:string*"),
             row(Command::Acl, "acl|dryrun", -4, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
-                .level(BOUNDS)
+                .level(USERS)
                 .about(
                     "server",
                     "7.0.0",
@@ -33,13 +34,13 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .arguments("username:string command:string arg:string?*"),
             row(Command::Acl, "acl|genpass", -2, Scope::Connection)
                 .flags(&["noscript", "loading", "stale"])
-                .level(BOUNDS)
+                .level(USERS)
                 .about("server", "6.0.0", "Generate a pseudorandom secure password to use for ACL users")
                 .complexity("O(1)")
                 .arguments("bits:integer?"),
             row(Command::Acl, "acl|getuser", 3, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
-                .level(BOUNDS)
+                .level(USERS)
                 .about("server", "6.0.0", "Get the rules for a specific ACL user")
                 .complexity(
                     "O(N). Where N is the number of password, command and pattern rules that \
@@ -60,28 +61,28 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .complexity("O(1)"),
             row(Command::Acl, "acl|list", 2, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
-                .level(BOUNDS)
+                .level(USERS)
                 .about("server", "6.0.0", "List the current ACL rules in ACL config file format")
                 .complexity("O(N). Where N is the number of configured users."),
             row(Command::Acl, "acl|load", 2, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
-                .level(BOUNDS)
+                .level(USERS)
                 .about("server", "6.0.0", "Reload the ACLs from the configured ACL file")
                 .complexity("O(N). Where N is the number of configured users."),
             row(Command::Acl, "acl|log", -2, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
-                .level(BOUNDS)
+                .level(USERS)
                 .about("server", "6.0.0", "List latest events denied because of ACLs in place")
                 .complexity("O(N) with N being the number of entries shown.")
                 .arguments("operation:oneof?(count:integer reset=RESET)"),
             row(Command::Acl, "acl|save", 2, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
-                .level(BOUNDS)
+                .level(USERS)
                 .about("server", "6.0.0", "Save the current ACL rules in the configured ACL file")
                 .complexity("O(N). Where N is the number of configured users."),
             row(Command::Acl, "acl|setuser", -3, Scope::Connection)
                 .flags(&["admin", "noscript", "loading", "stale"])
-                .level(BOUNDS)
+                .level(USERS)
                 .about("server", "6.0.0", "Modify or create the rules for a specific ACL user")
                 .complexity("O(N). Where N is the number of rules provided.")
                 .history(&[
@@ -315,7 +316,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .subcommands(&[
             row(Command::Memory, "memory|doctor", 2, Scope::Connection)
                 .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
-                .level(BOUNDS)
+                .level(SERVER_COMMANDS)
                 .about("server", "4.0.0", "Outputs memory problems report")
                 .complexity("O(1)"),
             row(Command::Memory, "memory|help", 2, Scope::Connection)
@@ -324,17 +325,17 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .complexity("O(1)"),
             row(Command::Memory, "memory|malloc-stats", 2, Scope::Connection)
                 .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
-                .level(BOUNDS)
+                .level(SERVER_COMMANDS)
                 .about("server", "4.0.0", "Show allocator internal stats")
                 .complexity("Depends on how much memory is allocated, could be slow"),
             row(Command::Memory, "memory|purge", 2, Scope::Connection)
                 .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
-                .level(BOUNDS)
+                .level(SERVER_COMMANDS)
                 .about("server", "4.0.0", "Ask the allocator to release memory")
                 .complexity("Depends on how much memory is allocated, could be slow"),
             row(Command::Memory, "memory|stats", 2, Scope::Connection)
                 .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
-                .level(BOUNDS)
+                .level(SERVER_COMMANDS)
                 .about("server", "4.0.0", "Show memory usage details")
                 .complexity("O(1)"),
             row(Command::Memory, "memory|usage", -3, Scope::Slot)
@@ -345,19 +346,19 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 .arguments("key#0 count:integer=SAMPLES?"),
         ]),
     row(Command::Module, "module", -2, Scope::Connection)
-        .level(BOUNDS)
+        .level(SERVER_COMMANDS)
         .about("server", "4.0.0", "A container for module commands")
         .complexity("Depends on subcommand.")
         .subcommands(&[
             row(Command::Module, "module|help", 2, Scope::Connection)
                 .flags(&["loading", "stale"])
-                .level(BOUNDS)
+                .level(SERVER_COMMANDS)
                 .about("server", "5.0.0", "Show helpful text about the different subcommands")
                 .complexity("O(1)"),
             row(Command::Module, "module|list", 2, Scope::Connection)
                 .flags(&["admin", "noscript"])
                 .tips(&["nondeterministic_output_order"])
-                .level(BOUNDS)
+                .level(SERVER_COMMANDS)
                 .about("server", "4.0.0", "List all modules loaded by the server")
                 .complexity("O(N) where N is the number of loaded modules."),
         ]),

@@ -1,7 +1,7 @@
 //! The rows of the string commands.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::BOUNDS;
+use crate::level::internal::STRING_CONDITIONS;
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::Append, "append", 3, Scope::Slot)
@@ -34,7 +34,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["write", "fast"])
         .acl(&["string"])
         .key(&[&["RW", "delete", "variable_flags"]])
-        .level(BOUNDS)
+        .level(STRING_CONDITIONS)
         .about("string", "8.4.0", "Delete a key, optionally only if its value or digest meets a condition")
         .complexity("O(N) where N is the length of the value that is compared")
         .arguments(
@@ -52,7 +52,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .flags(&["readonly", "fast"])
         .acl(&["string"])
         .key(&[&["RO", "access"]])
-        .level(BOUNDS)
+        .level(STRING_CONDITIONS)
         .about("string", "8.4.0", "Get the XXH3 hash of the value of a key")
         .complexity("O(N) where N is the length of the value")
         .arguments("key#0"),
@@ -155,7 +155,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .acl(&["string"])
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
         .counted_keys(1, &[&["OW", "update"]])
-        .level(BOUNDS)
+        .level(STRING_CONDITIONS)
         .about("string", "8.4.0", "Set multiple keys to multiple values, with one expiration")
         .complexity("O(N) where N is the number of keys to set.")
         .arguments(

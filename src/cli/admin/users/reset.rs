@@ -18,7 +18,7 @@ pub(super) fn run(target: &Target) -> anyhow::Result<()> {
     let map = meta_group.map(&config)?;
     // At a lower level, the meta group would store the change as a setting.
     anyhow::ensure!(
-        map.feature_level >= level::BOUNDS,
+        map.feature_level >= level::internal::USERS,
         "the feature level of the cluster has no users; nothing was changed"
     );
     let password = format!(">{password}");

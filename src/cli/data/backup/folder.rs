@@ -105,7 +105,7 @@ pub(super) fn back_up(
         at_ms: partitions.end_ms(),
         has_expiring_fields: partitions.has_expiring_fields(&cut).map_err(anyhow::Error::msg)?,
         libraries: map.functions().libraries.iter().map(|library| library.code.to_vec()).collect(),
-        users: (map.feature_level >= level::BOUNDS).then(|| acl_file(map)).transpose()?,
+        users: (map.feature_level >= level::internal::USERS).then(|| acl_file(map)).transpose()?,
     };
     let mut writer = Writer::begin(file, server, &head, progress)?;
     progress.phase("writing", Total::Keys(partitions.keys()));

@@ -35,7 +35,7 @@ impl Registry {
     pub(in crate::cli) fn find(target: &Target) -> anyhow::Result<Self> {
         let cluster: ClusterMap = target.map(|map: &ClusterMap| map.epoch)?;
         anyhow::ensure!(
-            cluster.feature_level >= level::BOUNDS,
+            cluster.feature_level >= level::internal::IMPORTS,
             "the cluster's feature level has no live imports"
         );
         let addresses = match &target.at {

@@ -31,7 +31,7 @@ const REPLY_BYTES_PER_STEP: usize = 64;
 
 const OTHER_SLOT: &str = "CROSSSLOT Script attempted to access keys that do not hash to the same slot; give them one hash tag, and pass one in KEYS";
 const NO_PARTITION: &str = "CROSSSLOT A script sees only the partition of its keys; pass one in KEYS, or send this command outside of the script";
-/// Appended to both CROSSSLOT errors from [`level::BOUNDS`] on.
+/// Appended to both CROSSSLOT errors from [`level::internal::UNSHARDED`] on.
 const CROSSSLOT_CURE: &str = "; or use database 16 through a proxy, which keeps all its keys in one slot";
 const NO_FLUSHALL: &str =
     "ERR FLUSHALL concerns other partitions, and is not allowed from script; use FLUSHDB";
@@ -150,7 +150,9 @@ impl Calls {
             self.check_command(store, &reply).map_or_else(Wait::Abort, |()| Wait::Turn(reply))
         } else {
             let work = self.work + task.unfinished_work();
-            if self.script_context.level < level::BOUNDS || (work as u64).min(CHARGE_MAX) <= units_left {
+            if self.script_context.level < level::internal::SCRIPT_CHARGES
+                || (work as u64).min(CHARGE_MAX) <= units_left
+            {
                 return None;
             }
             // The engine writes the error, as it does on a replica that finishes the command.
@@ -178,7 +180,7 @@ impl Calls {
     #[inline]
     fn take_charge(&mut self) -> u64 {
         let work = std::mem::take(&mut self.work) as u64;
-        if self.script_context.level >= level::BOUNDS { work.min(CHARGE_MAX) } else { 0 }
+        if self.script_context.level >= level::internal::SCRIPT_CHARGES { work.min(CHARGE_MAX) } else { 0 }
     }
 
     pub(super) fn slice<'a, 'k>(&'a mut self, keyspace: &'a mut Keyspace<'k>, steps: usize) -> Slice<'a, 'k> {
@@ -187,12 +189,12 @@ impl Calls {
 
     /// Checks whether there is memory for a write command.
     fn admit(&self, spec: &CommandSpec, store: &Store) -> Result<(), &'static str> {
-        // From `level::BOUNDS` on the growth limit bounds a copy. Refusing one would tear a transaction whose own earlier
+        // From `level::internal::UNDO` on the growth limit bounds a copy. Refusing one would tear a transaction whose own earlier
         // commands have made the store overfull.
-        let refuses_copies = || self.script_context.level < level::BOUNDS && store.is_overfull();
+        let refuses_copies = || self.script_context.level < level::internal::UNDO && store.is_overfull();
         let was_full =
             || self.script_context.is_full || refuses_copies() && COPYING_COMMANDS.contains(&spec.command);
-        // From `level::BOUNDS` on, the command that passes the growth limit has already aborted the run.
+        // From `level::internal::UNDO` on, the command that passes the growth limit has already aborted the run.
         let is_full = || {
             !self.has_written && was_full() || self.script_context.growth.bytes_max < store.logical_bytes()
         };
@@ -225,7 +227,7 @@ impl Calls {
                 reply.truncate(start);
                 Ok(Some(Wait::Count))
             }
-            (_, Err(TOO_MANY_MESSAGES)) if level >= level::BOUNDS => {
+            (_, Err(TOO_MANY_MESSAGES)) if level >= level::internal::UNDO => {
                 Ok(Some(Wait::Abort(Abort::new(Limit::Messages, TOO_MANY_MESSAGES.as_bytes()))))
             }
             (_, executed) => executed.map(|()| None),
@@ -251,7 +253,9 @@ impl Host for Slice<'_, '_> {
                 self.calls.wait = wait;
                 return Answered::Later;
             }
-            Err(error @ (OTHER_SLOT | NO_PARTITION)) if self.calls.script_context.level >= level::BOUNDS => {
+            Err(error @ (OTHER_SLOT | NO_PARTITION))
+                if self.calls.script_context.level >= level::internal::UNSHARDED =>
+            {
                 writer.error(&[error, CROSSSLOT_CURE].concat());
             }
             Err(error) => writer.error(error),
@@ -295,11 +299,15 @@ impl Slice<'_, '_> {
         }
         match (spec.scope, command) {
             (Scope::Connection, _) => return calls.execute_connection_command(command, args, reply),
-            // From `level::BOUNDS` on they answer at once, as in Redis 7.4.
-            (_, Command::XRead) if calls.script_context.level < level::BOUNDS && has_block(args) => {
+            // From `level::internal::SCRIPT_CORRECTIONS` on they answer at once, as in Redis 7.4.
+            (_, Command::XRead)
+                if calls.script_context.level < level::internal::SCRIPT_CORRECTIONS && has_block(args) =>
+            {
                 return Err("ERR xread command is not allowed with BLOCK option from scripts");
             }
-            (_, Command::XReadGroup) if calls.script_context.level < level::BOUNDS && has_block(args) => {
+            (_, Command::XReadGroup)
+                if calls.script_context.level < level::internal::SCRIPT_CORRECTIONS && has_block(args) =>
+            {
                 return Err("ERR xreadgroup command is not allowed with BLOCK option from scripts");
             }
             (_, Command::Object) if self.keyspace.read_context().is_none() && is_usage(args[0]) => {
@@ -335,7 +343,9 @@ impl Slice<'_, '_> {
         let grown =
             store.logical_bytes().saturating_sub(std::mem::replace(&mut calls.bytes, store.logical_bytes()));
         self.units = match grown / GROWN_BYTES_PER_UNIT {
-            units if calls.script_context.level >= level::BOUNDS => (units * STEPS_PER_UNIT).min(CHARGE_MAX),
+            units if calls.script_context.level >= level::internal::SCRIPT_CHARGES => {
+                (units * STEPS_PER_UNIT).min(CHARGE_MAX)
+            }
             units => units + store.estimated_work(calls.client.database, command, words),
         };
         calls.has_written |= spec.is_write;
@@ -400,7 +410,8 @@ impl Slice<'_, '_> {
         let [first, end] =
             [store.first_slot(), store.last_slot() + 1].map(|slot| Cursor::slot_start(slot).number());
         // A cursor that is invalid stays as it is, so that the store refuses it.
-        let is_valid = self.calls.script_context.level < level::BOUNDS || check_cursor(args).is_ok();
+        let is_valid =
+            self.calls.script_context.level < level::internal::SCAN_BOUNDS || check_cursor(args).is_ok();
         let cursor = ScanArgs::parse(args).ok().filter(|_| is_valid).and_then(|scan| scan.cursor).map(
             |sent| match sent.number() {
                 0 => first.to_string(),

@@ -21,7 +21,7 @@ const TRIED_FRAMING_BYTES: usize = 13;
 
 const OVER_BUDGET: &[u8] = b"ERR the transaction exceeded its budget";
 const REPLIES_TOO_LARGE: &[u8] = b"ERR the replies of the transaction are too large; ask for less at once";
-/// The reply below [`level::BOUNDS`], where the transaction cannot be undone.
+/// The reply below [`level::internal::UNDO`], where the transaction cannot be undone.
 const REPLIES_LOST: &str =
     "ERR the transaction was executed, but its replies are too large; ask for less at once";
 
@@ -33,7 +33,7 @@ pub(super) struct Run {
     pub(super) locations: std::array::IntoIter<Option<KeyLocation>, FETCHED_COMMANDS>,
     scripts: Option<InTransaction>,
     growth: GrowthLimit,
-    /// The budget, which the transaction's scripts share. `None` below [`level::BOUNDS`], where no limit aborts it.
+    /// The budget, which the transaction's scripts share. `None` below [`level::internal::UNDO`], where no limit aborts it.
     limits: Option<Limits>,
     /// The work that counts towards the budget so far, in steps.
     pub(super) work: u64,
@@ -77,7 +77,7 @@ impl Run {
             locations: [None; FETCHED_COMMANDS].into_iter(),
             scripts: machine.scripts_among(commands, context.log_time_ms, level, growth, steps),
             growth,
-            limits: (level >= level::BOUNDS).then(|| machine.script_budget().limits(level)),
+            limits: (level >= level::internal::UNDO).then(|| machine.script_budget().limits(level)),
             work: 0,
             start,
             start_bytes: 0,

@@ -55,14 +55,16 @@ pub(crate) fn scan(
 ) -> Done {
     let [key, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
     // A logged command must reply as older replicas do. Below level `SCRIPTS`, NOVALUES is a syntax error; below
-    // `BOUNDS`, it is ignored for a hash with expiring fields.
+    // `COMMAND_CORRECTIONS`, it is ignored for a hash with expiring fields.
     let is_at_level = |level| !reader.is_logged() || level <= reader.store().level;
-    let (knows_flag, has_timed_flag) =
-        (command == Command::HScan && is_at_level(level::SCRIPTS), is_at_level(level::BOUNDS));
+    let (knows_flag, has_timed_flag) = (
+        command == Command::HScan && is_at_level(level::SCRIPTS),
+        is_at_level(level::internal::COMMAND_CORRECTIONS),
+    );
     let without_flag = knows_flag.then(|| without_novalues(args)).flatten();
     let (args, has_values) = (without_flag.as_deref().unwrap_or(args), without_flag.is_none());
     // As in Redis, only a bad cursor is reported before the key is looked up.
-    if is_at_level(level::BOUNDS) {
+    if is_at_level(level::internal::SCAN_BOUNDS) {
         check_cursor(args)?;
     }
     if let Err(error @ ScanError::Cursor) = ScanArgs::parse_of_elements(args) {

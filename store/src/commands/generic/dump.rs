@@ -294,7 +294,7 @@ fn divisible(parts: Parts<'_>) -> Result<Parts<'_>, CommandError> {
 async fn deserialize(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<Restored, CommandError> {
     let payload = call.args.first().copied().unwrap_or_default();
     call.pace.expect(payload.len() / BYTES_PER_STEP).await;
-    if inputs.look(|reader| reader.store().level) < level::BOUNDS {
+    if inputs.look(|reader| reader.store().level) < level::internal::RDB_LOADING {
         return decode(Parts::new(payload, PART_BYTES_MAX)?, inputs, call).await;
     }
     if let Some((foreign, (summed, stated))) = Foreign::of(payload).zip(payload.split_last_chunk()) {

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     Store, VALUE_BYTES_MAX,
-    commands::{Done, c_str, has_level_bounds, is_option},
+    commands::{Done, c_str, has_corrections, is_option},
     error::CommandError,
     keyspace::Reader,
     number::parse_i64,
@@ -98,7 +98,7 @@ fn check_timeout(text: &[u8], now_ms: u64) -> Result<(), StreamError> {
 /// `XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]`. The ID `+` asks for the last entry.
 pub(super) fn xread(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let query = Query::parse(Command::XRead, args, reader.now_ms())?;
-    let (count, knows_last_entry) = (query.count, has_level_bounds(reader));
+    let (count, knows_last_entry) = (query.count, has_corrections(reader));
     reader.walk(query.keys_and_ids().0, query.streams, reply, async move |inputs, call| {
         let ((keys, ids), mut served) = (call.args.split_at(inputs.values.len()), 0);
         for ((key, id), value) in keys.iter().zip(ids).zip(inputs.values) {
@@ -181,7 +181,7 @@ fn check(
     id: &[u8],
     count: usize,
 ) -> Result<(Option<StreamId>, usize), CommandError> {
-    let knows_last_entry = store.level >= level::BOUNDS;
+    let knows_last_entry = store.level >= level::internal::COMMAND_CORRECTIONS;
     let Some((stream, group)) = store.touch_stream(key)?.and_then(|it| Some((it, it.groups.group(name)?)))
     else {
         let text = "NOGROUP No such key '{}' or consumer group '{}' in XREADGROUP with GROUP option";

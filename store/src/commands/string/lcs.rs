@@ -4,7 +4,7 @@ use ringfort_resp::ReplyWriter;
 
 use crate::{
     VALUE_BYTES_MAX,
-    commands::{Done, has_level_bounds, is_option},
+    commands::{Done, has_corrections, is_option},
     error::CommandError,
     keyspace::Reader,
     number::parse_i64,
@@ -39,7 +39,7 @@ pub(crate) fn lcs(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWrit
         return Ok(());
     }
     let cells = (a.len() + 1).saturating_mul(b.len() + 1);
-    let cells_max = if has_level_bounds(reader) { CELLS_MAX } else { OLD_CELLS_MAX };
+    let cells_max = if has_corrections(reader) { CELLS_MAX } else { OLD_CELLS_MAX };
     if cells > cells_max || a.len() + b.len() > STRINGS_BYTES_MAX {
         return Err(CommandError::LcsTooLarge);
     }
