@@ -6,6 +6,7 @@
 //! configs/local.toml:12: unknown key 'wieght' in [[node]]; did you mean 'weight'?
 //! ```
 
+mod extension;
 mod hosts;
 mod mistakes;
 mod password;
@@ -220,7 +221,9 @@ impl Config {
         let text = read_text(path)?;
         let mut config = Self::parse(&text, &file)?;
         if let Some(folder) = path.parent() {
-            config.set_password_file(config.password_file().map(|path| folder.join(path)).as_ref());
+            config.change_keys(|keys| {
+                keys.password_file.iter_mut().for_each(|path| *path = folder.join(&path))
+            });
             let secret = config.cluster.peer_secret_file.iter_mut();
             let tls = config.tls.iter_mut().flat_map(TlsConfig::paths);
             secret.chain(tls).for_each(|path| *path = folder.join(&path));

@@ -1,6 +1,7 @@
 //! Host names in addresses. A [`SocketAddr`] in the config is where a process listens, which may differ from the
 //! address that it advertises.
 
+use super::extension::ConfigExtension;
 use super::{NodeConfig, ProxyConfig};
 use anyhow::Context as _;
 use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
@@ -19,13 +20,7 @@ const ADVERTISED: [&str; 5] = ["client", "tls_client", "peer", "announce", "tls_
 pub struct Hosts {
     pub(super) bind: Option<IpAddr>,
     by_key: BTreeMap<&'static str, String>,
-    /// The listen address of a node's Sentinel port. It is kept here because the fields of [`NodeConfig`] are released.
-    pub(crate) sentinel: Option<SocketAddr>,
-    /// The listen address of a node's Sentinel port for TLS clients.
-    pub(crate) tls_sentinel: Option<SocketAddr>,
-    /// In a node, the file of [`Config::password_file`](super::Config::password_file). It has nothing to do with hosts, but
-    /// belongs in `ClusterConfig`, which like `Config` is released with only public fields: a new one would break callers.
-    pub(super) password_file: Option<std::path::PathBuf>,
+    pub(super) extension: ConfigExtension,
 }
 
 impl Hosts {
@@ -151,16 +146,7 @@ impl NodeConfig {
     /// Returns a copy with the host names resolved to this machine's current listen addresses.
     pub(crate) fn looked_up(&self) -> anyhow::Result<Self> {
         let mut node = self.clone();
-        let keys = [
-            ("client", Some(&mut node.client)),
-            ("tls_client", node.tls_client.as_mut()),
-            ("peer", Some(&mut node.peer)),
-            ("proxy", node.proxy.as_mut()),
-            ("tls_proxy", node.tls_proxy.as_mut()),
-            ("sentinel", node.hosts.sentinel.as_mut()),
-            ("tls_sentinel", node.hosts.tls_sentinel.as_mut()),
-            ("metrics", node.metrics.as_mut()),
-        ];
+        let keys = node.addresses_mut();
         self.hosts.look_up(keys, "correct the name, or say where to listen with 'bind' in [[node]]")?;
         Ok(node)
     }

@@ -1,7 +1,7 @@
 //! The key `password_file`, which gives the user `default` its password when a cluster forms.
 
 use super::{Config, secret_file};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// Most bytes of the password, as for `requirepass`.
 const PASSWORD_BYTES_MAX: usize = 512;
@@ -9,11 +9,7 @@ const PASSWORD_BYTES_MAX: usize = 512;
 impl Config {
     /// The file with the first password of the user `default`. A relative path is relative to the config file's folder.
     pub fn password_file(&self) -> Option<&Path> {
-        self.nodes.iter().find_map(|node| node.hosts.password_file.as_deref())
-    }
-
-    pub(crate) fn set_password_file(&mut self, path: Option<&PathBuf>) {
-        self.nodes.iter_mut().for_each(|node| node.hosts.password_file = path.cloned());
+        self.keys().password_file.as_deref()
     }
 
     /// Reads the first password, without a final newline. Returns `None` if the config names no file.

@@ -14,6 +14,7 @@ use ringfort_wire::map::Moving;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
+use super::extension::{ClusterKeys, NodeKeys};
 use super::{
     ClusterConfig, Config, Durability, FileKey, Hosts, LogConfig, NAME_BYTES_MAX, NODES_MAX, NodeConfig,
     ProxyConfig, TlsConfig, WEIGHT_MAX, ZONE_BYTES_MAX, mistakes,
@@ -106,7 +107,8 @@ pub(super) fn config(text: &str) -> Result<Config, Vec<Problem>> {
             return Err(vec![mistakes::explain(text, line).unwrap_or_else(unexplained)]);
         }
     };
-    let mut reader = Reader { text, problems: Vec::new(), addresses: Vec::new(), password_file: None };
+    let mut reader =
+        Reader { text, problems: Vec::new(), addresses: Vec::new(), keys: ClusterKeys::DEFAULT.clone() };
     let config = reader.root(root.get_ref());
     match config {
         Some(config) if reader.problems.is_empty() => Ok(config),
@@ -163,7 +165,7 @@ struct Reader<'t> {
     text: &'t str,
     problems: Vec<Problem>,
     addresses: Vec<Address>,
-    password_file: Option<PathBuf>,
+    keys: ClusterKeys,
 }
 
 impl Reader<'_> {
@@ -193,7 +195,7 @@ impl Reader<'_> {
         let (cluster, nodes) = (cluster?, nodes?);
         self.check_replicas(&root, cluster.replicas, nodes.len());
         let mut config = Config { cluster, tls, proxy, log: log?, nodes };
-        config.set_password_file(self.password_file.as_ref());
+        config.change_keys(|keys| keys.clone_from(&self.keys));
         Some(config)
     }
 
@@ -215,7 +217,7 @@ impl Reader<'_> {
         let io = self.optional(section, "io", io, || Ok(Io::default()));
         let protected_mode = self.optional(section, "protected_mode", switch, || Ok(false));
         let password = self.optional(section, "password_file", string, || Ok(String::new()));
-        self.password_file = Some(password?.value).filter(|path| !path.is_empty()).map(PathBuf::from);
+        self.keys.password_file = Some(password?.value).filter(|path| !path.is_empty()).map(PathBuf::from);
         Some(ClusterConfig {
             name: name?.value,
             partitions: partitions?.value,
@@ -401,9 +403,8 @@ impl Reader<'_> {
                 "'tls_sentinel' in [[node]] needs 'sentinel' and 'tls_proxy': add them".to_owned(),
             );
         }
-        (hosts.sentinel, hosts.tls_sentinel) = (sentinel?.value, tls_sentinel?.value);
         let id = id?;
-        let value = NodeConfig {
+        let mut value = NodeConfig {
             id: NodeId(id.value),
             client: client?.value,
             tls_client: tls_client?.value,
@@ -417,6 +418,7 @@ impl Reader<'_> {
             weight: weight?.value,
             zone: zone?.value,
         };
+        value.set_keys(NodeKeys { sentinel: sentinel?.value, tls_sentinel: tls_sentinel?.value });
         Some(At { line: id.line, value })
     }
 

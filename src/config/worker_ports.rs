@@ -30,8 +30,8 @@ impl NodeConfig {
             ("peer", Some(self.peer)),
             ("proxy", self.proxy),
             ("tls_proxy", self.tls_proxy),
-            ("sentinel", self.hosts.sentinel),
-            ("tls_sentinel", self.hosts.tls_sentinel),
+            ("sentinel", self.keys().sentinel),
+            ("tls_sentinel", self.keys().tls_sentinel),
             ("metrics", self.metrics),
         ];
         named

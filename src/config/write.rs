@@ -143,8 +143,8 @@ impl Text {
         self.address("peer", hosts, Some(peer));
         self.address("proxy", hosts, proxy.as_ref());
         self.address("tls_proxy", hosts, tls_proxy.as_ref());
-        self.address("sentinel", hosts, hosts.sentinel.as_ref());
-        self.address("tls_sentinel", hosts, hosts.tls_sentinel.as_ref());
+        self.address("sentinel", hosts, node.keys().sentinel.as_ref());
+        self.address("tls_sentinel", hosts, node.keys().tls_sentinel.as_ref());
         self.address("metrics", hosts, metrics.as_ref());
         if let Some(bind) = hosts.bind {
             self.string("bind", &bind.to_string());

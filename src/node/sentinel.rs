@@ -49,10 +49,10 @@ pub(super) async fn start(
     tls: Option<&Arc<Tls>>,
     shared: &Arc<Shared>,
 ) -> anyhow::Result<()> {
-    let Some(address) = node.hosts.sentinel else { return Ok(()) };
+    let Some(address) = node.keys().sentinel else { return Ok(()) };
     let (sender, views) = watch::channel(Rc::default());
     spawn_local(serve(bind(address, "sentinel").await?, None, views.clone()));
-    if let Some((address, tls)) = node.hosts.tls_sentinel.zip(tls) {
+    if let Some((address, tls)) = node.keys().tls_sentinel.zip(tls) {
         spawn_local(serve(bind(address, "tls_sentinel").await?, Some(Arc::clone(tls)), views));
     }
     spawn_local(follow_leaders(Arc::clone(shared), sender));

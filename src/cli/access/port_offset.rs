@@ -103,13 +103,7 @@ fn addresses(config: &mut Config) -> Vec<&mut SocketAddr> {
         all.extend([&mut proxy.tls_listen, &mut proxy.metrics].into_iter().flatten());
     }
     for node in &mut config.nodes {
-        all.extend([&mut node.client, &mut node.peer]);
-        all.extend([&mut node.hosts.sentinel, &mut node.hosts.tls_sentinel].into_iter().flatten());
-        all.extend(
-            [&mut node.tls_client, &mut node.proxy, &mut node.tls_proxy, &mut node.metrics]
-                .into_iter()
-                .flatten(),
-        );
+        all.extend(node.addresses_mut().into_iter().filter_map(|(_, address)| address));
     }
     all
 }

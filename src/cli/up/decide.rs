@@ -20,7 +20,7 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>)
     let mut ignored = keep_identity(&running.cluster, &mut file.cluster);
     let mut ignore = |place, text: &str| ignored.push((place, text.to_owned()));
     if running.password_file() != file.password_file() {
-        file.set_password_file(running.password_file().map(Into::into).as_ref());
+        file.change_keys(|keys| keys.password_file.clone_from(&running.keys().password_file));
         ignore(
             Place::Cluster("password_file"),
             "password_file applies only when a cluster forms; now use ACL SETUSER",

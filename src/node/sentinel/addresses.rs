@@ -45,9 +45,9 @@ impl Addresses {
             })
         };
         Some(Self {
-            sentinel: advertised("sentinel", node.hosts.sentinel)?,
+            sentinel: advertised("sentinel", node.keys().sentinel)?,
             proxy: advertised("proxy", node.proxy)?,
-            tls_sentinel: advertised("tls_sentinel", node.hosts.tls_sentinel),
+            tls_sentinel: advertised("tls_sentinel", node.keys().tls_sentinel),
             tls_proxy: advertised("tls_proxy", node.tls_proxy),
         })
     }

@@ -1,0 +1,79 @@
+//! The keys for which the released structs of the config have no field.
+//!
+//! Programs may build a [`Config`] or a [`NodeConfig`] field by field, so neither can grow. Only [`Hosts`](super::Hosts)
+//! has private fields, so each node's `hosts` carries a [`ConfigExtension`]. Only this file knows that.
+
+use super::{Config, NodeConfig};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+/// The further keys of one node, and its copy of those of the cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct ConfigExtension {
+    /// Every node has a copy, so that the keys stay when a program removes nodes. `None` if all have their defaults, and in
+    /// a node that a program has added.
+    cluster: Option<ClusterKeys>,
+    node: NodeKeys,
+}
+
+/// Further keys that concern the whole cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ClusterKeys {
+    /// See [`Config::password_file`].
+    pub(crate) password_file: Option<PathBuf>,
+}
+
+/// Further keys of `[[node]]`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct NodeKeys {
+    /// The listen address of the Sentinel port.
+    pub(crate) sentinel: Option<SocketAddr>,
+    /// The listen address of the Sentinel port for TLS clients.
+    pub(crate) tls_sentinel: Option<SocketAddr>,
+}
+
+impl ClusterKeys {
+    /// The values for a file that has none of the keys.
+    pub(super) const DEFAULT: &Self = &Self { password_file: None };
+}
+
+impl Config {
+    pub(crate) fn keys(&self) -> &ClusterKeys {
+        self.nodes
+            .iter()
+            .find_map(|node| node.hosts.extension.cluster.as_ref())
+            .unwrap_or(ClusterKeys::DEFAULT)
+    }
+
+    pub(crate) fn change_keys(&mut self, change: impl FnOnce(&mut ClusterKeys)) {
+        let mut keys = self.keys().clone();
+        change(&mut keys);
+        let keys = Some(keys).filter(|keys| keys != ClusterKeys::DEFAULT);
+        self.nodes.iter_mut().for_each(|node| node.hosts.extension.cluster.clone_from(&keys));
+    }
+}
+
+impl NodeConfig {
+    pub(crate) fn keys(&self) -> NodeKeys {
+        self.hosts.extension.node
+    }
+
+    pub(super) fn set_keys(&mut self, keys: NodeKeys) {
+        self.hosts.extension.node = keys;
+    }
+
+    /// Each key that can name a listen address, with that address if it is set.
+    pub(crate) fn addresses_mut(&mut self) -> [(&'static str, Option<&mut SocketAddr>); 8] {
+        let NodeKeys { sentinel, tls_sentinel } = &mut self.hosts.extension.node;
+        [
+            ("client", Some(&mut self.client)),
+            ("tls_client", self.tls_client.as_mut()),
+            ("peer", Some(&mut self.peer)),
+            ("proxy", self.proxy.as_mut()),
+            ("tls_proxy", self.tls_proxy.as_mut()),
+            ("sentinel", sentinel.as_mut()),
+            ("tls_sentinel", tls_sentinel.as_mut()),
+            ("metrics", self.metrics.as_mut()),
+        ]
+    }
+}
