@@ -34,6 +34,11 @@ impl Clock for SystemClock {
     }
 }
 
+/// The CPU time that the calling thread has used, in µs.
+pub(crate) fn thread_cpu_us() -> u64 {
+    scaled(clock_gettime(ClockId::ThreadCPUTime), 1_000_000)
+}
+
 /// Converts `time` to units of which a second has `per_second`. A negative time becomes zero.
 fn scaled(time: Timespec, per_second: u64) -> u64 {
     let (Ok(seconds), Ok(nanos)) = (u64::try_from(time.tv_sec), u64::try_from(time.tv_nsec)) else {

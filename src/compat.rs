@@ -33,6 +33,16 @@ pub(crate) mod plan {
     pub use crate::meta::plan::{
         ObservedCluster as Facts, ObservedGroup as GroupFacts, ObservedNode as NodeFacts,
     };
+    use crate::meta::plan::{ObservedCluster, Plan, Refusal, Wanted, plan_change};
+    use ringfort_wire::ClusterMap;
+
+    /// Plans the change from the cluster in `map` to the wanted membership. The key `leaders` stays as it is.
+    ///
+    /// # Errors
+    /// The reasons why the change is not allowed, or not safe right now.
+    pub fn plan(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster) -> Result<Plan, Vec<Refusal>> {
+        plan_change(map, wanted, map.leader_preference(), observed)
+    }
 }
 
 pub(crate) mod recover {

@@ -8,6 +8,7 @@
 
 mod extension;
 mod hosts;
+mod leaders;
 mod mistakes;
 mod password;
 mod place;
@@ -22,6 +23,7 @@ mod worker_ports;
 mod write;
 
 pub use hosts::Hosts;
+pub(crate) use leaders::LEADERS_AUTO;
 pub use place::Place;
 pub use read::KEYS;
 pub(crate) use secret::read as read_peer_secret;
@@ -268,6 +270,9 @@ impl Config {
         if self.password_file().is_some() {
             put(&mut bytes, "password");
         }
+        if !self.leaders().is_empty() {
+            put(&mut bytes, &format!("leaders {}", self.leaders()));
+        }
         let mut nodes: Vec<&NodeConfig> = self.nodes.iter().collect();
         nodes.sort_by(|a, b| a.id.cmp(&b.id));
         for node in nodes {
@@ -355,6 +360,15 @@ impl core::fmt::Display for ConfigError {
 }
 
 impl std::error::Error for ConfigError {}
+
+/// [`LOCAL_TOML`] with the defaults of `partitions` and `leaders`, and without proxy ports on the nodes.
+#[cfg(test)]
+pub(crate) fn spread_toml() -> String {
+    LOCAL_TOML
+        .replace("partitions = 16", "partitions = 64")
+        .replace("\nleaders =", "\n# leaders =")
+        .replace("\nproxy =", "\n# proxy =")
+}
 
 #[cfg(test)]
 mod doc_tests;

@@ -20,7 +20,7 @@
 //! | 5 | 0.2.0 | MULTI, EXEC and WATCH; SELECT, MOVE, SWAPDB and COPY to another database; ports of workers in the map ([`TRANSACTIONS`]) |
 //! | 6 | 0.2.0 | scripts and functions; blocking commands, pub/sub and tracking; streams, bitmaps, HyperLogLog, geo, expiring fields ([`SCRIPTS`]) |
 //! | 7 | 0.3.0 | kept replies are bounded in bytes; scripts are charged for the work that they do; memory budgets of nodes; databases 16 to 31; snapshots in ranges; exact WATCH; writes that a leader accepts before their commit; one partition for PUBLISH; DELEX, DIGEST, MSETEX, `XREAD +` and all conditions of SET; negative cursors are refused; transactions over any keys; locks; databases that follow an import; users and their rights; encrypted links; five replicas; changes of durability; the times of slow commands ([`BOUNDS`]) |
-//! | 8 | 0.4.0 | RESTORE reads both widths of a listpack entry's trailing length; imports claim their databases, answer probes and record their cut-over; a cluster can be recovered without a majority of its meta group |
+//! | 8 | 0.4.0 | RESTORE reads both widths of a listpack entry's trailing length; imports claim their databases, answer probes and record their cut-over; a cluster can be recovered without a majority of its meta group; the key `leaders` |
 //!
 //! To change replicated behaviour, add a row and a constant, and raise [`NEWEST`]. The changed code must check the
 //! level that it is given, and keep the old behaviour for lower levels.
@@ -60,7 +60,7 @@ pub const NEWEST: u16 = 8;
 
 /// The draft number of [`NEWEST`]. Raise it with every change of `apply` or of a format at that level. Set it to 0 to declare
 /// the level final; nothing else has to change.
-pub const DRAFT: u8 = 1;
+pub const DRAFT: u8 = 2;
 
 /// The newest level that will not change any more.
 pub const NEWEST_FINAL: u16 = if DRAFT == 0 { NEWEST } else { NEWEST - 1 };
@@ -150,6 +150,9 @@ pub mod internal {
     /// From this level on, a cluster can succeed one whose meta group has lost its majority, and lost nodes can rejoin
     /// the partitions that have restarted without them.
     pub const CLUSTER_RECOVERY: u16 = 8;
+
+    /// From this level on, the map can gather the leaders on a node or in a zone.
+    pub const LEADERS: u16 = 8;
 }
 
 /// The number of databases at `level`. The unsharded databases, 16 to 31, come with [`BOUNDS`].

@@ -1,12 +1,13 @@
 //! `ringfort apply` changes the cluster to match a config file and shows the progress. `ringfort abort` reverts that
 //! change.
 
-use ringfort_wire::internal::MetaChange;
+use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
 use ringfort_wire::ClusterMap;
-use ringfort_wire::map::DurabilityStep;
+use ringfort_wire::internal::MetaChange;
+use ringfort_wire::map::{DurabilityStep, MapGroup};
 
 use super::access::find::{Proposal, Target, address_of, connect, query_json};
 use super::access::meta_group::MetaGroup;
@@ -24,6 +25,8 @@ pub(super) const PLAN_AGAIN: &str = "plan again";
 const ATTEMPTS: usize = 3;
 /// Number of cheap polls of one node's map between two full status polls: on a terminal, and with redirected output.
 const MAP_POLLS: (u32, u32) = (4, 20);
+/// Longest wait for the next transfer of a leadership, µs. A leader tries one every 5 s.
+const TRANSFER_WAIT_US: u64 = 12_000_000;
 
 /// The part of the cluster map that is read between two full status polls.
 #[derive(Debug, serde::Deserialize)]
@@ -116,7 +119,11 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     if args.no_wait {
         return Ok(());
     }
-    wait(&planned.config, &args.proposal.target(), epoch, !planned.plan.is_empty())
+    wait(&planned.config, &args.proposal.target(), epoch, !planned.plan.is_empty())?;
+    if planned.changes_leaders() {
+        wait_for_leaders(&planned.config, &args.proposal.target(), epoch)?;
+    }
+    Ok(())
 }
 
 pub(super) fn abort(args: AbortArgs) -> anyhow::Result<()> {
@@ -179,6 +186,14 @@ pub(super) fn propose(planned: &Planned) -> anyhow::Result<Result<u64, String>> 
             meta_group.write(&map, &MetaChange::Durability(request))
         }
     });
+    // This follows the members, so that an abort of their change restores the leaders too.
+    let map = map.and_then(|map| match planned.changes_leaders() {
+        true => meta_group.write(
+            &map,
+            &MetaChange::Leaders { name: planned.leaders.name.clone(), planned_epoch: map.planned_epoch },
+        ),
+        false => Ok(map),
+    });
     Ok(map.map(|map| map.planned_epoch))
 }
 
@@ -219,6 +234,32 @@ fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::R
             last = line;
         }
         pause(&map, if is_terminal { MAP_POLLS.0 } else { MAP_POLLS.1 });
+    }
+}
+
+/// Waits for the transfers that follow the change of `leaders` at `epoch`. The key is a preference, so a node that cannot
+/// lead now is named, and is no error.
+fn wait_for_leaders(config: &Config, target: &Target, epoch: u64) -> anyhow::Result<()> {
+    let (mut poller, mut fewest, mut progress_us) = (Poller::default(), usize::MAX, 0);
+    loop {
+        let Some((map, status)) = poller.record(fetch_cluster(config, target))? else { continue };
+        let wanted = map.groups.iter().map(MapGroup::wanted_leader).zip(&status.partitions);
+        let awaited: Vec<&str> = wanted
+            .filter(|(node, partition)| partition.leader.as_ref() != Some(node))
+            .map(|(node, _)| node.0.as_str())
+            .collect();
+        let now_us = SystemClock.now().boot_us;
+        if awaited.is_empty() && map.planned_epoch >= epoch {
+            out("the leaders have moved");
+            return Ok(());
+        } else if awaited.len() < fewest {
+            (fewest, progress_us) = (awaited.len(), now_us);
+        } else if now_us > progress_us + TRANSFER_WAIT_US {
+            let nodes = Vec::from_iter(BTreeSet::from_iter(awaited)).join(", ");
+            out(&format!("other nodes lead until {nodes} can: see `ringfort status`"));
+            return Ok(());
+        }
+        Poller::pause();
     }
 }
 

@@ -84,6 +84,6 @@ mod tests {
     #[test]
     fn summarizes_a_file() {
         let local = Config::parse(crate::config::LOCAL_TOML, "local.toml").unwrap();
-        assert_eq!(summary(&local), "cluster \"demo\", 3 nodes, 64 partitions, replicas 3");
+        assert_eq!(summary(&local), "cluster \"demo\", 3 nodes, 16 partitions, replicas 3");
     }
 }

@@ -14,9 +14,13 @@ use super::process::pause;
 use super::status::{self, NodeState, Status, fetch_status_of};
 use super::terminal::output::{ColorChoice, Style, out, width};
 use crate::config::{Config, ConfigError};
-use crate::meta::plan::{ObservedCluster, ObservedGroup, ObservedNode, Plan, Refusal, Wanted, plan};
-use ringfort_ring::NodeId;
+use crate::meta::plan::{
+    ObservedCluster, ObservedGroup, ObservedNode, Plan, Refusal, Wanted, plan, plan_change,
+};
+use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_wire::ClusterMap;
+use ringfort_wire::internal::LeaderPreference;
+use ringfort_wire::level::internal::LEADERS;
 use ringfort_wire::settings::MAXMEMORY;
 
 /// Maximum number of attempts to plan while the refusals are transient.
@@ -28,8 +32,8 @@ const CHANGES: u8 = 2;
 
 /// Show what applying a config file would do, without changing anything.
 ///
-/// Compares the file's nodes, their weights, zones and addresses, `replicas`, `durability` and the limits on moves
-/// with the running cluster. Prints what would move where, what that costs, and any warnings.
+/// Compares the file's nodes, their weights, zones and addresses, `replicas`, `leaders`, `durability` and the limits on
+/// moves with the running cluster. Prints what would move where, what that costs, and any warnings.
 ///
 /// HOLDS counts the partitions of which a node has a replica, and LEADS those that it should lead. PEAK is the data
 /// that the node receives while the replicas that it gives up may still be there. Exits with 0 if there is nothing to
@@ -54,11 +58,19 @@ pub(super) struct Args {
 pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let planned = Planned::of(&args.proposal)?;
     if args.json {
-        out(&serde_json::to_string_pretty(&planned.plan)?);
+        out(&serde_json::to_string_pretty(&Shown { plan: &planned.plan, notes: &planned.notes })?);
     } else {
         planned.show(Style::of_stdout(args.color));
     }
     Ok(if planned.plan.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(CHANGES) })
+}
+
+/// What `ringfort plan --json` prints.
+#[derive(serde::Serialize)]
+struct Shown<'a> {
+    #[serde(flatten)]
+    plan: &'a Plan,
+    notes: &'a [String],
 }
 
 /// A plan together with its inputs.
@@ -66,7 +78,10 @@ pub(super) struct Planned {
     pub(super) config: Config,
     pub(super) map: ClusterMap,
     pub(super) wanted: Wanted,
+    pub(super) leaders: LeaderPreference,
     pub(super) plan: Plan,
+    /// One sentence for each key of the file that the cluster cannot follow, and that the plan leaves out.
+    pub(super) notes: Vec<String>,
     file: String,
 }
 
@@ -83,13 +98,16 @@ impl Planned {
             let (mut map, status) = fetch_cluster(&config, &proposal.target())
                 .map_err(|error| with_places(error, &config, file))?;
             let mut wanted = Wanted::of_config(&config);
+            let mut leaders = Some(config.leaders());
             if proposal.without_new_nodes {
                 leave_out_new_nodes(&mut wanted, &map)?;
+                // The key may name a new node, so it changes in the second step.
+                leaders = leaders.filter(|_| wanted.nodes.len() == config.nodes.len());
             }
             if proposal.reuse_ids {
                 map.former_nodes.retain(|id| !wanted.nodes.contains_key(id));
             }
-            match Self::with(config.clone(), wanted, &file.display().to_string(), (map, status)) {
+            match Self::with(config.clone(), wanted, leaders, &file.display().to_string(), (map, status)) {
                 Ok(planned) => return Ok(planned),
                 Err(refusals) if attempt < ATTEMPTS && refusals.iter().all(|refusal| refusal.may_pass) => {
                     attempt += 1;
@@ -110,16 +128,19 @@ impl Planned {
         cluster: (ClusterMap, Status),
     ) -> Result<Self, Vec<Refusal>> {
         let wanted = Wanted::of_config(&config);
-        Self::with(config, wanted, file, cluster)
+        let leaders = config.leaders().to_owned();
+        Self::with(config, wanted, Some(&leaders), file, cluster)
     }
 
-    /// Plans the change to a membership that no file describes. `config` is only used to reach the cluster.
+    /// Plans the change to a membership that no file describes. `config` is only used to reach the cluster. Without
+    /// `leaders`, that key stays as it is.
     ///
     /// # Errors
     /// The change is refused.
     pub(super) fn with(
         config: Config,
-        wanted: Wanted,
+        mut wanted: Wanted,
+        leaders: Option<&str>,
         file: &str,
         (mut map, status): (ClusterMap, Status),
     ) -> Result<Self, Vec<Refusal>> {
@@ -129,8 +150,25 @@ impl Planned {
         }
         // `RINGFORT MAP` shows no setting's value, but the warnings about memory budgets need this one.
         map.settings.insert(MAXMEMORY.to_owned(), status.maxmemory_bytes.to_string());
-        let plan = plan(&map, &wanted, &facts(&status))?;
-        Ok(Self { config, map, wanted, plan, file: file.to_owned() })
+        let mut notes = Vec::new();
+        if wanted.partitions.get() < map.partitions.get() {
+            notes.push(fewer_partitions(wanted.partitions, map.partitions));
+            wanted.partitions = map.partitions;
+        }
+        let leaders = match leaders {
+            Some(name) if !name.is_empty() && map.feature_level < LEADERS => {
+                notes.push(format!(
+                    "leaders = \"{name}\" needs feature level {LEADERS}, and the cluster is at level {}: the leaders stay \
+                     spread until the file is applied after `ringfort upgrade --finish`",
+                    map.feature_level
+                ));
+                LeaderPreference::default()
+            }
+            Some(name) => LeaderPreference { name: name.to_owned(), ..LeaderPreference::default() },
+            None => map.leader_preference().clone(),
+        };
+        let plan = plan_change(&map, &wanted, &leaders, &facts(&status))?;
+        Ok(Self { config, map, wanted, leaders, plan, notes, file: file.to_owned() })
     }
 
     /// Prints the plan as text.
@@ -140,8 +178,14 @@ impl Planned {
 
     /// Formats the plan as text.
     pub(super) fn text(&self, style: Style, width: usize) -> String {
-        let Self { config, map, plan, file, .. } = self;
-        view::render(plan, map, config.cluster.moving, file, style, width)
+        let Self { config, map, plan, notes, file, .. } = self;
+        view::render(plan, notes, map, config.cluster.moving, file, style, width)
+    }
+
+    /// Whether the plan changes the key `leaders`, or ends the exceptions to it.
+    pub(super) fn changes_leaders(&self) -> bool {
+        let now = self.map.leader_preference();
+        now.name != self.leaders.name || now.transferred != self.leaders.transferred
     }
 
     /// Returns the ids of the nodes that the plan removes.
@@ -149,6 +193,15 @@ impl Planned {
         let removed = self.plan.changes.iter().filter(|change| change.node.is_some() && change.to.is_none());
         removed.filter_map(|change| change.node.as_ref()).map(|id| id.0.as_str()).collect()
     }
+}
+
+/// The note for a file that has fewer partitions than its cluster.
+pub(super) fn fewer_partitions(file: PartitionCount, cluster: PartitionCount) -> String {
+    format!(
+        "partitions is {}, which only a new cluster gets: this one keeps its {}",
+        file.get(),
+        cluster.get()
+    )
 }
 
 /// Reduces a wanted membership to the first of two steps, which needs no node that is not running yet.

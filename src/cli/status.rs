@@ -2,6 +2,7 @@
 
 mod acknowledge;
 mod health;
+mod leaders;
 mod lookups;
 mod memory;
 mod merge;

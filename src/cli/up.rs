@@ -39,6 +39,7 @@ use child::{Child, ChildSpec, Phase};
 use follow::Reconciler;
 use logs::LogTo;
 use ringfort_ring::NodeId;
+use ringfort_wire::level;
 
 /// Path of the running executable, valid even if its file was replaced. All children therefore run the same version,
 /// even during a build.
@@ -237,6 +238,9 @@ async fn announce<'a>(plan: &Plan, nodes: impl Iterator<Item = &'a Child>) {
     let default = super::access::find::config_file(None);
     let map = prepare::newest_map(&plan.data_dir).ok().flatten();
     let banner = ready::Banner {
+        can_gather: map
+            .as_ref()
+            .is_none_or(|map| map.feature_level.max(level::NEWEST_FINAL) >= level::internal::LEADERS),
         durability: map.map_or(plan.config.cluster.durability, |map| Durability::of(map.fsync)),
         config: &plan.config,
         file: &plan.file,

@@ -21,6 +21,8 @@ pub(super) struct ConfigExtension {
 pub(crate) struct ClusterKeys {
     /// See [`Config::password_file`].
     pub(crate) password_file: Option<PathBuf>,
+    /// See [`Config::leaders`].
+    pub(super) leaders: String,
 }
 
 /// Further keys of `[[node]]`.
@@ -34,7 +36,7 @@ pub(crate) struct NodeKeys {
 
 impl ClusterKeys {
     /// The values for a file that has none of the keys.
-    pub(super) const DEFAULT: &Self = &Self { password_file: None };
+    pub(super) const DEFAULT: &Self = &Self { password_file: None, leaders: String::new() };
 }
 
 impl Config {

@@ -36,6 +36,7 @@ pub const KEYS: [(&str, &[&str]); 6] = [
             "name",
             "partitions",
             "replicas",
+            "leaders",
             "durability",
             "maxmemory",
             "maxmemory_policy",
@@ -196,7 +197,16 @@ impl Reader<'_> {
         self.check_replicas(&root, cluster.replicas, nodes.len());
         let mut config = Config { cluster, tls, proxy, log: log?, nodes };
         config.change_keys(|keys| keys.clone_from(&self.keys));
-        Some(config)
+        match config.leaders_problem() {
+            Some(text) => self.problem(self.line_in_cluster(&root, "leaders").unwrap_or(1), text),
+            None => Some(config),
+        }
+    }
+
+    /// The line of a key of `[cluster]`, if the file has that key.
+    fn line_in_cluster(&self, root: &Section<'_, '_>, key: &str) -> Option<usize> {
+        let table = root.get("cluster")?.get_ref().as_table()?;
+        table.iter().find(|(name, _)| name.get_ref() == key).map(|(_, value)| self.line(value))
     }
 
     fn cluster(&mut self, section: &Section<'_, '_>) -> Option<ClusterConfig> {
@@ -216,7 +226,9 @@ impl Reader<'_> {
         let secret = self.optional(section, "peer_secret_file", string, || Ok(String::new()));
         let io = self.optional(section, "io", io, || Ok(Io::default()));
         let protected_mode = self.optional(section, "protected_mode", switch, || Ok(false));
+        let leaders = self.optional(section, "leaders", string, || Ok(String::new()));
         let password = self.optional(section, "password_file", string, || Ok(String::new()));
+        self.keys.leaders = leaders?.value;
         self.keys.password_file = Some(password?.value).filter(|path| !path.is_empty()).map(PathBuf::from);
         Some(ClusterConfig {
             name: name?.value,
@@ -495,9 +507,7 @@ impl Reader<'_> {
             return;
         }
         let cluster = root.get("cluster");
-        let key = cluster.and_then(|value| value.get_ref().as_table()).and_then(|table| {
-            table.iter().find(|(name, _)| name.get_ref() == "replicas").map(|(_, value)| self.line(value))
-        });
+        let key = self.line_in_cluster(root, "replicas");
         let line = key.or_else(|| cluster.map(|value| self.line(value))).unwrap_or(1);
         let default = if key.is_none() { " (the default)" } else { "" };
         let text = format!(

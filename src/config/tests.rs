@@ -64,7 +64,9 @@ fn built_in_file_is_a_copy_of_the_local_one() {
 fn built_in_file_is_three_nodes_and_a_proxy() {
     let config = Config::parse(LOCAL_TOML, "local.toml").unwrap();
     assert_eq!(config.cluster.name, "demo");
-    assert_eq!(config.cluster.partitions.get(), 64);
+    assert_eq!(config.cluster.partitions.get(), 16);
+    assert_eq!(config.leaders(), "auto");
+    assert!(config.nodes.iter().all(|node| node.proxy.is_some()));
     assert_eq!(config.cluster.durability, Durability::Buffered);
     assert_eq!(config.cluster.maxmemory_bytes, 1 << 30);
     assert_eq!(config.cluster.maxmemory_policy, Policy::NoEviction);
@@ -76,7 +78,7 @@ fn built_in_file_is_three_nodes_and_a_proxy() {
 
 #[test]
 fn defaults_of_the_built_in_file_are_the_defaults_of_the_code() {
-    let local = Config::parse(LOCAL_TOML, "local.toml").unwrap().cluster;
+    let local = Config::parse(&spread_toml(), "local.toml").unwrap().cluster;
     let bare = good().cluster;
     // The key defaults to false, so that files written before it existed keep serving other machines.
     assert!(local.protected_mode);

@@ -18,6 +18,9 @@ impl Config {
         if let Some(path) = self.password_file() {
             text.path("password_file", path);
         }
+        if !self.leaders().is_empty() {
+            text.string("leaders", self.leaders());
+        }
         if let Some(tls) = tls {
             text.tls(tls);
         }

@@ -3,11 +3,13 @@
 //! A drained node keeps its replicas, and they still vote. Each group that prefers it as leader gets a *deputy*:
 //! another of its seats, which leads instead. The meta group recomputes the deputies from the map after every
 //! operation, so a deputy never stays in place after losing its seat or being drained. The preferred leader itself is
-//! not changed, so leadership returns when the node is undrained.
+//! not changed, so leadership returns when the node is undrained. The key `leaders` uses deputies in the same way
+//! (`leaders.rs`).
 
+use super::leaders::Tiers;
 use ringfort_ring::NodeId;
-use ringfort_wire::ClusterMap;
-use ringfort_wire::map::{MapGroup, MapNode};
+use ringfort_wire::map::{MapGroup, MapSeat};
+use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeMap;
 
 /// Drains or undrains a node.
@@ -34,33 +36,36 @@ pub fn drain(map: &mut ClusterMap, node: &NodeId, is_drained: bool) -> Result<()
     Ok(())
 }
 
-/// Assigns a deputy to each group whose preferred leader is drained, and returns whether the map changed.
+/// Assigns a deputy to each group that has a seat in a lower tier than its preferred leader's, and returns whether the map
+/// changed.
 ///
-/// A valid deputy is kept. Otherwise the seat is chosen whose node leads the fewest groups for its weight.
+/// A deputy in the lowest tier is kept. Otherwise the seat of that tier is chosen whose node leads the fewest groups for its
+/// weight.
 pub fn deputize(map: &mut ClusterMap) -> bool {
+    let tiers = Tiers::of(map);
     let ClusterMap { nodes, meta, groups, .. } = map;
-    let able = nodes.iter().filter(|node| !node.is_drained);
-    let weights: BTreeMap<&NodeId, u64> = able.map(|node| (&node.id, node.weight.max(1).into())).collect();
-    let is_able = |id: &NodeId| weights.contains_key(id);
+    let weights: BTreeMap<&NodeId, u64> =
+        nodes.iter().map(|node| (&node.id, node.weight.max(1).into())).collect();
     let mut leads: BTreeMap<NodeId, u64> = BTreeMap::new();
     let (mut is_changed, mut open) = (false, Vec::new());
     // Drop deputies that are no longer needed or valid, and count the leaders that are already decided.
-    for group in core::iter::once(meta).chain(groups) {
-        let is_needed = nodes.iter().any(|node: &MapNode| node.id == group.leader && node.is_drained);
-        let deputy = group
-            .deputy
-            .take_if(|id| !is_needed || !is_able(id) || group.seats.iter().all(|s| s.node != *id));
-        is_changed |= deputy.is_some();
-        if is_needed && group.deputy.is_none() {
-            open.push(group);
+    for (id, group) in (0..).map(GroupId).zip(core::iter::once(meta).chain(groups)) {
+        let tier = |node: &NodeId| tiers.of_replica(id, group, node);
+        let seats = || group.seats.iter().filter(|seat| weights.contains_key(&seat.node));
+        let lowest =
+            seats().map(|seat| tier(&seat.node)).min().filter(|lowest| *lowest < tier(&group.leader));
+        let candidates: Vec<MapSeat> =
+            seats().filter(|seat| Some(tier(&seat.node)) == lowest).cloned().collect();
+        is_changed |= group.deputy.take_if(|node| candidates.iter().all(|seat| seat.node != *node)).is_some();
+        if group.deputy.is_none() && !candidates.is_empty() {
+            open.push((group, candidates));
         } else {
             *leads.entry(group.wanted_leader().clone()).or_default() += 1;
         }
     }
     // Fill the vacancies. Joining replicas come last, since they may not vote yet.
-    for group in open {
-        let seats = group.seats.iter().filter(|seat| is_able(&seat.node));
-        let deputy = seats.min_by_key(|seat| {
+    for (group, candidates) in open {
+        let deputy = candidates.iter().min_by_key(|seat| {
             let load = (leads.get(&seat.node).copied().unwrap_or(0) + 1) * 1_000_000;
             (group.joining.contains(&seat.replica), load / weights[&seat.node], &seat.node)
         });

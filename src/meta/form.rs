@@ -14,6 +14,7 @@ use crate::config::{Config, Durability};
 use ringfort_ring::NodeId;
 use ringfort_ring::{NodeSpec, PlaceError, place};
 use ringfort_wire::hello::ProbeAck;
+use ringfort_wire::level::internal::LEADERS;
 use ringfort_wire::map::{ClusterMap, MapGroup, MapNode, MapSeat};
 use ringfort_wire::settings::{MAXMEMORY, MAXMEMORY_POLICY};
 
@@ -93,7 +94,10 @@ pub fn step(
     }
     let stores = answers.iter().filter_map(|(id, a)| Some((id.clone(), a.as_ref()?.store_id)));
     let stores: Vec<_> = stores.chain([(own.id.clone(), own.store_id)]).collect();
-    let map = first_map(config, own.cluster_id, &stores)?;
+    let mut map = first_map(config, own.cluster_id, &stores)?;
+    if own.level < LEADERS {
+        super::leaders::prefer(&mut map, "");
+    }
     Ok(Step::Form(Box::new(ClusterMap { feature_level: own.level, ..map })))
 }
 
@@ -158,7 +162,7 @@ pub fn first_map(
         })
         .collect();
     nodes.sort_by(|a, b| a.id.cmp(&b.id));
-    Ok(ClusterMap {
+    let mut map = ClusterMap {
         cluster_id,
         name: config.cluster.name.clone(),
         epoch: 1,
@@ -179,7 +183,9 @@ pub fn first_map(
         former_nodes: Default::default(),
         planned_epoch: 1,
         change: None,
-    })
+    };
+    super::leaders::prefer(&mut map, config.leaders());
+    Ok(map)
 }
 
 #[cfg(test)]
@@ -187,7 +193,7 @@ pub(crate) mod tests {
     use super::*;
 
     fn config() -> Config {
-        Config::parse(crate::config::LOCAL_TOML, "configs/local.toml").unwrap()
+        Config::parse(&crate::config::spread_toml(), "configs/local.toml").unwrap()
     }
 
     pub(crate) fn sample_map() -> ClusterMap {

@@ -12,13 +12,14 @@ pub mod down;
 pub mod drain;
 pub mod form;
 pub(crate) mod functions;
+pub(crate) mod leaders;
 pub mod moves;
 pub mod plan;
 pub mod recover;
 pub mod replace;
 pub(crate) mod successor;
 
-use ringfort_ring::NodeId;
+use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::entry::{Entry, OpKind};
 use ringfort_wire::frame::WireError;
 use ringfort_wire::internal::MetaChange;
@@ -141,7 +142,12 @@ impl MetaMachine {
             MetaChange::TlsClient(node, address) => self.tls_client(&node, address.map(|a| a.to_string())),
             MetaChange::WorkerPorts(node, ports) => self.worker_ports(&node, ports),
             MetaChange::Addresses(reported) => addresses::set(map?, reported),
-            MetaChange::Lead(partition, node) => self.lead(partition, node),
+            MetaChange::Lead(partition, node) => leaders::transfer(map?, PartitionId(partition), node),
+            MetaChange::Leaders { name, planned_epoch } => {
+                // Below this level, reply exactly like an older version that cannot parse the operation.
+                let map = map.ok().filter(|map| map.feature_level >= level::internal::LEADERS);
+                leaders::request(map.ok_or(MALFORMED)?, &name, planned_epoch)
+            }
             MetaChange::Drain(node, is_drained) => drain::drain(map?, &node, is_drained),
             MetaChange::Replace { node, old_store, new_store } => {
                 replace::replace(map?, &node, &old_store, &new_store)
@@ -223,22 +229,6 @@ impl MetaMachine {
         map.node(node).ok_or(&b"-ERR no such node\r\n"[..])?;
         if map.worker_ports(node) != ports {
             map.set_worker_ports(node, ports);
-            map.epoch += 1;
-        }
-        Ok(())
-    }
-
-    fn lead(&mut self, partition: u16, node: NodeId) -> Result<(), &'static [u8]> {
-        let map = self.map.as_mut().ok_or(NO_MAP)?;
-        let group = map.groups.get_mut(usize::from(partition)).ok_or(&b"-ERR no such partition\r\n"[..])?;
-        if group.replica_on(&node).is_none() {
-            return Err(b"-ERR that node has no replica of the partition\r\n");
-        }
-        if map.nodes.iter().any(|other| other.id == node && other.is_drained) {
-            return Err(b"-ERR that node is drained: undrain it first\r\n");
-        }
-        if group.leader != node {
-            group.leader = node;
             map.epoch += 1;
         }
         Ok(())

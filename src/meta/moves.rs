@@ -153,6 +153,7 @@ pub fn abort(map: &mut ClusterMap) -> Result<(), Refused> {
     if is_first {
         set_members(map, &members, replicas);
         map.moving = change.moving;
+        super::leaders::restore(map);
         let back = |group: &MapGroup| group.before.clone().unwrap_or_else(|| group.placed());
         let back: Vec<Seats> = map.all_groups().map(|(_, group)| back(group)).collect();
         change.total = aim_all(map, back.iter());
@@ -311,6 +312,7 @@ fn end(map: &mut ClusterMap) {
         map.former_nodes.pop_first();
     }
     map.nodes.retain(|node| !node.is_leaving);
+    map.change_leader_preference(|preference| preference.before = None);
     for group in groups_mut(map) {
         group.before = None;
     }

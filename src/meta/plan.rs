@@ -15,14 +15,17 @@
 
 mod check;
 mod cost;
+mod leaders;
 
 use super::down::usable_nodes;
+use super::leaders::Succession;
 use super::moves::aim_of;
 use crate::config::{Config, Durability, Place};
 use ringfort_ring::{
     Move, NodeId, NodeSpec, PartitionCount, PartitionId, PlaceError, Placement, Seats, minimum_moves, place,
 };
 use ringfort_wire::ClusterMap;
+use ringfort_wire::internal::LeaderPreference;
 use ringfort_wire::map::Moving;
 use ringfort_wire::meta::{self, Apply};
 use serde::Serialize;
@@ -265,11 +268,16 @@ impl Plan {
     }
 }
 
-/// Plans the change from the cluster in `map` to the wanted membership.
+/// Plans the change from the cluster in `map` to the wanted membership and leaders.
 ///
 /// # Errors
 /// The reasons why the change is not allowed, or not safe right now.
-pub fn plan(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster) -> Result<Plan, Vec<Refusal>> {
+pub(crate) fn plan_change(
+    map: &ClusterMap,
+    wanted: &Wanted,
+    preference: &LeaderPreference,
+    observed: &ObservedCluster,
+) -> Result<Plan, Vec<Refusal>> {
     let refusals = check::identity(map, wanted);
     if !refusals.is_empty() {
         return Err(refusals);
@@ -296,6 +304,13 @@ pub fn plan(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster) -> Re
     if !refusals.is_empty() {
         return Err(refusals);
     }
+    // The request carries the ring's leaders, but the operator sees those that will really lead.
+    let placement = next;
+    let now = leaders::led(map, &Wanted::of_map(map), map.leader_preference(), &now);
+    let next = leaders::led(map, wanted, preference, &placement);
+    let succession = Succession::new(&preference.name, wanted.replicas, &wanted.specs());
+    let mut changes = Vec::from_iter(leaders::difference(map.leader_preference(), preference));
+    changes.extend(differences(&Wanted::of_map(map), wanted));
     let moved = ringfort_ring::plan(&now, &next);
     let leaders: Vec<LeaderChange> = moved
         .leader_changes
@@ -308,17 +323,17 @@ pub fn plan(map: &ClusterMap, wanted: &Wanted, observed: &ObservedCluster) -> Re
     let nodes = cost::nodes(map, wanted, observed, (&now, &next), &moved.moves);
     Ok(Plan {
         epoch: map.epoch,
-        changes: differences(&Wanted::of_map(map), wanted),
+        changes,
         replicas_moved: moved.received(),
         minimum,
         leader_changes: leaders.len(),
         cost: cost::cost(observed, wanted.moving, &next, &moved.moves, &nodes),
-        warnings: check::warnings(map, wanted, observed, &next, &nodes),
+        warnings: check::warnings(map, wanted, &succession, observed, &next, &nodes),
         nodes,
         moves: moved.moves,
         leaders,
         meta_moves: meta_moves.into_iter().map(|m| MetaMove { from: m.from, to: m.to }).collect(),
-        placement: next,
+        placement,
         meta,
     })
 }

@@ -3,6 +3,8 @@
 
 use super::Group;
 use super::raft::Follower;
+use crate::meta::leaders::Tier;
+use core::cmp::Reverse;
 
 impl Group {
     /// Whether a follower is a voter that responds, needs no snapshot, and is close to the end of the log.
@@ -57,8 +59,8 @@ impl Group {
         !self.raft.is_changing() && self.transfer_now(is_transferee)
     }
 
-    /// Starts a transfer to the best follower that `is_transferee` accepts. Prefers a healthy disk, then an undrained
-    /// node, then the longest log.
+    /// Starts a transfer to the best follower that `is_transferee` accepts. Prefers a healthy disk, then the lowest
+    /// tier, then the longest log.
     fn transfer_now(&mut self, is_transferee: impl Fn(&Follower) -> bool) -> bool {
         if !self.raft.is_leader() || self.raft.is_transferring() {
             return false;
@@ -68,7 +70,7 @@ impl Group {
             .followers()
             .into_iter()
             .filter(|f| is_transferee(f) && self.could_lead(f))
-            .max_by_key(|f| (f.is_fit, !self.seats.drained.contains(&f.replica), f.match_index));
+            .max_by_key(|f| (f.is_fit, Reverse(self.tier_of(f.replica)), f.match_index));
         let Some(target) = target else { return false };
         // The transferee's election bypasses the voters' timers, and may succeed arbitrarily late. So give up the lease
         // for the rest of the term.
@@ -78,16 +80,16 @@ impl Group {
         true
     }
 
-    /// Returns leadership to the preferred replica. If that one cannot lead and this node is drained, transfers to any
-    /// undrained replica instead. Returns whether a transfer started.
+    /// Returns leadership to the preferred replica. If that one cannot lead, transfers to a replica of a lower tier
+    /// instead, such as any other if this node is drained. Returns whether a transfer started.
     pub fn transfer_to_preferred(&mut self) -> bool {
         let preferred = self.seats.preferred;
         let begins = !self.is_preferred()
             && self.led_ticks >= crate::failpoint::limit("return_ticks", self.limits.return_ticks)
             && self.is_lease_usable()
             // The next leader would have to restart the catch-up of a learner.
-            && (!self.is_seeding() || self.seats.drained.contains(&self.raft.replica()))
-            && (self.transfer_back(|transferee| transferee == preferred) || self.transfer_from_drained());
+            && (!self.is_seeding() || self.tier_of(self.raft.replica()) == Tier::Drained)
+            && (self.transfer_back(|transferee| transferee == preferred) || self.transfer_to_lower_tier());
         if begins {
             // Writes stall until the transfer ends. Back off, so that a transferee with a full disk, which can never
             // catch up, does not stall them constantly.
@@ -96,10 +98,16 @@ impl Group {
         begins
     }
 
-    fn transfer_from_drained(&mut self) -> bool {
-        let drained = self.seats.drained.clone();
-        drained.contains(&self.raft.replica())
-            && self.transfer_back(|transferee| !drained.contains(&transferee))
+    /// A transfer within a tier gains nothing, and two replicas would repeat it for ever.
+    fn transfer_to_lower_tier(&mut self) -> bool {
+        let own = self.tier_of(self.raft.replica());
+        let peers = self.seats.peers.iter().map(|(replica, _)| *replica);
+        let lower: Vec<u64> = peers.filter(|replica| self.tier_of(*replica) < own).collect();
+        self.transfer_back(|transferee| lower.contains(&transferee))
+    }
+
+    fn tier_of(&self, replica: u64) -> Tier {
+        self.tiers.iter().find(|(other, _)| *other == replica).map(|(_, tier)| *tier).unwrap_or_default()
     }
 
     /// Starts a transfer, but not from a healthy replica to a possibly degraded one, which would have to pass

@@ -52,6 +52,7 @@ mod writes;
 use crate::clock::Now;
 use crate::log::LogEntry;
 use crate::meta::MetaMachine;
+use crate::meta::leaders::Tier;
 use lease::Lease;
 use limits::Limits;
 use machine::PartitionMachine;
@@ -287,6 +288,11 @@ pub struct Seats {
 }
 
 impl Seats {
+    /// The tiers as far as the seats tell them, which is while the leaders are spread.
+    fn tiers(&self) -> Vec<(u64, Tier)> {
+        self.drained.iter().map(|replica| (*replica, Tier::Drained)).collect()
+    }
+
     fn node_of(&self, replica: u64) -> Option<&NodeId> {
         self.peers.iter().find(|(r, _)| *r == replica).map(|(_, node)| node)
     }
@@ -298,6 +304,8 @@ pub struct Group {
     id: GroupId,
     incarnation: u32,
     seats: Seats,
+    /// The tier of each replica that may take part.
+    tiers: Vec<(u64, Tier)>,
     raft: Raft,
     machine: Machine,
     /// Boot-clock time of the last turn.
@@ -379,6 +387,7 @@ impl Group {
         Ok(Self {
             id: start.id,
             incarnation: start.incarnation,
+            tiers: start.seats.tiers(),
             seats: start.seats,
             now_us: 0,
             floor: time::Floor::NONE,
@@ -475,7 +484,13 @@ impl Group {
     /// Updates the group's view of the cluster map.
     pub fn set_seats(&mut self, seats: Seats) {
         self.raft.set_rank_among(seats.rank, seats.wanted.len());
+        self.tiers = seats.tiers();
         self.seats = seats;
+    }
+
+    /// Sets the tier of each replica, until the next call of [`Self::set_seats`].
+    pub(crate) fn set_tiers(&mut self, tiers: Vec<(u64, Tier)>) {
+        self.tiers = tiers;
     }
 
     /// On the leader, takes the next step towards the membership that the map wants, and returns that step. See

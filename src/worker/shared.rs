@@ -134,6 +134,8 @@ pub struct Shared {
     pub(super) largest_keys: Searches,
     /// Commands executed in the last second.
     pub commands_per_s: AtomicU64,
+    /// For each worker, the share of a CPU that it used in the last minute.
+    pub(super) busy_percents: Vec<AtomicU8>,
     /// Seconds since the node started.
     pub uptime_s: AtomicU64,
     /// The process's resource usage.
@@ -215,6 +217,7 @@ impl Shared {
             digests: (0..workers).map(|_| Mutex::new(Vec::new())).collect(),
             largest_keys: Searches::new(workers),
             commands_per_s: AtomicU64::new(0),
+            busy_percents: (0..workers).map(|_| AtomicU8::new(0)).collect(),
             uptime_s: AtomicU64::new(0),
             usage: Mutex::default(),
             memory_bytes: AtomicU64::new(0),
@@ -671,6 +674,7 @@ impl View {
             "budget_bytes": self.shared.budget_bytes(),
             "memory_bytes": memory_bytes, "is_disk_full": is_disk_full, "is_disk_slow": is_disk_slow,
             "commands_per_s": self.shared.commands_per_s.load(Ordering::Relaxed),
+            "busy_percent": self.shared.busy_percents.iter().map(|percent| percent.load(Ordering::Relaxed)).max(),
             "io": ringfort_net::sockets::Io::in_use().as_str(), "transactions": self.transactions_json(),
             "leader_acknowledged": self.leader_acknowledged_json(),
             "term_meta": term_meta, "epoch": self.shared.epoch(), "groups": groups,

@@ -9,6 +9,7 @@ mod clients;
 mod hub;
 mod inbox;
 mod links;
+mod load;
 mod peers;
 mod proxy;
 pub(crate) mod refusals;
@@ -189,6 +190,7 @@ impl Shell {
     fn main(self: &Rc<Self>, runtime: &tokio::runtime::Runtime) -> anyhow::Result<()> {
         let _timers = runtime.enter();
         let (mut alarm, mut alarm_us) = (Alarm::new()?, 0);
+        let mut load = load::Load::default();
         let mut proxy = proxy::HostedProxy::default();
         self.inbox.turns.run(runtime, LocalSet::new(), |cx| {
             self.clients.receive();
@@ -211,6 +213,9 @@ impl Shell {
                 alarm_us = next_us;
                 self.follow_peers();
                 self.follow_hub();
+                if let Some(percent) = load.sample(now.boot_us, crate::clock::thread_cpu_us) {
+                    self.shared.busy_percents[usize::from(self.worker)].store(percent, Ordering::Relaxed);
+                }
             }
             if core.wants_turn() {
                 self.inbox.turns.request();

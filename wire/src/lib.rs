@@ -68,6 +68,7 @@ pub use secret::PeerSecret;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::frame::kind::{FrameKind, LinkFrame, next_frame, put_frame};
+    pub use crate::map::leaders::LeaderPreference;
     pub use crate::map::succession::{
         change_cluster_id, has_predecessor, is_stopped, replaces, stop, succeeds,
     };

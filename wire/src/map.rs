@@ -7,6 +7,7 @@ mod access;
 mod cluster_state;
 mod durability;
 mod functions;
+pub(crate) mod leaders;
 pub(crate) mod succession;
 mod users;
 mod worker_ports;
@@ -175,9 +176,9 @@ pub struct MapGroup {
     /// The voters with which the group started. Empty until they differ from `seats`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     founders: Vec<u64>,
-    /// The preferred leader, which leads whenever it can and is not drained.
+    /// The preferred leader, which leads whenever it can and has no deputy.
     pub leader: NodeId,
-    /// The node that leads instead while the preferred leader is drained.
+    /// The node that leads instead while the preferred leader is drained, or the key `leaders` wants another.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deputy: Option<NodeId>,
     /// Quarantined replicas, which will never take part again under their ids. Each waits until a leader lets a new

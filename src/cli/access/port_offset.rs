@@ -122,7 +122,10 @@ mod tests {
 
     #[test]
     fn all_ports_keep_their_distance_to_the_proxy() {
-        assert_eq!(moved(16379).unwrap(), [16379, 17300, 17001, 17101, 17301, 17002, 17102, 17003, 17103]);
+        assert_eq!(
+            moved(16379).unwrap(),
+            [16379, 17300, 17001, 17101, 17201, 17301, 17002, 17102, 17202, 17003, 17103, 17203]
+        );
         assert_eq!(moved(5379).unwrap()[..2], [5379, 6300]);
     }
 

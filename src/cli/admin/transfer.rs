@@ -49,8 +49,13 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
         let leader = partition(&status, number)?.leader.as_ref();
         if leader.is_some_and(|leader| leader.0 == node) {
             let seconds = waited_us as f64 / 1e6;
+            let how_long = if status.leadership.is_gathered() {
+                "until the next `ringfort apply`"
+            } else {
+                "from now on"
+            };
             out(&format!(
-                "partition {number}: {before} -> {node} in {seconds:.1} s; {node} is its preferred leader from now on"
+                "partition {number}: {before} -> {node} in {seconds:.1} s; {node} is its preferred leader {how_long}"
             ));
             return Ok(());
         }

@@ -28,6 +28,7 @@ const LEFT_OUT: [&str; 2] = ["KEYS", "PEAK"];
 /// Formats the whole plan, keeping lines within `width` where possible.
 pub(super) fn render(
     plan: &Plan,
+    notes: &[String],
     map: &ClusterMap,
     moving: Moving,
     file: &str,
@@ -36,7 +37,9 @@ pub(super) fn render(
 ) -> String {
     let mut lines = Vec::new();
     if plan.is_empty() {
-        let text = format!("nothing to do: cluster {} is as {file} says (epoch {})", map.name, plan.epoch);
+        let except = if notes.is_empty() { "" } else { ", except for the notes" };
+        let text =
+            format!("nothing to do: cluster {} is as {file} says{except} (epoch {})", map.name, plan.epoch);
         lines.push(style.paint(Paint::Green, &text));
     } else {
         lines.push(format!(
@@ -52,11 +55,14 @@ pub(super) fn render(
             format!("{}{}", style.paint(Paint::Dim, &format!("{label:<9}")), wrap(&text, 9, width))
         }));
     }
-    if !plan.warnings.is_empty() {
+    for (title, texts) in [("notes", notes), ("warnings", &plan.warnings)] {
+        if texts.is_empty() {
+            continue;
+        }
         lines.push(String::new());
-        lines.push(style.paint(Paint::Bold, "warnings"));
+        lines.push(style.paint(Paint::Bold, title));
         let line = |text: &String| format!("  {}", style.paint(Paint::Yellow, &wrap(text, 2, width)));
-        lines.extend(plan.warnings.iter().map(line));
+        lines.extend(texts.iter().map(line));
     }
     lines.join("\n")
 }
@@ -183,7 +189,7 @@ mod tests {
         let mut wanted = Wanted::of_map(&map);
         change(&mut wanted);
         let plan = plan(&map, &wanted, &observe(&map, 1000, 3 << 20)).expect("it is not refused");
-        render(&plan, &map, wanted.moving, "demo.toml", style, width)
+        render(&plan, &[], &map, wanted.moving, "demo.toml", style, width)
     }
 
     #[test]

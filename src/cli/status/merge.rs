@@ -1,20 +1,23 @@
 //! Merges the cluster map and the nodes' replies into a [`Status`]. Does no I/O.
 
 use anyhow::Context as _;
-use ringfort_ring::{NodeId, PartitionCount, PartitionId, Seats};
+use ringfort_ring::{NodeId, NodeSpec, PartitionCount, PartitionId, Seats};
 use ringfort_wire::following::{Following, databases_in};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 use super::acknowledge::LeaderAcknowledged;
 use super::health::{self, Health};
+use super::leaders::Leadership;
 use super::lookups;
 use super::memory::{DatabaseSize, DatabaseStatus};
 use super::recovery::{self, Recovery, Waiting};
 use super::transactions::Transactions;
 use crate::config::Durability;
+use crate::meta::leaders::Succession;
 use crate::meta::moves::{aim_of, received};
 use crate::shard::scripts::LongScript;
+use ringfort_wire::internal::LeaderPreference;
 use ringfort_wire::map::{DurabilityChange, MapChange, MapGroup, Moving};
 use ringfort_wire::{budget, level};
 
@@ -24,6 +27,8 @@ pub(in crate::cli) struct ClusterMap {
     pub(super) name: String,
     pub(super) epoch: u64,
     pub(super) partitions: u16,
+    #[serde(default)]
+    replicas: u16,
     #[serde(default)]
     fsync: bool,
     pub(super) nodes: Vec<MapNode>,
@@ -44,6 +49,15 @@ pub(in crate::cli) struct ClusterMap {
     meta: MetaGroup,
 }
 
+impl ClusterMap {
+    fn succession(&self) -> Succession {
+        let spec =
+            |node: &MapNode| NodeSpec { id: node.id.clone(), weight: node.weight, zone: node.zone.clone() };
+        let members: Vec<NodeSpec> = self.nodes.iter().filter(|node| !node.is_leaving).map(spec).collect();
+        Succession::new(&self.meta.leaders.name, self.replicas, &members)
+    }
+}
+
 /// The part of the meta group's entry in the map that the status shows.
 #[derive(Debug, Default, Deserialize)]
 struct MetaGroup {
@@ -51,6 +65,8 @@ struct MetaGroup {
     following: Following,
     #[serde(default)]
     durability: DurabilityChange,
+    #[serde(default)]
+    leaders: LeaderPreference,
 }
 
 /// A node in the map.
@@ -62,6 +78,10 @@ pub(super) struct MapNode {
     tls_client: Option<String>,
     pub(super) peer: String,
     pub(super) zone: String,
+    #[serde(default)]
+    weight: u32,
+    #[serde(default)]
+    is_leaving: bool,
     #[serde(default)]
     pub(super) is_drained: bool,
     /// Whether the meta group considers the node down.
@@ -86,6 +106,9 @@ pub(super) struct NodeAnswer {
     state: NodeState,
     commands_per_s: u64,
     workers: u16,
+    /// An older node does not report how busy it is.
+    #[serde(default)]
+    busy_percent: Option<u8>,
     /// Memory of the node's machine. An older node does not report it.
     #[serde(default)]
     memory_bytes: Option<u64>,
@@ -181,6 +204,7 @@ pub(in crate::cli) struct Status {
     /// The databases that follow an import.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(in crate::cli) following: Vec<u8>,
+    pub(in crate::cli) leadership: Leadership,
     /// The node that leads the meta group, which owns the map and the settings.
     pub(in crate::cli) meta_leader: Option<NodeId>,
     /// Nodes whose replicas of the meta group are in sync with its leader.
@@ -252,6 +276,8 @@ pub(in crate::cli) struct NodeStatus {
     pub(in crate::cli) is_memory_full: bool,
     /// Commands that the node executed in the last second, or `None` if it is down.
     pub(in crate::cli) ops_per_second: Option<u64>,
+    /// The share of a CPU that the node's busiest worker used in the last minute, or `None` if it is down.
+    pub(in crate::cli) busy_percent: Option<u8>,
     /// The largest number of log entries by which one of the node's replicas is behind, according to the leaders.
     /// `None` if no leader reports on the node.
     pub(in crate::cli) lag: Option<u64>,
@@ -349,6 +375,11 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     let leaders: Vec<Option<Leader<'_>>> =
         count.iter().map(|partition| leader_of(Some(partition), &up)).collect();
 
+    // A drained node stays the preferred leader, but the ring's choice means nothing while the leaders are gathered.
+    let succession = map.succession();
+    let deputy_of = |id: PartitionId| {
+        map.groups.get(usize::from(id.0))?.deputy.as_ref().filter(|_| !succession.entries.is_empty())
+    };
     // Each partition is described from its leader's point of view.
     let partition = |((id, seats), leader): ((PartitionId, &Seats), &Option<Leader<'_>>)| {
         let (first, last) = count.slots(id);
@@ -364,7 +395,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
                 .filter(|node| !is_in_sync(node, leader.as_ref(), &up))
                 .cloned()
                 .collect(),
-            preferred: seats.leader.clone(),
+            preferred: deputy_of(id).unwrap_or(&seats.leader).clone(),
             keys: leader.as_ref().map_or(0, |leader| leader.group.keys),
             bytes: leader.as_ref().map_or(0, |leader| leader.group.bytes),
         }
@@ -398,6 +429,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
                 .zip(budget_bytes)
                 .is_some_and(|(used, budget)| budget::is_full(used, budget)),
             ops_per_second: answer.as_ref().ok().map(|answer| answer.commands_per_s),
+            busy_percent: answer.as_ref().ok().and_then(|answer| answer.busy_percent),
             lag: leaders.iter().flatten().flat_map(|leader| leader.lag_of(&node.id)).max(),
             workers: answer.as_ref().ok().map(|answer| answer.workers),
             memory_bytes: answer.as_ref().ok().and_then(|answer| answer.memory_bytes),
@@ -450,6 +482,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
         problems,
         open_addresses: map.open_addresses.clone(),
         following: databases_in(map.meta.following.databases()).collect(),
+        leadership: Leadership::new(&map.meta.leaders, &succession, &nodes),
         meta_leader,
         meta_live,
         keys: leaders.iter().flatten().map(|leader| leader.group.keys).sum(),
@@ -593,7 +626,7 @@ pub(super) mod tests {
         assert_eq!(
             status["nodes"][0],
             json!({"id": "n1", "client": "127.0.0.1:7001", "peer": "127.0.0.1:7101", "zone": "a",
-                   "state": "up", "drained": false, "leaders": 2, "replicas": 16, "keys": 1203, "bytes": 2406, "ops_per_second": 12_500,
+                   "state": "up", "drained": false, "leaders": 2, "replicas": 16, "keys": 1203, "bytes": 2406, "ops_per_second": 12_500, "busy_percent": null,
                    "lag": 0, "is_replaced": false, "budget_bytes": null, "is_memory_full": false,
                    "is_disk_full": false, "is_disk_slow": false,
                    "version": "0.1.0", "feature_level": 1, "proxy_level": null})

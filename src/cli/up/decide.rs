@@ -9,6 +9,7 @@ use ringfort_wire::ClusterMap;
 use ringfort_wire::map::MapNode;
 use std::net::SocketAddr;
 
+use crate::cli::plan::fewer_partitions;
 use crate::config::{ClusterConfig, Config, Hosts, NodeConfig, Place, TlsConfig};
 
 /// A config key whose new value is ignored, and the reason.
@@ -18,6 +19,9 @@ pub(super) type Ignored = (Place, String);
 /// ignored keys.
 pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>) {
     let mut ignored = keep_identity(&running.cluster, &mut file.cluster);
+    // Each node has a copy of this key, which must not make it look changed.
+    let leaders = file.leaders().to_owned();
+    file.set_leaders(running.leaders());
     let mut ignore = |place, text: &str| ignored.push((place, text.to_owned()));
     if running.password_file() != file.password_file() {
         file.change_keys(|keys| keys.password_file.clone_from(&running.keys().password_file));
@@ -85,6 +89,7 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>)
             *node = new;
         }
     }
+    file.set_leaders(&leaders);
     (file, ignored)
 }
 
@@ -97,7 +102,11 @@ fn keep_identity(now: &ClusterConfig, new: &mut ClusterConfig) -> Vec<Ignored> {
     }
     if now.partitions != new.partitions {
         let (is, was) = (new.partitions.get(), now.partitions.get());
-        let text = format!("partitions is {is}, the cluster has {was}: the number never changes");
+        let text = if is < was {
+            fewer_partitions(new.partitions, now.partitions)
+        } else {
+            format!("partitions is {is}, the cluster has {was}: the number never changes")
+        };
         ignored.push((Place::Cluster("partitions"), text));
     }
     new.name.clone_from(&now.name);
@@ -130,6 +139,8 @@ pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(Socket
     let now = ClusterConfig { name: map.name.clone(), partitions: map.partitions, ..file.cluster.clone() };
     let ignored = keep_identity(&now, &mut file.cluster);
     let mut running = file.clone();
+    // Processes read `leaders` only to form a cluster, and it may name a node that does not run yet.
+    running.set_leaders("");
     // A former node that returns is started later, after its old data has been deleted.
     running.nodes.retain(|node| map.node(&node.id).is_some() || !map.former_nodes.contains(&node.id));
     // Start members at the addresses in the map, if those are free. They move to the file's addresses later, one at a
@@ -215,11 +226,11 @@ pub(super) fn todo(file: &Config, running: &Config, map: &ClusterMap) -> Todo {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::LOCAL_TOML;
+    use crate::config::spread_toml;
     use crate::meta::form::tests::sample_map;
 
     fn local() -> Config {
-        Config::parse(LOCAL_TOML, "local.toml").unwrap()
+        Config::parse(&spread_toml(), "local.toml").unwrap()
     }
 
     fn id(n: u16) -> NodeId {
@@ -300,7 +311,7 @@ mod tests {
 
     #[test]
     fn what_cannot_change_stays_and_is_named() {
-        let text = LOCAL_TOML
+        let text = spread_toml()
             .replace("\"demo\"", "\"other\"")
             .replace("partitions = 64", "partitions = 32")
             .replace("durability = \"buffered\"", "durability = \"fsync\"")
@@ -329,6 +340,13 @@ mod tests {
         expected.cluster.maxmemory_bytes = 2 << 30;
         assert_eq!(file, expected, "the rest counts");
         assert_eq!(keep(&file, file.clone()).1, []);
+    }
+
+    #[test]
+    fn the_leaders_change_while_the_cluster_runs() {
+        let mut file = local();
+        file.set_leaders("n2");
+        assert_eq!(keep(&local(), file.clone()), (file, Vec::new()));
     }
 
     #[test]

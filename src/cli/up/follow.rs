@@ -75,6 +75,8 @@ pub(super) struct Reconciler<'a> {
     last_file_error: String,
     /// Whether the operator has been told that the cluster is not raised to a draft feature level.
     has_announced_draft: bool,
+    /// The feature level at which the last plan left out a key of the file.
+    noted_level: Option<u16>,
 }
 
 /// The progress of applying the file.
@@ -143,6 +145,7 @@ impl<'a> Reconciler<'a> {
             last_obstacle: String::new(),
             last_file_error: String::new(),
             has_announced_draft: false,
+            noted_level: None,
         }
     }
 
@@ -237,6 +240,12 @@ impl<'a> Reconciler<'a> {
             return Ok(None);
         }
         self.epoch = map.epoch;
+        // A higher level may allow the key that was left out.
+        if matches!(self.state, State::Settled { is_refused: false })
+            && self.noted_level.take_if(|level| *level < map.feature_level).is_some()
+        {
+            self.state = State::DUE;
+        }
         self.announcements.sentences(&map, status.at_ms).iter().for_each(|sentence| report(sentence));
         Ok(Some((map, self.finish_upgrade(status).await?)))
     }
@@ -333,13 +342,15 @@ impl<'a> Reconciler<'a> {
             }
             Err(error) => return self.refused(&format!("{error:#}")),
         };
+        self.noted_level = (!planned.notes.is_empty()).then_some(planned.map.feature_level);
         if planned.plan.is_empty() {
+            planned.notes.iter().for_each(|note| report(note));
             // The map already matches the file, but its moves may be unfinished, for example after a restart of `up`.
             if apply::is_changing(&planned.map) {
                 self.state = State::in_progress(planned.map.planned_epoch);
                 return;
             }
-            if !is_first {
+            if !is_first && planned.notes.is_empty() {
                 let map = &planned.map;
                 report(&format!(
                     "cluster {} is as {} says, at epoch {}",
@@ -473,7 +484,7 @@ impl<'a> Reconciler<'a> {
         // change before the node stops.
         let submits_first = map.meta.replica_on(&id).is_some() && map.meta.seats.len() < 3;
         let (config, name) = (self.running.clone(), self.file_name());
-        let planned = match blocking(move || Ok(Planned::with(config, wanted, &name, view))).await {
+        let planned = match blocking(move || Ok(Planned::with(config, wanted, None, &name, view))).await {
             Ok(Ok(planned)) => planned,
             Ok(Err(refusals)) => return self.refused(&lines_of(&self.up.file, refusals)),
             Err(error) => return self.refused(&format!("{error:#}")),
@@ -532,8 +543,9 @@ impl<'a> Reconciler<'a> {
             return;
         }
         if !apply::is_changing(map) {
+            let except = if self.noted_level.is_some() { ", except for the notes" } else { "" };
             report(&format!(
-                "done in {seconds:.1} s: cluster {} is as {file} says, at epoch {}",
+                "done in {seconds:.1} s: cluster {} is as {file} says{except}, at epoch {}",
                 map.name, map.epoch
             ));
             self.state = State::SETTLED;
@@ -561,7 +573,9 @@ impl<'a> Reconciler<'a> {
         self.children.remove(id);
     }
 
-    fn write_generated_config(&self) -> anyhow::Result<()> {
+    fn write_generated_config(&mut self) -> anyhow::Result<()> {
+        // The cluster has formed, so no process needs the key, and the node that it names may be gone.
+        self.running.set_leaders("");
         prepare::write_generated_config(&self.up.data_dir, &self.running)
     }
 

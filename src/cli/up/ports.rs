@@ -180,6 +180,6 @@ mod tests {
         let mut config = Config::parse(LOCAL_TOML, "local.toml").unwrap();
         config.nodes[2].metrics = Some("127.0.0.1:7303".parse().unwrap());
         let ports: Vec<u16> = ports(&config).iter().map(|port| port.address.port()).collect();
-        assert_eq!(ports, [6379, 7001, 7101, 7002, 7102, 7003, 7103, 7303]);
+        assert_eq!(ports, [6379, 7001, 7101, 7201, 7002, 7102, 7202, 7003, 7103, 7203, 7303]);
     }
 }

@@ -14,7 +14,8 @@ use crate::cli::status::ClusterMap;
 use crate::cli::terminal::output::{Paint, Style, wrap};
 use crate::cli::terminal::program::word;
 use crate::clock::{Clock as _, SystemClock};
-use crate::config::{Config, Durability};
+use crate::config::{Config, Durability, NodeConfig};
+use crate::meta::leaders::Succession;
 
 /// Time between two readiness probes.
 const POLL: Duration = Duration::from_millis(50);
@@ -76,6 +77,8 @@ pub(super) struct Banner<'a> {
     pub(super) data_dir: &'a Path,
     /// The durability that the cluster has, which a changed file does not alter until it is applied.
     pub(super) durability: Durability,
+    /// Whether the cluster's feature level allows the key `leaders`, once `up` has raised it.
+    pub(super) can_gather: bool,
     /// The proxy's address.
     pub(super) listen: SocketAddr,
     /// The address of the page, if there is one.
@@ -111,6 +114,19 @@ impl Banner<'_> {
                 format!("redis-cli --tls --cacert FILE {}", redis_address(reached_at(tls))),
             );
         }
+        let leader = self.sole_leader();
+        if let Some(node) = leader.or_else(|| config.nodes.iter().find(|node| node.proxy.is_some()))
+            && let Some(proxy) = node.looked_up().map_or(node.proxy, |node| node.proxy)
+        {
+            line(
+                "fastest",
+                format!(
+                    "redis-cli {}    (inside node {}; it stops with it)",
+                    redis_address(reached_at(proxy)),
+                    node.id
+                ),
+            );
+        }
         if let Some(node) = config.nodes.first() {
             line(
                 "cluster client",
@@ -127,7 +143,9 @@ impl Banner<'_> {
         line("look inside", format!("{program} status --watch{at}"));
         line("benchmark", format!("{program} bench --target {target}"));
         line("check for losses", format!("{program} check --target {target}"));
-        if let Some((id, Some(pid))) = pids.get(1).or_else(|| pids.first()) {
+        // Only the death of a node that leads something causes a failover.
+        let leading = leader.and_then(|node| pids.iter().find(|(id, _)| *id == node.id.0));
+        if let Some((id, Some(pid))) = leading.or_else(|| pids.get(1)).or_else(|| pids.first()) {
             line("see a failover", format!("kill -9 {pid}    (node {id}; it comes back by itself)"));
         }
         let (file, data_dir) = (self.file.display(), self.data_dir.display());
@@ -142,6 +160,13 @@ impl Banner<'_> {
         // Scripts read the pids from one line.
         let gap = if shape.len() + pids.len() + 4 <= WIDTH { "; " } else { "\n  " };
         format!("{text}\n  {}\n\n  {shape}{gap}{pids}\n", wrap(&self.durability(), 2, WIDTH))
+    }
+
+    /// The node on which the file gathers the leaders, if there is one.
+    fn sole_leader(&self) -> Option<&NodeConfig> {
+        let members: Vec<_> = self.config.nodes.iter().map(NodeConfig::spec).collect();
+        let succession = Succession::new(self.config.leaders(), self.config.cluster.replicas, &members);
+        self.config.node(succession.sole_leader().filter(|_| self.can_gather)?)
     }
 
     /// Explains what an acknowledged write survives when all replicas are on one machine.
@@ -186,6 +211,7 @@ mod tests {
             durability: Durability::Buffered,
             listen: "0.0.0.0:6379".parse().unwrap(),
             page: "0.0.0.0:7300".parse().ok(),
+            can_gather: true,
             pids: &pids,
             program: "target/release/ringfort",
             is_default: true,
@@ -196,12 +222,13 @@ mod tests {
 cluster "demo" is ready on 127.0.0.1:6379
 
   connect           redis-cli -p 6379
+  fastest           redis-cli -p 7201    (inside node n1; it stops with it)
   cluster client    redis-cli -c -p 7001
   in a browser      http://127.0.0.1:7300/
   look inside       target/release/ringfort status --watch
   benchmark         target/release/ringfort bench --target 127.0.0.1:6379
   check for losses  target/release/ringfort check --target 127.0.0.1:6379
-  see a failover    kill -9 12    (node n2; it comes back by itself)
+  see a failover    kill -9 11    (node n1; it comes back by itself)
   more nodes        add a [[node]] block to configs/local.toml and save it
   logs              tail -f data/demo/*.log
   stop              Ctrl-C; the data stays in data/demo
@@ -210,7 +237,7 @@ cluster "demo" is ready on 127.0.0.1:6379
   but a power cut of this machine can lose the last second. To survive that too,
   set durability = "fsync" in configs/local.toml and save it.
 
-  64 partitions, 3 replicas each; node pids: n1 11, n2 12
+  16 partitions, 3 replicas each; node pids: n1 11, n2 12
 "#;
         assert_eq!(text, expected);
 

@@ -3,6 +3,7 @@
 use super::cost::NodePlan;
 use super::{FORMER_NODES_MAX, ObservedCluster, ObservedGroup, Refusal, Wanted};
 use crate::config::{Durability, Place};
+use crate::meta::leaders::Succession;
 use crate::meta::moves::aim_of;
 use crate::meta::partitions_named;
 use ringfort_ring::{NodeId, Placement, Seats};
@@ -169,21 +170,25 @@ fn lacks_majority(
 pub(super) fn warnings(
     map: &ClusterMap,
     wanted: &Wanted,
+    succession: &Succession,
     observed: &ObservedCluster,
     next: &Placement,
     nodes: &[NodePlan],
 ) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let mut warnings = Vec::from_iter(super::leaders::warning(succession, wanted));
     let partitions = usize::from(wanted.partitions.get());
     let holders = wanted.nodes.values().filter(|node| node.weight > 0).count();
-    if partitions < PARTITIONS_PER_NODE * holders {
+    // If one node leads every partition, there are no shares to balance, and only its workers limit the rate.
+    let sole_leader = succession.sole_leader().filter(|_| holders <= usize::from(wanted.replicas));
+    if sole_leader.is_none() && partitions < PARTITIONS_PER_NODE * holders {
         warnings.push(format!(
             "{partitions} partitions are few for {holders} nodes: shares differ by one of {}; {PARTITIONS_PER_NODE} for \
              each node or more balance well, and only a new cluster can have another number",
             (partitions * usize::from(wanted.replicas)).div_ceil(holders.max(1))
         ));
     }
-    let workers = wanted.nodes.keys().filter_map(|id| observed.nodes.get(id)?.workers);
+    let leading = wanted.nodes.keys().filter(|id| sole_leader.is_none_or(|leader| leader == *id));
+    let workers = leading.filter_map(|id| observed.nodes.get(id)?.workers);
     let workers: usize = workers.map(usize::from).sum();
     if partitions < PARTITIONS_PER_WORKER * workers {
         warnings.push(format!(

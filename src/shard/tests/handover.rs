@@ -89,3 +89,38 @@ fn a_hand_over_for_lack_of_room_that_fails_is_not_tried_all_the_time() {
     }
     assert!((1..RETURN_TICKS / 2).contains(&waiting), "{waiting} ticks of {}", 2 * RETURN_TICKS);
 }
+
+impl Trio {
+    /// Three replicas with these positions in the succession. The first is preferred, and leads.
+    fn with_tiers(positions: [usize; 3]) -> Self {
+        let mut trio = Self::new();
+        let tiers: Vec<_> = (1..).zip(positions.map(Tier::Listed)).collect();
+        trio.groups.iter_mut().for_each(|group| group.set_tiers(tiers.clone()));
+        trio.tick(2 * HEARTBEAT_TICKS);
+        trio
+    }
+}
+
+#[test]
+fn a_leader_that_stops_hands_over_to_the_next_tier() {
+    for (positions, successor) in [([0, 1, 2], 1), ([0, 2, 1], 2)] {
+        let mut trio = Trio::with_tiers(positions);
+        assert!(trio.groups[0].hand_over());
+        trio.tick(1);
+        assert!(trio.groups[successor].raft().is_leader());
+    }
+}
+
+#[test]
+fn without_the_preferred_replica_a_transfer_goes_only_to_a_lower_tier() {
+    for (positions, leader, transfers) in [([0, 1, 2], 1, 1), ([0, 1, 1], 2, 0)] {
+        let mut trio = Trio::with_tiers(positions);
+        assert!(trio.groups[0].transfer(Some(3)));
+        trio.tick(1);
+        trio.cut.push(1);
+        let term = trio.groups[2].raft().term();
+        trio.preferring(3 * RETURN_TICKS);
+        assert!(trio.groups[leader].raft().is_leader());
+        assert_eq!(trio.groups[leader].raft().term(), term + transfers);
+    }
+}

@@ -7,6 +7,7 @@
 use super::start::seats_of;
 use super::{Job, REPORT_TICKS, WorkerCore, read_age_us_max};
 use crate::log::{Disk, Identity, Recovered, Standing};
+use crate::meta::leaders::Tiers;
 use crate::shard::membership::{Change, Step};
 use crate::shard::{Group, Machine, Origin, Submission};
 use crate::worker::WorkerMessage;
@@ -38,13 +39,16 @@ impl<D: Disk> WorkerCore<D> {
             "the cluster knows node {} by another data folder now: start it with that one",
             self.options.node
         );
+        let tiers = Tiers::of(&map);
         let mut gone = Vec::new();
         for group in self.groups.iter_mut() {
             let id = group.id().0;
             let replica = group.raft().replica();
             match map.group(GroupId(id)) {
                 Some(spec) if spec.node_of(replica).is_some() => {
-                    group.set_seats(seats_of(&map, GroupId(id), spec, replica));
+                    let (seats, tiers) = seats_of(&map, &tiers, GroupId(id), spec, replica);
+                    group.set_seats(seats);
+                    group.set_tiers(tiers);
                 }
                 _ => gone.push(id),
             }

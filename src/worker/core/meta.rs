@@ -152,7 +152,10 @@ fn checked(body: &[u8]) -> Result<MetaChange, String> {
         | MetaChange::Drain(..)) => Ok(write),
         // Only an operator can accept data loss. The cluster starts the other recoveries itself.
         write @ MetaChange::Recover { accept_loss: true, .. } => Ok(write),
-        write @ (MetaChange::Apply(_) | MetaChange::Abort | MetaChange::Level(_)) => Ok(write),
+        write @ (MetaChange::Apply(_)
+        | MetaChange::Abort
+        | MetaChange::Level(_)
+        | MetaChange::Leaders { .. }) => Ok(write),
         MetaChange::Replace { .. }
         | MetaChange::Arrived(_)
         | MetaChange::Left(_)

@@ -11,6 +11,7 @@ use super::snapshots::Snapshots;
 use super::time::Time;
 use super::{LogReader, WorkerCore, WorkerOptions, read_age_us_max, snapshots::Restore};
 use crate::log::{Disk, HardState, Identity, Log, Recovered, SnapshotFiles, SnapshotPoint, Standing};
+use crate::meta::leaders::{Tier, Tiers};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::membership::Membership;
 use crate::shard::memory::budget::Budget;
@@ -22,7 +23,7 @@ use crate::worker::shared::{Shared, View};
 use crate::worker::status::WorkerStatus;
 use ringfort_session::meta_requests::MetaRequests;
 use ringfort_session::random::Random;
-use ringfort_wire::map::{MapGroup, MapSeat};
+use ringfort_wire::map::MapGroup;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -277,7 +278,7 @@ impl<D: Disk> WorkerCore<D> {
         );
         let hard_state = recovered.map_or_else(HardState::default, |r| r.hard_state);
         drop(log);
-        let seats = seats_of(map, id, spec, replica);
+        let (seats, tiers) = seats_of(map, &Tiers::of(map), id, spec, replica);
         let mark_index = mark.index;
         let members = Membership::decode(&mark.conf).map_err(|e| anyhow::anyhow!("group {id}: {e}"))?;
         let start = GroupStart {
@@ -303,6 +304,7 @@ impl<D: Disk> WorkerCore<D> {
         };
         let reader = Rc::new(LogReader(Rc::clone(&self.log)));
         let mut group = Group::new(start, reader).map_err(|e| anyhow::anyhow!("group {id}: {e}"))?;
+        group.set_tiers(tiers);
         // The sole founder of a restarted group campaigns at once, since nobody else can be its first leader.
         let is_first = group.raft().is_singleton() && last_index == mark_index && spec.recovery.is_some();
         if group.awaits_first_leader() || is_first {
@@ -334,38 +336,72 @@ fn has_log<D: Disk>(disk: &D) -> anyhow::Result<bool> {
     Ok(disk.list()?.iter().any(|name| crate::log::names::is_segment(name)))
 }
 
-/// The seats of a group in the cluster map, as seen by its replica `replica`.
-pub(super) fn seats_of(map: &ClusterMap, id: GroupId, spec: &MapGroup, replica: u64) -> Seats {
+/// The seats of a group in the cluster map, as seen by its replica `replica`, and the tier of each replica.
+pub(super) fn seats_of(
+    map: &ClusterMap,
+    tiers: &Tiers,
+    id: GroupId,
+    spec: &MapGroup,
+    replica: u64,
+) -> (Seats, Vec<(u64, Tier)>) {
     let wanted: Vec<u64> = spec.seats.iter().map(|s| s.replica).collect();
     let preferred = spec.replica_on(spec.wanted_leader()).unwrap_or(0);
-    let is_drained = |seat: &&MapSeat| map.node(&seat.node).is_some_and(|node| node.is_drained);
-    let drained: Vec<u64> = spec.peers().filter(is_drained).map(|seat| seat.replica).collect();
-    Seats {
+    let tiers: Vec<_> =
+        spec.peers().map(|seat| (seat.replica, tiers.of_replica(id, spec, &seat.node))).collect();
+    let seats = Seats {
         epoch: map.epoch,
         level: map.feature_level,
-        rank: campaign_rank(id, &wanted, preferred, &drained, replica),
+        rank: campaign_rank(id, &wanted, preferred, &tiers, replica),
         peers: spec.peers().map(|s| (s.replica, s.node.clone())).collect(),
         preferred,
-        drained,
+        drained: tiers
+            .iter()
+            .filter(|(_, tier)| *tier == Tier::Drained)
+            .map(|(replica, _)| *replica)
+            .collect(),
         wanted,
         joining: spec.joining.clone(),
         returned: spec.returned.clone(),
         turned_epoch: spec.turned_epoch,
-    }
+    };
+    (seats, tiers)
 }
 
 /// A replica's position in the order in which a group's voters campaign.
 ///
-/// The preferred leader comes first, and replicas on drained nodes last. The order of the others differs from group to
-/// group, so that a dead node's leaderships spread over all remaining nodes.
-fn campaign_rank(group: GroupId, voters: &[u64], preferred: u64, drained: &[u64], replica: u64) -> usize {
+/// The preferred leader comes first, and the others by tier. The order within a tier differs from group to group, so
+/// that a dead node's leaderships spread over the tier's nodes.
+fn campaign_rank(
+    group: GroupId,
+    voters: &[u64],
+    preferred: u64,
+    tiers: &[(u64, Tier)],
+    replica: u64,
+) -> usize {
     let mut order = voters.to_vec();
     order.sort_by_key(|&v| {
         let mut key = [0u8; 10];
         key[..2].copy_from_slice(&group.0.to_le_bytes());
         key[2..].copy_from_slice(&v.to_le_bytes());
-        (v != preferred, drained.contains(&v), twox_hash::XxHash3_64::oneshot(&key))
+        let tier = tiers.iter().find(|(replica, _)| *replica == v).map(|(_, tier)| *tier);
+        (v != preferred, tier, twox_hash::XxHash3_64::oneshot(&key))
     });
     // A leaving replica is not among the voters, and comes last.
     order.iter().position(|&v| v == replica).unwrap_or(order.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_groups_campaign_in_the_order_of_the_tiers() {
+        let tiers = [(1, Tier::Listed(2)), (2, Tier::Listed(0)), (3, Tier::Listed(1))];
+        for group in (0..=16).map(GroupId) {
+            assert_eq!(
+                [1, 2, 3].map(|replica| campaign_rank(group, &[1, 2, 3], 2, &tiers, replica)),
+                [2, 0, 1]
+            );
+        }
+    }
 }

@@ -210,6 +210,9 @@ fn up_raises_an_existing_cluster_only_to_the_newest_final_level() {
     let cluster = Cluster::of_file(&folder.join("cluster.toml"));
     let data = cluster.folder.0.join("up");
     copy(&folder, &data);
+    let text = fs::read_to_string(cluster.config_path()).expect("the config file");
+    fs::write(cluster.config_path(), text.replace("[cluster]", "[cluster]\nleaders = 'auto'"))
+        .expect("it is written");
     let mut up = cluster.start_up(&data);
     up.wait_until_it_says(&format!(
         "the upgrade is finished: the cluster is at feature level {}",
@@ -222,6 +225,15 @@ fn up_raises_an_existing_cluster_only_to_the_newest_final_level() {
     eventually("the level in a node's map", START, || match &cluster.map_json()["feature_level"] {
         level if *level == level::NEWEST_FINAL => Ok(()),
         level => Err(level.to_string()),
+    });
+    // A key above the cluster's level waits for that level.
+    if level::NEWEST_FINAL < level::internal::LEADERS {
+        up.wait_until_it_says("leaders = \"auto\" needs feature level");
+        finish_upgrade(&cluster);
+    }
+    eventually("the key in the map", START, || match &cluster.status()["leadership"]["configured"] {
+        name if name == "auto" => Ok(()),
+        name => Err(name.to_string()),
     });
     up.stop();
 }

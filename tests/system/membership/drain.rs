@@ -10,7 +10,7 @@ use std::fs;
 use std::net::TcpListener;
 
 #[track_caller]
-fn done(cluster: &Cluster, args: &[&str]) -> String {
+pub(super) fn done(cluster: &Cluster, args: &[&str]) -> String {
     let (code, said) = command(cluster, &[args, &["--config", "FILE"]].concat());
     assert_eq!(code, Some(0), "{said}");
     said
@@ -22,7 +22,7 @@ fn leads(cluster: &Cluster) -> Vec<u64> {
 }
 
 #[track_caller]
-fn wait_for_leads(cluster: &Cluster, wanted: &[u64]) {
+pub(super) fn wait_for_leads(cluster: &Cluster, wanted: &[u64]) {
     eventually("leaders", HAND_OVER, || match leads(cluster) {
         leads if leads == wanted => Ok(()),
         leads => Err(format!("{leads:?}")),
@@ -30,7 +30,7 @@ fn wait_for_leads(cluster: &Cluster, wanted: &[u64]) {
 }
 
 #[track_caller]
-fn wait_until_healthy(cluster: &Cluster) {
+pub(super) fn wait_until_healthy(cluster: &Cluster) {
     eventually("a healthy cluster", START, || match cluster.status() {
         status if status["health"] == "ok" => Ok(()),
         status => Err(status["problems"].to_string()),
@@ -39,7 +39,7 @@ fn wait_until_healthy(cluster: &Cluster) {
 
 /// Asserts that the checker found no violation and that no request failed.
 #[track_caller]
-fn assert_no_failure(report: &Report) {
+pub(super) fn assert_no_failure(report: &Report) {
     assert_clean(report);
     assert_eq!((report.failed, report.unknown, report.reads_failed), (0, 0, 0), "{:?}", report.errors);
 }

@@ -5,6 +5,7 @@ mod announcements;
 mod bootstrap;
 mod drain;
 mod follow;
+mod leaders;
 mod maps;
 mod move_faults;
 mod moves;

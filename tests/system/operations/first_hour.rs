@@ -34,7 +34,7 @@ impl Home {
     }
 
     fn save(&self, more: &str) {
-        let text = ringfort::config::LOCAL_TOML.replace("partitions = 64", "partitions = 16") + more;
+        let text = ringfort::config::LOCAL_TOML.to_owned() + more;
         let text = text.replace("127.0.0.1:", &format!("{}:2", self.host));
         fs::write(self.path(FILE), text).expect("the file is written");
     }
@@ -126,7 +126,7 @@ fn a_node_comes_back_when_the_binary_is_gone() {
     says(&up, "[n1] warning: faults are enabled");
     fs::remove_file(home.path("ringfort")).expect("it is removed");
     kill_process(pid(&says(&up, "kill -9 ")), Signal::KILL).expect("it runs");
-    let again = pid(&says(&up, "n2 runs again (pid ")).as_raw_nonzero();
+    let again = pid(&says(&up, "n1 runs again (pid ")).as_raw_nonzero();
     eventually("its name", START, || match fs::read_to_string(format!("/proc/{again}/comm")) {
         Ok(name) if name == "ringfort\n" => Ok(()),
         other => Err(format!("{other:?}")),

@@ -31,6 +31,8 @@ pub(crate) struct Options {
     pub(crate) replicas: u8,
     pub(crate) partitions: u16,
     pub(crate) durability: &'static str,
+    /// The key `leaders`. By default it is the variable LEADERS, with which the release check repeats some tests.
+    pub(crate) leaders: Option<String>,
     /// Name of the cluster.
     pub(crate) name: &'static str,
     /// Number of worker threads in each node.
@@ -52,6 +54,7 @@ impl Default for Options {
             replicas: 3,
             partitions: 16,
             durability: "buffered",
+            leaders: std::env::var("LEADERS").ok(),
             name: "test",
             workers: 1,
             maxmemory: 1 << 30,
@@ -286,9 +289,11 @@ impl Cluster {
     /// Generates the text of the config file from the options and addresses.
     pub(crate) fn config_text(&self) -> String {
         let Options { name, partitions, replicas, durability, maxmemory, move_rate, .. } = &self.options;
+        let leaders =
+            self.options.leaders.as_ref().map_or_else(String::new, |name| format!("leaders = {name:?}\n"));
         let mut text = format!(
             "[cluster]\nname = \"{name}\"\npartitions = {partitions}\nreplicas = {replicas}\n\
-             durability = \"{durability}\"\nmaxmemory = {maxmemory}\nmove_rate = \"{move_rate}\"\n[proxy]\nlisten = \"{}\"\nmetrics = \"{}\"\n",
+             durability = \"{durability}\"\nmaxmemory = {maxmemory}\nmove_rate = \"{move_rate}\"\n{leaders}[proxy]\nlisten = \"{}\"\nmetrics = \"{}\"\n",
             self.proxy_address, self.proxy_metrics
         );
         for (n, Addresses { client, peer, proxy, metrics }) in self.addresses.iter().enumerate() {

@@ -1,6 +1,7 @@
 //! The private part of the cluster map. The released [`ClusterMap`] cannot get new fields, so they are added here.
 
 use super::access::AccessChange;
+use super::leaders::LeaderPreference;
 use super::succession::FormerId;
 use super::users::Users;
 use super::worker_ports::NodePorts;
@@ -35,6 +36,9 @@ pub(super) struct ClusterState {
     /// The ids that the cluster had before its recoveries, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) former_ids: Vec<FormerId>,
+    /// The key `leaders` ([`ClusterMap::leader_preference`]).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) leaders: Option<Box<LeaderPreference>>,
 }
 
 impl ClusterMap {

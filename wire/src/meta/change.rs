@@ -27,6 +27,14 @@ pub enum MetaChange {
     Addresses(Addresses),
     /// Makes a node the preferred leader of a partition. The node must hold one of its replicas.
     Lead(u16, NodeId),
+    /// Sets the key `leaders`. Needs [`LEADERS`](crate::level::internal::LEADERS).
+    Leaders {
+        /// `auto`, a node or a zone. Empty to spread the leaders.
+        name: String,
+        /// The [`planned_epoch`](crate::ClusterMap::planned_epoch) of the map that the change is based on, for
+        /// compare-and-set.
+        planned_epoch: u64,
+    },
     /// With `true`, drains a node: it leads no group that another node can lead. `false` undoes that.
     Drain(NodeId, bool),
     /// Replaces every replica in a node's lost data folder with a new one in its current folder.

@@ -43,6 +43,7 @@ pub(super) fn add(list: &mut List) {
     let told = |query| nodes().map(|node| ask(&node, query));
     let mut importing = plain.clone();
     importing.change_following(Change::Begin(1, 1));
+    importing.change_leader_preference(|preference| preference.name = "auto".to_owned());
     let first_import = ask(&plain_node(&importing), RingfortQuery::Map);
     Fields::of(told(RingfortQuery::Map).into_iter().chain([first_import])).add_to(list, "RINGFORT MAP");
     Fields::of(told(RingfortQuery::Node)).add_to(list, "RINGFORT NODE");
@@ -118,6 +119,11 @@ fn full_map(config: &Config) -> ClusterMap {
     map.meta.clone_from(first);
     ringfort_wire::internal::change_cluster_id(&mut map, 2);
     map.record_access_change(1);
+    map.change_leader_preference(|preference| {
+        preference.name = "n0".to_owned();
+        preference.transferred.insert(1);
+        preference.before = Some("auto".to_owned());
+    });
     map.change_durability(&DurabilityStep::Request { fsync: true, planned_epoch: 1 })
         .expect("a current plan");
     (map.fsync, map.planned_epoch) = (true, 1);

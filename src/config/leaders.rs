@@ -1,0 +1,62 @@
+//! The key `leaders`, which gathers the leaders on one node or in one zone.
+
+use super::Config;
+use super::read::printable;
+
+/// The value that names the first node while every node holds every partition, and otherwise spreads the leaders.
+pub(crate) const LEADERS_AUTO: &str = "auto";
+
+impl Config {
+    /// [`LEADERS_AUTO`], a node or a zone. Empty if the leaders are spread.
+    pub(crate) fn leaders(&self) -> &str {
+        &self.keys().leaders
+    }
+
+    pub(crate) fn set_leaders(&mut self, name: &str) {
+        self.change_keys(|keys| name.clone_into(&mut keys.leaders));
+    }
+
+    /// Says what is wrong if `leaders` names neither a node nor a zone.
+    pub(super) fn leaders_problem(&self) -> Option<String> {
+        let name = self.leaders();
+        let is_known = ["", LEADERS_AUTO].contains(&name)
+            || self.nodes.iter().any(|node| node.id.0 == name || node.zone == name);
+        (!is_known).then(|| {
+            format!(
+                "'leaders' in [cluster] is '{}', which is no node and no zone of this file: name one, or write \"auto\", or \"\" \
+                 to spread the leaders",
+                printable(name)
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{ConfigError, LOCAL_TOML};
+
+    fn with(name: &str) -> Result<Config, ConfigError> {
+        Config::parse(&LOCAL_TOML.replace("leaders = \"auto\"", &format!("leaders = {name:?}")), "x.toml")
+    }
+
+    #[test]
+    fn the_key_is_written_again_and_all_nodes_must_agree_on_it() {
+        for name in ["", "auto", "n2", "c"] {
+            let config = with(name).unwrap();
+            assert_eq!(config.leaders(), name);
+            assert_eq!(Config::parse(&config.to_toml(), "written").unwrap(), config);
+            assert_ne!(config.hash(), with("n1").unwrap().hash());
+        }
+    }
+
+    #[test]
+    fn an_unknown_name_is_refused_with_its_line() {
+        let line = 1 + LOCAL_TOML.lines().position(|line| line.starts_with("leaders")).unwrap();
+        let error = with("n4").unwrap_err().to_string();
+        assert!(
+            error.starts_with(&format!("x.toml:{line}: 'leaders' in [cluster] is 'n4', which is no node")),
+            "{error}"
+        );
+    }
+}

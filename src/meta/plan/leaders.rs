@@ -1,0 +1,69 @@
+//! What the key `leaders` means for a plan.
+
+use super::{Difference, Wanted};
+use crate::meta::drain::deputize;
+use crate::meta::leaders::Succession;
+use crate::meta::partitions_named;
+use ringfort_ring::{Placement, Seats};
+use ringfort_wire::ClusterMap;
+use ringfort_wire::internal::LeaderPreference;
+use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
+
+/// Returns `placement` with the leaders that `members` get under `preference`, once all moves are done and no node is drained.
+pub(super) fn led(
+    map: &ClusterMap,
+    members: &Wanted,
+    preference: &LeaderPreference,
+    placement: &Placement,
+) -> Placement {
+    let Some(any_node) = map.nodes.first().filter(|_| !preference.name.is_empty()) else {
+        return placement.clone();
+    };
+    // Build the map of that moment, so that the meta group's own rule decides.
+    let nodes = members.specs().into_iter().map(|spec| MapNode {
+        id: spec.id,
+        weight: spec.weight,
+        zone: spec.zone,
+        is_leaving: false,
+        is_drained: false,
+        ..any_node.clone()
+    });
+    let groups = placement.partitions.iter().map(|placed| {
+        let seats =
+            placed.replicas.iter().zip(1..).map(|(node, replica)| MapSeat { node: node.clone(), replica });
+        MapGroup::new(seats.collect(), placed.leader.clone())
+    });
+    let mut map = ClusterMap {
+        replicas: members.replicas,
+        nodes: nodes.collect(),
+        groups: groups.collect(),
+        ..map.clone()
+    };
+    map.change_leader_preference(|old| old.clone_from(preference));
+    deputize(&mut map);
+    let seats =
+        map.groups.iter().map(|group| Seats { leader: group.wanted_leader().clone(), ..group.placed() });
+    Placement { partitions: seats.collect() }
+}
+
+/// The change of the key, or the end of the exceptions that `ringfort transfer` has made.
+pub(super) fn difference(now: &LeaderPreference, wanted: &LeaderPreference) -> Option<Difference> {
+    let show = |of: &LeaderPreference| match Vec::from_iter(of.transferred.iter().copied()) {
+        transferred if transferred.is_empty() => of.name.clone(),
+        transferred => format!("{}, except {}", of.name, partitions_named(&transferred)),
+    };
+    let (from, to) = (show(now), show(wanted));
+    (from != to).then_some(Difference { node: None, key: "leaders", from: Some(from), to: Some(to) })
+}
+
+/// Warns if one node is named, although the cluster has more nodes in order to share the work.
+pub(super) fn warning(succession: &Succession, wanted: &Wanted) -> Option<String> {
+    let (node, holders) = (succession.sole_leader()?, succession.entries.len());
+    (!succession.is_by_zone && holders > usize::from(wanted.replicas)).then(|| {
+        format!(
+            "{node} leads all that it holds, so {holders} nodes serve little more than {} would; leaders = \"auto\" or a \
+             zone shares the work",
+            wanted.replicas
+        )
+    })
+}
