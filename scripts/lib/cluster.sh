@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Sourced by scripts that break clusters: a cluster of the built binaries on free ports, in a folder of its own.
-# RINGFORT_BIN names another folder of binaries (default: the release build), PORT the first port.
+# RINGFORT_BIN names another folder of binaries (default: the release build), PORT the first port, LEADERS the key `leaders`.
 # shellcheck source=scripts/lib/paths.sh
 . "$(dirname "${BASH_SOURCE[0]}")/paths.sh"
 bin=$(bin_folder)
@@ -28,7 +28,9 @@ write_config() { # DIR NODES PARTITIONS DURABILITY [MORE]
   ports_len=$((1 + 2 * $2 + ${5:-0}))
   find_ports "$ports_len"
   {
-    printf '[cluster]\nname = "trial"\npartitions = %s\ndurability = "%s"\n[proxy]\nlisten = "127.0.0.1:%s"\n' "$3" "$4" "$base"
+    printf '[cluster]\nname = "trial"\npartitions = %s\ndurability = "%s"\n' "$3" "$4"
+    [ -z "${LEADERS:-}" ] || printf 'leaders = "%s"\n' "$LEADERS"
+    printf '[proxy]\nlisten = "127.0.0.1:%s"\n' "$base"
     for n in $(seq "$2"); do
       printf '[[node]]\nid = "n%s"\nclient = "127.0.0.1:%s"\npeer = "127.0.0.1:%s"\n' "$n" $((base + 2 * n - 1)) $((base + 2 * n))
     done

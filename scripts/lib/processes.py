@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import random
 import signal
 import socket
@@ -39,6 +40,8 @@ class Cluster:
         def address(offset: int) -> str:
             return f'"{self.host}:{self.first_port + offset}"'
 
+        if leaders := os.environ.get("LEADERS"):
+            cluster_section += f'\nleaders = "{leaders}"'
         lines = ["[cluster]", cluster_section, "[proxy]", f"listen = {address(0)}", f"metrics = {address(1)}"]
         for number, node in enumerate(self.nodes, 1):
             lines += ["[[node]]", f'id = "{node}"']

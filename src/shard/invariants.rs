@@ -34,6 +34,7 @@
 //! | [`growing_map`], [`minted_once`], `separate_successor` | our own: the meta group's map |
 //! | [`held_slots_rest`], [`one_outcome`], [`nothing_left`] | two-phase commit with strict two-phase locking (Bernstein et al. 1987, 3.5 and 7.3) |
 //! | [`undivided_transactions`], [`exact_backup`] | our own: `docs/internals/backup.md` |
+//! | `lowest_tier_leads`, `transfers_end` | our own: `docs/internals/leaders.md` |
 //! | [`one_place`] | what Redis promises of LMOVE, SMOVE and RENAME |
 //! | [`run_as_tried`], [`unchanged_elsewhere`], [`ascending_waits`], [`nothing_returns`] | our own: `docs/internals/distributed-transactions.md` |
 
@@ -42,6 +43,7 @@ mod backups;
 mod distributed;
 mod durability;
 mod following;
+mod leaders;
 mod locks;
 mod order;
 mod reads;
@@ -61,6 +63,12 @@ pub use order::{
 };
 pub use reads::current_read;
 pub(crate) use succession::separate_successor;
+
+/// Invariants for the simulator that are not offered to other programs.
+#[doc(hidden)]
+pub mod internal {
+    pub use super::leaders::{lowest_tier_leads, transfers_end};
+}
 
 use super::machine::{PARTITION_REPLY_BYTES_MAX, SessionBytes};
 use super::membership::{Change, Membership};

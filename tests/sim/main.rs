@@ -363,6 +363,20 @@ fn changing_durability() {
     run_until_seen(seeds_of_mode(options::DURABILITY_BIT, 0), 1, &events);
 }
 
+/// The leaders are gathered and moved among the faults, in each mode in turn; see `world/leaders.rs`.
+#[test]
+fn changing_leaders() {
+    use options::{CRASH_SEEDS, FIVE_BIT, LIVENESS_SEEDS, MEMORY_SEEDS, MOVING_SEEDS, UPGRADE_SEEDS};
+    let modes = [0, MOVING_SEEDS, MEMORY_SEEDS, LIVENESS_SEEDS, CRASH_SEEDS, UPGRADE_SEEDS, FIVE_BIT];
+    let seeds =
+        seeds_of_mode(options::LEADERS_BIT, 0).zip(modes.into_iter().cycle()).map(|(seed, mode)| seed + mode);
+    run_until_seen(
+        seeds,
+        7,
+        &[("the loss of a node that led every group", |report| report.sole_leaders_lost)],
+    );
+}
+
 /// With every queue at capacity 1, the cluster still makes progress: no two links deadlock.
 #[test]
 fn every_queue_at_capacity_one() {

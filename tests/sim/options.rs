@@ -31,6 +31,8 @@ pub(crate) const UPGRADE_SEEDS: u64 = 11 << 31;
 pub(crate) const FIVE_BIT: u64 = 1 << 30;
 /// The bit by which a seed of any range but that of upgrades changes its durability again and again.
 pub(crate) const DURABILITY_BIT: u64 = 1 << 29;
+/// The bit by which a seed of any range has zones, gathers its leaders, and changes where they are wanted.
+pub(crate) const LEADERS_BIT: u64 = 1 << 28;
 
 /// Whether this seed runs with a memory limit.
 pub(crate) fn has_memory_limit(seed: u64) -> bool {
@@ -390,6 +392,20 @@ impl Options {
         self.seed & DURABILITY_BIT != 0 && !self.is_upgrading
     }
 
+    /// Whether an operator changes the key `leaders` during the run.
+    pub(crate) fn changes_leaders(&self) -> bool {
+        self.seed & LEADERS_BIT != 0
+    }
+
+    /// The zone of a node, which is counted from 0. With two zones, a group has two replicas of one tier.
+    pub(crate) fn zone_of(&self, node: usize) -> String {
+        if self.changes_leaders() {
+            format!("z{}", node as u64 % (2 + self.seed / 3 % 2))
+        } else {
+            String::new()
+        }
+    }
+
     /// Draws a node's limits. Each is tiny in one run of three, so that rare code paths run all the time.
     fn shrink(rng: &mut Rng, later: &mut Rng) -> Limits {
         let usual = Limits::default();
@@ -492,6 +508,7 @@ impl Options {
         self.mix.loses_folders()
             || self.changes_members()
             || self.changes_durability()
+            || self.changes_leaders()
             || matches!(self.nodes, 4 | 6)
             || self.is_upgrading
             || (self.mix.crash > 0 && !self.fsync)
@@ -520,6 +537,9 @@ impl Options {
             "[cluster]\nname = \"sim\"\npartitions = {PARTITIONS}\nreplicas = {}\ndurability = \"{durability}\"\n",
             self.replicas
         );
+        if self.changes_leaders() && !self.is_upgrading {
+            toml += "leaders = \"auto\"\n";
+        }
         if let Some(seconds) = self.down_after_s {
             toml += &format!("down_after = \"{seconds}s\"\n");
         }
@@ -529,9 +549,10 @@ impl Options {
         }
         for n in 1..=self.members {
             toml += &format!(
-                "[[node]]\nid = \"n{n}\"\nclient = \"127.0.0.1:{}\"\npeer = \"127.0.0.1:{}\"\n",
+                "[[node]]\nid = \"n{n}\"\nclient = \"127.0.0.1:{}\"\npeer = \"127.0.0.1:{}\"\nzone = \"{}\"\n",
                 7000 + n,
-                7100 + n
+                7100 + n,
+                self.zone_of(n - 1)
             );
         }
         toml

@@ -55,9 +55,14 @@ impl World {
         let map = self.newest_map();
         let request = DurabilityStep::Request { fsync: !map.wants_fsync(), planned_epoch: map.planned_epoch };
         self.line(|| format!("all nodes are asked for {request:?}"));
+        self.ask_all_nodes(DURABILITY, &request.to_write().to_json());
+    }
+
+    /// Sends a change of the map to every running node.
+    pub(super) fn ask_all_nodes(&mut self, number: u64, json: &[u8]) {
         for node in 0..self.nodes.len() {
             let Some(core) = &mut self.nodes[node].workers[0].core else { continue };
-            core.meta_write(DURABILITY, &request.to_write().to_json());
+            core.meta_write(number, json);
             self.want_turn(node, 0);
             self.want_flush(node, 0);
         }

@@ -97,6 +97,10 @@ pub(super) enum Event {
     Change,
     /// An operator requests the other durability.
     Durability,
+    /// An operator changes where the leaders are wanted.
+    Leaders,
+    /// The leaders are compared with their tiers.
+    LeaderCheck,
     /// The power fails between two steps of a change of the durability.
     PowerLoss {
         node: usize,

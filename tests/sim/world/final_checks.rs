@@ -127,6 +127,9 @@ impl World {
     }
 
     pub(super) fn check_liveness(&mut self) -> Result<(), String> {
+        if self.leader_check.has_started() {
+            return Ok(());
+        }
         if !self.is_answered() {
             let left: Vec<_> = self.probes.iter().map(|(c, p)| (*c, p.len(), p.last())).collect();
             let pending: Vec<_> = self.clients.iter().map(|c| c.pending.front().cloned()).collect();
@@ -233,6 +236,10 @@ impl World {
             if meta.map() != Some(&*map) {
                 return Err(format!("{}: its workers do not see the map of the meta group", node.id));
             }
+        }
+        if self.options.changes_leaders() {
+            self.start_leader_check();
+            return Ok(());
         }
         self.queue.clear();
         self.after(0, Event::Settled);

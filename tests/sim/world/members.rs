@@ -77,7 +77,7 @@ impl World {
                 client: format!("127.0.0.1:{}", 7001 + n),
                 peer: format!("127.0.0.1:{}", 7101 + n),
                 weight: self.rng.range(1, 3) as u32,
-                zone: String::new(),
+                zone: self.options.zone_of(n),
             })
             .collect();
         let specs: Vec<NodeSpec> = nodes

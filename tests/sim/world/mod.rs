@@ -15,6 +15,7 @@ mod folders;
 mod functions;
 mod hubs;
 mod imports;
+mod leaders;
 mod leads;
 mod liveness;
 mod local_clients;
@@ -126,6 +127,7 @@ pub(crate) struct World {
     last_wiped: Option<usize>,
     /// Number of final checks that found the replicas not yet converged.
     checks: u32,
+    leader_check: leaders::LeaderCheck,
     report: Report,
     pub(crate) trace: Trace,
 }
@@ -216,6 +218,7 @@ impl World {
             rounds: 0,
             last_wiped: None,
             checks: 0,
+            leader_check: Default::default(),
             report: Report::default(),
             trace: Trace::new(is_traced),
             options,
@@ -283,6 +286,9 @@ impl World {
         }
         if self.options.changes_durability() {
             self.after(SECOND, Event::Durability);
+        }
+        if self.options.changes_leaders() {
+            self.after(5 * SECOND, Event::Leaders);
         }
         // A proxy learns from the map that channels, CLIENT ORDER and other databases may be used.
         let has_channels = channels::is_in(self.options.seed);
@@ -438,6 +444,8 @@ impl World {
             | Event::ReplaceProxy { .. }
             | Event::Change
             | Event::Durability
+            | Event::Leaders
+            | Event::LeaderCheck
             | Event::PowerLoss { .. }
             | Event::ProxyMaps
             | Event::Upgrade
@@ -539,6 +547,11 @@ impl World {
                 self.change_durability();
                 Ok(())
             }
+            Event::Leaders => {
+                self.change_leaders();
+                Ok(())
+            }
+            Event::LeaderCheck => self.check_leaders(),
             Event::PowerLoss { node } => {
                 self.lose_power(node);
                 Ok(())

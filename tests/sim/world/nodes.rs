@@ -256,7 +256,7 @@ impl World {
                 upgrades::LEVELS => {
                     self.report.raises += u64::from(matches!(answer, MetaAnswer::Done(_)));
                 }
-                super::imports::IMPORTS | super::durability::DURABILITY => {}
+                super::imports::IMPORTS | super::durability::DURABILITY | super::leaders::LEADERS => {}
                 super::functions::FUNCTIONS => of_functions.push(answer),
                 members::CHANGES.. => {
                     self.report.changes += u64::from(matches!(answer, MetaAnswer::Done(_)));

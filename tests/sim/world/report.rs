@@ -74,6 +74,8 @@ pub(crate) struct Report {
     /// Power losses during changes of the durability, by step. The next field counts those that hit all nodes.
     pub(crate) power_losses: BTreeMap<Step, u64>,
     pub(crate) blackouts: u64,
+    /// Nodes that were killed for good while they led every group.
+    pub(crate) sole_leaders_lost: u64,
     /// Damaged logs or snapshots with which a node refused to start.
     pub(crate) damages: u64,
     /// Packets that were read after their connection had broken.
@@ -185,6 +187,7 @@ impl Report {
             ("machines_suspect", self.suspects),
             ("double_losses", self.double_losses),
             ("blackouts", self.blackouts),
+            ("sole_leaders_lost", self.sole_leaders_lost),
             ("follower_reads", self.follower_reads),
             ("local_follower_reads", self.local_follower_reads),
             ("local_reads_crossed", self.local_reads_crossed),
@@ -286,6 +289,7 @@ impl Report {
             *self.power_losses.entry(step).or_default() += count;
         }
         self.blackouts += other.blackouts;
+        self.sole_leaders_lost += other.sole_leaders_lost;
         self.damages += other.damages;
         self.late += other.late;
         self.evicted += other.evicted;
