@@ -1,5 +1,6 @@
 """The servers that are measured beside each other, and what their processes use. scripts/bench explains their names."""
 
+import functools
 import os
 import random
 import signal
@@ -63,8 +64,8 @@ class Server:
     def __init__(self, name, dir):
         self.name, self.dir, self.processes, self.measured, self.cluster, self.is_pinned = name, dir, [], [], False, True
         self.port, self.fill_port, self.clients = 0, None, CLIENTS
-        # What redis-benchmark reached last, by operation and pipeline.
-        self.rates: dict[tuple[str, int], float] = {}
+        # What redis-benchmark reached last, by operation, pipeline and connections.
+        self.rates: dict[tuple[str, int, int], float] = {}
 
     def start(self, *command, pinned=False, wait=None):
         log = open(os.path.join(self.dir, f"{self.name}-{len(self.processes)}.log"), "wb")
@@ -171,7 +172,7 @@ def ringfort(name, replicas, measure):
 
     def make(
         dir: str, binaries: str = BIN, nodes: int = replicas, partitions: int = 64, io: str | None = None, durability: str = "buffered",
-        secret: int = 0,
+        secret: int = 0, leaders: str = "",
     ) -> Server:
         server = Server(name, dir)
         ports = free_ports(2 + 2 * nodes)
@@ -179,6 +180,7 @@ def ringfort(name, replicas, measure):
         config = os.path.join(dir, f"{tag}.toml")
         with open(config, "w") as file:
             file.write(cluster_section(replicas, partitions, io) + f'durability = "{durability}"\n')
+            file.write(f'leaders = "{leaders}"\n' if leaders else "")
             if secret:
                 with tempfile.NamedTemporaryFile("w", dir=dir, delete=False) as secret_file:
                     secret_file.write(os.urandom(32).hex())
@@ -229,6 +231,8 @@ SERVERS = {
     "node3": ringfort("node3", 3, "nodes"),
     "proxy3": ringfort("proxy3", 3, "all"),
     "node-proxy3": ringfort("node-proxy3", 3, "node-proxy"),
+    "gathered": functools.partial(ringfort("gathered", 3, "node-proxy"), partitions=16, leaders="auto"),
+    "gathered-proxy": functools.partial(ringfort("gathered-proxy", 3, "all"), partitions=16, leaders="auto"),
     "leader": ringfort("leader", 3, "leader"),
     "workers": workers,
 }
