@@ -1,8 +1,9 @@
 //! Prefetches the keys of upcoming operations, so that their cache misses overlap. Each key's location is computed
 //! once, and reused when the operation is applied.
 
+use super::script::is_script;
 use super::{PartitionMachine, Turns, locate_key, parse};
-use ringfort_resp::Command;
+use ringfort_resp::{Command, parse_i64};
 use ringfort_store::{KeyLocation, Name, PrefetchStage, Store, prefetch};
 use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::request::CommandBody;
@@ -18,7 +19,7 @@ pub(super) struct PrefetchedKeys {
     locations: Vec<UpcomingOp>,
     /// Number of `locations` already consumed.
     taken: usize,
-    /// The locations of the keys that are not the first of their operation.
+    /// The locations of the keys that are not the first argument of their operation.
     further: Vec<KeyLocation>,
 }
 
@@ -57,7 +58,7 @@ impl PrefetchedKeys {
             }
             let needs_collection = changes_collection(op.body) && location.is_some();
             self.locations.push(UpcomingOp { at: (index, position), location, needs_collection });
-            if has_further_keys(op.body) && location.is_some() {
+            if has_further_keys(op.body) {
                 prefetch_further_keys(store, op.body, &mut |location| {
                     self.further.push(location);
                     visit(location);
@@ -119,28 +120,41 @@ impl PrefetchedKeys {
 /// prefetches the rest, with [`fetch_records`].
 #[inline]
 pub(crate) fn prefetch_keys(store: &Store, command: &[u8], mut visit: impl FnMut(KeyLocation)) {
-    let Some(first) = locate_key(store, command) else { return };
-    store.prefetch(first, PrefetchStage::Slot);
-    visit(first);
+    if let Some(first) = locate_key(store, command) {
+        store.prefetch(first, PrefetchStage::Slot);
+        visit(first);
+    }
     if has_further_keys(command) {
         prefetch_further_keys(store, command, &mut visit);
     }
 }
 
-/// Whether an encoded command is one of those that take any number of keys, and do little more than look them up.
+/// Whether an encoded command has keys that [`locate_key`] does not find: a script, or one of those that take any number
+/// of keys and do little more than look them up.
 #[inline]
 pub(crate) fn has_further_keys(command: &[u8]) -> bool {
     use Command::{Del, Exists, MGet, MSet, MSetNx, Touch, Unlink};
     let number = command.first_chunk().map(|number| u16::from_le_bytes(*number));
     [MGet, Exists, Touch, MSet, MSetNx, Del, Unlink].iter().any(|command| number == Some(*command as u16))
+        || number.is_some_and(is_script)
 }
 
-/// Like [`prefetch_keys`] without the first key, for a command that [`has_further_keys`].
+/// Like [`prefetch_keys`] without the first argument, for a command that [`has_further_keys`].
 #[inline(never)]
 pub(crate) fn prefetch_further_keys(store: &Store, command: &[u8], visit: &mut dyn FnMut(KeyLocation)) {
     let Ok(body) = CommandBody::decode(command) else { return };
-    let step = Command::from_u16(body.command).map_or(1, |command| command.spec().keys.step.max(1));
-    for key in body.each_arg().step_by(step.into()).skip(1).take(FURTHER_KEYS_MAX) {
+    let mut args = body.each_arg();
+    args.next();
+    let count = match is_script(body.command) {
+        true => args
+            .next()
+            .and_then(parse_i64)
+            .map_or(0, |numkeys| numkeys.clamp(0, FURTHER_KEYS_MAX as i64) as usize),
+        false => FURTHER_KEYS_MAX,
+    };
+    let has_values = body.command == Command::MSet as u16 || body.command == Command::MSetNx as u16;
+    for _ in 0..count {
+        let Some(key) = args.nth(has_values.into()) else { return };
         if let Some(location) = store.key_location(Name { key, database: body.database() }) {
             store.prefetch(location, PrefetchStage::Slot);
             visit(location);
@@ -197,7 +211,7 @@ mod tests {
             locations
         };
         let [a, b, c] = [b"a", b"b", b"c"].map(|key| store.key_location(&key[..]).unwrap());
-        for text in ["MGET a b c", "DEL a b c", "MSET a 1 b 2 c 3"] {
+        for text in ["MGET a b c", "DEL a b c", "MSET a 1 b 2 c 3", "EVAL x 3 a b c d", "EVAL x 99 a b c"] {
             assert_eq!(prefetched(text), [a, b, c], "{text}");
         }
         assert_eq!(prefetched("HSET a b c"), [a]);
