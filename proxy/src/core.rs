@@ -73,6 +73,8 @@ struct Client {
     is_held: bool,
     /// Whether the client's next commands wait for [local reads](local_reads).
     has_run: bool,
+    /// Whether the client's output [waits for further replies](Proxy::send_with_pending_replies).
+    keeps_output: bool,
     /// Whether the client is in `Proxy::touched`.
     is_touched: bool,
     /// Whether the client is in `Proxy::to_decode`.
@@ -185,6 +187,7 @@ impl Proxy {
             is_blocked: false,
             is_held: false,
             has_run: false,
+            keeps_output: false,
             is_touched: false,
             is_to_decode: false,
         });
@@ -613,6 +616,7 @@ impl Proxy {
                 self.sweep_transactions();
             }
             self.sweep_memory(now_us);
+            self.send_kept_output();
         }
         if !self.deferred.is_empty() {
             self.resume_deferred_reads();
@@ -720,8 +724,11 @@ impl Proxy {
     /// The latest time for the next turn; `None` if none is needed until new input arrives.
     pub fn next_wakeup_us(&self) -> Option<u64> {
         let holds_memory = !self.deferred.is_empty() || self.lane_excess.get() > 0;
-        let sweep = (self.upstream.calls() > 0 || !self.coordinator.is_idle() || holds_memory)
-            .then_some(self.next_sweep_us);
+        let sweep = (self.upstream.calls() > 0
+            || !self.coordinator.is_idle()
+            || holds_memory
+            || self.runs.keeps_output())
+        .then_some(self.next_sweep_us);
         let pause_end = self.shared.pause_end_us().filter(|_| !self.paused.is_empty());
         let idle_check = (self.clients.len() > 0).then_some(self.next_idle_check_us);
         [sweep, pause_end, idle_check, self.upstream.next_wakeup_us(), self.hub.next_wakeup_us()]
@@ -806,6 +813,7 @@ impl Proxy {
             && !client.is_touched
         {
             client.is_touched = true;
+            client.keeps_output = false;
             self.touched.push(ClientId(id));
         }
     }
@@ -842,8 +850,10 @@ impl Proxy {
         client.reads.remove(ticket);
         // This may be the read that a held write waits for. If not, `decode` holds the write again.
         client.is_held = false;
+        if !client.keeps_output || client.session.unanswered() == 0 {
+            self.touch(id);
+        }
         self.plan_decode(id);
-        self.touch(id);
     }
 
     /// Returns a script that needs more than its slot to its session, which hands it on as a distributed transaction.

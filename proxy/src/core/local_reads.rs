@@ -24,6 +24,8 @@ use ringfort_session::{Args, ClientCommand, FastCommand};
 const RUN_KEYS_MAX: usize = 512;
 /// Most finished runs that are kept for their allocations.
 const SPARES_MAX: usize = 64;
+/// Most output that waits for further replies. More fills several packets anyway.
+const KEPT_BYTES_MAX: usize = 16 << 10;
 
 /// The replicas of the node in which a proxy runs.
 ///
@@ -68,6 +70,8 @@ pub trait LocalReplicas {
 pub(super) struct Runs {
     waiting: Slab<Run>,
     spares: Vec<Run>,
+    /// The clients whose output has waited for further replies since the last sweep.
+    keeping: Vec<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -92,6 +96,10 @@ struct RunCommand {
 }
 
 impl Runs {
+    pub(super) fn keeps_output(&self) -> bool {
+        !self.keeping.is_empty()
+    }
+
     fn reuse(&mut self, mut run: Run) {
         if self.spares.len() < SPARES_MAX {
             run.commands.clear();
@@ -200,10 +208,35 @@ impl Proxy {
                 run.taken += 1;
             }
             client.end_run(&run);
+            match client.session.unanswered() {
+                0 => self.touch(id),
+                _ => self.send_with_pending_replies(id),
+            }
             self.plan_decode(id);
-            self.touch(id);
         }
         self.runs.reuse(run);
+    }
+
+    /// Keeps the output of a run until its commands in lanes are answered too, or until the next sweep. A pipeline of reads and
+    /// writes then costs one system call and one packet for its replies, instead of two or more.
+    #[inline(never)]
+    fn send_with_pending_replies(&mut self, id: u64) {
+        let Some(client) = self.clients.get_mut(id) else { return };
+        // A connection that many callers share sends more before it has its replies, and would always have some pending.
+        if client.keeps_output || client.is_touched || client.session.output().len() > KEPT_BYTES_MAX {
+            return self.touch(id);
+        }
+        client.keeps_output = true;
+        self.runs.keeping.push(id);
+    }
+
+    /// Ends all waits of [`Self::send_with_pending_replies`], so that a stalled write does not hold up the reads before it.
+    pub(super) fn send_kept_output(&mut self) {
+        while let Some(id) = self.runs.keeping.pop() {
+            if self.clients.get(id).is_some_and(|client| client.keeps_output) {
+                self.touch(id);
+            }
+        }
     }
 }
 

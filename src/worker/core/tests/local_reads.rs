@@ -342,3 +342,27 @@ fn a_client_that_is_killed_while_its_reads_wait_gets_no_reply() {
     (0..5).for_each(|_| hosted.step(|_| false));
     assert!(hosted.proxy.client_output(client).is_empty() && hosted.proxy.client_is_over(client));
 }
+
+#[test]
+fn a_mixed_pipeline_is_answered_in_one_piece_unless_its_write_stalls() {
+    for (is_stalled, within_ms, expected) in
+        [(false, 8, "$3\r\nold\r\n+OK\r\n$3\r\nold\r\n"), (true, 10, "$3\r\nold\r\n")]
+    {
+        let mut hosted = Hosted::new();
+        let key = hosted.key_led_by(0);
+        let other = hosted.key_beside(&key);
+        // Start right after a sweep, which the turn of `connect` makes.
+        hosted.cluster.run(10_000, |_| false);
+        let client = hosted.connect();
+        hosted.proxy.take_touched();
+        hosted.push(client, &format!("GET {key}"));
+        hosted.push(client, &format!("SET {key} new"));
+        hosted.push(client, &format!("GET {other}"));
+        let is_sent = (0..=within_ms).any(|_| {
+            hosted.step(|node| is_stalled && node != 0);
+            hosted.proxy.take_touched().contains(&client)
+        });
+        assert!(is_sent);
+        assert_eq!(String::from_utf8_lossy(hosted.proxy.client_output(client)), expected);
+    }
+}
