@@ -4,6 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use ringfort_resolver::{LOOKUP_WAIT_MAX, resolver};
+use ringfort_resp::internal::parse_moved;
 use ringfort_resp::reply::{self, Value};
 use ringfort_ring::slot::{SLOTS, Slot, slot_of};
 use tokio::time::Instant;
@@ -95,14 +96,11 @@ impl Routes {
 
     /// Updates the map from the text of a `MOVED SLOT HOST:PORT` error. Returns `false` for any other text.
     pub fn learn(&mut self, text: &[u8]) -> bool {
-        let Ok(text) = std::str::from_utf8(text) else { return false };
-        let mut words = text.split(' ');
-        let (Some("MOVED"), Some(slot), Some(address)) = (words.next(), words.next(), words.next()) else {
+        let Some((slot, address)) = str::from_utf8(text).ok().and_then(parse_moved) else { return false };
+        let slot = usize::from(slot);
+        if slot >= self.by_slot.len() {
             return false;
-        };
-        let Some(slot) = slot.parse::<usize>().ok().filter(|slot| *slot < self.by_slot.len()) else {
-            return false;
-        };
+        }
         let Some(index) = self.index(address) else { return false };
         self.by_slot[slot] = Some(index);
         true

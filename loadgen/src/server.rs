@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply::Value;
 use tokio::time::Instant;
 
@@ -25,7 +26,7 @@ pub(crate) fn version(address: &str) -> Option<String> {
 
 /// Whether the server refuses commands for lack of a password.
 pub(crate) fn needs_password(address: &str) -> bool {
-    matches!(call(address, &[b"ECHO", b"ringfort"]), Some(Value::Error(text)) if text.starts_with("NOAUTH"))
+    matches!(call(address, &[b"ECHO", b"ringfort"]), Some(Value::Error(text)) if ErrorClass::of_text(&text) == ErrorClass::NoAuth)
 }
 
 fn version_in(info: &str) -> Option<String> {

@@ -20,6 +20,7 @@ mod compat;
 mod decimal;
 pub mod decode;
 pub mod encode;
+mod error_class;
 pub mod glob;
 pub mod level;
 pub mod lock;
@@ -34,3 +35,11 @@ pub use encode::{DoubleText, Protocol, ReplyWriter, write_command};
 pub use glob::{Glob, GlobProgress};
 pub use reply::{FrameScanner, ReplyError, Value};
 pub use scan::{Cursor, ScanArgs, ScanError};
+
+/// What Ringfort's own crates share. It is not offered to other programs.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::error_class::{
+        DISCARDED, ErrorClass, NOTHING_CHANGED, Rejection, discard_cause, parse_moved,
+    };
+}

@@ -21,6 +21,7 @@ use crate::session::{Due, Pending};
 use crate::{Answer, Args, ClientCommand, Host, Session, Slots, Ticket, connection};
 use core::mem::take;
 use core::sync::atomic::Ordering::Relaxed;
+use ringfort_resp::internal::DISCARDED;
 use ringfort_resp::{Command, CommandDecoder, CommandSpec, Limits, ReplyWriter, Scope, reply};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::script::ROAMS;
@@ -37,7 +38,7 @@ pub(crate) fn is_queued(spec: &CommandSpec) -> bool {
 
 /// The error of an EXEC that is refused with `error`.
 fn aborted(error: &str) -> String {
-    format!("EXECABORT Transaction discarded because of: {}", error.strip_prefix("ERR ").unwrap_or(error))
+    format!("{DISCARDED}{}", error.strip_prefix("ERR ").unwrap_or(error))
 }
 
 impl Session {

@@ -3,6 +3,7 @@
 //! [`ScriptClient`] decides which commands `redis.call` accepts, and executes those that need no key. In a partition it is
 //! part of `apply`, so a change of any answer needs a feature level.
 
+use ringfort_resp::internal::NOTHING_CHANGED;
 use ringfort_resp::{Command, CommandSpec, ReplyWriter, commands, parse_i64};
 use ringfort_ring::{UNSHARDED_DATABASES, slot_of};
 use ringfort_script::{Exceeded, Limits, LogLevel};
@@ -278,7 +279,7 @@ pub fn limit_name(exceeded: Exceeded) -> Option<&'static str> {
 pub fn nothing_changed(error: &[u8], limit: Option<&str>) -> Vec<u8> {
     let separator = if error.ends_with(b".") { " " } else { ". " };
     let limit = limit.map(|limit| format!("; the limit is {limit}")).unwrap_or_default();
-    [error, format!("{separator}Nothing was changed{limit}.").as_bytes()].concat()
+    [error, format!("{separator}{NOTHING_CHANGED}{limit}.").as_bytes()].concat()
 }
 
 /// Answers WAIT, which has one count, or WAITAOF, which has two. As in Redis they do not wait in a script, and no replica

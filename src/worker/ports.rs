@@ -11,6 +11,7 @@ use crate::shard::raft::{FastMessage, Message};
 use crate::shard::{Origin, Ports, Submission};
 use bytes::Bytes;
 use ringfort_proxy::gather::Gather;
+use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionId, Slot};
 use ringfort_session::clients::Clients;
@@ -776,9 +777,9 @@ pub(super) fn count_part<'a>(held: &mut HeldBytes, clients: &Arc<Clients>, reply
 
 /// Whether a reply for a client says that this node does not lead the partition.
 pub(super) fn is_not_led(reply: &[u8]) -> bool {
-    reply
-        .strip_prefix(b"-")
-        .is_some_and(|error| error.starts_with(b"MOVED ") || error.starts_with(NO_LEADER.as_bytes()))
+    reply.strip_prefix(b"-").is_some_and(|error| {
+        ErrorClass::of_text(error) == ErrorClass::Moved || error.starts_with(NO_LEADER.as_bytes())
+    })
 }
 
 /// The worker that owns a group on a node with `workers` workers.

@@ -6,6 +6,7 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -40,24 +41,19 @@ pub enum Failure {
 
 /// Classifies the text of an error reply (without its `-`).
 pub fn classify(text: &[u8]) -> Failure {
-    const NOT_DONE: [&[u8]; 10] = [
-        b"CLUSTERDOWN",
-        b"CROSSSLOT",
-        b"EXECABORT",
-        b"MISCONF",
-        b"TRYAGAIN",
-        b"LOADING",
-        b"MOVED",
-        b"READONLY",
-        b"OOM",
-        b"ERR max number of clients",
-    ];
-    if text.starts_with(b"ERR outcome unknown") {
-        Failure::Unknown
-    } else if NOT_DONE.iter().any(|prefix| text.starts_with(prefix)) {
-        Failure::NotDone
-    } else {
-        Failure::Unexpected
+    match ErrorClass::of_text(text) {
+        ErrorClass::OutcomeUnknown => Failure::Unknown,
+        ErrorClass::ClusterDown
+        | ErrorClass::CrossSlot
+        | ErrorClass::ExecAbort
+        | ErrorClass::Misconf
+        | ErrorClass::TryAgain
+        | ErrorClass::Loading
+        | ErrorClass::Moved
+        | ErrorClass::ReadOnly
+        | ErrorClass::OutOfMemory { .. }
+        | ErrorClass::Rejected(Rejection::TooManyClients) => Failure::NotDone,
+        _ => Failure::Unexpected,
     }
 }
 
@@ -390,8 +386,10 @@ fn outcome_of<'a>(shared: &mut Shared, operation: &Operation, reply: Option<Repl
     let Some(reply) = reply else { return Outcome::Unknown };
     if let Reply::Error(text) = reply {
         shared.take_error(text);
-        let is_unknown_command =
-            text.starts_with(b"ERR syntax error") || text.starts_with(b"ERR unknown command");
+        let is_unknown_command = matches!(
+            ErrorClass::of_text(text),
+            ErrorClass::Rejected(Rejection::Syntax | Rejection::UnknownCommand)
+        );
         // Only mixed keys use IFEQ and DELIFEQ, which not every server supports. Stop sending them.
         if is_unknown_command && shared.history.kind(operation.object) == Kind::Mixed {
             shared.history.set_lacks_compare();

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use ringfort_resp::internal::{ErrorClass, parse_moved};
 use ringfort_resp::reply::Value;
 use tokio::time::{Instant, sleep};
 
@@ -31,8 +32,10 @@ pub(super) async fn check_auth(targets: &[String]) -> Result<(), CheckError> {
     let deadline = Instant::now() + FIRST_CONNECT_MAX;
     for target in targets {
         let (text, remedy) = match error_reply(target, &[b"ECHO", b"rfcheck"], deadline).await {
-            Ok(Some(text)) if text.starts_with("NOAUTH") => (text, "set"),
-            Err(error) if error.to_string().starts_with("-WRONGPASS") => (error.to_string(), "correct"),
+            Ok(Some(text)) if ErrorClass::of_text(&text) == ErrorClass::NoAuth => (text, "set"),
+            Err(error) if ErrorClass::of(error.to_string().as_bytes()) == Some(ErrorClass::WrongPass) => {
+                (error.to_string(), "correct")
+            }
             _ => continue,
         };
         let advice = format!("{}: {remedy} {PASSWORD}", text.trim_matches(['-', '.']));
@@ -62,12 +65,15 @@ async fn probe_kinds(options: &Options, target: &str, run: &str, deadline: Insta
         let command = [&[command[0], key.as_bytes()], &command[1..]].concat();
         let mut refused = error_reply(target, &command, deadline).await?;
         // Follow a redirection, because only the key's leader checks a write against the feature level.
-        let moved = refused.as_deref().and_then(|text| text.strip_prefix("MOVED ")?.split_once(' '));
+        let moved = refused.as_deref().and_then(parse_moved);
         if let Some((_, leader)) = moved.filter(|_| options.is_cluster) {
             refused = error_reply(leader, &command, deadline).await?;
         }
         // `ERR` means that the command is unknown, or disabled until the cluster's upgrade is finished.
-        if !refused.is_some_and(|text| text.starts_with("ERR ")) {
+        if !matches!(
+            refused.map(ErrorClass::of_text),
+            Some(ErrorClass::Rejected(_) | ErrorClass::OutcomeUnknown)
+        ) {
             kinds.push(kind);
         }
     }
@@ -84,8 +90,10 @@ pub(super) async fn widest_layout(options: &Options, run: &str) -> Layout {
     for target in options.targets.iter().cycle().take_while(|_| Instant::now() < deadline) {
         let replies = probe_transaction(target, run, deadline).await.unwrap_or_default();
         let is_refusal = |text: &str| {
-            ["CROSSSLOT", "MOVED ", "ERR "].iter().any(|code| text.starts_with(code))
-                && !text.starts_with("ERR outcome unknown")
+            matches!(
+                ErrorClass::of_text(text),
+                ErrorClass::CrossSlot | ErrorClass::Moved | ErrorClass::Rejected(_)
+            )
         };
         let results = replies.last().and_then(Value::elements);
         if replies.iter().chain(results.unwrap_or_default()).filter_map(Value::as_error).any(is_refusal) {

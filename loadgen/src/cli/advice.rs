@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use ringfort_resp::internal::ErrorClass;
+
 use crate::conn::PASSWORD;
 use crate::load::Options;
 use crate::load::stats::Counts;
@@ -43,10 +45,10 @@ pub(super) fn after_run(program: &str, options: &Options, counts: &Counts) -> Ve
 
 /// Returns the remedy for an error reply, if there is a known one.
 pub(super) fn of_error(error: &str, is_cluster: bool) -> Option<String> {
-    match error.trim_start_matches('-').split(' ').next()? {
-        "NOAUTH" => Some(set_password()),
-        "WRONGPASS" => Some(format!("the password in {PASSWORD} is wrong")),
-        "MOVED" if !is_cluster => {
+    match ErrorClass::of_text(error.trim_start_matches('-')) {
+        ErrorClass::NoAuth => Some(set_password()),
+        ErrorClass::WrongPass => Some(format!("the password in {PASSWORD} is wrong")),
+        ErrorClass::Moved if !is_cluster => {
             Some("the target is a node of a cluster: use --cluster, or the address of a proxy".to_owned())
         }
         _ => None,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::check::{self, Delivery, Extras, Findings, Locking, Options, Report, Transactions};
 use crate::nemesis::{self, Kind, ProxyFault, Row};
 use crate::terminal::escape;
+use ringfort_resp::internal::ErrorClass;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Exit code of a run that was interrupted before it had a result. Shells use it for SIGINT.
@@ -274,7 +275,7 @@ fn describe(report: &Report, proxy_faults: &[Row], was_cluster: bool) -> String 
         let _ =
             writeln!(text, "ended early: the history reached its size limit; use --rate for a longer run");
     }
-    if !was_cluster && report.errors.keys().any(|error| error.starts_with("MOVED ")) {
+    if !was_cluster && report.errors.keys().any(|error| ErrorClass::of_text(error) == ErrorClass::Moved) {
         let _ = writeln!(text, "the target is a node of a cluster: use --cluster, or the address of a proxy");
     }
     if !report.left_out.is_empty() {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::{Duration, Instant};
 
+use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_ring::slot::slot_of;
 
 use super::in_flight::InFlight;
@@ -76,7 +77,9 @@ impl<'a> Client<'a> {
                 // The batch was empty, because this node serves no slots. Reconnect to pick another node.
                 Ok(_) if is_idle => stream = None,
                 // The slot map is outdated. Other error replies are only counted.
-                Ok(Some(error)) if binding.is_some() && error.starts_with("MOVED") => stream = None,
+                Ok(Some(error)) if binding.is_some() && ErrorClass::of_text(&error) == ErrorClass::Moved => {
+                    stream = None
+                }
                 Ok(_) => {}
                 Err(_) => {
                     self.give_up();
@@ -214,7 +217,10 @@ impl<'a> Client<'a> {
 
 /// Whether this error reply is permanent, so that retrying the write is pointless.
 fn is_final(refusal: &str) -> bool {
-    refusal.starts_with("ERR unknown command") || refusal.starts_with("WRONGTYPE")
+    matches!(
+        ErrorClass::of_text(refusal),
+        ErrorClass::Rejected(Rejection::UnknownCommand) | ErrorClass::WrongType
+    )
 }
 
 /// The servers to which `fill` writes, and its connections to them.

@@ -16,6 +16,7 @@ mod execution;
 use super::interactive::Execution;
 use super::plan::Plan;
 use super::{Environment, Output, error_reply};
+use ringfort_resp::internal::{ErrorClass, discard_cause};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::distributed::{
     ALL_HOLDS, AttemptId, Decision, Step, StepAnswer, TryOptions, WRITES_BYTES_MAX, Writes,
@@ -31,9 +32,6 @@ const WRITES_TOO_LARGE: &str = "EXECABORT Transaction discarded because of: ERR 
     into several. Nothing was changed; the limit is 48 MiB of writes.";
 const MALFORMED: &str =
     "EXECABORT Transaction discarded because of: ERR the partitions' replies do not fit together";
-
-/// The start of the answer to a `Hold` for which nothing could be evicted.
-const HOLD_OUT_OF_MEMORY: &[u8] = b"-EXECABORT Transaction discarded because of: OOM";
 
 /// How an attempt ends.
 #[derive(Debug, PartialEq, Eq)]
@@ -285,11 +283,17 @@ impl Attempt {
                 Ok(State::Held)
             }
             Some(StepAnswer::Busy(_)) => Ok(State::Busy),
-            Some(StepAnswer::Error(error)) if error.starts_with(HOLD_OUT_OF_MEMORY) => {
+            // Nothing could be evicted for the hold.
+            Some(StepAnswer::Error(error))
+                if matches!(
+                    discard_cause(error).map(ErrorClass::of_text),
+                    Some(ErrorClass::OutOfMemory { .. })
+                ) =>
+            {
                 Err(End::NoRoom(error.to_vec()))
             }
             // Whatever became of the hold, the transaction has not been executed.
-            Some(StepAnswer::Error(error)) if !error.starts_with(b"-ERR outcome unknown") => {
+            Some(StepAnswer::Error(error)) if ErrorClass::of(error) != Some(ErrorClass::OutcomeUnknown) => {
                 Err(End::NotExecuted(error.to_vec()))
             }
             _ => Err(End::Again),

@@ -2,6 +2,7 @@
 //! keep waiting for.
 
 use ringfort_resp::Command;
+use ringfort_resp::internal::ErrorClass;
 use ringfort_ring::{Slot, slot_of};
 use ringfort_session::transaction_stats::{TransactionCounts, TransactionEvent};
 use ringfort_wire::frame::Reader;
@@ -97,7 +98,7 @@ impl Waits {
 fn outcome_of(reply: &[u8]) -> TransactionEvent {
     match reply {
         b"*-1\r\n" | b"_\r\n" => TransactionEvent::AbortedByWatch,
-        _ if reply.starts_with(b"-ERR outcome unknown") => TransactionEvent::Unknown,
+        _ if ErrorClass::of(reply) == Some(ErrorClass::OutcomeUnknown) => TransactionEvent::Unknown,
         _ => TransactionEvent::AbortedByError,
     }
 }

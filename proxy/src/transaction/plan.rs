@@ -11,6 +11,7 @@ pub(super) use keys::{is_about_all_keys, key_slots, slot_of_pattern};
 use crate::route;
 use batch::{Parts, Source};
 use keys::may_grow;
+use ringfort_resp::internal::{DISCARDED, ErrorClass, discard_cause};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{PartitionCount, PartitionId, Slot};
 use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands};
@@ -33,9 +34,6 @@ const UNSEEN_GROWTH_FACTOR: u64 = 8;
 const INTERACTIVE_GROWTH_FACTOR: u64 = 4;
 /// Logical bytes that each hold of an interactive transaction announces, besides its share of the arguments.
 const HOLD_GROWTH_BYTES: u64 = 256;
-
-/// The start of the error of an EXEC that has changed nothing.
-const DISCARDED: &[u8] = b"-EXECABORT Transaction discarded because of: ";
 
 /// A transaction, divided among its partitions.
 #[derive(Debug)]
@@ -166,10 +164,17 @@ impl Plan {
     pub(super) fn refusal(&self, error: Vec<u8>) -> Vec<u8> {
         let is_exec =
             self.interactive_command().is_none_or(|owned| owned.command().spec.command == Command::Exec);
-        let is_limit = || [&b"-ERR "[..], b"-CROSSSLOT "].iter().any(|code| error.starts_with(code));
-        match error.strip_prefix(DISCARDED) {
+        let is_limit = || {
+            matches!(
+                ErrorClass::of(&error),
+                Some(ErrorClass::Rejected(_) | ErrorClass::OutcomeUnknown | ErrorClass::CrossSlot)
+            )
+        };
+        match discard_cause(&error) {
             Some(reason) if !is_exec => [b"-", reason].concat(),
-            None if is_exec && self.is_interactive && is_limit() => [DISCARDED, &error[1..]].concat(),
+            None if is_exec && self.is_interactive && is_limit() => {
+                [b"-", DISCARDED.as_bytes(), &error[1..]].concat()
+            }
             _ => error,
         }
     }

@@ -21,6 +21,7 @@ use crate::script_cache::{Reach, ScriptKey, ScriptUse, Traits};
 use crate::session::{Due, NAMES_MAX, Next, Pending};
 use crate::{Answer, Args, ClientCommand, Host, Mode, Session, Slots, Ticket};
 use job::Progress;
+use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_ring::slot_in;
 use ringfort_script::{Flags, Sha};
@@ -373,7 +374,7 @@ impl Session {
     /// through another process.
     #[inline]
     pub(crate) fn notice_flush(&self, error: Option<&[u8]>) {
-        if error.is_some_and(|error| error.starts_with(b"NOSCRIPT")) {
+        if error.is_some_and(|error| ErrorClass::of_text(error) == ErrorClass::NoScript) {
             self.connection.clients.all().forget_scripts();
         }
     }

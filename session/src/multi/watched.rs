@@ -2,6 +2,7 @@
 //! client: EXEC carries the versions back to the partition.
 
 use crate::Args;
+use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply;
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion};
 use std::collections::BTreeMap;
@@ -46,7 +47,7 @@ impl Watched {
         let Some(numbers) = numbers.filter(|numbers| numbers.len() == keys.len()) else {
             // A redirected client starts again on another node, and this connection may be reused for an unrelated
             // transaction.
-            self.is_blind |= !answer.starts_with(b"-MOVED");
+            self.is_blind |= ErrorClass::of(answer) != Some(ErrorClass::Moved);
             return answer;
         };
         for (key, number) in keys.into_iter().zip(numbers) {

@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use ringfort_loadgen::conn::{PASSWORD, USER, login};
 use ringfort_loadgen::terminal::escape;
 use ringfort_loadgen::tls::Connector;
+use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::{FrameScanner, Value, parse};
 use ringfort_wire::acl::DEFAULT_USER;
 
@@ -99,17 +100,9 @@ impl Client {
     /// The connection broke, or the reply is late, too long, malformed or an error reply.
     pub(in crate::cli) fn call(&mut self, args: &[&str]) -> anyhow::Result<Value> {
         match self.try_call(args)? {
-            Value::Error(text) if text.starts_with("NOAUTH") => Err(AccessDenied::NoPassword.into()),
-            Value::Error(text) if text.starts_with("WRONGPASS") => match std::env::var_os(USER) {
-                Some(_) => Err(AccessDenied::WrongLogin.into()),
-                None => Err(AccessDenied::WrongPassword.into()),
-            },
-            Value::Error(text) if text.starts_with("NOPERM") => Err(not_permitted(&text)),
-            Value::Error(text) if text.starts_with("DENIED") => Err(AccessDenied::Protected.into()),
-            Value::Error(text) if text.starts_with("ERR this port speaks TLS") => {
-                Err(AccessDenied::NeedsTls.into())
+            Value::Error(text) => {
+                Err(explain_denial(&text).unwrap_or_else(|| anyhow::anyhow!("it answers: {}", escape(&text))))
             }
-            Value::Error(text) => anyhow::bail!("it answers: {}", escape(&text)),
             value => Ok(value),
         }
     }
@@ -219,6 +212,19 @@ impl Client {
             self.input.extend_from_slice(&piece[..read]);
         }
     }
+}
+
+/// Returns an [`AccessDenied`] if the error `reply` denies access.
+fn explain_denial(reply: &str) -> Option<anyhow::Error> {
+    Some(match ErrorClass::of_text(reply) {
+        ErrorClass::NoAuth => AccessDenied::NoPassword.into(),
+        ErrorClass::WrongPass if std::env::var_os(USER).is_some() => AccessDenied::WrongLogin.into(),
+        ErrorClass::WrongPass => AccessDenied::WrongPassword.into(),
+        ErrorClass::NoPerm => not_permitted(reply),
+        ErrorClass::Denied => AccessDenied::Protected.into(),
+        ErrorClass::Rejected(Rejection::NeedsTls) => AccessDenied::NeedsTls.into(),
+        _ => return None,
+    })
 }
 
 /// Returns [`AccessDenied::NotPermitted`] with the server's `reply`, which names the right.

@@ -12,6 +12,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ringfort_resp::internal::ErrorClass;
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, level};
 use tokio::sync::watch;
@@ -49,8 +50,6 @@ const IDLE_POLL: Duration = Duration::from_secs(10);
 const ATTEMPTS: u32 = 10;
 /// Minimum time between two progress lines.
 const PROGRESS_US: u64 = 2_000_000;
-/// Prefixes of the meta group's errors that leave the outcome unknown. The request is then repeated.
-const IN_DOUBT: [&str; 2] = ["CLUSTERDOWN", "ERR outcome unknown"];
 
 /// The cluster's map and status from one poll.
 type ClusterView = (ClusterMap, Status);
@@ -381,7 +380,13 @@ impl<'a> Reconciler<'a> {
             }
             // The map changed since the plan was made. Stay in `Due`, so that the next poll plans again.
             Ok(Err(error)) if error.contains(PLAN_AGAIN) => {}
-            Ok(Err(error)) if IN_DOUBT.iter().any(|start| error.starts_with(start)) => {
+            // The meta group has not confirmed the change, so the request is repeated.
+            Ok(Err(error))
+                if matches!(
+                    ErrorClass::of_text(&error),
+                    ErrorClass::ClusterDown | ErrorClass::OutcomeUnknown
+                ) =>
+            {
                 self.report_waiting(&error)
             }
             Ok(Err(error)) => self.refused(&error),

@@ -14,6 +14,7 @@ use super::{
     locate_key, parse,
 };
 pub(in crate::shard) use dry_run::{LongTry, TryRequest};
+use ringfort_resp::internal::DISCARDED;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_store::{
     ApplyContext, ExpiredKey, KeyLocation, Name, ReadContext, Store, Task, VALUE_BYTES_MAX,
@@ -31,8 +32,6 @@ const FETCHED_COMMANDS: usize = 8;
 
 const NO_USAGE: &str =
     "ERR OBJECT FREQ and IDLETIME are not known in a transaction that writes; ask outside of it";
-/// The start of the error of an EXEC that has changed nothing.
-const DISCARDED: &str = "EXECABORT Transaction discarded because of: ";
 
 impl PartitionMachine {
     /// Applies EXEC. Returns a task if it needs more turns.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply::Value;
 
 use super::history::{FinalState, HungWait};
@@ -38,7 +39,7 @@ async fn create_group(topic: &Topic, link: &mut Link<'_>) -> Option<()> {
     link.send(&[format!("XGROUP CREATE {} group 0 MKSTREAM", topic.name)]).await.ok()?;
     let deadline = link.deadline();
     match link.conn.as_mut()?.value(deadline).await {
-        Ok(Value::Error(text)) if text.starts_with("BUSYGROUP") => Some(()),
+        Ok(Value::Error(text)) if ErrorClass::of_text(&text) == ErrorClass::BusyGroup => Some(()),
         read => link.take(read).ok().map(drop),
     }
 }

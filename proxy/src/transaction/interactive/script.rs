@@ -9,6 +9,7 @@ use super::exhausted::LONG_US;
 use super::{Request, Stop};
 use crate::transaction::error_reply;
 use core::sync::atomic::Ordering::Relaxed;
+use ringfort_resp::internal::{ErrorClass, discard_cause};
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, Scope, lock};
 use ringfort_ring::PartitionId;
 use ringfort_script::{Answered, Engine, Flags, Host, Input, Limits, LogLevel, Pool, Sha, Step};
@@ -296,9 +297,8 @@ impl Run {
 /// The error for a command, given the error of a `Try` that full memory has refused from its start. `None` for any other
 /// error, also for that of a `Try` that has grown beyond its limit, which ends a script even inside `pcall`.
 fn out_of_memory(refusal: &[u8]) -> Option<Vec<u8>> {
-    let error =
-        str::from_utf8(refusal).ok()?.strip_prefix("-EXECABORT Transaction discarded because of: ")?;
-    (error.starts_with("OOM") && !error.contains("Nothing was changed"))
+    let error = str::from_utf8(discard_cause(refusal)?).ok()?;
+    (ErrorClass::of_text(error) == ErrorClass::OutOfMemory { is_undone: false })
         .then(|| error_reply(error.trim_end()))
 }
 

@@ -13,6 +13,7 @@ use crate::commands::function;
 use crate::script_cache::{Reach, ScriptKey, ScriptUse, Traits};
 use crate::{Args, Host, Mode, Slots};
 use core::ops::Range;
+use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, reply};
 use ringfort_script::Sha;
 use ringfort_wire::acl::Rights;
@@ -279,7 +280,7 @@ impl Job {
             // Continue even after an error, which may come from another partition. Running the script shows whether its
             // own has the body.
             Stage::Keep(script_key, traits) => {
-                let is_final = answer.starts_with(b"-ERR") && !answer.starts_with(b"-ERR outcome unknown");
+                let is_final = matches!(ErrorClass::of(answer), Some(ErrorClass::Rejected(_)));
                 self.doubted = (is_error && !is_final).then_some(script_key);
                 self.run_last(script_key, traits, mode, clients)
             }

@@ -13,6 +13,7 @@ use crate::hub::{Hub, HubClients, SWEEP_US};
 use crate::slab::Slab;
 use core::mem::take;
 use core::ops::Range;
+use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::{Command, Protocol, Value, lock, reply};
 use ringfort_ring::Slot;
 use ringfort_wire::request::CommandBody;
@@ -108,9 +109,10 @@ impl Claims {
     /// Handles the reply to a put-back: queues a retry, or logs that the element is lost.
     fn settle_put_back(&mut self, put_back: PutBack, answer: &[u8]) {
         let Some(error) = answer.strip_prefix(b"-") else { return };
+        let class = ErrorClass::of_text(error);
         // Retrying cannot fix WRONGTYPE, and after an unknown outcome it could insert the element twice.
-        let is_final = error.starts_with(b"WRONGTYPE") || error.starts_with(b"ERR outcome unknown");
-        if error.starts_with(b"TRYAGAIN") {
+        let is_final = matches!(class, ErrorClass::WrongType | ErrorClass::OutcomeUnknown);
+        if class == ErrorClass::TryAgain {
             // A transaction holds the slot for as long as its home is away, and then frees it for certain.
             self.refused.push(put_back);
         } else if is_final || PUT_BACK_TRIES <= put_back.tries {
@@ -219,7 +221,9 @@ impl Hub {
                         tries: 0,
                     }));
                 }
-                Some(Purpose::Probe { waiter: number }) if answer.starts_with(b"-MOVED") => {
+                Some(Purpose::Probe { waiter: number })
+                    if ErrorClass::of(&answer) == Some(ErrorClass::Moved) =>
+                {
                     if let Some(waiter) = waits.waiters.get_mut(&number).filter(|waiter| waiter.probes != 0) {
                         waiter.send_away(answer);
                         waits.woken.push(number);

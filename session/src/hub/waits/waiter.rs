@@ -4,6 +4,7 @@ use crate::commands::blocking::{Goal, Timeout, Wait};
 use crate::commands::server::write_disks;
 use crate::hub::Caller;
 use core::ops::Range;
+use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply::{self, Item, Scalar};
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::PartitionCount;
@@ -192,9 +193,13 @@ impl Waiter {
                 self.pass(keys);
             }
             // The partition has no leader at the moment, which a blocking command can wait out.
-            _ if waits_for_leader && answer.starts_with(b"-CLUSTERDOWN") => self.pass(keys),
+            _ if waits_for_leader && ErrorClass::of(&answer) == Some(ErrorClass::ClusterDown) => {
+                self.pass(keys)
+            }
             // The claim was not executed, because a transaction holds the slot, say. Other keys may be claimed meanwhile.
-            _ if self.wait.timeout != Timeout::AtOnce && answer.starts_with(b"-TRYAGAIN") => {
+            _ if self.wait.timeout != Timeout::AtOnce
+                && ErrorClass::of(&answer) == Some(ErrorClass::TryAgain) =>
+            {
                 for entry in &mut self.entries[keys] {
                     (entry.offer, entry.retry_us) = (Some(Offer::Found), now_us + RETRY_US);
                 }

@@ -3,6 +3,7 @@
 use anyhow::Context as _;
 use ringfort_loadgen::terminal::escape;
 use ringfort_loadgen::tls;
+use ringfort_resp::internal::ErrorClass;
 use serde::de::DeserializeOwned;
 
 use super::identity::{Answer, Origin, OtherCluster, choose, is_chosen};
@@ -149,7 +150,10 @@ fn ask(address: &str) -> Reply {
 
 /// Whether a process refuses `RINGFORT NODE` as only a proxy does.
 fn is_proxy(client: &mut Client) -> anyhow::Result<bool> {
-    Ok(client.try_call(&["RINGFORT", "NODE"])?.as_error().is_some_and(|error| error.starts_with("ERR")))
+    Ok(client
+        .try_call(&["RINGFORT", "NODE"])?
+        .as_error()
+        .is_some_and(|error| matches!(ErrorClass::of_text(error), ErrorClass::Rejected(_))))
 }
 
 fn parse<T: DeserializeOwned>(answer: Answer) -> anyhow::Result<T> {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_loadgen::terminal::escape;
+use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::ClusterMap;
@@ -177,12 +178,14 @@ struct TooOld;
 
 /// Describes a reply that is not the expected one.
 pub(super) fn unexpected(reply: &Value) -> anyhow::Error {
-    match reply.as_error() {
-        Some(text) if text.starts_with("ERR unknown subcommand") => TooOld.into(),
-        Some(text) if text.starts_with("NOAUTH") => AccessDenied::NoPassword.into(),
-        Some(text) if text.starts_with("NOPERM") => not_permitted(text),
-        Some(text) => anyhow::anyhow!("it answers: {}", escape(text)),
-        None => anyhow::anyhow!("its reply is of another version of Ringfort"),
+    let Some(text) = reply.as_error() else {
+        return anyhow::anyhow!("its reply is of another version of Ringfort");
+    };
+    match ErrorClass::of_text(text) {
+        ErrorClass::Rejected(Rejection::UnknownSubcommand) => TooOld.into(),
+        ErrorClass::NoAuth => AccessDenied::NoPassword.into(),
+        ErrorClass::NoPerm => not_permitted(text),
+        _ => anyhow::anyhow!("it answers: {}", escape(text)),
     }
 }
 

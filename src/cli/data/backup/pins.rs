@@ -10,6 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use ringfort_loadgen::terminal::escape;
+use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply::Value;
 use ringfort_ring::PartitionId;
 use ringfort_wire::backup::Request;
@@ -63,7 +64,9 @@ impl Pins {
             cut.probes.iter().map(|_| Err(anyhow::anyhow!("no replica answers"))).collect();
         for (node, replies) in nodes.iter().zip(&answers) {
             for (partition, reply) in replies {
-                if let Some(why) = reply.as_error().and_then(|text| text.strip_prefix("BUSY ")) {
+                if ErrorClass::of_value(reply) == Some(ErrorClass::Busy)
+                    && let Some((_code, why)) = reply.as_error().and_then(|text| text.split_once(' '))
+                {
                     return Err(TooManyBackups(escape(why)).into());
                 }
                 let outcome = &mut outcomes[usize::from(partition.0)];
@@ -102,9 +105,7 @@ fn pin_first(node: &MapNode, mut pins: Vec<(PartitionId, Request)>) -> Vec<(Part
         for batch in pins.chunks(BATCH_LEN) {
             let Ok(replies) = connection.exchange(batch) else { return answers };
             for (pin, reply) in batch.iter().zip(replies) {
-                lagging.extend(
-                    reply.as_error().is_some_and(|text| text.starts_with("TRYAGAIN")).then_some(*pin),
-                );
+                lagging.extend((ErrorClass::of_value(&reply) == Some(ErrorClass::TryAgain)).then_some(*pin));
                 answers.push((pin.0, reply));
             }
         }

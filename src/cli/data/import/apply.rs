@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_loadgen::terminal::escape;
+use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
 use ringfort_resp::{parse_i64, write_command};
 use ringfort_ring::{SLOTS, UNSHARDED_DATABASES};
@@ -33,8 +34,6 @@ const CONNECTIONS_MAX: usize = 8;
 /// Slots, and keys of each, that one step of a flush removes.
 const FLUSHED_SLOTS: usize = 128;
 const FLUSHED_KEYS: &str = "256";
-/// Errors after which the import cannot go on, whatever `--skip-unsupported` says.
-const FINAL: [&str; 6] = ["NOPERM", "NOAUTH", "OOM", "outcome unknown", "is not following", "READONLY"];
 
 /// Writes that are executed wholly or not at all.
 type Group = Vec<Write>;
@@ -172,8 +171,10 @@ impl<'a> Applier<'a> {
                 groups.iter().map(|group| encode(group, &mut selected, &mut commands)).collect();
             let replies = connection.exchange(&commands, lens.iter().sum())?;
             // Only the last reply of each group is judged below, and that is a success even behind a refused SELECT.
-            if let Some(error) =
-                replies.iter().filter_map(Value::as_error).find(|error| error.starts_with("NOPERM"))
+            if let Some(error) = replies
+                .iter()
+                .filter_map(Value::as_error)
+                .find(|error| ErrorClass::of_text(error) == ErrorClass::NoPerm)
             {
                 anyhow::bail!("the cluster answers: {}", escape(error));
             }
@@ -184,7 +185,7 @@ impl<'a> Applier<'a> {
                     (Value::Error(error), _) if may_pass(&error, started_us) => refused.push(group),
                     (reply, [write]) => self.check(write, &reply)?,
                     // The transaction has met a limit or was not even queued, and so has changed nothing.
-                    (Value::Error(error), _) if error.starts_with("EXECABORT") => {
+                    (Value::Error(error), _) if ErrorClass::of_text(&error) == ErrorClass::ExecAbort => {
                         group.chunks(1).try_for_each(|write| self.execute(connection, vec![write]))?;
                     }
                     (Value::Array(replies), _) => self.check_all(group, &replies)?,
@@ -258,9 +259,17 @@ impl Live<'_> {
     /// # Errors
     /// The error does not mean that the command is unsupported, or `--skip-unsupported` is not given.
     pub(super) fn skip_refused(&self, what: &str, error: &str) -> anyhow::Result<()> {
-        let is_final =
-            FINAL.iter().any(|text| error.contains(text)) || may_pass(error, SystemClock.now().boot_us);
-        anyhow::ensure!(!is_final, "{what}");
+        // After these errors the import cannot go on, whatever `--skip-unsupported` says.
+        let is_final = matches!(
+            ErrorClass::of_cause(error),
+            ErrorClass::NoPerm
+                | ErrorClass::NoAuth
+                | ErrorClass::OutOfMemory { .. }
+                | ErrorClass::OutcomeUnknown
+                | ErrorClass::ReadOnly
+                | ErrorClass::Rejected(Rejection::NotFollowing)
+        );
+        anyhow::ensure!(!is_final && !may_pass(error, SystemClock.now().boot_us), "{what}");
         self.skip(what)
     }
 

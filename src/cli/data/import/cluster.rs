@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use ringfort_proxy::server::{self, ProxyOptions, Running};
+use ringfort_resp::internal::ErrorClass;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::following::databases_in;
 
@@ -28,8 +29,6 @@ pub(super) const DEADLINE: Duration = Duration::from_secs(300);
 const START_US: u64 = 15_000_000;
 /// The pause before a refused command is sent again.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// The errors of commands that were not executed, and may succeed later.
-const PASSING: [&str; 5] = ["TRYAGAIN", "CLUSTERDOWN", "MISCONF", "BUSY ", "LOADING"];
 
 /// The cluster as one import sees it.
 pub(super) struct Cluster {
@@ -200,9 +199,16 @@ pub(super) struct TakenAway;
 
 /// Whether a command that was first sent at `started_us`, and is now refused with `error`, should be sent again.
 pub(super) fn may_pass(error: &str, started_us: u64) -> bool {
-    let why = error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(error);
-    PASSING.iter().any(|code| why.starts_with(code))
-        && Duration::from_micros(SystemClock.now().boot_us - started_us) < DEADLINE
+    // After these errors the command was not executed, and may succeed later.
+    let is_retryable = matches!(
+        ErrorClass::of_cause(error),
+        ErrorClass::TryAgain
+            | ErrorClass::ClusterDown
+            | ErrorClass::Misconf
+            | ErrorClass::Busy
+            | ErrorClass::Loading
+    );
+    is_retryable && Duration::from_micros(SystemClock.now().boot_us - started_us) < DEADLINE
 }
 
 /// Sends an action of RINGFORT IMPORT until it succeeds. Each is idempotent.

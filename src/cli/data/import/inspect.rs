@@ -10,17 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
 use ringfort_loadgen::terminal::escape;
+use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
 
 use super::connection::Connection;
 
 /// Most databases that are tried one by one. A server has 16 by default.
 const TRIED_DATABASES_MAX: u64 = 1 << 16;
-/// The errors of SELECT that mean that there is no such database.
-const NO_DATABASE: [&str; 3] =
-    ["ERR DB index is out of range", "ERR invalid DB index", "ERR SELECT is not allowed in cluster mode"];
-const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
-const UNKNOWN_COMMAND: &str = "ERR unknown command";
 
 /// The fields of a reply to INFO.
 pub(super) struct Info(pub(super) BTreeMap<String, String>);
@@ -99,10 +95,12 @@ pub(super) fn cluster_slots(connection: &mut Connection) -> anyhow::Result<Optio
     }
     match connection.try_call(&["CLUSTER", "SLOTS"])? {
         Ok(slots) => Ok(Some(slots)),
-        Err(error) if error.starts_with(NO_CLUSTER) => Ok(None),
+        Err(error) if is_rejection(&error, Rejection::NoCluster) => Ok(None),
         // CLUSTER may only be renamed. A server that lacks ASKING too has no cluster mode.
         Err(error)
-            if is_cluster.is_none() && error.starts_with(UNKNOWN_COMMAND) && lacks(connection, "ASKING")? =>
+            if is_cluster.is_none()
+                && is_rejection(&error, Rejection::UnknownCommand)
+                && lacks(connection, "ASKING")? =>
         {
             Ok(None)
         }
@@ -126,7 +124,7 @@ pub(super) fn databases(mut connection: Connection) -> anyhow::Result<BTreeSet<u
         }
         match connection.try_call(&["SELECT", &(database + 1).to_string()])? {
             Ok(_) => {}
-            Err(error) if NO_DATABASE.iter().any(|text| error.starts_with(text)) => return Ok(filled),
+            Err(error) if is_rejection(&error, Rejection::NoDatabase) => return Ok(filled),
             Err(error) => return Err(refusal("find all databases", "+info or +select", &error)),
         }
     }
@@ -195,7 +193,11 @@ fn has_keys(connection: &mut Connection) -> anyhow::Result<bool> {
 
 /// Whether the server does not know a command, which must be harmless without arguments.
 fn lacks(connection: &mut Connection, command: &str) -> anyhow::Result<bool> {
-    Ok(connection.try_call(&[command])?.is_err_and(|error| error.starts_with(UNKNOWN_COMMAND)))
+    Ok(connection.try_call(&[command])?.is_err_and(|error| is_rejection(&error, Rejection::UnknownCommand)))
+}
+
+fn is_rejection(error: &str, why: Rejection) -> bool {
+    ErrorClass::of_text(error) == ErrorClass::Rejected(why)
 }
 
 /// Looks up a text in a reply of alternating names and values.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ringfort_loadgen::terminal::escape;
 use ringfort_loadgen::tls::{self, Connector};
+use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply::Value;
 use ringfort_ring::SLOTS;
 
@@ -111,7 +112,7 @@ impl Source {
         })?;
         match (reply, login.len()) {
             (Ok(_), _) => Ok(connection),
-            (Err(error), 1) if error.starts_with("NOAUTH") => {
+            (Err(error), 1) if ErrorClass::of_text(&error) == ErrorClass::NoAuth => {
                 anyhow::bail!("it needs a password: set {PASSWORD}")
             }
             (Err(error), 1) => anyhow::bail!("it answers: {}", escape(&error)),

@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use ringfort_loadgen::terminal::escape;
+use ringfort_resp::internal::{ErrorClass, Rejection, parse_moved};
 use ringfort_resp::reply::Value;
 use ringfort_ring::{NodeId, PartitionCount, PartitionId};
 
@@ -31,12 +32,6 @@ const SILENCE_S: u64 = 5;
 const PAUSE: Duration = Duration::from_millis(50);
 /// Most connections that one thread keeps open.
 const CONNECTIONS_MAX: usize = 32;
-
-/// The errors of commands that were not executed or may not have been, and can succeed later.
-const PASSING: [&str; 6] = ["MOVED ", "CLUSTERDOWN", "TRYAGAIN", "LOADING", "BUSY ", "ERR outcome unknown"];
-const FULL: [&str; 2] = ["OOM", "MISCONF"];
-/// The error of an XADD that an earlier attempt has executed. The writer checks the stream's length in the end.
-const ADDED_BEFORE: &str = "ERR The ID specified in XADD is equal or smaller";
 
 /// What all threads know about the cluster.
 pub(super) struct Leaders {
@@ -232,7 +227,13 @@ impl Connections {
             self.open.remove(0);
         }
         self.open.push(connection);
-        match replies.iter().filter_map(Value::as_error).find(|error| !error.starts_with(ADDED_BEFORE)) {
+        // An earlier attempt may have executed an XADD. The writer checks the stream's length in the end.
+        let added_before = ErrorClass::Rejected(Rejection::StreamIdTooSmall);
+        match replies
+            .iter()
+            .filter_map(Value::as_error)
+            .find(|error| ErrorClass::of_text(error) != added_before)
+        {
             None => Ok(replies),
             Some(error) => Err(Failure::of(address, error)),
         }
@@ -242,12 +243,19 @@ impl Connections {
 impl Failure {
     fn of(address: &str, reply: &str) -> Self {
         let error = anyhow::anyhow!("{address} answers: {}", escape(reply));
-        let is_among = |codes: &[&str]| codes.iter().any(|code| reply.starts_with(code));
-        match reply.strip_prefix("MOVED ").and_then(|rest| rest.split_once(' ')) {
-            Some((_slot, to)) => Self::Moved(bracketed(&escape(to))),
-            None if is_among(&PASSING) => Self::Passing(error),
-            None if is_among(&FULL) => Self::Full(error),
-            None => Self::Final(error),
+        if let Some((_slot, to)) = parse_moved(reply) {
+            return Self::Moved(bracketed(&escape(to)));
+        }
+        match ErrorClass::of_text(reply) {
+            // The command was not executed or may not have been, and can succeed later.
+            ErrorClass::Moved
+            | ErrorClass::ClusterDown
+            | ErrorClass::TryAgain
+            | ErrorClass::Loading
+            | ErrorClass::Busy
+            | ErrorClass::OutcomeUnknown => Self::Passing(error),
+            ErrorClass::OutOfMemory { .. } | ErrorClass::Misconf => Self::Full(error),
+            _ => Self::Final(error),
         }
     }
 }

@@ -11,6 +11,7 @@ use anyhow::Context as _;
 use ringfort_loadgen::terminal::escape;
 use ringfort_rdb::{KeyRecord, Value};
 use ringfort_resp::Command;
+use ringfort_resp::internal::ErrorClass;
 
 use super::commands::{self, Batch, Sink};
 use super::records::{self, Item};
@@ -131,7 +132,7 @@ impl Queue {
         Ok(replies
             .iter()
             .filter_map(|reply| reply.as_error())
-            .find(|error| error.starts_with("NOPERM"))
+            .find(|error| ErrorClass::of_text(error) == ErrorClass::NoPerm)
             .map(escape))
     }
 }
