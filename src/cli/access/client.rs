@@ -1,4 +1,7 @@
-//! A small blocking RESP client: one connection, one command at a time, and a timeout on every step.
+//! The tools' blocking RESP client: one connection, with a timeout on every step.
+//!
+//! It talks to the cluster, and to the source of an import. Opening a connection sends no password, so that the
+//! cluster's login never reaches a source.
 
 use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
@@ -11,17 +14,19 @@ use ringfort_loadgen::terminal::escape;
 use ringfort_loadgen::tls::Connector;
 use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::{FrameScanner, Value, parse};
+use ringfort_resp::write_command;
 use ringfort_wire::acl::DEFAULT_USER;
 
+use super::find::resolve;
 use super::transport::Transport;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::reason;
 
-/// Timeout for connecting, for a write, and for receiving a whole reply.
-const TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Maximum size of a reply. The map of 256 nodes and 1024 partitions takes about 200 KB.
-const REPLY_BYTES_MAX: usize = 16 << 20;
+/// Longest wait of one [`Client::read_bytes`], so that its caller can do other things in between.
+const POLL_TIMEOUT: Duration = Duration::from_millis(200);
+/// Commands of up to this size fit into a socket's buffer, even if the server does not read.
+const BUFFERED_BYTES_MAX: usize = 16 << 10;
+const OTHER_PROTOCOL: &str = "it does not speak Redis's protocol";
 
 /// The password of `default` for a process whose environment has no login.
 static FIRST_PASSWORD: OnceLock<String> = OnceLock::new();
@@ -50,13 +55,52 @@ pub(in crate::cli) enum AccessDenied {
     NeedsTls,
 }
 
-/// A connection to a node or proxy.
+/// How long a [`Client`] waits, and how much it accepts.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::cli) struct Limits {
+    connect_timeout: Duration,
+    write_timeout: Duration,
+    reply_timeout: ReplyTimeout,
+    reply_bytes_max: usize,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum ReplyTimeout {
+    /// For the whole reply, so that a server that trickles bytes cannot extend it.
+    Total(Duration),
+    /// For each piece of the reply, so that a large one may take any time.
+    Silence(Duration),
+}
+
+impl Limits {
+    /// For questions about the cluster. The map of 256 nodes and 1024 partitions takes about 200 KB.
+    const QUERIES: Self = Self {
+        connect_timeout: Duration::from_secs(2),
+        write_timeout: Duration::from_secs(2),
+        reply_timeout: ReplyTimeout::Total(Duration::from_secs(2)),
+        reply_bytes_max: 16 << 20,
+    };
+
+    /// For copying keys from or to a server that may be silent for `silence`. A payload of DUMP has up to 512 MiB.
+    pub(in crate::cli) const fn for_data(silence: Duration) -> Self {
+        Self {
+            connect_timeout: Duration::from_secs(5),
+            write_timeout: silence,
+            reply_timeout: ReplyTimeout::Silence(silence),
+            reply_bytes_max: 1 << 30,
+        }
+    }
+}
+
+/// A connection to any server of Redis's protocol.
 pub(in crate::cli) struct Client {
     stream: Transport,
-    /// Timeout for receiving a whole reply.
-    timeout: Duration,
-    /// Received bytes that do not form a whole reply yet.
+    limits: Limits,
+    /// Whether [`Client::log_in`] was called. Only then does the advice of [`AccessDenied`] apply.
+    uses_cluster_login: bool,
     input: Vec<u8>,
+    /// The bytes at the start of `input` that have been returned.
+    taken: usize,
 }
 
 impl Client {
@@ -78,15 +122,40 @@ impl Client {
         address: SocketAddr,
         tls: Option<&Connector>,
     ) -> anyhow::Result<Self> {
-        let stream = Transport::connect(at, address, tls, TIMEOUT).map_err(plain)?;
-        Ok(Self { stream, timeout: TIMEOUT, input: Vec::new() })
+        Self::new(at, address, tls, Limits::QUERIES).map_err(plain)
     }
 
-    /// Authenticates if the environment has a [`login`].
+    /// Connects to the first address of `HOST:PORT` that answers, and sends no password.
+    ///
+    /// # Errors
+    /// None answers, or the TLS handshake fails.
+    pub(in crate::cli) fn open_host(
+        at: &str,
+        tls: Option<&Connector>,
+        limits: Limits,
+    ) -> anyhow::Result<Self> {
+        let mut last = anyhow::anyhow!("the name has no address");
+        for address in resolve(at)? {
+            match Self::new(at, address, tls, limits) {
+                Ok(client) => return Ok(client),
+                Err(error) => last = plain(error),
+            }
+        }
+        Err(last)
+    }
+
+    fn new(at: &str, address: SocketAddr, tls: Option<&Connector>, limits: Limits) -> std::io::Result<Self> {
+        let stream = Transport::connect(at, address, tls, limits.connect_timeout)?;
+        stream.socket().set_write_timeout(Some(limits.write_timeout))?;
+        Ok(Self { stream, limits, uses_cluster_login: false, input: Vec::new(), taken: 0 })
+    }
+
+    /// Authenticates to the cluster, if the environment has a [`login`].
     ///
     /// # Errors
     /// The connection broke, or access is denied.
     pub(in crate::cli) fn log_in(mut self) -> anyhow::Result<Self> {
+        self.uses_cluster_login = true;
         let first = || FIRST_PASSWORD.get().map(|password| (DEFAULT_USER.to_owned(), password.clone()));
         if let Some((user, password)) = login().or_else(first) {
             self.call(&ringfort_session::tool_login(&user, &password))?;
@@ -98,22 +167,26 @@ impl Client {
     ///
     /// # Errors
     /// The connection broke, or the reply is late, too long, malformed or an error reply.
-    pub(in crate::cli) fn call(&mut self, args: &[&str]) -> anyhow::Result<Value> {
-        match self.try_call(args)? {
-            Value::Error(text) => {
-                Err(explain_denial(&text).unwrap_or_else(|| anyhow::anyhow!("it answers: {}", escape(&text))))
-            }
-            value => Ok(value),
-        }
+    pub(in crate::cli) fn call(&mut self, args: &[impl AsRef<[u8]>]) -> anyhow::Result<Value> {
+        self.try_call(args)?.map_err(|text| match explain_denial(&text) {
+            Some(denial) if self.uses_cluster_login => denial,
+            _ => anyhow::anyhow!("it answers: {}", escape(&text)),
+        })
     }
 
-    /// Like [`Client::call`], but returns an error reply as a value.
+    /// Like [`Client::call`], but returns the text of an error reply as it is.
     ///
     /// # Errors
     /// The connection broke, or the reply is late, too long or malformed.
-    pub(in crate::cli) fn try_call(&mut self, args: &[&str]) -> anyhow::Result<Value> {
-        self.stream.write_all(&encode(args)).and_then(|()| self.stream.flush()).map_err(plain)?;
-        self.read_reply()
+    pub(in crate::cli) fn try_call(
+        &mut self,
+        args: &[impl AsRef<[u8]>],
+    ) -> anyhow::Result<Result<Value, String>> {
+        self.send_command(args)?;
+        Ok(match self.read_reply()? {
+            Value::Error(text) => Err(text),
+            value => Ok(value),
+        })
     }
 
     /// Sends `len` encoded commands at once and reads their replies, which may be error replies.
@@ -127,34 +200,41 @@ impl Client {
         silence: Duration,
     ) -> anyhow::Result<Vec<Value>> {
         let failed = |error: std::io::Error| match is_timeout(&error) {
-            true => anyhow::anyhow!("no reply within {} s", silence.as_secs()),
+            true => no_reply(silence),
             false => plain(error),
         };
         self.stream.socket().set_write_timeout(Some(silence))?;
-        self.stream.socket().set_read_timeout(Some(silence))?;
-        self.stream.write_all(commands).and_then(|()| self.stream.flush()).map_err(failed)?;
-        let (mut replies, mut start, mut piece) = (Vec::with_capacity(len), 0, [0; 16 << 10]);
-        while replies.len() < len {
-            if let Some((reply, bytes)) =
-                parse(&self.input[start..]).context("it does not speak Redis's protocol")?
-            {
-                replies.push(reply);
-                start += bytes;
-                continue;
-            }
-            anyhow::ensure!(
-                self.input.len() < REPLY_BYTES_MAX,
-                "its replies are longer than {REPLY_BYTES_MAX} bytes"
-            );
-            match self.stream.read(&mut piece) {
-                Ok(0) => anyhow::bail!("it closed the connection"),
-                Ok(read) => self.input.extend_from_slice(&piece[..read]),
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(failed(error)),
-            }
+        self.write(commands).map_err(failed)?;
+        let bytes_max = self.limits.reply_bytes_max;
+        let mut replies = Vec::with_capacity(len);
+        let mut total_bytes = 0;
+        for _ in 0..len {
+            anyhow::ensure!(total_bytes < bytes_max, "its replies are longer than {bytes_max} bytes");
+            let (reply, bytes) = self.receive(ReplyTimeout::Silence(silence))?;
+            replies.push(reply);
+            total_bytes += bytes;
         }
-        self.input.drain(..start);
         Ok(replies)
+    }
+
+    /// Sends `len` encoded commands while it reads their replies, which may be many and large. It needs a connection
+    /// without TLS.
+    ///
+    /// # Errors
+    /// The connection broke, or a reply is late, too long or malformed.
+    pub(in crate::cli) fn exchange(&mut self, commands: &[u8], len: usize) -> anyhow::Result<Vec<Value>> {
+        assert!(matches!(self.stream, Transport::Plain(_)), "the sending thread would bypass TLS");
+        if commands.len() <= BUFFERED_BYTES_MAX {
+            self.send(commands)?;
+            return (0..len).map(|_| self.read_reply()).collect();
+        }
+        // A proxy stops reading while its replies are unread, so another thread sends what may not fit into the socket.
+        let mut socket = self.stream.socket().try_clone()?;
+        std::thread::scope(|scope| {
+            // A failed write shows in the missing replies.
+            std::thread::Builder::new().spawn_scoped(scope, move || socket.write_all(commands))?;
+            (0..len).map(|_| self.read_reply()).collect()
+        })
     }
 
     /// Closes the connection, and drops the bytes that the server has not received yet.
@@ -165,19 +245,23 @@ impl Client {
 
     /// Sets the timeout for receiving a whole reply.
     pub(in crate::cli) fn set_timeout(&mut self, timeout: Duration) {
-        self.timeout = timeout;
+        self.limits.reply_timeout = ReplyTimeout::Total(timeout);
     }
 
-    /// Sends commands with one write, and leaves their replies to [`Client::read_reply`].
+    /// Sends a command, and does not wait for a reply.
     ///
     /// # Errors
     /// The connection broke.
-    pub(in crate::cli) fn send_all<'a>(
-        &mut self,
-        commands: impl Iterator<Item = Vec<&'a str>>,
-    ) -> anyhow::Result<()> {
-        let bytes: Vec<u8> = commands.flat_map(|args| encode(&args)).collect();
-        self.stream.write_all(&bytes).and_then(|()| self.stream.flush()).map_err(plain)
+    pub(in crate::cli) fn send_command(&mut self, args: &[impl AsRef<[u8]>]) -> anyhow::Result<()> {
+        self.send(&encode(args))
+    }
+
+    /// Sends encoded commands, and leaves their replies to [`Client::read_reply`].
+    ///
+    /// # Errors
+    /// The connection broke.
+    pub(in crate::cli) fn send(&mut self, commands: &[u8]) -> anyhow::Result<()> {
+        self.write(commands).map_err(plain)
     }
 
     /// Reads the next reply, which may be an error reply.
@@ -185,32 +269,60 @@ impl Client {
     /// # Errors
     /// The connection broke, or the reply is late, too long or malformed.
     pub(in crate::cli) fn read_reply(&mut self) -> anyhow::Result<Value> {
-        let until_us =
-            SystemClock.now().boot_us + u64::try_from(self.timeout.as_micros()).unwrap_or(u64::MAX / 2);
+        self.receive(self.limits.reply_timeout).map(|(reply, _)| reply)
+    }
+
+    /// Returns the next bytes without parsing them. They are empty if nothing arrives soon.
+    ///
+    /// # Errors
+    /// The connection broke or ended.
+    pub(in crate::cli) fn read_bytes(&mut self) -> anyhow::Result<&[u8]> {
+        self.fill(POLL_TIMEOUT)?;
+        self.taken = self.input.len();
+        Ok(&self.input)
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+        self.stream.write_all(bytes)?;
+        self.stream.flush()
+    }
+
+    /// Reads the next reply, and returns it with its size in bytes.
+    fn receive(&mut self, timeout: ReplyTimeout) -> anyhow::Result<(Value, usize)> {
+        let (ReplyTimeout::Total(allowed) | ReplyTimeout::Silence(allowed)) = timeout;
+        let bytes_max = self.limits.reply_bytes_max;
         let mut scanner = FrameScanner::default();
-        let mut piece = [0; 64 << 10];
-        loop {
-            if scanner.scan(&self.input).context("it does not speak Redis's protocol")?.is_some() {
-                let (value, len) = parse(&self.input)?.context("it does not speak Redis's protocol")?;
-                self.input.drain(..len);
-                return Ok(value);
-            }
+        let mut since_us = SystemClock.now().boot_us;
+        while scanner.scan(&self.input[self.taken..]).context(OTHER_PROTOCOL)?.is_none() {
             anyhow::ensure!(
-                self.input.len() < REPLY_BYTES_MAX,
-                "its reply is longer than {REPLY_BYTES_MAX} bytes"
+                self.input.len() - self.taken < bytes_max,
+                "its reply is longer than {bytes_max} bytes"
             );
-            // The deadline covers the whole reply, so a server that trickles bytes cannot extend it.
-            let left_us = until_us.saturating_sub(SystemClock.now().boot_us);
-            anyhow::ensure!(0 < left_us, "no reply within {} s", self.timeout.as_secs());
-            self.stream.socket().set_read_timeout(Some(Duration::from_micros(left_us)))?;
-            let read = match self.stream.read(&mut piece) {
-                Ok(0) => anyhow::bail!("it closed the connection"),
-                Ok(read) => read,
-                Err(error) if is_timeout(&error) => continue,
-                Err(error) => return Err(plain(error)),
-            };
-            self.input.extend_from_slice(&piece[..read]);
+            let left = allowed.saturating_sub(Duration::from_micros(SystemClock.now().boot_us - since_us));
+            if left.is_zero() {
+                return Err(no_reply(allowed));
+            }
+            if self.fill(left)? && matches!(timeout, ReplyTimeout::Silence(_)) {
+                since_us = SystemClock.now().boot_us;
+            }
         }
+        let (reply, bytes) = parse(&self.input[self.taken..])?.context(OTHER_PROTOCOL)?;
+        self.taken += bytes;
+        Ok((reply, bytes))
+    }
+
+    /// Drops the bytes that were returned, and waits up to `timeout` for more. Returns whether any came.
+    fn fill(&mut self, timeout: Duration) -> anyhow::Result<bool> {
+        self.input.drain(..std::mem::take(&mut self.taken));
+        self.stream.socket().set_read_timeout(Some(timeout))?;
+        let mut piece = [0; 64 << 10];
+        match self.stream.read(&mut piece) {
+            Ok(0) => anyhow::bail!("it closed the connection"),
+            Ok(len) => self.input.extend_from_slice(&piece[..len]),
+            Err(error) if is_timeout(&error) => return Ok(false),
+            Err(error) => return Err(plain(error)),
+        }
+        Ok(true)
     }
 }
 
@@ -243,11 +355,13 @@ fn is_timeout(error: &std::io::Error) -> bool {
     matches!(error.kind(), Interrupted | TimedOut | WouldBlock)
 }
 
-fn encode(args: &[&str]) -> Vec<u8> {
-    let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
-    for arg in args {
-        bytes.extend_from_slice(format!("${}\r\n{arg}\r\n", arg.len()).as_bytes());
-    }
+fn no_reply(timeout: Duration) -> anyhow::Error {
+    anyhow::anyhow!("no reply within {} s", timeout.as_secs())
+}
+
+fn encode(args: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    write_command(args, &mut bytes);
     bytes
 }
 
@@ -291,6 +405,31 @@ mod tests {
         assert_eq!(call(&[b"HTTP/1.1 400 Bad Request\r\n"]), "it does not speak Redis's protocol");
         let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         assert_eq!(Client::connect(nobody).err().unwrap().to_string(), "connection refused");
+    }
+
+    fn source(pieces: &'static [&'static [u8]]) -> Client {
+        let limits = Limits::for_data(ringfort_testing::wait::DEADLINE);
+        Client::open_host(&server(pieces).to_string(), None, limits).unwrap()
+    }
+
+    #[test]
+    fn only_a_denial_of_the_cluster_gets_advice_on_its_login() {
+        const DENIAL: &[&[u8]] = &[b"-NOAUTH log in\r\n"];
+        assert!(Client::connect(server(DENIAL)).unwrap().call(&["PING"]).unwrap_err().is::<AccessDenied>());
+        assert_eq!(source(DENIAL).call(&["PING"]).unwrap_err().to_string(), "it answers: NOAUTH log in");
+    }
+
+    #[test]
+    fn an_incomplete_reply_meets_the_limits() {
+        let error = |reply_timeout, reply_bytes_max| {
+            let mut client = source(&[b"$99\r\nabcdef"]);
+            client.limits = Limits { reply_timeout, reply_bytes_max, ..client.limits };
+            client.call(&["PING"]).unwrap_err().to_string()
+        };
+        let (short, long) = (Duration::from_millis(10), ringfort_testing::wait::DEADLINE);
+        assert_eq!(error(ReplyTimeout::Total(short), 200), "no reply within 0 s");
+        assert_eq!(error(ReplyTimeout::Silence(short), 200), "no reply within 0 s");
+        assert_eq!(error(ReplyTimeout::Total(long), 8), "its reply is longer than 8 bytes");
     }
 
     #[test]

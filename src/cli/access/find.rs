@@ -199,11 +199,10 @@ pub(in crate::cli) fn connect(address: &str) -> anyhow::Result<Client> {
 pub(in crate::cli) fn query_node<T: DeserializeOwned>(client: &mut Client) -> anyhow::Result<T> {
     let node: serde_json::Value = query_json(client, "NODE")?;
     // A node of 0.3.0 or older names its cluster only in the map, which costs it more to send.
-    if !node["cluster_id"].as_str().is_some_and(identity::is_chosen_id) {
-        let map = client.try_call(&["RINGFORT", "MAP"])?;
-        if map.as_error().is_none() {
-            check_map(&map)?;
-        }
+    if !node["cluster_id"].as_str().is_some_and(identity::is_chosen_id)
+        && let Ok(map) = client.try_call(&["RINGFORT", "MAP"])?
+    {
+        check_map(&map)?;
     }
     serde_json::from_value(node).context("RINGFORT NODE returned JSON of another version")
 }

@@ -6,7 +6,6 @@
 mod apply;
 mod claim;
 mod cluster;
-mod connection;
 mod cut_over;
 mod inspect;
 mod libraries;

@@ -150,10 +150,8 @@ fn ask(address: &str) -> Reply {
 
 /// Whether a process refuses `RINGFORT NODE` as only a proxy does.
 fn is_proxy(client: &mut Client) -> anyhow::Result<bool> {
-    Ok(client
-        .try_call(&["RINGFORT", "NODE"])?
-        .as_error()
-        .is_some_and(|error| matches!(ErrorClass::of_text(error), ErrorClass::Rejected(_))))
+    let reply = client.try_call(&["RINGFORT", "NODE"])?;
+    Ok(matches!(reply.map_err(ErrorClass::of_text), Err(ErrorClass::Rejected(_))))
 }
 
 fn parse<T: DeserializeOwned>(answer: Answer) -> anyhow::Result<T> {

@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use ringfort_loadgen::terminal::escape;
 use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
+use ringfort_resp::write_command;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::backup::Request;
@@ -148,9 +149,11 @@ impl Node {
     /// # Errors
     /// The connection broke.
     pub(super) fn send(&mut self, requests: &[(PartitionId, Request)]) -> anyhow::Result<()> {
-        let commands: Vec<_> =
-            requests.iter().map(|(partition, request)| request.command(*partition)).collect();
-        self.client.send_all(commands.iter().map(|command| command.split(' ').collect()))
+        let mut commands = Vec::new();
+        for (partition, request) in requests {
+            write_command(&request.command(*partition).split(' ').collect::<Vec<_>>(), &mut commands);
+        }
+        self.client.send(&commands)
     }
 
     /// Receives the next reply, which may be an error reply.

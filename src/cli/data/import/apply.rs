@@ -17,9 +17,9 @@ use ringfort_ring::{SLOTS, UNSHARDED_DATABASES};
 use ringfort_wire::following::databases_in;
 
 use super::cluster::{RETRY_PAUSE, may_pass};
-use super::connection::Connection;
 use super::live::Live;
 use super::receive::Feed;
+use crate::cli::access::client::Client;
 use crate::cli::access::find::in_parallel;
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
@@ -163,7 +163,7 @@ impl<'a> Applier<'a> {
     }
 
     /// Executes groups that share no slot, and repeats those that are refused for now.
-    fn execute(&self, connection: &mut Connection, mut groups: Vec<&[Write]>) -> anyhow::Result<()> {
+    fn execute(&self, connection: &mut Client, mut groups: Vec<&[Write]>) -> anyhow::Result<()> {
         let started_us = SystemClock.now().boot_us;
         loop {
             let (mut commands, mut selected) = (Vec::new(), None);
@@ -245,7 +245,7 @@ impl<'a> Applier<'a> {
         };
         // After an error some partitions may have swapped, so the command cannot be sent again.
         let swap =
-            |connection: &mut Connection| connection.call(&["SWAPDB", &one.to_string(), &other.to_string()]);
+            |connection: &mut Client| connection.call(&["SWAPDB", &one.to_string(), &other.to_string()]);
         self.live
             .with_connection(swap)
             .map(drop)
@@ -306,7 +306,7 @@ fn encode(group: &[Write], selected: &mut Option<u64>, out: &mut Vec<u8>) -> usi
 }
 
 /// Removes all keys from some slots of the selected database. SCAN would hide the keys that are due, which must go too.
-fn empty_slots(connection: &mut Connection, slots: &[u16]) -> anyhow::Result<()> {
+fn empty_slots(connection: &mut Client, slots: &[u16]) -> anyhow::Result<()> {
     let (mut lists, mut started_us) = (Vec::new(), SystemClock.now().boot_us);
     for slot in slots {
         write_command(&["CLUSTER", "GETKEYSINSLOT", &slot.to_string(), FLUSHED_KEYS], &mut lists);
@@ -329,15 +329,12 @@ fn empty_slots(connection: &mut Connection, slots: &[u16]) -> anyhow::Result<()>
 }
 
 /// Sends an idempotent command until it succeeds.
-pub(super) fn repeat(connection: &mut Connection, args: &[&[u8]]) -> anyhow::Result<Value> {
+pub(super) fn repeat(connection: &mut Client, args: &[&[u8]]) -> anyhow::Result<Value> {
     try_repeat(connection, args)?.map_err(|error| anyhow::anyhow!("the cluster answers: {}", escape(&error)))
 }
 
 /// Like [`repeat`], but returns the text of a lasting refusal.
-pub(super) fn try_repeat(
-    connection: &mut Connection,
-    args: &[&[u8]],
-) -> anyhow::Result<Result<Value, String>> {
+pub(super) fn try_repeat(connection: &mut Client, args: &[&[u8]]) -> anyhow::Result<Result<Value, String>> {
     let started_us = SystemClock.now().boot_us;
     loop {
         match connection.try_call(args)? {

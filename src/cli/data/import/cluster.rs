@@ -16,8 +16,8 @@ use ringfort_wire::following::databases_in;
 
 use super::Args;
 use super::apply::repeat;
-use super::connection::Connection;
 use super::registry::{NO_IMPORT, has_claims};
+use crate::cli::access::client::{Client, Limits};
 use crate::cli::access::find::check_map;
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
@@ -38,7 +38,7 @@ pub(super) struct Cluster {
     /// The databases that follow this import, with bit n for database n.
     databases: AtomicU32,
     /// The connection for reading and changing the map.
-    control: Mutex<Connection>,
+    control: Mutex<Client>,
 }
 
 impl Cluster {
@@ -80,7 +80,7 @@ impl Cluster {
     ///
     /// # Errors
     /// The system refuses the connection.
-    pub(super) fn open(&self) -> anyhow::Result<Connection> {
+    pub(super) fn open(&self) -> anyhow::Result<Client> {
         let mut connection = open(self.proxy.addr(), self.id)?;
         // A write behind a refused SELECT runs in the database that was selected before, which must not be another import's.
         if let Some(database) = databases_in(self.databases()).next() {
@@ -212,14 +212,14 @@ pub(super) fn may_pass(error: &str, started_us: u64) -> bool {
 }
 
 /// Sends an action of RINGFORT IMPORT until it succeeds. Each is idempotent.
-fn send(connection: &mut Connection, action: &[&str]) -> anyhow::Result<()> {
+fn send(connection: &mut Client, action: &[&str]) -> anyhow::Result<()> {
     let command: Vec<&[u8]> =
         ["RINGFORT", "IMPORT"].iter().chain(action).map(|word| word.as_bytes()).collect();
     repeat(connection, &command).map(drop)
 }
 
-fn open(proxy: SocketAddr, id: u32) -> anyhow::Result<Connection> {
-    let mut connection = Connection::open(&proxy.to_string(), None, 2 * DEADLINE)?;
+fn open(proxy: SocketAddr, id: u32) -> anyhow::Result<Client> {
+    let mut connection = Client::open_host(&proxy.to_string(), None, Limits::for_data(2 * DEADLINE))?;
     if let Some((user, password)) = ringfort_loadgen::conn::login() {
         connection.call(&ringfort_session::tool_login(&user, &password))?;
     }

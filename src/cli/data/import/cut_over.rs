@@ -11,9 +11,9 @@ use ringfort_loadgen::terminal::escape;
 use serde_json::json;
 
 use super::cluster::TakenAway;
-use super::connection::Connection;
 use super::inspect::Info;
 use super::live::{Live, uptime};
+use crate::cli::access::client::Client;
 use crate::cli::terminal::output::grouped;
 use crate::cli::terminal::progress::Total;
 
@@ -30,7 +30,7 @@ const QUIET: Duration = Duration::from_secs(1);
 /// A connection to each primary.
 struct Primaries<'a> {
     live: &'a Live<'a>,
-    connections: Vec<Connection>,
+    connections: Vec<Client>,
 }
 
 /// Cuts over, and keeps the source paused for the time of `--hold`.
@@ -213,6 +213,6 @@ impl Primaries<'_> {
 }
 
 /// Pauses the writes of one primary. Returns the text of a refusal.
-fn pause_writes(connection: &mut Connection) -> anyhow::Result<Result<(), String>> {
+fn pause_writes(connection: &mut Client) -> anyhow::Result<Result<(), String>> {
     Ok(connection.try_call(&["CLIENT", "PAUSE", &(PAUSE_S * 1000).to_string(), "WRITE"])?.map(drop))
 }

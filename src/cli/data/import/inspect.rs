@@ -13,7 +13,7 @@ use ringfort_loadgen::terminal::escape;
 use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
 
-use super::connection::Connection;
+use crate::cli::access::client::Client;
 
 /// Most databases that are tried one by one. A server has 16 by default.
 const TRIED_DATABASES_MAX: u64 = 1 << 16;
@@ -26,7 +26,7 @@ impl Info {
     ///
     /// # Errors
     /// The connection fails, or the server refuses.
-    pub(super) fn of(connection: &mut Connection, section: &str) -> anyhow::Result<Self> {
+    pub(super) fn of(connection: &mut Client, section: &str) -> anyhow::Result<Self> {
         Self::try_of(connection, section)?
             .map_err(|error| refusal(&format!("read INFO {section}"), "+info", &error))
     }
@@ -35,7 +35,7 @@ impl Info {
     ///
     /// # Errors
     /// The connection fails.
-    pub(super) fn try_of(connection: &mut Connection, section: &str) -> anyhow::Result<Result<Self, String>> {
+    pub(super) fn try_of(connection: &mut Client, section: &str) -> anyhow::Result<Result<Self, String>> {
         Ok(connection.try_call(&["INFO", section])?.and_then(|reply| {
             let text = String::from_utf8_lossy(reply.as_bytes().unwrap_or_default());
             // A section without fields still has its heading, unless the server hides it.
@@ -52,7 +52,7 @@ impl Info {
     /// # Errors
     /// The connection fails.
     pub(super) fn field(
-        connection: &mut Connection,
+        connection: &mut Client,
         section: &str,
         name: &str,
     ) -> anyhow::Result<Option<String>> {
@@ -81,7 +81,7 @@ impl Info {
 ///
 /// # Errors
 /// The connection fails, or the server does not tell.
-pub(super) fn cluster_slots(connection: &mut Connection) -> anyhow::Result<Option<Value>> {
+pub(super) fn cluster_slots(connection: &mut Client) -> anyhow::Result<Option<Value>> {
     let is_cluster = match Info::field(connection, "cluster", "cluster_enabled")? {
         Some(enabled) => Some(enabled == "1"),
         // HELLO needs no right.
@@ -112,7 +112,7 @@ pub(super) fn cluster_slots(connection: &mut Connection) -> anyhow::Result<Optio
 ///
 /// # Errors
 /// The connection fails, or the server does not tell.
-pub(super) fn databases(mut connection: Connection) -> anyhow::Result<BTreeSet<u64>> {
+pub(super) fn databases(mut connection: Client) -> anyhow::Result<BTreeSet<u64>> {
     if let Ok(Info(fields)) = Info::try_of(&mut connection, "keyspace")? {
         let filled = fields.iter().filter(|(_, counts)| !counts.starts_with("keys=0,"));
         return Ok(filled.filter_map(|(name, _)| name.strip_prefix("db")?.parse().ok()).collect());
@@ -137,7 +137,7 @@ pub(super) fn databases(mut connection: Connection) -> anyhow::Result<BTreeSet<u
 ///
 /// # Errors
 /// The connection fails, or the server does not tell.
-pub(super) fn functions(connection: &mut Connection) -> anyhow::Result<Option<Vec<u8>>> {
+pub(super) fn functions(connection: &mut Client) -> anyhow::Result<Option<Vec<u8>>> {
     let error = match connection.try_call(&["FUNCTION", "DUMP"])? {
         Ok(Value::Bulk(payload)) => return Ok(Some(payload)),
         Ok(_) => anyhow::bail!("its reply to FUNCTION DUMP is malformed"),
@@ -163,7 +163,7 @@ pub(super) fn functions(connection: &mut Connection) -> anyhow::Result<Option<Ve
 ///
 /// # Errors
 /// The connection fails, or the server refuses.
-pub(super) fn scan(connection: &mut Connection, cursor: &[u8]) -> anyhow::Result<(Vec<u8>, Vec<Vec<u8>>)> {
+pub(super) fn scan(connection: &mut Client, cursor: &[u8]) -> anyhow::Result<(Vec<u8>, Vec<Vec<u8>>)> {
     let reply = connection.try_call(&[&b"SCAN"[..], cursor, b"COUNT", b"1000"])?;
     let reply = reply.map_err(|error| refusal("list the keys", "+scan", &error))?;
     if let Some([Value::Bulk(next), Value::Array(keys)]) = reply.elements()
@@ -180,7 +180,7 @@ pub(super) fn refusal(task: &str, rights: &str, error: &str) -> anyhow::Error {
 }
 
 /// Whether the selected database has a key. Uses SCAN, since the copy needs that right anyway.
-fn has_keys(connection: &mut Connection) -> anyhow::Result<bool> {
+fn has_keys(connection: &mut Client) -> anyhow::Result<bool> {
     let mut cursor = b"0".to_vec();
     loop {
         let (next, keys) = scan(connection, &cursor)?;
@@ -192,7 +192,7 @@ fn has_keys(connection: &mut Connection) -> anyhow::Result<bool> {
 }
 
 /// Whether the server does not know a command, which must be harmless without arguments.
-fn lacks(connection: &mut Connection, command: &str) -> anyhow::Result<bool> {
+fn lacks(connection: &mut Client, command: &str) -> anyhow::Result<bool> {
     Ok(connection.try_call(&[command])?.is_err_and(|error| is_rejection(&error, Rejection::UnknownCommand)))
 }
 

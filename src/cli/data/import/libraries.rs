@@ -12,8 +12,8 @@ use ringfort_rdb::functions::dump;
 use ringfort_wire::functions::Text;
 
 use super::apply::{repeat, try_repeat};
-use super::connection::Connection;
 use super::live::Live;
+use crate::cli::access::client::Client;
 use crate::cli::data::load::{Codes, codes_in};
 
 /// The libraries of one import's source.
@@ -37,7 +37,7 @@ impl Libraries {
     pub(super) fn apply(
         &mut self,
         live: &Live<'_>,
-        connection: &mut Connection,
+        connection: &mut Client,
         args: &[Vec<u8>],
     ) -> anyhow::Result<()> {
         let wanted = match self.after(args) {
@@ -79,7 +79,7 @@ impl Libraries {
     ///
     /// # Errors
     /// The cluster fails or refuses, or has other code under the name of a library.
-    pub(super) fn restore_missing(&self, live: &Live<'_>, connection: &mut Connection) -> anyhow::Result<()> {
+    pub(super) fn restore_missing(&self, live: &Live<'_>, connection: &mut Client) -> anyhow::Result<()> {
         if self.codes.is_empty() {
             return Ok(());
         }
@@ -111,13 +111,13 @@ impl Libraries {
 }
 
 /// Returns the cluster's libraries.
-fn fetch(live: &Live<'_>, connection: &mut Connection) -> anyhow::Result<Codes> {
+fn fetch(live: &Live<'_>, connection: &mut Client) -> anyhow::Result<Codes> {
     live.cluster.update_map()?;
     codes_in(repeat(connection, &[b"FUNCTION", b"DUMP"])?.as_bytes().unwrap_or_default())
 }
 
 /// Adds or replaces libraries. Returns the text of a refusal.
-fn install(connection: &mut Connection, codes: &Codes) -> anyhow::Result<Result<(), String>> {
+fn install(connection: &mut Client, codes: &Codes) -> anyhow::Result<Result<(), String>> {
     if codes.is_empty() {
         return Ok(Ok(()));
     }

@@ -18,11 +18,11 @@ use super::Args;
 use super::apply::Applier;
 use super::claim::Claims;
 use super::cluster::{Cluster, TakenAway};
-use super::connection::Connection;
 use super::cut_over;
 use super::libraries::Libraries;
 use super::receive::{Feed, Receiver};
 use super::source::Source;
+use crate::cli::access::client::Client;
 use crate::cli::data::load::{Expired, Filter, Loader, Scope};
 use crate::cli::data::promote::{databases_named, set_of};
 use crate::cli::process::pause;
@@ -50,7 +50,7 @@ pub(super) struct Live<'a> {
     /// database is being prepared.
     pub(super) sources: Mutex<[Option<u64>; DATABASES as usize]>,
     /// Connections to the cluster that no thread uses now.
-    idle: Mutex<Vec<Connection>>,
+    idle: Mutex<Vec<Client>>,
     /// Commands of the stream that were applied, skipped, and found after the cut-over.
     pub(super) commands: AtomicU64,
     pub(super) skipped: AtomicU64,
@@ -230,7 +230,7 @@ impl<'a> Live<'a> {
     /// The system refuses a connection, or `work` fails.
     pub(super) fn with_connection<T>(
         &self,
-        work: impl FnOnce(&mut Connection) -> anyhow::Result<T>,
+        work: impl FnOnce(&mut Client) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         // The cluster's setting `timeout` may have closed a connection that was idle.
         let idle = self.idle.lock().pop();

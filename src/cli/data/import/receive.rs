@@ -11,9 +11,9 @@ use std::time::Duration;
 use anyhow::Context as _;
 use parking_lot::Mutex;
 
-use super::connection::Connection;
 use super::source::{Primary, Source};
 use super::spool::Spool;
+use crate::cli::access::client::Client;
 use crate::cli::access::find::in_parallel;
 use crate::cli::data::load::{Input, no_room, spool_file};
 use crate::cli::process::pause;
@@ -166,7 +166,8 @@ impl<'a> Receiver<'a> {
             (Transfer::default(), SystemClock.now().boot_us, 0);
         let mut has_stream = false;
         while !is_done() {
-            let (bytes, now_us) = (connection.read().map_err(Failure::Broken)?, SystemClock.now().boot_us);
+            let (bytes, now_us) =
+                (connection.read_bytes().map_err(Failure::Broken)?, SystemClock.now().boot_us);
             heard_us = if bytes.is_empty() { heard_us } else { now_us };
             if now_us > heard_us + SILENCE_US {
                 return Err(Failure::Broken(anyhow::anyhow!("it has been silent for two minutes")));
@@ -187,7 +188,7 @@ impl<'a> Receiver<'a> {
     }
 
     /// Connects, and asks for the whole data or for the rest of the stream.
-    fn request(&self) -> anyhow::Result<Connection> {
+    fn request(&self) -> anyhow::Result<Client> {
         let mut connection = self.source.connect(&self.feed.primary.address)?;
         // Servers refuse what they do not know. Without a version, Valkey 9 breaks off at a hash field that expires.
         drop(connection.try_call(&["REPLCONF", "capa", "eof", "capa", "psync2"])?);

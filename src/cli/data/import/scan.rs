@@ -12,9 +12,9 @@ use ringfort_rdb::write;
 use ringfort_resp::reply::Value;
 use ringfort_resp::write_command;
 
-use super::connection::Connection;
 use super::inspect::{self, Info, refusal};
 use super::source::{Primary, Source};
+use crate::cli::access::client::Client;
 use crate::cli::access::find::in_parallel;
 use crate::cli::data::load::{Input, Slots, no_room, spool_file};
 use crate::cli::terminal::progress::{Progress, Total};
@@ -58,7 +58,7 @@ pub(super) fn copy(source: &Source, progress: &Progress) -> anyhow::Result<Vec<I
 }
 
 fn copy_server(
-    connection: &mut Connection,
+    connection: &mut Client,
     source: &Source,
     primary: &Primary,
     progress: &Progress,
@@ -66,7 +66,7 @@ fn copy_server(
     let mut copy =
         Copy { file: BufWriter::new(spool_file()?), checksum: Checksum::default(), has_header: false };
     let changes =
-        |connection: &mut Connection| Info::field(connection, "persistence", "rdb_changes_since_last_save");
+        |connection: &mut Client| Info::field(connection, "persistence", "rdb_changes_since_last_save");
     let changes_before = changes(connection)?;
     // Ask for the functions first, so that a missing right shows before a long scan.
     let functions = inspect::functions(connection)?;
@@ -95,7 +95,7 @@ fn copy_server(
 }
 
 fn copy_database(
-    connection: &mut Connection,
+    connection: &mut Client,
     database: u64,
     slots: &Slots,
     copy: &mut Copy,
@@ -116,7 +116,7 @@ fn copy_database(
             let now_ms = SystemClock.now().wall_ms;
             connection.send(&requests)?;
             for key in asked {
-                match (connection.receive()?, connection.receive()?) {
+                match (connection.read_reply()?, connection.read_reply()?) {
                     (Value::Integer(-2), _) | (_, Value::Null) => {}
                     (Value::Integer(ttl_ms), Value::Bulk(payload)) => {
                         let expires_ms = u64::try_from(ttl_ms).ok().map(|ttl_ms| now_ms + ttl_ms);

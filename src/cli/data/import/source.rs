@@ -14,15 +14,15 @@ use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply::Value;
 use ringfort_ring::SLOTS;
 
-use super::connection::Connection;
 use super::inspect::{self, Info, refusal};
 use super::url::Url;
+use crate::cli::access::client::{Client, Limits};
 use crate::cli::data::load::{Input, Slots};
 
 /// Environment variable with the source's password. Unlike a URL, other users of the machine cannot see it.
 const PASSWORD: &str = "RINGFORT_SOURCE_PASSWORD";
-/// How long the source may take for a reply. DUMP of a large value takes seconds.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The source may be silent for long, because DUMP of a large value takes seconds.
+const LIMITS: Limits = Limits::for_data(Duration::from_secs(60));
 /// Most primaries of a source. Each takes a dozen threads and connections.
 const PRIMARIES_MAX: usize = 256;
 /// Writes that Ringfort lacks, but that a primary sends as other commands, or whose usual form is rewritten.
@@ -89,7 +89,7 @@ impl Source {
     pub(super) fn ask<T>(
         &self,
         address: &str,
-        query: impl FnOnce(Connection) -> anyhow::Result<T>,
+        query: impl FnOnce(Client) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         self.connect(address).and_then(query).with_context(|| format!("the source {address}"))
     }
@@ -98,8 +98,8 @@ impl Source {
     ///
     /// # Errors
     /// The server does not answer, or refuses the login.
-    pub(super) fn connect(&self, address: &str) -> anyhow::Result<Connection> {
-        let mut connection = Connection::open(address, self.tls.as_ref(), PATIENCE)?;
+    pub(super) fn connect(&self, address: &str) -> anyhow::Result<Client> {
+        let mut connection = Client::open_host(address, self.tls.as_ref(), LIMITS)?;
         let login: Vec<&[u8]> = match (&self.url.user, &self.url.password) {
             (Some(user), password) => vec![b"AUTH", user, password.as_deref().unwrap_or_default()],
             (None, Some(password)) => vec![b"AUTH", password],
@@ -122,7 +122,7 @@ impl Source {
 
     /// Whether a server of the source answers at all, even with an error.
     pub(super) fn is_up(&self, address: &str) -> bool {
-        let connection = Connection::open(address, self.tls.as_ref(), PATIENCE);
+        let connection = Client::open_host(address, self.tls.as_ref(), LIMITS);
         connection.and_then(|mut connection| connection.try_call(&["PING"])).is_ok()
     }
 
@@ -217,7 +217,7 @@ impl Source {
         Ok(sentences)
     }
 
-    fn find_primaries(&self, mut connection: Connection) -> anyhow::Result<Vec<Primary>> {
+    fn find_primaries(&self, mut connection: Client) -> anyhow::Result<Vec<Primary>> {
         let Some(reply) = inspect::cluster_slots(&mut connection)? else {
             return Ok(vec![Primary { address: self.url.address.clone(), slots: Slots(None) }]);
         };
@@ -265,7 +265,7 @@ impl Primary {
 }
 
 /// Whether the server flags a command as a write.
-fn is_write(connection: &mut Connection, name: &str) -> anyhow::Result<bool> {
+fn is_write(connection: &mut Client, name: &str) -> anyhow::Result<bool> {
     let reply = connection.try_call(&["COMMAND", "INFO", name])?;
     let reply =
         reply.map_err(|error| refusal("check the commands of its clients", "+command|info", &error))?;
