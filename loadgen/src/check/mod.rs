@@ -63,6 +63,7 @@ mod plan;
 mod probe;
 mod queue;
 mod register;
+mod runner;
 mod verify;
 
 #[cfg(test)]
@@ -73,26 +74,25 @@ mod tests;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::Write as _;
-use std::rc::Rc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use serde::Serialize;
-use tokio::task::{JoinHandle, LocalSet};
+use tokio::task::JoinHandle;
 
-use crate::conn::Conn;
-use crate::nemesis::{self, Nemesis, ProxyFault};
+use crate::nemesis;
 use crate::routes::Routes;
-use bank::{Banks, Layout};
-use history::{History, Kind, ObjectId, Operation, Outcome, Phase, Violations};
-use outage::{BUCKETS, Outages};
+use bank::Banks;
+use history::{History, Kind, ObjectId, Operation, Outcome, Phase};
+use outage::Outages;
 use plan::Plan;
 
+pub use crate::compat::check::{Extras, run, run_until, run_with, run_with_transactions};
 pub use bank::{CrossSlot, Transactions};
 pub use client::{Failure, classify};
 pub use delivery::{Deliveries, Delivery};
 pub use leader_writes::LeaderWrites;
 pub use locks::{Locking, Locks};
+pub(crate) use runner::Check;
 
 /// How long the first connection is retried.
 const FIRST_CONNECT_MAX: Duration = Duration::from_secs(5);
@@ -156,30 +156,6 @@ impl Options {
             progress: false,
             nemesis: None,
         }
-    }
-
-    fn validate(&self, extras: &Extras) -> Result<(), CheckError> {
-        let least = u32::from(self.clients) + 4;
-        let problem = if self.clients == 0 || self.pipeline == 0 || self.targets.is_empty() {
-            "at least one target, one client and a pipeline of 1 are needed".to_owned()
-        } else if self.keys < least {
-            format!("{} clients need at least {least} keys", self.clients)
-        } else if self.keys >= 1 << 18 {
-            format!("at most {} keys are supported", (1 << 18) - 1)
-        } else if self.reads_percent > 100 {
-            "the share of reads is above 100 %".to_owned()
-        } else if self.rate.is_some_and(|rate| !rate.is_finite() || rate <= 0.0) {
-            "the rate must be above 0".to_owned()
-        } else if self.nemesis.as_ref().is_some_and(|nemesis| nemesis.kinds.is_empty())
-            && extras.proxy_faults.is_empty()
-        {
-            "a nemesis needs at least one kind of fault".to_owned()
-        } else if self.nemesis.is_none() && !extras.proxy_faults.is_empty() {
-            "faults of the proxy need a nemesis".to_owned()
-        } else {
-            return Ok(());
-        };
-        Err(CheckError::Usage(problem))
     }
 }
 
@@ -289,54 +265,6 @@ impl fmt::Display for Report {
     }
 }
 
-/// Runs a check to completion. Blocks for the duration, one more timeout, and up to 30 s of final reads.
-///
-/// The check runs on its own thread, so this may be called from within an async runtime.
-///
-/// # Errors
-/// The options are invalid, no connection was established within 5 s, or a target requires a password and none is set.
-pub fn run(options: &Options) -> Result<Report, CheckError> {
-    run_until(options, core::future::pending())
-}
-
-/// Runs a check like [`run`], but stops the clients early when `end` completes. `end` is polled on the check's own
-/// runtime.
-///
-/// # Errors
-/// The options are invalid, or no target accepts the clients; see [`run`].
-pub fn run_until(options: &Options, end: impl Future<Output = ()> + Send) -> Result<Report, CheckError> {
-    run_with(options, &Extras::default(), end).map(|findings| findings.report)
-}
-
-/// Runs a check like [`run_until`], with a transaction in place of every fourth batch. A clean report covers
-/// transactions only if [`Transactions::is_conclusive`].
-///
-/// # Errors
-/// The options are invalid, or no target accepts the clients; see [`run`].
-pub fn run_with_transactions(
-    options: &Options,
-    end: impl Future<Output = ()> + Send,
-) -> Result<(Report, Transactions), CheckError> {
-    let findings = run_with(options, &Extras { has_transactions: true, ..Extras::default() }, end)?;
-    Ok((findings.report, findings.transactions.unwrap_or_default()))
-}
-
-/// Optional workloads that are checked in addition to single commands.
-#[derive(Debug, Clone, Default)]
-#[non_exhaustive]
-pub struct Extras {
-    /// Whether a transaction replaces every fourth batch, as in [`run_with_transactions`].
-    pub has_transactions: bool,
-    /// The deliveries to check. They have their own clients and rate, and need targets that serve every key.
-    pub deliveries: Vec<Delivery>,
-    /// Faults that the nemesis also injects into the first target, which must be a proxy that something restarts.
-    pub proxy_faults: Vec<ProxyFault>,
-    /// The way to lock that is checked, if any. Its clients need targets that serve every key.
-    pub locking: Option<Locking>,
-    /// Whether further clients write under `CLIENT ACKNOWLEDGE LEADER`.
-    pub has_leader_writes: bool,
-}
-
 /// A report, together with how much work the [`Extras`] did.
 #[derive(Debug, Clone, Serialize)]
 #[non_exhaustive]
@@ -360,36 +288,6 @@ pub struct Findings {
     /// Counts for writes under `CLIENT ACKNOWLEDGE LEADER`; `None` if they were not enabled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader_writes: Option<LeaderWrites>,
-}
-
-/// Runs a check like [`run_until`], with the additional workloads in `extras`.
-///
-/// # Errors
-/// The options are invalid, or no target accepts the clients; see [`run`].
-pub fn run_with(
-    options: &Options,
-    extras: &Extras,
-    end: impl Future<Output = ()> + Send,
-) -> Result<Findings, CheckError> {
-    options.validate(extras)?;
-    if options.is_cluster && !extras.deliveries.is_empty() {
-        let advice = "--deliveries blocks on keys in several slots: use a proxy as the target, and leave out --cluster";
-        return Err(CheckError::Usage(advice.to_owned()));
-    }
-    if options.is_cluster && extras.locking.is_some() {
-        let advice = "--locks fences keys in other slots: use a proxy as the target, and leave out --cluster";
-        return Err(CheckError::Usage(advice.to_owned()));
-    }
-    std::thread::scope(|scope| {
-        let thread = std::thread::Builder::new().name("check".to_owned()).spawn_scoped(scope, move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-            LocalSet::new().block_on(&runtime.map_err(CheckError::Start)?, drive(options, extras, end))
-        });
-        match thread.map_err(CheckError::Start)?.join() {
-            Ok(result) => result,
-            Err(panic) => std::panic::resume_unwind(panic),
-        }
-    })
 }
 
 /// The state that all clients of a run share. They all run on one thread.
@@ -474,99 +372,6 @@ impl Shared {
     }
 }
 
-async fn drive(
-    options: &Options,
-    extras: &Extras,
-    end: impl Future<Output = ()>,
-) -> Result<Findings, CheckError> {
-    let routes = connect_once(options).await?;
-    let run = format!("{:016x}", run_id(options.seed));
-    let newer = probe::supported_kinds(options, &run).await;
-    let left_out = probe::OPTIONAL_KINDS.iter().filter(|(kind, ..)| !newer.contains(kind));
-    let mut left_out: Vec<_> = left_out.map(|&(_, name, _)| name.to_owned()).collect();
-    let layout = if extras.has_transactions { Some(probe::widest_layout(options, &run).await) } else { None };
-    left_out.extend((layout == Some(Layout::OneSlot)).then(|| "transactions over several slots".to_owned()));
-    let mut history = History::default();
-    let plan = Plan::new(&run, options, &[&KINDS, newer.as_slice()].concat(), &mut history);
-    let banks = layout.map(|widest| Banks::new(&run, widest, &mut history)).unwrap_or_default();
-    let report = Report { run, seed: options.seed, left_out, ..Report::default() };
-    let shared = Rc::new(RefCell::new(Shared {
-        options: options.clone(),
-        start: Instant::now(),
-        history,
-        outages: Outages::new(),
-        plan,
-        banks,
-        round: None,
-        deliveries: Deliveries::default(),
-        locks: Locks::default(),
-        leader_writes: leader_writes::Progress::default(),
-        routes,
-        routes_age: Instant::now(),
-        batches: 0,
-        is_ended: false,
-        report,
-    }));
-    let nemesis = match &options.nemesis {
-        None => None,
-        Some(nemesis) => {
-            let (target, start) = (&options.targets[0], shared.borrow().start);
-            let scope = nemesis::Scope {
-                proxy_faults: extras.proxy_faults.clone(),
-                has_transactions: extras.has_transactions || extras.locking.is_some(),
-            };
-            let started = Nemesis::start(target, nemesis, scope, options.seed, start, options.progress).await;
-            Some(started.map_err(CheckError::Nemesis)?)
-        }
-    };
-    let clients: Vec<_> = (0..options.clients)
-        .map(|id| tokio::task::spawn_local(client::run(Rc::clone(&shared), id)))
-        .collect();
-    let progress = options.progress.then(|| tokio::task::spawn_local(show_progress(Rc::clone(&shared))));
-    let mut rounds = delivery::spawn(&shared, &extras.deliveries);
-    rounds.extend(extras.locking.map(|locking| locks::spawn(&shared, locking)));
-    if extras.has_leader_writes {
-        rounds.extend(leader_writes::spawn(&shared));
-    }
-    if layout == Some(Layout::AnySlots) {
-        rounds.push(tokio::task::spawn_local(appends::run_rounds(Rc::clone(&shared))));
-    }
-    let mut all = core::pin::pin!(join(clients));
-    tokio::select! {
-        () = &mut all => {}
-        () = end => {
-            shared.borrow_mut().is_ended = true;
-            // Let the batches in flight finish, so that their outcomes enter the history.
-            all.await;
-        }
-    }
-    if let Some(progress) = progress {
-        progress.abort();
-    }
-    let seconds = shared.borrow().start.elapsed().as_secs_f64();
-    // Wait for all writers before stopping the nemesis, which compares the replicas.
-    join(rounds).await;
-    if let Some(nemesis) = nemesis {
-        let report = nemesis.stop().await;
-        shared.borrow_mut().report.nemesis = Some(report);
-    }
-    // The final reads come last, when no client is writing and the faults are healed.
-    bank_client::close_banks(&shared).await;
-    verify::run(&shared).await;
-    leader_writes::verify(&shared).await;
-    let mut shared = shared.borrow_mut();
-    shared.report.seconds = seconds;
-    let report = conclude(&mut shared);
-    Ok(Findings {
-        proxy_faults: report.nemesis.as_ref().map(nemesis::Report::proxy_rows).unwrap_or_default(),
-        report,
-        transactions: extras.has_transactions.then_some(shared.banks.answered),
-        deliveries: std::mem::take(&mut shared.deliveries),
-        locks: extras.locking.map(|_| shared.locks),
-        leader_writes: extras.has_leader_writes.then_some(shared.leader_writes.counts),
-    })
-}
-
 /// Waits for all tasks, and propagates their panics.
 async fn join(tasks: Vec<JoinHandle<()>>) {
     for task in tasks {
@@ -576,56 +381,6 @@ async fn join(tasks: Vec<JoinHandle<()>>) {
             std::panic::resume_unwind(error.into_panic());
         }
     }
-}
-
-fn conclude(shared: &mut Shared) -> Report {
-    shared.history.finish();
-    let end = (shared.report.seconds * 1e9) as u64;
-    let longest = shared.outages.finish(end);
-    if let Some(nemesis) = &mut shared.report.nemesis {
-        nemesis.attribute(shared.outages.noted());
-    }
-    let Violations { lost, stale, duplicated } = shared.history.violations();
-    let width = ringfort_ring::slot::SLOTS / BUCKETS as u16;
-    let first = longest.bucket as u16 * width;
-    Report {
-        lost,
-        stale,
-        duplicated,
-        keys: shared.history.objects().count() as u64,
-        keys_unread: shared.report.keys_unread + shared.history.unread(),
-        is_cut_short: shared.history.recorded() >= RECORDED_MAX,
-        longest_outage_ms: longest.length as f64 / 1e6,
-        longest_outage_at_s: longest.from as f64 / 1e9,
-        longest_outage_slots: [first, first + (width - 1)],
-        buckets_out_100_ms: shared.outages.by_bucket().filter(|&length| length > 100_000_000).count() as u64,
-        violations: shared.history.complaints().to_vec(),
-        ..std::mem::take(&mut shared.report)
-    }
-}
-
-/// Retries until a target accepts a connection. In cluster mode, it must also return the slot map. Fails at once if
-/// a target refuses the password, or requires one.
-async fn connect_once(options: &Options) -> Result<Option<Routes>, CheckError> {
-    let deadline = Instant::now() + FIRST_CONNECT_MAX;
-    for target in options.targets.iter().cycle() {
-        let result = if options.is_cluster {
-            Routes::fetch(std::slice::from_ref(target)).await.map(Some)
-        } else {
-            Conn::connect(target, Duration::from_secs(1)).await.map(|_| None)
-        };
-        // Check the password before a failure is retried: a node that requires one also refuses to send its slot map.
-        probe::check_auth(if result.is_ok() { &options.targets } else { std::slice::from_ref(target) })
-            .await?;
-        match result {
-            Ok(routes) => return Ok(routes),
-            Err(source) if Instant::now() >= deadline => {
-                return Err(CheckError::Connect { target: target.clone(), source });
-            }
-            Err(_) => tokio::time::sleep(client::BACK_OFF).await,
-        }
-    }
-    Ok(None)
 }
 
 /// Fetches the cluster's slot map again, unless another client has just done so.
@@ -643,35 +398,5 @@ async fn refresh_routes(shared: &RefCell<Shared>) {
     };
     if let Ok(routes) = Routes::fetch(&addresses).await {
         shared.borrow_mut().routes = Some(routes);
-    }
-}
-
-/// Returns a unique ID for this run, so that it never touches the keys of another.
-fn run_id(seed: u64) -> u64 {
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_nanos() as u64);
-    crate::rng::mix(since_epoch ^ (u64::from(std::process::id()) << 40)) ^ seed
-}
-
-async fn show_progress(shared: Rc<RefCell<Shared>>) {
-    let mut ticks = tokio::time::interval(Duration::from_secs(1));
-    ticks.tick().await;
-    let mut before = 0;
-    loop {
-        ticks.tick().await;
-        let shared = shared.borrow();
-        let Violations { lost, stale, duplicated } = shared.history.violations();
-        let report = &shared.report;
-        let operations = report.acknowledged + report.reads;
-        // Keep checking even if standard error is closed.
-        let _ = writeln!(
-            std::io::stderr(),
-            "{:3.0} s {:6} op/s  lost {lost}, stale {stale}, twice {duplicated}, unknown {}, failed {}, gap {} ms",
-            shared.start.elapsed().as_secs_f64(),
-            operations - before,
-            report.unknown,
-            report.failed,
-            shared.outages.longest().length / 1_000_000,
-        );
-        before = operations;
     }
 }

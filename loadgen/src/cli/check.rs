@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::check::{self, Delivery, Extras, Findings, Locking, Options, Report, Transactions};
+use crate::check::{Check, Delivery, Findings, Locking, Options, Report, Transactions};
 use crate::nemesis::{self, Kind, ProxyFault, Row};
 use crate::terminal::escape;
 use ringfort_resp::internal::ErrorClass;
@@ -136,10 +136,11 @@ fn proxy_fault_name(kind: Kind) -> String {
 
 pub(super) fn main(args: Args) -> ExitCode {
     let (json, is_strict) = (args.json.clone(), args.strict);
-    let (options, extras) = args.into_options();
+    let check = args.into_check();
+    let options = check.options();
     let mut out = std::io::stdout();
     let _ = writeln!(out, "checking {} with seed {}", options.targets.join(", "), options.seed);
-    let findings = match check::run_with(&options, &extras, shutdown_signal()) {
+    let findings = match check.run(shutdown_signal()) {
         Ok(found) => found,
         Err(error) => {
             let _ = writeln!(std::io::stderr(), "ringfort-loadgen: {}", escape(&error.to_string()));
@@ -214,7 +215,7 @@ async fn shutdown_signal() {
 }
 
 impl Args {
-    fn into_options(self) -> (Options, Extras) {
+    fn into_check(self) -> Check {
         let (mut kinds, mut proxy_faults) = (Vec::new(), Vec::new());
         for fault in &self.nemesis {
             match *fault {
@@ -238,16 +239,12 @@ impl Args {
             nemesis: (!self.nemesis.is_empty())
                 .then_some(nemesis::Options { kinds, every: self.fault_every }),
         };
-        (
-            options,
-            Extras {
-                has_transactions: self.transactions,
-                deliveries: self.deliveries,
-                proxy_faults,
-                locking: self.locks,
-                has_leader_writes: self.leader_writes,
-            },
-        )
+        Check::new(options)
+            .with_transactions(self.transactions)
+            .with_deliveries(self.deliveries)
+            .with_proxy_faults(proxy_faults)
+            .with_locking(self.locks)
+            .with_leader_writes(self.leader_writes)
     }
 }
 
