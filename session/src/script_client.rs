@@ -3,6 +3,8 @@
 //! [`ScriptClient`] decides which commands `redis.call` accepts, and executes those that need no key. In a partition it is
 //! part of `apply`, so a change of any answer needs a feature level.
 
+pub(crate) mod permissions;
+
 use ringfort_resp::internal::NOTHING_CHANGED;
 use ringfort_resp::{Command, CommandSpec, ReplyWriter, commands, parse_i64};
 use ringfort_ring::{UNSHARDED_DATABASES, slot_of};

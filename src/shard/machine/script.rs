@@ -31,6 +31,7 @@ use parking_lot::Mutex;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{slot_in, slot_of, unsharded_slot};
 use ringfort_script::{Engine, Flags, Input, Limits, Pool, Script};
+use ringfort_session::internal::ScriptPermissions;
 use ringfort_session::script_client::{self, NOT_READ_ONLY, STEPS_PER_UNIT, ScriptClient};
 use ringfort_store::{ExpiredKey, ReadContext, Store, Task};
 use ringfort_wire::frame::{Reader, WireError};
@@ -587,18 +588,16 @@ impl Scripts {
         if script_context.level >= level::internal::SCRIPT_CHARGES {
             engine.set_turn_units(STEPS_PER_UNIT as u8);
         }
-        let has = |flag| flags.is_some_and(|flags| flags.has(flag));
-        let is_ro = matches!(invocation.command, Command::EvalRo | Command::EvalShaRo | Command::FCallRo);
-        script_context.is_full &= !has(Flags::ALLOW_OOM);
-        // A script whose declared flags allow writes is refused up front, before it has any effect.
-        if flags.is_some() && !has(Flags::NO_WRITES) && (is_ro || script_context.is_full) {
+        let permissions = ScriptPermissions::new(invocation.command, flags);
+        script_context.is_full &= !permissions.allows_oom();
+        if permissions.is_refused() || (script_context.is_full && permissions.needs_free_memory()) {
             // The start has done work, such as a library's top-level code, which a transaction could repeat without bound.
             let units = engine.units_used() + grant.start_steps as u64;
             Pool::local(|pool| pool.give_back(engine));
-            let error = if is_ro { NOT_READ_ONLY } else { OUT_OF_MEMORY };
+            let error = if permissions.is_refused() { NOT_READ_ONLY } else { OUT_OF_MEMORY };
             return Err(StartError { units, ..error.into() });
         }
-        let may_write = !is_read && !is_ro && !has(Flags::NO_WRITES);
+        let may_write = !is_read && permissions.may_write();
         // Scripts of one millisecond get distinct times, because rate limiters name their requests by them.
         let last_us = state.time_us.max(script_context.dry_time_us.unwrap_or(0));
         let earliest_us =

@@ -13,6 +13,7 @@ use ringfort_resp::internal::{ErrorClass, discard_cause};
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, Scope, lock};
 use ringfort_ring::PartitionId;
 use ringfort_script::{Answered, Engine, Flags, Host, Input, Limits, LogLevel, Pool, Sha, Step};
+use ringfort_session::internal::ScriptPermissions;
 use ringfort_session::script_client::{self, ScriptClient};
 use ringfort_session::{ClientCommand, OwnedCommand, Ticket};
 use ringfort_wire::functions::NOT_FOUND;
@@ -118,10 +119,10 @@ async fn start(context: &mut Context, command: &ClientCommand<'_>) -> Result<Res
         },
     };
     let flags = started.as_ref().ok().and_then(|(_, flags)| *flags);
-    let run = started.and_then(|(engine, flags)| Run::new(context, command, engine, flags));
-    // As in Redis, a script whose declared flags allow writes is refused before it has any effect.
+    let permissions = ScriptPermissions::new(command.spec.command, flags);
+    let run = started.and_then(|(engine, _)| Run::new(context, command, engine, permissions));
     if run.is_ok()
-        && flags.is_some_and(|flags| !flags.has(Flags::NO_WRITES) && !flags.has(Flags::ALLOW_OOM))
+        && permissions.needs_free_memory()
         && let Some(error) = refusal_of_writes(context).await?
     {
         return Ok(Err(error[1..].trim_ascii_end().to_vec()));
@@ -210,18 +211,16 @@ impl Run {
         context: &Context,
         command: &ClientCommand<'_>,
         mut engine: Box<Engine>,
-        flags: Option<Flags>,
+        permissions: ScriptPermissions,
     ) -> Result<Self, Vec<u8>> {
-        let has = |flag| flags.is_some_and(|flags| flags.has(flag));
-        let is_ro = matches!(command.spec.command, Command::EvalRo | Command::EvalShaRo | Command::FCallRo);
-        if is_ro && flags.is_some() && !has(Flags::NO_WRITES) {
+        if permissions.is_refused() {
             return Err(script_client::NOT_READ_ONLY.into());
         }
         engine.set_turn_units(script_client::STEPS_PER_UNIT as u8);
         // Scripts of one turn get distinct times, because rate limiters name their requests by them.
         let time_us = context.shared.clients.wall_us().max(context.shared.time_us.load(Relaxed) + 1);
         context.shared.time_us.store(time_us, Relaxed);
-        let may_write = !is_ro && !has(Flags::NO_WRITES);
+        let may_write = permissions.may_write();
         let mut client = ScriptClient::new(context.map.feature_level, command.database(), time_us, may_write);
         if let Some(rights) = command.args.rights() {
             client.restrict(rights).map_err(|error| format!("ERR {error}"))?;
@@ -231,7 +230,7 @@ impl Run {
             monitored: command.is_monitored().then(|| ListBuilder::new(context.monitored_bytes_max)),
             waiting: None,
         };
-        Ok(Self { engine, calls, ticket: command.ticket, is_admitted: has(Flags::ALLOW_OOM) })
+        Ok(Self { engine, calls, ticket: command.ticket, is_admitted: permissions.allows_oom() })
     }
 
     /// Runs the script to its end, and returns its reply.
