@@ -3,8 +3,9 @@
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use ringfort_proxy::{ProxyOptions, Running, ServerError, start};
-use ringfort_resp::{Command, ReplyWriter, reply};
+use ringfort_resp::{Command, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionCount};
+use ringfort_testing::client::Client;
 use ringfort_wire::hello::{Channel, HelloAck, Responder};
 use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
 use ringfort_wire::request::CommandBody;
@@ -348,49 +349,10 @@ fn proxy(node: &Node) -> Running {
 /// Waits until both workers have a map. Connections go to the workers round-robin, so two cover both.
 fn wait_until_ready(running: &Running) {
     for _ in 0..2 {
-        let mut client = Client::connect(running);
-        while client.ask("GET none\r\n").starts_with("-LOADING") {
+        let mut client = Client::connect(running.addr());
+        while client.call_raw("GET none\r\n").starts_with("-LOADING") {
             std::thread::yield_now();
         }
-    }
-}
-
-struct Client(TcpStream, Vec<u8>);
-
-impl Client {
-    fn connect(running: &Running) -> Self {
-        let stream = TcpStream::connect(running.addr()).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        stream.set_nodelay(true).unwrap();
-        Self(stream, Vec::new())
-    }
-
-    fn send(&mut self, bytes: &[u8]) {
-        self.0.write_all(bytes).unwrap();
-    }
-
-    /// The next whole reply.
-    fn receive(&mut self) -> String {
-        loop {
-            if let Some(len) = reply::frame_len(&self.1).unwrap() {
-                return String::from_utf8(self.1.drain(..len).collect()).unwrap();
-            }
-            let mut buffer = [0; 65536];
-            let count = self.0.read(&mut buffer).expect("a reply comes in time");
-            assert!(count > 0, "the connection was closed");
-            self.1.extend_from_slice(&buffer[..count]);
-        }
-    }
-
-    fn ask(&mut self, command: &str) -> String {
-        self.send(command.as_bytes());
-        self.receive()
-    }
-
-    /// Everything up to the end of the connection.
-    fn receive_all(&mut self) -> String {
-        self.0.read_to_end(&mut self.1).unwrap();
-        String::from_utf8(std::mem::take(&mut self.1)).unwrap()
     }
 }
 
@@ -415,12 +377,12 @@ fn pipelined_commands_in_odd_splits_are_answered_in_order() {
     ];
     let commands: String = dialogue.iter().map(|(command, _)| format!("{command}\r\n")).collect();
     for piece in [1, 2, 3, 7, 16, 61, 1000] {
-        let mut client = Client::connect(&running);
+        let mut client = Client::connect(running.addr());
         for part in commands.as_bytes().chunks(piece) {
-            client.send(part);
+            client.send(part).unwrap();
         }
         for (command, expected) in dialogue {
-            assert_eq!(client.receive(), expected, "{command} in pieces of {piece}");
+            assert_eq!(client.reply(), expected, "{command} in pieces of {piece}");
         }
     }
     running.stop();
@@ -437,7 +399,7 @@ fn plain_links_end_when_the_feature_level_rises() {
     });
     let running = start(ProxyOptions { secret: Some(secret), ..options(node.addr) }).unwrap();
     wait_until_ready(&running);
-    assert_eq!(Client::connect(&running).ask("SET a 1\r\n"), "+OK\r\n");
+    assert_eq!(Client::connect(running.addr()).call_raw("SET a 1\r\n"), "+OK\r\n");
     assert_ne!(*old.links.lock().unwrap(), 0);
 
     old.is_upgraded.store(true, Ordering::Relaxed);
@@ -451,19 +413,19 @@ fn plain_links_end_when_the_feature_level_rises() {
 fn large_values_and_deep_pipelines_pass() {
     let node = Node::start();
     let running = proxy(&node);
-    let mut client = Client::connect(&running);
+    let mut client = Client::connect(running.addr());
     let value = "v".repeat(5 << 20);
     assert_eq!(
-        client.ask(&format!("*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n${}\r\n{value}\r\n", value.len())),
+        client.call_raw(&format!("*3\r\n$3\r\nSET\r\n$3\r\nbig\r\n${}\r\n{value}\r\n", value.len())),
         "+OK\r\n"
     );
-    assert_eq!(client.ask("GET big\r\n"), format!("${}\r\n{value}\r\n", value.len()));
+    assert_eq!(client.call_raw("GET big\r\n"), format!("${}\r\n{value}\r\n", value.len()));
     // Far beyond PIPELINE_MAX; a thread writes while this one reads.
     const COUNT: usize = 20_000;
-    let mut writing = client.0.try_clone().unwrap();
+    let mut writing = client.sender();
     let writer = std::thread::spawn(move || writing.write_all(&b"INCR n\r\n".repeat(COUNT)).unwrap());
     for n in 1..=COUNT {
-        assert_eq!(client.receive(), format!(":{n}\r\n"));
+        assert_eq!(client.reply(), format!(":{n}\r\n"));
     }
     writer.join().unwrap();
     running.stop();
@@ -476,10 +438,10 @@ fn writes_are_counted_once_although_connections_break() {
     node.requests_per_connection.store(37, Ordering::Relaxed);
     let clients: Vec<JoinHandle<()>> = (0..4)
         .map(|i| {
-            let mut client = Client::connect(&running);
+            let mut client = Client::connect(running.addr());
             std::thread::spawn(move || {
                 for n in 1..=200 {
-                    assert_eq!(client.ask(&format!("INCR counter{i}\r\n")), format!(":{n}\r\n"));
+                    assert_eq!(client.call_raw(&format!("INCR counter{i}\r\n")), format!(":{n}\r\n"));
                 }
             })
         })
@@ -492,14 +454,14 @@ fn writes_are_counted_once_although_connections_break() {
 fn one_connection_too_many_is_told_so() {
     let node = Node::start();
     let running = start(ProxyOptions { client_connections_max: 1, ..options(node.addr) }).unwrap();
-    let mut first = Client::connect(&running);
-    assert_eq!(first.ask("PING\r\n"), "+PONG\r\n");
-    let mut second = Client::connect(&running);
-    assert_eq!(second.receive_all(), "-ERR max number of clients reached\r\n");
-    assert_eq!(first.ask("QUIT\r\n"), "+OK\r\n");
-    assert_eq!(first.receive_all(), "");
+    let mut first = Client::connect(running.addr());
+    assert_eq!(first.call_raw("PING\r\n"), "+PONG\r\n");
+    let mut second = Client::connect(running.addr());
+    assert_eq!(second.rest_until_eof(), "-ERR max number of clients reached\r\n");
+    assert_eq!(first.call_raw("QUIT\r\n"), "+OK\r\n");
+    assert_eq!(first.rest_until_eof(), "");
     // The connection permit is free again as soon as the worker has noticed the close.
-    while !Client::connect(&running).ask("PING\r\n").starts_with("+PONG") {}
+    while !Client::connect(running.addr()).call_raw("PING\r\n").starts_with("+PONG") {}
     running.stop();
 }
 
@@ -507,10 +469,10 @@ fn one_connection_too_many_is_told_so() {
 fn without_a_cluster_connections_are_served() {
     let nobody = TcpListener::bind("127.0.0.1:0").unwrap();
     let running = start(options(nobody.local_addr().unwrap())).unwrap();
-    let mut client = Client::connect(&running);
-    assert_eq!(client.ask("GET a\r\n"), "-LOADING Ringfort is starting: no cluster map yet\r\n");
-    assert_eq!(client.ask("PING\r\n"), "+PONG\r\n");
-    assert!(client.ask("INFO server\r\n").contains("redis_mode:standalone"));
+    let mut client = Client::connect(running.addr());
+    assert_eq!(client.call_raw("GET a\r\n"), "-LOADING Ringfort is starting: no cluster map yet\r\n");
+    assert_eq!(client.call_raw("PING\r\n"), "+PONG\r\n");
+    assert!(client.call_raw("INFO server\r\n").contains("redis_mode:standalone"));
     running.stop();
 }
 
@@ -518,13 +480,13 @@ fn without_a_cluster_connections_are_served() {
 fn protocol_error_closes_and_a_half_closed_client_gets_its_replies() {
     let node = Node::start();
     let running = proxy(&node);
-    let mut client = Client::connect(&running);
-    client.send(b"SET k v\r\nGET k\r\n*1\r\n:1\r\nGET k\r\n");
-    assert_eq!(client.receive_all(), "+OK\r\n$1\r\nv\r\n-ERR Protocol error: expected '$', got ':'\r\n");
-    let mut client = Client::connect(&running);
-    client.send(b"GET k\r\nGET k\r\nGET");
-    client.0.shutdown(Shutdown::Write).unwrap();
-    assert_eq!(client.receive_all(), "$1\r\nv\r\n$1\r\nv\r\n");
+    let mut client = Client::connect(running.addr());
+    client.send(b"SET k v\r\nGET k\r\n*1\r\n:1\r\nGET k\r\n").unwrap();
+    assert_eq!(client.rest_until_eof(), "+OK\r\n$1\r\nv\r\n-ERR Protocol error: expected '$', got ':'\r\n");
+    let mut client = Client::connect(running.addr());
+    client.send(b"GET k\r\nGET k\r\nGET").unwrap();
+    client.sender().shutdown(Shutdown::Write).unwrap();
+    assert_eq!(client.rest_until_eof(), "$1\r\nv\r\n$1\r\nv\r\n");
     running.stop();
 }
 
@@ -533,18 +495,18 @@ fn silent_node_costs_an_error_in_time_and_stopping_is_bounded() {
     let node = Node::start();
     let running = start(ProxyOptions { deadline: Duration::from_millis(300), ..options(node.addr) }).unwrap();
     wait_until_ready(&running);
-    let mut client = Client::connect(&running);
-    assert_eq!(client.ask("SET a 1\r\n"), "+OK\r\n");
+    let mut client = Client::connect(running.addr());
+    assert_eq!(client.call_raw("SET a 1\r\n"), "+OK\r\n");
     node.is_silent.store(true, Ordering::Relaxed);
-    let [write, read] = [client.ask("SET a 2\r\n"), client.ask("GET a\r\n")];
+    let [write, read] = [client.call_raw("SET a 2\r\n"), client.call_raw("GET a\r\n")];
     assert!(write.starts_with("-ERR outcome unknown: "), "{write}");
     assert!(read.starts_with("-CLUSTERDOWN "), "{read}");
     node.is_silent.store(false, Ordering::Relaxed);
-    while client.ask("SET a 3\r\n") != "+OK\r\n" {}
-    assert_eq!(client.ask("GET a\r\n"), "$1\r\n3\r\n");
+    while client.call_raw("SET a 3\r\n") != "+OK\r\n" {}
+    assert_eq!(client.call_raw("GET a\r\n"), "$1\r\n3\r\n");
     let addr = running.addr();
     running.stop();
-    assert_eq!(client.receive_all(), "");
+    assert_eq!(client.rest_until_eof(), "");
     assert!(TcpStream::connect(addr).is_err(), "nobody listens any more");
 }
 
@@ -555,18 +517,18 @@ fn a_stop_answers_all_that_was_read_and_executes_nothing_else() {
     let node = Node::start();
     let running = proxy(&node);
     let value = "v".repeat(20_000);
-    let mut busy = Client::connect(&running);
-    assert_eq!(busy.ask(&format!("SET big {value}\r\n")), "+OK\r\n");
-    let mut idle = Client::connect(&running);
-    assert_eq!(idle.ask("PING\r\n"), "+PONG\r\n");
-    let mut writing = busy.0.try_clone().unwrap();
+    let mut busy = Client::connect(running.addr());
+    assert_eq!(busy.call_raw(&format!("SET big {value}\r\n")), "+OK\r\n");
+    let mut idle = Client::connect(running.addr());
+    assert_eq!(idle.call_raw("PING\r\n"), "+PONG\r\n");
+    let mut writing = busy.sender();
     let writer = std::thread::spawn(move || writing.write_all(&b"INCR n\r\nGET big\r\n".repeat(COUNT)));
     while node.number("n") < 20 {
         std::thread::yield_now();
     }
     let listen = running.addr();
     let stopping = std::thread::spawn(move || running.stop());
-    assert_eq!(idle.receive_all(), "");
+    assert_eq!(idle.rest_until_eof(), "");
     // Another proxy can take the port while this one is still answering a client.
     let next = loop {
         match start(ProxyOptions { listen, ..options(node.addr) }) {
@@ -575,7 +537,7 @@ fn a_stop_answers_all_that_was_read_and_executes_nothing_else() {
         }
     };
     writer.join().unwrap().expect("the proxy takes what it throws away");
-    let replies = busy.receive_all();
+    let replies = busy.rest_until_eof();
     stopping.join().unwrap();
     let mut expected = String::new();
     for n in 1..=node.number("n") {
@@ -605,7 +567,7 @@ fn a_new_map_arrives_while_requests_keep_calling_for_it() {
     let (old, new) = (Node::start_as("n1", 3), Node::start_as("n2", 4));
     let running = proxy(&old);
     old.moved.get_or_init(|| Moved { map: new.map(), refusals: Mutex::new(0), refused: Condvar::new() });
-    assert_eq!(Client::connect(&running).ask("INCR a\r\n"), ":1\r\n");
+    assert_eq!(Client::connect(running.addr()).call_raw("INCR a\r\n"), ":1\r\n");
     assert_eq!((old.number("a"), new.number("a")), (0, 1));
 }
 
@@ -617,8 +579,8 @@ fn a_node_without_news_is_not_the_only_one_asked_for_maps() {
     let nodes = [Node::start(), Node::start(), Node::start(), Node::start_as("n2", 4)];
     let seeds = nodes.iter().map(|node| node.addr.to_string()).collect();
     let running = start(ProxyOptions { seeds, workers: 2, ..options(nodes[0].addr) }).unwrap();
-    let (mut client, begun) = (Client::connect(&running), Instant::now());
-    while !client.ask("RINGFORT MAP\r\n").contains("\"n2\"") {
+    let (mut client, begun) = (Client::connect(running.addr()), Instant::now());
+    while !client.call_raw("RINGFORT MAP\r\n").contains("\"n2\"") {
         assert!(begun.elapsed() < PATIENCE, "the proxy keeps the old map");
     }
 }
@@ -626,5 +588,5 @@ fn a_node_without_news_is_not_the_only_one_asked_for_maps() {
 #[test]
 fn a_slow_change_of_the_map_is_waited_for() {
     let running = proxy(&Node::start());
-    assert_eq!(Client::connect(&running).ask("CONFIG SET timeout 7\r\n"), "+OK\r\n");
+    assert_eq!(Client::connect(running.addr()).call_raw("CONFIG SET timeout 7\r\n"), "+OK\r\n");
 }

@@ -3,29 +3,7 @@
 use std::collections::BTreeMap;
 
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount, Placement, minimum_moves, place, plan, shares};
-
-/// SplitMix64 (Steele, Lea, Flood 2014): small, seeded, good enough to choose changes.
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
-    }
-
-    fn below(&mut self, bound: usize) -> usize {
-        (self.next() % bound as u64) as usize
-    }
-
-    fn shuffle<T>(&mut self, items: &mut [T]) {
-        for last in (1..items.len()).rev() {
-            items.swap(last, self.below(last + 1));
-        }
-    }
-}
+use ringfort_testing::Rng;
 
 fn partitions(count: u16) -> PartitionCount {
     PartitionCount::new(count).expect("a power of two from 16 to 1024")
@@ -108,18 +86,18 @@ fn moved(old: &Placement, new: &Placement) -> usize {
 }
 
 /// Adds a node, removes one or changes a weight, keeping between 2 and 20 nodes.
-fn change(nodes: &mut Vec<NodeSpec>, next: &mut usize, is_weighted: bool, random: &mut Random) {
-    let weight = |random: &mut Random| if is_weighted { 1 + random.below(5) as u32 } else { 1 };
-    match random.below(if is_weighted { 3 } else { 2 }) {
+fn change(nodes: &mut Vec<NodeSpec>, next: &mut usize, is_weighted: bool, random: &mut Rng) {
+    let weight = |random: &mut Rng| if is_weighted { 1 + random.index(5) as u32 } else { 1 };
+    match random.index(if is_weighted { 3 } else { 2 }) {
         0 if nodes.len() < 20 => {
             nodes.push(node(*next, weight(random), "a"));
             *next += 1;
         }
         1 if nodes.len() > 2 => {
-            nodes.swap_remove(random.below(nodes.len()));
+            nodes.swap_remove(random.index(nodes.len()));
         }
         _ => {
-            let chosen = random.below(nodes.len());
+            let chosen = random.index(nodes.len());
             nodes[chosen].weight = weight(random);
         }
     }
@@ -128,9 +106,9 @@ fn change(nodes: &mut Vec<NodeSpec>, next: &mut usize, is_weighted: bool, random
 /// Applies and checks a series of random changes. Returns the total of moved replicas and the total of their lower
 /// bounds.
 fn series(seed: u64, count: u16, replicas: u16, is_weighted: bool, steps: usize) -> (usize, usize) {
-    let mut random = Random(seed);
+    let mut random = Rng::new(seed);
     let partitions = partitions(count);
-    let start = 3 + random.below(15);
+    let start = 3 + random.index(15);
     let mut nodes: Vec<NodeSpec> = (0..start).map(|number| node(number, 1, "a")).collect();
     let mut next = start;
     let mut now = place(None, &nodes, partitions, replicas).expect("valid input");
@@ -194,11 +172,11 @@ fn draining_a_node_moves_as_removing_it_does() {
 
 #[test]
 fn the_order_of_the_nodes_does_not_matter() {
-    let mut random = Random(7);
+    let mut random = Rng::new(7);
     let partitions = partitions(64);
     let zones = ["a", "b", "c"];
     let mut nodes: Vec<NodeSpec> =
-        (0..9).map(|n| node(n, 1 + random.below(3) as u32, zones[n % 3])).collect();
+        (0..9).map(|n| node(n, 1 + random.index(3) as u32, zones[n % 3])).collect();
     let first = place(None, &nodes, partitions, 3).expect("valid input");
     let mut changed = nodes.clone();
     changed.remove(4);
@@ -213,12 +191,12 @@ fn the_order_of_the_nodes_does_not_matter() {
 
 #[test]
 fn nothing_moves_when_nothing_changes() {
-    let mut random = Random(11);
+    let mut random = Rng::new(11);
     for count in [16, 64] {
         for replicas in [1, 2, 3, 5] {
             let zones = ["a", "b", "c"];
             let nodes: Vec<NodeSpec> =
-                (0..7).map(|n| node(n, 1 + random.below(4) as u32, zones[random.below(3)])).collect();
+                (0..7).map(|n| node(n, 1 + random.index(4) as u32, zones[random.index(3)])).collect();
             let first = place(None, &nodes, partitions(count), replicas).expect("valid input");
             assert_eq!(place(Some(&first), &nodes, partitions(count), replicas), Ok(first));
         }
@@ -240,11 +218,11 @@ fn replicas_lie_in_distinct_zones_where_the_zones_can_hold_them() {
 }
 
 /// Adds or removes one node of a random zone, so that five zones stay and none exceeds a third of all nodes.
-fn change_zone(nodes: &mut Vec<NodeSpec>, next: &mut usize, random: &mut Random) {
+fn change_zone(nodes: &mut Vec<NodeSpec>, next: &mut usize, random: &mut Rng) {
     loop {
         let mut changed = nodes.clone();
-        let zone = format!("z{}", random.below(5));
-        if random.below(2) == 0 {
+        let zone = format!("z{}", random.index(5));
+        if random.index(2) == 0 {
             changed.push(node(*next, 1, &zone));
         } else if let Some(leaver) = changed.iter().position(|node| node.zone == zone) {
             changed.remove(leaver);
@@ -262,7 +240,7 @@ fn change_zone(nodes: &mut Vec<NodeSpec>, next: &mut usize, random: &mut Random)
 fn zones_stay_distinct_through_changes() {
     let (mut total, mut bound, mut exact) = (0, 0, 0);
     for seed in 0..4 {
-        let mut random = Random(seed);
+        let mut random = Rng::new(seed);
         let partitions = partitions(64);
         let mut nodes: Vec<NodeSpec> =
             (0..10).map(|number| node(number, 1, &format!("z{}", number % 5))).collect();

@@ -48,8 +48,7 @@ mod tests {
 
     #[test]
     fn a_bad_secret_file_is_one_line_that_says_what_to_do() {
-        let folder = std::env::temp_dir().join(format!("ringfort-secret-{}", std::process::id()));
-        fs::create_dir_all(&folder).unwrap();
+        let folder = ringfort_testing::TempFolder::new();
         let path = folder.join("secret");
         let written = |text: &str, mode: u32| {
             fs::write(&path, text).unwrap();
@@ -89,6 +88,5 @@ mod tests {
             missing.ends_with("(peer_secret_file) cannot be read: no such file or directory"),
             "{missing}"
         );
-        fs::remove_dir_all(&folder).unwrap();
     }
 }

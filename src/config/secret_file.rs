@@ -107,15 +107,14 @@ mod tests {
 
     #[test]
     fn a_file_of_another_group_gets_the_cure_for_each_platform() {
-        let path = std::env::temp_dir().join(format!("ringfort-secret-file-{}", std::process::id()));
-        fs::write(&path, "x").unwrap();
+        let folder = ringfort_testing::TempFolder::new();
+        let path = folder.write("secret", "x");
         let cure = |mode| {
             fs::set_permissions(&path, Permissions::from_mode(mode)).unwrap();
             how_to_share(&path, &path.metadata().unwrap())
         };
         let (shared, private) = (cure(0o440), cure(0o400));
         let (own, files) = (getegid().as_raw(), path.metadata().unwrap().gid());
-        fs::remove_file(&path).unwrap();
         assert!(shared.contains(&format!("chgrp {own} {} && chmod g+r", path.display())), "{shared}");
         assert!(shared.contains(&format!("securityContext.fsGroup: {own};")), "{shared}");
         assert!(shared.ends_with(&format!("group_add: [\"{files}\"]")), "{shared}");

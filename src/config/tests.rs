@@ -1,4 +1,5 @@
 use super::*;
+use ringfort_testing::TempFolder;
 
 /// A valid file, of which each test changes one line.
 const GOOD: &str = "\
@@ -391,7 +392,7 @@ fn unreadable_files_give_one_clear_line() {
 
 #[test]
 fn relative_paths_count_from_the_folder_of_the_file() {
-    let folder = Folder::new("paths");
+    let folder = TempFolder::new();
     let text = GOOD
         .replace("replicas = 3", "peer_secret_file = \"peer.secret\"")
         .replace(
@@ -405,29 +406,6 @@ fn relative_paths_count_from_the_folder_of_the_file() {
     assert_eq!(tls.cert_file, FileKey { path: folder.0.join("a.crt"), line: 6 });
     assert_eq!(tls.key_file.path, Path::new("/b.key"));
     assert_eq!(tls.ca_file.unwrap().path, folder.0.join("c/ca.crt"));
-}
-
-/// A temporary folder, removed on drop.
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new(name: &str) -> Self {
-        let path = std::env::temp_dir().join(format!("ringfort-config-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&path).unwrap();
-        Self(path)
-    }
-
-    fn write(&self, name: &str, text: &str) -> PathBuf {
-        let path = self.0.join(name);
-        std::fs::write(&path, text).unwrap();
-        path
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
 }
 
 mod tls {
@@ -509,7 +487,7 @@ mod tls {
 
     #[test]
     fn wrong_files_are_named_with_their_key_and_line() {
-        let folder = Folder::new("tls");
+        let folder = TempFolder::new();
         let key = || rcgen::KeyPair::generate().unwrap();
         let (right, other) = (key(), key());
         let cert =

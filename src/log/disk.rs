@@ -342,7 +342,7 @@ impl DiskFile for FsFile {
 mod tests {
     use super::*;
     use crate::clock::{Clock as _, SystemClock};
-    use crate::log::tests::TempFolder;
+    use ringfort_testing::TempFolder;
 
     const WAIT_US: u64 = 30_000_000;
 
@@ -363,8 +363,8 @@ mod tests {
 
     #[test]
     fn a_removed_name_is_gone_at_once_and_may_be_used_again() {
-        let folder = TempFolder::new("disk-removed");
-        let disk = FsDisk::open(folder.path()).unwrap();
+        let folder = TempFolder::missing();
+        let disk = FsDisk::open(&folder.0).unwrap();
         let old = disk.create("a").unwrap();
         old.write_at(0, b"old").unwrap();
         for _ in 0..2 * REMOVALS_MAX {
@@ -372,7 +372,7 @@ mod tests {
             assert!(disk.list().unwrap().is_empty());
             disk.create("a").unwrap().write_at(0, b"new").unwrap();
         }
-        until_there_are(folder.path(), &["a"]);
+        until_there_are(&folder, &["a"]);
         let mut bytes = [0; 3];
         disk.open("a").unwrap().read_at(0, &mut bytes).unwrap();
         assert_eq!(&bytes, b"new");
@@ -383,8 +383,8 @@ mod tests {
 
     #[test]
     fn reserving_space_does_not_make_a_file_longer() {
-        let folder = TempFolder::new("disk-reserved");
-        let disk = FsDisk::open(folder.path()).unwrap();
+        let folder = TempFolder::missing();
+        let disk = FsDisk::open(&folder.0).unwrap();
         let file = disk.create("a").unwrap();
         file.write_at(0, b"text").unwrap();
         file.reserve(4, 1 << 20);
@@ -396,24 +396,24 @@ mod tests {
 
     #[test]
     fn pending_removals_are_finished_by_the_next_process() {
-        let folder = TempFolder::new("disk-leftovers");
-        fs::create_dir_all(folder.path()).unwrap();
-        let write = |name: &str| fs::write(folder.path().join(name), b"x").unwrap();
+        let folder = TempFolder::missing();
+        fs::create_dir_all(&folder).unwrap();
+        let write = |name: &str| fs::write(folder.join(name), b"x").unwrap();
         ["notes.0.removed", "snap-1-2.snap.0.removed", "snap-1-2.tmp.7.removed"].into_iter().for_each(write);
-        let disk = FsDisk::open(folder.path()).unwrap();
+        let disk = FsDisk::open(&folder.0).unwrap();
         assert!(disk.list().unwrap().is_empty());
-        until_there_are(folder.path(), &["notes.0.removed"]);
+        until_there_are(&folder, &["notes.0.removed"]);
         // A leftover file that has the first `.removed` name must not be overwritten.
         ["a", "a.0.removed"].into_iter().for_each(write);
         disk.remove("a").unwrap();
-        until_there_are(folder.path(), &["a.0.removed", "notes.0.removed"]);
+        until_there_are(&folder, &["a.0.removed", "notes.0.removed"]);
     }
 
     #[test]
     fn a_linked_segment_is_listed_and_a_broken_link_is_an_error() {
-        let folder = TempFolder::new("disk-linked");
-        let disk = FsDisk::open(folder.path()).unwrap();
-        let (segment, target) = (names::segment_name(2), folder.path().join("moved"));
+        let folder = TempFolder::missing();
+        let disk = FsDisk::open(&folder.0).unwrap();
+        let (segment, target) = (names::segment_name(2), folder.join("moved"));
         fs::write(&target, b"x").unwrap();
         std::os::unix::fs::symlink(&target, disk.path(&segment)).unwrap();
         std::os::unix::fs::symlink("nowhere", disk.path("foreign")).unwrap();

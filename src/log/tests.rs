@@ -1,31 +1,11 @@
 //! Unit tests of the log, and random runs against a model with crashes at any step.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+
+use ringfort_testing::TempFolder;
 
 use super::mem_disk::Rng;
 use super::*;
-
-/// A temporary folder, removed on drop.
-pub(super) struct TempFolder(PathBuf);
-
-impl TempFolder {
-    pub(super) fn new(name: &str) -> Self {
-        let path = std::env::temp_dir().join(format!("ringfort-log-{name}-{}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&path);
-        Self(path)
-    }
-
-    pub(super) fn path(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for TempFolder {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
 
 pub(super) fn entry(index: u64, term: u64, data: &str) -> LogEntry {
     LogEntry { index, term, kind: 7, data: Bytes::copy_from_slice(data.as_bytes()) }
@@ -382,8 +362,8 @@ fn reading_reports_a_damaged_entry() {
 
 #[test]
 fn works_in_a_folder_and_syncs_on_another_thread() {
-    let folder = TempFolder::new("log");
-    let disk = FsDisk::open(folder.path()).unwrap();
+    let folder = TempFolder::missing();
+    let disk = FsDisk::open(&folder.0).unwrap();
     assert!(0 < disk.free_bytes().unwrap());
     let (mut log, _) = Log::open(disk.clone(), options(500)).unwrap();
     for index in 1..=50 {

@@ -7,7 +7,6 @@
 #[path = "../../fuzz/src/lib.rs"]
 mod targets;
 
-mod change;
 #[expect(clippy::unwrap_used, reason = "real encodings do not fail")]
 mod seeds;
 
@@ -56,9 +55,9 @@ fn check_target(target: &str) {
         }
     };
     inputs.iter().for_each(|input| run("a file", input));
-    let mut change = change::Change::new(number("FUZZ_SEED").unwrap_or(1));
+    let mut mutator = ringfort_testing::Mutator::new(number("FUZZ_SEED").unwrap_or(1));
     for n in 0..number("FUZZ_INPUTS").unwrap_or_else(|| ringfort_testing::repetitions(INPUTS)) {
-        run(&format!("changed input {n}"), &change.one(&inputs));
+        run(&format!("changed input {n}"), &mutator.one(&inputs));
     }
 }
 

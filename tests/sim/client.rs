@@ -5,10 +5,10 @@ use crate::history::{
     Answer, COUNTERS, FIELD_COUNTERS, FIELDS, Key, LISTS, MIXED, Outcome, REGISTERS, Request, Word,
 };
 use crate::options::has_memory_limit;
-use crate::rng::Rng;
 use crate::transaction::TransactionState;
 use ringfort_loadgen::linear::Op;
 use ringfort_resp::reply::{self, Value};
+use ringfort_testing::Rng;
 use std::collections::{BTreeMap, VecDeque};
 
 /// An operation in flight.

@@ -3,8 +3,8 @@
 //! It injects only damage that a restart can prove. Damage to a log's last write would look like an ordinary torn
 //! write.
 
-use crate::rng::Rng;
 use ringfort::log::{Disk, DiskFile, LastStop, MemDisk};
+use ringfort_testing::Rng;
 
 /// Sizes of a segment's header and of a write's header; see the tables in `src/log/mod.rs`.
 const SEGMENT_HEADER_BYTES: usize = 48;

@@ -6,12 +6,12 @@
 use crate::distributed::logs::Logs;
 use crate::options::Options;
 use crate::order::PrimaryOrder;
-use crate::rng::Rng;
 use ringfort::log::{LastStop, Log, LogOptions, MemDisk, Recovered};
 use ringfort::shard::invariants::{self as laws, Committed, View};
 use ringfort::shard::membership::{Change, Membership};
 use ringfort::shard::raft::{ENTRY_CHANGE, Message};
 use ringfort::shard::{Group, Machine};
+use ringfort_testing::Rng;
 use ringfort_wire::frame::{self, Kind, Reader};
 use ringfort_wire::request::{Request, RequestKind, Status};
 use ringfort_wire::{ClusterMap, GroupId, Reply, level};

@@ -26,7 +26,6 @@ mod net;
 mod node;
 mod options;
 mod order;
-mod rng;
 mod settings;
 mod trace;
 mod transaction;

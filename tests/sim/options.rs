@@ -1,10 +1,10 @@
 //! The parameters of a run, all derived from its seed.
 
-use crate::rng::Rng;
 use ringfort::shard::limits::Limits;
 use ringfort::shard::raft::ELECTION_TICKS_MAX;
 use ringfort_proxy::limits::Limits as ProxyLimits;
 use ringfort_store::Policy;
+use ringfort_testing::Rng;
 use ringfort_wire::{FEATURE_LEVEL, level};
 
 /// One second of virtual time.

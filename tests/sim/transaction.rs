@@ -7,11 +7,11 @@
 use crate::client::classify_reply;
 use crate::history::{Answer, Key, Outcome, Request};
 use crate::options::Options;
-use crate::rng::Rng;
 use crate::unsharded;
 use crate::world::scripts;
 use ringfort::shard::invariants as laws;
 use ringfort_resp::reply::Value;
+use ringfort_testing::Rng;
 use ringfort_wire::level;
 
 /// Number of pairs in each database.

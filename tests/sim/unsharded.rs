@@ -4,7 +4,7 @@
 
 use crate::client::Workload;
 use crate::history::{Key, Request};
-use crate::rng::Rng;
+use ringfort_testing::Rng;
 
 /// The unsharded databases that the clients of proxies use.
 pub(crate) const DATABASES: [u8; 2] = [16, 31];

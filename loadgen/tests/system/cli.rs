@@ -1,7 +1,8 @@
 //! Tests the `ringfort-loadgen` binary: its output files and exit codes.
 
-use std::path::PathBuf;
 use std::process::{Command, Output};
+
+use ringfort_testing::TempFolder;
 
 use crate::server::{Fault, serve};
 
@@ -15,38 +16,13 @@ fn text(bytes: Vec<u8>) -> String {
     String::from_utf8(bytes).expect("UTF-8")
 }
 
-/// A temporary folder that is deleted on drop.
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new(name: &str) -> Self {
-        let path = std::env::temp_dir().join(format!("ringfort-loadgen-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&path).expect("a folder for temporary files");
-        Self(path)
-    }
-
-    fn path(&self, name: &str) -> String {
-        self.0.join(name).to_str().expect("UTF-8").to_owned()
-    }
-
-    fn read(&self, name: &str) -> String {
-        std::fs::read_to_string(self.0.join(name)).expect("the file was written")
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        // Cleanup is best effort.
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
-
 #[test]
 fn a_run_writes_what_it_is_asked_for() {
-    let (target, folder) = (serve(Fault::None), Folder::new("run"));
+    let (target, folder) = (serve(Fault::None), TempFolder::new());
     let filled = loadgen(&["fill", "--target", &target, "--workload", "ycsb-f"]);
     assert!(filled.status.success(), "{filled:?}");
-    let (json, csv, html) = (folder.path("run.json"), folder.path("run.csv"), folder.path("run.html"));
+    let (json, csv, html) =
+        (folder.argument("run.json"), folder.argument("run.csv"), folder.argument("run.html"));
     let run = ["run", "--target", &target, "--workload", "ycsb-f", "--duration", "500ms", "--rate", "1000"];
     let run = loadgen(&[&run[..], &["--json", &json, "--timeline", &csv, "--html", &html]].concat());
     assert_eq!(run.status.code(), Some(0), "{run:?}");
@@ -81,8 +57,9 @@ fn a_timeline_without_a_file_follows_the_summary() {
 #[test]
 fn a_comparison_names_its_targets_everywhere() {
     let (a, b) = (format!("first={}", serve(Fault::None)), format!("second={}", serve(Fault::None)));
-    let folder = Folder::new("compare");
-    let (json, lines, html) = (folder.path("c.json"), folder.path("c.jsonl"), folder.path("c.html"));
+    let folder = TempFolder::new();
+    let (json, lines, html) =
+        (folder.argument("c.json"), folder.argument("c.jsonl"), folder.argument("c.html"));
     let compare = ["compare", "--a", &a, "--b", &b, "--rounds", "2", "--duration", "200ms"];
     let compare =
         loadgen(&[&compare[..], &["--json", &json, "--timeline", &lines, "--html", &html]].concat());
@@ -118,8 +95,8 @@ fn usage_and_no_connection_are_2_and_failure_is_1() {
 
 #[test]
 fn a_run_of_misses_names_the_fill_that_makes_them_hits() {
-    let (target, folder) = (serve(Fault::None), Folder::new("hits"));
-    let json = folder.path("run.json");
+    let (target, folder) = (serve(Fault::None), TempFolder::new());
+    let json = folder.argument("run.json");
     let run = ["run", "--target", &target, "--duration", "100ms", "--rate", "1000", "--json", &json];
     let flags = ["--mix", "get,mget,hget,sismember", "--value-bytes", "7", "--elements", "3", "--seed", "5"];
     let run = || text(loadgen(&[&run[..], &flags].concat()).stdout);
@@ -156,8 +133,8 @@ fn a_missing_password_is_named_instead_of_a_rate() {
 
 #[test]
 fn the_text_of_a_server_is_escaped() {
-    let (target, folder) = (serve(Fault::SendsControls), Folder::new("escape"));
-    let (html, json) = (folder.path("run.html"), folder.path("run.json"));
+    let (target, folder) = (serve(Fault::SendsControls), TempFolder::new());
+    let (html, json) = (folder.argument("run.html"), folder.argument("run.json"));
     let run = [
         "run",
         "--target",

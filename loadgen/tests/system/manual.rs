@@ -17,10 +17,9 @@ fn completions_know_the_flags() {
 
 #[test]
 fn man_writes_pages_for_subcommands() {
-    let folder = std::env::temp_dir().join(format!("ringfort-loadgen-man-{}", std::process::id()));
+    let folder = ringfort_testing::TempFolder::missing();
     assert!(loadgen(&["man", folder.to_str().unwrap()]).status.success());
     let page = std::fs::read_to_string(folder.join("ringfort-loadgen-check.1"));
-    std::fs::remove_dir_all(&folder).unwrap();
     assert!(page.unwrap().contains("nemesis"));
     assert_eq!(loadgen(&["man", "/dev/null/x"]).status.code(), Some(1));
 }

@@ -1,7 +1,5 @@
 //! Tests of the engine through its public interface.
 
-#[path = "../../../tests/fuzz/change.rs"]
-mod change;
 mod collector;
 mod golden;
 mod interface;

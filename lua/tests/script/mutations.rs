@@ -10,7 +10,7 @@ use std::{
 use ringfort_resp::level;
 use ringfort_script::Limits;
 
-use crate::{INPUT, change::Change, collector::check_collecting_always, map::Map, newest, target};
+use crate::{INPUT, collector::check_collecting_always, map::Map, newest, target};
 
 const LIMITS: Limits = Limits { units: 20_000, bytes: 4 << 20 };
 
@@ -164,8 +164,8 @@ fn the_fuzz_target_holds() {
     let files = ["seeds/script", "corpus/script"].map(|folder| files(&fuzz.join(folder))).concat();
     let inputs: Vec<_> = files.iter().map(|file| fs::read(file).unwrap()).collect();
     inputs.iter().for_each(|input| target::run(input));
-    let mut change = Change::new(number("SEED", 1));
+    let mut mutator = ringfort_testing::Mutator::new(number("SEED", 1));
     for _ in 0..number("MUTATIONS", 1500) {
-        target::run(&change.one(&inputs));
+        target::run(&mutator.one(&inputs));
     }
 }

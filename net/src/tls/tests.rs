@@ -3,11 +3,12 @@
 use super::*;
 use crate::stream::{ClientSocket, ClientStream};
 use ringfort_session::random::Random;
+use ringfort_testing::TempFolder;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion, version};
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,15 +17,14 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A folder with the files of a server, and the authority that made them.
 struct Authority {
-    folder: PathBuf,
+    folder: TempFolder,
     issuer: rcgen::Issuer<'static, rcgen::KeyPair>,
     der: CertificateDer<'static>,
 }
 
 impl Authority {
-    fn new(name: &str) -> Self {
-        let folder = std::env::temp_dir().join(format!("ringfort-tls-{name}-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
+    fn new() -> Self {
+        let folder = TempFolder::new();
         let mut params = rcgen::CertificateParams::default();
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         let key = rcgen::KeyPair::generate().unwrap();
@@ -69,12 +69,6 @@ impl Authority {
         let (cert, key) = self.sign("client");
         let key = PrivatePkcs8KeyDer::from(key.serialize_der());
         builder.with_client_auth_cert(vec![cert.der().clone()], key.into()).unwrap()
-    }
-}
-
-impl Drop for Authority {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.folder);
     }
 }
 
@@ -156,7 +150,7 @@ fn load(authority: &Authority, auth_clients: AuthClients) -> Arc<Tls> {
 
 #[test]
 fn every_byte_passes_in_order_in_both_versions() {
-    let authority = Authority::new("echo");
+    let authority = Authority::new();
     let address = echo_server(load(&authority, AuthClients::No));
     for (version, seed) in [(&version::TLS12, 1), (&version::TLS13, 2)] {
         let mut client = connect(address, authority.client(&[version], false), "localhost");
@@ -182,7 +176,7 @@ fn every_byte_passes_in_order_in_both_versions() {
 
 #[test]
 fn a_client_that_does_not_read_gets_everything_later() {
-    let authority = Authority::new("slow");
+    let authority = Authority::new();
     let address = echo_server(load(&authority, AuthClients::No));
     let mut client = connect(address, authority.client(&[&version::TLS13], false), "localhost");
     ping(&mut client).unwrap();
@@ -196,7 +190,7 @@ fn a_client_that_does_not_read_gets_everything_later() {
 
 #[test]
 fn the_end_does_not_wait_for_a_client_that_does_not_read() {
-    let authority = Authority::new("end");
+    let authority = Authority::new();
     let tls = load(&authority, AuthClients::No);
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
@@ -231,8 +225,8 @@ fn the_end_does_not_wait_for_a_client_that_does_not_read() {
 
 #[test]
 fn clients_are_asked_for_certificates_as_told() {
-    let authority = Authority::new("auth");
-    let other_authority = Authority::new("stranger");
+    let authority = Authority::new();
+    let other_authority = Authority::new();
     for (auth, without, with_wrong, with_right) in [
         (AuthClients::No, true, true, true),
         (AuthClients::Optional, true, false, true),
@@ -264,7 +258,7 @@ fn verifier_of(
 
 #[test]
 fn a_client_without_tls_is_told_so() {
-    let authority = Authority::new("plain");
+    let authority = Authority::new();
     let address = echo_server(load(&authority, AuthClients::No));
     let mut plain = tcp(address);
     plain.write_all(b"*1\r\n$4\r\nPING\r\n").unwrap();
@@ -275,7 +269,7 @@ fn a_client_without_tls_is_told_so() {
 
 #[test]
 fn stalled_and_broken_handshakes_hold_nobody_up() {
-    let authority = Authority::new("stall");
+    let authority = Authority::new();
     let address = echo_server(load(&authority, AuthClients::No));
     let mut stalled: Vec<TcpStream> = (0..HANDSHAKES_MAX + 20).map(|_| tcp(address)).collect();
     for (i, tcp) in stalled.iter_mut().enumerate() {
@@ -300,7 +294,7 @@ fn stalled_and_broken_handshakes_hold_nobody_up() {
 
 #[test]
 fn a_changed_certificate_is_used_and_a_broken_one_is_not() {
-    let authority = Authority::new("reload");
+    let authority = Authority::new();
     let address = echo_server(load(&authority, AuthClients::No));
     let config = || authority.client(&[&version::TLS13], false);
     let mut old = connect(address, config(), "localhost");
@@ -330,7 +324,7 @@ fn the_metric_has_the_expiry_of_the_certificate() {
         write_metrics(tls, &mut out);
         out.finish()
     };
-    let tls = load(&Authority::new("expiry"), AuthClients::No);
+    let tls = load(&Authority::new(), AuthClients::No);
     // The test certificates last until the year 4096.
     assert!(text(Some(&*tls)).ends_with("_seconds 67090118400\n"));
     assert!(text(None).ends_with("_seconds 0\n"));
@@ -347,8 +341,8 @@ fn eventually(mut is_so: impl FnMut() -> bool) {
 
 #[test]
 fn wrong_files_are_named_with_what_to_do() {
-    let authority = Authority::new("files");
-    let other = Authority::new("other-files");
+    let authority = Authority::new();
+    let other = Authority::new();
     let write = |name: &str, text: &str| std::fs::write(authority.folder.join(name), text).unwrap();
     let read = |name: &str| std::fs::read_to_string(authority.folder.join(name)).unwrap();
     let error = |name: &str, text: &str| {

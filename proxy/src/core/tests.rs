@@ -14,11 +14,12 @@ mod slow_replies;
 
 use super::*;
 use crate::lane::LANE_REQUESTS_MAX;
-use crate::testing::{self, Random};
+use crate::testing;
 use ringfort_resp::{Command, reply};
 use ringfort_ring::{PartitionId, slot_of};
 use ringfort_session::clients::Clients;
 use ringfort_session::meta_requests::META_REQUESTS_MAX;
+use ringfort_testing::Rng;
 use ringfort_wire::frame::{self, Kind};
 use ringfort_wire::map::MapSeat;
 use ringfort_wire::request::{CREDIT_BYTES, CREDIT_REQUESTS, CommandBody, SESSION_WINDOW};
@@ -131,7 +132,7 @@ struct ClientModel {
 }
 
 struct Sim {
-    random: Random,
+    random: Rng,
     chaos: Chaos,
     now_us: u64,
     proxy: Proxy,
@@ -152,7 +153,7 @@ struct Sim {
 
 impl Sim {
     fn new(seed: u64, chaos: Chaos, clients: usize) -> Self {
-        let mut random = Random(seed);
+        let mut random = Rng::new(seed);
         let mut proxy = Proxy::new(seed, DEADLINE_US, Clients::new(1).worker(0));
         assert!(proxy.update_map(testing::map(3, PARTITIONS)));
         let workers: Vec<u16> = (0..3).map(|_| 1 + random.below(3) as u16).collect();
@@ -482,7 +483,7 @@ impl Sim {
 
     /// Sends a random command from a client.
     fn ask(&mut self, client: usize) {
-        let key = |random: &mut Random| format!("k{}", random.below(12));
+        let key = |random: &mut Rng| format!("k{}", random.below(12));
         let asked = match self.random.below(10) {
             0..=4 => {
                 self.next_token += 1;
@@ -490,7 +491,7 @@ impl Sim {
             }
             5 | 6 => Asked::Get { key: key(&mut self.random) },
             7 => Asked::MGet { keys: (0..1 + self.random.below(8)).map(|_| key(&mut self.random)).collect() },
-            8 => Asked::Echo(format!("e{}", self.random.next())),
+            8 => Asked::Echo(format!("e{}", self.random.next_u64())),
             _ => match self.random.below(8) {
                 0 => Asked::DbSize,
                 _ => Asked::Del,

@@ -1,8 +1,9 @@
 //! Runs calls of SCAN against a model of 64 partitions, whose keys are named by their cursors.
 
 use super::*;
-use crate::testing::{self, Random};
+use crate::testing;
 use ringfort_resp::level;
+use ringfort_testing::Rng;
 use std::collections::BTreeSet;
 
 #[derive(Default)]
@@ -19,7 +20,7 @@ struct Model {
 
 impl Model {
     fn with_keys(count: usize, seed: u64) -> Self {
-        let mut random = Random(seed);
+        let mut random = Rng::new(seed);
         Self { keys: (0..count).map(|_| random.below(1 << 38) << 15).collect(), ..Self::default() }
     }
 

@@ -3,8 +3,6 @@
 //! `FUZZ_INPUTS=n` sets the number of copies, and `FUZZ_SEED=n` selects different ones. The seeds are payloads and
 //! files that real servers wrote.
 
-#[path = "../../../tests/fuzz/change.rs"]
-mod change;
 #[expect(dead_code, unreachable_pub, reason = "other targets use the rest, from a crate of its own")]
 #[path = "../../../fuzz/src/input.rs"]
 mod input;
@@ -38,8 +36,8 @@ fn the_target_holds() {
         assert!(result.is_ok(), "the target fails on {what}: {}", input.escape_ascii());
     };
     inputs.iter().zip(&files).for_each(|(input, file)| run(&file.display().to_string(), input));
-    let mut change = change::Change::new(number("FUZZ_SEED").unwrap_or(1));
+    let mut mutator = ringfort_testing::Mutator::new(number("FUZZ_SEED").unwrap_or(1));
     for n in 0..number("FUZZ_INPUTS").unwrap_or(10_000) {
-        run(&format!("changed input {n}"), &change.one(&inputs));
+        run(&format!("changed input {n}"), &mutator.one(&inputs));
     }
 }

@@ -2,11 +2,10 @@
 //!
 //! Without `redis-server` in the path the test is skipped, unless `RINGFORT_REQUIRE_TOOLS` is set.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
-
 use ringfort_resp::commands::{self, write_command_docs, write_command_info, write_key_flags_among};
-use ringfort_resp::{CommandSpec, Keys, Protocol, ReplyWriter, Value, reply, write_command};
+use ringfort_resp::{CommandSpec, Keys, Protocol, ReplyWriter, Value, reply};
+use ringfort_testing::client::Client;
+use ringfort_testing::redis::Redis;
 
 /// Commands and subcommands that redis-server 7.0.15 does not have, besides RINGFORT and HOTKEYS.
 const OWN: &[&str] = &[
@@ -55,34 +54,6 @@ const KEY_SPECS: usize = 8;
 
 /// Rows that include additions of Redis 7.2, and so are not compared.
 const NEWER: &[&str] = &["zrank", "zrevrank"];
-
-/// A `redis-server` that this test started. It is killed on drop.
-struct Redis {
-    stream: TcpStream,
-    _server: ringfort_testing::redis::Redis,
-}
-
-impl Redis {
-    /// Starts a server on a free port. Returns `None` if `redis-server` is not installed.
-    fn start() -> Option<Self> {
-        let server = ringfort_testing::redis::Redis::start(&[])?;
-        let stream = TcpStream::connect(server.address).expect("the server is ready");
-        stream.set_read_timeout(Some(ringfort_testing::wait::DEADLINE)).expect("a timeout");
-        Some(Self { stream, _server: server })
-    }
-
-    fn ask(&mut self, words: &[&str]) -> Vec<u8> {
-        let mut out = Vec::new();
-        write_command(words, &mut out);
-        self.stream.write_all(&out).expect("redis-server reads");
-        let (mut got, mut buffer) = (Vec::new(), [0; 1 << 16]);
-        while reply::frame_len(&got).expect("redis-server speaks RESP").is_none() {
-            let len = self.stream.read(&mut buffer).expect("redis-server answers");
-            got.extend_from_slice(&buffer[..len]);
-        }
-        got
-    }
-}
 
 fn every_row() -> impl Iterator<Item = &'static CommandSpec> {
     commands::all().iter().flat_map(|spec| core::iter::once(spec).chain(spec.subcommands))
@@ -136,11 +107,12 @@ fn without_field(reply: &[u8], field: usize) -> Vec<Value> {
 
 #[test]
 fn rows_are_those_of_redis() {
-    let Some(mut redis) = Redis::start() else { return };
+    let Some(server) = Redis::start(&[]) else { return };
+    let mut redis = Client::connect(server.address);
     for (protocol, hello) in [(Protocol::Resp2, "2"), (Protocol::Resp3, "3")] {
-        redis.ask(&["HELLO", hello]);
+        redis.call_words(&["HELLO", hello]);
         for row in every_row() {
-            let theirs = ["INFO", "DOCS"].map(|what| redis.ask(&["COMMAND", what, row.name]));
+            let theirs = ["INFO", "DOCS"].map(|what| redis.call_words(&["COMMAND", what, row.name]));
             if OWN.contains(&row.name) || ["ringfort", "hotkeys"].iter().any(|own| row.name.starts_with(own))
             {
                 assert_eq!(theirs[1][1..], *b"0\r\n", "this redis-server knows {}", row.name);
@@ -185,7 +157,8 @@ const WITH_OPTIONS: &[&str] = &[
 
 #[test]
 fn keys_have_the_flags_of_redis() {
-    let Some(mut redis) = Redis::start() else { return };
+    let Some(server) = Redis::start(&[]) else { return };
+    let mut redis = Client::connect(server.address);
     let is_comparable = |row: &&CommandSpec| {
         let is_newer = OWN.contains(&row.name) || row.name == NEWER_KEY_FLAGS;
         row.keys != Keys::NONE && !row.flags.contains(&"pubsub") && !is_newer
@@ -208,7 +181,7 @@ fn keys_have_the_flags_of_redis() {
                 write_key_flags_among(row, nth, words.len(), arg, out);
             }
         });
-        let theirs = redis.ask(&[&["COMMAND", "GETKEYSANDFLAGS"], &words[..]].concat());
+        let theirs = redis.call_words(&[&["COMMAND", "GETKEYSANDFLAGS"], &words[..]].concat());
         assert_eq!(ours.escape_ascii().to_string(), theirs.escape_ascii().to_string(), "{words:?}");
     }
 }

@@ -151,13 +151,12 @@ mod tests {
 
     #[test]
     fn a_full_file_replaces_the_one_before() {
-        let folder = std::env::temp_dir().join(format!("ringfort-up-logs-{}", std::process::id()));
+        let folder = ringfort_testing::TempFolder::missing();
         let mut file = LogFile { bytes_max: 4, ..LogFile::new(&folder, "n.1") };
         assert!(file.append(b"lost").is_err());
         std::fs::create_dir_all(&folder).unwrap();
         b"abcde".chunks(1).for_each(|line| file.append(line).unwrap());
         let texts = ["n.1.log.1", "n.1.log"].map(|name| std::fs::read_to_string(folder.join(name)).unwrap());
-        std::fs::remove_dir_all(&folder).unwrap();
         assert_eq!(texts, ["c\nd\n", "e\n"]);
     }
 }

@@ -132,25 +132,11 @@ fn warning_for_free_space(free_bytes: u64, data_dir: &Path) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// A temporary folder for one test, removed on drop.
-    struct Folder(PathBuf);
-
-    impl Folder {
-        fn new(name: &str) -> Self {
-            Self(std::env::temp_dir().join(format!("ringfort-up-{name}-{}", std::process::id())))
-        }
-    }
-
-    impl Drop for Folder {
-        fn drop(&mut self) {
-            let _ = std::fs::remove_dir_all(&self.0);
-        }
-    }
+    use ringfort_testing::TempFolder;
 
     #[test]
     fn the_second_up_on_a_folder_is_refused() {
-        let folder = Folder::new("lock");
+        let folder = TempFolder::missing();
         let first = lock(&folder.0).unwrap();
         let error = lock(&folder.0).unwrap_err().to_string();
         let expected = format!(
@@ -178,7 +164,7 @@ mod tests {
 
     #[test]
     fn the_built_in_config_is_kept_once_written() {
-        let folder = Folder::new("built-in");
+        let folder = TempFolder::missing();
         std::fs::create_dir_all(&folder.0).unwrap();
         let edited = LOCAL_TOML.replace("\"demo\"", "\"edited\"");
         std::fs::write(folder.0.join("local.toml"), &edited).unwrap();

@@ -210,11 +210,11 @@ fn a_crash_leaves_the_old_or_the_new() {
 
 #[test]
 fn works_in_a_folder() {
-    let folder = super::super::tests::TempFolder::new("snapshot");
-    let mut files = SnapshotFiles::load(FsDisk::open(folder.path()).unwrap()).unwrap();
+    let folder = ringfort_testing::TempFolder::missing();
+    let mut files = SnapshotFiles::load(FsDisk::open(&folder.0).unwrap()).unwrap();
     write(&mut files, 3, 10).unwrap();
     write(&mut files, 3, 20).unwrap();
-    let files = SnapshotFiles::load(FsDisk::open(folder.path()).unwrap()).unwrap();
+    let files = SnapshotFiles::load(FsDisk::open(&folder.0).unwrap()).unwrap();
     assert_eq!(files.current().collect::<Vec<_>>(), [(3, 20)]);
     assert_eq!(read_all(&mut files.open(3).unwrap().unwrap()).unwrap(), chunks(20));
 }

@@ -2,21 +2,10 @@ use super::*;
 use crate::meta::form::tests::sample_map;
 use crate::meta::{drain, replace};
 use ringfort_ring::{NodeSpec, Placement, place};
+use ringfort_testing::Rng;
 use ringfort_wire::map::{MapSeat, Moving};
 use ringfort_wire::{GroupId, budget, level};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Splitmix64.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((z ^ (z >> 31)) % bound as u64) as usize
-    }
-}
 
 fn member(n: usize, weight: u32) -> Member {
     Member {
@@ -62,15 +51,15 @@ fn unsettled(map: &ClusterMap) -> Vec<u16> {
 
 /// Simulates a group's leader that has carried out the map's seats and reports it.
 fn finish(map: &mut ClusterMap, id: u16) {
-    finish_without(map, id, &BTreeSet::new(), &mut Random(0));
+    finish_without(map, id, &BTreeSet::new(), &mut Rng::new(0));
 }
 
 /// Like `finish`, but replicas on `lost` nodes never arrive. Whether returning replicas still vote is chosen at random.
-fn finish_without(map: &mut ClusterMap, id: u16, lost: &BTreeSet<NodeId>, random: &mut Random) {
+fn finish_without(map: &mut ClusterMap, id: u16, lost: &BTreeSet<NodeId>, random: &mut Rng) {
     let group = groups_mut(map).nth(usize::from(id)).unwrap().clone();
     let is_proven = |seat: &MapSeat| !group.is_unproven(seat.replica);
     let others = group.leaving.len() + group.seats.iter().filter(|seat| is_proven(seat)).count();
-    let votes = random.below(2) == 0 || group.seats.len() == 1 || others == 0;
+    let votes = random.index(2) == 0 || group.seats.len() == 1 || others == 0;
     let (mut there, mut gone) = (group.joining.clone(), Vec::new());
     there.retain(|replica| group.node_of(*replica).is_none_or(|node| !lost.contains(node)));
     // If the returning replicas no longer vote, those that replaced them must stay to seed the next ones.
@@ -122,12 +111,12 @@ fn check_deputies(map: &ClusterMap) {
 }
 
 /// Completes all moves in random order. Returns the number of steps that groups took.
-fn settle(map: &mut ClusterMap, random: &mut Random) -> usize {
+fn settle(map: &mut ClusterMap, random: &mut Rng) -> usize {
     let mut steps = 0;
     loop {
         check_bounds(map);
         let (nodes, groups) = (joinable(map), unsettled(map));
-        match random.below((nodes.len() + groups.len()).max(1)) {
+        match random.index((nodes.len() + groups.len()).max(1)) {
             at if at < nodes.len() => join(map, &nodes[at]),
             at if at < nodes.len() + groups.len() => {
                 finish(map, groups[at - nodes.len()]);
@@ -156,7 +145,7 @@ fn a_node_is_added_with_as_many_moves_as_it_gets_replicas() {
     advance(&mut map);
     assert!(unsettled(&map).is_empty(), "it has no folder yet");
     assert_eq!(map.change.as_ref().map(|c| (c.at_ms, c.total)), Some((5, 48)));
-    let steps = settle(&mut map, &mut Random(1));
+    let steps = settle(&mut map, &mut Rng::new(1));
     assert_eq!((steps, placed(&map), map.change.as_ref()), (48, wanted(&change), None));
     assert_eq!((map.nodes.len(), map.next_replica), (4, before.next_replica + 48));
 
@@ -164,7 +153,7 @@ fn a_node_is_added_with_as_many_moves_as_it_gets_replicas() {
     apply(&mut map, &change, 6).unwrap();
     advance(&mut map);
     assert!(map.nodes[3].is_leaving);
-    assert_eq!(settle(&mut map, &mut Random(2)), 48);
+    assert_eq!(settle(&mut map, &mut Rng::new(2)), 48);
     assert_eq!((placed(&map), map.nodes.len()), (wanted(&change), 3));
     assert!(map.groups.iter().all(|group| group.before.is_none()));
 }
@@ -176,7 +165,7 @@ fn copies_come_and_go() {
         let change = plan(&map, members(&[1, 2, 3]), replicas);
         apply(&mut map, &change, 5).unwrap();
         advance(&mut map);
-        settle(&mut map, &mut Random(3));
+        settle(&mut map, &mut Rng::new(3));
         assert_eq!((placed(&map), map.replicas), (wanted(&change), replicas));
     }
 }
@@ -226,19 +215,19 @@ fn a_change_from_an_older_plan_or_without_sense_does_nothing() {
 #[test]
 fn any_series_of_changes_ends_where_the_last_wish_is() {
     for seed in 0..ringfort_testing::repetitions(100) {
-        let random = &mut Random(seed);
+        let random = &mut Rng::new(seed);
         let mut map = sample_map();
         let (mut aim, mut nodes) = (placed(&map), 3);
         let (mut stable, mut stable_nodes) = (aim.clone(), nodes);
-        for _ in 0..random.below(60) {
+        for _ in 0..random.index(60) {
             if map.change.is_none() {
                 (stable, stable_nodes) = (aim.clone(), nodes);
             }
-            match random.below(12) {
+            match random.index(12) {
                 0 => {
-                    let start = 1 + random.below(3);
-                    let numbers: Vec<usize> = (start..=start + random.below(5)).collect();
-                    let replicas = if random.below(4) == 0 { 1 } else { 3 };
+                    let start = 1 + random.index(3);
+                    let numbers: Vec<usize> = (start..=start + random.index(5)).collect();
+                    let replicas = if random.index(4) == 0 { 1 } else { 3 };
                     let change = plan(&map, members(&numbers), replicas);
                     apply(&mut map, &change, 5).unwrap();
                     (aim, nodes) = (wanted(&change), numbers.len());
@@ -251,16 +240,16 @@ fn any_series_of_changes_ends_where_the_last_wish_is() {
                 _ => {
                     let groups = unsettled(&map);
                     if !groups.is_empty() {
-                        finish(&mut map, groups[random.below(groups.len())]);
+                        finish(&mut map, groups[random.index(groups.len())]);
                     }
                 }
             }
-            if random.below(4) == 0 {
+            if random.index(4) == 0 {
                 // Refused if no other node could lead. Draining must not affect the moves.
                 let _ = drain::drain(
                     &mut map,
-                    &NodeId(format!("n{}", 1 + random.below(4))),
-                    random.below(2) == 0,
+                    &NodeId(format!("n{}", 1 + random.index(4))),
+                    random.index(2) == 0,
                 );
             }
             advance(&mut map);
@@ -314,7 +303,7 @@ fn a_move_whose_receiver_is_lost_is_turned_round() {
     let new = group(&map, left);
     assert_eq!(new.joining, [map.next_replica - 1], "who has left does not come back");
     assert_eq!((new.node_of(old), &new.founders()), (None, &before.group(GroupId(left)).unwrap().founders()));
-    settle(&mut map, &mut Random(1));
+    settle(&mut map, &mut Rng::new(1));
     assert_eq!((placed(&map), map.nodes.len()), (placed(&before), 3));
 }
 
@@ -346,34 +335,34 @@ fn what_left_a_lost_folder_is_not_turned_back_to() {
     advance(&mut map);
     let group = map.group(GroupId(moving[0])).unwrap();
     assert!(group.returned.is_empty() && group.replica_on(&old.node) != Some(old.replica), "{group:?}");
-    settle(&mut map, &mut Random(2));
+    settle(&mut map, &mut Rng::new(2));
 }
 
 /// Receivers are lost one after another at random moments, and the operator aborts or picks another node.
 #[test]
 fn lost_receivers_hold_nothing_up() {
     for seed in 0..ringfort_testing::repetitions(50) {
-        let random = &mut Random(seed);
+        let random = &mut Rng::new(seed);
         let mut map = sample_map();
         let mut lost = BTreeSet::new();
-        for number in 4..4 + random.below(6) {
-            let replicas = if random.below(4) == 0 { 1 } else { 3 };
+        for number in 4..4 + random.index(6) {
+            let replicas = if random.index(4) == 0 { 1 } else { 3 };
             let change = plan(&map, members(&[1, 2, 3, number]), replicas);
             apply(&mut map, &change, 5).unwrap();
             advance(&mut map);
-            for _ in 0..random.below(30) {
+            for _ in 0..random.index(30) {
                 let (nodes, groups) = (joinable(&map), unsettled(&map));
                 match nodes.first() {
                     Some(node) if !lost.contains(node) => join(&mut map, node),
                     _ if groups.is_empty() => {}
-                    _ => finish_without(&mut map, groups[random.below(groups.len())], &lost, random),
+                    _ => finish_without(&mut map, groups[random.index(groups.len())], &lost, random),
                 }
                 check_bounds(&map);
             }
-            if random.below(3) > 0 {
+            if random.index(3) > 0 {
                 lost.insert(NodeId(format!("n{number}")));
             }
-            if random.below(3) == 0 && map.change.is_some() {
+            if random.index(3) == 0 && map.change.is_some() {
                 abort(&mut map).unwrap();
                 advance(&mut map);
             }
@@ -388,7 +377,7 @@ fn lost_receivers_hold_nothing_up() {
                 break;
             }
             assert!(step < 10_000, "seed {seed}: it never ends: {:?}", map.group(GroupId(groups[0])));
-            finish_without(&mut map, groups[random.below(groups.len())], &lost, random);
+            finish_without(&mut map, groups[random.index(groups.len())], &lost, random);
         }
         assert_eq!((placed(&map), map.nodes.len()), (wanted(&change), 3), "seed {seed}");
         assert!(map.change.is_none());
@@ -415,7 +404,7 @@ fn a_group_that_was_to_shrink_to_a_lost_node_grows_again() {
         joinable(&map).iter().for_each(|node| join(&mut map, node));
         let moving = map.all_groups().filter(|(_, group)| !group.joining.is_empty()).count();
         assert_eq!(moving, if numbers == [4] { 2 } else { 0 }, "it receives what it may");
-        settle(&mut map, &mut Random(3));
+        settle(&mut map, &mut Rng::new(3));
         assert_eq!((placed(&map), map.nodes.len()), (wanted(&change), numbers.len()));
     }
 }
@@ -437,7 +426,7 @@ fn a_group_that_shrinks_to_two_of_which_one_is_lost_takes_another_one_in() {
         let nodes: Vec<&str> = group.seats.iter().map(|seat| seat.node.0.as_str()).collect();
         assert_eq!((nodes, group.leaving.len()), (vec!["n1", "n4"], 2), "{group:?}");
     }
-    settle(&mut map, &mut Random(4));
+    settle(&mut map, &mut Rng::new(4));
     assert_eq!((placed(&map), map.nodes.len()), (wanted(&change), 2));
 }
 

@@ -1,11 +1,6 @@
 use super::*;
 use crate::log::{HardState, Identity as ReplicaIdentity, LogEntry};
-
-fn temporary(name: &str) -> PathBuf {
-    let path = std::env::temp_dir().join(format!("ringfort-folder-{}-{name}", std::process::id()));
-    let _ = fs::remove_dir_all(&path);
-    path
-}
+use ringfort_testing::TempFolder;
 
 fn open(path: &Path, node: &NodeId, workers: u16, store_id: u128) -> anyhow::Result<Folder> {
     Folder::open(path, node, workers, store_id, Some("this boot".to_owned()))
@@ -13,7 +8,7 @@ fn open(path: &Path, node: &NodeId, workers: u16, store_id: u128) -> anyhow::Res
 
 #[test]
 fn is_locked_and_belongs_to_one_node() {
-    let path = temporary("lock");
+    let path = TempFolder::missing();
     let n1 = NodeId("n1".into());
     let first = open(&path, &n1, 1, 7).unwrap();
     assert!(open(&path, &n1, 1, 8).unwrap_err().to_string().contains("in use"));
@@ -24,12 +19,11 @@ fn is_locked_and_belongs_to_one_node() {
     drop(again);
     let other = open(&path, &NodeId("n2".into()), 1, 8).unwrap_err();
     assert!(other.to_string().contains("is node n1's"), "{other}");
-    fs::remove_dir_all(path).unwrap();
 }
 
 #[test]
 fn tells_a_stop_of_the_machine_from_one_of_the_process() {
-    let path = temporary("boot");
+    let path = TempFolder::missing();
     let folder = open(&path, &NodeId("n1".into()), 1, 7).unwrap();
     assert_eq!(folder.last_stop(), LastStop::Process, "a new folder has lost nothing");
     folder.record_run().unwrap();
@@ -43,13 +37,12 @@ fn tells_a_stop_of_the_machine_from_one_of_the_process() {
     assert_eq!(folder.last_stop(), LastStop::Process);
     folder.forget_boot();
     assert_eq!(folder.last_stop(), LastStop::Machine);
-    fs::remove_dir_all(path).unwrap();
 }
 
 #[test]
 fn a_planned_stop_counts_until_the_next_start_with_or_without_a_boot_id() {
     for boot_id in [None, Some("this boot".to_owned())] {
-        let path = temporary("note");
+        let path = TempFolder::missing();
         let start = || Folder::open(&path, &NodeId("n1".into()), 1, 7, boot_id.clone()).unwrap();
         let folder = start();
         folder.record_boot().unwrap();
@@ -67,13 +60,12 @@ fn a_planned_stop_counts_until_the_next_start_with_or_without_a_boot_id() {
         let other = Folder::open(&path, &NodeId("n1".into()), 1, 7, Some("another boot".into())).unwrap();
         assert_eq!(other.last_stop(), LastStop::Machine);
         drop(other);
-        fs::remove_dir_all(path).unwrap();
     }
 }
 
 #[test]
 fn a_folder_is_set_aside_once_and_another_store_id_begins() {
-    let path = temporary("aside");
+    let path = TempFolder::missing();
     let n1 = NodeId("n1".into());
     set_aside(&path, &n1).unwrap();
     for store_id in [7, 8] {
@@ -101,12 +93,11 @@ fn a_folder_is_set_aside_once_and_another_store_id_begins() {
     fs::write(path.join("cluster.json"), "{").unwrap();
     let error = set_aside(&path, &node).unwrap_err().to_string();
     assert!(error.contains("not known"), "{error}");
-    fs::remove_dir_all(path).unwrap();
 }
 
 #[test]
 fn a_lost_log_is_no_beginning() {
-    let path = temporary("lost");
+    let path = TempFolder::missing();
     let folder = open(&path, &NodeId("n1".into()), 1, 7).unwrap();
     folder.record_run().unwrap();
     let log = folder.worker_path(0);
@@ -114,12 +105,11 @@ fn a_lost_log_is_no_beginning() {
     fs::remove_dir_all(log).unwrap();
     let error = open(&path, &NodeId("n1".into()), 1, 7).unwrap_err();
     assert!(error.to_string().contains("are lost"), "{error}");
-    fs::remove_dir_all(path).unwrap();
 }
 
 #[test]
 fn another_number_of_workers_keeps_every_log() {
-    let path = temporary("rehome");
+    let path = TempFolder::missing();
     let n1 = NodeId("n1".into());
     let folder = open(&path, &n1, 1, 7).unwrap();
     let entry = |index| LogEntry { index, term: 3, kind: 0, data: vec![index as u8; 10].into() };
@@ -151,7 +141,6 @@ fn another_number_of_workers_keeps_every_log() {
     found.sort_unstable();
     assert_eq!(found, [1, 2, 3, 4]);
     drop(folder);
-    fs::remove_dir_all(path).unwrap();
 }
 
 /// Creates a folder that has run, with a segment for each worker.
@@ -169,7 +158,7 @@ const SEGMENT: &str = "worker-0/log-0000000001.seg";
 #[test]
 fn foreign_entries_stay_through_starts_rebuilds_and_changes_of_the_workers() {
     use std::os::unix::ffi::OsStrExt as _;
-    let path = temporary("foreign");
+    let path = TempFolder::missing();
     let mut foreign: Vec<PathBuf> = [
         "lost+found/#12",
         ".node.json.swp",
@@ -207,12 +196,11 @@ fn foreign_entries_stay_through_starts_rebuilds_and_changes_of_the_workers() {
         assert_eq!(fs::read_to_string(file).ok().as_deref(), Some("foreign"), "{}", file.display());
     }
     assert!(path.join("link").is_symlink());
-    fs::remove_dir_all(path).unwrap();
 }
 
 #[test]
 fn logs_behind_a_link_are_set_aside_but_never_removed_through_it() {
-    let (path, volume) = (temporary("linked"), temporary("volume"));
+    let (path, volume) = (TempFolder::missing(), TempFolder::missing());
     [&path, &volume].into_iter().for_each(|folder| fs::create_dir(folder).unwrap());
     std::os::unix::fs::symlink(&volume, path.join("logs-1")).unwrap();
     drop(used(&path, 1, 7));
@@ -222,12 +210,11 @@ fn logs_behind_a_link_are_set_aside_but_never_removed_through_it() {
     std::os::unix::fs::symlink(&volume, path.join("logs-2")).unwrap();
     assert!(used(&path, 2, 8).worker_path(0).starts_with(path.join("logs-3")));
     assert!(volume.join(SEGMENT).exists());
-    [path, volume].into_iter().for_each(|folder| fs::remove_dir_all(folder).unwrap());
 }
 
 #[test]
 fn what_cannot_be_moved_is_renamed_and_a_rebuild_that_cannot_finish_is_undone() {
-    let path = temporary("stuck");
+    let path = TempFolder::missing();
     let (n1, damaged) = (NodeId("n1".into()), format!("damaged-{:032x}", 7));
     used(&path, 1, 7).record_boot().unwrap();
     // Block both ways of moving `boot`: a file occupies the subfolder's name, and a folder its fallback name.
@@ -248,12 +235,11 @@ fn what_cannot_be_moved_is_renamed_and_a_rebuild_that_cannot_finish_is_undone() 
     assert_eq!(used(&path, 1, 8).store_id().unwrap(), 8);
     set_aside(&path, &n1).unwrap();
     assert!(!renamed.exists(), "the next rebuild removes it");
-    fs::remove_dir_all(path).unwrap();
 }
 
 #[test]
 fn any_start_finishes_an_interrupted_rebuild() {
-    let path = temporary("interrupted");
+    let path = TempFolder::missing();
     drop(used(&path, 1, 7));
     fs::rename(path.join(NODE_FILE), path.join("rebuilding.json")).unwrap();
     let folder = open(&path, &NodeId("n1".into()), 1, 8).unwrap();
@@ -263,12 +249,11 @@ fn any_start_finishes_an_interrupted_rebuild() {
         read_identity(&path.join(format!("damaged-{:032x}", 7))).unwrap().map(|old| old.has_run),
         Some(true)
     );
-    fs::remove_dir_all(path).unwrap();
 }
 
 #[test]
 fn logs_without_their_identity_are_neither_used_nor_removed() {
-    let (path, n1) = (temporary("orphaned"), NodeId("n1".into()));
+    let (path, n1) = (TempFolder::missing(), NodeId("n1".into()));
     for workers in [1, 2] {
         drop(used(&path, workers, 7));
     }
@@ -278,15 +263,13 @@ fn logs_without_their_identity_are_neither_used_nor_removed() {
     set_aside(&path, &n1).unwrap();
     assert!(path.join("damaged-unknown/logs-2").join(SEGMENT).exists());
     assert_eq!(used(&path, 1, 8).store_id().unwrap(), 8);
-    fs::remove_dir_all(path).unwrap();
 }
 
 #[test]
 fn an_empty_log_folder_is_not_copied_for_another_number_of_workers() {
-    let path = temporary("unmounted");
+    let path = TempFolder::missing();
     drop(used(&path, 1, 7));
     fs::remove_file(path.join("logs-1").join(SEGMENT)).unwrap();
     let error = format!("{:#}", open(&path, &NodeId("n1".into()), 2, 7).unwrap_err());
     assert!(error.ends_with("logs-1/worker-0 is missing"), "{error}");
-    fs::remove_dir_all(path).unwrap();
 }

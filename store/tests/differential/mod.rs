@@ -20,21 +20,15 @@
 //! - Scores are formatted as in Redis 7.2, and compared as numbers.
 
 mod crossing;
-#[expect(dead_code, reason = "the comparison of whole clusters uses the rest")]
-mod generator;
 mod watch;
 
-use std::{
-    collections::BTreeMap,
-    io::{BufRead as _, BufReader, Read as _, Write as _},
-    net::TcpStream,
-    time::Duration,
-};
+use std::collections::BTreeMap;
 
-use generator::{Comparison, Generator, UNSHARDED, Words, shown, wall_clock_ms};
 use ringfort_resp::{Command, Protocol, ReplyWriter, Value, reply};
 use ringfort_ring::SLOTS;
 use ringfort_store::{ApplyContext, ReadContext, Store};
+use ringfort_testing::client::Client;
+use ringfort_testing::generator::{self, Comparison, Generator, UNSHARDED, Words, shown, wall_clock_ms};
 use ringfort_testing::redis::Redis;
 
 const COMMANDS_LEN: usize = 50_000;
@@ -49,7 +43,7 @@ const TTL_SLACK_S: i64 = 1;
 
 /// A connection to a `redis-server`.
 struct Reference {
-    stream: BufReader<TcpStream>,
+    client: Client,
     _server: Redis,
 }
 
@@ -57,10 +51,7 @@ impl Reference {
     /// Starts a server and connects to it. Returns `None` if `redis-server` is not installed.
     fn start(protocol: Protocol) -> Option<Self> {
         let server = Redis::start(&[])?;
-        let stream = TcpStream::connect(server.address).expect("the server is ready");
-        stream.set_nodelay(true).expect("an option of the socket");
-        stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a time-out");
-        let mut reference = Self { stream: BufReader::new(stream), _server: server };
+        let mut reference = Self { client: Client::connect(server.address), _server: server };
         if protocol == Protocol::Resp3 {
             reference.send(&[vec![b"HELLO".to_vec(), b"3".to_vec()]]);
             reference.reply();
@@ -71,42 +62,17 @@ impl Reference {
     fn send(&mut self, commands: &[Words]) {
         let mut out = Vec::new();
         for words in commands {
-            write!(out, "*{}\r\n", words.len()).expect("a Vec takes every write");
-            for word in words {
-                write!(out, "${}\r\n", word.len()).expect("a Vec takes every write");
-                out.extend_from_slice(word);
-                out.extend_from_slice(b"\r\n");
-            }
+            ringfort_resp::write_command(words, &mut out);
         }
-        self.stream.get_mut().write_all(&out).expect("redis-server reads");
+        self.client.send(&out).expect("redis-server reads");
     }
 
     fn call(&mut self, words: &Words) -> Vec<u8> {
-        self.send(std::slice::from_ref(words));
-        self.reply()
+        self.client.call_words(words)
     }
 
     fn reply(&mut self) -> Vec<u8> {
-        let mut reply = Vec::new();
-        self.stream.read_until(b'\n', &mut reply).expect("redis-server answers");
-        let line = String::from_utf8_lossy(&reply[1..]);
-        let number = || line.trim_end().parse::<i64>().expect("a length is a number");
-        match reply[0] {
-            b'$' if 0 <= number() => {
-                let header_len = reply.len();
-                reply.resize(header_len + number() as usize + 2, 0);
-                self.stream.read_exact(&mut reply[header_len..]).expect("redis-server answers");
-            }
-            b'*' | b'~' | b'%' => {
-                let width = if reply[0] == b'%' { 2 } else { 1 };
-                for _ in 0..width * number() {
-                    let element = self.reply();
-                    reply.extend(element);
-                }
-            }
-            _ => {}
-        }
-        reply
+        self.client.try_reply().expect("redis-server answers")
     }
 }
 

@@ -92,7 +92,7 @@ impl Register {
 mod tests {
     use super::*;
     use crate::check::wgl;
-    use crate::rng::Rng;
+    use ringfort_testing::Rng;
 
     fn span(invoke: u64, ret: u64) -> Span {
         Span { invoke, ret }

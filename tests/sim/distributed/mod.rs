@@ -20,8 +20,8 @@ pub(crate) mod script;
 pub(crate) mod workload;
 
 use crate::options::{Options, PARTITIONS};
-use crate::rng::Rng;
 use ringfort_ring::{PartitionCount, PartitionId, slot_of};
+use ringfort_testing::Rng;
 
 /// Number of hash tags, and so of slots.
 const TAGS: usize = 6;

@@ -5,9 +5,9 @@
 
 use super::history::{number, numbers};
 use super::{TAGS, Tags};
-use crate::rng::Rng;
 use ringfort::shard::invariants as laws;
 use ringfort_resp::reply::Value;
+use ringfort_testing::Rng;
 use std::collections::BTreeMap;
 
 /// The hash tag of each key of a pool, counted from the pool's first one.

@@ -2,9 +2,9 @@
 
 use super::Tags;
 use super::request::Action;
-use crate::rng::Rng;
 use ringfort_resp::reply::Value;
 use ringfort_script::Sha;
+use ringfort_testing::Rng;
 
 /// Executes the calls in ARGV, and returns their replies. Each call is a database, a number of words, and the words. If the
 /// number is negative, the call is skipped unless the previous one has found or left a list of even length.

@@ -5,7 +5,7 @@ use super::request::{Action, List, Request, UNCHECKED_DATABASE};
 use super::script::Script;
 use super::{TAGS, Tags};
 use crate::options::Options;
-use crate::rng::Rng;
+use ringfort_testing::Rng;
 
 /// Number of lists that are in use at any time. Two slots have two of them.
 const LISTS: usize = TAGS + 2;

@@ -322,7 +322,7 @@ impl World {
             return Ok(());
         };
         self.line(|| format!("n{}: {what}", node + 1));
-        let seed = self.rng.next();
+        let seed = self.rng.next_u64();
         let started = self.nodes[node].start(&self.options, &map, seed);
         let Err(error) = started else {
             return Err(format!("n{} starts although {what}", node + 1));

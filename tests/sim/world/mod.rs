@@ -52,7 +52,6 @@ use crate::invariants::Invariants;
 use crate::net::{Conn, Host, Use};
 use crate::node::{Clocks, Death, Node};
 use crate::options::{Options, PARTITIONS, SECOND};
-use crate::rng::Rng;
 use crate::settings::{self, Settings};
 use crate::trace::Trace;
 use crate::{transaction, unsharded};
@@ -62,6 +61,7 @@ use network::Late;
 use proxies::ProxyHost;
 use ringfort::config::Config;
 use ringfort::meta::form::first_map;
+use ringfort_testing::Rng;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::settings::{
     HASH_MAX_LISTPACK_ENTRIES, NOTIFY_KEYSPACE_EVENTS, REPLICA_MAX_STALENESS_MS, SCRIPT_UNITS,
@@ -239,7 +239,7 @@ impl World {
             }
         }
         for p in 0..self.options.proxies {
-            let seed = self.rng.next();
+            let seed = self.rng.next_u64();
             self.proxies.push(ProxyHost {
                 core: self.new_proxy(seed),
                 level: self.options.first_level(),

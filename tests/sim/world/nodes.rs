@@ -33,7 +33,7 @@ impl World {
         if self.nodes[node].level < map.feature_level {
             self.handle_refusal(node);
         }
-        let seed = self.rng.next();
+        let seed = self.rng.next_u64();
         let state = &mut self.nodes[node];
         let is_first = !state.has_lived;
         let started = state.start(&self.options, &map, seed);
@@ -60,7 +60,7 @@ impl World {
 
     /// Ends a node's process, breaks its connections, and schedules its restart.
     pub(super) fn die(&mut self, node: usize, death: Death) {
-        let seed = self.rng.next();
+        let seed = self.rng.next_u64();
         self.line(|| format!("n{} dies: {death:?}", node + 1));
         self.trace.record(self.now, 2, node as u64, death as u64);
         let now = self.now;

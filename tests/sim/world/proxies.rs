@@ -147,7 +147,7 @@ impl World {
 
     /// Replaces a proxy's process with a new one. Its clients reconnect.
     pub(super) fn replace_proxy(&mut self, p: usize) -> Result<(), String> {
-        let seed = self.rng.next();
+        let seed = self.rng.next_u64();
         self.line(|| format!("proxy {p} is replaced"));
         let core = self.new_proxy(seed);
         let proxy = &mut self.proxies[p];

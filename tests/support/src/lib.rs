@@ -1,10 +1,18 @@
 //! What the tests of several crates share. It is only a dev-dependency, and is not offered to users.
 
+pub mod client;
+mod folder;
+pub mod generator;
+mod mutator;
 pub mod redis;
 mod require;
+mod rng;
 pub mod wait;
 
+pub use folder::TempFolder;
+pub use mutator::Mutator;
 pub use require::{require, require_program, sample_files};
+pub use rng::Rng;
 pub use wait::is_long_run;
 
 /// Returns how many seeds or random inputs a test tries: `full` in a long run, and otherwise a third of that.

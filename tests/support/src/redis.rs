@@ -3,14 +3,15 @@
 use std::{
     io::{BufRead as _, BufReader},
     net::{SocketAddr, TcpListener},
-    path::PathBuf,
     process::{Child, Command, Stdio},
 };
+
+use crate::TempFolder;
 
 /// A `redis-server` for one test, on a free port and in its own directory. It is stopped on drop.
 pub struct Redis {
     process: Child,
-    dir: PathBuf,
+    _folder: TempFolder,
     /// Where the server accepts clients.
     pub address: SocketAddr,
 }
@@ -29,8 +30,7 @@ impl Redis {
             [ports[0].local_addr()?, ports[1].local_addr()?]
         };
         let port = address.port().to_string();
-        let dir = std::env::temp_dir().join(format!("ringfort-redis-{}-{port}", std::process::id()));
-        std::fs::create_dir_all(&dir)?;
+        let folder = TempFolder::new();
         let mut process = Command::new("redis-server")
             .args(["--port", &port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"])
             .args(["--proto-max-bulk-len", "32mb", "--daemonize", "no", "--logfile", ""])
@@ -39,7 +39,7 @@ impl Redis {
             .args(more)
             // SORT ALPHA follows the locale.
             .env("LC_ALL", "C")
-            .current_dir(&dir)
+            .current_dir(&folder)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
@@ -50,7 +50,7 @@ impl Redis {
         let is_ready = log.by_ref().map_while(Result::ok).any(|line| line.contains("Ready to accept"));
         // Keep draining the log, or a full pipe would block the server.
         std::thread::spawn(move || log.map_while(Result::ok).for_each(drop));
-        let redis = Self { process, dir, address };
+        let redis = Self { process, _folder: folder, address };
         if is_ready { Ok(redis) } else { Err(std::io::Error::other("the port is taken")) }
     }
 }
@@ -59,6 +59,5 @@ impl Drop for Redis {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
-        let _ = std::fs::remove_dir_all(&self.dir);
     }
 }

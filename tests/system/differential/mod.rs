@@ -12,8 +12,6 @@ mod caches;
 mod channels;
 mod connection;
 mod functions;
-#[path = "../../../store/tests/differential/generator.rs"]
-mod generator;
 mod global;
 mod imports;
 mod link;
@@ -30,6 +28,7 @@ use crate::support::redis::Redis;
 use crate::support::wait::eventually;
 use link::{Counted, Disturbed, Link};
 use ringfort_resp::{Scope, commands};
+use ringfort_testing::generator;
 use std::collections::{BTreeMap, BTreeSet};
 use transactions::Others;
 

@@ -9,6 +9,7 @@ use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
 use crate::support::wait::eventually;
 use ringfort_rdb::{FileLimits, FileReader, Record, Value};
+use ringfort_testing::redis::Redis;
 use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::Path;
@@ -205,17 +206,8 @@ fn redis_opens_a_backup_with_every_type() {
     let failed = ringfort(&["backup", &path.display().to_string(), "--at", &address.to_string()]);
     assert!(!failed.status.success() && std::fs::read(&path).expect("the file") == before);
 
-    if !ringfort_testing::require_program("redis-server") {
-        return;
-    }
-    let mut command = Command::new("redis-server");
-    command.args(["--bind", &address.ip().to_string(), "--port", &address.port().to_string()]);
-    command
-        .args(["--databases", "32", "--protected-mode", "no", "--save", "", "--dir"])
-        .arg(&cluster.folder.0);
-    let redis = Process::spawn(&mut command, &cluster.folder.0.join("redis.log"));
-    redis.wait_until_it_says("Ready to accept connections");
-    assert_eq!(show(&mut Client::connect(address)), expected);
+    let Some(redis) = Redis::start(&["--dir", &cluster.folder.0.display().to_string()]) else { return };
+    assert_eq!(show(&mut Client::connect(redis.address)), expected);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Tests of the binary's command line: exit codes, and errors as one line each on stderr.
 
+use ringfort_testing::TempFolder;
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
@@ -20,23 +21,19 @@ fn assert_fails(args: &[&str], lines: &[&str]) {
 }
 
 /// A temporary file for one test, removed on drop.
-struct TempFile(PathBuf);
+struct TempFile {
+    path: PathBuf,
+    _folder: TempFolder,
+}
 
 impl TempFile {
     fn new(name: &str, content: &str) -> Self {
-        let path = std::env::temp_dir().join(format!("ringfort-cli-{name}-{}.toml", std::process::id()));
-        std::fs::write(&path, content).expect("the temporary folder can be written");
-        Self(path)
+        let folder = TempFolder::new();
+        Self { path: folder.write(&format!("{name}.toml"), content), _folder: folder }
     }
 
     fn path(&self) -> &str {
-        self.0.to_str().expect("a UTF-8 path")
-    }
-}
-
-impl Drop for TempFile {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_file(&self.0);
+        self.path.to_str().expect("a UTF-8 path")
     }
 }
 
@@ -204,12 +201,11 @@ fn completions_know_every_subcommand() {
 
 #[test]
 fn man_writes_a_page_for_every_subcommand() {
-    let folder = std::env::temp_dir().join(format!("ringfort-cli-man-{}", std::process::id()));
+    let folder = TempFolder::missing();
     let path = folder.to_str().expect("a UTF-8 path");
     let output = ringfort(&["man", path]);
     let read = |name: &str| std::fs::read_to_string(folder.join(name)).unwrap_or_default();
     let (main, status) = (read("ringfort.1"), read("ringfort-status.1"));
-    let _ = std::fs::remove_dir_all(&folder);
     assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
     assert!(main.contains(".TH ringfort 1") && main.contains("ringfort\\-status"), "{main}");
     assert!(status.contains("\\-\\-watch") && status.contains("ringfort status \\-\\-watch"), "{status}");

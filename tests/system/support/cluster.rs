@@ -8,6 +8,7 @@ use super::timers::Timers;
 use super::wait::eventually;
 use ringfort::config::{Config, NodeConfig};
 use ringfort_loadgen::check::{self, Report};
+use ringfort_testing::TempFolder;
 use rustix::process::Signal;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
@@ -76,24 +77,7 @@ pub(crate) struct Addresses {
     pub(crate) metrics: SocketAddr,
 }
 
-/// A temporary folder that is removed on drop.
-pub(crate) struct TempFolder(pub(crate) PathBuf);
-
-impl TempFolder {
-    pub(crate) fn new() -> Self {
-        let path = std::env::temp_dir().join(format!("ringfort-system-{}-{}", std::process::id(), number()));
-        fs::create_dir_all(&path).expect("the temporary folder can be written");
-        Self(path)
-    }
-}
-
-impl Drop for TempFolder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
-/// Returns a number that is unique in this process, for folder names and loopback addresses.
+/// Returns a number that is unique in this process, for loopback addresses.
 fn number() -> u32 {
     static NEXT: AtomicU32 = AtomicU32::new(1);
     NEXT.fetch_add(1, Ordering::Relaxed)

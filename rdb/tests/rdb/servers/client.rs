@@ -1,16 +1,10 @@
 //! A connection to a `redis-server` that the test starts.
 
-use std::{
-    io::{Read as _, Write as _},
-    net::TcpStream,
-    time::Duration,
-};
-
-use ringfort_resp::{reply, write_command};
+use ringfort_resp::reply;
 use ringfort_testing::redis::Redis;
 
 pub(crate) struct Client {
-    stream: TcpStream,
+    connection: ringfort_testing::client::Client,
     pub(crate) version: String,
     pub(crate) is_valkey: bool,
     _server: Redis,
@@ -20,9 +14,8 @@ impl Client {
     /// Starts a server and connects to it. Reports a skip and returns `None` if `redis-server` is not installed.
     pub(crate) fn start() -> Option<Self> {
         let server = Redis::start(&["--databases", "16"])?;
-        let stream = TcpStream::connect(server.address).expect("the server is ready");
-        stream.set_read_timeout(Some(Duration::from_secs(30))).expect("a time-out");
-        let mut client = Self { stream, version: String::new(), is_valkey: false, _server: server };
+        let connection = ringfort_testing::client::Client::connect(server.address);
+        let mut client = Self { connection, version: String::new(), is_valkey: false, _server: server };
         let info = String::from_utf8_lossy(&client.text(&["INFO", "server"])).into_owned();
         let line = |name| info.lines().find_map(|line: &str| line.strip_prefix(name));
         client.is_valkey = line("valkey_version:").is_some();
@@ -43,20 +36,10 @@ impl Client {
 
     /// Sends a command, and returns its reply or its error message.
     pub(crate) fn try_call(&mut self, words: &[impl AsRef<[u8]>]) -> Result<reply::Value, String> {
-        let mut out = Vec::new();
-        write_command(words, &mut out);
-        self.stream.write_all(&out).expect("the server reads");
-        let (mut buf, mut part) = (Vec::new(), vec![0; 1 << 16]);
-        loop {
-            if let Some((value, _)) = reply::parse(&buf).expect("a reply") {
-                return match value.as_error() {
-                    Some(error) => Err(error.to_owned()),
-                    None => Ok(value),
-                };
-            }
-            let len = self.stream.read(&mut part).expect("the server answers");
-            assert_ne!(len, 0, "the server is there");
-            buf.extend_from_slice(&part[..len]);
+        let reply = self.connection.call_words(words);
+        match reply::parse(&reply).expect("a reply").expect("a whole one").0 {
+            reply::Value::Error(error) => Err(error),
+            value => Ok(value),
         }
     }
 

@@ -5,7 +5,7 @@ use super::{
     fixtures::{Fixture, Kind},
     replies::has_word,
 };
-use crate::differential::generator::VERSION;
+use ringfort_testing::generator::VERSION;
 
 /// Whether Redis leaves the result open, or the case would take too long.
 pub(super) fn is_skipped(words: &Words, [a, b]: [&Fixture; 2]) -> bool {

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringfort_resp::{Value, reply};
+use ringfort_testing::generator::Comparison;
 
 use super::Words;
-use crate::differential::generator::Comparison;
 
 /// Tolerance for times, in seconds. The sample times are hours apart.
 const SLACK_S: i64 = 600;

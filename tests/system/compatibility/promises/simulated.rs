@@ -4,7 +4,6 @@
 use super::json::Fields;
 use super::list::List;
 use crate::operations::operator::ringfort;
-use crate::support::cluster::TempFolder;
 use crate::support::process::Process;
 use crate::support::wait::eventually;
 use ringfort::config::Config;
@@ -21,6 +20,7 @@ use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::{Host as _, RingfortQuery};
 use ringfort_store::{ApplyContext, MemoryLimit, Store};
+use ringfort_testing::TempFolder;
 use ringfort_wire::following::Change;
 use ringfort_wire::following::internal::Completed;
 use ringfort_wire::functions::{ChangeOutcome, Functions};

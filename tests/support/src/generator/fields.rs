@@ -43,11 +43,11 @@ const OTHERS: [&str; 16] = [
 ];
 
 /// Whether this is the `ONLY=fields` run.
-pub(crate) static IS_FIELDS_RUN: LazyLock<bool> =
+pub static IS_FIELDS_RUN: LazyLock<bool> =
     LazyLock::new(|| std::env::var("ONLY").is_ok_and(|only| only == "fields"));
 
 /// Whether a command belongs to this run.
-pub(crate) fn is_of_this_run(name: &str) -> bool {
+pub fn is_of_this_run(name: &str) -> bool {
     NAMES.contains(&name) == *IS_FIELDS_RUN
         // No Redis has the commands on locks.
         && !name.starts_with("lock.")

@@ -11,8 +11,8 @@ impl Generator {
         self.sort_commands(self.is_alone)
     }
 
-    /// Like [`Generator::sort_step`]. The SORT has patterns and compares numbers only if no other client is active.
-    pub(crate) fn sort_commands(&mut self, is_alone: bool) -> Vec<Words> {
+    /// Like `sort_step`. The SORT has patterns and compares numbers only if no other client is active.
+    pub fn sort_commands(&mut self, is_alone: bool) -> Vec<Words> {
         let key = format!("{}sorted-key:0", self.tags[self.tag]);
         let line = |line: String| line.split(' ').map(Vec::from).collect::<Words>();
         let add = self.one_of(&["RPUSH", "RPUSH", "SADD", "ZADD", "SET"]);

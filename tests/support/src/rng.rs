@@ -1,15 +1,18 @@
-//! The only source of randomness in a run.
+//! Seeded random numbers. Recorded seeds depend on the exact numbers that each method draws.
 
 /// SplitMix64 (Steele et al. 2014).
 #[derive(Debug, Clone)]
-pub(crate) struct Rng(u64);
+pub struct Rng(u64);
 
 impl Rng {
-    pub(crate) fn new(seed: u64) -> Self {
+    /// A generator whose numbers depend only on `seed`.
+    pub fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    pub(crate) fn next(&mut self) -> u64 {
+    /// Any number.
+    #[inline]
+    pub fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
         let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
         let z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
@@ -17,27 +20,28 @@ impl Rng {
     }
 
     /// A number below `end`, which is at least 1.
-    pub(crate) fn below(&mut self, end: u64) -> u64 {
-        self.next() % end
+    #[inline]
+    pub fn below(&mut self, end: u64) -> u64 {
+        self.next_u64() % end
     }
 
     /// An index below `len`.
-    pub(crate) fn index(&mut self, len: usize) -> usize {
+    pub fn index(&mut self, len: usize) -> usize {
         self.below(len as u64) as usize
     }
 
     /// A number in `low..=high`.
-    pub(crate) fn range(&mut self, low: u64, high: u64) -> u64 {
+    pub fn range(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high - low + 1)
     }
 
     /// A number in `-most..=most`.
-    pub(crate) fn signed(&mut self, most: u64) -> i64 {
+    pub fn signed(&mut self, most: u64) -> i64 {
         self.below(2 * most + 1) as i64 - most as i64
     }
 
     /// A number in `low..=high`, with each order of magnitude about equally likely.
-    pub(crate) fn spread(&mut self, low: u64, high: u64) -> u64 {
+    pub fn spread(&mut self, low: u64, high: u64) -> u64 {
         let mut top = high.max(low + 1);
         while top / 4 > low && self.one_in(2) {
             top /= 4;
@@ -46,7 +50,14 @@ impl Rng {
     }
 
     /// True with probability 1 in `n`, and never if `n` is 0.
-    pub(crate) fn one_in(&mut self, n: u64) -> bool {
+    pub fn one_in(&mut self, n: u64) -> bool {
         n > 0 && self.below(n) == 0
+    }
+
+    /// Puts `items` in a random order.
+    pub fn shuffle<T>(&mut self, items: &mut [T]) {
+        for last in (1..items.len()).rev() {
+            items.swap(last, self.index(last + 1));
+        }
     }
 }

@@ -3,20 +3,21 @@
 use super::{Generator, Words, fields::IS_FIELDS_RUN};
 
 /// The unsharded database that the tests use.
-pub(crate) const UNSHARDED: u8 = 16;
+pub const UNSHARDED: u8 = 16;
 
 impl Generator {
     /// Confines the generator to [`UNSHARDED`], which the caller selects.
-    pub(crate) fn unsharded(self) -> Self {
+    pub fn unsharded(self) -> Self {
         Self { is_unsharded: true, ..self }
     }
 
-    pub(crate) fn is_unsharded(&self) -> bool {
+    /// Whether all commands run in [`UNSHARDED`].
+    pub fn is_unsharded(&self) -> bool {
         self.is_unsharded
     }
 
     /// Returns the commands that see a whole unsharded database. No other client may write meanwhile.
-    pub(crate) fn keyspace_step(&mut self) -> Vec<Words> {
+    pub fn keyspace_step(&mut self) -> Vec<Words> {
         let line = |line: &str| line.split(' ').map(Vec::from).collect::<Words>();
         let mut all = vec![
             self.touch(&self.tags[self.tag]),
@@ -34,7 +35,7 @@ impl Generator {
     }
 
     /// Returns SELECT, MOVE, COPY with DB or, if this is the only client, SWAPDB.
-    pub(crate) fn database_command(&mut self) -> Words {
+    pub fn database_command(&mut self) -> Words {
         let name = self.one_of(&["SELECT", "SWAPDB", "MOVE", "MOVE", "MOVE", "COPY", "COPY"]);
         let name = if name == "SWAPDB" && !self.is_alone { "MOVE" } else { name };
         let keys = self.touch(&self.tags[self.tag]);
@@ -60,12 +61,12 @@ impl Generator {
     }
 
     /// Returns one of a few databases, so that commands touch the same keys.
-    pub(crate) fn database(&mut self) -> u8 {
+    pub fn database(&mut self) -> u8 {
         if self.is_unsharded { UNSHARDED } else { self.one_of(&[0, 0, 1, 15]) }
     }
 
     /// Returns a database argument, which is occasionally invalid.
-    pub(crate) fn any_database(&mut self) -> Vec<u8> {
+    pub fn any_database(&mut self) -> Vec<u8> {
         let mut database = match self.random(16) {
             0 if !*IS_FIELDS_RUN => self.number(),
             1 => b"32".to_vec(),

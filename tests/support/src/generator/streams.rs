@@ -13,7 +13,7 @@ const FUTURE_MS: u64 = 9_000_000_000_000;
 const SLACK_MS: u64 = 600_000;
 
 /// Whether the `redis-server` in the path is older than 7.2.
-pub(crate) static IS_BEFORE_7_2: LazyLock<bool> = LazyLock::new(|| *VERSION < (7, 2));
+pub static IS_BEFORE_7_2: LazyLock<bool> = LazyLock::new(|| *VERSION < (7, 2));
 
 /// Command templates. [`Generator::stream_words`] fills in the lower-case words. The text from a `?` to the next `?` or
 /// `!` is optional.

@@ -1,28 +1,19 @@
 //! Generates random commands for a comparison with Redis, and defines how the replies may differ.
 //!
 //! The same generator tests the store alone and a whole cluster. Add each new command or option to
-//! [`Generator::command`].
+//! `Generator::command`.
 //!
 //! Two servers have different clocks, so no expiry is close to the present or to another expiry, and TTLs may differ
 //! slightly.
 
-#[path = "collections.rs"]
 mod collections;
-#[path = "comparison.rs"]
 mod comparison;
-#[path = "databases.rs"]
 mod databases;
-#[path = "fields.rs"]
-pub(crate) mod fields;
-#[path = "lists.rs"]
+pub mod fields;
 mod lists;
-#[path = "sort.rs"]
 mod sort;
-#[path = "sorted_sets.rs"]
 mod sorted_sets;
-#[path = "streams.rs"]
-pub(crate) mod streams;
-#[path = "values.rs"]
+pub mod streams;
 mod values;
 
 use std::{
@@ -31,15 +22,16 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
+use crate::Rng;
 use collections::COLLECTIONS_LEN;
-pub(crate) use comparison::Comparison;
-pub(crate) use databases::UNSHARDED;
+pub use comparison::Comparison;
+pub use databases::UNSHARDED;
 
 /// Number of keys per tag that mostly hold strings.
 const KEYS_LEN: u64 = 40;
 
 /// The major and minor version of the `redis-server` in the path, or 0.0 if there is none.
-pub(crate) static VERSION: LazyLock<(u32, u32)> = LazyLock::new(|| {
+pub static VERSION: LazyLock<(u32, u32)> = LazyLock::new(|| {
     let version = || {
         let text =
             String::from_utf8(Command::new("redis-server").arg("--version").output().ok()?.stdout).ok()?;
@@ -50,11 +42,11 @@ pub(crate) static VERSION: LazyLock<(u32, u32)> = LazyLock::new(|| {
 });
 
 /// A command with its arguments.
-pub(crate) type Words = Vec<Vec<u8>>;
+pub type Words = Vec<Vec<u8>>;
 
-/// A seeded generator of commands (SplitMix64).
-pub(crate) struct Generator {
-    state: u64,
+/// A seeded generator of commands.
+pub struct Generator {
+    rng: Rng,
     /// The approximate current time, in Unix seconds.
     base_s: u64,
     made: u64,
@@ -71,10 +63,10 @@ pub(crate) struct Generator {
 
 impl Generator {
     /// Creates a generator for the only client, with untagged keys.
-    pub(crate) fn alone(seed: u64) -> Self {
+    pub fn alone(seed: u64) -> Self {
         let base_s = wall_clock_ms() / 1000;
         Self {
-            state: seed,
+            rng: Rng::new(seed),
             base_s,
             made: 0,
             tags: vec![String::new()],
@@ -86,28 +78,27 @@ impl Generator {
     }
 
     /// Creates a generator for one connection among several. Each of its keys starts with one of `tags`.
-    pub(crate) fn among_others(seed: u64, tags: Vec<String>) -> Self {
+    pub fn among_others(seed: u64, tags: Vec<String>) -> Self {
         Self { tags, is_mixed: true, is_alone: false, ..Self::alone(seed) }
     }
 
     /// Returns the prefixes of this generator's keys.
-    pub(crate) fn tags(&self) -> &[String] {
+    pub fn tags(&self) -> &[String] {
         &self.tags
     }
 
-    pub(crate) fn random(&mut self, below: u64) -> u64 {
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.state;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % below
+    /// Returns a number in `0..below`.
+    pub fn random(&mut self, below: u64) -> u64 {
+        self.rng.below(below)
     }
 
-    pub(crate) fn one_of<T: Copy>(&mut self, of: &[T]) -> T {
+    /// Returns a random element.
+    pub fn one_of<T: Copy>(&mut self, of: &[T]) -> T {
         of[self.random(of.len() as u64) as usize]
     }
 
-    pub(crate) fn key(&mut self) -> Vec<u8> {
+    /// Returns a key with the current tag, which usually holds a string.
+    pub fn key(&mut self) -> Vec<u8> {
         let kind = match self.random(200) {
             0 => "hash-",
             1 => "set-",
@@ -120,7 +111,7 @@ impl Generator {
     }
 
     /// Returns a command or option name in random letter case.
-    pub(crate) fn cased(&mut self, name: &str) -> Vec<u8> {
+    pub fn cased(&mut self, name: &str) -> Vec<u8> {
         match self.random(3) {
             0 => name.to_ascii_lowercase().into_bytes(),
             1 => name.bytes().map(|b| if self.random(2) == 0 { b.to_ascii_lowercase() } else { b }).collect(),
@@ -128,7 +119,8 @@ impl Generator {
         }
     }
 
-    pub(crate) fn value(&mut self) -> Vec<u8> {
+    /// Returns a value for a string.
+    pub fn value(&mut self) -> Vec<u8> {
         match self.random(8) {
             0 => Vec::new(),
             1 | 2 => self.number(),
@@ -138,7 +130,7 @@ impl Generator {
     }
 
     /// Returns an ordinary number, an edge case, or a string that only looks like a number.
-    pub(crate) fn number(&mut self) -> Vec<u8> {
+    pub fn number(&mut self) -> Vec<u8> {
         const ODD: [&[u8]; 32] = [
             b"0",
             b"1",
@@ -295,7 +287,7 @@ impl Generator {
     }
 
     /// Returns a pattern for KEYS or SCAN that matches some keys.
-    pub(crate) fn pattern(&mut self) -> Vec<u8> {
+    pub fn pattern(&mut self) -> Vec<u8> {
         const PARTS: [&str; 24] = [
             "*", "*", "*", "?", "??", "key:", "key:", "{", "}", "1", "2", "[0-9]", "[^1]", "[5-2]", "[k]",
             "\\k", "\\", "[", "[^", "]", "[a-", "[\\]1]", "*1*2*", "k*y:",
@@ -323,7 +315,7 @@ impl Generator {
 
     /// Returns a decimal or hexadecimal number of any size, an edge case of the format, or a string that only looks
     /// like a number.
-    pub(crate) fn float(&mut self) -> Vec<u8> {
+    pub fn float(&mut self) -> Vec<u8> {
         const ODD: [&str; 40] = [
             "inf",
             "-inf",
@@ -420,7 +412,7 @@ impl Generator {
     }
 
     /// Returns the next command, with the commands that make its reply comparable.
-    pub(crate) fn step(&mut self) -> Vec<Words> {
+    pub fn step(&mut self) -> Vec<Words> {
         let mut all = self.step_of_any_type();
         all.iter_mut().for_each(|words| self.keep_within_border(words));
         // Redis counts and measures expired keys until it accesses them, so access all keys first.
@@ -469,7 +461,7 @@ impl Generator {
     }
 
     /// Returns a command that accesses every key of a tag, which removes the expired ones.
-    pub(crate) fn touch(&self, tag: &str) -> Words {
+    pub fn touch(&self, tag: &str) -> Words {
         let collections =
             ["hash-", "set-", "list-", "zset-", "lex-", "stream-"].map(|kind| (kind, COLLECTIONS_LEN));
         let kinds = [("", KEYS_LEN)].into_iter().chain(collections);
@@ -682,12 +674,14 @@ impl Generator {
     }
 }
 
-pub(crate) fn wall_clock_ms() -> u64 {
+/// Returns the current Unix time in milliseconds.
+pub fn wall_clock_ms() -> u64 {
     #[expect(clippy::disallowed_methods, reason = "the other side of the comparison reads the clock as well")]
     let now = SystemTime::now();
     now.duration_since(UNIX_EPOCH).expect("the clock is past 1970").as_millis() as u64
 }
 
-pub(crate) fn shown(words: &Words) -> String {
+/// Formats a command for a failure report.
+pub fn shown(words: &Words) -> String {
     words.iter().map(|word| format!("\"{}\" ", word.escape_ascii())).collect()
 }

@@ -8,7 +8,7 @@ use super::{VERSION, Words, fields::IS_FIELDS_RUN, streams};
 
 /// Compares the replies of one connection in order, because some are interpreted using the previous reply.
 #[derive(Debug, Default)]
-pub(crate) struct Comparison {
+pub struct Comparison {
     /// Redis's previous reply.
     before: Vec<u8>,
 }
@@ -16,7 +16,7 @@ pub(crate) struct Comparison {
 impl Comparison {
     /// Whether two replies are equivalent. TTLs may differ by `slack_s`, unordered replies in their order, and random
     /// replies in their choice of elements.
-    pub(crate) fn is_equal(&mut self, words: &Words, ours: &[u8], theirs: &[u8], slack_s: i64) -> bool {
+    pub fn is_equal(&mut self, words: &Words, ours: &[u8], theirs: &[u8], slack_s: i64) -> bool {
         let before = core::mem::replace(&mut self.before, theirs.to_vec());
         ours == theirs || is_explained(words, &before, ours, theirs, slack_s)
     }

@@ -1,30 +1,25 @@
 //! Mutates inputs at random, like a fuzzer without coverage feedback.
 
-/// A seeded mutator, based on SplitMix64.
-pub(crate) struct Change(u64);
+use crate::Rng;
+
+/// A seeded source of mutated inputs.
+pub struct Mutator(Rng);
 
 /// Maximum input length in bytes, which is libFuzzer's default.
 const BYTES_MAX: usize = 4096;
 
-impl Change {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+impl Mutator {
+    /// A mutator whose changes depend only on `seed`.
+    pub fn new(seed: u64) -> Self {
+        Self(Rng::new(seed))
     }
 
     fn below(&mut self, bound: usize) -> usize {
-        (self.next() % bound.max(1) as u64) as usize
+        self.0.index(bound.max(1))
     }
 
     /// Returns a mutated copy of one of `inputs`.
-    pub(crate) fn one(&mut self, inputs: &[Vec<u8>]) -> Vec<u8> {
+    pub fn one(&mut self, inputs: &[Vec<u8>]) -> Vec<u8> {
         let mut input = inputs[self.below(inputs.len())].clone();
         for _ in 0..1 + self.below(6) {
             self.step(&mut input, inputs);
@@ -44,7 +39,7 @@ impl Change {
             }
             2 | 3 => {
                 if let Some(byte) = input.get_mut(at) {
-                    *byte = self.next() as u8;
+                    *byte = self.0.next_u64() as u8;
                 }
             }
             4 => drop(input.drain(at..end)),
@@ -53,7 +48,7 @@ impl Change {
                 input.splice(at..at, piece);
             }
             6 => {
-                let random: Vec<u8> = (0..1 + self.below(8)).map(|_| self.next() as u8).collect();
+                let random: Vec<u8> = (0..1 + self.below(8)).map(|_| self.0.next_u64() as u8).collect();
                 input.splice(at..at, random);
             }
             7 => {
