@@ -1,6 +1,6 @@
 //! Finds nodes whose address in the cluster map is out of date.
 
-use crate::link::{self, Encryption, Link};
+use crate::link::{self, Link};
 use crate::peer::{self, invalid};
 use crate::{LOOKUP_WAIT_MAX, resolver};
 use core::pin::pin;
@@ -31,8 +31,6 @@ impl Directory {
     /// Like [`peer::connect`], but connects to a member at the directory's address or the map's, whichever answers
     /// first.
     ///
-    /// Since version 0.3.0, a node with a peer secret requires TLS: use [`Self::connect_within`].
-    ///
     /// # Errors
     /// The node answers at neither address, or refuses the link.
     pub async fn connect(
@@ -42,12 +40,11 @@ impl Directory {
         hello: &Hello,
         secret: Option<&PeerSecret>,
     ) -> io::Result<(TcpStream, HelloAck)> {
-        let (link, ack) =
-            self.connect_with(LOOKUP_WAIT_MAX, map, node, hello, secret, Encryption::Off).await?;
-        Ok((link.into_tcp(), ack))
+        let (link, ack) = self.connect_within(LOOKUP_WAIT_MAX, map, node, hello, secret).await?;
+        Ok((link.into_socket().await?, ack))
     }
 
-    /// Like [`Self::connect`], with the encryption and the timeouts of [`link::connect_within`].
+    /// Like [`Self::connect`], but returns the link itself, and has the timeouts of [`link::connect_within`].
     ///
     /// # Errors
     /// The node answers at neither address, or refuses the link.
@@ -59,18 +56,6 @@ impl Directory {
         hello: &Hello,
         secret: Option<&PeerSecret>,
     ) -> io::Result<(Link, HelloAck)> {
-        self.connect_with(time, map, node, hello, secret, Encryption::at(map.feature_level)).await
-    }
-
-    async fn connect_with(
-        &self,
-        time: Duration,
-        map: &ClusterMap,
-        node: &NodeId,
-        hello: &Hello,
-        secret: Option<&PeerSecret>,
-        encryption: Encryption,
-    ) -> io::Result<(Link, HelloAck)> {
         let check = |ack: &HelloAck| {
             peer::expect_node(ack, node)?;
             if ack.cluster_id != map.cluster_id {
@@ -79,7 +64,7 @@ impl Directory {
             Ok(())
         };
         let at = |address: String| async move {
-            link::connect_with(time, &address, hello, secret, encryption, check).await
+            link::connect_within(time, &address, hello, secret, map.feature_level, check).await
         };
         let mapped = map.node(node).ok_or_else(|| invalid("the node has left the cluster"))?.peer.clone();
         let recorded = self.0.lock().get(node).filter(|recorded| **recorded != mapped).cloned();

@@ -8,11 +8,11 @@
 //!
 //! `docs/internals/links.md` specifies the handshake, and says why it is safe.
 
+mod bridge;
 mod handshake;
 mod plain;
 mod tls;
 
-pub(crate) use handshake::{Encryption, connect_with};
 pub use handshake::{Incoming, accept, connect_within};
 pub use plain::PlainLimits;
 
@@ -68,12 +68,6 @@ impl Link {
         Ok(DetachedLink(ClientSocket { tcp: tcp.into_std()?, tls }))
     }
 
-    /// The socket of a link that was opened with [`Encryption::Off`].
-    pub(crate) fn into_tcp(self) -> TcpStream {
-        assert!(!self.is_tls(), "the socket of an encrypted link is of no use alone");
-        self.0.tcp
-    }
-
     /// Sends `bytes`, and waits until the socket has accepted them and everything before them.
     ///
     /// # Errors
@@ -82,12 +76,17 @@ impl Link {
         poll_fn(move |cx| {
             // Capture the exclusive reference, because a future with a shared one could not move to another thread.
             let link = &mut *self;
-            while !bytes.is_empty() {
-                bytes = &bytes[ready!(link.0.poll_write(cx, bytes))?..];
-            }
-            link.0.poll_flush(cx)
+            link.poll_write_all(cx, &mut bytes)
         })
         .await
+    }
+
+    /// Like [`Self::write_all`]. Leaves in `bytes` what is still to be sent.
+    fn poll_write_all(&self, cx: &mut Context<'_>, bytes: &mut &[u8]) -> Poll<io::Result<()>> {
+        while !bytes.is_empty() {
+            *bytes = &bytes[ready!(self.0.poll_write(cx, bytes))?..];
+        }
+        self.0.poll_flush(cx)
     }
 
     /// Reads one frame, replacing the contents of `body` with its body. Returns its kind.

@@ -2,7 +2,7 @@
 //! Also the handshake on a bare socket.
 
 use crate::LOOKUP_WAIT_MAX;
-use crate::link::{self, Encryption};
+use crate::link;
 use core::time::Duration;
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{HANDSHAKE_BYTES_MAX, Hello, HelloAck, Responder};
@@ -18,10 +18,11 @@ pub const LINK_KEEPALIVE: Duration = Duration::from_secs(15);
 const LINK_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const LINK_KEEPALIVE_RETRIES: u32 = 3;
 
-/// Connects to a node's peer address without TLS and does the handshake, proving the peer secret if there is one. It may
-/// wait for half a minute or more.
+/// Connects to a node's peer address and does the handshake, proving the peer secret if there is one. It may wait for
+/// half a minute or more.
 ///
-/// Since version 0.3.0, a node with a peer secret requires TLS: use [`link::connect_within`].
+/// If the link is encrypted, the socket leads over loopback to a thread of this process, which passes the bytes on. Its
+/// addresses and options are then not those of the link. [`link::connect_within`] needs no such thread.
 ///
 /// # Errors
 /// The node does not answer, or either side refuses the link. For a [refusal](is_refusal), the message says what to do.
@@ -30,9 +31,8 @@ pub async fn connect(
     hello: Hello,
     secret: Option<&PeerSecret>,
 ) -> io::Result<(TcpStream, HelloAck)> {
-    let (link, ack) =
-        link::connect_with(LOOKUP_WAIT_MAX, address, &hello, secret, Encryption::Off, |_| Ok(())).await?;
-    Ok((link.into_tcp(), ack))
+    let (link, ack) = link::connect_within(LOOKUP_WAIT_MAX, address, &hello, secret, 0, |_| Ok(())).await?;
+    Ok((link.into_socket().await?, ack))
 }
 
 /// Checks that the other end of a link supports the cluster's feature level.
@@ -78,7 +78,7 @@ pub fn is_refusal(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::PermissionDenied
 }
 
-/// The node's side of [`connect`]. Returns the peer's hello once it is authenticated. The caller then checks it, and
+/// The node's side of a link without TLS. Returns the peer's hello once it is authenticated. The caller then checks it, and
 /// accepts or refuses the link. [`link::accept`] also knows TLS.
 ///
 /// # Errors

@@ -25,19 +25,19 @@ const NO_TLS: &str =
 const DOWNGRADED: &str = "the link is not encrypted, although both sides can encrypt: if this repeats, something \
                           between the two machines blocks TLS";
 
-/// Whether the side that connects uses TLS, if it has a peer secret.
+/// Whether the side that connects uses TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Encryption {
+pub(super) enum Encryption {
     Required,
     /// TLS comes first, but the node may be too old for it.
     Preferred,
-    /// For the functions of version 0.2.0 that return a bare socket.
+    /// There is no peer secret.
     Off,
 }
 
 impl Encryption {
     /// What a cluster at this feature level needs.
-    pub(crate) fn at(level: u16) -> Self {
+    fn at(level: u16) -> Self {
         if level >= TLS_LEVEL { Self::Required } else { Self::Preferred }
     }
 }
@@ -62,7 +62,7 @@ pub async fn connect_within(
     connect_with(time, address, hello, secret, Encryption::at(level), check).await
 }
 
-pub(crate) async fn connect_with(
+pub(super) async fn connect_with(
     time: Duration,
     address: &str,
     hello: &Hello,

@@ -5,9 +5,10 @@ use crate::support::client::{Client, encode, proxy_hello};
 use crate::support::cluster::{START, free_ports};
 use crate::support::wait::eventually;
 use parking_lot::Mutex;
+use ringfort_net::directory::Directory;
 use ringfort_net::peer;
-use ringfort_wire::hello::{Channel, Hello};
-use ringfort_wire::{FEATURE_LEVEL, PeerSecret, level};
+use ringfort_wire::hello::{Channel, Hello, Initiator};
+use ringfort_wire::{ClusterMap, FEATURE_LEVEL, Kind, PeerSecret, frame, level};
 use std::fs;
 use std::io;
 use std::net::SocketAddr;
@@ -163,6 +164,12 @@ fn a_relay_between_the_nodes_sees_no_data_and_what_it_changes_ends_the_link() {
     processes.push(named.start("n3"));
     wait_for_key(2);
 
+    let secret = PeerSecret::new(&fs::read(folder.join("secret")).expect("the secret")).expect("long enough");
+    let (runtime, address) = (ringfort_net::system::runtime().expect("a runtime"), cluster.addresses[0].peer);
+    eventually("maps over bare sockets", START, || {
+        runtime.block_on(use_bare_sockets(address, &secret)).map_err(|error| error.to_string())
+    });
+
     {
         let all = all.lock();
         let streams = || all.iter().flat_map(|seen| &seen.bytes).filter(|bytes| !bytes.is_empty());
@@ -193,16 +200,47 @@ fn a_relay_between_the_nodes_sees_no_data_and_what_it_changes_ends_the_link() {
     // A node that restarts alone refuses plain links from its first moment, even with the right secret.
     processes.clear();
     let _n1 = named.start("n1");
-    let secret = PeerSecret::new(&fs::read(folder.join("secret")).expect("the secret")).expect("long enough");
-    let (runtime, address) = (ringfort_net::system::runtime().expect("a runtime"), cluster.addresses[0].peer);
     for (feature_level, why) in
         [(level::SCRIPTS, "install the version of Ringfort"), (FEATURE_LEVEL, "both sides can encrypt")]
     {
         eventually(why, START, || {
             let hello = Hello { feature_level, ..proxy_hello(Channel::Control) };
-            let opened = runtime.block_on(peer::connect(&address.to_string(), hello, Some(&secret)));
+            let opened = runtime.block_on(open_plain_link(address, hello, &secret));
             let said = opened.expect_err("a plain link was accepted").to_string();
             if said.contains(why) { Ok(()) } else { Err(said) }
         });
     }
+}
+
+/// Does the handshake without TLS, as version 0.2.0 does.
+async fn open_plain_link(address: SocketAddr, hello: Hello, secret: &PeerSecret) -> io::Result<()> {
+    let mut socket = TcpStream::connect(address).await?;
+    let (mut body, mut out) = (Vec::new(), Vec::new());
+    let mut initiator = Initiator::new(hello, Some(secret), peer::nonce()?, &mut out);
+    loop {
+        socket.write_all(&std::mem::take(&mut out)).await?;
+        let kind = peer::read_frame(&mut socket, &mut body).await?;
+        if initiator.take(kind, &body, &mut out).map_err(peer::invalid)?.is_some() {
+            return Ok(());
+        }
+    }
+}
+
+/// Reads the map from the first node, at `address`, with both functions that return a bare socket.
+async fn use_bare_sockets(address: SocketAddr, secret: &PeerSecret) -> io::Result<()> {
+    let read_map = async |mut socket: TcpStream| {
+        let mut bytes = Vec::new();
+        frame::put_map_get(&mut bytes, 0, 0);
+        socket.write_all(&bytes).await?;
+        assert_eq!(peer::read_frame(&mut socket, &mut bytes).await?, Kind::Map);
+        ClusterMap::from_json(&bytes).map_err(peer::invalid)
+    };
+    let hello = proxy_hello(Channel::Control);
+    let (socket, _) = peer::connect(&address.to_string(), hello.clone(), Some(secret)).await?;
+    let mut map = read_map(socket).await?;
+    // Only the processes of the cluster can resolve the names in its map.
+    map.nodes[0].peer = address.to_string();
+    let (socket, _) = Directory::default().connect(&map, &map.nodes[0].id, &hello, Some(secret)).await?;
+    assert_eq!(read_map(socket).await?.cluster_id, map.cluster_id);
+    Ok(())
 }
