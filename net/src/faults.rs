@@ -15,6 +15,7 @@ use core::net::SocketAddr;
 use core::sync::atomic::{AtomicBool, Ordering};
 use core::time::Duration;
 use parking_lot::{Condvar, Mutex};
+use ringfort_session::internal::FAULTS_NOT_ENABLED;
 use rustix::process::{PidfdFlags, PidfdGetfdFlags, getpid, pidfd_getfd, pidfd_open};
 use socket2::{SockFilter, SockRef};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,8 +32,6 @@ pub const FAULT_MAX: Duration = Duration::from_secs(600);
 pub const PROXY: &str = "proxy";
 /// Number of remembered remote addresses of accepted links at which the closed ones are forgotten.
 const GREETED_MAX: usize = 4096;
-
-const NOT_ENABLED: &str = "ERR faults are for tests and not enabled in this process: start it with --faults";
 
 static FAULTS: OnceLock<Faults> = OnceLock::new();
 
@@ -100,6 +99,7 @@ pub fn enable(nodes: impl IntoIterator<Item = (String, SocketAddr)>) -> io::Resu
         is_disk_slow: AtomicBool::new(false),
         quick: Condvar::new(),
     };
+    crate::compat::register_process_commands();
     if FAULTS.set(faults).is_ok() {
         tracing::warn!("faults are enabled: anyone who reaches a client port can cut links of this process");
         std::thread::Builder::new().name("faults".to_owned()).spawn(keep_time)?;
@@ -186,7 +186,7 @@ pub async fn greeted(stream: &TcpStream, name: &str) {
 /// # Errors
 /// The text of the error reply: faults are not enabled, or the arguments are invalid.
 pub fn command(args: &[&[u8]]) -> Result<String, String> {
-    let faults = FAULTS.get().ok_or(NOT_ENABLED)?;
+    let faults = FAULTS.get().ok_or(FAULTS_NOT_ENABLED)?;
     let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
     let time = |millis: &[u8]| {
         let millis = core::str::from_utf8(millis).ok().and_then(|text| text.parse().ok());

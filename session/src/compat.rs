@@ -2,6 +2,8 @@
 //!
 //! That version had these types in `ringfort_proxy`, so their former names are in that crate's `compat.rs`.
 
+pub(crate) mod process_commands;
+
 use crate::clients::WorkerClients;
 use crate::hub::{Hub, HubClients, InternalCommand};
 use crate::link::LinkId;

@@ -1,6 +1,7 @@
 //! What a session asks of the proxy or node that holds it.
 
 use crate::ProcessInfo;
+use crate::compat::process_commands::ProcessCommands;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::{ClusterMap, settings};
 
@@ -16,6 +17,8 @@ pub enum RingfortQuery {
 }
 
 /// What a session must know of the process that holds it.
+///
+/// By default, RINGFORT LOG and RINGFORT FAULT act on the log and the faults of `ringfort-net`.
 pub trait Host {
     /// The cluster map; `None` until one is known (then commands with keys answer LOADING).
     fn map(&self) -> Option<&ClusterMap>;
@@ -56,20 +59,20 @@ pub trait Host {
     }
     /// The levels that the process logs, for RINGFORT LOG. `None` if logging has not been started.
     fn log_levels(&self) -> Option<String> {
-        None
+        (ProcessCommands::get().log_levels)()
     }
     /// Changes the levels that the process logs.
     ///
     /// # Errors
     /// The text of the error reply after `ERR `.
-    fn set_log_levels(&self, _levels: &str) -> Result<(), String> {
-        Err("this process has no log".to_owned())
+    fn set_log_levels(&self, levels: &str) -> Result<(), String> {
+        (ProcessCommands::get().set_log_levels)(levels)
     }
     /// Executes RINGFORT FAULT with the arguments after its name, and returns the active faults as JSON.
     ///
     /// # Errors
     /// The whole text of the error reply.
-    fn fault(&self, _args: &[&[u8]]) -> Result<String, String> {
-        Err("ERR this process cannot inject faults".to_owned())
+    fn fault(&self, args: &[&[u8]]) -> Result<String, String> {
+        (ProcessCommands::get().fault)(args)
     }
 }
