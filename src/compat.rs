@@ -1,4 +1,4 @@
-//! Names that version 0.2.0 exported and that have since been renamed.
+//! Names that version 0.2.0 exported and that have since been renamed or extended.
 //!
 //! They keep code that was written against that version compiling. Each submodule holds the aliases of one public module, which
 //! re-exports them in its last line. Methods cannot be aliased, so they forward to their new names.
@@ -13,6 +13,7 @@ use crate::shard::reads::ExecutedReads;
 use crate::shard::{Group, Ports};
 use crate::worker::WorkerCore;
 use ringfort_resp::ReplyWriter;
+use ringfort_ring::NodeId;
 use ringfort_store::{KeyLocation, Store, Task};
 use ringfort_wire::hello::Channel;
 use ringfort_wire::internal::FrameKind;
@@ -200,6 +201,16 @@ impl ExecutedReads {
 }
 
 impl<D: Disk> WorkerCore<D> {
+    /// Records that a node of this version is reachable and has `workers` workers.
+    pub fn peer_up(&mut self, node: NodeId, workers: u16) {
+        self.peer_up_at(node, workers, ringfort_wire::FEATURE_LEVEL);
+    }
+
+    /// Registers the link of a proxy of this version, and returns its id.
+    pub fn link_open(&mut self) -> u64 {
+        self.link_open_at(ringfort_wire::FEATURE_LEVEL)
+    }
+
     /// The former name of [`Self::has_quarantined_replicas`].
     #[deprecated(since = "0.3.0", note = "renamed to `has_quarantined_replicas`")]
     pub fn has_asides(&self) -> bool {

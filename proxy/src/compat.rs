@@ -1,4 +1,4 @@
-//! The paths and names of version 0.2.0 for items that have since been moved or renamed. New code does not use them.
+//! Released paths, names and forms of items that have since been moved, renamed or extended. New code does not use them.
 
 use crate::forwarder::Forwarder;
 use crate::{LinkId, Proxy};
@@ -91,9 +91,53 @@ pub(crate) mod server {
     };
     #[doc(no_inline)]
     pub use ringfort_session::open_files;
+
+    use crate::server::internal::ProxyBuilder;
+    use crate::server::{Front, NewWorker, ProxyOptions, Running, ServerError};
+    use ringfort_net::page::Page;
+
+    /// Like [`run`](crate::run), with the extra addresses and the advertised address in `front`.
+    ///
+    /// # Errors
+    /// The proxy cannot start; see [`ServerError`].
+    pub fn run_with(options: ProxyOptions, front: Front) -> Result<(), ServerError> {
+        ProxyBuilder::new(options).front(front).run()
+    }
+
+    /// Like [`run_with`], and serves `page` on the metrics port.
+    ///
+    /// # Errors
+    /// The proxy cannot start; see [`ServerError`].
+    pub fn run_with_page(options: ProxyOptions, front: Front, page: Option<Page>) -> Result<(), ServerError> {
+        ProxyBuilder::new(options).front(front).page(page).run()
+    }
+
+    /// Like [`start`](crate::start), with the extra addresses and the advertised address in `front`.
+    ///
+    /// # Errors
+    /// The proxy cannot start; see [`ServerError`].
+    pub fn start_with(options: ProxyOptions, front: Front) -> Result<Running, ServerError> {
+        ProxyBuilder::new(options).front(front).start()
+    }
+
+    /// Like [`start_with`], but leaves it to the caller to run each worker, as a [`ProxyWorker`](crate::server::ProxyWorker).
+    ///
+    /// # Errors
+    /// The proxy cannot start; see [`ServerError`].
+    pub fn start_hosted(
+        options: ProxyOptions,
+        front: Front,
+    ) -> Result<(Running, Vec<NewWorker>), ServerError> {
+        ProxyBuilder::new(options).front(front).start_hosted()
+    }
 }
 
 impl Proxy {
+    /// Like [`Self::link_up_at`], for a node that supports only the first feature level.
+    pub fn link_up(&mut self, link: LinkId, workers: u16, now_us: u64) -> bool {
+        self.link_up_at(link, workers, ringfort_wire::level::FIRST, now_us)
+    }
+
     /// The former name of [`Self::set_process_info`].
     #[deprecated(since = "0.3.0", note = "renamed to `set_process_info`")]
     #[inline]

@@ -358,13 +358,8 @@ impl Proxy {
         self.upstream.take_links_changed()
     }
 
-    /// Marks a link as up after its handshake; `workers` is the node's number of workers. Returns `false` if the link
-    /// is unusable and should be closed.
-    pub fn link_up(&mut self, link: LinkId, workers: u16, now_us: u64) -> bool {
-        self.link_up_at(link, workers, ringfort_wire::level::FIRST, now_us)
-    }
-
-    /// Like [`Proxy::link_up`], for a node that supports the feature levels up to `level` and their frames.
+    /// Marks a link as up after its handshake. The node has `workers` workers, and supports the feature levels up to
+    /// `level`. Returns `false` if the link is unusable and should be closed.
     pub fn link_up_at(&mut self, link: LinkId, workers: u16, level: u16, now_us: u64) -> bool {
         self.set_now(now_us);
         let is_used = self.upstream.link_up(link, workers, level);

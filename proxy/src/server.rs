@@ -7,8 +7,9 @@
 //!
 //! A worker is one thread with its own runtime, so its core needs no lock. A link's task feeds frames to the core and
 //! requests a turn. The turn reads from the clients that are ready, runs the core, and writes one buffer to each link
-//! and client. Inside a node, the node's workers run those of the proxy on their own threads ([`start_hosted`]).
+//! and client. Inside a node, the node's workers run those of the proxy on their own threads.
 
+mod builder;
 mod client;
 mod control;
 mod link;
@@ -18,14 +19,21 @@ mod worker;
 pub use listen::listen_among;
 pub use worker::{NewWorker, ProxyWorker};
 
+/// Items for the other crates of Ringfort. They are not offered to other programs.
+#[doc(hidden)]
+pub mod internal {
+    pub use super::builder::ProxyBuilder;
+}
+
+use builder::ProxyBuilder;
 use core::net::SocketAddr;
 use core::time::Duration;
-use listen::{listen, serve_each};
+use listen::serve_each;
 use ringfort_net::directory::Directory;
 use ringfort_net::http::{self, Request, Response};
 use ringfort_net::page::{self, Page};
 use ringfort_net::stream::ClientSocket;
-use ringfort_net::system::{now, random, runtime, wall_us};
+use ringfort_net::system::{now, random, wall_us};
 use ringfort_net::tls::{self, Tls};
 use ringfort_session::advertised::Advertised;
 use ringfort_session::clients::{Clients, ConnectionPermit};
@@ -38,8 +46,6 @@ use std::time::Instant;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, mpsc, watch};
 
-/// Maximum number of accepted sockets queued for one worker. Further connections are closed.
-const HANDOVER_MAX: usize = 1024;
 /// How long the acceptor pauses after an error, such as running out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long a stopping proxy waits for its clients: the deadline of the last command, plus time to send its reply.
@@ -222,50 +228,7 @@ impl Running {
 /// # Errors
 /// The proxy cannot start; see [`ServerError`].
 pub fn run(options: ProxyOptions) -> Result<(), ServerError> {
-    run_with(options, Front::default())
-}
-
-/// Like [`run`], with the extra addresses and the advertised address in `front`.
-///
-/// # Errors
-/// The proxy cannot start; see [`ServerError`].
-pub fn run_with(options: ProxyOptions, front: Front) -> Result<(), ServerError> {
-    run_with_page(options, front, None)
-}
-
-/// Like [`run_with`], and serves `page` on the metrics port.
-///
-/// # Errors
-/// The proxy cannot start; see [`ServerError`].
-pub fn run_with_page(options: ProxyOptions, front: Front, page: Option<Page>) -> Result<(), ServerError> {
-    let runtime = runtime().map_err(ServerError::Start)?;
-    runtime.block_on(async {
-        use tokio::signal::unix::{SignalKind, signal};
-        let mut terminate = signal(SignalKind::terminate()).map_err(ServerError::Start)?;
-        let mut interrupt = signal(SignalKind::interrupt()).map_err(ServerError::Start)?;
-        // Tokio keeps the handler installed after the drop, so SIGHUP does not end the process.
-        drop(signal(SignalKind::hangup()).map_err(ServerError::Start)?);
-        let tls = options.tls.as_ref().map(|options| Arc::clone(&options.tls));
-        let running = start_workers(start_ports(options, front, page, Clients::new)?)?;
-        let watch_files = async {
-            match tls {
-                Some(tls) => tls.reload_on_change().await,
-                None => core::future::pending().await,
-            }
-        };
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-            never = watch_files => match never {},
-        }
-        tracing::info!("stopping: answering the commands that were already read");
-        tokio::select! {
-            () = running.finish() => tracing::info!("stopped"),
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-        Ok(())
-    })
+    ProxyBuilder::new(options).run()
 }
 
 /// Starts a proxy on threads of its own.
@@ -273,114 +236,7 @@ pub fn run_with_page(options: ProxyOptions, front: Front, page: Option<Page>) ->
 /// # Errors
 /// The proxy cannot start; see [`ServerError`].
 pub fn start(options: ProxyOptions) -> Result<Running, ServerError> {
-    start_with(options, Front::default())
-}
-
-/// Like [`start`], with the extra addresses and the advertised address in `front`.
-///
-/// # Errors
-/// The proxy cannot start; see [`ServerError`].
-pub fn start_with(options: ProxyOptions, front: Front) -> Result<Running, ServerError> {
-    start_workers(start_hosted(options, front)?)
-}
-
-/// Starts a thread for each worker.
-fn start_workers((mut running, workers): (Running, Vec<NewWorker>)) -> Result<Running, ServerError> {
-    for worker in workers {
-        let runtime = runtime().map_err(ServerError::Start)?;
-        running.threads.push(thread(format!("proxy-{}", worker.number), move || worker.run(&runtime))?);
-    }
-    Ok(running)
-}
-
-/// Like [`start_with`], but leaves it to the caller to run each worker, as a [`ProxyWorker`].
-///
-/// # Errors
-/// The proxy cannot start; see [`ServerError`].
-pub fn start_hosted(options: ProxyOptions, front: Front) -> Result<(Running, Vec<NewWorker>), ServerError> {
-    start_ports(options, front, None, Clients::new)
-}
-
-/// What a node needs of its proxy. It is not offered to other programs.
-#[doc(hidden)]
-pub mod internal {
-    use super::{Clients, Front, NewWorker, ProxyOptions, Running, ServerError, start_ports};
-
-    /// Like [`start_hosted`](super::start_hosted), with one limit for the memory of the proxy's and the `node`'s clients.
-    ///
-    /// # Errors
-    /// A port cannot be bound, or a thread cannot be started.
-    pub fn start_in_node(
-        options: ProxyOptions,
-        front: Front,
-        node: &Clients,
-    ) -> Result<(Running, Vec<NewWorker>), ServerError> {
-        start_ports(options, front, None, |workers| node.of_other_port(workers))
-    }
-}
-
-/// Binds the ports, and starts all threads but the workers'.
-fn start_ports(
-    options: ProxyOptions,
-    front: Front,
-    page: Option<Page>,
-    new_clients: impl FnOnce(usize) -> Arc<Clients>,
-) -> Result<(Running, Vec<NewWorker>), ServerError> {
-    if options.seeds.is_empty() {
-        return Err(ServerError::NoSeeds);
-    }
-    // Bind every port before starting a thread, so that a failure leaves nothing running.
-    let (listeners, addr) = listen(options.listen, &front.more_listen)?;
-    let tls = options
-        .tls
-        .clone()
-        .map(|tls| Ok((tls.tls, listen(tls.listen, &front.more_tls_listen)?)))
-        .transpose()?;
-    let metrics = options.metrics.map(|addr| listen(addr, &[])).transpose()?;
-    let shared = Arc::new(Shared {
-        addr,
-        tls_addr: tls.as_ref().map(|(_, (_, addr))| *addr),
-        started: now(),
-        run_id: format!("{:016x}{:016x}{:08x}", random(), random(), random() >> 32),
-        clients: new_clients(options.workers.max(1)),
-        maps: watch::Sender::new(None),
-        map_wanted: Notify::new(),
-        directory: Directory::default(),
-        options,
-    });
-    shared.clients.set_advertised(front.face);
-    let (stop, stopped) = watch::channel(false);
-    let mut running = Running { shared: Arc::clone(&shared), stop, threads: Vec::new() };
-    let (mut workers, mut new_workers) = (Vec::new(), Vec::new());
-    for number in 0..shared.options.workers.max(1) as u16 {
-        let (sender, sockets) = mpsc::channel(HANDOVER_MAX);
-        workers.push(sender);
-        new_workers.push(NewWorker {
-            number,
-            shared: Arc::clone(&shared),
-            sockets,
-            stopped: stopped.clone(),
-        });
-    }
-    if let Some((tls, (listeners, _))) = tls {
-        let (shared, workers, stopped) = (Arc::clone(&shared), workers.clone(), stopped.clone());
-        let runtime = runtime().map_err(ServerError::Start)?;
-        running.threads.push(thread("proxy-tls".to_owned(), move || {
-            runtime.block_on(accept_tls(&shared, listeners, &tls, &workers, stopped));
-        })?);
-    }
-    if let Some((listeners, _)) = metrics {
-        let (shared, stopped) = (Arc::clone(&shared), stopped.clone());
-        let runtime = runtime().map_err(ServerError::Start)?;
-        running.threads.push(thread("proxy-metrics".to_owned(), move || {
-            runtime.block_on(serve_metrics(shared, listeners, page, stopped));
-        })?);
-    }
-    let runtime = runtime().map_err(ServerError::Start)?;
-    running.threads.push(thread("proxy-accept".to_owned(), move || {
-        runtime.block_on(accept_and_fetch(&shared, listeners, &workers, stopped));
-    })?);
-    Ok((running, new_workers))
+    ProxyBuilder::new(options).start()
 }
 
 /// The body of the metrics thread. Runs until the proxy stops.
@@ -423,10 +279,6 @@ fn answer_http(shared: &Shared, path: &str) -> Option<Response> {
         "/health/live" => Some(http::health(if epoch == 0 { "loading" } else { "up" }, None)),
         _ => None,
     }
-}
-
-fn thread(name: String, run: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, ServerError> {
-    std::thread::Builder::new().name(name).spawn(run).map_err(ServerError::Start)
 }
 
 /// The body of the acceptor thread. Accepts clients until the proxy stops, and fetches maps until all workers have

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
-use ringfort_proxy::server::{ProxyOptions, TlsOptions, run_with_page};
+use ringfort_proxy::server::internal::ProxyBuilder;
+use ringfort_proxy::server::{ProxyOptions, TlsOptions};
 
 use crate::config::Config;
 
@@ -74,6 +75,9 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let deadline_ms = crate::failpoint::limit("request_deadline_ms", options.deadline.as_millis() as u64);
     let options = ProxyOptions { deadline: Duration::from_millis(deadline_ms), ..options };
     let page = page::new(&config, &args.config, None, args.parent_pipe);
-    run_with_page(options, proxy.named_front(), Some(page))
+    ProxyBuilder::new(options)
+        .front(proxy.named_front())
+        .page(Some(page))
+        .run()
         .with_context(|| format!("the proxy of {}", args.config.display()))
 }

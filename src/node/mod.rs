@@ -34,7 +34,7 @@ use metrics::Metrics;
 use ringfort_net::http;
 use ringfort_net::page::{self, Page};
 use ringfort_net::tls::Tls;
-use ringfort_proxy::server::internal::start_in_node;
+use ringfort_proxy::server::internal::ProxyBuilder;
 use ringfort_proxy::server::{ProxyOptions, TlsOptions};
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
@@ -237,7 +237,10 @@ async fn run_node(options: NodeOptions, page: Option<Page>) -> anyhow::Result<()
             secret: control.secret.clone(),
             ..ProxyOptions::new(listen, seeds)
         };
-        let (proxy, workers) = start_in_node(options, control.config.front_within(&node), &shared.clients)
+        let (proxy, workers) = ProxyBuilder::new(options)
+            .front(control.config.front_within(&node))
+            .share_memory_limit(&shared.clients)
+            .start_hosted()
             .context("the node's own proxy")?;
         inboxes.iter().zip(workers).for_each(|(inbox, worker)| inbox.start_proxy(worker));
         anyhow::Ok(proxy)

@@ -294,11 +294,6 @@ impl<D: Disk> WorkerCore<D> {
         self.ports.peer_workers(node).max(1)
     }
 
-    /// Records that a node of this version is reachable and has `workers` workers.
-    pub fn peer_up(&mut self, node: NodeId, workers: u16) {
-        self.peer_up_at(node, workers, ringfort_wire::FEATURE_LEVEL);
-    }
-
     /// Records that a node is reachable, has `workers` workers, and knows feature levels up to `level`.
     pub fn peer_up_at(&mut self, node: NodeId, workers: u16, level: u16) {
         self.mark_active();

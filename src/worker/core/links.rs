@@ -30,11 +30,6 @@ pub(super) const LEVEL_TOO_LOW: &[u8] =
     b"-ERR this command is not supported by the feature level of the cluster\r\n";
 
 impl<D: Disk> WorkerCore<D> {
-    /// Registers the link of a proxy of this version, and returns its id.
-    pub fn link_open(&mut self) -> u64 {
-        self.link_open_at(ringfort_wire::FEATURE_LEVEL)
-    }
-
     /// Registers the link of a proxy that knows feature levels up to `level`, and returns its id.
     pub fn link_open_at(&mut self, level: u16) -> u64 {
         let link = self.ports.links.insert(Link { level, ..Link::default() });

@@ -133,7 +133,10 @@ impl Shell {
                 proxy.worker = Some(ProxyWorker::start(new, turns, pace, Some(self.node.clone())));
             }
             ProxyInput::Requests(from, bytes) => {
-                let link = *proxy.served.entry(from).or_insert_with(|| self.core.borrow_mut().link_open());
+                let link = *proxy
+                    .served
+                    .entry(from)
+                    .or_insert_with(|| self.core.borrow_mut().link_open_at(FEATURE_LEVEL));
                 let taken = self.core.borrow_mut().link_data(link, &bytes, self.clock.now());
                 if let Err(error) = taken {
                     tracing::error!(%error, "the link of the node's own proxy is dropped");

@@ -1,0 +1,163 @@
+//! Starts a proxy: binds its ports, and spawns its threads.
+
+use super::listen::listen;
+use super::{
+    Front, NewWorker, ProxyOptions, Running, ServerError, Shared, accept_and_fetch, accept_tls, serve_metrics,
+};
+use ringfort_net::directory::Directory;
+use ringfort_net::page::Page;
+use ringfort_net::system::{now, random, runtime};
+use ringfort_session::clients::Clients;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use tokio::sync::{Notify, mpsc, watch};
+
+/// Maximum number of accepted sockets queued for one worker. Further connections are closed.
+const HANDOVER_MAX: usize = 1024;
+
+/// All that a proxy is started with. A new option belongs here, because [`ProxyOptions`] cannot gain a field.
+#[must_use]
+pub struct ProxyBuilder {
+    options: ProxyOptions,
+    front: Front,
+    page: Option<Page>,
+    /// The registry of clients; `None` for one that shares nothing with another port.
+    clients: Option<Arc<Clients>>,
+}
+
+impl ProxyBuilder {
+    /// Describes a proxy that has only these options.
+    pub fn new(options: ProxyOptions) -> Self {
+        Self { options, front: Front::default(), page: None, clients: None }
+    }
+
+    /// Sets the further addresses and the advertised address.
+    pub fn front(self, front: Front) -> Self {
+        Self { front, ..self }
+    }
+
+    /// Sets the page that the metrics port serves.
+    pub fn page(self, page: Option<Page>) -> Self {
+        Self { page, ..self }
+    }
+
+    /// Puts the proxy's clients and those of a `node` under one limit for their memory.
+    pub fn share_memory_limit(self, node: &Clients) -> Self {
+        Self { clients: Some(node.of_other_port(self.options.workers.max(1))), ..self }
+    }
+
+    /// Starts the proxy, and blocks until a signal has stopped it, as [`run`](super::run) describes.
+    ///
+    /// # Errors
+    /// The proxy cannot start; see [`ServerError`].
+    pub fn run(self) -> Result<(), ServerError> {
+        let runtime = runtime().map_err(ServerError::Start)?;
+        runtime.block_on(async {
+            use tokio::signal::unix::{SignalKind, signal};
+            let mut terminate = signal(SignalKind::terminate()).map_err(ServerError::Start)?;
+            let mut interrupt = signal(SignalKind::interrupt()).map_err(ServerError::Start)?;
+            // Tokio keeps the handler installed after the drop, so SIGHUP does not end the process.
+            drop(signal(SignalKind::hangup()).map_err(ServerError::Start)?);
+            let tls = self.options.tls.as_ref().map(|options| Arc::clone(&options.tls));
+            let running = self.start()?;
+            let watch_files = async {
+                match tls {
+                    Some(tls) => tls.reload_on_change().await,
+                    None => core::future::pending().await,
+                }
+            };
+            tokio::select! {
+                _ = terminate.recv() => {}
+                _ = interrupt.recv() => {}
+                never = watch_files => match never {},
+            }
+            tracing::info!("stopping: answering the commands that were already read");
+            tokio::select! {
+                () = running.finish() => tracing::info!("stopped"),
+                _ = terminate.recv() => {}
+                _ = interrupt.recv() => {}
+            }
+            Ok(())
+        })
+    }
+
+    /// Starts the proxy, with a thread for each worker.
+    ///
+    /// # Errors
+    /// The proxy cannot start; see [`ServerError`].
+    pub fn start(self) -> Result<Running, ServerError> {
+        let (mut running, workers) = self.start_hosted()?;
+        for worker in workers {
+            let runtime = runtime().map_err(ServerError::Start)?;
+            running.threads.push(thread(format!("proxy-{}", worker.number), move || worker.run(&runtime))?);
+        }
+        Ok(running)
+    }
+
+    /// Starts the proxy, but leaves it to the caller to run each worker, as a [`ProxyWorker`](super::ProxyWorker).
+    ///
+    /// # Errors
+    /// The proxy cannot start; see [`ServerError`].
+    pub fn start_hosted(self) -> Result<(Running, Vec<NewWorker>), ServerError> {
+        let Self { options, front, page, clients } = self;
+        if options.seeds.is_empty() {
+            return Err(ServerError::NoSeeds);
+        }
+        // Bind every port before starting a thread, so that a failure leaves nothing running.
+        let (listeners, addr) = listen(options.listen, &front.more_listen)?;
+        let tls = options
+            .tls
+            .clone()
+            .map(|tls| Ok((tls.tls, listen(tls.listen, &front.more_tls_listen)?)))
+            .transpose()?;
+        let metrics = options.metrics.map(|addr| listen(addr, &[])).transpose()?;
+        let shared = Arc::new(Shared {
+            addr,
+            tls_addr: tls.as_ref().map(|(_, (_, addr))| *addr),
+            started: now(),
+            run_id: format!("{:016x}{:016x}{:08x}", random(), random(), random() >> 32),
+            clients: clients.unwrap_or_else(|| Clients::new(options.workers.max(1))),
+            maps: watch::Sender::new(None),
+            map_wanted: Notify::new(),
+            directory: Directory::default(),
+            options,
+        });
+        shared.clients.set_advertised(front.face);
+        let (stop, stopped) = watch::channel(false);
+        let mut running = Running { shared: Arc::clone(&shared), stop, threads: Vec::new() };
+        let (mut workers, mut new_workers) = (Vec::new(), Vec::new());
+        for number in 0..shared.options.workers.max(1) as u16 {
+            let (sender, sockets) = mpsc::channel(HANDOVER_MAX);
+            workers.push(sender);
+            new_workers.push(NewWorker {
+                number,
+                shared: Arc::clone(&shared),
+                sockets,
+                stopped: stopped.clone(),
+            });
+        }
+        if let Some((tls, (listeners, _))) = tls {
+            let (shared, workers, stopped) = (Arc::clone(&shared), workers.clone(), stopped.clone());
+            let runtime = runtime().map_err(ServerError::Start)?;
+            running.threads.push(thread("proxy-tls".to_owned(), move || {
+                runtime.block_on(accept_tls(&shared, listeners, &tls, &workers, stopped));
+            })?);
+        }
+        if let Some((listeners, _)) = metrics {
+            let (shared, stopped) = (Arc::clone(&shared), stopped.clone());
+            let runtime = runtime().map_err(ServerError::Start)?;
+            running.threads.push(thread("proxy-metrics".to_owned(), move || {
+                runtime.block_on(serve_metrics(shared, listeners, page, stopped));
+            })?);
+        }
+        let runtime = runtime().map_err(ServerError::Start)?;
+        running.threads.push(thread("proxy-accept".to_owned(), move || {
+            runtime.block_on(accept_and_fetch(&shared, listeners, &workers, stopped));
+        })?);
+        Ok((running, new_workers))
+    }
+}
+
+fn thread(name: String, run: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, ServerError> {
+    std::thread::Builder::new().name(name).spawn(run).map_err(ServerError::Start)
+}
