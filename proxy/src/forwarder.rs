@@ -19,6 +19,7 @@ use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::working::Working;
 use ringfort_wire::{ClusterMap, Reply, Status, WireError, level};
+use std::collections::BTreeMap;
 
 /// How long a finisher's step is retried, in µs. Its finisher may have stopped leading, and sends it again otherwise.
 const STEP_DEADLINE_US: u64 = 10_000_000;
@@ -45,12 +46,36 @@ impl Forwarder {
         self.upstream.update_map(map.clone());
     }
 
+    /// Uses exactly the `open` links from now on: each is a node, one of its workers, and its number of workers. A link
+    /// to a node that no map has named yet is ignored, so call this after [`Self::follow_map`] too.
+    #[doc(hidden)]
+    pub fn set_links<'a>(&mut self, open: impl Iterator<Item = (&'a NodeId, u16, u16)>) {
+        let open: BTreeMap<_, _> = open
+            .filter_map(|(node, worker, workers)| Some((self.upstream.link_to(node, worker)?, workers)))
+            .collect();
+        let known: BTreeMap<_, _> = self.upstream.links_up().collect();
+        for (link, workers) in &known {
+            if open.get(link) != Some(workers) {
+                self.upstream.link_down(*link);
+            }
+        }
+        for (link, workers) in open {
+            if known.get(&link) != Some(&workers) {
+                self.add_link(link, workers);
+            }
+        }
+    }
+
     /// Marks the link to `worker` of `node` as up. `workers` is that node's number of workers.
     pub fn link_up(&mut self, node: &NodeId, worker: u16, workers: u16) {
         if let Some(link) = self.upstream.link_to(node, worker) {
-            self.upstream.set_workers(link.node, workers);
-            self.upstream.link_up(link, workers, level::SCRIPTS);
+            self.add_link(link, workers);
         }
+    }
+
+    fn add_link(&mut self, link: LinkId, workers: u16) {
+        self.upstream.set_workers(link.node, workers);
+        self.upstream.link_up(link, workers, level::SCRIPTS);
     }
 
     /// Handles the loss of a link. Its unanswered commands are retried.

@@ -430,6 +430,14 @@ impl Upstream {
         self.link_mut(id).map(|link| &mut link.output)
     }
 
+    /// The links that are up, each with its node's number of workers.
+    pub(crate) fn links_up(&self) -> impl Iterator<Item = (LinkId, u16)> {
+        self.nodes.iter().enumerate().flat_map(|(node, n)| {
+            let up = n.links.iter().zip(0u16..).filter(|(link, _)| link.is_up);
+            up.map(move |(_, worker)| (LinkId { node, worker }, n.links.len() as u16))
+        })
+    }
+
     /// The links with frames to send.
     pub(crate) fn links_with_output(&self) -> impl Iterator<Item = LinkId> {
         self.nodes.iter().enumerate().flat_map(|(node, n)| {

@@ -67,10 +67,14 @@ impl LocalHub {
         self.hub.follow_map(map);
         let Some(forwarder) = &mut self.forwarder else { return };
         forwarder.follow_map(map);
-        // The forwarder ignores a link to a node that its map lacks, and such a link stays open until the node returns.
-        for (link, workers) in &self.up {
-            forwarder.link_up(&self.nodes[link.node], link.worker, *workers);
-        }
+        self.reconcile_forwarder();
+    }
+
+    /// Makes the forwarder use the links that are up. Must follow every change of these links or of its map.
+    fn reconcile_forwarder(&mut self) {
+        let Some(forwarder) = &mut self.forwarder else { return };
+        forwarder
+            .set_links(self.up.iter().map(|(link, workers)| (&self.nodes[link.node], link.worker, *workers)));
     }
 
     /// Takes the answers to the steps of finishers.
@@ -79,13 +83,11 @@ impl LocalHub {
     }
 
     pub(super) fn forwarder(&mut self, seed: u64, map: &ClusterMap) -> &mut Forwarder {
-        self.forwarder.get_or_insert_with(|| {
-            let mut forwarder = Forwarder::new(seed, map);
-            for (link, workers) in &self.up {
-                forwarder.link_up(&self.nodes[link.node], link.worker, *workers);
-            }
-            Box::new(forwarder)
-        })
+        if self.forwarder.is_none() {
+            self.forwarder = Some(Box::new(Forwarder::new(seed, map)));
+            self.reconcile_forwarder();
+        }
+        self.forwarder.as_mut().expect("it was created above")
     }
 
     /// Runs a turn of the forwarder. Returns whether it needs more.
@@ -154,25 +156,25 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Registers a hub link to one worker of a node that has `workers` workers.
     pub fn hub_link_up(&mut self, node: &NodeId, worker: u16, workers: u16) -> LinkId {
-        let LocalHub { hub, nodes, up, forwarder, .. } = &mut self.local_hub;
+        let LocalHub { hub, nodes, up, .. } = &mut self.local_hub;
         let link = LinkId { node: number_of(node, nodes), worker };
         // Links that were made with another worker count lead to a process that is gone.
         up.retain(|other, had| other.node != link.node || *had == workers);
         up.insert(link, workers);
-        forwarder.iter_mut().for_each(|forwarder| forwarder.link_up(node, worker, workers));
         if *node != self.options.node {
             hub.link_up(link, node.clone(), workers);
         }
+        self.local_hub.reconcile_forwarder();
         link
     }
 
     /// Removes a hub link that broke, and drops its unsent frames.
     pub fn hub_link_down(&mut self, link: LinkId) {
-        let LocalHub { hub, nodes, up, forwarder, output, .. } = &mut self.local_hub;
+        let LocalHub { hub, up, output, .. } = &mut self.local_hub;
         up.remove(&link);
         hub.link_down(link);
-        forwarder.iter_mut().for_each(|forwarder| forwarder.link_down(&nodes[link.node], link.worker));
         output.retain(|(to, _)| *to != link);
+        self.local_hub.reconcile_forwarder();
     }
 
     /// Whether the pop of a blocking command is in flight, or a popped element is being put back.
@@ -318,5 +320,28 @@ mod tests {
         core.local_hub.forwarder(1, &new).submit_step(PartitionId(0), step, 0, Still.now().boot_us);
         core.local_hub.turn_forwarder(Still.now());
         assert_eq!(core.take_hub_output().first().map(|(to, _)| *to), Some(link));
+    }
+
+    #[test]
+    fn the_forwarder_resends_only_when_its_own_link_has_changed() {
+        let map = sample_map();
+        let mut core = start(1, &map, &MemDisk::new(), false);
+        let mut now = Still.now();
+        let step = Step::Resolve { id: AttemptId::new(1, 1) }.encode();
+        core.local_hub.forwarder(1, &map).submit_step(PartitionId(0), step, 0, now.boot_us);
+        let mut used_links = |core: &mut super::WorkerCore<MemDisk>| {
+            // Longer than a lane's backoff, and too short for a timeout.
+            now.boot_us += 50_000;
+            core.local_hub.turn_forwarder(now);
+            core.take_hub_output().into_iter().map(|(to, _)| to).collect::<Vec<_>>()
+        };
+        let first = core.hub_link_up(&map.nodes[0].id, 0, 1);
+        assert_eq!(used_links(&mut core), [first]);
+        let second = core.hub_link_up(&map.nodes[2].id, 0, 1);
+        assert_eq!(used_links(&mut core), []);
+        core.hub_link_down(first);
+        assert_eq!(used_links(&mut core), [second]);
+        let restarted = core.hub_link_up(&map.nodes[2].id, 0, 2);
+        assert_eq!(used_links(&mut core), [restarted]);
     }
 }
