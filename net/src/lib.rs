@@ -45,3 +45,9 @@ pub mod turns;
 pub use ringfort_resolver::{
     LOOKUP_WAIT_MAX, LookupProblem, Resolver, SLOW_LOOKUP, next_finished, resolver, set_resolver,
 };
+
+/// Items for the other crates of Ringfort. They are not offered to other programs.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::link::outgoing::{LinkHandler, OutgoingLink};
+}

@@ -5,11 +5,13 @@
 //! - A task that may wait uses [`Link::write_all`] and [`Link::read_frame`].
 //! - A worker, which never waits for a socket, uses the methods of [`ClientStream`]. After a write it must check
 //!   [`ClientStream::has_unsent`], because TLS may hold bytes that the socket has not accepted yet.
+//!   `outgoing.rs` does that for the links that a worker opens, and reconnects them.
 //!
 //! `docs/internals/links.md` specifies the handshake, and says why it is safe.
 
 mod bridge;
 mod handshake;
+pub(crate) mod outgoing;
 mod plain;
 mod tls;
 

@@ -26,7 +26,7 @@ use crate::failpoint::{self, Point};
 use crate::log::{FsDisk, LogError};
 use alarm::Alarm;
 use links::Connection;
-use peers::PeerLink;
+use ringfort_net::internal::OutgoingLink;
 use ringfort_net::pace::BulkPace;
 use ringfort_net::sockets::Sockets;
 use ringfort_ring::NodeId;
@@ -104,6 +104,7 @@ pub fn run(options: ShellOptions, ready: impl FnOnce()) -> anyhow::Result<()> {
         node: options.core.node,
         worker,
         peers: RefCell::new(BTreeMap::new()),
+        read_buffer: RefCell::new(vec![0; READ_BYTES].into()),
         hub_links: RefCell::default(),
         pace,
         links: RefCell::new(BTreeMap::new()),
@@ -176,7 +177,9 @@ struct Shell {
     meta_number: Cell<u64>,
     node: NodeId,
     worker: u16,
-    peers: RefCell<BTreeMap<(NodeId, u16), Rc<PeerLink>>>,
+    peers: RefCell<BTreeMap<(NodeId, u16), Rc<OutgoingLink>>>,
+    /// The read buffer that all outgoing links share.
+    read_buffer: RefCell<Box<[u8]>>,
     links: RefCell<BTreeMap<u64, Rc<Connection>>>,
     clients: Rc<Sockets<WorkerCore<FsDisk>>>,
     hub_links: RefCell<hub::HubLinks>,

@@ -1,3 +1,5 @@
+mod outgoing;
+
 use super::handshake::{Encryption, connect_with};
 use super::*;
 use crate::peer;

@@ -1,6 +1,6 @@
 //! One worker: a core, its clients and its links. It has a thread of its own, or shares that of a node's worker.
 
-use super::link::{self, LinkShell};
+use super::link::{self, NodeLink};
 use super::{Accepted, STOP_GRACE, Shared, control, random, wall_us};
 use crate::{Proxy, WantedLink};
 use core::cell::{Cell, RefCell, RefMut};
@@ -35,7 +35,7 @@ pub(super) struct Worker {
     pub(super) core: Rc<RefCell<Proxy>>,
     pub(super) turns: Arc<Turns>,
     pub(super) clients: Rc<Sockets<Proxy>>,
-    pub(super) links: RefCell<BTreeMap<LinkId, Rc<LinkShell>>>,
+    pub(super) links: RefCell<BTreeMap<LinkId, NodeLink>>,
     /// The node that is reached without sockets, and the link to its worker 0 once the map has that node.
     local_node: RefCell<Option<NodeId>>,
     local_link: Cell<Option<LinkId>>,
@@ -172,7 +172,7 @@ impl Drop for ProxyWorker {
     fn drop(&mut self) {
         // `Running::finish` waits for the receivers that the listener holds.
         self.listener.abort();
-        self.worker.links.borrow().values().for_each(|link| link.end());
+        self.worker.links.borrow().values().for_each(|link| link.outgoing.end());
     }
 }
 
@@ -269,10 +269,8 @@ impl Worker {
     fn send(self: &Rc<Self>) {
         let links = self.core.borrow().links_with_output();
         for id in links {
-            let link = self.links.borrow().get(&id).cloned();
-            if let Some(link) = link {
-                self.core.borrow_mut().take_link_output(id, &mut link.output.borrow_mut());
-                link.flush();
+            if let Some(link) = self.links.borrow().get(&id) {
+                link.outgoing.send(|output| self.core.borrow_mut().take_link_output(id, output));
             }
         }
         let touched = self.core.borrow_mut().take_touched();
@@ -306,16 +304,12 @@ impl Worker {
         links.retain(|id, link| {
             let keeps = wanted.get(id).is_some_and(|wanted| wanted.peer == link.peer);
             if !keeps {
-                link.end();
+                link.outgoing.end();
             }
             keeps
         });
         for (id, wanted) in wanted {
-            links.entry(id).or_insert_with(|| {
-                let shell = Rc::new(LinkShell::new(wanted));
-                tokio::task::spawn_local(link::hold(Rc::clone(self), Rc::clone(&shell)));
-                shell
-            });
+            links.entry(id).or_insert_with(|| NodeLink::open(Rc::clone(self), wanted));
         }
     }
 

@@ -1,49 +1,25 @@
 //! The links of a worker's hub to other workers, of any node.
 
-use super::peers::{PEER_TIMEOUT, RECONNECT};
 use super::{LARGE_READ_BYTES, READ_BYTES, Shell};
 use crate::clock::Clock as _;
+use ringfort_net::internal::{LinkHandler, OutgoingLink};
 use ringfort_net::link::Link;
-use ringfort_net::stream;
 use ringfort_ring::NodeId;
 use ringfort_session::link::LinkId;
-use ringfort_wire::hello::Channel;
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use ringfort_wire::hello::{Channel, HelloAck};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::rc::Rc;
-use tokio::sync::Notify;
 use tokio::task::spawn_local;
+
+/// Capacity that an empty buffer keeps, in bytes.
+const KEPT_BYTES: usize = 2 * READ_BYTES;
 
 #[derive(Debug, Default)]
 pub(super) struct HubLinks {
     /// The remote workers for which a task maintains a link.
     kept: BTreeSet<(NodeId, u16)>,
-    up: BTreeMap<LinkId, Rc<HubLink>>,
-}
-
-#[derive(Debug)]
-struct HubLink {
-    stream: Link,
-    /// Bytes that the socket has not accepted yet. The hub bounds their number.
-    unsent: RefCell<VecDeque<u8>>,
-    wake: Notify,
-}
-
-impl HubLink {
-    /// Writes as much as the socket accepts. Returns `WouldBlock` if something is left.
-    fn flush(&self) -> io::Result<()> {
-        let mut unsent = self.unsent.borrow_mut();
-        while !unsent.is_empty() {
-            let count = self.stream.try_write(unsent.as_slices().0)?;
-            unsent.drain(..count);
-        }
-        unsent.shrink_to(READ_BYTES);
-        if self.stream.has_unsent() {
-            self.stream.try_write(&[])?;
-        }
-        Ok(())
-    }
+    up: BTreeMap<LinkId, Rc<OutgoingLink>>,
 }
 
 impl Shell {
@@ -59,71 +35,61 @@ impl Shell {
     pub(super) fn flush_hub(&self) {
         for (id, frames) in self.core.borrow_mut().take_hub_output() {
             if let Some(link) = self.hub_links.borrow().up.get(&id) {
-                link.unsent.borrow_mut().extend(frames);
-                if link.flush().is_err() {
-                    link.wake.notify_one();
-                }
+                link.send(|output| output.extend(frames));
             }
         }
     }
 
-    async fn keep_hub_link(self: Rc<Self>, key: (NodeId, u16)) {
-        let mut wait = RECONNECT.0;
-        while self.core.borrow().wanted_hub_links().contains(&key) {
-            if let Ok((stream, ack)) = self.connect(&key.0, Channel::Requests, key.1).await {
-                wait = RECONNECT.0;
-                // If this fails, a dead link only takes longer to be noticed.
-                let _ = socket2::SockRef::from(stream.tcp()).set_tcp_user_timeout(Some(PEER_TIMEOUT));
-                let link = Rc::new(HubLink { stream, unsent: RefCell::default(), wake: Notify::new() });
-                let id = self.core.borrow_mut().hub_link_up(&key.0, key.1, ack.workers);
-                self.hub_links.borrow_mut().up.insert(id, Rc::clone(&link));
-                self.inbox.turns.request();
-                let outcome = tokio::select! {
-                    outcome = self.serve_hub_link(id, &link) => outcome,
-                    () = self.shared.outgrows(ack.feature_level) => Ok(()),
-                };
-                tracing::debug!(peer = %key.0, worker = key.1, ?outcome, "the link for channels and pops is lost");
-                self.hub_links.borrow_mut().up.remove(&id);
-                self.core.borrow_mut().hub_link_down(id);
-            }
-            tokio::time::sleep(wait).await;
-            wait = (wait * 2).min(RECONNECT.1);
-        }
-        self.hub_links.borrow_mut().kept.remove(&key);
+    async fn keep_hub_link(self: Rc<Self>, (node, worker): (NodeId, u16)) {
+        let link = Rc::new(OutgoingLink::new(KEPT_BYTES));
+        link.run(HubHandler { shell: &self, node: &node, worker, link: &link }, &self.read_buffer).await;
+        self.hub_links.borrow_mut().kept.remove(&(node, worker));
+    }
+}
+
+/// Handles the hub's link to one worker of a node.
+struct HubHandler<'a> {
+    shell: &'a Shell,
+    node: &'a NodeId,
+    worker: u16,
+    link: &'a Rc<OutgoingLink>,
+}
+
+impl LinkHandler for HubHandler<'_> {
+    type Id = LinkId;
+    const LARGE_READ_BYTES: usize = LARGE_READ_BYTES;
+
+    fn is_wanted(&self) -> bool {
+        self.shell.core.borrow().wanted_hub_links().contains(&(self.node.clone(), self.worker))
     }
 
-    async fn serve_hub_link(&self, id: LinkId, link: &HubLink) -> io::Result<()> {
-        let (mut input, mut buffer) = (Vec::new(), vec![0; READ_BYTES]);
-        loop {
-            // Ignore a fatal write error and read to the end instead: events that arrived before the failure still
-            // count.
-            let has_unsent = link.flush().is_err_and(|error| !stream::is_fatal(&error));
-            let ready = async {
-                match link.stream.ready(true, has_unsent).await {
-                    Ok(_) => Ok(()),
-                    // TLS could not send its bytes. Trying that again at once would be a busy loop.
-                    Err(_) => link.stream.tcp().readable().await,
-                }
-            };
-            tokio::select! {
-                ready = ready => ready?,
-                () = link.wake.notified() => continue,
-            };
-            let count = match link.stream.try_read(&mut buffer) {
-                Ok(0) => return Ok(()),
-                Err(error) if !stream::is_fatal(&error) => continue,
-                read => read?,
-            };
-            input.extend_from_slice(&buffer[..count]);
-            let taken = self.core.borrow_mut().hub_link_data(id, &input, self.clock.now());
-            input.drain(..taken.map_err(io::Error::other)?);
-            self.inbox.turns.request();
-            if input.is_empty() {
-                input.shrink_to(2 * READ_BYTES);
-            }
-            if count >= LARGE_READ_BYTES {
-                tokio::task::yield_now().await;
-            }
-        }
+    async fn connect(&mut self) -> io::Result<(Link, HelloAck)> {
+        self.shell.connect_long_lived(self.node, Channel::Requests, self.worker).await
+    }
+
+    fn up(&self, ack: &HelloAck) -> Option<LinkId> {
+        let id = self.shell.core.borrow_mut().hub_link_up(self.node, self.worker, ack.workers);
+        self.shell.hub_links.borrow_mut().up.insert(id, Rc::clone(self.link));
+        self.shell.inbox.turns.request();
+        Some(id)
+    }
+
+    fn receive(&self, id: LinkId, bytes: &[u8]) -> io::Result<usize> {
+        self.shell.inbox.turns.request();
+        self.shell
+            .core
+            .borrow_mut()
+            .hub_link_data(id, bytes, self.shell.clock.now())
+            .map_err(io::Error::other)
+    }
+
+    async fn outgrown(&self, _: &Link, ack: &HelloAck) {
+        self.shell.shared.outgrows(ack.feature_level).await;
+    }
+
+    fn down(&self, id: LinkId, error: &io::Error) {
+        tracing::debug!(peer = %self.node, worker = self.worker, %error, "the link for channels and pops is lost");
+        self.shell.hub_links.borrow_mut().up.remove(&id);
+        self.shell.core.borrow_mut().hub_link_down(id);
     }
 }

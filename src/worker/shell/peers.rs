@@ -5,36 +5,24 @@ use super::refusals::Refusals;
 use super::{LARGE_READ_BYTES, READ_BYTES, Shell};
 use crate::clock::{Clock as _, SystemClock};
 use crate::failpoint::{self, Point};
+use ringfort_net::internal::{LinkHandler, OutgoingLink};
 use ringfort_net::link::Link;
-use ringfort_net::stream::{self, ClientStream};
-use ringfort_net::{meta_request, peer};
+use ringfort_net::{meta_request, peer, stream};
 use ringfort_ring::NodeId;
 use ringfort_wire::hello::{Channel, Hello, HelloAck};
 use ringfort_wire::internal::next_frame;
 use ringfort_wire::{FEATURE_LEVEL, MetaWrite};
-use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::sync::Notify;
 use tokio::task::spawn_local;
 
 /// Time allowed for the connection and the handshake, for each address of a peer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time without a TCP acknowledgement after which a link is closed.
-pub(super) const PEER_TIMEOUT: Duration = Duration::from_secs(2);
+const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time allowed for a client's meta request. A proxy allows the same for any command.
 const META_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// Shortest and longest wait between two attempts to reach a peer.
-pub(super) const RECONNECT: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
-
-/// An outgoing Raft link to one worker of a peer.
-#[derive(Debug, Default)]
-pub(super) struct PeerLink {
-    stream: RefCell<Option<Rc<Link>>>,
-    unsent: RefCell<Vec<u8>>,
-    wake: Notify,
-}
 
 impl Shell {
     /// Opens a link to worker 0 of every other node that has none. Its handshake triggers the links to the node's other
@@ -42,86 +30,45 @@ impl Shell {
     pub(super) fn follow_peers(self: &Rc<Self>) {
         let Some(map) = self.shared.map() else { return };
         for node in map.nodes.iter().filter(|n| n.id != self.node) {
-            let key = (node.id.clone(), 0);
-            if !self.peers.borrow().contains_key(&key) {
-                self.open_peer(key);
-            }
+            self.open_peer(&node.id, 0);
         }
     }
 
-    fn open_peer(self: &Rc<Self>, key: (NodeId, u16)) {
-        let link = Rc::new(PeerLink::default());
-        self.peers.borrow_mut().insert(key.clone(), Rc::clone(&link));
-        spawn_local(Rc::clone(self).keep_peer(key, link));
+    /// Opens the link to one worker of a peer, unless it exists. It is kept for as long as the peer is a member.
+    fn open_peer(self: &Rc<Self>, node: &NodeId, worker: u16) {
+        self.peers.borrow_mut().entry((node.clone(), worker)).or_insert_with(|| {
+            let link = Rc::new(OutgoingLink::new(PEER_BYTES_MAX));
+            spawn_local(Rc::clone(self).keep_peer(node.clone(), worker, Rc::clone(&link)));
+            link
+        });
     }
 
-    /// Keeps a link to one worker of a peer for as long as the peer is a member and this worker lives.
-    async fn keep_peer(self: Rc<Self>, key: (NodeId, u16), link: Rc<PeerLink>) {
-        let mut wait = RECONNECT.0;
-        let mut refusals = Refusals::default();
-        while self.shared.map().is_some_and(|map| map.node(&key.0).is_some()) {
-            let connected = self.connect(&key.0, Channel::Raft, key.1).await;
-            if let Err(error) = &connected
-                && peer::is_refusal(error)
-                && refusals.record(error.to_string(), SystemClock.now().boot_us)
-            {
-                tracing::warn!(peer = %key.0, %error, "a peer refuses the link");
-            }
-            if let Ok((stream, ack)) = connected {
-                failpoint::pass(Point::PeerConnected);
-                wait = RECONNECT.0;
-                refusals = Refusals::default();
-                self.core.borrow_mut().peer_up_at(key.0.clone(), ack.workers, ack.feature_level);
-                self.inbox.turns.request();
-                for worker in 1..ack.workers {
-                    if !self.peers.borrow().contains_key(&(key.0.clone(), worker)) {
-                        self.open_peer((key.0.clone(), worker));
-                    }
-                }
-                // This detects a peer that vanishes without closing the connection.
-                let _ = socket2::SockRef::from(stream.tcp()).set_tcp_user_timeout(Some(PEER_TIMEOUT));
-                let stream = Rc::new(stream);
-                *link.stream.borrow_mut() = Some(Rc::clone(&stream));
-                tracing::debug!(peer = %key.0, worker = key.1, "linked to peer");
-                tokio::select! {
-                    _ = serve_peer(&stream, &link) => {}
-                    () = self.shared.outgrows(ack.feature_level) => {}
-                }
-                *link.stream.borrow_mut() = None;
-                // The leftover may start in the middle of a frame, so it must not go out on the next connection.
-                link.unsent.borrow_mut().clear();
-                tracing::debug!(peer = %key.0, worker = key.1, "link to peer is lost");
-                self.core.borrow_mut().peer_worker_down(&key.0, key.1);
-                self.inbox.turns.request();
-            }
-            tokio::time::sleep(wait).await;
-            wait = (wait * 2).min(RECONNECT.1);
-        }
-        self.peers.borrow_mut().remove(&key);
+    async fn keep_peer(self: Rc<Self>, node: NodeId, worker: u16, link: Rc<OutgoingLink>) {
+        let handler = PeerHandler { shell: &self, node: &node, worker, refusals: Refusals::default() };
+        link.run(handler, &self.read_buffer).await;
+        self.peers.borrow_mut().remove(&(node, worker));
     }
 
+    /// Sends Raft messages. They are dropped if the peer is not reading, and Raft then resends them.
     pub(super) fn send_to_peer(&self, node: &NodeId, worker: u16, bytes: &[u8]) {
-        let peers = self.peers.borrow();
-        let Some(link) = peers.get(&(node.clone(), worker)) else { return };
-        let stream = link.stream.borrow().clone();
-        let Some(stream) = stream else { return };
-        let mut unsent = link.unsent.borrow_mut();
-        let send = |bytes: &[u8]| stream.try_write(bytes);
-        // Ignore a write error here: the link's own task sees it too, and closes the link.
-        let sent = match unsent.is_empty() {
-            true => failpoint::torn(Point::PeerSendTorn, bytes, send).unwrap_or(0),
-            false => 0,
-        };
-        if sent < bytes.len() {
-            // Drop the bytes only if none of them went out, because half a frame would corrupt the stream.
-            if unsent.len() + bytes.len() > PEER_BYTES_MAX && sent == 0 {
-                return; // the peer is not reading; Raft will resend
-            }
-            unsent.extend_from_slice(&bytes[sent..]);
-            link.wake.notify_one();
-        } else if stream.has_unsent() {
-            link.wake.notify_one();
+        if let Some(link) = self.peers.borrow().get(&(node.clone(), worker)) {
+            link.send_or_drop(bytes, PEER_BYTES_MAX, |stream| {
+                failpoint::torn(Point::PeerSendTorn, bytes, |bytes| stream.try_write(bytes))
+            });
         }
+    }
+
+    /// Like [`Self::connect`], for a link that must notice a peer that vanishes without closing the connection.
+    pub(super) async fn connect_long_lived(
+        &self,
+        node: &NodeId,
+        channel: Channel,
+        to_worker: u16,
+    ) -> io::Result<(Link, HelloAck)> {
+        let (stream, ack) = self.connect(node, channel, to_worker).await?;
+        // If this fails, a dead link only takes longer to be noticed.
+        let _ = socket2::SockRef::from(stream.tcp()).set_tcp_user_timeout(Some(PEER_TIMEOUT));
+        Ok((stream, ack))
     }
 
     /// Connects to a worker of a node and performs the handshake.
@@ -222,30 +169,60 @@ impl Shell {
     }
 }
 
-/// Sends the bytes that the turn could not, until the peer closes or the link fails.
-async fn serve_peer(stream: &Link, link: &PeerLink) -> io::Result<()> {
-    loop {
-        let has_unsent = !link.unsent.borrow().is_empty();
-        let ready = tokio::select! {
-            ready = stream.ready(true, has_unsent) => ready?,
-            () = link.wake.notified() => continue,
-        };
-        if ready.is_writable() && has_unsent {
-            let mut unsent = link.unsent.borrow_mut();
-            match stream.try_write(&unsent) {
-                Ok(n) => drop(unsent.drain(..n)),
-                Err(e) if !stream::is_fatal(&e) => {}
-                Err(e) => return Err(e),
+/// Handles the outgoing Raft link to one worker of a peer.
+struct PeerHandler<'a> {
+    shell: &'a Rc<Shell>,
+    node: &'a NodeId,
+    worker: u16,
+    refusals: Refusals,
+}
+
+impl LinkHandler for PeerHandler<'_> {
+    type Id = ();
+    const LARGE_READ_BYTES: usize = LARGE_READ_BYTES;
+
+    fn is_wanted(&self) -> bool {
+        self.shell.shared.map().is_some_and(|map| map.node(self.node).is_some())
+    }
+
+    async fn connect(&mut self) -> io::Result<(Link, HelloAck)> {
+        let connected = self.shell.connect_long_lived(self.node, Channel::Raft, self.worker).await;
+        match &connected {
+            Ok(_) => self.refusals = Refusals::default(),
+            Err(error) => {
+                if peer::is_refusal(error)
+                    && self.refusals.record(error.to_string(), SystemClock.now().boot_us)
+                {
+                    tracing::warn!(peer = %self.node, %error, "a peer refuses the link");
+                }
             }
         }
-        if ready.is_readable() {
-            // The peer never sends on this link, so reading only detects that it closed.
-            match stream.try_read(&mut vec![0; ClientStream::READ_BYTES_MIN]) {
-                Ok(0) => return Ok(()),
-                Ok(_) => {}
-                Err(e) if !stream::is_fatal(&e) => {}
-                Err(e) => return Err(e),
-            }
+        connected
+    }
+
+    fn up(&self, ack: &HelloAck) -> Option<()> {
+        failpoint::pass(Point::PeerConnected);
+        self.shell.core.borrow_mut().peer_up_at(self.node.clone(), ack.workers, ack.feature_level);
+        self.shell.inbox.turns.request();
+        for worker in 1..ack.workers {
+            self.shell.open_peer(self.node, worker);
         }
+        tracing::debug!(peer = %self.node, worker = self.worker, "linked to peer");
+        Some(())
+    }
+
+    fn receive(&self, (): (), bytes: &[u8]) -> io::Result<usize> {
+        // The peer never sends on this link, so reading only detects that it closed.
+        Ok(bytes.len())
+    }
+
+    async fn outgrown(&self, _: &Link, ack: &HelloAck) {
+        self.shell.shared.outgrows(ack.feature_level).await;
+    }
+
+    fn down(&self, (): (), error: &io::Error) {
+        tracing::debug!(peer = %self.node, worker = self.worker, %error, "link to peer is lost");
+        self.shell.core.borrow_mut().peer_worker_down(self.node, self.worker);
+        self.shell.inbox.turns.request();
     }
 }
