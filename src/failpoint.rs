@@ -122,7 +122,7 @@ points! {
     RehomeSynced "rehome.synced" "All groups are copied for a new number of workers; the old logs are still current.",
     RehomeSwitched "rehome.switched" "The logs for a new number of workers are current, and the old ones are still there.",
     RehomeRemove "rehome.remove" "An old generation of logs is about to be removed.",
-    // Node startup and shutdown: src/node/mod.rs, control.rs.
+    // Node startup and shutdown: src/node/lifecycle/, control.rs.
     ClusterFormed "cluster.formed" "The node has formed the cluster, and its map is not on disk.",
     ClusterJoined "cluster.joined" "The node knows the map of the cluster that it joins, and has not stored it.",
     NodeMapKept "node.map-kept" "The map is on disk, and no replica has started.",

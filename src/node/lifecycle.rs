@@ -1,0 +1,42 @@
+//! The four phases of a node's run: open, join, serve and stop.
+
+mod join;
+mod open;
+mod serve;
+mod stop;
+mod workers;
+
+use super::NodeOptions;
+use super::control::Control;
+use super::listeners::Listener;
+use crate::config::NodeConfig;
+use ringfort_net::page::Page;
+use ringfort_net::tls::Tls;
+use std::rc::Rc;
+use std::sync::Arc;
+use stop::StopSignals;
+
+/// A node whose data folder is locked, and whose peer port is served.
+struct Node {
+    control: Rc<Control>,
+    /// The node's section of the config file, with its host names resolved.
+    config: NodeConfig,
+    /// The certificate for TLS clients.
+    tls: Option<Arc<Tls>>,
+}
+
+/// The bound client ports of the node and its workers.
+struct ClientPorts {
+    plain: Vec<Listener>,
+    tls: Vec<Listener>,
+}
+
+pub(super) async fn run_node(options: NodeOptions, page: Option<Page>) -> anyhow::Result<()> {
+    let (node, ports) = open::open(options, page).await?;
+    let mut signals = StopSignals::new()?;
+    let Some((mut workers, access_confirmed)) = join::join(&node, &ports, &mut signals).await? else {
+        return Ok(());
+    };
+    let services = serve::serve(&node, ports, &mut workers, access_confirmed, &mut signals).await?;
+    stop::stop(&node.control, services, workers, &mut signals).await
+}

@@ -1,0 +1,120 @@
+//! Locks the data folder, binds the ports, and starts the tasks that need no cluster.
+
+use super::{ClientPorts, Node};
+use crate::clock::{Clock as _, SystemClock};
+use crate::failpoint;
+use crate::node::control::Control;
+use crate::node::folder::{self, Folder};
+use crate::node::metrics::Metrics;
+use crate::node::{
+    CLIENTS_MAX, NodeOptions, addresses, ballast, bind, listeners, random, sentinel, settle, skips,
+};
+use crate::worker::shared::{Links, Shared};
+use anyhow::Context as _;
+use ringfort_net::http;
+use ringfort_net::page::{self, Page};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::task::spawn_local;
+
+/// How often the process's resource usage is sampled.
+const USAGE_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(super) async fn open(options: NodeOptions, page: Option<Page>) -> anyhow::Result<(Node, ClientPorts)> {
+    let NodeOptions { config, id, data_dir, workers, tls, rebuild } = options;
+    // Ignore SIGHUP from the start, since `systemctl reload` may come at any time. The handler outlives the stream.
+    drop(tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup())?);
+    config.nodes.iter().for_each(|node| ringfort_net::resolver().prefetch(&node.advertised_peer()));
+    let node = config.node(&id).with_context(|| format!("no node '{id}' in the config file"))?.looked_up()?;
+    let secret = config.load_peer_secret()?;
+    config.cluster.io.choose();
+    config.exposure().declare();
+    if let Some(warning) = config.maxmemory_warning() {
+        tracing::warn!("{warning}");
+    }
+    let workers = u16::try_from(workers.max(1)).context("too many workers")?;
+    let worker_ports = listeners::worker_ports(&config, &node, workers)?;
+    failpoint::watch().context("the control file of failpoints")?;
+
+    // Lock the data folder and bind all ports first, so that a conflict shows before this node joins a cluster.
+    if rebuild {
+        folder::set_aside(&data_dir, &id)?;
+    }
+    let folder = Folder::open(&data_dir, &id, workers, random()?, folder::boot_id())?;
+    let store_id = folder.store_id()?;
+    let listeners = listeners::listen(&node, worker_ports, false).await?;
+    let peer_listener = bind(node.peer, "peer").await?;
+    let tls_listeners = listeners::listen(&node, worker_ports, true).await?;
+
+    let mut shared = Shared::new(id.clone(), store_id, workers, random()?, node.client.port(), CLIENTS_MAX);
+    shared.skips = skips::read(&data_dir)?;
+    let shared = Arc::new(shared.with_worker_ports(worker_ports));
+    for node in &config.nodes {
+        shared.directory.add(node.id.clone(), node.advertised_peer());
+    }
+    // Behind NAT, a node may be unable to reach its own advertised address.
+    shared.directory.add(id.clone(), addresses::local_address(node.peer).to_string());
+
+    let unsettled = settle::Unsettled::new(Some(settle::LOADING.to_owned()).into());
+    let metrics = Arc::new(Metrics {
+        unsettled: Arc::clone(&unsettled),
+        shared: Arc::clone(&shared),
+        proxy: OnceLock::new(),
+        tls: tls.clone(),
+        secret: secret.clone(),
+        started_us: SystemClock.now().boot_us,
+    });
+    if let Some(address) = node.metrics {
+        let listener = bind(address, "metrics").await?;
+        let metrics = Arc::clone(&metrics);
+        spawn_local(http::serve_with(listener, move |request| {
+            Arc::clone(&metrics).respond(request, page.clone())
+        }));
+    }
+    sentinel::start(&node, tls.as_ref(), &shared).await?;
+
+    let control = Rc::new(Control {
+        config,
+        node: id,
+        store_id,
+        // `join_cluster` reports a map that cannot be read.
+        stored_level: folder.map().ok().flatten().map_or(0, |map| map.feature_level),
+        folder,
+        shared: Arc::clone(&shared),
+        secret,
+        warned_us: Cell::new(0),
+        links: Links::default(),
+        unsettled,
+        metrics,
+        inboxes: RefCell::new(Vec::new()),
+    });
+    // Serve the peer port before joining: nodes that form a cluster must answer each other's probes.
+    spawn_local(Rc::clone(&control).serve(peer_listener));
+    spawn_local(keep_ballast(Rc::clone(&control)));
+    spawn_local(sample_process_usage(Arc::clone(&shared)));
+    spawn_local(page::record_history(Arc::clone(&shared.clients)));
+    Ok((Node { control, config: node, tls }, ClientPorts { plain: listeners, tls: tls_listeners }))
+}
+
+/// Periodically allocates or frees the [`ballast`].
+async fn keep_ballast(control: Rc<Control>) {
+    loop {
+        tokio::time::sleep(ballast::INTERVAL).await;
+        control.folder.adjust_ballast();
+    }
+}
+
+/// Periodically samples the uptime and resource usage that INFO reports.
+async fn sample_process_usage(shared: Arc<Shared>) {
+    let started = SystemClock.now();
+    shared.memory_bytes.store(ringfort_net::process::machine_memory().unwrap_or(0), Ordering::Relaxed);
+    loop {
+        let now = SystemClock.now();
+        shared.uptime_s.store((now.boot_us - started.boot_us) / 1_000_000, Ordering::Relaxed);
+        *shared.usage.lock() = ringfort_net::process::usage();
+        tokio::time::sleep(USAGE_INTERVAL).await;
+    }
+}

@@ -1,0 +1,112 @@
+//! Passes clients to the workers, starts the node's proxy, and waits for a reason to stop.
+
+use super::stop::StopSignals;
+use super::workers::{Workers, end_error};
+use super::{ClientPorts, Node};
+use crate::node::listeners;
+use crate::worker::core::ReplayFailed;
+use crate::worker::shared::NodeState;
+use crate::worker::shell::Inbox;
+use anyhow::Context as _;
+use ringfort_proxy::server::internal::ProxyBuilder;
+use ringfort_proxy::server::{ProxyOptions, Running, TlsOptions};
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+use tokio::task::spawn_local;
+
+/// The threads that accept clients. They end when this is dropped.
+pub(super) struct Services {
+    pub(super) proxy: Option<Running>,
+    _tls_thread: Option<oneshot::Sender<Infallible>>,
+}
+
+/// Serves clients, and returns when a stop is requested. They are still served then.
+///
+/// # Errors
+/// A port cannot be served, a worker has ended, or the cluster has gone on without this node.
+pub(super) async fn serve(
+    node: &Node,
+    ports: ClientPorts,
+    workers: &mut Workers,
+    access_confirmed: impl Future<Output = ()>,
+    signals: &mut StopSignals,
+) -> anyhow::Result<Services> {
+    let control = &node.control;
+    spawn_local(Rc::clone(control).report_addresses());
+    spawn_local(Rc::clone(control).settle());
+    spawn_local(Rc::clone(control).report_worker_ports());
+    spawn_local(Rc::clone(control).report_sentinel());
+    let services = Services {
+        _tls_thread: accept_clients(node, ports, &workers.inboxes)?,
+        proxy: start_proxy(node, &workers.inboxes)?,
+    };
+    let serve = async {
+        access_confirmed.await;
+        report_ready(node);
+        std::future::pending::<Infallible>().await
+    };
+    tokio::select! {
+        never = serve => match never {},
+        given_up = control.follow_successors() => Err(given_up.into()),
+        end = workers.ended.recv() => {
+            // A worker failure may be a failed sync, so forget the boot. A failed replay is the exception: the disk has
+            // lost nothing, and the next start would needlessly quarantine every replica.
+            if !matches!(&end, Some((_, Err(error))) if error.is::<ReplayFailed>()) {
+                control.folder.forget_boot();
+            }
+            Err(end_error(end))
+        }
+        () = signals.requested() => Ok(services),
+    }
+}
+
+/// Starts accepting on all client ports. Returns what keeps the TLS thread running, if there is one.
+fn accept_clients(
+    node: &Node,
+    ports: ClientPorts,
+    inboxes: &[Arc<Inbox>],
+) -> anyhow::Result<Option<oneshot::Sender<Infallible>>> {
+    let acceptor =
+        Arc::new(listeners::ClientAcceptor::new(Arc::clone(&node.control.shared), inboxes.to_vec()));
+    for listener in ports.plain {
+        spawn_local(listeners::accept_clients(listener, Arc::clone(&acceptor)));
+    }
+    let Some(tls) = &node.tls else { return Ok(None) };
+    let reloaded = Arc::clone(tls);
+    spawn_local(async move { reloaded.reload_on_change().await });
+    if ports.tls.is_empty() {
+        return Ok(None);
+    }
+    listeners::start_tls(ports.tls, Arc::clone(tls), acceptor).map(Some)
+}
+
+/// Starts the node's proxy on the workers' threads, if the node has a proxy port.
+fn start_proxy(node: &Node, inboxes: &[Arc<Inbox>]) -> anyhow::Result<Option<Running>> {
+    let Some(listen) = node.config.proxy else { return Ok(None) };
+    let control = &node.control;
+    let seeds = control.config.nodes.iter().map(|n| n.advertised_peer()).collect();
+    let tls = node.config.tls_proxy.zip(node.tls.clone()).map(|(listen, tls)| TlsOptions { listen, tls });
+    let options = ProxyOptions {
+        tls,
+        workers: inboxes.len(),
+        secret: control.secret.clone(),
+        ..ProxyOptions::new(listen, seeds)
+    };
+    let (proxy, workers) = ProxyBuilder::new(options)
+        .front(control.config.front_within(&node.config))
+        .share_memory_limit(&control.shared.clients)
+        .start_hosted()
+        .context("the node's own proxy")?;
+    inboxes.iter().zip(workers).for_each(|(inbox, worker)| inbox.start_proxy(worker));
+    control.metrics.proxy.get_or_init(|| Arc::clone(proxy.clients()));
+    Ok(Some(proxy))
+}
+
+fn report_ready(Node { control, config, .. }: &Node) {
+    control.shared.set_state(NodeState::Up);
+    let workers = control.shared.workers;
+    let replaying = control.shared.leaders.replaying().len();
+    tracing::info!(node = %control.node, client = %config.client, peer = %config.peer, workers, replaying, "ready");
+}

@@ -1,0 +1,101 @@
+//! A planned stop: finishes the proxy's requests, transfers leaderships, stops the workers, then records the clean stop.
+
+use super::serve::Services;
+use super::workers::{Workers, end_error};
+use crate::failpoint::{self, Point};
+use crate::node::control::Control;
+use crate::worker::shared::{NodeState, Shared};
+use crate::worker::shell::{Inbox, Input};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a stopping node waits for its leadership transfers.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How often a stopping node checks whether its leadership transfers are done.
+const LEAVE_POLL: Duration = Duration::from_millis(10);
+
+pub(super) async fn stop(
+    control: &Control,
+    services: Services,
+    workers: Workers,
+    signals: &mut StopSignals,
+) -> anyhow::Result<()> {
+    let Workers { inboxes, mut ended } = workers;
+    let shared = &control.shared;
+    shared.set_state(NodeState::Leaving);
+    let leave = async {
+        // Let the built-in proxy answer its pending requests while this node is still the leader.
+        if let Some(proxy) = services.proxy {
+            proxy.finish().await;
+        }
+        hand_over(shared, &inboxes).await;
+    };
+    tokio::select! {
+        () = leave => {}
+        end = ended.recv() => {
+            control.folder.forget_boot();
+            return Err(end_error(end));
+        }
+        () = signals.requested() => {} // a second signal skips the wait
+    }
+    failpoint::hit(Point::StopLeft)?;
+    for inbox in &inboxes {
+        inbox.push(Input::Stop);
+    }
+    for _ in &inboxes {
+        let end = ended.recv().await;
+        if !matches!(end, Some((_, Ok(())))) {
+            control.folder.forget_boot();
+            return Err(end_error(end));
+        }
+    }
+    failpoint::hit(Point::StopNote)?;
+    if let Some(map) = shared.map().filter(|map| shared.kept_epoch() < map.epoch)
+        && let Err(error) = control.folder.keep_map(&map)
+    {
+        tracing::warn!(
+            error = format!("{error:#}"),
+            "the cluster map could not be kept: an older one is there"
+        );
+    }
+    // This comes last, because it tells the next start that everything is synced.
+    control.folder.record_clean_stop()?;
+    tracing::info!(node = %control.node, "stopped");
+    Ok(())
+}
+
+/// Transfers all leaderships to other nodes, waiting at most [`LEAVE_TIMEOUT`].
+async fn hand_over(shared: &Shared, inboxes: &[Arc<Inbox>]) {
+    tracing::info!(node = %shared.node, "handing leaderships over");
+    for inbox in inboxes {
+        inbox.push(Input::Leave);
+    }
+    let left = async {
+        while !inboxes.iter().all(|inbox| inbox.has_left()) {
+            tokio::time::sleep(LEAVE_POLL).await;
+        }
+    };
+    if tokio::time::timeout(LEAVE_TIMEOUT, left).await.is_err() {
+        tracing::warn!(node = %shared.node, "some leaderships could not be handed over, or a blocking pop is still in flight");
+    }
+}
+
+/// Receives the signals that request a stop: SIGTERM and SIGINT.
+pub(super) struct StopSignals {
+    term: tokio::signal::unix::Signal,
+    int: tokio::signal::unix::Signal,
+}
+
+impl StopSignals {
+    pub(super) fn new() -> anyhow::Result<Self> {
+        use tokio::signal::unix::{SignalKind, signal};
+        Ok(Self { term: signal(SignalKind::terminate())?, int: signal(SignalKind::interrupt())? })
+    }
+
+    pub(super) async fn requested(&mut self) {
+        tokio::select! {
+            _ = self.term.recv() => {}
+            _ = self.int.recv() => {}
+        }
+    }
+}

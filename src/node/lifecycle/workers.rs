@@ -1,0 +1,100 @@
+//! Starts the workers' threads, and reports how they end.
+
+use crate::failpoint;
+use crate::log::{LogError, LogOptions, SEGMENT_BYTES_DEFAULT};
+use crate::node::control::Control;
+use crate::node::random;
+use crate::worker::WorkerOptions;
+use crate::worker::core::{COMPACT_BYTES_MIN, DISK_FREE_MIN};
+use crate::worker::shell::{self, Inbox, ShellOptions};
+use ringfort_wire::ClusterMap;
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use tokio::sync::mpsc;
+
+/// A worker's index and the result that its thread ended with.
+type Ended = (u16, anyhow::Result<()>);
+
+/// The running worker threads.
+pub(super) struct Workers {
+    pub(super) inboxes: Vec<Arc<Inbox>>,
+    pub(super) ended: mpsc::Receiver<Ended>,
+}
+
+impl Workers {
+    /// Starts the workers and waits until all have loaded their snapshots. They then block until `may_work` is set.
+    pub(super) async fn start(
+        control: &Control,
+        map: ClusterMap,
+        is_suspect: bool,
+        may_work: &Arc<OnceLock<()>>,
+    ) -> anyhow::Result<Self> {
+        let shared = &control.shared;
+        let inboxes: Vec<Arc<Inbox>> = (0..shared.workers).map(|_| Arc::default()).collect();
+        let count = usize::from(shared.workers);
+        let (ready, mut readies) = mpsc::channel::<()>(count);
+        let (end, mut ended) = mpsc::channel::<Ended>(count);
+        let map = Arc::new(map);
+        let segment_bytes = failpoint::limit("segment_bytes", SEGMENT_BYTES_DEFAULT);
+        let log =
+            LogOptions { last_stop: control.folder.last_stop(), segment_bytes, ..LogOptions::default() };
+        for worker in 0..shared.workers {
+            let options = ShellOptions {
+                core: WorkerOptions {
+                    worker,
+                    node: control.node.clone(),
+                    log,
+                    is_restart: true,
+                    has_run: control.folder.has_run(),
+                    is_suspect,
+                    seed: random()? as u64,
+                    compact_bytes_min: failpoint::limit("compact_bytes_min", COMPACT_BYTES_MIN),
+                    disk_free_min: DISK_FREE_MIN,
+                    limits: crate::shard::limits::Limits::default(),
+                },
+                folder: control.folder.worker_path(worker),
+                map: Arc::clone(&map),
+                shared: Arc::clone(shared),
+                secret: control.secret.clone(),
+                inboxes: inboxes.clone(),
+            };
+            let (ready, end, may_work) = (ready.clone(), end.clone(), Arc::clone(may_work));
+            std::thread::Builder::new().name(format!("worker-{worker}")).spawn(move || {
+                let folder = options.folder.clone();
+                let result = shell::run(options, || {
+                    let _ = ready.blocking_send(());
+                    // This cannot hang: if startup fails before setting it, the process exits.
+                    may_work.wait();
+                });
+                let _ = end.blocking_send((worker, result.map_err(|error| name_folder(error, &folder))));
+            })?;
+        }
+        for _ in 0..count {
+            tokio::select! {
+                biased;
+                end = ended.recv() => return Err(end_error(end)),
+                _ = readies.recv() => {}
+            }
+        }
+        Ok(Self { inboxes, ended })
+    }
+}
+
+/// The error with which the node stops when a worker has failed, or has ended unasked.
+pub(super) fn end_error(end: Option<Ended>) -> anyhow::Error {
+    match end {
+        Some((worker, Err(error))) => error.context(format!("worker {worker} had to stop")),
+        _ => anyhow::anyhow!("a worker ended by itself"),
+    }
+}
+
+/// Adds the worker's folder to a log error that names only a file.
+fn name_folder(error: anyhow::Error, folder: &Path) -> anyhow::Error {
+    let folder = folder.display().to_string();
+    let is_of_log = error.chain().any(|cause| cause.is::<LogError>());
+    if is_of_log && !format!("{error:#}").contains(&folder) {
+        error.context(format!("in {folder}"))
+    } else {
+        error
+    }
+}
