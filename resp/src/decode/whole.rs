@@ -5,7 +5,7 @@ use core::ops::Range;
 
 /// Maximum number of arguments. The fast path keeps no state, so this bounds the work that is wasted on an incomplete
 /// command.
-const ARGS_MAX: usize = 64;
+const ARGS_MAX: usize = 1 + 64;
 
 /// Longest header line that [`split_whole`] accepts, in bytes without its line ending: the type byte and five digits.
 pub(super) const HEADER_BYTES_MAX: usize = 6;
