@@ -10,4 +10,5 @@ mod differential;
 mod failures;
 mod membership;
 mod operations;
+mod sequential;
 mod support;

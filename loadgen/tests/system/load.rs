@@ -147,6 +147,11 @@ fn workloads_of_ycsb_run_on_the_records_that_fill_wrote() {
 fn fill_and_run(letter: Letter, form: Form, rate: Option<f64>) {
     let (target, data) = start(Fault::None);
     let mut options = Options { rate, duration: Duration::from_millis(200), ..options(target) };
+    if letter == Letter::E && rate.is_some() {
+        // A scan reads many records, and a busy machine would not answer as many of them before the run ends.
+        options.rate = rate.map(|rate| rate / 25.0);
+        options.duration *= 25;
+    }
     options.workload.commands = Commands::Ycsb(Ycsb { letter, form });
     options.workload.distribution = None;
     let filled = load::fill(&options).expect("the server runs");

@@ -206,8 +206,7 @@ fn atomic_multikey_makes_transactions(cluster: &Cluster) {
 
 /// On a busy machine any command of this size can cause an election. So the cluster has one node, and `scripts/checks/transactions`
 /// counts the elections.
-#[test]
-fn a_large_value_is_renamed_and_a_larger_one_is_refused() {
+pub(crate) fn a_large_value_is_renamed_and_a_larger_one_is_refused() {
     let cluster =
         Cluster::start(Options { nodes: 1, replicas: 1, has_slow_requests: true, ..Options::default() });
     let ([a, b, c], mut client) = (keys(&cluster, "large"), cluster.client());

@@ -1,6 +1,6 @@
 //! What Redis clients see: commands, transactions, scripts, pub/sub, expiry and eviction.
 
-mod any_keys;
+pub(crate) mod any_keys;
 mod basics;
 mod blocking;
 mod caches;

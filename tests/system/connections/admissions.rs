@@ -27,8 +27,7 @@ fn first_verdict(address: SocketAddr, command: &str) -> String {
     })
 }
 
-#[test]
-fn a_restarted_node_never_admits_by_the_password_that_it_has_stored() {
+pub(crate) fn a_restarted_node_never_admits_by_the_password_that_it_has_stored() {
     let mut cluster = Cluster::start(Options::default());
     let (mut admin, node) = (cluster.client(), cluster.addresses[2]);
     for (password, command, refusal) in

@@ -36,8 +36,7 @@ fn insist(cluster: &Cluster, is_by_proxy: bool, args: &[&[u8]]) -> Result<String
     })
 }
 
-#[test]
-fn large_values_pass_and_too_large_ones_do_not() {
+pub(crate) fn large_values_pass_and_too_large_ones_do_not() {
     let mut cluster = Cluster::start(Options::default());
     let large = vec![b'v'; 31 * MIB];
     let whole = Err(large.len() + "$32505856\r\n\r\n".len());

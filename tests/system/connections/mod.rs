@@ -1,18 +1,18 @@
 //! Sockets and their limits: TLS, authentication, malformed input, slow clients and overload.
 
-mod admissions;
+pub(crate) mod admissions;
 mod bad_input;
 mod departures;
 mod guards;
 mod large_replies;
-mod limits;
+pub(crate) mod limits;
 mod node_proxy;
-mod overload;
+pub(crate) mod overload;
 #[cfg(debug_assertions)]
 mod relay;
 mod secret;
 mod sockets;
 mod stop;
-mod tls;
+pub(crate) mod tls;
 mod users;
 mod worker_ports;

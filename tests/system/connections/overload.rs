@@ -156,8 +156,8 @@ fn pipeline(address: SocketAddr, key: &str) -> (usize, usize) {
     (last, errors)
 }
 
-#[test]
-fn everything_too_much_at_once_loses_nothing_and_stays_in_bounds() {
+#[expect(clippy::print_stdout, reason = "the figures that scripts/overload reads")]
+pub(crate) fn everything_too_much_at_once_loses_nothing_and_stays_in_bounds() {
     let size = Size::from_environment();
     raise_open_files();
     let mut cluster = Cluster::start(Options::default());

@@ -234,8 +234,7 @@ fn tls_clients_are_sent_to_the_tls_ports_of_workers() {
     );
 }
 
-#[test]
-fn large_values_pass_by_tls() {
+pub(crate) fn large_values_pass_by_tls() {
     let tls = TlsCluster::start("");
     let value: Vec<u8> = (0..20 * MIB).map(|i| (i % 251) as u8).collect();
     for is_by_proxy in [true, false] {

@@ -3,6 +3,7 @@
 //! Nodes are numbered from 0: node `n` has the id `n{n + 1}` in the config file.
 
 use super::client::{Client, moved_to};
+use super::machine;
 use super::process::Process;
 use super::timers::Timers;
 use super::wait::eventually;
@@ -108,6 +109,7 @@ pub(crate) struct Cluster {
     pub(crate) folder: TempFolder,
     /// Parent of the nodes' data folders.
     pub(crate) data: PathBuf,
+    _share: machine::Share,
 }
 
 impl Cluster {
@@ -126,6 +128,7 @@ impl Cluster {
             nodes,
             proxy: None,
             timers: Timers::create(&folder.0),
+            _share: machine::share(),
             addresses,
             proxy_address,
             proxy_metrics,
@@ -152,6 +155,7 @@ impl Cluster {
             nodes: config.nodes.iter().map(|_| None).collect(),
             proxy: None,
             timers: None,
+            _share: machine::share(),
             addresses: config.nodes.iter().map(node).collect(),
             proxy_address: proxy.listen,
             proxy_metrics: proxy.metrics.expect("metrics of the proxy"),

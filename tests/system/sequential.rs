@@ -1,0 +1,32 @@
+//! Tests in which a process must do much within one of the product's timeouts, and which therefore run one at a time.
+//!
+//! Beside five other clusters on a busy machine, a node gets a few percent of a core. Tests start in the order of their names,
+//! so these come last, and nothing waits behind them.
+
+use crate::support::machine::alone;
+use crate::{commands, connections};
+
+#[test]
+fn a_large_value_is_renamed_and_a_larger_one_is_refused() {
+    alone(commands::any_keys::a_large_value_is_renamed_and_a_larger_one_is_refused);
+}
+
+#[test]
+fn a_restarted_node_never_admits_by_the_password_that_it_has_stored() {
+    alone(connections::admissions::a_restarted_node_never_admits_by_the_password_that_it_has_stored);
+}
+
+#[test]
+fn large_values_pass_and_too_large_ones_do_not() {
+    alone(connections::limits::large_values_pass_and_too_large_ones_do_not);
+}
+
+#[test]
+fn everything_too_much_at_once_loses_nothing_and_stays_in_bounds() {
+    alone(connections::overload::everything_too_much_at_once_loses_nothing_and_stays_in_bounds);
+}
+
+#[test]
+fn large_values_pass_by_tls() {
+    alone(connections::tls::large_values_pass_by_tls);
+}
