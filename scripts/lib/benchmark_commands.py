@@ -4,6 +4,7 @@ from lib.resp import Client
 
 RANDOM = "__rand_int__"
 MSET_KEYS = 10
+DELETE_IF_EQUAL = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0"
 # Operations on one key with as many elements as the other operations have keys.
 LARGE = ("hset-large", "lpush-large", "zadd-large")
 
@@ -16,6 +17,7 @@ def benchmark_commands(value: str, mget_keys: int) -> dict[str, list[str]]:
         "set": ["SET", key, value],
         "mget": ["MGET", *[key] * mget_keys],
         "mset": ["MSET", *[key, value] * MSET_KEYS],
+        "eval": ["EVAL", DELETE_IF_EQUAL, "1", key, "other"],
         "hset": ["HSET", f"hash:{RANDOM}", "field:00003", value],
         "lpush": ["LPUSH", f"list:{RANDOM}", value],
         "zadd": ["ZADD", f"zset:{RANDOM}", RANDOM, "member"],
