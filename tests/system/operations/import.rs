@@ -74,6 +74,15 @@ fn wait_for(client: &mut Client, line: &str, expected: &str) {
 }
 
 #[test]
+fn an_import_without_a_connection_does_not_claim_to_be_current() {
+    let Some(mut pair) = Pair::start() else { return };
+    let import = pair.spawn("import URL");
+    import.wait_until_it_says("following the source");
+    drop(pair.redis);
+    import.wait_until_it_says("s behind (not connected)");
+}
+
+#[test]
 fn a_live_import_follows_until_it_is_promoted() {
     let Some(mut pair) = Pair::start() else { return };
     pair.write("SET copied 1; RPUSH list a b; HSET hash field value; EXPIRE hash 1000");

@@ -290,12 +290,15 @@ impl<'a> Live<'a> {
             }
             let lags = self.feeds.iter().map(Feed::lag);
             let (lag_bytes, lag_us) = lags.fold((0, 0), |all, lag| (all.0 + lag.0, all.1.max(lag.1)));
+            // Nothing waits to be applied while the source is out of reach, but it may still be taking writes.
+            let disconnected_us = self.feeds.iter().filter_map(Feed::disconnected_us).max();
+            let lag_us = lag_us.max(disconnected_us.unwrap_or(0));
             let (commands, lag_s) = (self.commands.load(SeqCst), lag_us as f64 / 1e6);
             if self.progress.is_in("following") {
                 let text = format!(
                     "{} commands applied, {lag_s:.1} s behind ({})",
                     grouped(commands),
-                    bytes(lag_bytes)
+                    if disconnected_us.is_some() { "not connected".to_owned() } else { bytes(lag_bytes) }
                 );
                 let fields = json!({ "commands": commands, "lag_seconds": lag_s, "lag_bytes": lag_bytes });
                 self.progress.detail(text, fields);

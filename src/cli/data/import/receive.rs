@@ -46,6 +46,8 @@ pub(super) struct Feed<'a> {
     pub(super) applied: AtomicU64,
     /// Offsets, each with the time at which the bytes after it began to arrive.
     arrivals: Mutex<VecDeque<(u64, u64)>>,
+    /// When the connection broke, unless it has been continued.
+    broken_us: Mutex<Option<u64>>,
 }
 
 /// The receiving side of one primary.
@@ -57,8 +59,6 @@ pub(super) struct Receiver<'a> {
     id: Option<String>,
     /// The RDB file while it is incomplete.
     file: Option<File>,
-    /// When the connection broke, unless it has been continued.
-    broken_us: Option<u64>,
 }
 
 /// Why a connection has ended.
@@ -84,8 +84,13 @@ pub(super) fn copy(source: &Source, progress: &Progress) -> anyhow::Result<Vec<I
 
 impl<'a> Feed<'a> {
     pub(super) fn new(primary: &'a Primary) -> Self {
-        let (spool, file, id, start, received, applied, arrivals) = Default::default();
-        Self { primary, spool, file, id, start, received, applied, arrivals }
+        let (spool, file, id, start, received, applied, arrivals, broken_us) = Default::default();
+        Self { primary, spool, file, id, start, received, applied, arrivals, broken_us }
+    }
+
+    /// For how many µs the connection has been broken, if it is.
+    pub(super) fn disconnected_us(&self) -> Option<u64> {
+        self.broken_us.lock().map(|since_us| SystemClock.now().boot_us.saturating_sub(since_us))
     }
 
     /// The bytes that are received but not applied, and for how many µs the oldest of them have waited.
@@ -113,7 +118,7 @@ impl<'a> Feed<'a> {
 
 impl<'a> Receiver<'a> {
     pub(super) fn new(source: &'a Source, feed: &'a Feed<'a>, progress: &'a Progress) -> Self {
-        Self { source, feed, progress, id: None, file: None, broken_us: None }
+        Self { source, feed, progress, id: None, file: None }
     }
 
     /// Receives until `is_done`.
@@ -144,10 +149,11 @@ impl<'a> Receiver<'a> {
                     return Ok(());
                 }
                 Err(Failure::Broken(error)) if self.id.is_some() && self.file.is_none() => {
-                    if self.broken_us.is_none() {
+                    if self.feed.disconnected_us().is_none() {
                         self.progress.warn(&format!("the source {address}: {error:#}; connecting again"));
                     }
-                    if now_us() < *self.broken_us.get_or_insert_with(now_us) + RECONNECT_US {
+                    let broken_us = *self.feed.broken_us.lock().get_or_insert_with(now_us);
+                    if now_us() < broken_us + RECONNECT_US {
                         pause(RECONNECT_PAUSE);
                         continue;
                     }
@@ -223,7 +229,8 @@ impl<'a> Receiver<'a> {
                     .for_each(|counter| counter.store(offset, SeqCst));
             }
             (Piece::Continued(id), _) if self.id.is_some() => {
-                (self.id, self.broken_us) = (id.or_else(|| self.id.take()), None);
+                self.id = id.or_else(|| self.id.take());
+                *self.feed.broken_us.lock() = None;
                 self.feed.id.lock().clone_from(&self.id);
             }
             (Piece::File(bytes), Some(file)) => {
