@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use serde::Deserialize as _;
 
-use super::access::find::{IS_IT_RUNNING, OtherName, Proposal, Target, map_of};
+use super::access::find::{IS_IT_RUNNING, OtherName, Proposal, Target, check_new_addresses, map_of};
 use super::process::pause;
 use super::status::{self, NodeState, Status, fetch_status_of};
 use super::terminal::output::{ColorChoice, Style, out, width};
@@ -97,6 +97,9 @@ impl Planned {
         loop {
             let (mut map, status) = fetch_cluster(&config, &proposal.target())
                 .map_err(|error| with_places(error, &config, file))?;
+            if proposal.at.is_some() {
+                check_new_addresses(&config, &file.display().to_string(), &map)?;
+            }
             let mut wanted = Wanted::of_config(&config);
             let mut leaders = Some(config.leaders());
             if proposal.without_new_nodes {

@@ -138,6 +138,10 @@ fn no_subcommand_touches_another_cluster() {
     let (_, said) = run(command(&own, &mixed, "status"));
     assert!(said.contains(&client) && said.contains(&foreign.client.to_string()), "{said}");
 
+    // The command line names one cluster, and the file is that of the other.
+    let (is_success, said) = run(command(&own, &other.config_text(), &format!("apply FILE --at {client}")));
+    assert!(!is_success && said.contains("another cluster"), "{said}");
+
     // Both clusters run, and only the proxy's address is shared.
     assert_eq!(own.client().call("SET own 1") + &own.client().call("ACL SETUSER own"), "+OK\r\n+OK\r\n");
     for line in LINES {

@@ -4,10 +4,11 @@ use anyhow::Context as _;
 use ringfort_loadgen::terminal::escape;
 use ringfort_loadgen::tls;
 use ringfort_resp::internal::ErrorClass;
+use ringfort_wire::ClusterMap;
 use serde::de::DeserializeOwned;
 
 use super::identity::{Answer, Origin, OtherCluster, choose, is_chosen};
-use super::{IS_IT_RUNNING, in_parallel, query_json, resolve, try_each_address};
+use super::{IS_IT_RUNNING, address_of, in_parallel, query_json, resolve, try_each_address};
 use crate::cli::access::client::{AccessDenied, Client, not_permitted};
 use crate::cli::access::meta_group::{MetaGroup, PeerPortsUnreachable};
 use crate::cli::terminal::output::err;
@@ -60,6 +61,32 @@ pub(super) fn map_at<T: DeserializeOwned>(at: &str) -> anyhow::Result<T> {
         }
         outcome => outcome,
     }
+}
+
+/// Checks that `config` is not the file of another running cluster than that of `map`, which `--at` has chosen.
+///
+/// # Errors
+/// Another cluster answers at one of the file's node addresses.
+pub(in crate::cli) fn check_new_addresses(
+    config: &Config,
+    file: &str,
+    map: &ClusterMap,
+) -> anyhow::Result<()> {
+    // A file without TLS addresses names nothing that a tool with TLS could ask.
+    let mut new = processes_of(config).unwrap_or_default();
+    new.retain(|process| {
+        !process.is_proxy && map.nodes.iter().all(|node| address_of(node) != process.address)
+    });
+    for (Process { name, address, .. }, reply) in
+        new.iter().zip(in_parallel(&new, |process| ask(&process.address)))
+    {
+        if let Err(error) = reply
+            && error.is::<OtherCluster>()
+        {
+            anyhow::bail!("{file} has node {name} at {address}, but {error}: correct --at or the file");
+        }
+    }
+    Ok(())
 }
 
 /// Finds the cluster of `config`, and connects to each of its processes.
