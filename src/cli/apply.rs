@@ -250,7 +250,7 @@ fn wait_for_leaders(config: &Config, target: &Target, epoch: u64) -> anyhow::Res
             .collect();
         let now_us = SystemClock.now().boot_us;
         if awaited.is_empty() && map.planned_epoch >= epoch {
-            out("the leaders have moved");
+            out(status.leadership.sentences.first().map_or("the leaders are spread", String::as_str));
             return Ok(());
         } else if awaited.len() < fewest {
             (fewest, progress_us) = (awaited.len(), now_us);

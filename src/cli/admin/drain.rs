@@ -13,7 +13,7 @@ use crate::cli::terminal::output::{bar, out, out_in_place};
 /// Move all leaderships off a node, so that it can be stopped.
 ///
 /// The node keeps its replicas, which still receive every write and vote. Its leaderships, including that of the meta
-/// group, are spread evenly over the other replicas until `ringfort undrain`, even across restarts. A drained node
+/// group, go to the other replicas until `ringfort undrain`, even across restarts. A drained node
 /// still leads a partition that no other node can lead. To move the data off a node, remove it from the config file
 /// instead (`ringfort apply`).
 #[derive(Debug, clap::Args)]

@@ -18,7 +18,8 @@ const POLL: Duration = Duration::from_millis(100);
 /// Move the leadership of a partition to another node.
 ///
 /// The node must have an up-to-date replica. It becomes the partition's preferred leader, and leads whenever it can
-/// until the next transfer. No acknowledged write is lost; commands wait for a few milliseconds.
+/// until the next transfer, or until the next `ringfort apply` if the file's `leaders` wants another node.
+/// No acknowledged write is lost; commands wait for a few milliseconds.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:

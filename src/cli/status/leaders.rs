@@ -18,8 +18,9 @@ pub(in crate::cli) struct Leadership {
     configured: String,
     /// The nodes or zones that can lead now, in the order in which they would. Empty if the leaders are spread.
     order: Vec<String>,
+    /// Who leads and who is next, and then any advice.
     #[serde(skip)]
-    pub(super) sentences: Vec<String>,
+    pub(in crate::cli) sentences: Vec<String>,
 }
 
 impl Leadership {
@@ -30,7 +31,9 @@ impl Leadership {
         let named =
             |name: &str| if succession.is_by_zone { format!("zone '{name}'") } else { name.to_owned() };
         let mut sentences = Vec::new();
-        if let (Some((wanted, _)), Some((first, ids))) = (succession.entries.first(), able.first()) {
+        // Without any leader the majority may be gone, and then no node is next.
+        let first = able.first().filter(|_| nodes.iter().any(|node| node.leaders > 0));
+        if let (Some((wanted, _)), Some((first, ids))) = (succession.entries.first(), first) {
             // A node that has just come back gets its leaderships only after some seconds.
             let verb =
                 if among(ids).iter().any(|node| node.leaders > 0) { "leads" } else { "is about to lead" };
@@ -100,6 +103,7 @@ mod tests {
     fn it_says_who_leads_and_who_is_next() {
         let all_up = |nodes: &mut [NodeStatus]| nodes[1].state = NodeState::Up;
         assert!(sentences("", 3, all_up).is_empty());
+        assert!(sentences("auto", 3, |nodes| nodes[0].leaders = 0).is_empty());
         assert_eq!(sentences("auto", 3, all_up), ["n1 leads, then n2"]);
         assert_eq!(sentences("zn1", 3, all_up), ["zone 'zn1' leads, then zone 'zn2'"]);
         assert_eq!(sentences("n2", 3, all_up), ["n2 is about to lead, then n1"]);

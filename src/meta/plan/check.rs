@@ -176,6 +176,7 @@ pub(super) fn warnings(
     nodes: &[NodePlan],
 ) -> Vec<String> {
     let mut warnings = Vec::from_iter(super::leaders::warning(succession, wanted));
+    warnings.extend(super::leaders::absences(succession, map, observed));
     let partitions = usize::from(wanted.partitions.get());
     let holders = wanted.nodes.values().filter(|node| node.weight > 0).count();
     // If one node leads every partition, there are no shares to balance, and only its workers limit the rate.

@@ -1,6 +1,6 @@
 //! What the key `leaders` means for a plan.
 
-use super::{Difference, Wanted};
+use super::{Difference, ObservedCluster, Wanted};
 use crate::meta::drain::deputize;
 use crate::meta::leaders::Succession;
 use crate::meta::partitions_named;
@@ -66,4 +66,20 @@ pub(super) fn warning(succession: &Succession, wanted: &Wanted) -> Option<String
             wanted.replicas
         )
     })
+}
+
+/// Warns of each node that is wanted as leader, and cannot lead now.
+pub(super) fn absences(succession: &Succession, map: &ClusterMap, observed: &ObservedCluster) -> Vec<String> {
+    let wanted = succession.entries.first().into_iter().flat_map(|(_, nodes)| nodes);
+    let absence = |id| match (map.node(id), observed.nodes.get(id)) {
+        (None, _) => Some(format!("another node leads until {id} has its replicas")),
+        (Some(node), _) if node.is_drained => {
+            Some(format!("{id} is drained: another node leads until `ringfort undrain {id}`"))
+        }
+        (_, Some(node)) if !node.is_up => {
+            Some(format!("{id} does not answer: another node leads until it is back"))
+        }
+        _ => None,
+    };
+    wanted.filter_map(absence).collect()
 }

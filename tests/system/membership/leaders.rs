@@ -55,6 +55,7 @@ fn apply_moves_the_leaders_and_fails_no_request() {
     assert_has(&apply(&cluster, &[]), "leaders n3, except partition 5 -> n3");
     done(&cluster, &["drain", "n3"]);
     wait_for_leads(&cluster, &[16, 0, 0]);
+    assert_has(&apply(&cluster, &[]), "n3 is drained: another node leads");
     assert_no_failure(&checker.finish(&cluster));
 }
 
