@@ -12,11 +12,6 @@ fn a_large_value_is_renamed_and_a_larger_one_is_refused() {
 }
 
 #[test]
-fn a_restarted_node_never_admits_by_the_password_that_it_has_stored() {
-    alone(connections::admissions::a_restarted_node_never_admits_by_the_password_that_it_has_stored);
-}
-
-#[test]
 fn large_values_pass_and_too_large_ones_do_not() {
     alone(connections::limits::large_values_pass_and_too_large_ones_do_not);
 }

@@ -27,17 +27,19 @@ fn first_verdict(address: SocketAddr, command: &str) -> String {
     })
 }
 
-pub(crate) fn a_restarted_node_never_admits_by_the_password_that_it_has_stored() {
+#[test]
+fn a_restarted_node_never_admits_by_the_password_that_it_has_stored() {
     let mut cluster = Cluster::start(Options::default());
     let (mut admin, node) = (cluster.client(), cluster.addresses[2]);
+    // CONFIG GET would not do: a node answers it with the defaults until it has read its map, and admits nobody by that.
     for (password, command, refusal) in
-        [("first", "CONFIG GET timeout", "-NOAUTH "), ("second", "AUTH first", "-WRONGPASS ")]
+        [("first", "CLIENT LIST", "-NOAUTH "), ("second", "AUTH first", "-WRONGPASS ")]
     {
         cluster.kill(2);
         set_password(&mut admin, password);
         cluster.start_node(2);
         for (address, command) in
-            [(node.client, command), (node.proxy, command.replace("CONFIG GET", "GET").as_str())]
+            [(node.client, command), (node.proxy, command.replace("CLIENT LIST", "GET k").as_str())]
         {
             let reply = first_verdict(address, command);
             assert!(reply.starts_with(refusal), "{command} at {address}: {reply}");

@@ -1,6 +1,6 @@
 //! Sockets and their limits: TLS, authentication, malformed input, slow clients and overload.
 
-pub(crate) mod admissions;
+mod admissions;
 mod bad_input;
 mod departures;
 mod guards;
