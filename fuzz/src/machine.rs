@@ -13,6 +13,7 @@ use ringfort_ring::{PartitionId, slot_of};
 use ringfort_store::{Evictor, MemoryLimit, Name, Policy, Store};
 use ringfort_wire::distributed::{AttemptId, Decision, Step, Write, WriteSource, Writes, step_of};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
+use ringfort_wire::internal::HoldName;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion, put_command};
 use ringfort_wire::{FEATURE_LEVEL, level};
@@ -252,7 +253,16 @@ fn step(input: &mut Input<'_>) -> Vec<u8> {
     }
     let writes = Writes::new(&writes);
     match kind {
-        0..3 => {
+        2 => {
+            let keys = [key(input.u8()), key(input.u8())];
+            let mut names = keys.map(|key| HoldName::of_key(slot_of(key), key)).to_vec();
+            HoldName::normalize(&mut names);
+            let names = &names.iter().map(|name| name.to_bytes()).collect::<Vec<_>>();
+            let (home, known_fence) = (PartitionId(0), u64::MAX);
+            return Step::HoldKeys { id, number, home, may_wait: flag, known_fence, growth: 0, names }
+                .encode();
+        }
+        0..2 => {
             let mut slots = vec![slot_of(key(input.u8())), slot_of(key(input.u8()))];
             slots.sort_unstable();
             slots.dedup();

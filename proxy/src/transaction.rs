@@ -215,7 +215,7 @@ impl Coordinator {
             self.environment.map = Some(Arc::new(map.clone()));
             self.partitions.resize_with(usize::from(map.partitions.get()), Partition::default);
         }
-        let (plan, deadline_us) = (Plan::of(command, map.partitions), now_us + self.deadline_us);
+        let (plan, deadline_us) = (Plan::of(command, map), now_us + self.deadline_us);
         let memory = TransactionMemory::new(&self.clients, command.args.body_bytes());
         self.queued.push_back(Transaction {
             client,

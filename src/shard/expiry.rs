@@ -165,7 +165,7 @@ impl Group {
         let store = machine.store();
         let batch = match machine.queues() {
             queues if queues.is_empty() => store.expired_batch(now_ms, len),
-            queues => store.expired_batch_beside_holds(now_ms, len, &|slot| queues.held_since_ms(slot)),
+            queues => store.expired_batch_beside_holds(now_ms, len, &|slot| queues.oldest_grant_ms(slot)),
         };
         self.expiry.searched_ms = now_ms;
         self.expiry.behind_since =

@@ -67,6 +67,7 @@ pub(crate) use succession::separate_successor;
 /// Invariants for the simulator that are not offered to other programs.
 #[doc(hidden)]
 pub mod internal {
+    pub use super::distributed::held_digest;
     pub use super::leaders::{lowest_tier_leads, transfers_end};
 }
 

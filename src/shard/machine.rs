@@ -396,7 +396,7 @@ impl PartitionMachine {
                 }
                 OpKind::Expire => {
                     if let Some((at, key)) = op.body.split_first_chunk::<8>() {
-                        // A transaction sees its slots as they were at its grant, so only what had expired by then may go.
+                        // A transaction sees its keys as they were at its grant, so only what had expired by then may go.
                         let name = Name { key, database: self.database_of(&op) };
                         self.store.expire(
                             name,

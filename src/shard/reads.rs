@@ -27,7 +27,7 @@ pub(crate) use many::PartRead;
 use super::backup::{Probe, is_backup_request};
 use super::long::LongRead;
 use super::machine::ReadOutcome;
-use super::machine::distributed::{QueuedRead, ReadTurn, SLOT_STUCK};
+use super::machine::distributed::{QueuedRead, ReadTurn, SLOT_STUCK, slot_barrier};
 use super::{Group, Machine, Origin, Ports, Submission};
 use crate::clock::Now;
 use order::{Connection, WaitingConnections};
@@ -404,6 +404,13 @@ impl Group {
                 ReadTurn::Wait => {
                     return noted
                         .map_or(Attempt::After(read.after_batch), |noted| Attempt::Queued(Box::new(noted)));
+                }
+                ReadTurn::Overtaken(slot) => {
+                    let body = &slot_barrier(slot);
+                    let barrier =
+                        Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body };
+                    self.push(Origin::None, &barrier);
+                    return Attempt::After(self.last_batch);
                 }
                 ReadTurn::Stuck => {
                     self.answer_read(read.origin, Status::Refused(SLOT_STUCK), ports);

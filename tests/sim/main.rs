@@ -263,10 +263,11 @@ fn channels() {
 /// Runs only seeds with distributed transactions; see [`distributed`]. FIRST may name a seed of any mode.
 #[test]
 fn distributed_transactions() {
-    let events: [Event; 8] = [
+    let events: [Event; 9] = [
         ("a committed distributed transaction", |report| report.distributed.commits),
         ("a transaction that started again", |report| report.distributed.restarts),
         ("a write that waited for a slot", |report| report.distributed.waiting_writes),
+        ("a slot whose keys had two holds", |report| report.distributed.shared_slots),
         ("an attempt that a finisher aborted", |report| report.distributed.finisher_aborts),
         ("writes that a finisher delivered", |report| report.distributed.deliveries),
         ("a script that roamed", |report| report.distributed.roams),

@@ -7,6 +7,7 @@
 //! | step | travels as | fields after the header |
 //! | --- | --- | --- |
 //! | `Hold` | a write of a session | attempt (16), number (1), home (2), may wait (1), known fence (8), growth (8), slots (2 each) |
+//! | `HoldKeys` | a `Hold` | the same, with 2 added to "may wait", and names (6 each) in place of the slots |
 //! | `Try` | a read | attempt (16), seed (8), [`TryOptions`] (10), an EXEC |
 //! | `Commit` | a write without a session | attempt (16), index (8), length (4) and [writes](Write) of the home, [`Decision`] |
 //! | `Run` | a write without a session | attempt (16), [writes](Write) |
@@ -17,6 +18,7 @@
 
 mod answer;
 pub mod guests;
+pub(crate) mod names;
 mod try_options;
 mod writes;
 
@@ -26,6 +28,7 @@ pub use writes::{Decision, WRITES_BYTES_MAX, Write, WriteSource, Writes};
 
 use crate::frame::{Reader, WireError, put_bytes};
 use crate::request::CommandBody;
+use names::HoldName;
 use ringfort_resp::{Command, Protocol};
 use ringfort_ring::{PartitionId, Slot};
 
@@ -34,6 +37,10 @@ pub const ALL_HOLDS: u8 = u8::MAX;
 
 /// Size of a step's header, in bytes.
 const HEADER_BYTES: usize = 7;
+/// The flag of a `Hold` that may wait.
+const MAY_WAIT: u8 = 1;
+/// The flag of a `Hold` that has names in place of slots.
+const HAS_NAMES: u8 = 2;
 
 /// Identifies one attempt of a transaction. A transaction that starts again gets a new id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -90,6 +97,18 @@ pub enum Step<'a> {
         growth: u64,
         /// The slots, ascending.
         slots: Vec<Slot>,
+    },
+    /// Like `Hold`, but asks for single keys too. It needs feature level 8.
+    #[doc(hidden)]
+    HoldKeys {
+        id: AttemptId,
+        number: u8,
+        home: PartitionId,
+        may_wait: bool,
+        known_fence: u64,
+        growth: u64,
+        /// The encoded names, normalized.
+        names: &'a [[u8; HoldName::BYTES]],
     },
     /// Executes commands on the held slots, and undoes them.
     Try {
@@ -157,7 +176,7 @@ impl<'a> Step<'a> {
     /// The internal command that the step is.
     pub fn command(&self) -> Command {
         match self {
-            Self::Hold { .. } => Command::Hold,
+            Self::Hold { .. } | Self::HoldKeys { .. } => Command::Hold,
             Self::Try { .. } => Command::Try,
             Self::Commit { .. } => Command::Commit,
             Self::Run { .. } => Command::Run,
@@ -174,14 +193,20 @@ impl<'a> Step<'a> {
         let out = &mut bytes;
         CommandBody::encode(out, self.command() as u16, Protocol::Resp2, core::iter::empty::<&[u8]>());
         match self {
-            Self::Hold { id, number, home, may_wait, known_fence, growth, slots } => {
+            Self::Hold { id, number, home, may_wait, known_fence, growth, .. }
+            | Self::HoldKeys { id, number, home, may_wait, known_fence, growth, .. } => {
+                let has_names = matches!(self, Self::HoldKeys { .. });
                 id.encode(out);
                 out.push(*number);
                 out.extend_from_slice(&home.0.to_le_bytes());
-                out.push(u8::from(*may_wait));
+                out.push((u8::from(*may_wait) * MAY_WAIT) | (u8::from(has_names) * HAS_NAMES));
                 out.extend_from_slice(&known_fence.to_le_bytes());
                 out.extend_from_slice(&growth.to_le_bytes());
-                out.extend(slots.iter().flat_map(|slot| slot.0.to_le_bytes()));
+                if let Self::Hold { slots, .. } = self {
+                    out.extend(slots.iter().flat_map(|slot| slot.0.to_le_bytes()));
+                } else if let Self::HoldKeys { names, .. } = self {
+                    out.extend_from_slice(names.as_flattened());
+                }
             }
             Self::Try { id, seed, options, exec } => {
                 id.encode(out);
@@ -221,15 +246,7 @@ impl<'a> Step<'a> {
         let r = &mut Reader::new(command, "step of a transaction");
         r.array::<HEADER_BYTES>()?;
         Ok(match step_of(command) {
-            Some(Command::Hold) => Self::Hold {
-                id: AttemptId::decode(r)?,
-                number: r.u8()?,
-                home: PartitionId(r.u16()?),
-                may_wait: r.u8()? != 0,
-                known_fence: r.u64()?,
-                growth: r.u64()?,
-                slots: decode_all(r, |r| r.u16().map(Slot))?,
-            },
+            Some(Command::Hold) => decode_hold(r)?,
             Some(Command::Try) => Self::Try {
                 id: AttemptId::decode(r)?,
                 seed: r.u64()?,
@@ -252,6 +269,18 @@ impl<'a> Step<'a> {
             _ => return Err(r.malformed()),
         })
     }
+}
+
+fn decode_hold<'a>(r: &mut Reader<'a>) -> Result<Step<'a>, WireError> {
+    let (id, number, home) = (AttemptId::decode(r)?, r.u8()?, PartitionId(r.u16()?));
+    let (flags, known_fence, growth) = (r.u8()?, r.u64()?, r.u64()?);
+    let may_wait = flags & MAY_WAIT != 0;
+    if flags & HAS_NAMES == 0 {
+        let slots = decode_all(r, |r| r.u16().map(Slot))?;
+        return Ok(Step::Hold { id, number, home, may_wait, known_fence, growth, slots });
+    }
+    let (names, []) = r.rest().as_chunks() else { return Err(r.malformed()) };
+    Ok(Step::HoldKeys { id, number, home, may_wait, known_fence, growth, names })
 }
 
 /// Reads items until no byte is left.
@@ -284,6 +313,15 @@ mod tests {
                 known_fence: 4,
                 growth: 5,
                 slots,
+            },
+            Step::HoldKeys {
+                id,
+                number: 2,
+                home: PartitionId(3),
+                may_wait: false,
+                known_fence: 4,
+                growth: 5,
+                names: &[[1; 6], [2; 6]],
             },
             Step::Try { id, seed: 1, options: TryOptions::new(5, 2, 3).keeping_writes(true), exec: b"exec" },
             Step::Commit { id, index: 6, writes, decision },

@@ -67,6 +67,7 @@ pub use secret::PeerSecret;
 /// What Ringfort's own crates share. It is not offered to other programs.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::distributed::names::{HELD_KEYS_MAX, HoldName, needs_whole_slots};
     pub use crate::frame::kind::{FrameKind, LinkFrame, next_frame, put_frame};
     pub use crate::map::leaders::LeaderPreference;
     pub use crate::map::succession::{

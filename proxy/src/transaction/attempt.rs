@@ -21,6 +21,7 @@ use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::distributed::{
     ALL_HOLDS, AttemptId, Decision, Step, StepAnswer, TryOptions, WRITES_BYTES_MAX, Writes,
 };
+use ringfort_wire::internal::HoldName;
 use std::collections::BTreeMap;
 
 /// Most bytes of the replies of one transaction, as in a single partition.
@@ -389,19 +390,26 @@ impl Attempt {
 
     fn hold(&mut self, i: usize, may_wait: bool, plan: &Plan, out: &mut Output) {
         let part = &plan.parts[i];
-        self.send_hold(i, may_wait, part.growth.max(plan.growth_min), part.slots.clone(), out);
+        self.send_hold(i, may_wait, part.growth.max(plan.growth_min), &part.slots, &part.names, out);
     }
 
-    fn send_hold(&mut self, i: usize, may_wait: bool, growth: u64, slots: Vec<Slot>, out: &mut Output) {
+    /// Asks for `names`, or for the whole `slots` if there are none.
+    fn send_hold(
+        &mut self,
+        i: usize,
+        may_wait: bool,
+        growth: u64,
+        slots: &[Slot],
+        names: &[HoldName],
+        out: &mut Output,
+    ) {
         self.parts[i].number += 1;
-        let step = Step::Hold {
-            id: self.id,
-            number: self.parts[i].number,
-            home: self.parts[0].partition,
-            may_wait,
-            known_fence: if i == 0 { self.known_fence } else { u64::MAX },
-            growth,
-            slots,
+        let (id, number, home) = (self.id, self.parts[i].number, self.parts[0].partition);
+        let known_fence = if i == 0 { self.known_fence } else { u64::MAX };
+        let names: Vec<_> = names.iter().map(|name| name.to_bytes()).collect();
+        let step = match &names[..] {
+            [] => Step::Hold { id, number, home, may_wait, known_fence, growth, slots: slots.to_vec() },
+            names => Step::HoldKeys { id, number, home, may_wait, known_fence, growth, names },
         };
         self.unanswered += 1;
         self.parts[i].state = State::Asked;

@@ -1,4 +1,4 @@
-//! Finds the slots that a transaction holds from its start, and the memory that it announces.
+//! Finds the keys and slots that a transaction holds from its start, and the memory that it announces.
 //!
 //! Most EXECs are a *batch*: no command depends on a reply from another partition, so each partition gets all its commands
 //! in one `Try`. Such a [batch] is divided here. Everything else is [interactive](super::interactive).
@@ -17,8 +17,10 @@ use ringfort_ring::{PartitionCount, PartitionId, Slot};
 use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands};
 use ringfort_wire::distributed::{WriteSource, Writes};
 use ringfort_wire::frame::put_bytes;
+use ringfort_wire::internal::HoldName;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
+use ringfort_wire::{ClusterMap, level};
 use std::sync::Arc;
 
 /// Logical bytes that a write is expected to add for each argument, besides the argument itself.
@@ -62,6 +64,8 @@ pub(super) struct Part {
     pub(super) partition: PartitionId,
     /// The slots of its keys and watched keys, ascending.
     pub(super) slots: Vec<Slot>,
+    /// What its hold takes of those slots, normalized. Empty if it takes them all whole.
+    pub(super) names: Vec<HoldName>,
     /// The logical bytes that its hold announces.
     pub(super) growth: u64,
     /// The logical bytes that its writes add if they store their arguments and replace nothing.
@@ -72,10 +76,10 @@ pub(super) struct Part {
 
 impl Plan {
     /// Plans an EXEC, a script or any other command.
-    pub(super) fn of(command: &ClientCommand<'_>, partitions: PartitionCount) -> Self {
+    pub(super) fn of(command: &ClientCommand<'_>, map: &ClusterMap) -> Self {
         let mut plan = Self {
             protocol: command.protocol,
-            partition_count: partitions,
+            partition_count: map.partitions,
             parts: Vec::new(),
             sources: Vec::new(),
             out_of_order_attempts: 0,
@@ -88,7 +92,7 @@ impl Plan {
             plan.met_slots.extend(key_slots(command));
             false
         } else {
-            plan.divide(command)
+            plan.divide(command, map.feature_level >= level::internal::KEY_HOLDS)
         };
         plan.adopt_met_slots();
         // The session sends the scripts of a single slot to their partition first, so these scripts have roamed.
@@ -118,7 +122,12 @@ impl Plan {
         self.growth_min = if may_grow { share.min(FIRST_GROWTH_BYTES_MAX) } else { 0 };
         (self.is_interactive, self.sources) = (true, Vec::new());
         self.parts.iter_mut().for_each(|part| (part.commands, part.watched_keys) = Default::default());
+        self.hold_whole_slots();
         true
+    }
+
+    fn hold_whole_slots(&mut self) {
+        self.parts.iter_mut().for_each(|part| part.names = Vec::new());
     }
 
     /// The command of an interactive transaction; `None` for a batch.
@@ -136,6 +145,7 @@ impl Plan {
         if self.met_slots.is_empty() {
             return;
         }
+        self.hold_whole_slots();
         let mut parts = Parts::from(core::mem::take(&mut self.parts));
         for slot in core::mem::take(&mut self.met_slots) {
             parts.of(self.partition_count.of(slot)).slots.push(slot);
@@ -226,6 +236,7 @@ impl Part {
         Self {
             partition,
             slots: Vec::new(),
+            names: Vec::new(),
             growth: 0,
             written_bytes: 0,
             watched_keys: Vec::new(),

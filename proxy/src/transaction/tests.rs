@@ -53,8 +53,10 @@ fn with_keys(word: &str) -> String {
 
 fn describe(PartitionId(p): PartitionId, step: &[u8]) -> String {
     match Step::decode(step).unwrap() {
-        Step::Hold { number, may_wait: true, .. } => format!("Wait {p} #{number}"),
-        Step::Hold { number, .. } => format!("Hold {p} #{number}"),
+        Step::Hold { number, may_wait: true, .. } | Step::HoldKeys { number, may_wait: true, .. } => {
+            format!("Wait {p} #{number}")
+        }
+        Step::Hold { number, .. } | Step::HoldKeys { number, .. } => format!("Hold {p} #{number}"),
         Step::Release { number, .. } if number != ALL_HOLDS => format!("Release {p} #{number}"),
         step => format!("{:?} {p}", step.command()),
     }

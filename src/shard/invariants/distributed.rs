@@ -3,8 +3,9 @@
 use super::{CheckResult, require};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::{Group, Machine};
-use ringfort_ring::PartitionId;
+use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::distributed::AttemptId;
+use ringfort_wire::internal::HoldName;
 
 /// A hold in the queues of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -14,20 +15,23 @@ pub struct HoldView {
     pub attempt: AttemptId,
     /// The hold's number among those of its attempt in this partition.
     pub number: u8,
-    /// The slots, ascending.
+    /// The slots that it has whole or in part, ascending.
     pub slots: Vec<u16>,
     /// The log time of the grant; `None` while the hold waits.
     pub granted_ms: Option<u64>,
+    names: Vec<HoldName>,
 }
 
 impl HoldView {
     pub(in crate::shard) fn new(
         attempt: AttemptId,
         number: u8,
-        slots: &[u16],
+        names: &[HoldName],
         granted_ms: Option<u64>,
     ) -> Self {
-        Self { attempt, number, slots: slots.to_vec(), granted_ms }
+        let mut slots: Vec<u16> = names.iter().map(|name| name.slot()).collect();
+        slots.dedup();
+        Self { attempt, number, slots, granted_ms, names: names.to_vec() }
     }
 
     /// All holds of a partition, in the order of its log.
@@ -36,7 +40,15 @@ impl HoldView {
     }
 }
 
-/// While a hold is granted, only its `Run` changes its slots. `before` and `now` are digests of those slots. The deletion
+/// The digest of the keys that a hold has in `slot`, in all databases.
+pub fn held_digest(machine: &PartitionMachine, hold: &HoldView, slot: u16) -> u64 {
+    let has = |name| hold.names.binary_search(&name).is_ok();
+    machine
+        .store()
+        .digest_keys(slot, |key| has(HoldName::of_slot(slot)) || has(HoldName::of_key(Slot(slot), key)))
+}
+
+/// While a hold is granted, only its `Run` changes its keys and slots. `before` and `now` are their digests. The deletion
 /// of what had expired at the grant does not count.
 ///
 /// # Errors
@@ -131,7 +143,7 @@ mod tests {
 
     #[test]
     fn held_slots_rest_refuses_a_change() {
-        let hold = HoldView::new(AttemptId::new(1, 2), 1, &[3], Some(4));
+        let hold = HoldView::new(AttemptId::new(1, 2), 1, &[HoldName::of_slot(3)], Some(4));
         refuses(held_slots_rest(&hold, 5, 5), &[held_slots_rest(&hold, 5, 6)]);
     }
 

@@ -7,7 +7,7 @@
 //! An attempt may have several granted holds in one partition, each with its own conditions. Its `Run` frees them all.
 //!
 //! # Invariants
-//! - While a hold is granted, only its own `Run` changes what its slots contain at the time of the grant.
+//! - While a hold is granted, only its own `Run` changes what its keys and slots contain at the time of the grant.
 //! - The home commits an attempt only while that attempt has a granted hold there. Once the home has answered "aborted",
 //!   it never grants that attempt a hold again.
 
@@ -15,6 +15,7 @@ mod claim;
 mod conditions;
 mod decisions;
 mod drafts;
+mod name_index;
 mod queues;
 mod run;
 mod slots;
@@ -34,7 +35,7 @@ pub(super) use queues::Sender;
 pub(crate) use queues::{OpId, Queues};
 pub(in crate::shard) use slots::slots_of;
 pub(super) use waiting::WaitingWrite;
-pub(in crate::shard) use waiting::{QueuedRead, ReadTurn, SLOT_STUCK};
+pub(in crate::shard) use waiting::{QueuedRead, ReadTurn, SLOT_STUCK, slot_barrier};
 
 use super::out_of_memory::EXEC_OUT_OF_MEMORY;
 use super::{MALFORMED, OpContext, Outcome, PartitionMachine};
@@ -43,20 +44,23 @@ use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::Slot;
 use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Decision, Step, StepAnswer, Writes};
 use ringfort_wire::entry::Op;
+use ringfort_wire::internal::{HELD_KEYS_MAX, HoldName};
+use ringfort_wire::level;
 use ringfort_wire::request::CommandBody;
 use run::Grants;
 
-/// Steps charged to the turn for each slot of a hold.
-const SLOT_STEPS: usize = 8;
+/// Steps charged to the turn for each name of a hold.
+const NAME_STEPS: usize = 8;
 
 impl PartitionMachine {
     /// Applies a step of a transaction.
     #[inline(never)]
     pub(super) fn apply_step(&mut self, op: &Op<'_>, op_context: OpContext, reply: &mut Vec<u8>) -> Outcome {
         let answer = match Step::decode(op.body) {
-            Ok(Step::Hold { id, number, home, may_wait, known_fence, growth, slots })
-                if self.has_slots(&slots) =>
-            {
+            Ok(
+                ref step @ (Step::Hold { id, number, home, may_wait, known_fence, growth, .. }
+                | Step::HoldKeys { id, number, home, may_wait, known_fence, growth, .. }),
+            ) if let Some(names) = self.names_of_hold(step) => {
                 // The hold may belong to an attempt that `Resolve` has aborted while the hold was on its way. Only the home
                 // is asked with a fence; other partitions get the highest one.
                 if known_fence < self.decisions.fence() {
@@ -70,7 +74,7 @@ impl PartitionMachine {
                 } else {
                     let is_import = CommandBody::decode(op.body).is_ok_and(|body| body.is_import());
                     let hold = Hold { attempt: id, number, home, growth, is_import, grant: None };
-                    return self.hold(op, op_context, hold, &slots, may_wait, reply);
+                    return self.hold(op, op_context, hold, names, may_wait, reply);
                 }
             }
             Ok(Step::Commit { id, index, writes, decision }) => match self.commit(id, index, decision) {
@@ -100,11 +104,20 @@ impl PartitionMachine {
         Outcome::Replied
     }
 
-    /// Whether `slots` are some of this partition's slots, in ascending order.
-    fn has_slots(&self, slots: &[Slot]) -> bool {
-        let is_own =
-            |slot: Option<&Slot>| slot.is_some_and(|slot| (self.slots.0..=self.slots.1).contains(&slot.0));
-        slots.is_sorted_by(|a, b| a < b) && is_own(slots.first()) && is_own(slots.last())
+    /// What a hold asks for; `None` unless those are normalized names of this partition.
+    fn names_of_hold(&self, step: &Step<'_>) -> Option<Vec<HoldName>> {
+        let names: Vec<HoldName> = match step {
+            Step::Hold { slots, .. } => slots.iter().map(|slot| HoldName::of_slot(slot.0)).collect(),
+            Step::HoldKeys { names, .. } if names.len() <= HELD_KEYS_MAX => {
+                names.iter().copied().map(HoldName::from_bytes).collect()
+            }
+            _ => return None,
+        };
+        let is_own = names.first()?.slot() >= self.slots.0 && names.last()?.slot() <= self.slots.1;
+        // A proxy may learn of a new level before this partition, whose snapshots cannot store keys until then.
+        let has_key_holds = self.level >= level::internal::KEY_HOLDS;
+        (is_own && HoldName::are_normalized(&names))
+            .then(|| if has_key_holds { names } else { slots::whole_slots(&names) })
     }
 
     fn hold(
@@ -112,23 +125,31 @@ impl PartitionMachine {
         op: &Op<'_>,
         op_context: OpContext,
         mut hold: Hold,
-        slots: &[Slot],
+        mut names: Vec<HoldName>,
         may_wait: bool,
         reply: &mut Vec<u8>,
     ) -> Outcome {
-        self.store.count_spent(SLOT_STEPS * slots.len());
-        let (id, slots) = (self.op_id(op_context), slots.iter().map(|slot| slot.0).collect::<Vec<_>>());
-        match slots.iter().copied().find(|slot| self.queues.has_queue(*slot)) {
+        self.store.count_spent(NAME_STEPS * names.len());
+        let id = self.op_id(op_context);
+        match names.iter().copied().find(|name| self.queues.has_conflict(*name)) {
             None => {
                 hold.grant(self.conditions());
-                self.join(op, id, slots, Operation::Hold(hold));
+                self.join(op, id, names, Operation::Hold(hold));
                 StepAnswer::Granted(self.index).encode(reply);
             }
             // A stuck slot is refused at once, so that the transaction does not wait elsewhere first.
-            Some(slot) if !may_wait && !self.queues.is_stuck(&slots, self.log_time_ms) => {
-                StepAnswer::Busy(Slot(slot)).encode(reply);
+            Some(name) if !may_wait && !self.queues.is_stuck(&names, self.log_time_ms) => {
+                StepAnswer::Busy(Slot(name.slot())).encode(reply);
             }
-            Some(_) => return self.join_queues(op, id, slots, || Operation::Hold(hold), reply),
+            Some(_) => {
+                // A read of several keys can come just ahead of a hold of their whole slot. So a key that is never free
+                // does not starve such reads.
+                for name in names.iter_mut().filter(|name| self.queues.has_conflict(**name)) {
+                    *name = name.whole_slot();
+                }
+                HoldName::normalize(&mut names);
+                return self.join_queues(op, id, names, || Operation::Hold(hold), reply);
+            }
         }
         Outcome::Replied
     }
@@ -182,10 +203,10 @@ impl PartitionMachine {
         Outcome::Replied
     }
 
-    /// Adds an operation to the queues of `slots`, with its claim on memory.
-    fn join(&mut self, op: &Op<'_>, id: OpId, slots: Vec<u16>, operation: Operation) {
+    /// Adds an operation to the queues of `names`, with its claim on memory.
+    fn join(&mut self, op: &Op<'_>, id: OpId, names: Vec<HoldName>, operation: Operation) {
         let claim = self.claim(&operation);
-        self.queues.join(id, Sender::of(op), slots, operation, claim);
+        self.queues.join(id, Sender::of(op), names, operation, claim);
     }
 
     fn op_id(&self, op_context: OpContext) -> OpId {

@@ -412,8 +412,12 @@ fn is_later_hold(settings: &Settings, batch: &Batch, excess: u64) -> bool {
     let first = batch.builder.ops().flatten().next().filter(|op| op.kind == OpKind::Command);
     settings.limit.policy.evicts()
         && excess <= settings.bytes / LATER_HOLDS_RATIO
-        && first
-            .is_some_and(|op| matches!(Step::decode(op.body), Ok(Step::Hold { known_fence: u64::MAX, .. })))
+        && first.is_some_and(|op| {
+            matches!(
+                Step::decode(op.body),
+                Ok(Step::Hold { known_fence: u64::MAX, .. } | Step::HoldKeys { known_fence: u64::MAX, .. })
+            )
+        })
 }
 
 /// Whether no operation of `batch` can store much more than its own size.

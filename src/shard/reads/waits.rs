@@ -10,7 +10,7 @@ use crate::shard::{Group, Machine};
 /// Why a read may not be executed on the present state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(in crate::shard) struct SlotWaits {
-    /// Whether a transaction holds one of the read's slots, or a write waits for one.
+    /// Whether a transaction holds one of the read's slots or any key in it, or a write waits for one.
     pub(in crate::shard) has_queue: bool,
     /// The last batch with an [accepted](crate::shard::acceptance) write to one of the slots, unless it is applied.
     pub(in crate::shard) accepted_batch: Option<u64>,

@@ -140,6 +140,23 @@ fn a_read_follows_the_waiting_writes_and_is_not_held_up_by_a_later_hold() {
 }
 
 #[test]
+fn overlapping_holds_of_its_keys_do_not_starve_a_read() {
+    let mut trio = Trio::with_a_hold();
+    trio.log(1, STEP, &run(1, &[]));
+    trio.log(1, STEP, &hold_keys(2, "{b}x"));
+    let read = command("EXISTS {b}x {b}y");
+    trio.groups[0].read(Trio::submission(1, &read), trio.now, &mut trio.ports[0], &mut trio.executed[0]);
+    for (id, key) in [(3, "{b}y"), (4, "{b}x")] {
+        trio.log(1, STEP, &hold_keys(id, key));
+        assert!(trio.answers(1).is_empty());
+        trio.log(1, STEP, &run(id - 1, &[]));
+        trio.tick(1);
+    }
+    assert_eq!(trio.answers(1), [":0"]);
+    trio.assert_equal_digests();
+}
+
+#[test]
 fn an_idle_partition_refuses_what_waits_for_a_stuck_hold() {
     let mut trio = Trio::with_a_hold();
     trio.log(1, 1, &command("SET b 1"));

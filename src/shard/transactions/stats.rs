@@ -3,7 +3,9 @@
 use crate::shard::{Group, Machine};
 use ringfort_ring::PartitionId;
 use ringfort_session::transaction_stats::PartitionStats;
+use ringfort_wire::internal::HoldName;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The stuck slots of one partition, whose commands are refused because a transaction has held them for too long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +32,7 @@ impl Group {
         match &self.machine {
             Machine::Partition(machine) if self.raft.is_leader() => {
                 let queues = machine.queues();
-                let held_slots = queues.granted().map(|(_, _, slots)| slots.len()).sum();
+                let held_slots = count_slots(queues.granted().map(|(_, _, names)| names));
                 let gauges = [held_slots, queues.waiting_len(), machine.decisions().count()];
                 PartitionStats::of_gauges(gauges.map(|gauge| gauge as u64))
             }
@@ -43,8 +45,13 @@ impl Group {
         let Machine::Partition(machine) = &self.machine else { return None };
         let partition = self.id.partition().filter(|_| self.raft.is_leader())?;
         let stuck = || machine.queues().stuck(machine.log_time_ms());
-        let (since_ms, home, slots) = stuck().min_by_key(|(since_ms, ..)| *since_ms)?;
-        let count = stuck().map(|(_, _, slots)| slots.len() as u64).sum();
-        Some(StuckSlots { partition, slots: count, slot: *slots.first()?, home, since_ms })
+        let (since_ms, home, names) = stuck().min_by_key(|(since_ms, ..)| *since_ms)?;
+        let count = count_slots(stuck().map(|(_, _, names)| names)) as u64;
+        Some(StuckSlots { partition, slots: count, slot: names.first()?.slot(), home, since_ms })
     }
+}
+
+/// The number of slots that `holds` have, whole or in part.
+fn count_slots<'a>(holds: impl Iterator<Item = &'a [HoldName]>) -> usize {
+    holds.flatten().map(|name| name.slot()).collect::<BTreeSet<_>>().len()
 }

@@ -22,6 +22,8 @@ pub(crate) struct Counts {
     /// Attempts that a home has refused, so that their transactions started again.
     pub(crate) restarts: u64,
     pub(crate) waiting_writes: u64,
+    /// Entries after which two holds had keys of one slot.
+    pub(crate) shared_slots: u64,
     /// Undecided attempts that a finisher has aborted.
     pub(crate) finisher_aborts: u64,
     /// `Run` steps of finishers that reached a partition which had yet to run.
@@ -183,6 +185,7 @@ impl Logs {
         let before = partition.holds.clone();
         let answers = partition.apply(index, data, &ops)?;
         let mut granted: Vec<_> = before.iter().filter(|hold| hold.granted_ms.is_some()).collect();
+        self.counts.shared_slots += u64::from(partition.has_shared_slot());
         let mut ids: BTreeSet<_> = before.iter().chain(&partition.holds).map(|hold| hold.attempt).collect();
         for (op, answer) in ops.iter().zip(&answers).filter(|(op, _)| op.kind == OpKind::Command) {
             match (step_of(op.body), answer) {
@@ -208,6 +211,7 @@ impl Logs {
         granted: &mut Vec<&HoldView>,
     ) -> Result<Option<AttemptId>, laws::Violation> {
         let (Step::Hold { id, .. }
+        | Step::HoldKeys { id, .. }
         | Step::Commit { id, .. }
         | Step::Run { id, .. }
         | Step::Release { id, .. }
@@ -335,7 +339,8 @@ impl Partition {
             // A hold does not cover the unsharded databases, but the digest of their slots does.
             let may_change = |slot| unsharded.contains(&slot) || self.may_expire(slot, granted_ms, ops);
             let slots: Vec<_> = hold.slots.iter().copied().filter(|slot| !may_change(*slot)).collect();
-            resting.push((hold, self.digest_of(&slots), slots));
+            let digest = self.digest_of(&hold, &slots);
+            resting.push((hold, digest, slots));
         }
         let digest = has_only_scripts(ops).then(|| self.machine.store().digest());
         let (mut answers, mut turns) = (vec![None; ops.len()], Turns::new(usize::MAX));
@@ -352,7 +357,7 @@ impl Partition {
         (self.index, self.holds) = (index, HoldView::all(&self.machine));
         self.held_at.extend((!self.holds.is_empty()).then_some(index));
         for (hold, before, slots) in resting.iter().filter(|(hold, ..)| self.holds.contains(hold)) {
-            laws::held_slots_rest(hold, *before, self.digest_of(slots))?;
+            laws::held_slots_rest(hold, *before, self.digest_of(hold, slots))?;
         }
         let mut commands = ops.iter().zip(&answers).filter(|(op, _)| op.kind == OpKind::Command);
         if let Some(before) = digest
@@ -364,8 +369,17 @@ impl Partition {
         Ok(answers)
     }
 
-    fn digest_of(&self, slots: &[u16]) -> u64 {
-        slots.iter().map(|slot| self.machine.store().digest_slot(*slot)).fold(0, u64::wrapping_add)
+    fn has_shared_slot(&self) -> bool {
+        let granted = self.holds.iter().filter(|hold| hold.granted_ms.is_some());
+        let mut slots = BTreeSet::new();
+        granted.flat_map(|hold| &hold.slots).any(|slot| !slots.insert(slot))
+    }
+
+    fn digest_of(&self, hold: &HoldView, slots: &[u16]) -> u64 {
+        slots
+            .iter()
+            .map(|slot| laws::internal::held_digest(&self.machine, hold, *slot))
+            .fold(0, u64::wrapping_add)
     }
 
     /// Whether one of `ops` deletes a key or field of `slot` that had expired at `granted_ms`.

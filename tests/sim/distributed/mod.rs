@@ -17,6 +17,7 @@ pub(crate) mod logs;
 pub(crate) mod moves;
 pub(crate) mod request;
 pub(crate) mod script;
+mod untagged;
 pub(crate) mod workload;
 
 use crate::options::{Options, PARTITIONS};
@@ -48,28 +49,35 @@ pub(crate) fn is_in(seed: u64) -> bool {
 
 /// The hash tags of a run. The first two lie in one partition.
 #[derive(Debug)]
-pub(crate) struct Tags([String; TAGS]);
+pub(crate) struct Tags {
+    tags: [String; TAGS],
+    /// Whether most keys are sent [without their tags](untagged).
+    are_removed: bool,
+}
 
 impl Tags {
     pub(crate) fn of(options: &Options) -> Self {
         let mut rng = Rng::new(options.seed ^ 0x7461_6773);
         let mut shared = SHARED_TAGS.to_vec();
-        let mut tags = Self(std::array::from_fn(|_| shared.swap_remove(rng.index(shared.len())).to_owned()));
-        if options.is_hot {
-            "hot".clone_into(&mut tags.0[0]);
+        let mut tags: [String; TAGS] =
+            std::array::from_fn(|_| shared.swap_remove(rng.index(shared.len())).to_owned());
+        let are_removed = !rng.one_in(3);
+        // The keys that share hashes lie in the hot slot.
+        if options.is_hot || are_removed && rng.one_in(3) {
+            "hot".clone_into(&mut tags[0]);
         }
         let mut others = (0..).map(|n| format!("other:{n}"));
-        tags.0[1] = others.find(|tag| partition_of(tag) == tags.partition(0)).unwrap();
-        tags
+        tags[1] = others.find(|tag| partition_of(tag) == partition_of(&tags[0])).unwrap();
+        Self { tags, are_removed }
     }
 
     /// Returns the name of a key. Keys whose `number`s differ by [`TAGS`] share a slot.
     fn name(&self, kind: &str, number: usize) -> String {
-        format!("{{{}}}:{kind}:{number}", self.0[number % TAGS])
+        format!("{{{}}}:{kind}:{number}", self.tags[number % TAGS])
     }
 
     fn partition(&self, number: usize) -> PartitionId {
-        partition_of(&self.0[number % TAGS])
+        partition_of(&self.tags[number % TAGS])
     }
 
     /// The number of each tag, with its partition.

@@ -2,7 +2,7 @@
 
 use super::moves::PoolAction;
 use super::script::Script;
-use super::{TAGS, Tags};
+use super::{TAGS, Tags, untagged};
 
 /// Number of the bank's accounts.
 pub(super) const ACCOUNTS: usize = TAGS + 2;
@@ -152,7 +152,8 @@ impl Request {
 
     /// The inline commands. They leave the connection in database 0.
     pub(crate) fn commands(&self, tags: &Tags) -> Vec<String> {
-        self.commands_with_roles(tags).into_iter().map(|(command, _)| command).collect()
+        let commands = self.commands_with_roles(tags).into_iter().map(|(command, _)| command);
+        commands.map(|command| if tags.are_removed { untagged::command(&command) } else { command }).collect()
     }
 
     pub(super) fn commands_with_roles(&self, tags: &Tags) -> Vec<(String, Role)> {

@@ -81,7 +81,7 @@ impl Attempt {
             plan.meet(slots.iter().copied());
             let i = self.part_of(partition);
             self.requested.push(i);
-            self.send_hold(i, may_wait, plan.growth_min, slots, out);
+            self.send_hold(i, may_wait, plan.growth_min, &slots, &[], out);
         }
     }
 

@@ -4,9 +4,11 @@ use super::{Part, Plan, is_about_all_keys, key_slots, slot_of_pattern};
 use crate::gather::{Gather, Join};
 use crate::route::{self, Route};
 use ringfort_resp::{ReplyWriter, reply};
+use ringfort_ring::slot::crc16;
 use ringfort_ring::{PartitionCount, PartitionId, SLOTS, Slot, slot_of};
 use ringfort_session::{ClientCommand, QueuedCommands, Slots};
 use ringfort_wire::frame::Reader;
+use ringfort_wire::internal::{HELD_KEYS_MAX, HoldName, needs_whole_slots};
 use ringfort_wire::transaction::WatchedKey;
 use ringfort_wire::{carried, monitored};
 use std::collections::BTreeMap;
@@ -20,21 +22,19 @@ pub(super) enum Source {
 
 impl Plan {
     /// Divides an EXEC among its partitions, as far as it is a batch. Returns whether it has scripts.
-    pub(super) fn divide(&mut self, exec: &ClientCommand<'_>) -> bool {
+    pub(super) fn divide(&mut self, exec: &ClientCommand<'_>, mut may_hold_keys: bool) -> bool {
         let (mut parts, partitions) = (Parts::default(), self.partition_count);
         let mut watched_keys = Reader::new(exec.args.get(1), "watched keys");
         while let Ok(watched_key) = WatchedKey::decode(&mut watched_keys) {
             let slot = slot_of(watched_key.key);
             let part = parts.of(partitions.of(slot));
-            part.slots.push(slot);
+            part.add_key(slot, watched_key.key);
             watched_key.encode(&mut part.watched_keys);
         }
         let (mut queued, mut has_scripts, mut needs_all) = (QueuedCommands::of(exec), false, false);
         while let Some((command, encoded)) = queued.take() {
-            match command.slots {
-                Slots::One(slot) => parts.of(partitions.of(slot)).slots.push(slot),
-                _ => key_slots(&command).for_each(|slot| parts.of(partitions.of(slot)).slots.push(slot)),
-            }
+            let has_keys = parts.add_keys(&command, partitions);
+            may_hold_keys &= has_keys && !needs_whole_slots(command.spec.command);
             let is_script = command.spec.command.is_script();
             has_scripts |= is_script;
             if is_about_all_keys(&command) {
@@ -51,6 +51,9 @@ impl Plan {
         }
         self.met_slots.extend((0..if needs_all { SLOTS } else { 0 }).map(Slot));
         self.parts = parts.finish();
+        if !may_hold_keys {
+            self.hold_whole_slots();
+        }
         has_scripts
     }
 
@@ -87,6 +90,15 @@ impl Plan {
     }
 }
 
+impl Part {
+    fn add_key(&mut self, slot: Slot, key: &[u8]) {
+        // Keys with one tag are mostly used together, so their slot is as good a name as they are, and cheaper.
+        let has_tag = crc16(key) % SLOTS != slot.0;
+        self.names.push(if has_tag { HoldName::of_slot(slot.0) } else { HoldName::of_key(slot, key) });
+        self.slots.push(slot);
+    }
+}
+
 /// The parts of a plan that is being made.
 #[derive(Default)]
 pub(super) struct Parts {
@@ -104,19 +116,38 @@ impl From<Vec<Part>> for Parts {
 }
 
 impl Parts {
-    /// The parts by ascending partition, each with its slots in order.
+    /// The parts by ascending partition, each with its slots and names in order.
     pub(super) fn finish(self) -> Vec<Part> {
         let mut parts: Vec<Part> =
             self.by_partition.into_values().filter(|part| !part.slots.is_empty()).collect();
         for part in &mut parts {
             part.slots.sort_unstable();
             part.slots.dedup();
+            HoldName::normalize(&mut part.names);
+            if part.names.len() > HELD_KEYS_MAX || !part.names.iter().any(|name| name.is_key()) {
+                part.names = Vec::new();
+            }
         }
         parts
     }
 
     pub(super) fn of(&mut self, partition: PartitionId) -> &mut Part {
         self.by_partition.entry(partition).or_insert_with(|| Part::new(partition))
+    }
+
+    /// Adds the keys and slots of a command to their parts. Returns whether it has keys.
+    fn add_keys(&mut self, command: &ClientCommand<'_>, partitions: PartitionCount) -> bool {
+        let args = command.args;
+        let mut has_keys = false;
+        for key in command.spec.keys_among(args.len(), |i| args.get(i)).map(|i| args.get(i)) {
+            let slot = if let Slots::One(slot) = command.slots { slot } else { slot_of(key) };
+            self.of(partitions.of(slot)).add_key(slot, key);
+            has_keys = true;
+        }
+        if !has_keys && let Slots::One(slot) = command.slots {
+            self.of(partitions.of(slot)).slots.push(slot);
+        }
+        has_keys
     }
 
     /// Adds a command of a batch to its partitions; `None` if it lies in several and cannot be split.

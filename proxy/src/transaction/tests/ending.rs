@@ -122,7 +122,7 @@ fn one_new_attempt_announces_what_all_partitions_need() {
     let mut bench = Bench::trying(PAIR, &[1, 2]);
     assert_eq!(bench.answer_all(Try, &[1, 2], StepAnswer::NeedsRoom(100_000)), AGAIN);
     for p in [1, 2] {
-        assert!(matches!(bench.step(Hold, p), Step::Hold { growth: 100_000.., .. }));
+        assert!(matches!(bench.step(Hold, p), Step::HoldKeys { growth: 100_000.., .. }));
     }
 }
 

@@ -7,7 +7,7 @@ const FOUR: &str = "MULTI;INCR @4a;INCR @2a;INCR @3a;INCR @1a;EXEC";
 
 /// The attempt, the home and the known fence of the newest `Hold` for a partition.
 fn hold(bench: &Bench, partition: u16) -> (AttemptId, u16, u64) {
-    let Step::Hold { id, home, known_fence, .. } = bench.step(Hold, partition) else { unreachable!() };
+    let Step::HoldKeys { id, home, known_fence, .. } = bench.step(Hold, partition) else { unreachable!() };
     (id, home.0, known_fence)
 }
 

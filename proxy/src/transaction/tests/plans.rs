@@ -2,19 +2,21 @@
 
 use super::*;
 use ringfort_wire::frame::Reader;
+use ringfort_wire::internal::{HELD_KEYS_MAX, HoldName};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::{Commands, WatchedKey};
 use ringfort_wire::{carried, monitored};
 
-fn slots(bench: &Bench, partition: u16) -> Vec<Slot> {
-    let Step::Hold { slots, .. } = bench.step(Command::Hold, partition) else { unreachable!() };
-    slots
+fn names(bench: &Bench, partition: u16) -> Vec<HoldName> {
+    let Step::HoldKeys { names, .. } = bench.step(Command::Hold, partition) else { unreachable!() };
+    names.iter().copied().map(HoldName::from_bytes).collect()
 }
 
-fn slots_of(keys: &[&str]) -> Vec<Slot> {
-    let mut slots: Vec<_> = keys.iter().map(|key| slot_of(with_keys(key).as_bytes())).collect();
-    slots.sort_unstable();
-    slots
+fn names_of(keys: &[&str]) -> Vec<HoldName> {
+    let keys = keys.iter().map(|key| with_keys(key).into_bytes());
+    let mut names: Vec<_> = keys.map(|key| HoldName::of_key(slot_of(&key), &key)).collect();
+    names.sort_unstable();
+    names
 }
 
 fn shown(command: &[u8]) -> String {
@@ -45,7 +47,7 @@ fn commit(bench: &mut Bench) -> String {
 fn the_slots_of_watched_keys_are_held() {
     let mut bench = Bench::new();
     assert_eq!(bench.begin("WATCH @1a @2b;MULTI;SET @2a 1;GET @2a;EXEC"), "Hold 1 #1, Hold 2 #1");
-    assert_eq!([slots(&bench, 1), slots(&bench, 2)], [slots_of(&["@1a"]), slots_of(&["@2a", "@2b"])]);
+    assert_eq!([names(&bench, 1), names(&bench, 2)], [names_of(&["@1a"]), names_of(&["@2a", "@2b"])]);
     bench.answer_all(Command::Hold, &[1, 2], GRANTED);
     assert_tries(&bench, 1, "Watch @1a");
     assert_tries(&bench, 2, "Watch @2b ; 0 Set @2a 1 ; 0 Get @2a");
@@ -58,8 +60,38 @@ fn the_slots_of_watched_keys_are_held() {
 fn every_slot_of_a_command_is_held() {
     let mut bench = Bench::new();
     bench.begin("MULTI;RENAME @1a @1b;MSET @2a 1 @1c 2 @2b 3;EXEC");
-    assert_eq!(slots(&bench, 1), slots_of(&["@1a", "@1b", "@1c"]));
-    assert_eq!(slots(&bench, 2), slots_of(&["@2a", "@2b"]));
+    assert_eq!(names(&bench, 1), names_of(&["@1a", "@1b", "@1c"]));
+    assert_eq!(names(&bench, 2), names_of(&["@2a", "@2b"]));
+}
+
+#[test]
+fn a_tagged_key_is_held_by_its_slot() {
+    let mut bench = Bench::new();
+    bench.begin(&format!("MULTI;DEL @1a @1b @2a {{{}}}x;EXEC", key(1, 'a')));
+    let mut expected = [names_of(&["@1a"])[0].whole_slot(), names_of(&["@1b"])[0]];
+    expected.sort_unstable();
+    assert_eq!(names(&bench, 1), expected);
+}
+
+#[test]
+fn scripts_sort_interactive_commands_and_many_keys_hold_whole_slots() {
+    let partitions = PartitionCount::new(PARTITIONS).unwrap();
+    let keys = (0..).map(|n| format!("k{n}")).filter(|key| partitions.of(slot_of(key.as_bytes())).0 == 1);
+    let many = format!("DEL {}", keys.take(HELD_KEYS_MAX).collect::<Vec<_>>().join(" "));
+    for command in ["EVAL return 1 @1a", "SORT @1a", "RENAME @1a @2a", &many] {
+        let mut bench = Bench::new();
+        bench.begin(&format!("MULTI;DEL @1a @2a;{command};EXEC"));
+        assert!(matches!(bench.step(Command::Hold, 1), Step::Hold { .. }), "{command}");
+    }
+}
+
+#[test]
+fn a_cluster_of_level_7_is_asked_for_whole_slots() {
+    let mut bench = Bench::new();
+    bench.host = Upstream::new(1, DEADLINE_US);
+    bench.host.update_map(ClusterMap { feature_level: 7, ..testing::map(3, PARTITIONS) });
+    bench.begin(PAIR);
+    assert!(matches!(bench.step(Command::Hold, 1), Step::Hold { .. }));
 }
 
 #[test]

@@ -4,12 +4,17 @@
 //! the log, so no member is overtaken and no two members wait for each other. When it is first in all of them, a write is
 //! executed and leaves, and a hold is granted and stays.
 //!
+//! A hold may have only some keys of a slot. Holds of different keys are then all first in that slot's queue, and a write of
+//! yet another key does not join it. Whoever must wait in a slot takes the whole slot; see [`NameIndex`].
+//!
 //! # Invariants
 //! - Between two operations of the log, every member that is first in all its queues is a granted hold.
 //! - Between two entries, nothing waits behind a hold that has been granted for [`PATIENCE_MS`].
 
 use super::claim::Claim;
 use super::decisions::{put_body, take_body};
+use super::name_index::NameIndex;
+use super::slots::slots_among;
 use super::{Conditions, HoldDraft};
 use crate::shard::invariants::HoldView;
 use bytes::Bytes;
@@ -17,6 +22,7 @@ use ringfort_ring::PartitionId;
 use ringfort_wire::distributed::AttemptId;
 use ringfort_wire::entry::Op;
 use ringfort_wire::frame::{Reader, WireError};
+use ringfort_wire::internal::HoldName;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Log time after which a granted hold is *stuck*, and commands are refused instead of waiting for it. A finisher ends the
@@ -26,8 +32,10 @@ pub(crate) const PATIENCE_MS: u64 = 3000;
 pub(crate) const WAITING_MAX: usize = 16_384;
 /// Bytes of waiting writes at which a partition lets no more wait. The write that crosses the limit is still accepted.
 pub(crate) const WAITING_BYTES_MAX: usize = 16 << 20;
-/// Bytes that a waiting member counts for each of its slots.
-const SLOT_BYTES: usize = 32;
+/// Bytes that a waiting member counts for each of its names.
+const NAME_BYTES: usize = 32;
+/// Added to the count of a member's names in a snapshot, if some are those of keys.
+const HAS_KEYS: u16 = 1 << 15;
 /// The number with which a `Try` or a write names the first granted hold of its attempt.
 pub(super) const FIRST_HOLD: u8 = 0;
 
@@ -39,7 +47,7 @@ pub(crate) struct OpId {
 }
 
 impl OpId {
-    const MIN: Self = Self { index: 0, position: 0 };
+    pub(super) const MIN: Self = Self { index: 0, position: 0 };
     const MAX: Self = Self { index: u64::MAX, position: u16::MAX };
 }
 
@@ -88,8 +96,8 @@ impl Hold {
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) sender: Sender,
-    /// Ascending.
-    slots: Vec<u16>,
+    /// [Normalized](HoldName::normalize).
+    names: Vec<HoldName>,
     /// The number of queues in which the member is not first.
     blocked: usize,
     pub(super) operation: Operation,
@@ -129,7 +137,7 @@ impl Member {
 
     /// What the member counts towards [`WAITING_BYTES_MAX`].
     fn bytes(&self) -> usize {
-        SLOT_BYTES * self.slots.len()
+        NAME_BYTES * self.names.len()
             + if let Operation::Write(command) = &self.operation { command.len() } else { 0 }
     }
 }
@@ -158,8 +166,7 @@ pub(super) enum Due {
 #[derive(Debug, Default)]
 pub(crate) struct Queues {
     members: BTreeMap<OpId, Member>,
-    /// The queues, one after the other.
-    by_slot: BTreeSet<(u16, OpId)>,
+    by_name: NameIndex,
     /// The holds.
     by_attempt: BTreeSet<(AttemptId, OpId)>,
     /// The members that wait.
@@ -186,31 +193,44 @@ impl Queues {
         !self.due.is_empty()
     }
 
+    /// Whether a slot, or any of its keys, is held or awaited.
     pub(crate) fn has_queue(&self, slot: u16) -> bool {
-        self.first(slot).is_some()
+        self.has_conflict(HoldName::of_slot(slot))
     }
 
-    /// The first member of a slot's queue.
-    pub(super) fn first(&self, slot: u16) -> Option<OpId> {
-        self.queue(slot).next()
+    /// Whether a new member with this name would have to wait.
+    pub(super) fn has_conflict(&self, name: HoldName) -> bool {
+        self.by_name.first_conflict(name).is_some()
     }
 
-    fn queue(&self, slot: u16) -> impl Iterator<Item = OpId> {
-        self.by_slot.range((slot, OpId::MIN)..).map_while(move |(other, id)| (*other == slot).then_some(*id))
+    pub(super) fn by_name(&self) -> &NameIndex {
+        &self.by_name
     }
 
     pub(super) fn member(&self, id: OpId) -> Option<&Member> {
         self.members.get(&id)
     }
 
-    /// The log time at which the present hold of a slot was granted; `None` if the slot is not held.
-    pub(crate) fn held_since_ms(&self, slot: u16) -> Option<u64> {
-        Some(self.members.get(&self.first(slot)?)?.grant()?.time_ms)
+    /// The granted holds that conflict with `name`: the name that each holds, and the log time of its grant.
+    pub(super) fn grants_on(&self, name: HoldName) -> impl Iterator<Item = (HoldName, u64)> {
+        self.by_name
+            .front(name)
+            .filter_map(|(held, id)| Some((held, self.members.get(&id)?.grant()?.time_ms)))
     }
 
-    /// Whether one of `slots` has been held for too long at `now_ms`.
-    pub(super) fn is_stuck(&self, slots: &[u16], now_ms: u64) -> bool {
-        slots.iter().filter_map(|slot| self.held_since_ms(*slot)).any(|since_ms| is_overdue(since_ms, now_ms))
+    /// The log time of the oldest grant that conflicts with `name`; `None` if there is none.
+    pub(super) fn held_since_ms(&self, name: HoldName) -> Option<u64> {
+        self.grants_on(name).map(|(_, since_ms)| since_ms).min()
+    }
+
+    /// The log time of the oldest grant of a slot, or of any of its keys; `None` if there is none.
+    pub(crate) fn oldest_grant_ms(&self, slot: u16) -> Option<u64> {
+        self.held_since_ms(HoldName::of_slot(slot))
+    }
+
+    /// Whether one of `names` conflicts with a hold that has been granted for too long at `now_ms`.
+    pub(super) fn is_stuck(&self, names: &[HoldName], now_ms: u64) -> bool {
+        names.iter().filter_map(|name| self.held_since_ms(*name)).any(|since_ms| is_overdue(since_ms, now_ms))
     }
 
     /// Whether an entry with the time `now_ms` would find a hold newly stuck.
@@ -244,14 +264,14 @@ impl Queues {
         self.by_sender.len()
     }
 
-    /// The time of the grant, the home and the slots of every granted hold.
-    pub(crate) fn granted(&self) -> impl Iterator<Item = (u64, PartitionId, &[u16])> {
+    /// The time of the grant, the home and the names of every granted hold.
+    pub(crate) fn granted(&self) -> impl Iterator<Item = (u64, PartitionId, &[HoldName])> {
         let members = self.members.values();
-        members.filter_map(|member| Some((member.grant()?.time_ms, member.hold()?.home, &member.slots[..])))
+        members.filter_map(|member| Some((member.grant()?.time_ms, member.hold()?.home, &member.names[..])))
     }
 
     /// The [granted](Self::granted) holds that are stuck at `now_ms`.
-    pub(crate) fn stuck(&self, now_ms: u64) -> impl Iterator<Item = (u64, PartitionId, &[u16])> {
+    pub(crate) fn stuck(&self, now_ms: u64) -> impl Iterator<Item = (u64, PartitionId, &[HoldName])> {
         self.granted().filter(move |(since_ms, ..)| is_overdue(*since_ms, now_ms))
     }
 
@@ -262,7 +282,7 @@ impl Queues {
             Some(HoldView::new(
                 hold.attempt,
                 hold.number,
-                &member.slots,
+                &member.names,
                 hold.grant.map(|grant| grant.time_ms),
             ))
         })
@@ -293,12 +313,12 @@ impl Queues {
         self.grants_of(attempt).find(|grant| number == FIRST_HOLD || grant.number == number)
     }
 
-    /// The slots of all granted holds, in no particular order.
+    /// The slots of all granted holds, in no particular order. A slot with several holds is repeated.
     pub(crate) fn held_slots(&self) -> impl Iterator<Item = u16> {
         self.members
             .values()
             .filter(|member| member.grant().is_some())
-            .flat_map(|member| member.slots.iter().copied())
+            .flat_map(|member| slots_among(&member.names))
     }
 
     /// Whether a `Follow` command waits for held slots.
@@ -337,18 +357,19 @@ impl Queues {
         self.by_sender.range((from, OpId::MIN)..=(to, OpId::MAX)).next().map(|(_, id)| *id)
     }
 
-    /// Adds a member at the end of the queues of its slots. `id` must be above that of every member.
+    /// Adds a member at the end of the queues of its slots. `id` must be above that of every member, and no key among
+    /// its `names` may [have a conflict](Self::has_conflict).
     pub(super) fn join(
         &mut self,
         id: OpId,
         sender: Sender,
-        slots: Vec<u16>,
+        names: Vec<HoldName>,
         operation: Operation,
         claim: Claim,
     ) {
-        let blocked = slots.iter().filter(|slot| self.has_queue(**slot)).count();
-        self.by_slot.extend(slots.iter().map(|slot| (*slot, id)));
-        let member = Member { sender, slots, blocked, operation, claim, draft: None };
+        let blocked = names.iter().filter(|name| !name.is_key() && self.has_conflict(**name)).count();
+        names.iter().for_each(|name| self.by_name.insert(*name, id));
+        let member = Member { sender, names, blocked, operation, claim, draft: None };
         self.growth += member.claim.growth;
         self.by_attempt.extend(member.hold().map(|hold| (hold.attempt, id)));
         if let Some(grant) = member.grant() {
@@ -389,11 +410,15 @@ impl Queues {
             debug_assert!(was_waiting, "a member without a grant is among those that wait");
             self.waiting_bytes -= member.bytes();
         }
-        for &slot in &member.slots {
-            let was_queued = self.by_slot.remove(&(slot, id));
-            debug_assert!(was_queued, "a member stands in the queues of all its slots");
-            // Ids ascend along a queue, so a first member with a higher id has just become first.
-            if let Some(next_id) = self.first(slot).filter(|first| *first > id)
+        member.names.iter().for_each(|name| self.by_name.remove(*name, id));
+        if self.by_sender.is_empty() {
+            return Some(member);
+        }
+        for slot in slots_among(&member.names) {
+            // Ids ascend along a queue, so a first member with a higher id has just become first. A key was first already.
+            if let Some((name, next_id)) = self.by_name.first_conflict(HoldName::of_slot(slot))
+                && !name.is_key()
+                && next_id > id
                 && let Some(next) = self.members.get_mut(&next_id)
             {
                 debug_assert!(next.grant().is_none(), "no granted hold stands behind another member");
@@ -439,14 +464,15 @@ impl Queues {
         while self.gets_stuck_by(now_ms)
             && let Some((_, stuck)) = self.by_grant.pop_first()
         {
-            let slots = self.members.get(&stuck).map_or(&[][..], |member| &member.slots);
-            let waiting: BTreeSet<OpId> = slots.iter().flat_map(|slot| self.queue(*slot).skip(1)).collect();
+            let names = self.members.get(&stuck).map_or(&[][..], |member| &member.names);
+            let queued = slots_among(names).flat_map(|slot| self.by_name.of_whole_slot(slot));
+            let waiting: BTreeSet<OpId> = queued.filter(|id| *id != stuck).collect();
             waiting.into_iter().for_each(|id| self.dismiss(id, Dismissal::Stuck));
         }
     }
 
-    /// Appends the count (4) and each member: index (8), position (2), session and seq (8 each), the count of its slots (2),
-    /// the slots (2 each), a kind (1) with its fields, and its [claim](Claim::encode). The kinds are:
+    /// Appends the count (4) and each member: index (8), position (2), session and seq (8 each), its [names](encode_names),
+    /// a kind (1) with its fields, and its [claim](Claim::encode). The kinds are:
     ///
     /// - 0, a write: the length of its command (4). The command itself goes to `bodies`.
     /// - 1, a waiting hold: attempt (16), number (1), home (2), growth (8).
@@ -454,11 +480,11 @@ impl Queues {
     /// - 3 and 4: like 1 and 2, for the hold of an import.
     pub(in crate::shard::machine) fn encode(&self, out: &mut Vec<u8>, bodies: &mut Vec<Bytes>) {
         out.extend_from_slice(&(self.members.len() as u32).to_le_bytes());
-        for (id, Member { sender, slots, operation, claim, .. }) in &self.members {
+        for (id, Member { sender, names, operation, claim, .. }) in &self.members {
             out.extend_from_slice(&id.index.to_le_bytes());
             out.extend_from_slice(&id.position.to_le_bytes());
             out.extend([sender.session, sender.seq].into_iter().flat_map(u64::to_le_bytes));
-            out.extend([slots.len() as u16].iter().chain(slots).flat_map(|number| number.to_le_bytes()));
+            encode_names(names, out);
             match operation {
                 Operation::Write(command) => {
                     out.push(0);
@@ -487,7 +513,7 @@ impl Queues {
         for _ in 0..r.u32()? {
             let (id, sender) =
                 (OpId { index: r.u64()?, position: r.u16()? }, Sender { session: r.u64()?, seq: r.u64()? });
-            let slots = (0..r.u16()?).map(|_| r.u16()).collect::<Result<Vec<_>, _>>()?;
+            let names = decode_names(r)?;
             let operation = match r.u8()? {
                 0 => Operation::Write(Bytes::copy_from_slice(take_body(r, bodies)?)),
                 kind @ 1..=4 => Operation::Hold(Hold {
@@ -504,15 +530,33 @@ impl Queues {
             let is_granted = matches!(operation, Operation::Hold(Hold { grant: Some(_), .. }));
             if !is_next
                 || id.index > index
-                || !slots.is_sorted_by(|a, b| a < b)
-                || is_granted && slots.iter().any(|slot| queues.has_queue(*slot))
+                || !HoldName::are_normalized(&names)
+                || names.iter().any(|name| (is_granted || name.is_key()) && queues.has_conflict(*name))
             {
                 return Err(r.malformed());
             }
             let claim = Claim::decode(r, &operation)?;
-            queues.join(id, sender, slots, operation, claim);
+            queues.join(id, sender, names, operation, claim);
         }
         Ok(queues)
+    }
+}
+
+/// Appends the count (2) and the slots (2 each), or else the count with [`HAS_KEYS`] and the names (6 each).
+fn encode_names(names: &[HoldName], out: &mut Vec<u8>) {
+    if names.iter().any(|name| name.is_key()) {
+        out.extend_from_slice(&(names.len() as u16 | HAS_KEYS).to_le_bytes());
+        out.extend(names.iter().flat_map(|name| name.to_bytes()));
+    } else {
+        out.extend_from_slice(&(names.len() as u16).to_le_bytes());
+        out.extend(names.iter().flat_map(|name| name.slot().to_le_bytes()));
+    }
+}
+
+fn decode_names(r: &mut Reader<'_>) -> Result<Vec<HoldName>, WireError> {
+    match r.u16()? {
+        count @ ..HAS_KEYS => (0..count).map(|_| r.u16().map(HoldName::of_slot)).collect(),
+        count => (HAS_KEYS..count).map(|_| r.array().map(HoldName::from_bytes)).collect(),
     }
 }
 

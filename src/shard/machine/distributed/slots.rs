@@ -1,59 +1,104 @@
-//! Finds the queues in which a command must stand.
+//! Finds the keys and slots that a command must wait for.
 
 use crate::shard::machine::parse;
 use ringfort_resp::Command;
 use ringfort_ring::{SLOTS, UNSHARDED_DATABASES, slot_of};
 use ringfort_wire::frame::Reader;
+use ringfort_wire::internal::{HoldName, needs_whole_slots};
 use ringfort_wire::script::named_slot;
 use ringfort_wire::transaction::{Commands, WatchedKey};
+use smallvec::SmallVec;
 
 /// The queue of a partition's unsharded databases. No transaction holds it, so their commands wait only for a FLUSHALL that
 /// is itself waiting.
 const UNSHARDED: u16 = SLOTS;
 
-/// The slots that an encoded command may read or change in the partition of the slots `first..=last`, ascending.
-///
-/// A command that only looks at all keys, such as KEYS, has none. A script can touch only the slot of its keys.
-pub(in crate::shard) fn slots_of(command: &[u8], (first, last): (u16, u16)) -> Vec<u16> {
-    let mut slots = Vec::new();
-    let mut is_in_all = false;
-    match parse(command) {
-        Some((_, Command::Exec, args)) if let [watched_keys, commands] = args[..] => {
-            let mut reader = Reader::new(watched_keys, "watched keys");
-            while let Ok(WatchedKey { database, key, .. }) = WatchedKey::decode(&mut reader) {
-                slots.push(if UNSHARDED_DATABASES.contains(&database) { UNSHARDED } else { slot_of(key).0 });
-            }
-            Commands(commands).for_each(|command| is_in_all |= add_slots(command, &mut slots));
-        }
-        _ => is_in_all = add_slots(command, &mut slots),
-    }
-    if is_in_all {
-        slots.extend(first..=last);
-    }
-    slots.sort_unstable();
-    slots.dedup();
-    slots
+/// The names of one command. Those of most commands need no allocation.
+pub(super) type CommandNames = SmallVec<[HoldName; 4]>;
+
+/// How much a command may read or change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Extent {
+    Keys,
+    Slots,
+    Partition,
 }
 
-/// Adds the slots of a command that is no EXEC. Returns whether the command also changes all slots of its partition.
-fn add_slots(command: &[u8], slots: &mut Vec<u16>) -> bool {
-    let Some((body, command, args)) = parse(command) else { return false };
+/// The slots of a command's [names](names_of), ascending.
+pub(in crate::shard) fn slots_of(command: &[u8], range: (u16, u16)) -> SmallVec<[u16; 8]> {
+    slots_among(&names_of(command, range)).collect()
+}
+
+/// The slots of ascending `names`, each once.
+pub(super) fn slots_among(names: &[HoldName]) -> impl Iterator<Item = u16> {
+    names.chunk_by(|a, b| a.slot() == b.slot()).map(|of_slot| of_slot[0].slot())
+}
+
+/// The names of the whole slots of ascending `names`.
+pub(super) fn whole_slots(names: &[HoldName]) -> Vec<HoldName> {
+    slots_among(names).map(HoldName::of_slot).collect()
+}
+
+/// What an encoded command may read or change in the partition of the slots `first..=last`, ascending.
+///
+/// A command that only looks at all keys, such as KEYS, has no names. A script can touch only the slot of its keys.
+pub(super) fn names_of(command: &[u8], (first, last): (u16, u16)) -> CommandNames {
+    let mut names = CommandNames::new();
+    let extent = if command.starts_with(&(Command::Exec as u16).to_le_bytes())
+        && let Some((_, _, args)) = parse(command)
+        && let [watched_keys, commands] = args[..]
+    {
+        let mut reader = Reader::new(watched_keys, "watched keys");
+        while let Ok(WatchedKey { database, key, .. }) = WatchedKey::decode(&mut reader) {
+            let is_unsharded = UNSHARDED_DATABASES.contains(&database);
+            names.push(if is_unsharded { HoldName::of_slot(UNSHARDED) } else { name_of(key) });
+        }
+        Commands(commands).map(|command| add_names(command, &mut names)).max().unwrap_or(Extent::Keys)
+    } else {
+        add_names(command, &mut names)
+    };
+    if extent != Extent::Keys {
+        names.iter_mut().for_each(|name| *name = name.whole_slot());
+    }
+    if extent == Extent::Partition {
+        names.extend((first..=last).map(HoldName::of_slot));
+    }
+    names.sort_unstable();
+    names.dedup();
+    names
+}
+
+/// The name of a key in databases 0 to 15.
+pub(super) fn name_of(key: &[u8]) -> HoldName {
+    HoldName::of_key(slot_of(key), key)
+}
+
+/// Adds the names of a command that is no EXEC.
+fn add_names(command: &[u8], names: &mut CommandNames) -> Extent {
+    let Some((body, command, args)) = parse(command) else { return Extent::Keys };
     if matches!(command, Command::FlushAll | Command::Follow)
         || UNSHARDED_DATABASES.contains(&body.database())
     {
-        slots.push(UNSHARDED);
-        return matches!(command, Command::FlushAll | Command::Follow | Command::SwapDb);
+        names.push(HoldName::of_slot(UNSHARDED));
+        let is_in_all = matches!(command, Command::FlushAll | Command::Follow | Command::SwapDb);
+        return if is_in_all { Extent::Partition } else { Extent::Slots };
     }
     let arg = |i: usize| i.checked_sub(1).and_then(|i| args.get(i)).copied().unwrap_or_default();
+    let len_before = names.len();
     if command == Command::PutBack {
-        slots.push(slot_of(arg(2)).0);
+        names.push(name_of(arg(2)));
     } else if command.is_script()
         && let Some(slot) = named_slot(arg(2))
     {
-        slots.push(slot.0);
+        names.push(HoldName::of_slot(slot.0));
     } else {
         let spec = command.spec().subcommand(arg(1)).unwrap_or_else(|| command.spec());
-        slots.extend(spec.keys_among(args.len() + 1, arg).map(|key| slot_of(arg(key)).0));
+        names.extend(spec.keys_among(args.len() + 1, arg).map(|key| name_of(arg(key))));
     }
-    matches!(command, Command::FlushDb | Command::SwapDb)
+    match command {
+        Command::FlushDb | Command::SwapDb => Extent::Partition,
+        // A command without keys may look at any key in the slots of its EXEC.
+        _ if needs_whole_slots(command) || names.len() == len_before => Extent::Slots,
+        _ => Extent::Keys,
+    }
 }

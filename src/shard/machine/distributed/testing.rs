@@ -3,6 +3,7 @@
 use ringfort_resp::{Command, Protocol, commands};
 use ringfort_ring::{PartitionId, slot_of};
 use ringfort_wire::distributed::{AttemptId, Decision, Step, StepAnswer, WriteSource, Writes};
+use ringfort_wire::internal::HoldName;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::{Commands, put_command};
 
@@ -54,6 +55,31 @@ pub(in crate::shard) fn hold_with(id: u64, keys: &str, options: HoldOptions) -> 
     let HoldOptions { number, is_at_once, known_fence } = options;
     let (id, known_fence) = (attempt(id), known_fence.unwrap_or(u64::MAX));
     Step::Hold { id, number, home: HOME, may_wait: !is_at_once, known_fence, growth: 0, slots }.encode()
+}
+
+/// Like [`hold`], for only the `keys` themselves.
+pub(in crate::shard) fn hold_keys(id: u64, keys: &str) -> Vec<u8> {
+    let mut names = keys.split(' ').map(key_name).collect();
+    HoldName::normalize(&mut names);
+    hold_names(id, &names, true)
+}
+
+pub(in crate::shard) fn key_name(key: &str) -> HoldName {
+    HoldName::of_key(slot_of(key.as_bytes()), key.as_bytes())
+}
+
+pub(in crate::shard) fn hold_names(id: u64, names: &[HoldName], may_wait: bool) -> Vec<u8> {
+    let names = &names.iter().map(|name| name.to_bytes()).collect::<Vec<_>>();
+    Step::HoldKeys {
+        id: attempt(id),
+        number: 0,
+        home: HOME,
+        may_wait,
+        known_fence: u64::MAX,
+        growth: 0,
+        names,
+    }
+    .encode()
 }
 
 /// The `Commit` of an attempt whose hold was granted at `index`.

@@ -5,6 +5,7 @@ mod drafts;
 mod following;
 mod guests;
 mod holds;
+mod keys;
 mod locks;
 mod random;
 mod reads;

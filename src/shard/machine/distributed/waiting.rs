@@ -1,11 +1,11 @@
-//! Lets commands wait for slots that a transaction holds.
+//! Lets commands wait for keys and slots that a transaction holds.
 //!
 //! A write joins the [queues](super::queues) of its slots, and is executed by the operation that frees the way. It has used
 //! its seq by then, so the later writes of its session go on. A read is not logged: its leader notes how far the log has
 //! come, and executes it once all members up to there have left.
 
 use super::queues::{Dismissal, Due, Operation};
-use super::slots::slots_of;
+use super::slots::{CommandNames, name_of, names_of, slots_among, whole_slots};
 use super::{LongClaim, OpId, Sender};
 use crate::shard::backpressure::may_return_data;
 use crate::shard::backup::is_backup_request;
@@ -18,11 +18,13 @@ use crate::shard::reads::BYTES_PER_STEP;
 use crate::shard::skip::{self, LogPosition};
 use bytes::Bytes;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_ring::{UNSHARDED_DATABASES, slot_of};
+use ringfort_ring::{Slot, UNSHARDED_DATABASES};
 use ringfort_store::{Name, Task};
 use ringfort_wire::distributed::StepAnswer;
 use ringfort_wire::entry::{OPS_MAX, Op, OpKind};
-use ringfort_wire::request::Status;
+use ringfort_wire::internal::HoldName;
+use ringfort_wire::request::{CommandBody, Status};
+use ringfort_wire::script::name_slot;
 
 /// The reply to a command whose slot is [stuck](super::queues::PATIENCE_MS).
 pub(in crate::shard) const SLOT_STUCK: &[u8] =
@@ -60,7 +62,7 @@ impl WaitingWrite {
 pub(in crate::shard) struct QueuedRead {
     /// The read waits for the members up to this log index.
     last_index: u64,
-    slots: Vec<u16>,
+    names: CommandNames,
     /// Whether the read is the probe of a backup, which is behind the writes of all clients.
     is_probe: bool,
 }
@@ -73,12 +75,28 @@ pub(in crate::shard) enum ReadTurn {
     /// that the transaction still sees.
     At(u64),
     Wait,
+    /// A later hold has a part of what the read needs in this slot, and such holds could follow each other for ever. The read
+    /// must wait, and its leader must log a [`slot_barrier`].
+    Overtaken(Slot),
     /// The read must be answered with [`SLOT_STUCK`].
     Stuck,
 }
 
+/// Encodes a command that waits for a whole slot and changes nothing: the call of a script that cannot exist. Holds that
+/// arrive meanwhile wait behind it, and so take the whole slot.
+pub(in crate::shard) fn slot_barrier(slot: Slot) -> Vec<u8> {
+    let mut command = Vec::new();
+    CommandBody::encode(
+        &mut command,
+        Command::EvalShaRo as u16,
+        Protocol::Resp2,
+        ["", &name_slot(slot)].iter(),
+    );
+    command
+}
+
 impl PartitionMachine {
-    /// Lets a write wait if one of its slots has a queue. Returns `None` if it may be executed now.
+    /// Lets a write wait if it conflicts with a member of the queues. Returns `None` if it may be executed now.
     #[inline(never)]
     pub(in crate::shard::machine) fn wait_for_slots(
         &mut self,
@@ -86,29 +104,31 @@ impl PartitionMachine {
         op_context: OpContext,
         reply: &mut Vec<u8>,
     ) -> Option<Outcome> {
-        let slots = slots_of(op.body, self.slots);
-        slots.iter().any(|slot| self.queues.has_queue(*slot)).then(|| {
+        let names = names_of(op.body, self.slots);
+        names.iter().any(|name| self.queues.has_conflict(*name)).then(|| {
+            // A connection's writes within one slot keep their order, so no later one may pass with another key.
+            let slots = whole_slots(&names);
             let write = || Operation::Write(Bytes::copy_from_slice(op.body));
             self.join_queues(op, self.op_id(op_context), slots, write, reply)
         })
     }
 
-    /// Puts an operation at the end of the queues of `slots`, or refuses it.
+    /// Puts an operation at the end of the queues of `names`, or refuses it.
     pub(super) fn join_queues(
         &mut self,
         op: &Op<'_>,
         id: OpId,
-        slots: Vec<u16>,
+        names: Vec<HoldName>,
         operation: impl FnOnce() -> Operation,
         reply: &mut Vec<u8>,
     ) -> Outcome {
-        self.store.count_spent(super::SLOT_STEPS * slots.len());
-        if self.queues.is_stuck(&slots, self.log_time_ms) {
+        self.store.count_spent(super::NAME_STEPS * names.len());
+        if self.queues.is_stuck(&names, self.log_time_ms) {
             reply.extend_from_slice(SLOT_STUCK);
         } else if !self.queues.has_room() {
             reply.extend_from_slice(TOO_MANY_WAITING);
         } else {
-            self.join(op, id, slots, operation());
+            self.join(op, id, names, operation());
             return Outcome::Waiting(id);
         }
         Outcome::Replied
@@ -247,16 +267,16 @@ impl PartitionMachine {
         answers.answer_late(id, reply);
     }
 
-    /// The log time since which a transaction holds the slot of a key; `None` if none does.
+    /// The log time since which a transaction holds a key or its whole slot; `None` if none does.
     #[inline]
     pub(in crate::shard) fn held_since_ms(&self, name: Name<'_>) -> Option<u64> {
         let may_be_held = !self.queues.is_empty() && !UNSHARDED_DATABASES.contains(&name.database);
-        may_be_held.then(|| self.queues.held_since_ms(slot_of(name.key).0))?
+        may_be_held.then(|| self.queues.held_since_ms(name_of(name.key)))?
     }
 
     /// Executes a read at `now_ms`, which may be before log time; see [`ReadTurn::At`].
     ///
-    /// A read over all keys ignores the queues. It hides a key that has expired since its slot was held, because the log
+    /// A read over all keys ignores the queues. It hides a key that has expired since it was held, because the log
     /// would not delete that key.
     #[inline]
     pub(in crate::shard) fn read_beside_holds(
@@ -281,13 +301,14 @@ impl PartitionMachine {
 
     /// Notes what a read must wait for. The leader must be able to execute it otherwise.
     pub(in crate::shard) fn queue_read(&self, command: &[u8]) -> QueuedRead {
-        let slots = slots_of(command, self.slots);
+        let names = names_of(command, self.slots);
         // A read can come just before a hold in one slot. A transaction must be in one place of the serial order for all
         // its slots, so it waits until they are all free.
-        let is_strict = slots.len() > 1 && command.starts_with(&(Command::Exec as u16).to_le_bytes());
+        let is_strict =
+            slots_among(&names).count() > 1 && command.starts_with(&(Command::Exec as u16).to_le_bytes());
         QueuedRead {
             last_index: if is_strict { u64::MAX } else { self.index },
-            slots,
+            names,
             is_probe: is_backup_request(command),
         }
     }
@@ -302,20 +323,44 @@ impl PartitionMachine {
     ) -> ReadTurn {
         let is_earlier = |id: OpId| id.index <= read.last_index;
         // A read without slots stands in no queue, so it must look for the writes of its client itself.
-        if read.slots.is_empty() {
+        if read.names.is_empty() {
             let write = after.and_then(|(session, seq)| match read.is_probe {
                 true => self.queues.first_waiting_write(),
                 false => self.queues.waiting_of(session, 0..=seq),
             });
             return if write.is_some_and(is_earlier) { ReadTurn::Wait } else { ReadTurn::Now };
         }
-        if read.slots.iter().any(|slot| self.queues.first(*slot).is_some_and(is_earlier)) {
-            return if self.queues.is_stuck(&read.slots, now_ms) { ReadTurn::Stuck } else { ReadTurn::Wait };
+        let mut ahead = read.names.iter().flat_map(|name| self.queues.by_name().front(*name));
+        let turn = match ahead.any(|(_, id)| is_earlier(id)) {
+            true => ReadTurn::Wait,
+            false => self.turn_before_later_holds(&read.names, now_ms),
+        };
+        match turn {
+            ReadTurn::Wait | ReadTurn::Overtaken(_) if self.queues.is_stuck(&read.names, now_ms) => {
+                ReadTurn::Stuck
+            }
+            turn => turn,
         }
-        read.slots
-            .iter()
-            .filter_map(|slot| self.queues.held_since_ms(*slot))
-            .min()
-            .map_or(ReadTurn::Now, ReadTurn::At)
+    }
+
+    /// The turn of a read with which only later members conflict.
+    fn turn_before_later_holds(&self, names: &[HoldName], now_ms: u64) -> ReadTurn {
+        for of_slot in names.chunk_by(|a, b| a.slot() == b.slot()) {
+            // The read would show a held key as it was before its transaction, beside a free key that a client has written
+            // after seeing that transaction elsewhere.
+            let mut grants = of_slot.iter().flat_map(|name| self.queues.grants_on(*name));
+            if let Some((held, _)) = grants.find(|(held, _)| held.is_key() && of_slot != [*held]) {
+                let is_awaited = self.queues.by_name().of_whole_slot(held.slot()).next().is_some();
+                let can_wait = self.queues.has_room() && !self.queues.is_stuck(&[held.whole_slot()], now_ms);
+                return if can_wait && !is_awaited {
+                    ReadTurn::Overtaken(Slot(held.slot()))
+                } else {
+                    ReadTurn::Wait
+                };
+            }
+        }
+        // The grant of another key in the slot may be older than the read, and would bring an expired key back.
+        let grants_ms = names.iter().filter_map(|name| self.queues.held_since_ms(*name));
+        grants_ms.min().map_or(ReadTurn::Now, ReadTurn::At)
     }
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::shard::machine::ReadOutcome;
 
 impl Partition {
-    fn turn_of(&self, read: &QueuedRead) -> ReadTurn {
+    pub(super) fn turn_of(&self, read: &QueuedRead) -> ReadTurn {
         self.leader.read_turn(read, None, self.now_ms)
     }
 
