@@ -164,6 +164,7 @@ impl Report {
             ("distributed_snapshots", self.distributed.snapshots),
             ("distributed_roams", self.distributed.roams),
             ("distributed_busy_holds", self.distributed.busy_holds),
+            ("distributed_shared_slots", self.distributed.shared_slots),
             ("distributed_lost_drafts", self.distributed.lost_drafts),
             ("distributed_moves", self.distributed.moves),
             ("distributed_searches", self.distributed.searches),
@@ -256,6 +257,7 @@ impl Report {
         self.distributed.snapshots += other.distributed.snapshots;
         self.distributed.roams += other.distributed.roams;
         self.distributed.busy_holds += other.distributed.busy_holds;
+        self.distributed.shared_slots += other.distributed.shared_slots;
         self.distributed.lost_drafts += other.distributed.lost_drafts;
         self.distributed.moves += other.distributed.moves;
         self.distributed.searches += other.distributed.searches;
