@@ -8,8 +8,9 @@ use ringfort_resp::level;
 
 use crate::{Engine, Script, Sha};
 
-/// Maximum number of idle engines. More than one engine is in use only while runs are suspended.
-const IDLE_MAX: usize = 4;
+/// Maximum number of idle engines. More than one engine is in use only while runs are suspended, as those of a
+/// proxy's commit group are.
+const IDLE_MAX: usize = 64;
 
 /// Maximum bytes of compiled scripts in each of the two generations. All the scripts of a large job queue take under 1
 /// MiB.

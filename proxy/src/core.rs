@@ -37,7 +37,9 @@ use ringfort_session::internal::{ClientMemory, HeldBytes, TOO_MANY_LARGE};
 use ringfort_session::link::{Failure, LinkId};
 use ringfort_session::meta_requests::{self, MetaRequests};
 use ringfort_session::slab::Slab;
-use ringfort_session::{Answer, Mode, PIPELINE_MAX, PendingReads, ProcessInfo, Session, Ticket};
+use ringfort_session::{
+    Answer, Mode, OwnedCommand, PIPELINE_MAX, PendingReads, ProcessInfo, Session, Ticket,
+};
 use ringfort_wire::internal::WorkerReport;
 use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;
@@ -641,6 +643,10 @@ impl Proxy {
             if !self.departed.is_empty() {
                 self.process_departed_clients();
             }
+            // Only now, so that the transactions of all clients of this turn can start together.
+            if self.coordinator.has_waiters() {
+                self.start_transactions();
+            }
             // The hub runs before `send`, so that its internal commands leave in this turn.
             if self.hub.is_awake() {
                 self.turn_hub(now_us);
@@ -713,6 +719,7 @@ impl Proxy {
     pub fn has_work(&self) -> bool {
         !self.to_decode.is_empty()
             || self.coordinator.has_paused()
+            || self.coordinator.may_start_group()
             || !self.coordinator.output.questions.is_empty()
     }
 
@@ -749,16 +756,17 @@ impl Proxy {
         client.is_to_decode = false;
         client.forget_answered_writes();
         self.upstream.import_mark = client.session.import_mark();
-        let mut has_transaction = false;
         while !client.is_blocked
             && let Some(command) = client.session.next(&self.upstream)
         {
             self.turn_args += command.args.len();
             if command.is_distributed(&self.upstream) {
+                let command = OwnedCommand::copy(&command);
+                // Partitions take all writes of an attempt for those of one client, which matters to these two.
+                let may_join = self.upstream.import_mark == 0 && !client.session.is_no_loop();
                 if let Some(map) = ringfort_session::Host::map(&self.upstream) {
-                    self.coordinator.begin(id, &command, map, self.upstream.now_us());
+                    self.coordinator.submit(id, command, may_join, map);
                 }
-                has_transaction = true;
                 continue;
             }
             if !command.spec.is_write {
@@ -796,9 +804,6 @@ impl Proxy {
             self.plan_decode(id);
         } else if client.session.is_paused() {
             self.paused.push(id);
-        }
-        if has_transaction {
-            self.follow_coordinator();
         }
         self.touch(id);
     }

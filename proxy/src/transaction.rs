@@ -1,5 +1,6 @@
 //! Coordinates a proxy worker's transactions over several slots (`docs/internals/distributed-transactions.md`).
 //!
+//! The transactions of many clients start together as one commit [`group`].
 //! [`plan`] divides a transaction among its partitions, and an [`attempt`] takes it through hold, try, commit and run.
 //! [`interactive`] executes scripts, and commands whose keys lie in several slots. This file starts attempts, starts them
 //! again, and keeps them away from partitions that are not serving; [`timers`] does what depends on time. There is no I/O:
@@ -10,6 +11,7 @@
 //! - A transaction holds nothing while it waits for a partition to serve again.
 
 mod attempt;
+mod group;
 mod interactive;
 mod memory;
 mod observe;
@@ -99,7 +101,7 @@ struct Environment {
     shared: Arc<Shared>,
 }
 
-/// A client's EXEC, script or command that has no reply yet.
+/// A client's EXEC, script or command that has no reply yet. A commit [`group`] goes by its first member's client and ticket.
 #[derive(Debug)]
 struct Transaction {
     client: u64,
@@ -143,6 +145,7 @@ pub(crate) struct Coordinator {
     /// How long a transaction may take to get its holds, in µs.
     deadline_us: u64,
     environment: Environment,
+    groups: group::Queue,
     last_attempt: u64,
     /// The attempts under way, by number, and so the oldest first.
     attempts: BTreeMap<u64, Box<(Transaction, Attempt)>>,
@@ -179,6 +182,7 @@ impl Coordinator {
                 map: None,
                 shared: Arc::new(Shared::new(clients, deadline_us)),
             },
+            groups: group::Queue::default(),
             last_attempt: 0,
             attempts: BTreeMap::new(),
             queued: VecDeque::new(),
@@ -197,6 +201,7 @@ impl Coordinator {
     #[inline]
     pub(crate) fn is_idle(&self) -> bool {
         self.attempts.is_empty()
+            && self.groups.is_empty()
             && self.suspended.is_empty()
             && self.paused.is_empty()
             && self.awaiting_memory.is_empty()
@@ -208,14 +213,22 @@ impl Coordinator {
         self.attempts.get(&attempt).map(|entry| entry.0.client)
     }
 
-    /// Begins an EXEC, a script or a command that needs several slots. All earlier commands of its client must be answered.
+    /// Begins a transaction at once and alone, in no order with others. That of a client is [submitted](Self::submit) instead.
     pub(crate) fn begin(&mut self, client: u64, command: &ClientCommand<'_>, map: &ClusterMap, now_us: u64) {
         self.environment.now_us = now_us;
+        self.follow_map(map);
+        self.begin_planned(client, command, Plan::of(command, map));
+    }
+
+    fn follow_map(&mut self, map: &ClusterMap) {
         if self.environment.map.as_ref().is_none_or(|known| known.epoch != map.epoch) {
             self.environment.map = Some(Arc::new(map.clone()));
             self.partitions.resize_with(usize::from(map.partitions.get()), Partition::default);
         }
-        let (plan, deadline_us) = (Plan::of(command, map), now_us + self.deadline_us);
+    }
+
+    fn begin_planned(&mut self, client: u64, command: &ClientCommand<'_>, plan: Plan) {
+        let deadline_us = self.environment.now_us + self.deadline_us;
         let memory = TransactionMemory::new(&self.clients, command.args.body_bytes());
         self.queued.push_back(Transaction {
             client,
@@ -241,6 +254,10 @@ impl Coordinator {
     fn start(&mut self, mut transaction: Transaction) {
         transaction.plan.adopt_met_slots();
         let suspect = transaction.plan.partitions().find(|p| self.partitions[usize::from(p.0)].is_suspect);
+        if suspect.is_some() && transaction.plan.is_group() {
+            // Only the members that need the partition are to wait for it.
+            return self.groups.dissolve(transaction.client);
+        }
         if transaction.deadline_us <= self.environment.now_us {
             let error = suspect.map_or_else(|| TOO_SLOW.to_owned(), |p| Failure::NotExecuted.text(p.0));
             self.refuse(&transaction, error_reply(&error));
@@ -353,6 +370,11 @@ impl Coordinator {
             return;
         };
         transaction.memory.count_attempt(&self.clients, 0);
+        if self.must_dissolve(&transaction, &end) {
+            self.observer.restarted();
+            attempt.release(&mut self.output);
+            return self.groups.dissolve(transaction.client);
+        }
         let end = match end {
             // A permit has not helped, so the worker's other scripts hold the memory.
             End::AwaitsMemory if transaction.memory.has_permit() => End::NoRoom(error_reply(WORKER_FULL)),
@@ -367,8 +389,7 @@ impl Coordinator {
                         self.forget(home);
                     }
                 }
-                self.observer.committed();
-                self.output.replies.push((transaction.client, transaction.ticket, reply));
+                self.answer_committed(&transaction, reply);
             }
             End::NoRoom(_) if let Some(until_us) = transaction.pause_until_us(self.environment.now_us) => {
                 attempt.release(&mut self.output);
@@ -389,14 +410,16 @@ impl Coordinator {
                 self.awaiting_memory.push_back(transaction);
             }
             // The attempt may be committed, so it must release nothing. Finishers end it once its signs of life stop.
-            End::Unknown(p) => self.refuse(&transaction, error_reply(&Failure::Unknown.text(p.0))),
+            End::Unknown(p) => self.answer_all(&transaction, &error_reply(&Failure::Unknown.text(p.0))),
         }
     }
 
-    /// Answers a transaction that is not known to be committed.
+    /// Answers a transaction that has changed nothing, or dissolves it if it is a group.
     fn refuse(&mut self, transaction: &Transaction, reply: Vec<u8>) {
-        self.observer.refused(&reply);
-        self.output.replies.push((transaction.client, transaction.ticket, reply));
+        match transaction.plan.is_group() {
+            true => self.groups.dissolve(transaction.client),
+            false => self.answer_all(transaction, &reply),
+        }
     }
 
     fn keep_alive(&mut self, p: PartitionId, ids: Vec<AttemptId>) {

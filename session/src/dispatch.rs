@@ -6,6 +6,7 @@ pub(crate) mod cross_slot;
 pub(crate) mod distributed;
 pub(crate) mod monitoring;
 pub(crate) mod paused;
+pub(crate) mod series;
 
 use crate::commands::{acl, backup, cluster, config, function, import, info, partition, script, transfer};
 use crate::connection::{Connection, NO_UNSHARDED_DATABASES, integer};

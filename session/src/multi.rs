@@ -223,11 +223,12 @@ impl Session {
                 // Held MONITOR lines are shown then too, and later lines must follow them.
                 // No later command may overtake a distributed transaction, which is not sent as one request. A script may
                 // turn out to need one.
-                let is_awaited = multi.is_mixed
-                    || multi.has_monitored_scripts
-                    || multi.may_roam
-                    || multi.slots() == Slots::Many;
-                self.awaited = is_awaited.then_some(ticket);
+                let is_awaited = multi.is_mixed || multi.has_monitored_scripts;
+                if multi.slots() == Slots::Many && !is_awaited {
+                    self.follow_transaction(ticket, multi.held_bytes, host);
+                } else if is_awaited || multi.may_roam {
+                    self.end_series(ticket);
+                }
                 self.executing_bytes += multi.held_bytes;
                 self.pending.insert(ticket, Pending::Exec(multi));
                 return Some(ticket);

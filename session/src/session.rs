@@ -91,6 +91,7 @@ pub(crate) enum Pending {
     Watch(u8, Vec<Vec<u8>>),
     Exec(Box<Transaction>),
     Script(Box<script::Job>),
+    Joined(Box<script::joined::Joined>),
     /// The name of the library that a FUNCTION LOAD stores.
     Load(ringfort_wire::functions::Text),
     /// The number of users that an ACL DELUSER deletes.
@@ -179,6 +180,8 @@ pub struct Session {
     pub(crate) due: Option<Due>,
     /// Nothing is decoded while this has a command.
     pub(crate) roaming: script::roaming::Roaming,
+    /// The scripts that will [travel as one EXEC](script::joined). It is empty between two calls of [`Session::next`].
+    pub(crate) collected: Vec<Ticket>,
     /// The commands queued since MULTI; `None` outside a transaction.
     pub(crate) multi: Option<Box<Transaction>>,
     pub(crate) watched: Watched,
@@ -222,6 +225,7 @@ impl Session {
             pending: BTreeMap::new(),
             due: None,
             roaming: Default::default(),
+            collected: Vec::new(),
             multi: None,
             watched: Watched::default(),
             executing_bytes: 0,

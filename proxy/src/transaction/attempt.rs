@@ -1,8 +1,8 @@
 //! One attempt of a transaction: hold, try, commit, run.
 //!
 //! **Taking holds.** An attempt asks all its partitions at once, without waiting. If some are busy, it keeps the holds below
-//! the lowest busy partition, releases those above, and waits there. Then it asks the rest at once again. If one is busy a
-//! second time, it goes on in ascending order, and waits at each.
+//! the lowest busy partition, releases those above, and waits there. Then it asks the rest at once again. After
+//! [`BUSY_ROUNDS_MAX`] such rounds it goes on in ascending order, and waits at each.
 //!
 //! **Further holds.** An [interactive](super::interactive) transaction may meet more slots while it executes. It waits for
 //! those only if they are in one partition above all others. Otherwise a busy slot makes it start again.
@@ -26,6 +26,10 @@ use std::collections::BTreeMap;
 
 /// Most bytes of the replies of one transaction, as in a single partition.
 pub(super) const REPLIES_BYTES_MAX: usize = 48 << 20;
+
+/// How often an attempt finds partitions busy before it takes its holds one by one. A few chance collisions must not cost a
+/// wide transaction one round trip for each of its partitions.
+pub(super) const BUSY_ROUNDS_MAX: u8 = 9;
 
 const REPLIES_TOO_LARGE: &str = "EXECABORT Transaction discarded because of: ERR the replies of the transaction are too large; \
     ask for less at once. Nothing was changed; the limit is 48 MiB of replies.";
@@ -381,7 +385,10 @@ impl Attempt {
                 }
             }
             self.hold(first, true, plan, out);
-        } else if self.busy_rounds > 1 || plan.out_of_order_attempts != 0 || first + 1 == self.parts.len() {
+        } else if self.busy_rounds >= BUSY_ROUNDS_MAX
+            || plan.out_of_order_attempts != 0
+            || first + 1 == self.parts.len()
+        {
             self.hold(first, true, plan, out);
         } else {
             (first..self.parts.len()).for_each(|i| self.hold(i, false, plan, out));

@@ -10,12 +10,14 @@
 
 mod all_keys;
 mod bodies;
+mod calls;
 mod commands;
 mod context;
 mod exec;
 mod exhausted;
 mod guests;
 mod moves;
+mod runs;
 mod script;
 
 use bodies::Bodies;
@@ -61,6 +63,8 @@ pub(super) enum Stop {
     NeedsSlots(Vec<Slot>),
     /// The writes add at least these logical bytes to these partitions, which is more than their holds have announced.
     NeedsRoom(Vec<(PartitionId, u64)>),
+    /// Going ahead without replies may have given another result than waiting for each. The next attempt must go at this pace.
+    NeedsPace(Pace),
     /// The worker's other executions hold too much memory.
     WorkerFull,
 }
@@ -139,6 +143,26 @@ impl Shared {
     }
 }
 
+/// How far scripts go ahead without the replies to their calls.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Pace {
+    /// Consecutive scripts with different keys run at the same time, and defer the calls whose replies they ignore.
+    #[default]
+    Concurrent,
+    /// Scripts run one after the other, and defer those calls.
+    Deferring,
+    /// Each call waits for its reply.
+    CallByCall,
+}
+
+/// How the next attempt of a transaction is executed.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Strategy {
+    pub(super) pace: Pace,
+    /// For a commit [group](super::group), the number of commands of each member.
+    pub(super) members: Vec<usize>,
+}
+
 /// What an execution starts with.
 #[derive(Debug)]
 pub(super) struct Start {
@@ -148,6 +172,7 @@ pub(super) struct Start {
     /// At most one for each partition, the home's first.
     pub(super) holds: Vec<Granted>,
     pub(super) seed: u64,
+    pub(super) strategy: Strategy,
 }
 
 /// Where the function leaves its request, and finds the answers.
@@ -193,7 +218,7 @@ async fn execute(start: Start, exchange: Arc<Mutex<Exchange>>) -> Result<Outcome
     let (command, mut context) = (owned.command(), Context::new(start, exchange));
     let mut reply = match command.spec.command {
         Command::Exec => exec::execute(&mut context, &command).await?,
-        name if name.is_script() => script::execute(&mut context, &command).await?,
+        name if name.is_script() => runs::execute(&mut context, &command).await?,
         _ => commands::execute(&mut context, &command).await?,
     };
     carried::wrap(&context.published, &mut reply, 0);

@@ -8,6 +8,7 @@ mod keys;
 
 pub(super) use keys::{is_about_all_keys, key_slots, slot_of_pattern};
 
+use super::interactive::Strategy;
 use crate::route;
 use batch::{Parts, Source};
 use keys::may_grow;
@@ -52,6 +53,7 @@ pub(super) struct Plan {
     /// The client's command; `None` for a batch without scripts, which never becomes interactive.
     command: Option<Arc<OwnedCommand>>,
     is_interactive: bool,
+    pub(super) strategy: Strategy,
     /// The logical bytes that every hold announces at least.
     pub(super) growth_min: u64,
     /// The slots that the present attempt has needed besides those of `parts`.
@@ -84,6 +86,7 @@ impl Plan {
             sources: Vec::new(),
             out_of_order_attempts: 0,
             command: None,
+            strategy: Strategy::default(),
             is_interactive: command.spec.command != Command::Exec,
             growth_min: 0,
             met_slots: Vec::new(),
@@ -133,6 +136,11 @@ impl Plan {
     /// The command of an interactive transaction; `None` for a batch.
     pub(super) fn interactive_command(&self) -> Option<&Arc<OwnedCommand>> {
         self.command.as_ref().filter(|_| self.is_interactive)
+    }
+
+    /// Whether the transaction is a commit [group](super::group) of several members.
+    pub(super) fn is_group(&self) -> bool {
+        !self.strategy.members.is_empty()
     }
 
     /// Notes slots that the present attempt needs. Later attempts take them in order with the others, and so may wait for them.

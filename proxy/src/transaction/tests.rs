@@ -2,7 +2,9 @@
 //!
 //! In commands, `@3a` stands for a key of partition 3, and `@3b` for one in another slot of it.
 
+mod deferred;
 mod ending;
+mod groups;
 mod holds;
 mod interactive;
 mod plans;

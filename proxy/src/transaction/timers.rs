@@ -21,6 +21,7 @@ impl Coordinator {
     /// Does what depends on time. `is_reachable` tells whether the lane of a partition is getting through to its leader.
     pub(crate) fn sweep(&mut self, now_us: u64, is_reachable: impl Fn(PartitionId) -> bool) {
         self.environment.now_us = now_us;
+        self.pass_slow_groups();
         self.give_up_stalled(is_reachable);
         let mut late: Vec<_> =
             self.suspended.extract_if(.., |waiting| waiting.deadline_us <= now_us).collect();

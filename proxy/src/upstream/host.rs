@@ -33,6 +33,10 @@ impl Host for Upstream {
         self.is_multikey_atomic
     }
 
+    fn orders_transactions(&self) -> bool {
+        true
+    }
+
     fn facts(&self) -> ProcessInfo {
         self.process_info.clone()
     }

@@ -7,15 +7,17 @@
 //! script of a restricted user, whose rights travel with it.
 //!
 //! A script that may need more than its slot is a job too, until it is known to stay there; see [`roaming`]. So is one
-//! whose keys are in several slots, which the host runs as a distributed transaction.
+//! whose keys are in several slots, which the host runs as a distributed transaction. A pipeline of such scripts is [`joined`].
 //!
 //! On the node, `src/shard/machine/script.rs` runs the script.
 
 mod job;
+pub(crate) mod joined;
 pub(crate) mod roaming;
 
 pub(crate) use job::{Job, Request};
 
+use crate::dispatch::series::Series;
 use crate::dispatch::{Dispatch, monitoring, slots_of};
 use crate::script_cache::{Reach, ScriptKey, ScriptUse, Traits};
 use crate::session::{Due, NAMES_MAX, Next, Pending};
@@ -172,6 +174,9 @@ impl Session {
             };
             return Some(self.start_job(Box::new(job), spec, start));
         }
+        if let Some(series) = self.open_series() {
+            return self.add_to_series(series, spec, start, host);
+        }
         let line = self.connection.monitor_line(spec, args);
         let args = if line.is_some() { monitoring::mark(spec, args, host) } else { args };
         let args = roaming::mark(spec, args, host);
@@ -196,6 +201,13 @@ impl Session {
                     || slots == Slots::Many
                     || slots == Slots::None && traits.may_call
                     || script.is_some_and(may_roam);
+                if is_awaited
+                    && self.may_continue_series(host)
+                    && let Some(series) = self.series_of_script(spec, slots, args, host)
+                    && (series != Series::Transactions || self.replies.unanswered() == 0)
+                {
+                    return self.add_to_series(series, spec, start, host);
+                }
                 let request = match spec.command.is_function_call() {
                     true => Request::call(spec, slots, args, host),
                     false if is_awaited || rights.is_some() => Request::copy(spec, slots, args),
@@ -330,9 +342,13 @@ impl Session {
 
     /// Builds the host's command for a pending job's current request.
     pub(crate) fn job_command(&self, ticket: Ticket) -> Option<ClientCommand<'_>> {
-        let Pending::Script(job) = self.pending.get(&ticket)? else { return None };
-        let command = self.client_command(ticket, job.request.spec, job.request.slots, job.request.args());
-        Some(ClientCommand { protocol: job.request.protocol.unwrap_or(command.protocol), ..command })
+        let request = match self.pending.get(&ticket)? {
+            Pending::Script(job) => &job.request,
+            Pending::Joined(joined) => &joined.exec,
+            _ => return None,
+        };
+        let command = self.client_command(ticket, request.spec, request.slots, request.args());
+        Some(ClientCommand { protocol: request.protocol.unwrap_or(command.protocol), ..command })
     }
 
     /// Handles the reply to a job's request.

@@ -10,6 +10,7 @@
 use crate::commands::pubsub;
 use crate::connection::{Connection, Outcome};
 use crate::dispatch::Dispatch;
+use crate::dispatch::series::Series;
 use crate::{Args, Host, Session, Slots};
 use ringfort_resp::{Command, ReplyWriter, Scope};
 use ringfort_ring::{Slot, slot_of, unsharded_slot};
@@ -35,6 +36,8 @@ enum Run {
     ShardPublications(Slot),
     /// One command that waits for all earlier ones, and that all later ones wait for.
     Alone,
+    /// A series, which has its own rules, under either order.
+    Series(Series),
 }
 
 /// A slot whose commands keep their order. A command of a sharded database may wait for a transaction, and one of an
@@ -63,6 +66,24 @@ pub(crate) struct Order {
     chosen: Option<PipelineOrder>,
     /// The run of the unanswered commands; `None` if they were sent under `key`.
     run: Option<Run>,
+}
+
+impl Order {
+    #[inline]
+    pub(crate) fn series(&self) -> Option<Series> {
+        if let Some(Run::Series(series)) = self.run { Some(series) } else { None }
+    }
+
+    /// Like any run, a series keeps the next commands off the fast path.
+    pub(crate) fn begin_series(&mut self, series: Series) {
+        self.run = Some(Run::Series(series));
+    }
+
+    pub(crate) fn end_series(&mut self) {
+        if self.series().is_some() {
+            self.run = Some(Run::Alone);
+        }
+    }
 }
 
 impl Connection {
@@ -120,6 +141,7 @@ impl Session {
             self.connection.order.run = None;
             return false;
         }
+        self.connection.order.end_series();
         let Some(next) = self.run_of(dispatch, start) else { return false };
         let run = &mut self.connection.order.run;
         if self.replies.unanswered() != 0 && !run.is_some_and(|run| run.admits(next)) {

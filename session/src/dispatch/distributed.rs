@@ -1,7 +1,7 @@
 //! Decides which commands a proxy executes as distributed transactions.
 //!
 //! The steps of such a transaction are not ordered with other commands. So the session hands it to the host only when the
-//! client's earlier commands are answered, and decodes nothing until it is answered itself.
+//! client's earlier commands are answered, and later ones wait for it. The exception is a [series](super::series).
 
 use crate::dispatch::Dispatch;
 use crate::{Args, ClientCommand, Host, Mode, Session, Slots};

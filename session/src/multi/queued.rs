@@ -79,6 +79,12 @@ impl OwnedCommand {
         Self { bytes, head, ranges }
     }
 
+    /// Returns the encoding.
+    #[doc(hidden)]
+    pub fn into_bytes(self) -> Vec<u8> {
+        self.bytes
+    }
+
     /// The command. Its name, argument 0, is left empty.
     pub fn command(&self) -> ClientCommand<'_> {
         ClientCommand { args: Args { buf: &self.bytes, ranges: &self.ranges, ..self.head.args }, ..self.head }

@@ -15,7 +15,7 @@ use std::sync::LazyLock;
 pub(crate) const TRANSACTION_BYTES_MAX: usize = 48 << 20;
 
 /// The spec of an EXEC whose transaction writes, and so goes through the log.
-static WRITING_EXEC: LazyLock<CommandSpec> = LazyLock::new(|| {
+pub(crate) static WRITING_EXEC: LazyLock<CommandSpec> = LazyLock::new(|| {
     let mut spec = *Command::Exec.spec();
     spec.is_write = true;
     spec

@@ -108,6 +108,7 @@ impl Session {
             }
             Pending::Exec(multi) => self.answer_exec(ticket, multi, answer),
             Pending::Script(job) => self.answer_job(ticket, job, answer),
+            Pending::Joined(joined) => self.answer_joined(ticket, *joined, &answer),
             Pending::Load(name) => self.answer_load(ticket, &name, answer),
             Pending::Deletion(_) if answer.bytes().starts_with(b"-") => self.answer_with(ticket, answer),
             Pending::Deletion(count) => self.answer(ticket, format!(":{count}\r\n").as_bytes()),

@@ -19,7 +19,7 @@ impl Session {
     pub fn next(&mut self, host: &dyn Host) -> Option<ClientCommand<'_>> {
         let (mut spec, slots) = match self.next_for_host(host) {
             Some(Next::Decoded(spec, slots)) => (spec, slots),
-            Some(Next::Distributed(spec)) => return Some(self.distributed_command(spec)),
+            Some(Next::Distributed(spec)) => return Some(self.distributed_command(spec, host)),
             Some(Next::Script(spec, slots)) => {
                 return Some(self.script_command(spec, slots, self.last_start));
             }
@@ -58,11 +58,11 @@ impl Session {
         Some(self.client_command(ticket, spec, slots, args))
     }
 
-    /// Builds the host's command for the distributed transaction just decoded, and stops decoding until it is answered.
+    /// Builds the host's command for the distributed transaction just decoded.
     #[inline(never)]
-    fn distributed_command(&mut self, spec: &'static CommandSpec) -> ClientCommand<'_> {
+    fn distributed_command(&mut self, spec: &'static CommandSpec, host: &dyn Host) -> ClientCommand<'_> {
         let ticket = self.expect(spec, self.last_start);
-        self.awaited = Some(ticket);
+        self.follow_transaction(ticket, self.start - self.last_start, host);
         let args = Args::new(&self.decoder, &self.input[self.last_start..], self.connection.database);
         self.client_command(ticket, spec, Slots::Many, args)
     }
@@ -96,7 +96,10 @@ impl Session {
     pub fn put_back(&mut self) {
         let ticket = self.roaming.sent().or(self.awaited).unwrap_or_else(|| self.replies.last_ticket());
         // An EXEC or a script job cannot be decoded again, because its state has moved to `pending`.
-        if matches!(self.pending.get(&ticket), Some(Pending::Exec(_) | Pending::Script(_))) {
+        if matches!(
+            self.pending.get(&ticket),
+            Some(Pending::Exec(_) | Pending::Script(_) | Pending::Joined(_))
+        ) {
             self.due = Some(Due::Again(ticket));
             return;
         }
@@ -116,7 +119,10 @@ impl Session {
     /// Finishes due work, then decodes and dispatches commands until one needs the host.
     fn next_for_host(&mut self, host: &dyn Host) -> Option<Next> {
         match self.due.take() {
-            Some(Due::Again(ticket)) => return Some(Next::Exec(ticket)),
+            Some(Due::Again(ticket)) => {
+                self.continue_roaming(ticket, host);
+                return Some(Next::Exec(ticket));
+            }
             Some(Due::Finish(ticket, multi, answer)) => self.finish_exec(ticket, &multi, &answer, host),
             None => {}
         }
@@ -143,7 +149,7 @@ impl Session {
         }
         // Compact the input only here: a command returned above still borrows it, and may be put back.
         self.drop_decoded();
-        None
+        if self.collected.is_empty() { None } else { self.send_collected() }
     }
 
     /// Dispatches the command just decoded, which starts at `start`. Single-key commands skip [`classify`] if the
@@ -180,9 +186,14 @@ impl Session {
         let changes_functions = matches!(dispatch, Dispatch::MetaRequest(_, MetaChange::Functions(_)));
         // So does a distributed transaction, whose steps are not ordered with other commands.
         let is_distributed = self.begins_distributed(&dispatch, args, host);
-        if self.replies.unanswered() != 0 && (changes_functions || is_distributed)
-            || self.waits_for_order(&dispatch, start)
-        {
+        let must_wait = match self.open_series() {
+            Some(series) => !self.joins(series, &dispatch, start, host),
+            None => {
+                self.replies.unanswered() != 0 && (changes_functions || is_distributed)
+                    || self.waits_for_order(&dispatch, start)
+            }
+        };
+        if must_wait {
             // Rewind before any side effect, and decode the command again when the earlier ones are answered.
             (self.start, self.awaited) = (start, Some(self.replies.last_unanswered()));
             return None;
@@ -196,6 +207,7 @@ impl Session {
                 // Check the pause before any side effect, because a held command is decoded again.
                 let clients = &self.connection.clients;
                 if clients.all().pause().holds(true, clients.now_us())
+                    && self.open_series().is_none()
                     && let ControlFlow::Break(next) = self.check_pause(spec, start, host)
                 {
                     return next;

@@ -30,6 +30,11 @@ pub trait Host {
     fn is_multikey_atomic(&self) -> bool {
         self.map().is_some_and(|map| map.setting_is_on(settings::ATOMIC_MULTIKEY))
     }
+    /// Whether the host executes a client's distributed transactions in their order, so that several may be unanswered.
+    #[doc(hidden)]
+    fn orders_transactions(&self) -> bool {
+        false
+    }
     /// Returns the process info that INFO shows.
     fn facts(&self) -> ProcessInfo;
     /// Returns the data stats that INFO shows; `None` if they are not known.

@@ -134,6 +134,12 @@ impl Link {
         Ok(self.compare_replies(all, &ours, &theirs))
     }
 
+    /// Like [`Self::compare`], but never waits for the reply of a script or an EXEC before it sends more.
+    pub(crate) fn compare_at_once(&mut self, all: &[Words]) -> Result<Counted, Disturbed> {
+        let (ours, theirs) = self.run_waiting(all, Some(0), false)?;
+        Ok(self.compare_replies(all, &ours, &theirs))
+    }
+
     /// Compares the replies of both servers to the commands `all`.
     pub(crate) fn compare_replies<R: AsRef<[u8]>>(
         &mut self,
@@ -199,6 +205,15 @@ impl Link {
         all: &[Words],
         endpoint: Option<usize>,
     ) -> Result<(Replies, Replies), Disturbed> {
+        self.run_waiting(all, endpoint, self.target == Target::Untagged)
+    }
+
+    fn run_waiting(
+        &mut self,
+        all: &[Words],
+        endpoint: Option<usize>,
+        awaits_scripts: bool,
+    ) -> Result<(Replies, Replies), Disturbed> {
         let refs: Vec<&Words> = all.iter().collect();
         send(&mut self.reference, &refs);
         // A script that leaves its slot unexpectedly answers TRYAGAIN if commands were sent behind it.
@@ -206,8 +221,8 @@ impl Link {
             let command = commands::lookup(&words[0]).map(|spec| spec.command);
             command.is_some_and(|command| command.is_script() || command == Command::Exec)
         };
-        let (is_untagged, mut ours) = (self.target == Target::Untagged, Replies::new());
-        for part in all.split_inclusive(|words| is_untagged && may_roam(words)) {
+        let mut ours = Replies::new();
+        for part in all.split_inclusive(|words| awaits_scripts && may_roam(words)) {
             match endpoint.map(|endpoint| &mut self.ours.clients[endpoint]) {
                 None => ours.extend(self.ours.run(part)),
                 Some(client) => {

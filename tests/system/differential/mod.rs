@@ -16,6 +16,7 @@ mod global;
 mod imports;
 mod link;
 mod scripts;
+mod series;
 mod transactions;
 mod unsharded;
 mod untagged;
@@ -271,6 +272,7 @@ impl Run {
             let [link, other] = pair else { unreachable!("the number of connections is even") };
             let mut counted = transactions::compare(link, other, target, others)?;
             counted.push(link.pipeline()?);
+            counted.push(series::compare(link)?);
             counted.extend(untagged::compare(link, others)?);
             Ok(counted)
         };

@@ -48,6 +48,7 @@ impl Attempt {
             command: Arc::clone(plan.interactive_command()?),
             holds: holds.collect(),
             seed: self.seed,
+            strategy: plan.strategy.clone(),
         }))
     }
 
@@ -141,6 +142,7 @@ fn end_of(stop: Stop, plan: &mut Plan) -> End {
         Stop::WorkerFull => return End::AwaitsMemory,
         Stop::NeedsSlots(slots) => plan.meet(slots),
         Stop::NeedsRoom(needs) => plan.needs_room(&needs),
+        Stop::NeedsPace(pace) => plan.strategy.pace = pace,
         Stop::Again => {}
     }
     End::Again

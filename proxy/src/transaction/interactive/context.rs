@@ -6,7 +6,7 @@
 //! - All keys of a tried command lie in one hold.
 
 use super::exhausted::DURATION_DIVISOR;
-use super::{Exchange, Granted, Request, Shared, Start, Stop};
+use super::{Exchange, Granted, Request, Shared, Start, Stop, Strategy};
 use crate::transaction::attempt::REPLIES_BYTES_MAX;
 use crate::transaction::plan::resolve_writes;
 use core::sync::atomic::Ordering::Relaxed;
@@ -74,6 +74,7 @@ pub(super) struct Context {
     pub(super) shared: Arc<Shared>,
     pub(super) map: Arc<ClusterMap>,
     pub(super) random: Random,
+    pub(super) strategy: Strategy,
     /// The protocol of the replies to the commands that are tried next.
     pub(super) protocol: Protocol,
     /// Whether the commands that are tried next are executed although memory is full.
@@ -84,7 +85,7 @@ pub(super) struct Context {
     pub(super) limits: Limits,
     /// The work that counts towards the budget so far, in steps.
     pub(super) work: u64,
-    /// The memory of the running script.
+    /// The memory of the running scripts.
     pub(super) script_bytes: usize,
     /// The replies that wait for the end of an EXEC, in bytes.
     pub(super) reply_bytes: usize,
@@ -106,13 +107,14 @@ pub(super) struct Context {
 
 impl Context {
     pub(super) fn new(start: Start, exchange: Arc<Mutex<Exchange>>) -> Self {
-        let Start { shared, map, command, holds, seed } = start;
+        let Start { shared, map, command, holds, seed, strategy } = start;
         let setting = |name| map.setting_integer(name).cast_unsigned();
         let (units, bytes) = (setting(settings::SCRIPT_UNITS), setting(settings::SCRIPT_BYTES));
         let first_hold =
             |Granted { partition, number, slots }| (partition, vec![Hold { number, slots, draft: 0 }]);
         Self {
             random: Random::new(seed),
+            strategy,
             protocol: command.command().protocol,
             is_admitted: false,
             published: Vec::new(),

@@ -1,11 +1,11 @@
-//! Runs a script or a function in the proxy. The engine is suspended at each `redis.call` that needs a partition.
+//! One run of a script or a function in the proxy. The engine is suspended at each `redis.call` that needs a partition, and
+//! [`runs`](super::runs) answers it.
 //!
 //! As in a partition, a script's own error keeps the writes before it, and a limit undoes them. Nothing here is replicated:
 //! the partitions log only the script's writes.
 
 use super::commands::{self, bulk};
 use super::context::{Context, Effect};
-use super::exhausted::LONG_US;
 use super::{Request, Stop};
 use crate::transaction::error_reply;
 use core::sync::atomic::Ordering::Relaxed;
@@ -15,7 +15,7 @@ use ringfort_ring::PartitionId;
 use ringfort_script::{Answered, Engine, Flags, Host, Input, Limits, LogLevel, Pool, Sha, Step};
 use ringfort_session::internal::ScriptPermissions;
 use ringfort_session::script_client::{self, ScriptClient};
-use ringfort_session::{ClientCommand, OwnedCommand, Ticket};
+use ringfort_session::{ClientCommand, Ticket};
 use ringfort_wire::functions::NOT_FOUND;
 use ringfort_wire::monitored::ListBuilder;
 use ringfort_wire::request::CommandBody;
@@ -24,12 +24,12 @@ use ringfort_wire::settings::MAXMEMORY;
 use std::sync::Arc;
 
 /// Units of the engine after which a script lets the worker serve others: about half a millisecond.
-const SLICE_UNITS: u32 = 16_384;
+pub(super) const SLICE_UNITS: u32 = 16_384;
 /// Most bytes of a script's error that precede the name of a limit.
 const ERROR_BYTES_MAX: usize = 1024;
 
-/// The engine's [`Host`]. It answers what it can at once, and keeps any other command for [`Run::answer`].
-struct Calls {
+/// The engine's [`Host`]. It answers what it can at once, and keeps any other command for [`Run::take_waiting`].
+struct ScriptHost {
     client: ScriptClient,
     /// The commands so far, if MONITOR shows them.
     monitored: Option<ListBuilder>,
@@ -37,7 +37,7 @@ struct Calls {
 }
 
 /// What a suspended script waits for.
-enum Waiting {
+pub(super) enum Waiting {
     /// The reply to this encoded command, which needs partitions.
     Command(Vec<u8>),
     /// The reply to this encoded [question](crate::transaction::Question).
@@ -48,50 +48,41 @@ enum Waiting {
     TooManyMessages,
 }
 
-struct Run {
+pub(super) struct Run {
     engine: Box<Engine>,
-    calls: Calls,
-    ticket: Ticket,
+    host: ScriptHost,
+    pub(super) ticket: Ticket,
     /// Whether full memory no longer refuses commands. As in Redis, a script must not stop halfway for that reason.
-    is_admitted: bool,
+    pub(super) is_admitted: bool,
+    /// Whether the script waits for the reply to a write.
+    pub(super) is_writing: bool,
+    reply: Vec<u8>,
+    /// The units that [`Self::step`] has returned or [`Self::answer`] has charged.
+    counted_units: u64,
+    counted_bytes: usize,
 }
 
-/// Executes EVAL, EVALSHA, FCALL or one of their read-only forms, and returns its reply.
-pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) -> Result<Vec<u8>, Stop> {
-    if !context.holds_all_slots() {
-        return run(context, command).await;
-    }
-    let script = Sha::of(command.args.get(1));
-    context.is_reduced |= context.shared.exhausted.lock().contains(&script, context.started_us);
-    let (result, now_us) = (run(context, command).await, context.shared.clients.now_us());
-    if matches!(result, Err(Stop::Refused(_))) && now_us >= context.started_us + LONG_US {
-        context.shared.exhausted.lock().insert(script, now_us);
-    }
-    result
+/// The result of a script.
+#[derive(Default)]
+pub(super) struct Ended {
+    pub(super) reply: Vec<u8>,
+    /// The script's messages, encoded to travel in front of a reply.
+    pub(super) published: Vec<u8>,
 }
 
-async fn run(context: &mut Context, command: &ClientCommand<'_>) -> Result<Vec<u8>, Stop> {
-    let work_before = context.work;
-    let mut run = match start(context, command).await? {
-        Ok(run) => run,
-        Err(error) => {
-            let mut reply = Vec::new();
-            ReplyWriter::new(&mut reply, Protocol::Resp2).error_bytes(&error);
-            return Ok(reply);
-        }
-    };
-    let mut reply = run.finish(context).await?;
-    (context.protocol, context.is_admitted) = (command.protocol, false);
-    (context.work, context.script_bytes) = (work_before + run.engine.units_used(), 0);
-    check_limits(&run.engine, &reply)?;
-    Pool::local(|pool| pool.give_back(run.engine));
-    run.calls.monitored.iter().for_each(|list| list.append_to(&mut reply));
-    context.published.extend(run.calls.client.published);
-    Ok(reply)
+impl Ended {
+    pub(super) fn with_error(error: &[u8]) -> Self {
+        let mut ended = Self::default();
+        ReplyWriter::new(&mut ended.reply, Protocol::Resp2).error_bytes(error);
+        ended
+    }
 }
 
 /// Sets up the engine. The inner error is the script's reply, and ends no EXEC.
-async fn start(context: &mut Context, command: &ClientCommand<'_>) -> Result<Result<Run, Vec<u8>>, Stop> {
+pub(super) async fn start(
+    context: &mut Context,
+    command: &ClientCommand<'_>,
+) -> Result<Result<Run, Vec<u8>>, Stop> {
     let (name, level) = (command.spec.command, context.map.feature_level);
     let mut args: Vec<_> = command.args.rest().collect();
     // The last argument of a function call is the version of the libraries that this proxy knew.
@@ -225,83 +216,74 @@ impl Run {
         if let Some(rights) = command.args.rights() {
             client.restrict(rights).map_err(|error| format!("ERR {error}"))?;
         }
-        let calls = Calls {
+        let host = ScriptHost {
             client,
             monitored: command.is_monitored().then(|| ListBuilder::new(context.monitored_bytes_max)),
             waiting: None,
         };
-        Ok(Self { engine, calls, ticket: command.ticket, is_admitted: permissions.allows_oom() })
+        Ok(Self {
+            engine,
+            host,
+            ticket: command.ticket,
+            is_admitted: permissions.allows_oom(),
+            is_writing: false,
+            reply: Vec::new(),
+            counted_units: 0,
+            counted_bytes: 0,
+        })
     }
 
-    /// Runs the script to its end, and returns its reply.
-    async fn finish(&mut self, context: &mut Context) -> Result<Vec<u8>, Stop> {
-        let (mut out, mut paused_at_units) = (Vec::new(), 0);
-        loop {
-            let step = self.engine.step(&mut self.calls, SLICE_UNITS, &mut out);
-            if step == Step::Done {
-                break;
-            }
-            context.check_duration()?;
-            context.script_bytes = self.engine.bytes_used() + self.calls.client.published.len();
-            // Each step begins a new slice, and some commands are answered without a request. So count the units here too.
-            if step == Step::Paused || self.engine.units_used() > paused_at_units + u64::from(SLICE_UNITS) {
-                paused_at_units = self.engine.units_used();
-                context.request(Request::Pause).await?;
-            }
-            if let Some(waiting) = self.calls.waiting.take() {
-                let work_before = context.work;
-                let reply = self.answer(context, waiting).await?;
-                self.engine.charge(u32::try_from(context.work - work_before).unwrap_or(u32::MAX));
-                self.engine.answer(&reply);
-            }
-        }
-        Ok(out)
+    /// Runs the script up to its next call, or for one slice. Returns the units that the engine itself has used for that.
+    pub(super) fn step(&mut self) -> (Step, u64) {
+        let step = self.engine.step(&mut self.host, SLICE_UNITS, &mut self.reply);
+        let units = self.engine.units_used().saturating_sub(self.counted_units);
+        self.counted_units += units;
+        (step, units)
     }
 
-    async fn answer(&mut self, context: &mut Context, waiting: Waiting) -> Result<Vec<u8>, Stop> {
-        match waiting {
-            Waiting::Command(body) => {
-                let owned = OwnedCommand::decode(body, self.ticket).ok_or_else(Stop::malformed)?;
-                self.call(context, &owned.command()).await
-            }
-            Waiting::Receivers(_) if !self.engine.is_reply_used() => Ok(b":0\r\n".to_vec()),
-            Waiting::Question(question) | Waiting::Receivers(question) => {
-                Ok(context.request(Request::Ask(question)).await?.concat())
-            }
-            Waiting::TooManyMessages => {
-                Err(Stop::at_limit(script_client::TOO_MANY_MESSAGES, "8 MiB of messages"))
-            }
-        }
+    pub(super) fn take_waiting(&mut self) -> Option<Waiting> {
+        self.host.waiting.take()
     }
 
-    async fn call(&mut self, context: &mut Context, command: &ClientCommand<'_>) -> Result<Vec<u8>, Stop> {
-        (context.protocol, context.is_admitted) = (command.protocol, self.is_admitted);
-        let reply = match commands::execute(context, command).await {
-            // The script may catch the refusal of its first write, but only if a single `Try` was refused as a whole. Of a
-            // command over several holds, such as LMOVE, the other part may have been kept.
-            Err(Stop::Refused(refusal))
-                if !self.is_admitted
-                    && commands::only_hold(context, command).is_some()
-                    && let Some(error) = out_of_memory(&refusal) =>
-            {
-                return Ok(error);
-            }
-            result => result?,
-        };
-        self.is_admitted |= command.spec.is_write;
-        Ok(reply)
+    pub(super) fn is_reply_used(&self) -> bool {
+        self.engine.is_reply_used()
+    }
+
+    /// Updates this run's share of the memory of all runs, which was `total` bytes, and returns the new total.
+    pub(super) fn count_bytes(&mut self, total: usize) -> usize {
+        let bytes = self.engine.bytes_used() + self.host.client.published.len() + self.reply.len();
+        total + bytes - core::mem::replace(&mut self.counted_bytes, bytes)
+    }
+
+    /// Supplies the reply that the script waits for, and charges it for the `work` of partitions.
+    pub(super) fn answer(&mut self, reply: &[u8], work: u64) {
+        let units = u32::try_from(work).unwrap_or(u32::MAX);
+        self.counted_units += u64::from(units);
+        self.engine.charge(units);
+        self.engine.answer(reply);
+        let is_refused = matches!(ErrorClass::of(reply), Some(ErrorClass::OutOfMemory { .. }));
+        self.is_admitted |= core::mem::take(&mut self.is_writing) && !is_refused;
+    }
+
+    /// Returns the result of a script that is done, unless a limit has ended it.
+    pub(super) fn end(mut self: Box<Self>) -> Result<Ended, Stop> {
+        check_limits(&self.engine, &self.reply)?;
+        self.host.monitored.iter().for_each(|list| list.append_to(&mut self.reply));
+        let Self { engine, host, reply, .. } = *self;
+        Pool::local(|pool| pool.give_back(engine));
+        Ok(Ended { reply, published: host.client.published })
     }
 }
 
 /// The error for a command, given the error of a `Try` that full memory has refused from its start. `None` for any other
 /// error, also for that of a `Try` that has grown beyond its limit, which ends a script even inside `pcall`.
-fn out_of_memory(refusal: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn out_of_memory(refusal: &[u8]) -> Option<Vec<u8>> {
     let error = str::from_utf8(discard_cause(refusal)?).ok()?;
     (ErrorClass::of_text(error) == ErrorClass::OutOfMemory { is_undone: false })
         .then(|| error_reply(error.trim_end()))
 }
 
-impl Calls {
+impl ScriptHost {
     /// Checks a command, and executes it if it needs nothing from outside.
     fn begin(
         &mut self,
@@ -351,7 +333,7 @@ fn is_for_scripts(spec: &CommandSpec) -> bool {
         || matches!(spec.command, Command::Keys | Command::Scan | Command::DbSize | Command::RandomKey)
 }
 
-impl Host for Calls {
+impl Host for ScriptHost {
     fn call(&mut self, words: &[&[u8]], is_resp3: bool, reply: &mut Vec<u8>) -> Answered {
         let writer = &mut ReplyWriter::new(reply, if is_resp3 { Protocol::Resp3 } else { Protocol::Resp2 });
         if self.client.deny(words, writer) {

@@ -30,16 +30,18 @@ fn an_attempt_waits_only_above_all_that_it_holds() {
 }
 
 #[test]
-fn after_a_second_refusal_the_rest_is_taken_one_by_one() {
+fn after_many_refusals_the_rest_is_taken_one_by_one() {
     let mut bench = Bench::new();
-    bench.begin(FOUR);
-    assert_eq!(bench.answer_all(Hold, &[1, 2, 3, 4], BUSY), "Wait 1 #2");
-    assert_eq!(bench.answer(Hold, 1, GRANTED), "Hold 2 #2, Hold 3 #2, Hold 4 #2");
-    bench.answer_all(Hold, &[2, 3], BUSY);
-    assert_eq!(bench.answer(Hold, 4, GRANTED), "Release 4 #2, Wait 2 #3");
-    assert_eq!(bench.answer(Hold, 2, GRANTED), "Wait 3 #3");
-    assert_eq!(bench.answer(Hold, 3, GRANTED), "Wait 4 #3");
-    assert_eq!(bench.answer(Hold, 4, GRANTED), "Try 1, Try 2, Try 3, Try 4");
+    let commands: String = (1..PARTITIONS).map(|p| format!("INCR {};", key(p, 'a'))).collect();
+    let mut output = bench.begin(&format!("MULTI;{commands}EXEC"));
+    for busy in 1..=attempt::BUSY_ROUNDS_MAX.into() {
+        let rest = Vec::from_iter(busy..PARTITIONS);
+        assert_eq!(output.matches("Hold").count(), rest.len());
+        assert_eq!(bench.answer_all(Hold, &rest, BUSY), format!("Wait {busy} #{}", busy + 1));
+        output = bench.answer(Hold, busy, GRANTED);
+    }
+    assert_eq!(output, "Wait 10 #10");
+    assert_eq!(bench.answer(Hold, 10, GRANTED), "Wait 11 #10");
 }
 
 #[test]

@@ -6,8 +6,8 @@ use ringfort_session::OwnedCommand;
 use ringfort_wire::distributed::TryOptions;
 use ringfort_wire::transaction::Commands;
 
-/// Increments each key of ARGV in turn.
-const INCREMENTS: &str = "for _, key in ipairs(ARGV) do redis.call('incr', key) end return 7";
+/// Increments each key of ARGV in turn, and waits for each reply.
+const INCREMENTS: &str = "for _, key in ipairs(ARGV) do local _ = redis.call('incr', key) end return 7";
 
 impl Bench {
     /// Begins a command as if a session had handed it on. `script` comes before the other arguments.
@@ -27,7 +27,7 @@ impl Bench {
     }
 
     /// A script whose only declared key is in partition 3, after the answer to its first hold.
-    fn running(script: &str, args: &str) -> (Self, String) {
+    pub(super) fn running(script: &str, args: &str) -> (Self, String) {
         let mut bench = Self::new();
         assert_eq!(
             bench.begin_command("eval", Some(script), format!("1 @3a {args}").trim_end()),
@@ -38,7 +38,7 @@ impl Bench {
     }
 
     /// The options and the commands of a partition's unanswered `Try`.
-    fn try_of(&self, partition: u16) -> (TryOptions, String) {
+    pub(super) fn try_of(&self, partition: u16) -> (TryOptions, String) {
         let Step::Try { options, exec, .. } = self.step(Command::Try, partition) else { unreachable!() };
         let [_, commands] = CommandBody::decode(exec).unwrap().two_args().unwrap();
         (options, Commands(commands).map(shown).collect::<Vec<_>>().join("; "))
@@ -49,7 +49,7 @@ impl Bench {
         (slots.len(), growth)
     }
 
-    fn resume_paused(&mut self) -> String {
+    pub(super) fn resume_paused(&mut self) -> String {
         self.coordinator.resume_paused(self.now_us);
         self.output()
     }
@@ -166,7 +166,7 @@ fn a_further_hold_that_is_held_up_in_its_lane_closes_no_cycle() {
 
 #[test]
 fn each_try_names_its_hold_and_the_last_write_to_its_draft() {
-    let script = "redis.call('incr', KEYS[1]) redis.call('get', KEYS[1]) redis.call('get', ARGV[1]) redis.call('get', KEYS[1])";
+    let script = "local _ = redis.call('incr', KEYS[1]) redis.call('get', KEYS[1]) redis.call('get', ARGV[1]) redis.call('get', KEYS[1])";
     let (mut bench, _) = Bench::running(script, "@3b");
     let options =
         |number, hold, draft| TryOptions::new(number, hold, draft).keeping_writes(true).admitted(number > 1);

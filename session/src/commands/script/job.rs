@@ -44,7 +44,7 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    fn new<'a>(command: Command, slots: Slots, args: impl IntoIterator<Item = &'a [u8]>) -> Self {
+    pub(super) fn new<'a>(command: Command, slots: Slots, args: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let mut bytes = Vec::new();
         let ranges = [&[][..]].into_iter().chain(args).map(|arg| {
             bytes.extend_from_slice(arg);

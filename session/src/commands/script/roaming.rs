@@ -1,19 +1,19 @@
 //! Sends a script again as a distributed transaction after its partition has answered [`ROAMS`], in the client's order.
 //!
 //! A script that roams has changed nothing, and so has the EXEC that contains it. The session stops decoding, waits for
-//! all earlier commands, and hands the command to the host again under its ticket, with [`Slots::Many`](crate::Slots::Many).
+//! all earlier commands, and hands the command to the host again under its ticket, with [`Slots::Many`].
 //!
 //! Usually nothing was sent behind the script, because the session [awaits](crate::script_cache) a script that may roam.
 //! Otherwise a later command may have taken effect before it, and the script is answered with TRYAGAIN instead.
 //!
 //! # Invariants
-//! - A script is sent again only if no later command of its client has been executed, or can be until it is answered.
+//! - A script is sent again only if no later command of its client has been executed, or can be before it.
 
 use super::{Job, Request, first_key};
 use crate::dispatch::distributed::can_distribute;
 use crate::script_cache::ScriptUse;
 use crate::session::Due;
-use crate::{Args, Host, Mode, Session, Ticket};
+use crate::{Args, Host, Mode, Session, Slots, Ticket};
 use ringfort_resp::{Command, CommandSpec};
 use ringfort_ring::unsharded_slot;
 use ringfort_script::Sha;
@@ -27,8 +27,8 @@ const OVERTAKEN: &str = "TRYAGAIN The script needs more than its slot, but later
 #[derive(Debug, Default)]
 pub(crate) struct Roaming {
     tickets: BTreeSet<Ticket>,
-    /// Whether the host has the first of them again.
-    is_first_sent: bool,
+    /// The last of them that the host has again. It has all earlier ones too.
+    sent: Option<Ticket>,
 }
 
 impl Roaming {
@@ -37,9 +37,9 @@ impl Roaming {
         self.tickets.is_empty()
     }
 
-    /// The ticket that the host has again, if any.
+    /// The last ticket that the host has again, if any.
     pub(crate) fn sent(&self) -> Option<Ticket> {
-        self.tickets.first().copied().filter(|_| self.is_first_sent)
+        self.sent
     }
 }
 
@@ -98,10 +98,30 @@ impl Session {
         }
     }
 
-    /// Schedules a command that has roamed. The command must be in `pending`, with [`Slots::Many`](crate::Slots::Many).
+    /// Schedules a command that has roamed. The command must be in `pending`, with [`Slots::Many`].
     pub(crate) fn hold_roaming(&mut self, ticket: Ticket) {
-        self.roaming.tickets.insert(ticket);
+        // A script of a discarded EXEC may roam only now that it was sent alone.
+        self.roaming.sent.take_if(|sent| *sent == ticket);
+        self.hold_all_roaming([ticket]);
+    }
+
+    /// Schedules pending commands that have changed nothing to be sent again.
+    pub(super) fn hold_all_roaming(&mut self, tickets: impl IntoIterator<Item = Ticket>) {
+        self.roaming.tickets.extend(tickets);
         self.follow_roaming();
+    }
+
+    /// Lets the next command follow the one that is being sent again at once, if both are scripts that have roamed.
+    #[cold]
+    pub(crate) fn continue_roaming(&mut self, ticket: Ticket, host: &dyn Host) {
+        let next = Ticket(ticket.0 + 1);
+        let has_roamed = |ticket| {
+            self.roaming.tickets.contains(&ticket)
+                && self.job_command(ticket).is_some_and(|script| script.slots == Slots::Many)
+        };
+        if host.orders_transactions() && has_roamed(ticket) && has_roamed(next) {
+            (self.roaming.sent, self.due) = (Some(next), Some(Due::Again(next)));
+        }
     }
 
     /// Sends or refuses the commands that have roamed, as far as the replies so far allow. Call it after every reply.
@@ -114,13 +134,10 @@ impl Session {
 
     #[cold]
     fn resolve_roaming(&mut self) {
-        if self.roaming.sent().is_some_and(|sent| self.replies.is_answered(sent)) {
-            self.roaming.is_first_sent = false;
-        }
-        self.roaming.tickets.retain(|ticket| !self.replies.is_answered(*ticket));
-        let Some(&first) = self.roaming.tickets.first().filter(|_| !self.roaming.is_first_sent) else {
-            return;
-        };
+        let Roaming { tickets, sent } = &mut self.roaming;
+        tickets.retain(|ticket| !self.replies.is_answered(*ticket));
+        sent.take_if(|sent| tickets.first().is_none_or(|first| *first > *sent));
+        let Some(&first) = tickets.first().filter(|_| sent.is_none()) else { return };
         let mut is_undecided = false;
         for ticket in (first.0 + 1..=self.replies.last_ticket().0).rev().map(Ticket) {
             match self.later_command(ticket) {
@@ -130,7 +147,7 @@ impl Session {
             }
         }
         if !is_undecided && self.replies.is_next(first) {
-            (self.roaming.is_first_sent, self.due) = (true, Some(Due::Again(first)));
+            (self.roaming.sent, self.due) = (Some(first), Some(Due::Again(first)));
         }
     }
 

@@ -1,0 +1,137 @@
+//! Group commit: one attempt executes the transactions of many clients, its *members*, one after the other.
+//!
+//! A commit group is an EXEC with the commands of all its members, so attempts and partitions see one ordinary transaction.
+//! [`queue`] decides which transactions start together. This file begins a group, divides its reply, and *dissolves* it if
+//! anything goes wrong before `Commit`. Its members then run alone, so that nobody gets another's error.
+//!
+//! # Invariants
+//! - The members are fixed before the first `Hold`. A later member would run at a time before its own request.
+//! - A group that may be committed never dissolves.
+
+mod member;
+mod queue;
+mod slot_set;
+
+pub(super) use queue::Queue;
+#[cfg(test)]
+pub(super) use queue::{MEMBERS_MAX, PARTS_MAX};
+
+use super::attempt::End;
+use super::plan::Plan;
+use super::{Coordinator, Transaction};
+use member::{Kind, Member};
+use ringfort_resp::reply;
+use ringfort_ring::PartitionId;
+use ringfort_session::{OwnedCommand, Ticket};
+use ringfort_wire::ClusterMap;
+
+/// Age from which a group dissolves if it still waits for holds or runs scripts, in µs. It may be behind a long script, or
+/// contain one, and most of its members have nothing to do with that.
+pub(super) const SLOW_US: u64 = 500_000;
+/// Most attempts of a group. A script without keys needs one to find its first slots.
+const ATTEMPTS_MAX: u8 = 4;
+
+impl Coordinator {
+    /// Queues a client's EXEC, script or command that needs several slots. The client's unanswered commands must all have been
+    /// queued here too. [`Self::start_groups`] starts them in their order.
+    pub(crate) fn submit(&mut self, client: u64, command: OwnedCommand, may_join: bool, map: &ClusterMap) {
+        self.follow_map(map);
+        self.groups.push(Member::new(client, command, may_join));
+    }
+
+    /// Whether [`Self::start_groups`] should be called in each turn.
+    #[inline]
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.groups.has_waiters()
+    }
+
+    /// Whether [`Self::start_groups`] should be called at once.
+    #[inline]
+    pub(crate) fn may_start_group(&self) -> bool {
+        self.groups.has_changed()
+    }
+
+    /// Starts the queued transactions that need not wait. `has_room` tells whether a client is ready for a reply.
+    pub(crate) fn start_groups(&mut self, now_us: u64, has_room: impl Fn(u64, Ticket) -> bool) {
+        let Some(map) = self.environment.map.clone() else { return };
+        self.environment.now_us = now_us;
+        let has_suspects = self.partitions.iter().any(|partition| partition.is_suspect);
+        let needs_suspect = |member: &Member| {
+            let is_suspect = |p: PartitionId| self.partitions[usize::from(p.0)].is_suspect;
+            has_suspects && member.slots.iter().any(|slot| is_suspect(map.partitions.of(*slot)))
+        };
+        let started = self.groups.start(map.partitions, now_us, has_room, needs_suspect);
+        for client in started {
+            let members = self.groups.members_mut(client);
+            let Some(owned) = member::join(members) else { continue };
+            let command = owned.command();
+            let mut plan = Plan::of(&command, &map);
+            if members.len() > 1 {
+                plan.strategy.members = members.iter().map(|member| member.commands).collect();
+                // Only the proxy's own execution keeps the messages of each script apart.
+                if members[0].kind == Kind::Interactive {
+                    plan.make_interactive();
+                }
+            }
+            self.begin_planned(client, &command, plan);
+        }
+        self.groups.count_memory(&self.clients);
+    }
+
+    /// Whether a transaction is a group that must dissolve now that its attempt has come to this end.
+    pub(super) fn must_dissolve(&mut self, transaction: &Transaction, end: &End) -> bool {
+        transaction.plan.is_group()
+            && match end {
+                End::Committed { .. } | End::Unknown(_) => false,
+                End::Again => self.groups.count_attempt(transaction.client) >= ATTEMPTS_MAX,
+                _ => true,
+            }
+    }
+
+    /// Dissolves the groups that are [slow](SLOW_US), and lets the queue go on beside all other slow transactions.
+    pub(super) fn pass_slow_groups(&mut self) {
+        let Some(started_us) = self.environment.now_us.checked_sub(SLOW_US) else { return };
+        self.groups.pass(started_us);
+        let old = self.attempts.iter().take_while(|(_, entry)| entry.1.started_us() <= started_us);
+        let slow = old.filter(|(_, entry)| {
+            let (Transaction { plan, .. }, attempt) = &***entry;
+            let is_executing = plan.interactive_command().is_some() && !attempt.has_sent_commit();
+            plan.is_group() && (attempt.is_taking_holds() || is_executing)
+        });
+        for number in slow.map(|(number, _)| *number).collect::<Vec<_>>() {
+            // No member gets the reply of a group that dissolves.
+            self.end(number, End::NotExecuted(Vec::new()));
+        }
+    }
+
+    /// Answers a committed transaction. The members of a group for which `reply` has nothing have not begun, and wait again.
+    pub(super) fn answer_committed(&mut self, transaction: &Transaction, reply: Vec<u8>) {
+        let mut answered = 0;
+        if transaction.plan.is_group() {
+            let mut rest = &reply[reply::item(&reply, 0).ok().flatten().map_or(0, |(_, head)| head)..];
+            for member in self.groups.members_mut(transaction.client) {
+                if rest.is_empty() {
+                    break;
+                }
+                self.output.replies.push((member.client, member.ticket, member.take_reply(&mut rest)));
+                answered += 1;
+            }
+        } else {
+            self.output.replies.push((transaction.client, transaction.ticket, reply));
+            answered = 1;
+        }
+        (0..answered).for_each(|_| self.observer.committed());
+        self.groups.end(transaction.client, answered);
+    }
+
+    /// Gives a transaction that is not known to be committed its reply; in a group, every member gets it.
+    pub(super) fn answer_all(&mut self, transaction: &Transaction, reply: &[u8]) {
+        let others = self.groups.members_mut(transaction.client).iter().skip(1);
+        let others = others.map(|member| (member.client, member.ticket));
+        for (client, ticket) in [(transaction.client, transaction.ticket)].into_iter().chain(others) {
+            self.observer.refused(reply);
+            self.output.replies.push((client, ticket, reply.to_vec()));
+        }
+        self.groups.end(transaction.client, usize::MAX);
+    }
+}

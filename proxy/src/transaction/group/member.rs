@@ -1,0 +1,129 @@
+//! One client's transaction as a member of a commit group: with whom it may run, and its share of the command and the reply.
+
+use crate::transaction::plan::key_slots;
+use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_ring::Slot;
+use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands, Slots, Ticket};
+use ringfort_wire::request::CommandBody;
+use ringfort_wire::transaction::put_command;
+use ringfort_wire::{carried, monitored};
+
+/// Most commands of a group. A transaction with more runs alone.
+pub(super) const COMMANDS_MAX: usize = 4096;
+/// Most bytes of the commands of a group. A transaction with more runs alone.
+pub(super) const BYTES_MAX: usize = 1 << 20;
+
+/// The members of a group are all of one kind. An EXEC has the last kind of any of its commands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Kind {
+    /// One `Try` in each partition executes all commands.
+    Batch,
+    Interactive,
+    /// The transaction is the only member of its group.
+    Alone,
+}
+
+#[derive(Debug)]
+pub(super) struct Member {
+    pub(super) client: u64,
+    pub(super) ticket: Ticket,
+    pub(super) kind: Kind,
+    pub(super) protocol: Protocol,
+    /// The slots of the declared keys, in any order, and some repeatedly.
+    pub(super) slots: Vec<Slot>,
+    /// The number of commands, which is 1 for anything but an EXEC.
+    pub(super) commands: usize,
+    pub(super) bytes: usize,
+    is_exec: bool,
+    /// `None` once the transaction has begun by itself.
+    command: Option<OwnedCommand>,
+}
+
+impl Member {
+    pub(super) fn new(client: u64, owned: OwnedCommand, may_join: bool) -> Self {
+        let command = &owned.command();
+        let mut member = Self {
+            client,
+            ticket: command.ticket,
+            kind: Kind::Batch,
+            protocol: command.protocol,
+            slots: Vec::new(),
+            commands: 0,
+            bytes: command.args.body_bytes(),
+            is_exec: command.spec.command == Command::Exec,
+            command: None,
+        };
+        if member.is_exec {
+            let mut queued = QueuedCommands::of(command);
+            while member.commands <= COMMANDS_MAX
+                && let Some((command, _)) = queued.take()
+            {
+                member.add(&command);
+            }
+        } else {
+            member.add(command);
+        }
+        // A partition compares watched keys before the first command, and so would miss the writes of earlier members.
+        let has_watched_keys = member.is_exec && !command.args.get(1).is_empty();
+        let fits = (1..=COMMANDS_MAX).contains(&member.commands) && member.bytes <= BYTES_MAX;
+        if !may_join || has_watched_keys || !fits {
+            member.kind = Kind::Alone;
+        }
+        Self { command: Some(owned), ..member }
+    }
+
+    fn add(&mut self, command: &ClientCommand<'_>) {
+        let (spec, args, before) = (command.spec, command.args, self.slots.len());
+        match command.slots {
+            Slots::One(slot) => self.slots.push(slot),
+            _ => self.slots.extend(key_slots(command)),
+        }
+        self.commands += 1;
+        self.kind = self.kind.max(match spec.command {
+            // The scripts of an EXEC are faster in their partitions, and MONITOR's room for commands is not to be shared.
+            name if name.is_script() && (self.is_exec || command.is_monitored()) => Kind::Alone,
+            name if name.is_script() => Kind::Interactive,
+            // A fence is checked before the first command, as watched keys are.
+            Command::LockFence => Kind::Alone,
+            // A command without keys needs all slots.
+            _ if self.slots.len() == before => Kind::Alone,
+            Command::Sort | Command::SortRo => Kind::Interactive,
+            _ if command.slots != Slots::Many || spec.can_split(args.len(), |i| args.get(i)) => Kind::Batch,
+            _ => Kind::Interactive,
+        });
+    }
+
+    /// Takes this member's reply from the front of the elements of its group's reply.
+    pub(super) fn take_reply(&self, elements: &mut &[u8]) -> Vec<u8> {
+        let mut rest = *elements;
+        for _ in 0..self.commands {
+            rest = monitored::split(carried::split(rest).map_or(rest, |(_, reply)| reply)).2;
+        }
+        let own = &elements[..elements.len() - rest.len()];
+        *elements = rest;
+        let mut reply = Vec::with_capacity(own.len() + 8);
+        if self.is_exec {
+            ReplyWriter::new(&mut reply, self.protocol).array(self.commands);
+        }
+        reply.extend_from_slice(own);
+        reply
+    }
+}
+
+/// The command that executes all members: an only member's own, or else an EXEC under the first one's ticket.
+pub(super) fn join(members: &mut [Member]) -> Option<OwnedCommand> {
+    if let [only] = members {
+        return only.command.take();
+    }
+    let mut commands = Vec::with_capacity(members.iter().map(|member| member.bytes + 4).sum());
+    for member in &*members {
+        let command = member.command.as_ref()?.command();
+        match member.is_exec {
+            true => commands.extend_from_slice(command.args.get(2)),
+            false => put_command(&mut commands, |out| command.encode(out)),
+        }
+    }
+    let (first, mut exec) = (members.first()?, Vec::with_capacity(commands.len() + 16));
+    CommandBody::encode(&mut exec, Command::Exec as u16, first.protocol, [&[][..], &commands].iter());
+    OwnedCommand::decode(exec, first.ticket)
+}

@@ -1,0 +1,282 @@
+//! Runs consecutive scripts with few round trips, and with the result that they would have one after the other.
+//!
+//! A script does not wait for a write whose reply it cannot see; the [call](super::calls) travels with a later one. Scripts
+//! that declare different keys run at the same time: each goes on until it needs a reply, and one round trip serves them all.
+//!
+//! Both are guesses, and a wrong one starts the transaction again at a slower [`Pace`].
+//!
+//! # Invariants
+//! - Calls are executed in the order in which they are made.
+//! - Of two scripts that use one key, and not both only to read it, the earlier makes all those calls first.
+
+use super::calls::{Call, Calls};
+use super::context::Context;
+use super::script::{self, Ended, Run, SLICE_UNITS, Waiting};
+use super::{Pace, Request, Stop, commands};
+use crate::transaction::plan::is_about_all_keys;
+use ringfort_resp::Command;
+use ringfort_script::Step;
+use ringfort_session::{ClientCommand, OwnedCommand, Slots, script_client};
+use std::collections::{BTreeMap, BTreeSet};
+use twox_hash::XxHash3_64;
+
+/// Most scripts that run at the same time. Each needs an engine.
+const RUNS_MAX: usize = 64;
+/// Most memory of scripts that run at the same time, in bytes. Larger ones take turns.
+const CONCURRENT_BYTES_MAX: usize = 16 << 20;
+/// Bytes that each key counts with which concurrent scripts have used.
+const USE_BYTES: usize = 48;
+
+const IN_TURN: Stop = Stop::NeedsPace(Pace::Deferring);
+
+/// Executes EVAL, EVALSHA, FCALL or one of their read-only forms, and returns its reply.
+pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) -> Result<Vec<u8>, Stop> {
+    let mut runs = Runs::default();
+    runs.start(context, command).await?;
+    let Ended { reply, published } = runs.finish(context).await?.pop().ok_or_else(Stop::malformed)?;
+    runs.send_calls(context).await?;
+    context.published.extend(published);
+    Ok(reply)
+}
+
+enum State {
+    Running(Box<Run>),
+    Ended(Ended),
+}
+
+/// The last of the concurrent scripts that has used a key, and the last that has written it.
+#[derive(Default)]
+struct LastUse {
+    any: usize,
+    write: usize,
+}
+
+/// The scripts that run at the same time, and the deferred calls of these and of earlier ones.
+#[derive(Default)]
+pub(super) struct Runs {
+    states: Vec<State>,
+    calls: Calls,
+    /// The hashes of the scripts' declared keys.
+    declared: BTreeSet<u64>,
+    /// By the hash of a key. It leaves out the database, because MOVE uses its key in two.
+    uses: BTreeMap<u64, LastUse>,
+    /// The work of partitions that no engine has been charged for yet, in steps.
+    uncharged: u64,
+    /// The units that the engines have used since the worker last served others.
+    slice_units: u64,
+}
+
+impl Runs {
+    /// Whether a script can run at the same time as those that are started.
+    pub(super) fn admits(&self, context: &Context, script: &ClientCommand<'_>) -> bool {
+        context.strategy.pace == Pace::Concurrent
+            && self.states.len() < RUNS_MAX
+            && !key_hashes(script).any(|key| self.declared.contains(&key))
+    }
+
+    /// Prepares a script for [`Self::finish`].
+    pub(super) async fn start(
+        &mut self,
+        context: &mut Context,
+        script: &ClientCommand<'_>,
+    ) -> Result<(), Stop> {
+        self.declared.extend(key_hashes(script));
+        self.states.push(match script::start(context, script).await? {
+            Ok(run) => State::Running(Box::new(run)),
+            Err(error) => State::Ended(Ended::with_error(&error)),
+        });
+        Ok(())
+    }
+
+    /// Runs the started scripts to their ends. Their results stand only after [`Self::send_calls`].
+    pub(super) async fn finish(&mut self, context: &mut Context) -> Result<Vec<Ended>, Stop> {
+        match self.run_all(context).await {
+            // One after the other, the scripts may stay within the limit.
+            Err(Stop::Refused(_)) if self.states.len() > 1 && context.check_duration().is_ok() => {
+                return Err(IN_TURN);
+            }
+            result => result?,
+        }
+        (self.declared, self.uses, self.uncharged, context.script_bytes) = Default::default();
+        let ended = |state| if let State::Ended(ended) = state { Some(ended) } else { None };
+        Ok(self.states.drain(..).filter_map(ended).collect())
+    }
+
+    async fn run_all(&mut self, context: &mut Context) -> Result<(), Stop> {
+        loop {
+            for i in 0..self.states.len() {
+                while self.step(context, i).await? {}
+            }
+            if self.states.iter().all(|state| matches!(state, State::Ended(_))) {
+                return Ok(());
+            }
+            self.send_calls(context).await?;
+        }
+    }
+
+    /// Runs script `i` up to its next call, or for one slice. Returns whether it can go on without a reply.
+    async fn step(&mut self, context: &mut Context, i: usize) -> Result<bool, Stop> {
+        let State::Running(run) = &mut self.states[i] else { return Ok(false) };
+        let (step, units) = run.step();
+        let waiting = run.take_waiting();
+        context.work += units;
+        self.slice_units += units;
+        context.script_bytes = run.count_bytes(context.script_bytes);
+        if self.states.len() > 1 {
+            let bytes = context.script_bytes + self.uses.len() * USE_BYTES;
+            if bytes > CONCURRENT_BYTES_MAX || context.work > context.limits.units {
+                return Err(IN_TURN);
+            }
+        }
+        if step == Step::Done {
+            self.end(context, i).await?;
+        } else {
+            context.check_duration()?;
+        }
+        if step == Step::Paused {
+            // A deferred call that fails must end a script that would go on for ever without another call.
+            self.send_calls(context).await?;
+        }
+        if step == Step::Paused || self.slice_units > SLICE_UNITS.into() {
+            self.slice_units = 0;
+            context.script_bytes += self.calls.bytes();
+            context.request(Request::Pause).await?;
+            context.script_bytes -= self.calls.bytes();
+        }
+        let reply = match waiting {
+            None => return Ok(step != Step::Done),
+            Some(Waiting::Command(body)) => return self.call(context, i, body).await,
+            Some(Waiting::Receivers(_)) if !self.running(i)?.is_reply_used() => b":0\r\n".to_vec(),
+            Some(Waiting::Question(question) | Waiting::Receivers(question)) => {
+                self.send_calls(context).await?;
+                context.request(Request::Ask(question)).await?.concat()
+            }
+            Some(Waiting::TooManyMessages) => {
+                self.send_calls(context).await?;
+                return Err(Stop::at_limit(script_client::TOO_MANY_MESSAGES, "8 MiB of messages"));
+            }
+        };
+        self.answer(i, &reply).map(|()| true)
+    }
+
+    async fn end(&mut self, context: &mut Context, i: usize) -> Result<(), Stop> {
+        let State::Running(run) = core::mem::replace(&mut self.states[i], State::Ended(Ended::default()))
+        else {
+            return Ok(());
+        };
+        match run.end() {
+            Ok(ended) => self.states[i] = State::Ended(ended),
+            // A deferred call that fails would have ended the script before it met its limit.
+            Err(limit) => match self.send_calls(context).await {
+                Ok(()) | Err(Stop::Refused(_)) => return Err(limit),
+                Err(stop) => return Err(stop),
+            },
+        }
+        Ok(())
+    }
+
+    /// Handles an encoded command of script `i`. Returns whether the script has its reply.
+    async fn call(&mut self, context: &mut Context, i: usize, body: Vec<u8>) -> Result<bool, Stop> {
+        let run = self.running(i)?;
+        let owned = OwnedCommand::decode(body, run.ticket).ok_or_else(Stop::malformed)?;
+        let (command, is_admitted, is_reply_used) = (owned.command(), run.is_admitted, run.is_reply_used());
+        let ClientCommand { spec, slots, protocol, .. } = command;
+        run.is_writing = spec.is_write;
+        let has_other_keys = slots == Slots::None
+            || is_about_all_keys(&command)
+            || matches!(spec.command, Command::Sort | Command::SortRo);
+        if self.states.len() > 1 && (has_other_keys || !self.keeps_order(i, &command)) {
+            return Err(IN_TURN);
+        }
+        let (Slots::One(slot), false) = (slots, has_other_keys) else {
+            self.send_calls(context).await?;
+            let work_before = context.work;
+            let reply = call_alone(context, &command, is_admitted).await?;
+            self.uncharged += context.work - work_before;
+            return self.answer(i, &reply).map(|()| true);
+        };
+        // Thousands of ignored replies with data could exceed the limit on the replies of one round trip.
+        let is_deferred = !is_reply_used
+            && spec.is_write
+            && !spec.command.may_return_data()
+            && context.strategy.pace != Pace::CallByCall;
+        let call = Call {
+            slot,
+            body: owned.into_bytes(),
+            protocol,
+            is_admitted,
+            waiter: (!is_deferred).then_some(i),
+        };
+        if !self.calls.admits(&call) {
+            self.send_calls(context).await?;
+        }
+        self.calls.push(call);
+        if is_deferred {
+            self.answer(i, b":0\r\n")?;
+        }
+        Ok(is_deferred)
+    }
+
+    /// Records the keys of a command of script `i`. Returns `false` if a later script has used one of them too early.
+    fn keeps_order(&mut self, i: usize, command: &ClientCommand<'_>) -> bool {
+        key_hashes(command).all(|key| {
+            let last = self.uses.entry(key).or_default();
+            let conflicting = if command.spec.is_write { last.any } else { last.write };
+            last.any = last.any.max(i);
+            if command.spec.is_write {
+                last.write = i;
+            }
+            conflicting <= i
+        })
+    }
+
+    /// Executes all calls so far, and answers the scripts that wait for theirs.
+    pub(super) async fn send_calls(&mut self, context: &mut Context) -> Result<(), Stop> {
+        let work_before = context.work;
+        let replies = self.calls.send(context).await?;
+        // The budget of a script that starts later is what the context has left.
+        if !self.states.is_empty() {
+            self.uncharged += context.work - work_before;
+        }
+        replies.iter().try_for_each(|(i, reply)| self.answer(*i, reply))
+    }
+
+    /// Answers a script's call. The scripts share one budget, so it does not matter which is charged for the work.
+    fn answer(&mut self, i: usize, reply: &[u8]) -> Result<(), Stop> {
+        let work = core::mem::take(&mut self.uncharged);
+        self.running(i).map(|run| run.answer(reply, work))
+    }
+
+    fn running(&mut self, i: usize) -> Result<&mut Run, Stop> {
+        if let State::Running(run) = &mut self.states[i] { Ok(run) } else { Err(Stop::malformed()) }
+    }
+}
+
+/// Executes a script's command that may need several holds.
+async fn call_alone(
+    context: &mut Context,
+    command: &ClientCommand<'_>,
+    is_admitted: bool,
+) -> Result<Vec<u8>, Stop> {
+    let protocol = core::mem::replace(&mut context.protocol, command.protocol);
+    context.is_admitted = is_admitted;
+    let reply = match commands::execute(context, command).await {
+        // The script may catch the refusal of its first write, but only if a single `Try` was refused as a whole. Of a
+        // command over several holds, such as LMOVE, the other part may have been kept.
+        Err(Stop::Refused(refusal))
+            if !is_admitted
+                && commands::only_hold(context, command).is_some()
+                && let Some(error) = script::out_of_memory(&refusal) =>
+        {
+            error
+        }
+        result => result?,
+    };
+    (context.protocol, context.is_admitted) = (protocol, false);
+    Ok(reply)
+}
+
+fn key_hashes<'a>(command: &ClientCommand<'a>) -> impl Iterator<Item = u64> + use<'a> {
+    let args = command.args;
+    command.spec.keys_among(args.len(), |i| args.get(i)).map(move |i| XxHash3_64::oneshot(args.get(i)))
+}
