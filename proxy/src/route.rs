@@ -2,7 +2,7 @@
 
 use crate::gather::Join;
 use ringfort_resp::{Command, Protocol, Scope, parse_i64};
-use ringfort_ring::{PartitionCount, PartitionId, slot_of};
+use ringfort_ring::{PartitionCount, PartitionId};
 use ringfort_session::{ClientCommand, Slots};
 use ringfort_wire::request::CommandBody;
 
@@ -46,7 +46,7 @@ pub(crate) fn route(command: &ClientCommand<'_>, partitions: PartitionCount) -> 
 
 #[inline(never)]
 fn split(command: &ClientCommand<'_>, partitions: PartitionCount) -> Route {
-    let keys = sort_keys(command, |key| partitions.of(slot_of(key)));
+    let keys = sort_keys(command, |key| partitions.of(command.implied_tags().slot_of(key)));
     match keys[..] {
         // Keys in different slots may still share a partition, and then need no split.
         [first, .., last] if first.partition() == last.partition() => Route::One(first.partition()),

@@ -297,9 +297,11 @@ impl Coordinator {
             _ if step == Command::KeepAlive => return self.keep_alive_answered(p, answer.is_some()),
             Some(StepAnswer::Fenced(fence)) => partition.fence = fence,
             Some(StepAnswer::Delayed) => partition.is_suspect = true,
-            Some(StepAnswer::Busy(slot)) => self
-                .observer
-                .slot_busy(slot, now_us, || self.attempts.get(&number)?.0.plan.exec_with_keys_of(p)),
+            Some(StepAnswer::Busy(slot)) if let Some(map) = &self.environment.map => {
+                self.observer.slot_busy(slot, map.implied_tags(), now_us, || {
+                    self.attempts.get(&number)?.0.plan.exec_with_keys_of(p)
+                })
+            }
             _ => {}
         }
         if step == Command::Try {

@@ -29,7 +29,7 @@ pub enum ErrorClass {
     Loading,
     /// The leader's disk is almost full.
     Misconf,
-    /// Another node serves the slot. [`parse_moved`] tells which.
+    /// `MOVED` or `ASK`: another node serves the key. [`parse_redirect`] tells which.
     Moved,
     /// The client has not logged in.
     NoAuth,
@@ -129,7 +129,12 @@ pub fn discard_cause(reply: &[u8]) -> Option<&[u8]> {
 
 /// Returns the slot and the address in the text `MOVED SLOT HOST:PORT`, or `None` for any other text.
 pub fn parse_moved(text: &str) -> Option<(u16, &str)> {
-    let mut words = text.strip_prefix("MOVED ")?.split(' ');
+    parse_redirect(text).filter(|_| text.starts_with("MOVED"))
+}
+
+/// Like [`parse_moved`], but also for `ASK`, which says nothing about the other keys of its slot.
+pub fn parse_redirect(text: &str) -> Option<(u16, &str)> {
+    let mut words = text.strip_prefix("MOVED ").or_else(|| text.strip_prefix("ASK "))?.split(' ');
     Some((words.next()?.parse().ok()?, words.next()?))
 }
 
@@ -147,7 +152,7 @@ fn classify(text: &[u8]) -> ErrorClass {
         b"EXECABORT" => ErrorClass::ExecAbort,
         b"LOADING" => ErrorClass::Loading,
         b"MISCONF" => ErrorClass::Misconf,
-        b"MOVED" => ErrorClass::Moved,
+        b"MOVED" | b"ASK" => ErrorClass::Moved,
         b"NOAUTH" => ErrorClass::NoAuth,
         b"NOPERM" => ErrorClass::NoPerm,
         b"NOSCRIPT" => ErrorClass::NoScript,

@@ -40,6 +40,6 @@ pub use scan::{Cursor, ScanArgs, ScanError};
 #[doc(hidden)]
 pub mod internal {
     pub use crate::error_class::{
-        DISCARDED, ErrorClass, NOTHING_CHANGED, Rejection, discard_cause, parse_moved,
+        DISCARDED, ErrorClass, NOTHING_CHANGED, Rejection, discard_cause, parse_moved, parse_redirect,
     };
 }

@@ -129,6 +129,8 @@ pub fn crc16(bytes: &[u8]) -> u16 {
 
 /// The slot of a key: CRC16 of the key, or of its hash tag (the bytes between the first `{` and the next `}`, when
 /// there are any), mod 16384, as in Redis Cluster.
+///
+/// In a cluster with `implied_tags`, a key with a listed prefix has another slot, which CLUSTER KEYSLOT tells.
 pub fn slot_of(key: &[u8]) -> Slot {
     Slot(crc16(hash_tag(key).unwrap_or(key)) % SLOTS)
 }
@@ -158,6 +160,7 @@ pub const fn unsharded_slot(database: u8) -> Option<Slot> {
 
 /// The slot of a key in a database. Hash tags mean nothing in an unsharded database.
 #[inline]
+#[expect(clippy::disallowed_methods, reason = "both follow the rule of Redis")]
 pub fn slot_in(database: u8, key: &[u8]) -> Slot {
     unsharded_slot(database).unwrap_or_else(|| slot_of(key))
 }
@@ -199,7 +202,7 @@ fn position(bytes: &[u8], byte: u8) -> Option<usize> {
 
 /// The bytes between the first `{` and the next `}`; `None` when either is missing or nothing is between them.
 #[inline(always)]
-fn hash_tag(key: &[u8]) -> Option<&[u8]> {
+pub(crate) fn hash_tag(key: &[u8]) -> Option<&[u8]> {
     // Most keys have no tag, and ruling one out is cheaper than keeping track of a position.
     if key.len() <= SHORT_KEY_BYTES && !has_byte(key, b'{') {
         return None;
@@ -210,6 +213,7 @@ fn hash_tag(key: &[u8]) -> Option<&[u8]> {
 }
 
 #[cfg(test)]
+#[expect(clippy::disallowed_methods, reason = "tests the rule of Redis")]
 mod tests {
     use super::*;
     use proptest::prelude::*;

@@ -3,6 +3,7 @@
 use core::ops::Range;
 use ringfort_resp::{CommandDecoder, CommandSpec, Protocol};
 use ringfort_ring::Slot;
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_wire::request::{CommandBody, rights_at_end};
 
 /// A command's position among the replies of its session.
@@ -37,6 +38,8 @@ pub struct Args<'a> {
     pub(crate) is_acceptable: bool,
     /// Whether the command is the script of a restricted user, whose rights [end](rights_at_end) `buf`.
     pub(crate) has_rights: bool,
+    /// Holds [`ClientCommand::implied_tags`], because that released struct cannot get a field. Empty in any other `Args`.
+    pub(crate) tags: &'a ImpliedTags,
 }
 
 impl<'a> Args<'a> {
@@ -49,6 +52,7 @@ impl<'a> Args<'a> {
             may_roam: false,
             is_acceptable: false,
             has_rights: false,
+            tags: ImpliedTags::NONE,
         }
     }
 
@@ -139,6 +143,15 @@ pub struct ClientCommand<'a> {
     pub is_no_touch: bool,
     /// The command's name and arguments.
     pub args: Args<'a>,
+}
+
+impl<'a> ClientCommand<'a> {
+    /// The cluster's rule for the slots of keys.
+    #[doc(hidden)]
+    #[inline]
+    pub fn implied_tags(&self) -> &'a ImpliedTags {
+        self.args.tags
+    }
 }
 
 impl ClientCommand<'_> {

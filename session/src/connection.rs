@@ -17,6 +17,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use order::Order;
 use ringfort_resp::commands::{self, write_help, wrong_arity_error};
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, Scope};
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{PartitionId, UNSHARDED_DATABASES, unsharded_slot};
 use ringfort_wire::acl::Rights;
 use ringfort_wire::level;
@@ -73,6 +74,8 @@ pub(crate) struct Connection {
     last_command: Option<&'static CommandSpec>,
     /// Whether the connection has checked if a password is required. That is unknown until the first cluster map.
     pub(crate) knows_password: bool,
+    /// The cluster's rule for the slots of keys, from the first command that finds a map. The fast path sees no map.
+    pub(crate) tags: ImpliedTags,
     /// The [rights](crate::connection::rights) by which the last command was judged; `None` if its user may do everything.
     pub(crate) rights: Option<Arc<Rights>>,
     /// The comparisons that judging has taken since the session last yielded.
@@ -106,6 +109,7 @@ impl Connection {
             cache: Default::default(),
             last_command: None,
             knows_password: false,
+            tags: ImpliedTags::default(),
             rights: None,
             judging_work: 0,
             silence: Silence::No,

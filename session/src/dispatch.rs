@@ -16,7 +16,8 @@ use distributed::can_distribute;
 use ringfort_resp::commands::{READ_ONLY_ERROR, unknown_command_error};
 use ringfort_resp::scan::check_cursor;
 use ringfort_resp::{Command, CommandSpec, ScanArgs, Scope};
-use ringfort_ring::{SLOTS, Slot, UNSHARDED_DATABASES, slot_of, unsharded_slot};
+use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::{SLOTS, Slot, UNSHARDED_DATABASES, unsharded_slot};
 use ringfort_wire::internal::MetaChange;
 use ringfort_wire::level;
 
@@ -158,7 +159,7 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
         return function::classify_call(spec, args, host);
     }
     if spec.command.is_script() {
-        return script::classify_run(spec, args);
+        return script::classify_run(spec, args, &connection.tags);
     }
     // SCAN has no key. In a sharded database, its cursor names the slot at which it continues.
     if spec.scope == Scope::Cursor && unsharded_slot(args.database).is_none() {
@@ -170,7 +171,7 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
             Err(error) => Dispatch::Error(Some(spec), error.to_string()),
         };
     }
-    let slots = slots_of(spec, args);
+    let slots = slots_of(spec, args, &connection.tags);
     // Only a proxy splits a command across slots, and only a command such as MGET or DEL.
     if slots == Slots::Many && (mode == Mode::Node || !spec.can_split(args.len(), |i| args.get(i))) {
         return Dispatch::CrossSlot(spec);
@@ -297,13 +298,18 @@ pub(crate) fn is_of_one_database(spec: &CommandSpec) -> bool {
         || matches!(spec.command, Command::Keys | Command::DbSize | Command::RandomKey | Command::FlushDb)
 }
 
+/// The cluster's rule for the slots of keys; that of Redis until there is a map.
+pub(crate) fn implied_tags(host: &dyn Host) -> &ImpliedTags {
+    host.map().map_or(ImpliedTags::NONE, |map| map.implied_tags())
+}
+
 /// The slots that a command goes to. In an unsharded database that is the database's slot, even without keys.
 #[inline]
-pub(crate) fn slots_of(spec: &CommandSpec, args: Args<'_>) -> Slots {
+pub(crate) fn slots_of(spec: &CommandSpec, args: Args<'_>, tags: &ImpliedTags) -> Slots {
     if let Some(slot) = unsharded_slot(args.database) {
         return if is_of_one_database(spec) { Slots::One(slot) } else { Slots::None };
     }
-    let mut keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| slot_of(args.get(i)));
+    let mut keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| tags.slot_of(args.get(i)));
     let Some(first) = keys.next() else { return Slots::None };
     if keys.all(|slot| slot == first) { Slots::One(first) } else { Slots::Many }
 }

@@ -163,19 +163,23 @@ impl Session {
                 multi.push_own(spec, Step::Connection(whole.into()), whole.len())
             }
             _ if matches!(spec.scope, Scope::AllPartitions | Scope::Cursor)
-                && slots_of(spec, args) == Slots::None =>
+                && slots_of(spec, args, &self.connection.tags) == Slots::None =>
             {
                 match multi.can_be_distributed() && !spec.is_write {
                     true => multi.push_for_all_slots(spec, protocol, args),
                     false => Err(cross_slot::of_all_slots(spec, multi.can_be_distributed())),
                 }
             }
-            Dispatch::Host(_, slots) if spec.command.is_function_call() => {
-                multi.push(spec, slots, protocol, Request::call(spec, slots, args, host).args())
-            }
-            Dispatch::Host(_, slots) => multi.push(spec, slots, protocol, args),
+            Dispatch::Host(_, slots) if spec.command.is_function_call() => multi.push(
+                spec,
+                slots,
+                protocol,
+                Request::call(spec, slots, args, host).args(),
+                &self.connection.tags,
+            ),
+            Dispatch::Host(_, slots) => multi.push(spec, slots, protocol, args, &self.connection.tags),
             // Keys in several slots that the host cannot use together: `push` fails, with an error that names two of them.
-            _ => multi.push(spec, Slots::Many, protocol, args),
+            _ => multi.push(spec, Slots::Many, protocol, args, &self.connection.tags),
         };
         // The line counts towards the transaction's size.
         if let (Ok(()), Some(line)) = (&queued, line) {
@@ -205,7 +209,9 @@ impl Session {
             Some(rights) => self.connection.restrict(&mut multi, rights).map_err(|why| aborted(&why)),
             None => Ok(()),
         };
-        match restricted.and_then(|()| multi.seal(&watched, host.map().map(|map| map.partitions))) {
+        match restricted
+            .and_then(|()| multi.seal(&watched, host.map().map(|map| map.partitions), &self.connection.tags))
+        {
             _ if multi.is_aborted => {
                 self.answer_error(ticket, "EXECABORT Transaction discarded because of previous errors.");
             }

@@ -7,7 +7,8 @@ pub(crate) mod permissions;
 
 use ringfort_resp::internal::NOTHING_CHANGED;
 use ringfort_resp::{Command, CommandSpec, ReplyWriter, commands, parse_i64};
-use ringfort_ring::{UNSHARDED_DATABASES, slot_of};
+use ringfort_ring::UNSHARDED_DATABASES;
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_script::{Exceeded, Limits, LogLevel};
 use ringfort_wire::acl::Rights;
 use ringfort_wire::{WireError, carried, level};
@@ -186,6 +187,18 @@ impl ScriptClient {
         args: &[&[u8]],
         reply: &mut ReplyWriter<'_>,
     ) -> Result<(), &'static str> {
+        self.execute_under(ImpliedTags::NONE, command, args, reply)
+    }
+
+    /// Like [`ScriptClient::execute`], under a cluster's rule for the slots of keys.
+    #[doc(hidden)]
+    pub fn execute_under(
+        &mut self,
+        tags: &ImpliedTags,
+        command: Command,
+        args: &[&[u8]],
+        reply: &mut ReplyWriter<'_>,
+    ) -> Result<(), &'static str> {
         match (command, args) {
             (Command::Ping, []) => reply.simple("PONG"),
             (Command::Ping | Command::Echo, [text]) => reply.bulk(text),
@@ -217,7 +230,7 @@ impl ScriptClient {
                 answer_wait(counts, timeout, reply)?;
             }
             (Command::Cluster, [what, key]) if what.eq_ignore_ascii_case(b"keyslot") => {
-                reply.integer(slot_of(key).0.into())
+                reply.integer(tags.slot_of(key).0.into())
             }
             _ => return Err(NOT_ALLOWED),
         }

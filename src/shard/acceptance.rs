@@ -16,7 +16,7 @@ use super::raft::TICK_MS;
 use super::{Group, Machine, Ports};
 use crate::clock::Now;
 use forecast::Forecast;
-use ringfort_ring::{SLOTS, slot_in};
+use ringfort_ring::SLOTS;
 use ringfort_wire::entry::Entry;
 use ringfort_wire::level;
 use std::collections::BTreeMap;
@@ -142,7 +142,8 @@ impl Group {
             {
                 let arg = |i: usize| i.checked_sub(1).and_then(|i| args.get(i)).copied().unwrap_or_default();
                 for key in command.spec().keys_among(args.len() + 1, arg) {
-                    acceptance.by_slot.insert(slot_in(body.database(), arg(key)).0, accepted);
+                    let slot = machine.store().implied_tags().slot_in(body.database(), arg(key));
+                    acceptance.by_slot.insert(slot.0, accepted);
                 }
                 acceptance.last = accepted;
                 *origin = ports.accept(*origin);

@@ -38,6 +38,7 @@ use bytes::Bytes;
 use distributed::{Decisions, LongClaim, OpId, Queues};
 use out_of_memory::{COPYING_COMMANDS, OUT_OF_MEMORY, decode_limit};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_store::{ApplyContext, KeyLocation, Name, Store, Task};
 use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::{Entry, Op, OpKind};
@@ -217,6 +218,14 @@ impl PartitionMachine {
             import_writers: 0,
             reply: Vec::new(),
         }
+    }
+
+    /// Gives an empty state its cluster's rule for the slots of keys, in place of the rule of Redis.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_implied_tags(mut self, tags: &ImpliedTags) -> Self {
+        self.store.set_implied_tags(tags);
+        self
     }
 
     /// The keyspace.

@@ -23,7 +23,8 @@ mod small_queue;
 
 use std::collections::HashSet;
 
-use ringfort_ring::{UNSHARDED_DATABASES, slot_of};
+use ringfort_ring::UNSHARDED_DATABASES;
+use ringfort_ring::internal::ImpliedTags;
 
 use crate::{
     DATABASES, Policy, Store,
@@ -115,10 +116,10 @@ impl Evictor {
     }
 
     #[inline]
-    fn spares(&self, name: Name<'_>) -> bool {
+    fn spares(&self, name: Name<'_>, tags: &ImpliedTags) -> bool {
         !self.spared.is_empty()
             && !UNSHARDED_DATABASES.contains(&name.database)
-            && self.spared.binary_search(&slot_of(name.key).0).is_ok()
+            && self.spared.binary_search(&tags.slot_of(name.key).0).is_ok()
     }
 
     fn choose(&mut self, named @ NamedRecord { database, record }: NamedRecord<'_>) -> Victim {
@@ -285,7 +286,7 @@ impl Store {
     /// evict. `None` if there is no evictable key at the hand.
     fn examine_at_hand(&self, evictor: &mut Evictor) -> Option<(u32, NamedRecord<'_>)> {
         let named @ NamedRecord { record, .. } = self.walk(evictor)?;
-        if evictor.spares(named.name()) {
+        if evictor.spares(named.name(), self.implied_tags()) {
             // All keys of a segment are in one slot. They keep their uses, and a large slot is passed quickly.
             evictor.hand.leave_segment();
             return None;
@@ -309,7 +310,7 @@ impl Store {
             && !named.record.is_lock()
             && !self.is_following(named.database)
             && !evictor.chosen.contains(&hash)
-            && !evictor.spares(named.name()))
+            && !evictor.spares(named.name(), self.implied_tags()))
         .then_some(hash)
     }
 
@@ -425,7 +426,7 @@ mod tests {
             session.store.select(16);
             session.run("SET {held}unsharded v EX 200");
             let mut evictor = Evictor::new(1);
-            evictor.spare_slots([slot_of(b"held").0].into_iter());
+            evictor.spare_slots([ringfort_ring::slot_of(b"held").0].into_iter());
             let mut victims: Vec<_> =
                 (0..20).flat_map(|_| session.store.victims(&mut evictor, 1, 1)).collect();
             victims.sort_by(|a, b| a.key.cmp(&b.key));

@@ -33,7 +33,8 @@ use core::{
 };
 
 use ringfort_resp::level;
-use ringfort_ring::{SLOTS, slot_in, unsharded_slot};
+use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::{SLOTS, unsharded_slot};
 
 use crate::{
     ExpiredKey, KEY_BYTES_MAX, Limit, LockTokens, MemoryLimit, VALUE_BYTES_MAX,
@@ -76,6 +77,7 @@ const SORTED_SLOT_KEYS_MAX: usize = if cfg!(test) { 1 << 10 } else { 1 << 16 };
 pub struct Store {
     /// First slot of the partition.
     first: u16,
+    tags: ImpliedTags,
     /// Database of the command that is being applied.
     pub(crate) database: u8,
     /// The feature level of the entry that is being applied.
@@ -161,6 +163,7 @@ impl Store {
         let slots = usize::from(last - first) + 1;
         Self {
             first,
+            tags: ImpliedTags::default(),
             database: 0,
             level: level::NEWEST,
             is_importing: false,
@@ -183,6 +186,23 @@ impl Store {
             located: Cell::new(None),
             host: None,
         }
+    }
+
+    /// The cluster's rule for the slots of keys.
+    #[doc(hidden)]
+    #[inline]
+    pub fn implied_tags(&self) -> &ImpliedTags {
+        &self.tags
+    }
+
+    /// Replaces the rule of Redis, which a new store has.
+    ///
+    /// # Panics
+    /// If the store has keys.
+    #[doc(hidden)]
+    pub fn set_implied_tags(&mut self, tags: &ImpliedTags) {
+        assert!(self.is_empty(), "the slot of a stored key never changes");
+        self.tags.clone_from(tags);
     }
 
     /// First slot of the partition.
@@ -372,7 +392,7 @@ impl Store {
     #[inline]
     pub fn key_location<'a>(&self, name: impl Into<Name<'a>>) -> Option<KeyLocation> {
         let name = name.into();
-        self.key_location_in(slot_in(name.database, name.key).0, name)
+        self.key_location_in(self.tags.slot_in(name.database, name.key).0, name)
     }
 
     /// Like [`Store::key_location`], for a key whose slot is already known.

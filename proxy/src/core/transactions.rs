@@ -17,9 +17,9 @@ impl Proxy {
     /// Begins the claim of a blocked client that needs keys of several slots together.
     #[cold]
     pub(super) fn begin_claim(&mut self, ticket: Ticket, body: Vec<u8>) {
-        let claim = OwnedCommand::decode(body, ticket)
-            .expect("the hub encodes each claim from a command that it has parsed");
         let map = self.upstream.map().expect("a hub claims only once there is a map");
+        let claim = OwnedCommand::decode_under(map.implied_tags(), body, ticket)
+            .expect("the hub encodes each claim from a command that it has parsed");
         self.coordinator.begin(HUB_CLIENT, &claim.command(), map, self.upstream.now_us());
         self.follow_coordinator();
     }

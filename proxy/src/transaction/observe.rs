@@ -3,7 +3,8 @@
 
 use ringfort_resp::Command;
 use ringfort_resp::internal::ErrorClass;
-use ringfort_ring::{Slot, slot_of};
+use ringfort_ring::Slot;
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_session::transaction_stats::{TransactionCounts, TransactionEvent};
 use ringfort_wire::frame::Reader;
 use ringfort_wire::request::CommandBody;
@@ -54,11 +55,17 @@ impl Observer {
     }
 
     /// Records that a slot was busy. `exec` encodes the part of the transaction that needs the slot.
-    pub(super) fn slot_busy(&mut self, slot: Slot, now_us: u64, exec: impl FnOnce() -> Option<Vec<u8>>) {
+    pub(super) fn slot_busy(
+        &mut self,
+        slot: Slot,
+        tags: &ImpliedTags,
+        now_us: u64,
+        exec: impl FnOnce() -> Option<Vec<u8>>,
+    ) {
         self.events.push(TransactionEvent::SlotBusy);
         if !self.has_found_contention
             && self.waits.entry(slot).or_default().add(now_us / 1_000_000)
-            && let Some(key) = exec().and_then(|exec| key_in(&exec, slot).map(shown))
+            && let Some(key) = exec().and_then(|exec| key_in(&exec, slot, tags).map(shown))
         {
             (self.contended, self.has_found_contention) = (Some((slot, key)), true);
             self.waits.clear();
@@ -75,7 +82,8 @@ impl Observer {
                 slot,
                 %key,
                 "transactions keep waiting for one slot, and take turns; they are faster if all their keys have one hash \
-                 tag, or are in database 16. This is logged only once"
+                 tag, are in database 16, or begin with one prefix of `implied_tags`, which is set when a cluster forms. \
+                 This is logged only once"
             );
         }
     }
@@ -104,7 +112,7 @@ fn outcome_of(reply: &[u8]) -> TransactionEvent {
 }
 
 /// A key of an encoded EXEC that lies in `slot`: of one of its commands, or else a watched one.
-fn key_in(exec: &[u8], slot: Slot) -> Option<&[u8]> {
+fn key_in<'a>(exec: &'a [u8], slot: Slot, tags: &ImpliedTags) -> Option<&'a [u8]> {
     let [watched_keys, commands] = CommandBody::decode(exec).ok()?.two_args()?;
     let of_command = |command| {
         let body = CommandBody::decode(command).ok()?;
@@ -112,11 +120,11 @@ fn key_in(exec: &[u8], slot: Slot) -> Option<&[u8]> {
         let args: Vec<&[u8]> = core::iter::once(&b""[..]).chain(body.args().ok()?).collect();
         let spec = Command::from_u16(body.command)?.spec();
         let spec = args.get(1).and_then(|name| spec.subcommand(name)).unwrap_or(spec);
-        spec.keys_among(args.len(), |i| args[i]).map(|i| args[i]).find(|key| slot_of(key) == slot)
+        spec.keys_among(args.len(), |i| args[i]).map(|i| args[i]).find(|key| tags.slot_of(key) == slot)
     };
     let mut watched_keys = Reader::new(watched_keys, "watched keys");
     let mut watched_keys = core::iter::from_fn(|| Some(WatchedKey::decode(&mut watched_keys).ok()?.key));
-    Commands(commands).find_map(of_command).or_else(|| watched_keys.find(|key| slot_of(key) == slot))
+    Commands(commands).find_map(of_command).or_else(|| watched_keys.find(|key| tags.slot_of(key) == slot))
 }
 
 /// Quotes, escapes and cuts a key, so that it cannot pass for another field or line of the log.
@@ -143,9 +151,12 @@ mod tests {
 
     /// Lets the slot of `key` be busy so many times in each second, and returns the key to warn of.
     fn warning(observer: &mut Observer, key: &[u8], waits: &[u32]) -> Option<String> {
+        let tags = ImpliedTags::new(["ho"]).unwrap();
         for (second, count) in (10..).zip(waits) {
             for _ in 0..*count {
-                observer.slot_busy(slot_of(key), second * 1_000_000, || Some(exec(&[b"a", b"1", key, b"2"])));
+                observer.slot_busy(tags.slot_of(key), &tags, second * 1_000_000, || {
+                    Some(exec(&[b"a", b"1", key, b"2"]))
+                });
             }
         }
         observer.contended.take().map(|(_, key)| key)

@@ -16,7 +16,7 @@ use crate::random::Random;
 use crate::stats::Traffic;
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use parking_lot::Mutex;
-use ringfort_ring::slot_of;
+use ringfort_ring::internal::ImpliedTags;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -51,6 +51,8 @@ pub(crate) struct Options {
     pub(crate) ratio: u64,
     /// The slots to track. Empty for all.
     pub(crate) slots: BTreeSet<u16>,
+    /// The cluster's rule for the slots of keys.
+    pub(crate) tags: ImpliedTags,
 }
 
 /// What a tracking has sampled.
@@ -151,7 +153,7 @@ impl Tables {
         }
         let Some(options) = &self.options else { return };
         let is_selected =
-            |key: &&Vec<u8>| options.slots.is_empty() || options.slots.contains(&slot_of(key).0);
+            |key: &&Vec<u8>| options.slots.is_empty() || options.slots.contains(&options.tags.slot_of(key).0);
         // As in Redis, the keys of a command share its costs evenly. A read often ends in the turn that decoded it, and so
         // takes no measurable time.
         let [us, bytes] = [us, bytes as u64].map(|cost| (cost / keys.len().max(1) as u64).max(1));
@@ -368,12 +370,13 @@ mod tests {
     #[test]
     fn a_tracking_ends_at_its_time() {
         let worker = Clients::new(1).worker(0);
-        let slots = BTreeSet::from([slot_of(b"k0").0]);
+        let slots = BTreeSet::from([ringfort_ring::slot_of(b"k0").0]);
         assert!(worker.start_tracking(Options {
             has_cpu: true,
             has_net: true,
             count: 9,
             until_us: 50,
+            tags: ImpliedTags::default(),
             ratio: 1,
             slots
         }));

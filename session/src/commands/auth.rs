@@ -35,6 +35,9 @@ impl Connection {
             let is_admin = spec.flags.contains(&"admin") && spec.name != "config|get";
             return if is_admin || spec.command == Command::Auth { Err(NO_MAP.to_owned()) } else { Ok(()) };
         };
+        if !self.knows_password {
+            self.tags.clone_from(map.implied_tags());
+        }
         if self.is_authenticated() && self.follow_user() {
             self.knows_password = true;
             return Ok(());

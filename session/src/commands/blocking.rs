@@ -10,7 +10,7 @@ use crate::{Args, Host, Session, Slots};
 use core::ops::Range;
 use ringfort_resp::lock::AcquireArgs;
 use ringfort_resp::{Command, CommandSpec, Protocol, parse_i64, timeout};
-use ringfort_ring::{PartitionId, Slot, slot_in};
+use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::acl::{Denial, Rights};
 use ringfort_wire::hub::{FREE_LOCK, LEVEL, WaitKind};
 use ringfort_wire::request::CommandBody;
@@ -187,7 +187,7 @@ impl Session {
             let first = spec.keys_among(args.len(), |i| args.get(i)).next();
             return Some(Next::Decoded(
                 spec,
-                first.map_or(slots, |i| Slots::One(slot_in(database, args.get(i)))),
+                first.map_or(slots, |i| Slots::One(self.connection.tags.slot_in(database, args.get(i)))),
             ));
         };
         let keys = &rest[shape.1.clone()];
@@ -198,7 +198,7 @@ impl Session {
                 format!("ERR this command takes at most {WAIT_KEYS_MAX} keys and {WAIT_BYTES_MAX} bytes");
             self.refuse(Some(spec), &error);
         } else {
-            let slots = keys.iter().map(|key| slot_in(database, key)).collect();
+            let slots = keys.iter().map(|key| self.connection.tags.slot_in(database, key)).collect();
             let wait = Wait { is_distributed, ..self.new_wait(spec, start, shape, slots) };
             self.start_wait(spec, start, wait);
         }

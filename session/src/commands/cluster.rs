@@ -7,7 +7,7 @@ use crate::{Args, Host};
 use announced::Announced;
 use core::fmt::Write as _;
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
-use ringfort_ring::{NodeId, PartitionId, SLOTS, Slot, slot_of};
+use ringfort_ring::{NodeId, PartitionId, SLOTS, Slot};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::map::MapNode;
 use serde::Serialize;
@@ -26,7 +26,7 @@ pub(crate) fn execute(
 ) -> Outcome {
     let name = spec.short_name();
     if name == "keyslot" {
-        out.integer(i64::from(slot_of(args.get(2)).0));
+        out.integer(i64::from(crate::dispatch::implied_tags(host).slot_of(args.get(2)).0));
         return Ok(());
     }
     let Some(map) = host.map() else {

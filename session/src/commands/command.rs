@@ -117,6 +117,7 @@ mod tests {
             may_roam: false,
             is_acceptable: false,
             has_rights: false,
+            tags: ringfort_ring::internal::ImpliedTags::NONE,
         };
         let spec = commands::lookup(args.get(0)).unwrap().validate(args.rest()).unwrap();
         execute(spec, args, &mut ReplyWriter::new(&mut out, Protocol::Resp2)).unwrap();

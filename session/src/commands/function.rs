@@ -29,7 +29,7 @@ pub(crate) fn classify_call(spec: &'static CommandSpec, args: Args<'_>, host: &d
         Some(_) if parse_i64(args.get(2)).is_none() => {
             Dispatch::Fails(spec, "ERR Bad number of keys provided".to_owned())
         }
-        Some(_) => script::classify_run(spec, args),
+        Some(_) => script::classify_run(spec, args, crate::dispatch::implied_tags(host)),
     }
 }
 

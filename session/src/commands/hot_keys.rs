@@ -56,8 +56,9 @@ fn options(args: Args<'_>, host: &dyn Host, now_us: u64) -> Result<Options, Stri
     if !has_cpu && !has_net {
         return Err("ERR METRICS no valid metrics passed. Supported: CPU|NET".to_owned());
     }
+    let tags = crate::dispatch::implied_tags(host).clone();
     let mut options =
-        Options { has_cpu, has_net, count: 10, until_us: u64::MAX, ratio: 1, slots: BTreeSet::new() };
+        Options { has_cpu, has_net, count: 10, until_us: u64::MAX, ratio: 1, slots: BTreeSet::new(), tags };
     while !rest.is_empty() {
         let [word, value, after @ ..] = rest else { return Err("ERR syntax error".to_owned()) };
         rest = after;

@@ -13,7 +13,7 @@ use crate::dispatch::{Dispatch, slots_of};
 use crate::session::NO_MAP;
 use crate::{Args, Host, Slots};
 use ringfort_resp::{Command, CommandSpec, Scope};
-use ringfort_ring::{PartitionId, slot_of};
+use ringfort_ring::PartitionId;
 use ringfort_wire::level;
 
 /// Parses the database and the partition. The error is the text of the error reply.
@@ -43,18 +43,18 @@ pub(crate) fn classify(
     if spec.scope == Scope::Connection && !is_transaction {
         return None;
     }
-    let partitions = host.map()?.partitions;
+    let (partitions, tags) = host.map().map(|map| (map.partitions, map.implied_tags()))?;
     let is_refused = is_transaction
         || spec.is_blocking
         || spec.scope == Scope::Cursor
         || spec.command.is_script()
         || spec.command.is_function_call();
-    let slot = match (spec.command, slots_of(spec, args)) {
+    let slot = match (spec.command, slots_of(spec, args, tags)) {
         (_, Slots::One(_)) if !is_refused => return None,
         (Command::DbSize | Command::FlushDb, _) => Some(partitions.slots(selected).0),
         (Command::MSet, _) => {
-            let is_selected = args.rest().step_by(2).all(|key| partitions.of(slot_of(key)) == selected);
-            is_selected.then(|| slot_of(args.get(1)))
+            let is_selected = args.rest().step_by(2).all(|key| partitions.of(tags.slot_of(key)) == selected);
+            is_selected.then(|| tags.slot_of(args.get(1)))
         }
         _ => None,
     };

@@ -6,6 +6,7 @@ use crate::session::NO_MAP;
 use crate::session::hub_ops::HubOp;
 use crate::{Args, Host, Slots};
 use ringfort_resp::{Command, CommandSpec, Protocol};
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_wire::hub::{LEVEL, NAME_BYTES_MAX, Topic};
 
 /// Approximate memory overhead of a queued message, bytes.
@@ -163,8 +164,8 @@ impl Connection {
         if let Err(error) = check_pattern_count(spec, args.rest()) {
             return Some(Dispatch::Fails(spec, error));
         }
-        // On a node's port, shard channels are routed by slot like keys.
-        match host.my_node().map(|me| (me, slots_of(spec, args))) {
+        // On a node's port, shard channels are routed by slot like keys, but have no implied tags.
+        match host.my_node().map(|me| (me, slots_of(spec, args, ImpliedTags::NONE))) {
             Some((_, Slots::Many)) => return refuse(crate::dispatch::CROSSSLOT),
             // Redirect only to a known leader. While there is none, the hub waits for one.
             Some((me, Slots::One(slot))) if spec.command != Command::SUnsubscribe => {

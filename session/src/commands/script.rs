@@ -25,7 +25,7 @@ use crate::{Answer, Args, ClientCommand, Host, Mode, Session, Slots, Ticket};
 use job::Progress;
 use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::{Command, CommandSpec};
-use ringfort_ring::slot_in;
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_script::{Flags, Sha};
 use ringfort_wire::functions::{Function, Library};
 use ringfort_wire::script::{BODY_BYTES_MAX, BODY_TOO_LONG, NO_SCRIPT, count_keys};
@@ -43,7 +43,7 @@ static WRITING: LazyLock<[CommandSpec; 3]> = LazyLock::new(|| {
 });
 
 /// Classifies a command that [runs Lua](Command::is_script). It counts as a write until its flags are known.
-pub(crate) fn classify_run(spec: &'static CommandSpec, args: Args<'_>) -> Dispatch {
+pub(crate) fn classify_run(spec: &'static CommandSpec, args: Args<'_>, tags: &ImpliedTags) -> Dispatch {
     let checked = match (spec.command, args.get(1).len()) {
         (Command::EvalSha | Command::EvalShaRo, len) if len != 40 => Err(NO_SCRIPT),
         (Command::Eval | Command::EvalRo, len) if BODY_BYTES_MAX < len => {
@@ -52,7 +52,7 @@ pub(crate) fn classify_run(spec: &'static CommandSpec, args: Args<'_>) -> Dispat
         _ => count_keys(args.get(2), args.len() - 3),
     };
     let spec = WRITING.iter().find(|writing| writing.command == spec.command).unwrap_or(spec);
-    match checked.map(|_| slots_of(spec, args)) {
+    match checked.map(|_| slots_of(spec, args, tags)) {
         Err(error) => Dispatch::Fails(spec, error.to_owned()),
         Ok(Slots::Many) => Dispatch::CrossSlot(spec),
         Ok(slots) => Dispatch::Host(spec, slots),
@@ -108,9 +108,11 @@ fn first_key(args: Args<'_>) -> Option<&[u8]> {
 /// The slots whose partition must have the body of a script with `slots`. For keys in several slots, the first one stands
 /// for all, because a request about a script has no keys by which it could be split.
 #[inline]
-pub(crate) fn body_slots(slots: Slots, args: Args<'_>) -> Slots {
+pub(crate) fn body_slots(slots: Slots, args: Args<'_>, tags: &ImpliedTags) -> Slots {
     match slots {
-        Slots::Many => first_key(args).map_or(Slots::None, |key| Slots::One(slot_in(args.database, key))),
+        Slots::Many => {
+            first_key(args).map_or(Slots::None, |key| Slots::One(tags.slot_in(args.database, key)))
+        }
         slots => slots,
     }
 }
@@ -182,7 +184,8 @@ impl Session {
         let args = roaming::mark(spec, args, host);
         let script = (args.may_roam && slots != Slots::Many).then(|| script_use(spec, args, host));
         let rights = self.connection.rights.as_deref();
-        let (job, is_awaited) = match self.prepare(spec, body_slots(slots, args), args, host) {
+        let tags = &self.connection.tags;
+        let (job, is_awaited) = match self.prepare(spec, body_slots(slots, args, tags), args, host) {
             Err(job) => (job.before(Request::copy(spec, slots, args).restricted(rights)), true),
             Ok(traits) => {
                 let spec = match row_for(spec, traits, self.mode) {
@@ -247,11 +250,11 @@ impl Session {
     ) -> Option<Next> {
         let multi = self.multi.as_ref().filter(|multi| spec.command.is_script() && !multi.is_aborted)?;
         let args = Args::new(&self.decoder, &self.input[start..], multi.database);
-        let slots = match classify_run(spec, args) {
+        let slots = match classify_run(spec, args, &self.connection.tags) {
             // A script without keys runs in the slot of its transaction's first key.
             Dispatch::Host(_, Slots::None) => multi.first_slot(),
             Dispatch::Host(_, slots) => slots,
-            Dispatch::CrossSlot(_) => body_slots(Slots::Many, args),
+            Dispatch::CrossSlot(_) => body_slots(Slots::Many, args, &self.connection.tags),
             _ => return None,
         };
         let mut job = self.prepare(spec, slots, args, host).err()?;
@@ -324,7 +327,8 @@ impl Session {
     /// Starts a job that learns the traits of the EVALSHA at `start`, and gives the client no reply.
     pub(crate) fn start_probe(&mut self, spec: &'static CommandSpec, start: usize, host: &dyn Host) -> Next {
         let args = Args::new(&self.decoder, &self.input[start..], self.database());
-        let (name, slots) = (args.get(1), body_slots(slots_of(spec, args), args));
+        let tags = &self.connection.tags;
+        let (name, slots) = (args.get(1), body_slots(slots_of(spec, args, tags), args, tags));
         self.start_job(Box::new(Job::probe(name, slots, loaded_key(name, slots, host))), spec, start)
     }
 

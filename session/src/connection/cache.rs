@@ -11,7 +11,7 @@ use crate::{Args, Session};
 use core::mem::{replace, take};
 use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter};
-use ringfort_ring::{Slot, slot_in};
+use ringfort_ring::Slot;
 use ringfort_wire::frame::{Reader, put_bytes};
 use ringfort_wire::hub::{NAME_BYTES_MAX, key_hash};
 use std::collections::BTreeMap;
@@ -51,24 +51,20 @@ pub(crate) struct Tracking {
     repeated_at: u64,
 }
 
-/// Keys that a client reads. Each is stored as its database (1 byte), then the key with a length prefix.
+/// Keys that a client reads. Each is stored as its slot (2 bytes), then the key with a length prefix.
 #[derive(Debug, Default)]
 pub(crate) struct ReadKeys(Vec<u8>);
 
 impl ReadKeys {
-    fn push(&mut self, database: u8, key: &[u8]) {
-        self.0.push(database);
+    fn push(&mut self, slot: Slot, key: &[u8]) {
+        self.0.extend_from_slice(&slot.0.to_le_bytes());
         put_bytes(&mut self.0, key);
-    }
-
-    fn iter(&self) -> impl Iterator<Item = (u8, &[u8])> {
-        let mut r = Reader::new(&self.0, "keys");
-        core::iter::from_fn(move || Some((r.u8().ok()?, r.bytes().ok()?)))
     }
 
     /// Iterates over the keys, each with its slot in the database from which it is read.
     pub(crate) fn with_slots(&self) -> impl Iterator<Item = (Slot, &[u8])> {
-        self.iter().map(|(database, key)| (slot_in(database, key), key))
+        let mut r = Reader::new(&self.0, "keys");
+        core::iter::from_fn(move || Some((Slot(r.u16().ok()?), r.bytes().ok()?)))
     }
 }
 
@@ -138,11 +134,12 @@ impl Connection {
         if is_wanted && (spec.flags.contains(&"readonly") || spec.command.is_script()) {
             let keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| args.get(i));
             // A longer key can never be written, so it needs no tracking.
-            keys.filter(|key| key.len() <= NAME_BYTES_MAX).for_each(|key| queued.push(args.database, key));
+            keys.filter(|key| key.len() <= NAME_BYTES_MAX)
+                .for_each(|key| queued.push(self.tags.slot_in(args.database, key), key));
         }
         // A transaction's keys are read at EXEC, so they are tracked under its ticket.
         if !queued.0.is_empty() && (!is_in_multi || spec.command == Command::Exec) {
-            for (_, key) in queued.iter() {
+            for (_, key) in queued.with_slots() {
                 read_ends[bucket(key)] = ticket + 1;
             }
             read.0.append(&mut take(queued).0);

@@ -5,18 +5,18 @@
 
 use crate::Args;
 use ringfort_resp::CommandSpec;
-use ringfort_ring::slot_in;
+use ringfort_ring::internal::ImpliedTags;
 
 /// Most bytes of a key that an error shows.
 const SHOWN_KEY_BYTES: usize = 100;
 
 /// Builds the error for a command whose keys are in several slots.
 #[cold]
-pub(crate) fn of_command(spec: &CommandSpec, args: Args<'_>) -> String {
+pub(crate) fn of_command(spec: &CommandSpec, args: Args<'_>, tags: &ImpliedTags) -> String {
     let mut keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| args.get(i));
     let first = keys.next().unwrap_or_default();
-    let slot = slot_in(args.database, first);
-    let second = keys.find(|key| slot_in(args.database, key) != slot).unwrap_or_default();
+    let slot = tags.slot_in(args.database, first);
+    let second = keys.find(|key| tags.slot_in(args.database, key) != slot).unwrap_or_default();
     of_keys(&spec.name.to_ascii_uppercase(), first, second)
 }
 

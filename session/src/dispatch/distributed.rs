@@ -62,7 +62,7 @@ impl Session {
         match (dispatch, &self.multi) {
             (Dispatch::Host(spec, slots), None) => is_distributed(spec, *slots, args, host),
             (Dispatch::Transaction(spec), Some(multi)) => {
-                spec.command == Command::Exec && multi.may_span_slots(&self.watched)
+                spec.command == Command::Exec && multi.may_span_slots(&self.watched, &self.connection.tags)
             }
             _ => false,
         }

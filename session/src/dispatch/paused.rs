@@ -78,7 +78,8 @@ impl Session {
             }
             _ if spec.is_write && spec.command.is_script() => {
                 let args = Args::new(&self.decoder, &self.input[start..], self.database());
-                let slots = body_slots(slots_of(spec, args), args);
+                let slots =
+                    body_slots(slots_of(spec, args, &self.connection.tags), args, &self.connection.tags);
                 let traits = self.known_traits(spec.command, args.get(1), slots, host)?;
                 Some(!traits.is_read_only)
             }

@@ -5,6 +5,7 @@ use crate::dispatch::slots_of;
 use crate::{Args, ClientCommand, Ticket};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec};
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
 
@@ -35,8 +36,9 @@ impl<'a> QueuedCommands<'a> {
             may_roam: body.may_roam(),
             is_acceptable: false,
             has_rights: body.rights().is_some(),
+            tags: self.exec.implied_tags(),
         };
-        Some((ClientCommand { spec, slots: slots_of(spec, args), args, ..self.exec }, buf))
+        Some((ClientCommand { spec, slots: slots_of(spec, args, args.tags), args, ..self.exec }, buf))
     }
 }
 
@@ -48,11 +50,18 @@ pub struct OwnedCommand {
     head: ClientCommand<'static>,
     /// The arguments, as ranges in `bytes`.
     ranges: Vec<Range<usize>>,
+    tags: ImpliedTags,
 }
 
 impl OwnedCommand {
     /// Decodes a [`CommandBody`]; `None` if it is malformed. Its arity must be right.
     pub fn decode(bytes: Vec<u8>, ticket: Ticket) -> Option<Self> {
+        Self::decode_under(ImpliedTags::NONE, bytes, ticket)
+    }
+
+    /// Like [`OwnedCommand::decode`], under a cluster's rule for the slots of keys.
+    #[doc(hidden)]
+    pub fn decode_under(tags: &ImpliedTags, bytes: Vec<u8>, ticket: Ticket) -> Option<Self> {
         let mut ranges = Vec::new();
         let (body, spec) = decode(&bytes, &mut ranges)?;
         let args = Args {
@@ -63,11 +72,12 @@ impl OwnedCommand {
             may_roam: body.may_roam(),
             is_acceptable: false,
             has_rights: body.rights().is_some(),
+            tags: ImpliedTags::NONE,
         };
-        let slots = slots_of(spec, Args { buf: &bytes, ranges: &ranges, ..args });
+        let slots = slots_of(spec, Args { buf: &bytes, ranges: &ranges, ..args }, tags);
         let CommandBody { protocol, is_no_touch, .. } = body;
         let head = ClientCommand { ticket, spec, protocol, slots, is_readonly: false, is_no_touch, args };
-        Some(Self { bytes, head, ranges })
+        Some(Self { bytes, head, ranges, tags: tags.clone() })
     }
 
     /// Copies a command.
@@ -75,8 +85,11 @@ impl OwnedCommand {
         let (mut bytes, mut ranges) = (Vec::with_capacity(command.args.body_bytes()), Vec::new());
         command.encode(&mut bytes);
         decode(&bytes, &mut ranges);
-        let head = ClientCommand { args: Args { buf: &[], ranges: &[], ..command.args }, ..*command };
-        Self { bytes, head, ranges }
+        let head = ClientCommand {
+            args: Args { buf: &[], ranges: &[], tags: ImpliedTags::NONE, ..command.args },
+            ..*command
+        };
+        Self { bytes, head, ranges, tags: command.implied_tags().clone() }
     }
 
     /// Returns the encoding.
@@ -87,7 +100,10 @@ impl OwnedCommand {
 
     /// The command. Its name, argument 0, is left empty.
     pub fn command(&self) -> ClientCommand<'_> {
-        ClientCommand { args: Args { buf: &self.bytes, ranges: &self.ranges, ..self.head.args }, ..self.head }
+        ClientCommand {
+            args: Args { buf: &self.bytes, ranges: &self.ranges, tags: &self.tags, ..self.head.args },
+            ..self.head
+        }
     }
 }
 

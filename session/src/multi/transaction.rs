@@ -7,7 +7,8 @@ use crate::dispatch::distributed::can_distribute;
 use crate::{Args, Host, Slots};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec, Protocol};
-use ringfort_ring::{PartitionCount, Slot, slot_in, unsharded_slot};
+use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::{PartitionCount, Slot, unsharded_slot};
 use ringfort_wire::transaction::{Commands, put_command};
 use std::sync::LazyLock;
 
@@ -118,11 +119,12 @@ impl Transaction {
         slots: Slots,
         protocol: Protocol,
         args: Args<'_>,
+        tags: &ImpliedTags,
     ) -> Result<(), String> {
         self.join_database(self.database)?;
         // A command that is already known to be in the transaction's slot needs no check of each key.
         if self.home.as_ref().is_none_or(|(slot, _)| slots != Slots::One(*slot)) {
-            self.join_keys(spec, Args { database: self.database, ..args })?;
+            self.join_keys(spec, Args { database: self.database, ..args }, tags)?;
         }
         self.reserve(args.body_bytes())?;
         let args = Args { database: self.database, ..args };
@@ -142,7 +144,8 @@ impl Transaction {
         protocol: Protocol,
         args: Args<'_>,
     ) -> Result<(), String> {
-        self.push(spec, Slots::None, protocol, args)?;
+        // The command has no key, so any rule for slots will do.
+        self.push(spec, Slots::None, protocol, args, ImpliedTags::NONE)?;
         self.is_distributed = true;
         Ok(())
     }
@@ -194,15 +197,14 @@ impl Transaction {
         Ok(())
     }
 
-    fn join_keys(&mut self, spec: &CommandSpec, args: Args<'_>) -> Result<(), String> {
+    fn join_keys(&mut self, spec: &CommandSpec, args: Args<'_>, tags: &ImpliedTags) -> Result<(), String> {
         let mut keys = spec.keys_among(args.len(), |i| args.get(i)).map(|i| args.get(i));
-        keys.try_for_each(|key| self.join(args.database, key, |slot| slot.0))
+        keys.try_for_each(|key| self.join(tags.slot_in(args.database, key), key, |slot| slot.0))
     }
 
     /// Checks that `place_of` maps this key's slot to the same value as the first key's. If it does not, the
     /// transaction is distributed, provided that the host can do that. The first key seen is recorded.
-    fn join(&mut self, database: u8, key: &[u8], place_of: impl Fn(Slot) -> u16) -> Result<(), String> {
-        let slot = slot_in(database, key);
+    fn join(&mut self, slot: Slot, key: &[u8], place_of: impl Fn(Slot) -> u16) -> Result<(), String> {
         let (home, first) = self.home.get_or_insert_with(|| (slot, key.to_vec()));
         if place_of(*home) != place_of(slot) {
             if !self.can_be_distributed {
@@ -221,6 +223,7 @@ impl Transaction {
         &mut self,
         watched: &Watched,
         partitions: Option<PartitionCount>,
+        tags: &ImpliedTags,
     ) -> Result<bool, String> {
         let commands_end = self.bytes.len();
         // A watched key need only share the transaction's partition, not its slot. But a read of two slots would have to wait
@@ -228,7 +231,7 @@ impl Transaction {
         let partitions = partitions.filter(|_| self.is_write || !self.can_be_distributed);
         for watched_key in watched.watched_keys() {
             self.join_database(watched_key.database)?;
-            self.join(watched_key.database, watched_key.key, |slot| {
+            self.join(tags.slot_in(watched_key.database, watched_key.key), watched_key.key, |slot| {
                 partitions.map_or(slot.0, |all| all.of(slot).0)
             })?;
             watched_key.encode(&mut self.bytes);
@@ -261,11 +264,11 @@ impl Transaction {
 
     /// Whether the transaction may be distributed once it is [sealed](Self::seal) with `watched`.
     #[inline]
-    pub(crate) fn may_span_slots(&self, watched: &Watched) -> bool {
+    pub(crate) fn may_span_slots(&self, watched: &Watched, tags: &ImpliedTags) -> bool {
         let is_elsewhere = |slot| self.first_slot() != Slots::One(slot);
         self.is_distributed
             || self.can_be_distributed
-                && watched.watched_keys().any(|key| is_elsewhere(slot_in(key.database, key.key)))
+                && watched.watched_keys().any(|key| is_elsewhere(tags.slot_in(key.database, key.key)))
     }
 
     /// The slot of the first key, if there is one.
@@ -283,6 +286,7 @@ impl Transaction {
             may_roam: false,
             is_acceptable: false,
             has_rights: false,
+            tags: ImpliedTags::NONE,
         }
     }
 

@@ -8,7 +8,6 @@ use crate::connection::unauthenticated::Allowance;
 use crate::replies::{self, CommandInfo, recent_args};
 use crate::{Answer, Args, Ticket};
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
-use ringfort_ring::slot_of;
 
 impl Session {
     /// Answers a command that [`Session::next`] returned. A ticket that is already answered is ignored.
@@ -193,7 +192,7 @@ impl Session {
         let mark = clients.slow_mark();
         self.connection.log_slow(us, || {
             let args = self.recent_args.get(asked.args).unwrap_or_else(|| vec![asked.spec.name.into()]);
-            slot = recent_args::keys(asked.spec, &args).next().map(slot_of);
+            slot = recent_args::keys(asked.spec, &args).next().map(|key| self.connection.tags.slot_of(key));
             args
         });
         // A proxy knows the way that the command took, and adds it when the reply has been filed.

@@ -7,7 +7,6 @@ use crate::dispatch::{CROSSSLOT, Dispatch, classify, cross_slot};
 use crate::{Args, ClientCommand, Slots, Ticket, multi};
 use core::ops::ControlFlow;
 use ringfort_resp::{Command, CommandSpec, Scope, Status};
-use ringfort_ring::slot_in;
 use ringfort_wire::internal::MetaChange;
 use ringfort_wire::{MetaWrite, level};
 
@@ -69,7 +68,7 @@ impl Session {
 
     #[inline]
     pub(crate) fn client_command<'a>(
-        &self,
+        &'a self,
         ticket: Ticket,
         spec: &'static CommandSpec,
         slots: Slots,
@@ -87,7 +86,7 @@ impl Session {
             // Only a leader sends invalidations, so a tracking client must not read from a follower.
             is_readonly: self.connection.is_readonly() && !needs_leader() && !self.connection.is_tracking(),
             is_no_touch: self.connection.is_no_touch(),
-            args,
+            args: Args { tags: &self.connection.tags, ..args },
         }
     }
 
@@ -166,8 +165,13 @@ impl Session {
         self.is_silent = false;
         let Some(multi) = &mut self.multi else { return Some(Next::Decoded(spec, Slots::One(slot))) };
         // A queued SELECT has changed the transaction's database, but not yet the connection's.
-        let slot = if multi.database == args.database { slot } else { slot_in(multi.database, args.get(1)) };
-        let queued = multi.push(spec, Slots::One(slot), self.connection.protocol(), args);
+        let slot = if multi.database == args.database {
+            slot
+        } else {
+            self.connection.tags.slot_in(multi.database, args.get(1))
+        };
+        let queued =
+            multi.push(spec, Slots::One(slot), self.connection.protocol(), args, &self.connection.tags);
         self.answer_queued(spec, queued);
         None
     }
@@ -271,7 +275,7 @@ impl Session {
             Dispatch::Reply(spec, reply) => self.answer_at_once(spec, start, reply),
             Dispatch::CrossSlot(spec) if self.mode == Mode::Node => self.reject(Some(spec), CROSSSLOT),
             Dispatch::CrossSlot(spec) => {
-                let error = cross_slot::of_command(spec, args);
+                let error = cross_slot::of_command(spec, args, &self.connection.tags);
                 self.reject(Some(spec), &error);
             }
             // Unlike `reject`, `refuse` does not abort an open transaction.

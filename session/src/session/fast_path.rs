@@ -18,7 +18,8 @@ use crate::{Args, ClientCommand, Host, Session, Slots, Ticket};
 use core::ops::Range;
 use ringfort_resp::decode::split_whole;
 use ringfort_resp::{Command, CommandSpec, Keys, ReplyWriter, Scope};
-use ringfort_ring::{Slot, slot_in};
+use ringfort_ring::Slot;
+use ringfort_ring::internal::ImpliedTags;
 
 const FIRST_ARGUMENT: Keys = Keys { first: 1, last: 1, step: 1, count: 0 };
 /// Most keys of an MGET or EXISTS in a run. It bounds the work that is wasted if the last key is declined.
@@ -80,7 +81,7 @@ impl Connection {
         if self.rights.as_ref().is_some_and(|rights| !rights.allow_at_once(spec, key)) {
             return None;
         }
-        Some((spec, slot_in(args.database, key)))
+        Some((spec, self.tags.slot_in(args.database, key)))
     }
 
     /// Like [`Self::classify_fast`], for an MGET or EXISTS of several keys. Appends the slot of each key to `key_slots`,
@@ -103,7 +104,7 @@ impl Connection {
             return None;
         }
         let start = key_slots.len();
-        key_slots.extend(args.rest().map(|key| slot_in(args.database, key)));
+        key_slots.extend(args.rest().map(|key| self.tags.slot_in(args.database, key)));
         let first = key_slots[start];
         let slots = if key_slots[start..].iter().all(|slot| *slot == first) {
             Slots::One(first)
@@ -221,6 +222,7 @@ impl Session {
                 may_roam: false,
                 is_acceptable: false,
                 has_rights: false,
+                tags: ImpliedTags::NONE,
             };
             let Some(count) = visit(&mut self.connection, args, first..ranges.len(), end) else { break };
             keys += count;
@@ -249,6 +251,7 @@ impl Session {
             may_roam: false,
             is_acceptable: false,
             has_rights: false,
+            tags: ImpliedTags::NONE,
         };
         let command_start = &self.start;
         let is_answered = self.replies.write_raw(|out| {
@@ -283,6 +286,7 @@ impl Session {
             may_roam: false,
             is_acceptable: false,
             has_rights: false,
+            tags: ImpliedTags::NONE,
         };
         self.client_command(Ticket(0), fast.spec, fast.slots, args)
     }
@@ -300,6 +304,7 @@ impl Session {
             may_roam: false,
             is_acceptable,
             has_rights: false,
+            tags: ImpliedTags::NONE,
         };
         let whole = &self.input[core::mem::replace(&mut self.start, fast.end)..fast.end];
         let asked = self.connection.record_command(fast.spec, whole, args, &mut self.recent_args);

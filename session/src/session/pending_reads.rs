@@ -2,7 +2,7 @@
 
 use crate::{ClientCommand, Slots, Ticket};
 use ringfort_resp::{Command, Scope};
-use ringfort_ring::{Slot, slot_of, unsharded_slot};
+use ringfort_ring::{Slot, unsharded_slot};
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hasher as _};
 
@@ -106,12 +106,12 @@ impl PendingReads {
     }
 
     /// Compares keys instead of slots from now on, if `write`, which has to wait, is in an unsharded database or has a
-    /// hash tag. The next write of such a client is likely to share the slot of a read, but not its key.
+    /// tag. The next write of such a client is likely to share the slot of a read, but not its key.
     #[cold]
     pub fn refine(&mut self, write: &ClientCommand<'_>) {
         let mut keys = write.spec.keys_among(write.args.len(), |i| write.args.get(i));
         self.compares_keys |= unsharded_slot(write.database()).is_some()
-            || keys.next().is_some_and(|i| write.args.get(i).contains(&b'{'));
+            || keys.next().is_some_and(|i| write.implied_tags().is_tagged(write.args.get(i)));
     }
 }
 
@@ -143,7 +143,7 @@ fn each_access(
                 return visit(whole(ALL_SLOTS));
             }
             let keys = command.spec.keys_among(command.args.len(), |i| command.args.get(i));
-            keys.for_each(|key| visit(whole(slot_of(command.args.get(key)).0)));
+            keys.for_each(|key| visit(whole(command.implied_tags().slot_of(command.args.get(key)).0)));
         }
     }
 }

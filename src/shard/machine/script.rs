@@ -29,7 +29,7 @@ use exhausted::{BUDGET_DIVISOR, Exhausted, ScriptId};
 use libraries::Libraries;
 use parking_lot::Mutex;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_ring::{slot_in, slot_of, unsharded_slot};
+use ringfort_ring::unsharded_slot;
 use ringfort_script::{Engine, Flags, Input, Limits, Pool, Script};
 use ringfort_session::internal::ScriptPermissions;
 use ringfort_session::script_client::{self, NOT_READ_ONLY, STEPS_PER_UNIT, ScriptClient};
@@ -147,7 +147,7 @@ impl ScriptContext {
     #[inline]
     fn confine(&mut self, database: u8, keys: Words<'_>, store: &Store) -> Result<(), &'static str> {
         let Some(slot) = unsharded_slot(database) else {
-            self.slot = keys.first().map(|key| slot_of(key).0).or(self.slot);
+            self.slot = keys.first().map(|key| store.implied_tags().slot_of(key).0).or(self.slot);
             return Ok(());
         };
         // A read may arrive before the partition has applied an entry of the level that brought its database.
@@ -316,7 +316,7 @@ impl PartitionMachine {
             let spec = command.spec().validate(args.iter().copied()).ok()?;
             spec.keys_among(args.len() + 1, |i| args[i - 1])
                 .next()
-                .map(|key| slot_in(body.database(), args[key - 1]).0)
+                .map(|key| self.store.implied_tags().slot_in(body.database(), args[key - 1]).0)
         });
         let is_monitored =
             |command: &&[u8]| CommandBody::decode(command).is_ok_and(|body| body.is_monitored());

@@ -3,6 +3,7 @@
 use super::{Decisions, PartitionMachine, Purpose, Queues, Scripts, Sessions};
 use bytes::Bytes;
 use core::ops::Range;
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_store::{LockTokens, MemoryLimit, PartialDigest, Restorer, Store};
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
 use ringfort_wire::level;
@@ -145,7 +146,8 @@ impl PartitionMachine {
 
     /// Creates a restorer that reads a snapshot into a new state for the same slots.
     pub fn restorer(&self) -> MachineRestorer {
-        MachineRestorer { slots: self.slots, head: Vec::new(), watch_versions: Vec::new(), body: None }
+        let tags = self.store.implied_tags().clone();
+        MachineRestorer { slots: self.slots, tags, head: Vec::new(), watch_versions: Vec::new(), body: None }
     }
 }
 
@@ -153,6 +155,8 @@ impl PartitionMachine {
 #[derive(Debug)]
 pub struct MachineRestorer {
     slots: (u16, u16),
+    /// A snapshot does not repeat the list of the cluster map. One with a key in another slot is refused.
+    tags: ImpliedTags,
     /// The bytes of the head received so far. Empty once the head is decoded.
     head: Vec<u8>,
     watch_versions: Vec<u8>,
@@ -179,6 +183,7 @@ impl MachineRestorer {
         self.watch_versions =
             machine.decode_head(&self.head[head.clone()]).map_err(|e| e.to_string())?.to_vec();
         let mut store = Store::restorer_at(self.slots.0, self.slots.1, level);
+        store.set_implied_tags(&self.tags);
         store.set_limit(*machine.store.limit(), machine.log_time_ms);
         store.push(&self.head[head.end..]).map_err(|e| e.to_string())?;
         self.body = Some((machine, store));

@@ -42,7 +42,7 @@ impl Group {
     /// Like [`Group::slot_waits`], for an encoded read.
     #[inline(always)]
     pub(super) fn slot_waits_of(&self, read: &[u8]) -> SlotWaits {
-        self.slot_waits(|machine| slots_of(read, machine.slots()))
+        self.slot_waits(|machine| slots_of(read, machine.slots(), machine.store().implied_tags()))
     }
 
     #[inline(never)]

@@ -322,7 +322,9 @@ pub(super) fn new_machine(map: &ClusterMap, id: GroupId) -> Machine {
         None => Machine::Meta(Box::default()),
         Some(partition) => {
             let (first, last) = map.partitions.slots(partition);
-            Machine::Partition(Box::new(PartitionMachine::new(first.0, last.0)))
+            Machine::Partition(Box::new(
+                PartitionMachine::new(first.0, last.0).with_implied_tags(map.implied_tags()),
+            ))
         }
     }
 }

@@ -18,7 +18,6 @@ use crate::shard::Group;
 use crate::worker::ports::PortTable;
 use ack_waiters::AckWaiters;
 use condition::WaitCondition;
-use ringfort_ring::slot_in;
 use ringfort_store::{Change, Event, EventClass, Name, Store};
 use ringfort_wire::WireError;
 use ringfort_wire::hub::{HubEvent, HubRequest, WAIT_ENTRIES_BYTES_MAX, WAIT_ENTRY_BYTES};
@@ -221,7 +220,8 @@ impl BlockedKeys {
                 _ => {}
             }
             entry.round = round;
-            entry.after_index = group.accepted_index_in(slot_in(entry.database, &entry.key).0);
+            entry.after_index =
+                group.accepted_index_in(store.implied_tags().slot_in(entry.database, &entry.key).0);
             self.unconfirmed.insert((round, id));
         }
     }

@@ -1,6 +1,7 @@
 //! Builds a store from the bytes of a snapshot, and validates them. The format is described in `snapshot.rs`.
 
 use ringfort_resp::level;
+use ringfort_ring::internal::ImpliedTags;
 
 use crate::{
     MemoryLimit, Name, Store,
@@ -119,6 +120,12 @@ impl Store {
 }
 
 impl Restorer {
+    /// Sets the rule of the cluster that wrote the snapshot. Call it before the first piece.
+    #[doc(hidden)]
+    pub fn set_implied_tags(&mut self, tags: &ImpliedTags) {
+        self.store.set_implied_tags(tags);
+    }
+
     /// Sets the memory limit and the log time of the snapshot's state. Restored keys count as used at that time.
     pub fn set_limit(&mut self, limit: MemoryLimit, log_time_ms: u64) {
         self.store.usage.limit = limit;
@@ -289,7 +296,7 @@ impl Restorer {
     /// The place for a restored key. Fails if the key belongs to another slot or is a duplicate.
     fn place_of_new(&self, slot: u16, name: Name<'_>) -> Result<KeyPlace, RestoreError> {
         let invalid = RestoreError::Record(slot);
-        if ringfort_ring::slot_in(name.database, name.key).0 != slot {
+        if self.store.implied_tags().slot_in(name.database, name.key).0 != slot {
             return Err(invalid);
         }
         let place = self.store.locate(name).map_err(|_| invalid.clone())?;

@@ -8,6 +8,7 @@ use super::worker_ports::NodePorts;
 use super::{ClusterMap, DurabilityChange};
 use crate::following::Following;
 use crate::functions::Functions;
+use ringfort_ring::internal::ImpliedTags;
 use serde::{Deserialize, Serialize};
 
 /// State of the whole cluster, which the map's JSON has among the fields of the meta group.
@@ -39,9 +40,25 @@ pub(super) struct ClusterState {
     /// The key `leaders` ([`ClusterMap::leader_preference`]).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) leaders: Option<Box<LeaderPreference>>,
+    /// The key `implied_tags` ([`ClusterMap::implied_tags`]).
+    #[serde(default, skip_serializing_if = "ImpliedTags::is_empty")]
+    implied_tags: ImpliedTags,
 }
 
 impl ClusterMap {
+    /// The cluster's rule for the slots of keys, which never changes.
+    #[doc(hidden)]
+    #[inline]
+    pub fn implied_tags(&self) -> &ImpliedTags {
+        &self.meta.cluster.implied_tags
+    }
+
+    /// Sets the rule in the first map of a cluster. In a later map, that would put stored keys out of reach.
+    #[doc(hidden)]
+    pub fn set_implied_tags(&mut self, tags: ImpliedTags) {
+        self.state_mut().implied_tags = tags;
+    }
+
     pub(super) fn state(&self) -> &ClusterState {
         &self.meta.cluster
     }

@@ -9,7 +9,7 @@ use crate::route;
 use crate::transaction::plan::{is_about_all_keys, key_slots};
 use core::ops::Range;
 use ringfort_resp::{Command, ReplyWriter, Scope, reply};
-use ringfort_ring::{PartitionId, slot_of};
+use ringfort_ring::PartitionId;
 use ringfort_session::ClientCommand;
 use ringfort_wire::distributed::WRITES_BYTES_MAX;
 use std::collections::BTreeMap;
@@ -94,10 +94,11 @@ fn parts_of(context: &Context, command: &ClientCommand<'_>) -> Result<(Vec<Call>
     let mut numbers = BTreeMap::new();
     let keys = route::sort_keys(command, |key| {
         let next = PartitionId(numbers.len() as u16);
-        *numbers.entry(context.hold_of(slot_of(key))).or_insert(next)
+        *numbers.entry(context.hold_of(context.slot_of(key))).or_insert(next)
     });
     let part = |keys: &[route::Key]| {
-        let hold = context.hold_of(slot_of(command.args.get(keys[0].arg()))).ok_or_else(Stop::malformed)?;
+        let hold =
+            context.hold_of(context.slot_of(command.args.get(keys[0].arg()))).ok_or_else(Stop::malformed)?;
         Ok((hold, route::encode_part(command, keys, Vec::new())))
     };
     let parts = route::parts(&keys).map(part).collect::<Result<_, _>>()?;

@@ -175,6 +175,11 @@ impl Context {
         ))
     }
 
+    /// The slot of a key in a sharded database.
+    pub(super) fn slot_of(&self, key: &[u8]) -> Slot {
+        self.map.implied_tags().slot_of(key)
+    }
+
     /// The hold that has a slot; `None` if the slot is not held.
     pub(super) fn hold_of(&self, slot: Slot) -> Option<HoldId> {
         let partition = self.map.partitions.of(slot);

@@ -7,7 +7,6 @@ use super::script::Ended;
 use super::{Stop, commands};
 use crate::transaction::attempt::REPLIES_BYTES_MAX;
 use ringfort_resp::ReplyWriter;
-use ringfort_ring::slot_of;
 use ringfort_session::{ClientCommand, QueuedCommands};
 use ringfort_wire::carried;
 use ringfort_wire::frame::Reader;
@@ -80,7 +79,8 @@ async fn compare_watched_keys(context: &mut Context, encoded: &[u8]) -> Result<(
     while let Ok(watched_key) = WatchedKey::decode(&mut reader) {
         let mut encoded = Vec::new();
         watched_key.encode(&mut encoded);
-        watched_keys.push((context.hold_of(slot_of(watched_key.key)).ok_or_else(Stop::malformed)?, encoded));
+        watched_keys
+            .push((context.hold_of(context.slot_of(watched_key.key)).ok_or_else(Stop::malformed)?, encoded));
     }
     context.compare(watched_keys).await
 }

@@ -7,7 +7,7 @@ use super::context::{Call, Context, Effect, HoldId};
 use crate::route;
 use ringfort_resp::commands::is_option;
 use ringfort_resp::{Command, parse_i64, reply};
-use ringfort_ring::{UNSHARDED_DATABASES, slot_of};
+use ringfort_ring::UNSHARDED_DATABASES;
 use ringfort_session::ClientCommand;
 use ringfort_wire::distributed::guests::GUESTS_BYTES_MAX;
 use std::collections::BTreeMap;
@@ -102,7 +102,10 @@ fn changes_of(context: &Context, answer: &[u8]) -> Option<(Vec<u8>, Vec<Call>)> 
     let put = |change: &[&[u8]]| {
         let [database, key, change] = *change else { return None };
         let (database, key) = (u8::try_from(reply::integer(database)?).ok()?, bulk(key)?);
-        Some((context.hold_of(slot_of(key))?, context.encode(Command::Put, database, &[key, bulk(change)?])))
+        Some((
+            context.hold_of(context.slot_of(key))?,
+            context.encode(Command::Put, database, &[key, bulk(change)?]),
+        ))
     };
     Some((bulk(reply)?.to_vec(), changes.chunks(3).map(put).collect::<Option<_>>()?))
 }

@@ -12,6 +12,7 @@ use core::sync::atomic::Ordering::Relaxed;
 use ringfort_resp::internal::{ErrorClass, discard_cause};
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, Scope, lock};
 use ringfort_ring::PartitionId;
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_script::{Answered, Engine, Flags, Host, Input, Limits, LogLevel, Pool, Sha, Step};
 use ringfort_session::internal::ScriptPermissions;
 use ringfort_session::script_client::{self, ScriptClient};
@@ -31,6 +32,7 @@ const ERROR_BYTES_MAX: usize = 1024;
 /// The engine's [`Host`]. It answers what it can at once, and keeps any other command for [`Run::take_waiting`].
 struct ScriptHost {
     client: ScriptClient,
+    tags: ImpliedTags,
     /// The commands so far, if MONITOR shows them.
     monitored: Option<ListBuilder>,
     waiting: Option<Waiting>,
@@ -218,6 +220,7 @@ impl Run {
         }
         let host = ScriptHost {
             client,
+            tags: context.map.implied_tags().clone(),
             monitored: command.is_monitored().then(|| ListBuilder::new(context.monitored_bytes_max)),
             waiting: None,
         };
@@ -301,7 +304,8 @@ impl ScriptHost {
         match spec.command {
             Command::Info | Command::PubSub => Ok(Some(Waiting::Question(encode(args)))),
             Command::Publish | Command::SPublish => {
-                match self.client.execute(
+                match self.client.execute_under(
+                    &self.tags,
                     spec.command,
                     args,
                     &mut ReplyWriter::new(&mut Vec::new(), protocol),
@@ -311,7 +315,7 @@ impl ScriptHost {
                 }
             }
             command if spec.scope == Scope::Connection => {
-                self.client.execute(command, args, reply).map(|()| None)
+                self.client.execute_under(&self.tags, command, args, reply).map(|()| None)
             }
             Command::LockFence => Ok(Some(Waiting::Command(encode(&[args, &[lock::IN_PLACE]].concat())))),
             _ if !is_for_scripts(spec) => Err(script_client::NOT_ALLOWED),

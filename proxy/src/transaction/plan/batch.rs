@@ -5,7 +5,7 @@ use crate::gather::{Gather, Join};
 use crate::route::{self, Route};
 use ringfort_resp::{ReplyWriter, reply};
 use ringfort_ring::slot::crc16;
-use ringfort_ring::{PartitionCount, PartitionId, SLOTS, Slot, slot_of};
+use ringfort_ring::{PartitionCount, PartitionId, SLOTS, Slot};
 use ringfort_session::{ClientCommand, QueuedCommands, Slots};
 use ringfort_wire::frame::Reader;
 use ringfort_wire::internal::{HELD_KEYS_MAX, HoldName, needs_whole_slots};
@@ -26,7 +26,7 @@ impl Plan {
         let (mut parts, partitions) = (Parts::default(), self.partition_count);
         let mut watched_keys = Reader::new(exec.args.get(1), "watched keys");
         while let Ok(watched_key) = WatchedKey::decode(&mut watched_keys) {
-            let slot = slot_of(watched_key.key);
+            let slot = exec.implied_tags().slot_of(watched_key.key);
             let part = parts.of(partitions.of(slot));
             part.add_key(slot, watched_key.key);
             watched_key.encode(&mut part.watched_keys);
@@ -140,7 +140,8 @@ impl Parts {
         let args = command.args;
         let mut has_keys = false;
         for key in command.spec.keys_among(args.len(), |i| args.get(i)).map(|i| args.get(i)) {
-            let slot = if let Slots::One(slot) = command.slots { slot } else { slot_of(key) };
+            let slot =
+                if let Slots::One(slot) = command.slots { slot } else { command.implied_tags().slot_of(key) };
             self.of(partitions.of(slot)).add_key(slot, key);
             has_keys = true;
         }

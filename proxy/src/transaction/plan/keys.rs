@@ -1,7 +1,7 @@
 //! What a command's arguments tell about the slots and the memory that it needs.
 
 use ringfort_resp::{Command, ScanArgs, Scope};
-use ringfort_ring::{Slot, slot_of};
+use ringfort_ring::Slot;
 use ringfort_session::ClientCommand;
 
 /// Whether a command may add to the memory of a partition.
@@ -30,6 +30,6 @@ pub(in crate::transaction) fn slot_of_pattern(command: &ClientCommand<'_>) -> Op
 pub(in crate::transaction) fn key_slots<'a>(
     command: &ClientCommand<'a>,
 ) -> impl Iterator<Item = Slot> + use<'a> {
-    let args = command.args;
-    command.spec.keys_among(args.len(), |i| args.get(i)).map(move |i| slot_of(args.get(i)))
+    let (args, tags) = (command.args, command.implied_tags());
+    command.spec.keys_among(args.len(), |i| args.get(i)).map(move |i| tags.slot_of(args.get(i)))
 }

@@ -15,6 +15,7 @@ use crate::{Args, Host, Mode, Slots};
 use core::ops::Range;
 use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, reply};
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_script::Sha;
 use ringfort_wire::acl::Rights;
 use ringfort_wire::request::{CommandBody, put_rights};
@@ -127,6 +128,7 @@ impl Request {
             may_roam: self.may_roam,
             is_acceptable: false,
             has_rights: self.has_rights,
+            tags: ImpliedTags::NONE,
         }
     }
 }

@@ -34,7 +34,7 @@ impl Session {
         args: Args<'_>,
         host: &dyn Host,
     ) -> Option<Series> {
-        let traits = self.prepare(spec, body_slots(slots, args), args, host).ok()?;
+        let traits = self.prepare(spec, body_slots(slots, args, &self.connection.tags), args, host).ok()?;
         let keeps_roaming =
             || self.connection.clients.scripts().pipelining.take_skip(script_use(spec, args, host));
         let is_small = self.executing_bytes + args.body_bytes() <= BYTES_MAX;

@@ -63,6 +63,8 @@ pub(crate) fn mark<'a>(spec: &CommandSpec, args: Args<'a>, host: &dyn Host) -> A
 }
 
 /// Identifies what a script command runs. `version` is that of a function's library, and otherwise 0.
+///
+/// An implied tag does not count as a tag here. The script was not written for one slot, and roams if a job id has braces.
 #[inline]
 pub(super) fn script_use(args: Args<'_>, version: u64) -> ScriptUse {
     ScriptUse::new(args.get(1), version, first_key(args).is_some_and(|key| key.contains(&b'{')))

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use ringfort_loadgen::terminal::escape;
-use ringfort_resp::internal::{ErrorClass, Rejection, parse_moved};
+use ringfort_resp::internal::{ErrorClass, Rejection, parse_redirect};
 use ringfort_resp::reply::Value;
 use ringfort_ring::{NodeId, PartitionCount, PartitionId};
 
@@ -243,7 +243,7 @@ impl Connections {
 impl Failure {
     fn of(address: &str, reply: &str) -> Self {
         let error = anyhow::anyhow!("{address} answers: {}", escape(reply));
-        if let Some((_slot, to)) = parse_moved(reply) {
+        if let Some((_slot, to)) = parse_redirect(reply) {
             return Self::Moved(bracketed(&escape(to)));
         }
         match ErrorClass::of_text(reply) {

@@ -2,7 +2,8 @@
 
 use crate::shard::machine::parse;
 use ringfort_resp::Command;
-use ringfort_ring::{SLOTS, UNSHARDED_DATABASES, slot_of};
+use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::{SLOTS, UNSHARDED_DATABASES};
 use ringfort_wire::frame::Reader;
 use ringfort_wire::internal::{HoldName, needs_whole_slots};
 use ringfort_wire::script::named_slot;
@@ -25,8 +26,12 @@ enum Extent {
 }
 
 /// The slots of a command's [names](names_of), ascending.
-pub(in crate::shard) fn slots_of(command: &[u8], range: (u16, u16)) -> SmallVec<[u16; 8]> {
-    slots_among(&names_of(command, range)).collect()
+pub(in crate::shard) fn slots_of(
+    command: &[u8],
+    range: (u16, u16),
+    tags: &ImpliedTags,
+) -> SmallVec<[u16; 8]> {
+    slots_among(&names_of(command, range, tags)).collect()
 }
 
 /// The slots of ascending `names`, each once.
@@ -42,7 +47,7 @@ pub(super) fn whole_slots(names: &[HoldName]) -> Vec<HoldName> {
 /// What an encoded command may read or change in the partition of the slots `first..=last`, ascending.
 ///
 /// A command that only looks at all keys, such as KEYS, has no names. A script can touch only the slot of its keys.
-pub(super) fn names_of(command: &[u8], (first, last): (u16, u16)) -> CommandNames {
+pub(super) fn names_of(command: &[u8], (first, last): (u16, u16), tags: &ImpliedTags) -> CommandNames {
     let mut names = CommandNames::new();
     let extent = if command.starts_with(&(Command::Exec as u16).to_le_bytes())
         && let Some((_, _, args)) = parse(command)
@@ -51,11 +56,11 @@ pub(super) fn names_of(command: &[u8], (first, last): (u16, u16)) -> CommandName
         let mut reader = Reader::new(watched_keys, "watched keys");
         while let Ok(WatchedKey { database, key, .. }) = WatchedKey::decode(&mut reader) {
             let is_unsharded = UNSHARDED_DATABASES.contains(&database);
-            names.push(if is_unsharded { HoldName::of_slot(UNSHARDED) } else { name_of(key) });
+            names.push(if is_unsharded { HoldName::of_slot(UNSHARDED) } else { name_of(key, tags) });
         }
-        Commands(commands).map(|command| add_names(command, &mut names)).max().unwrap_or(Extent::Keys)
+        Commands(commands).map(|command| add_names(command, tags, &mut names)).max().unwrap_or(Extent::Keys)
     } else {
-        add_names(command, &mut names)
+        add_names(command, tags, &mut names)
     };
     if extent != Extent::Keys {
         names.iter_mut().for_each(|name| *name = name.whole_slot());
@@ -69,12 +74,12 @@ pub(super) fn names_of(command: &[u8], (first, last): (u16, u16)) -> CommandName
 }
 
 /// The name of a key in databases 0 to 15.
-pub(super) fn name_of(key: &[u8]) -> HoldName {
-    HoldName::of_key(slot_of(key), key)
+pub(super) fn name_of(key: &[u8], tags: &ImpliedTags) -> HoldName {
+    HoldName::of_key(tags.slot_of(key), key)
 }
 
 /// Adds the names of a command that is no EXEC.
-fn add_names(command: &[u8], names: &mut CommandNames) -> Extent {
+fn add_names(command: &[u8], tags: &ImpliedTags, names: &mut CommandNames) -> Extent {
     let Some((body, command, args)) = parse(command) else { return Extent::Keys };
     if matches!(command, Command::FlushAll | Command::Follow)
         || UNSHARDED_DATABASES.contains(&body.database())
@@ -86,14 +91,14 @@ fn add_names(command: &[u8], names: &mut CommandNames) -> Extent {
     let arg = |i: usize| i.checked_sub(1).and_then(|i| args.get(i)).copied().unwrap_or_default();
     let len_before = names.len();
     if command == Command::PutBack {
-        names.push(name_of(arg(2)));
+        names.push(name_of(arg(2), tags));
     } else if command.is_script()
         && let Some(slot) = named_slot(arg(2))
     {
         names.push(HoldName::of_slot(slot.0));
     } else {
         let spec = command.spec().subcommand(arg(1)).unwrap_or_else(|| command.spec());
-        names.extend(spec.keys_among(args.len() + 1, arg).map(|key| name_of(arg(key))));
+        names.extend(spec.keys_among(args.len() + 1, arg).map(|key| name_of(arg(key), tags)));
     }
     match command {
         Command::FlushDb | Command::SwapDb => Extent::Partition,

@@ -104,7 +104,7 @@ impl PartitionMachine {
         op_context: OpContext,
         reply: &mut Vec<u8>,
     ) -> Option<Outcome> {
-        let names = names_of(op.body, self.slots);
+        let names = names_of(op.body, self.slots, self.store.implied_tags());
         names.iter().any(|name| self.queues.has_conflict(*name)).then(|| {
             // A connection's writes within one slot keep their order, so no later one may pass with another key.
             let slots = whole_slots(&names);
@@ -271,7 +271,7 @@ impl PartitionMachine {
     #[inline]
     pub(in crate::shard) fn held_since_ms(&self, name: Name<'_>) -> Option<u64> {
         let may_be_held = !self.queues.is_empty() && !UNSHARDED_DATABASES.contains(&name.database);
-        may_be_held.then(|| self.queues.held_since_ms(name_of(name.key)))?
+        may_be_held.then(|| self.queues.held_since_ms(name_of(name.key, self.store.implied_tags())))?
     }
 
     /// Executes a read at `now_ms`, which may be before log time; see [`ReadTurn::At`].
@@ -301,7 +301,7 @@ impl PartitionMachine {
 
     /// Notes what a read must wait for. The leader must be able to execute it otherwise.
     pub(in crate::shard) fn queue_read(&self, command: &[u8]) -> QueuedRead {
-        let names = names_of(command, self.slots);
+        let names = names_of(command, self.slots, self.store.implied_tags());
         // A read can come just before a hold in one slot. A transaction must be in one place of the serial order for all
         // its slots, so it waits until they are all free.
         let is_strict =

@@ -8,7 +8,8 @@ use super::roaming::{roam, sees_other_slots};
 use super::{FirstSlot, Grant, ScriptContext};
 use ringfort_resp::scan::{CursorFormat, check_cursor};
 use ringfort_resp::{Command, CommandSpec, Cursor, Protocol, ReplyWriter, ScanArgs, Scope, parse_i64, reply};
-use ringfort_ring::{SLOTS, UNSHARDED_DATABASES, slot_in};
+use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::{SLOTS, UNSHARDED_DATABASES};
 use ringfort_script::{Answered, Exceeded, Host, LogLevel};
 use ringfort_session::script_client::{NOT_ALLOWED, STEPS_PER_UNIT, ScriptClient, TOO_MANY_MESSAGES};
 use ringfort_store::{ApplyContext, ExpiredKey, Name, ReadContext, Store, Task};
@@ -215,12 +216,13 @@ impl Calls {
     /// Executes a command that needs no key.
     fn execute_connection_command(
         &mut self,
+        tags: &ImpliedTags,
         command: Command,
         args: &[&[u8]],
         reply: &mut ReplyWriter<'_>,
     ) -> CallStart {
         let (ScriptContext { level, may_roam, .. }, start) = (self.script_context, reply.len());
-        match (command, self.client.execute(command, args, reply)) {
+        match (command, self.client.execute_under(tags, command, args, reply)) {
             (Command::Info | Command::PubSub, _) if may_roam => Ok(Some(roam())),
             // No replica knows the subscribers, so the count is true only if the script discards it.
             (Command::Publish | Command::SPublish, Ok(())) if may_roam => {
@@ -298,7 +300,9 @@ impl Slice<'_, '_> {
             calls.admit(spec, store)?;
         }
         match (spec.scope, command) {
-            (Scope::Connection, _) => return calls.execute_connection_command(command, args, reply),
+            (Scope::Connection, _) => {
+                return calls.execute_connection_command(store.implied_tags(), command, args, reply);
+            }
             // From `level::internal::SCRIPT_CORRECTIONS` on they answer at once, as in Redis 7.4.
             (_, Command::XRead)
                 if calls.script_context.level < level::internal::SCRIPT_CORRECTIONS && has_block(args) =>
@@ -329,7 +333,7 @@ impl Slice<'_, '_> {
         }
         // All keys must share one slot. A script that was given no keys adopts the slot of its first one.
         for key in spec.keys_among(words.len(), |i| words[i]) {
-            let slot = slot_in(calls.client.database, words[key]).0;
+            let slot = store.implied_tags().slot_in(calls.client.database, words[key]).0;
             calls.work += words[key].len() / KEY_BYTES_PER_STEP;
             match calls.script_context.slot {
                 Some(own) if own == slot => {}

@@ -8,7 +8,6 @@ use crate::log::Disk;
 use crate::shard::machine::parse;
 use crate::worker::exchange::Item;
 use ringfort_resp::ReplyWriter;
-use ringfort_ring::slot_in;
 use ringfort_store::Name;
 use ringfort_wire::frame::Reader;
 
@@ -89,7 +88,8 @@ impl<D: Disk> WorkerCore<D> {
         for (index, body) in parts(bytes) {
             let is_added = parse(body).is_some_and(|(body, command, args)| {
                 let (key, database) = (args.first().copied().unwrap_or_default(), body.database());
-                self.add_own_read(command.spec(), slot_in(database, key), Name { key, database })
+                let slot = self.ports.map.as_ref().map(|map| map.implied_tags().slot_in(database, key));
+                slot.is_some_and(|slot| self.add_own_read(command.spec(), slot, Name { key, database }))
             });
             put_part(&mut self.local_reads.open.bytes, index, |out| {
                 out.extend_from_slice(if is_added { body } else { &[] });

@@ -13,7 +13,7 @@ use crate::shard::lease::LEASE_US;
 use crate::shard::machine::fetch_records;
 use crate::worker::WorkerOptions;
 use crate::worker::ports::{PortTable, worker_of};
-use ringfort_ring::{NodeId, slot_in};
+use ringfort_ring::NodeId;
 use ringfort_session::random::Random;
 use ringfort_store::{DATABASES, Name, PrefetchStage, Store};
 use ringfort_wire::frame::WireError;
@@ -282,7 +282,7 @@ impl<D: Disk> WorkerCore<D> {
     fn record_uses<'a>(&self, uses: impl Iterator<Item = (u8, &'a [u8])>, now: Now) {
         let Some(map) = &self.ports.map else { return };
         let mut found = uses.filter(|(database, _)| *database < DATABASES).filter_map(|(database, key)| {
-            let slot = slot_in(database, key);
+            let slot = map.implied_tags().slot_in(database, key);
             let group = self.groups.get(GroupId::of(map.partitions.of(slot)).0)?;
             let (store, now_ms) = (group.store()?, group.time_ms(now));
             let location = store.key_location_in(slot.0, Name { key, database })?;

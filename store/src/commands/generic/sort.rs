@@ -8,7 +8,8 @@ use core::{cmp::Ordering, ops::Range};
 
 use ringfort_rdb::Texts;
 use ringfort_resp::{Command, ReplyWriter};
-use ringfort_ring::{slot_of, unsharded_slot};
+use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::{Slot, unsharded_slot};
 
 use crate::{
     KEY_BYTES_MAX, MADE_BYTES_MAX, Store,
@@ -63,21 +64,24 @@ pub(crate) enum Pattern<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum PatternSlots {
     /// Only the slot of the sorted key.
-    OfKey,
+    Only(Slot),
     /// Any slot, because the database is unsharded or the command has been checked already.
     Any,
 }
 
 impl<'a> Pattern<'a> {
-    /// Parses `before*behind->field`. Its keys must share the slot of `key`, if that is given. `name` is the option's
+    /// Parses `before*behind->field`. Its keys must be in `slots`. `name` is the option's
     /// name, for the error.
-    fn parse(text: &'a [u8], key: Option<&[u8]>, name: &'static str) -> Result<Self, CommandError> {
+    fn parse(text: &'a [u8], slots: PatternSlots, name: &'static str) -> Result<Self, CommandError> {
         let Some(star) = c_str(text).iter().position(|byte| *byte == b'*') else { return Ok(Self::Nothing) };
         let (before, rest) = (&text[..star], &text[star + 1..]);
-        // The hash tag must be complete before the `*`. Otherwise the element could change the slot.
+        // The hash tag must be complete before the `*`. Otherwise the element could change the slot, also
+        // behind the prefix of an implied tag.
         let mut tag = before.iter().skip_while(|byte| **byte != b'{').skip(1);
         let has_tag = tag.position(|byte| *byte == b'}').is_some_and(|len| len != 0);
-        if key.is_some_and(|key| !has_tag || slot_of(before) != slot_of(key)) {
+        if let PatternSlots::Only(slot) = slots
+            && (!has_tag || ImpliedTags::NONE.slot_of(before) != slot)
+        {
             return Err(CommandError::PatternSlot(name));
         }
         Ok(match c_str(rest).windows(3).position(|part| part.starts_with(b"->")) {
@@ -119,8 +123,14 @@ impl<'a> Pattern<'a> {
 
 impl<'a> Query<'a> {
     /// Parses a command in `database`. In a sharded database, the keys of its patterns must share the slot of its key.
-    pub(crate) fn parse_in(database: u8, command: Command, args: &[&'a [u8]]) -> Result<Self, CommandError> {
-        let slots = if unsharded_slot(database).is_some() { PatternSlots::Any } else { PatternSlots::OfKey };
+    pub(crate) fn parse_in(
+        tags: &ImpliedTags,
+        database: u8,
+        command: Command,
+        args: &[&'a [u8]],
+    ) -> Result<Self, CommandError> {
+        let key = args.first().filter(|_| unsharded_slot(database).is_none());
+        let slots = key.map_or(PatternSlots::Any, |key| PatternSlots::Only(tags.slot_of(key)));
         Self::parse(command, args, slots)
     }
 
@@ -128,7 +138,6 @@ impl<'a> Query<'a> {
     fn parse(command: Command, args: &[&'a [u8]], slots: PatternSlots) -> Result<Self, CommandError> {
         let [key, options @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
         let (mut query, mut options) = (Self { key, ..Self::default() }, options);
-        let slot_key = (slots == PatternSlots::OfKey).then_some(*key);
         while let [option, rest @ ..] = options {
             options = rest;
             match rest {
@@ -142,7 +151,7 @@ impl<'a> Query<'a> {
                     (query.target, options) = (Some(*target), rest);
                 }
                 [text, rest @ ..] if is_option(option, "by") => {
-                    let by = Pattern::parse(text, slot_key, "BY")?;
+                    let by = Pattern::parse(text, slots, "BY")?;
                     // As in Redis, a later BY does not override one that turned sorting off.
                     (query.by, options) = (if query.by == Pattern::Nothing { query.by } else { by }, rest);
                 }
@@ -150,7 +159,7 @@ impl<'a> Query<'a> {
                     query.gets.push(if c_str(text) == b"#" {
                         Pattern::Own
                     } else {
-                        Pattern::parse(text, slot_key, "GET")?
+                        Pattern::parse(text, slots, "GET")?
                     });
                     options = rest;
                 }
@@ -266,7 +275,7 @@ fn number(element: Element<'_>) -> Option<f64> {
 
 /// `SORT_RO key [options]`.
 pub(crate) fn sort_ro(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    let query = Query::parse_in(reader.database, Command::SortRo, args)?;
+    let query = Query::parse_in(reader.store().implied_tags(), reader.database, Command::SortRo, args)?;
     reader.walk(&[query.key], args, reply, write_sorted)?;
     // Such a pattern looks up other keys as the task runs, so no write may be applied until it finishes.
     if query.gets.iter().chain([&query.by]).any(|pattern| matches!(pattern, Pattern::Key { .. })) {
@@ -277,7 +286,7 @@ pub(crate) fn sort_ro(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut Reply
 
 /// `SORT key [options]`: the sorted elements or, with STORE, the length of the stored list.
 pub(crate) fn sort(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
-    let query = Query::parse_in(store.database, Command::Sort, args)?;
+    let query = Query::parse_in(store.implied_tags(), store.database, Command::Sort, args)?;
     match query.target {
         Some(target) => store.compute_into(target, &[query.key], args, reply, list_of_sorted),
         None => store.compute(&[query.key], args, reply, write_sorted, |_, ()| {}),

@@ -105,7 +105,10 @@ fn a_script_without_keys_adopts_its_first_slot_and_roams_at_the_second() {
     assert_eq!(run("return redis.call('INCR', 'c')"), ":1");
     assert_eq!(run("redis.call('INCR', 'c') redis.call('INCR', 'k')"), roams());
     assert_eq!(run("return redis.call('KEYS', '*')"), roams());
-    assert_eq!(elsewhere(format!("{}\r\n", run("redis.call('INCR', 'a')")).as_bytes()), Some(slot_of(b"a")));
+    assert_eq!(
+        elsewhere(format!("{}\r\n", run("redis.call('INCR', 'a')")).as_bytes()),
+        Some(ringfort_ring::slot_of(b"a"))
+    );
     assert_eq!(run("return redis.call('GET', 'c')"), "$1|1");
 }
 
