@@ -7,7 +7,8 @@
 use std::hint::black_box;
 
 use criterion::{BenchmarkId, Criterion, criterion_group};
-use ringfort_ring::{NodeId, NodeSpec, PartitionCount, Placement, place, slot_of};
+use ringfort_ring::{NodeId, NodeSpec, PartitionCount, Placement, place};
+use ringfort_testing::slot_of;
 use twox_hash::XxHash3_64;
 
 /// Number of keys for the table of balance and movement, named `user:0` and up.

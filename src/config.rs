@@ -8,6 +8,7 @@
 
 mod extension;
 mod hosts;
+pub(crate) mod implied_tags;
 mod leaders;
 mod mistakes;
 mod password;
@@ -273,6 +274,9 @@ impl Config {
         if !self.leaders().is_empty() {
             put(&mut bytes, &format!("leaders {}", self.leaders()));
         }
+        for (prefix, _) in self.implied_tags().iter() {
+            put(&mut bytes, &format!("implied tag {prefix}"));
+        }
         let mut nodes: Vec<&NodeConfig> = self.nodes.iter().collect();
         nodes.sort_by(|a, b| a.id.cmp(&b.id));
         for node in nodes {
@@ -366,6 +370,7 @@ impl std::error::Error for ConfigError {}
 pub(crate) fn spread_toml() -> String {
     LOCAL_TOML
         .replace("partitions = 16", "partitions = 64")
+        .replace("\nimplied_tags =", "\n# implied_tags =")
         .replace("\nleaders =", "\n# leaders =")
         .replace("\nproxy =", "\n# proxy =")
 }

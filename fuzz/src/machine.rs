@@ -242,6 +242,7 @@ fn exec(input: &mut Input<'_>) -> Vec<u8> {
 
 /// Builds a step of a distributed transaction. Layout: kind (1), attempt (1), a flag and a hold's number (1), then
 /// either two keys (1 each), or the number of writes (1) and the writes.
+#[expect(clippy::disallowed_methods, reason = "there are no implied tags here")]
 fn step(input: &mut Input<'_>) -> Vec<u8> {
     let (kind, id, flags) = (input.u8() % 8, AttemptId::new(0, (input.u8() % 4).into()), input.u8());
     let (flag, number) = (flags & 1 == 0, flags >> 6);
@@ -440,6 +441,7 @@ fn argument(input: &mut Input<'_>) -> Vec<u8> {
 }
 
 /// Returns one of a few keys in the partition's slots. Several keys share each slot.
+#[expect(clippy::disallowed_methods, reason = "there are no implied tags here")]
 pub fn key(n: u8) -> &'static [u8] {
     static KEYS: OnceLock<Vec<Vec<u8>>> = OnceLock::new();
     let keys = KEYS.get_or_init(|| {

@@ -4,9 +4,10 @@ use std::io;
 use std::time::Duration;
 
 use ringfort_resolver::{LOOKUP_WAIT_MAX, resolver};
-use ringfort_resp::internal::parse_moved;
+use ringfort_resp::internal::{parse_moved, parse_redirect};
 use ringfort_resp::reply::{self, Value};
-use ringfort_ring::slot::{SLOTS, Slot, slot_of};
+use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::slot::{SLOTS, Slot};
 use tokio::time::Instant;
 
 use crate::conn::Conn;
@@ -21,6 +22,8 @@ pub struct Routes {
     addresses: Vec<String>,
     /// For each slot, an index into `addresses`; `None` if no node serves it.
     by_slot: Vec<Option<u16>>,
+    /// The rule of a Ringfort cluster for the slots of keys, which spares a redirection for each implied tag.
+    tags: ImpliedTags,
 }
 
 impl Routes {
@@ -72,12 +75,16 @@ impl Routes {
 
     async fn query_slots(conn: &mut Conn, address: &str) -> io::Result<Option<Self>> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        Ok(call(conn, &[b"CLUSTER", b"SLOTS"]).await?.and_then(|value| Self::from_slots(&value, host)))
+        let slots = call(conn, &[b"CLUSTER", b"SLOTS"]).await?;
+        let Some(routes) = slots.and_then(|value| Self::from_slots(&value, host)) else { return Ok(None) };
+        // Any other server answers with an error, and has no implied tags.
+        let tags = call(conn, &[b"RINGFORT", b"MAP"]).await?.as_ref().and_then(implied_tags);
+        Ok(Some(Self { tags: tags.unwrap_or_default(), ..routes }))
     }
 
     /// Parses the reply to `CLUSTER SLOTS`. `host` is used for nodes that report an empty host.
     fn from_slots(value: &Value, host: &str) -> Option<Self> {
-        let mut routes = Self { addresses: Vec::new(), by_slot: vec![None; usize::from(SLOTS)] };
+        let mut routes = Self { by_slot: vec![None; usize::from(SLOTS)], ..Self::default() };
         let Value::Array(ranges) = value else { return None };
         for range in ranges {
             let Value::Array(range) = range else { return None };
@@ -94,9 +101,13 @@ impl Routes {
         (!routes.addresses.is_empty()).then_some(routes)
     }
 
-    /// Updates the map from the text of a `MOVED SLOT HOST:PORT` error. Returns `false` for any other text.
+    /// Updates the map from the text of a `MOVED SLOT HOST:PORT` error, or of the `ASK` for an implied tag.
+    /// Returns `false` for any other text.
     pub fn learn(&mut self, text: &[u8]) -> bool {
-        let Some((slot, address)) = str::from_utf8(text).ok().and_then(parse_moved) else { return false };
+        let text = str::from_utf8(text).unwrap_or_default();
+        let Some((slot, address)) = parse_moved(text) else {
+            return !self.tags.is_empty() && parse_redirect(text).is_some_and(|(_, to)| self.move_tags(to));
+        };
         let slot = usize::from(slot);
         if slot >= self.by_slot.len() {
             return false;
@@ -106,9 +117,16 @@ impl Routes {
         true
     }
 
+    /// Sends the keys of every implied tag to `address`. ASK does not name the prefix, and a run seldom uses two.
+    fn move_tags(&mut self, address: &str) -> bool {
+        let Some(index) = self.index(address) else { return false };
+        self.tags.iter().for_each(|(_, slot)| self.by_slot[usize::from(slot.0)] = Some(index));
+        true
+    }
+
     /// The address of the node that serves `key`, if any does.
     pub fn of_key(&self, key: &[u8]) -> Option<&str> {
-        self.address(slot_of(key))
+        self.address(self.tags.slot_of(key))
     }
 
     /// The address of the node that serves `slot`, if any does.
@@ -158,6 +176,12 @@ async fn nodes_behind(conn: &mut Conn) -> Option<Vec<String>> {
     map["nodes"].as_array()?.iter().map(|node| node["client"].as_str().map(str::to_owned)).collect()
 }
 
+/// The implied tags in a reply to `RINGFORT MAP`, if it has any.
+fn implied_tags(map: &Value) -> Option<ImpliedTags> {
+    let map: serde_json::Value = serde_json::from_slice(map.as_bytes()?).ok()?;
+    serde_json::from_value(map["meta"]["implied_tags"].clone()).ok()
+}
+
 async fn call(conn: &mut Conn, words: &[&[u8]]) -> io::Result<Option<Value>> {
     let mut out = Vec::new();
     encode::command(&mut out, words);
@@ -173,6 +197,14 @@ mod tests {
     fn routes(text: &[u8]) -> Option<Routes> {
         let (value, _) = reply::parse(text).expect("a reply").expect("a whole one");
         Routes::from_slots(&value, "h")
+    }
+
+    #[test]
+    fn ask_moves_an_implied_tag_and_not_the_slot_that_it_names() {
+        let tags = ImpliedTags::new(["key:"]).expect("a valid prefix");
+        let mut routes = Routes { addresses: vec!["a:1".into()], by_slot: vec![Some(0); SLOTS.into()], tags };
+        assert!(routes.learn(b"ASK 7 b:2"));
+        assert_eq!([routes.of_key(b"key:1"), routes.address(Slot(7))], [Some("b:2"), Some("a:1")]);
     }
 
     #[test]

@@ -106,6 +106,7 @@ fn resp() {
     });
 }
 
+#[expect(clippy::disallowed_methods, reason = "there are no implied tags here")]
 fn look_up() {
     let names = [&b"get"[..], b"SET", b"MGET", b"expire"];
     path("command of a name", || {

@@ -198,7 +198,7 @@ impl Connection {
             _ if whole.len() <= recent_args::WHOLE_BYTES_MAX => kept.push_whole(whole),
             _ => kept.push(args.iter()),
         };
-        CommandInfo { spec, at_us: self.clients.now_us(), args, is_silent: false }
+        CommandInfo { spec, at_us: self.clients.now_us(), args, is_silent: false, ask_slot: None }
     }
 
     /// Counts a command that was answered after `us`, perhaps with the text of an error.

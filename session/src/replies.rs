@@ -15,6 +15,7 @@ use bytes::Bytes;
 use output::Output;
 use recent_args::ArgsRange;
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter};
+use ringfort_ring::Slot;
 use ringfort_wire::carried;
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -106,6 +107,8 @@ pub(crate) struct CommandInfo {
     pub(crate) args: ArgsRange,
     /// Whether its reply is dropped (CLIENT REPLY).
     pub(crate) is_silent: bool,
+    /// The slot to name in ASK, if the command must not be answered with MOVED.
+    pub(crate) ask_slot: Option<Slot>,
 }
 
 /// The replies of one session.
@@ -262,6 +265,13 @@ impl ReplyQueue {
         self.waiting.get(usize::try_from(ticket.0.checked_sub(self.first)?).ok()?)?.asked
     }
 
+    /// Sets [`CommandInfo::ask_slot`] of the newest ticket.
+    pub(crate) fn set_last_ask_slot(&mut self, slot: Option<Slot>) {
+        if let Some(Waiting { asked: Some(asked), .. }) = self.waiting.back_mut() {
+            asked.ask_slot = slot;
+        }
+    }
+
     /// Whether a ticket has its reply.
     pub(crate) fn is_answered(&self, ticket: Ticket) -> bool {
         let waiting = ticket.0.checked_sub(self.first).and_then(|i| self.waiting.get(i as usize));
@@ -416,7 +426,13 @@ mod tests {
     use super::*;
 
     fn asked() -> CommandInfo {
-        CommandInfo { spec: Command::Get.spec(), at_us: 0, args: ArgsRange::default(), is_silent: false }
+        CommandInfo {
+            spec: Command::Get.spec(),
+            at_us: 0,
+            args: ArgsRange::default(),
+            is_silent: false,
+            ask_slot: None,
+        }
     }
 
     #[test]

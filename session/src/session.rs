@@ -21,6 +21,7 @@ pub(crate) mod fast_path;
 mod host;
 pub(crate) mod hub_ops;
 pub(crate) mod pending_reads;
+mod redirection;
 
 pub use host::{Host, RingfortQuery};
 

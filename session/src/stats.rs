@@ -163,8 +163,11 @@ impl Stats {
         traffic.bytes += self.bytes_in.get() + self.bytes_out.get();
         // A redirection is part of the cluster protocol, and no failure.
         let errors = self.errors.lock();
-        traffic.errors +=
-            errors.iter().filter(|(word, _)| *word != "MOVED").map(|(_, count)| count).sum::<u64>();
+        traffic.errors += errors
+            .iter()
+            .filter(|(word, _)| *word != "MOVED" && *word != "ASK")
+            .map(|(_, count)| count)
+            .sum::<u64>();
     }
 
     /// Counts bytes received from clients.

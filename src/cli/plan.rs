@@ -153,7 +153,7 @@ impl Planned {
         }
         // `RINGFORT MAP` shows no setting's value, but the warnings about memory budgets need this one.
         map.settings.insert(MAXMEMORY.to_owned(), status.maxmemory_bytes.to_string());
-        let mut notes = Vec::new();
+        let mut notes = Vec::from_iter(config.implied_tags_note(&map));
         if wanted.partitions.get() < map.partitions.get() {
             notes.push(fewer_partitions(wanted.partitions, map.partitions));
             wanted.partitions = map.partitions;

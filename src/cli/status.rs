@@ -2,6 +2,7 @@
 
 mod acknowledge;
 mod health;
+mod implied_tags;
 mod leaders;
 mod lookups;
 mod memory;

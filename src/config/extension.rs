@@ -4,6 +4,7 @@
 //! has private fields, so each node's `hosts` carries a [`ConfigExtension`]. Only this file knows that.
 
 use super::{Config, NodeConfig};
+use ringfort_ring::internal::ImpliedTags;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -23,6 +24,8 @@ pub(crate) struct ClusterKeys {
     pub(crate) password_file: Option<PathBuf>,
     /// See [`Config::leaders`].
     pub(super) leaders: String,
+    /// See [`Config::implied_tags`]. `None` if the file lacks the key.
+    pub(crate) implied_tags: Option<ImpliedTags>,
 }
 
 /// Further keys of `[[node]]`.
@@ -36,7 +39,8 @@ pub(crate) struct NodeKeys {
 
 impl ClusterKeys {
     /// The values for a file that has none of the keys.
-    pub(super) const DEFAULT: &Self = &Self { password_file: None, leaders: String::new() };
+    pub(super) const DEFAULT: &Self =
+        &Self { password_file: None, leaders: String::new(), implied_tags: None };
 }
 
 impl Config {

@@ -7,6 +7,7 @@ use ringfort_net::logging::{Format, LEVELS_DEFAULT, check_levels};
 use ringfort_net::sockets::Io;
 use ringfort_net::tls::AuthClients;
 use ringfort_proxy::server::Front;
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_session::advertised::Advertised;
 use ringfort_store::Policy;
@@ -37,6 +38,7 @@ pub const KEYS: [(&str, &[&str]); 6] = [
             "partitions",
             "replicas",
             "leaders",
+            "implied_tags",
             "durability",
             "maxmemory",
             "maxmemory_policy",
@@ -228,6 +230,7 @@ impl Reader<'_> {
         let protected_mode = self.optional(section, "protected_mode", switch, || Ok(false));
         let leaders = self.optional(section, "leaders", string, || Ok(String::new()));
         let password = self.optional(section, "password_file", string, || Ok(String::new()));
+        self.keys.implied_tags = self.maybe(section, "implied_tags", implied_tags)?.value;
         self.keys.leaders = leaders?.value;
         self.keys.password_file = Some(password?.value).filter(|path| !path.is_empty()).map(PathBuf::from);
         Some(ClusterConfig {
@@ -741,6 +744,15 @@ fn partitions(value: &DeValue<'_>) -> Result<PartitionCount, String> {
         .ok()
         .and_then(PartitionCount::new)
         .ok_or_else(|| format!("is {count}: use a power of two from 16 to 1024"))
+}
+
+fn implied_tags(value: &DeValue<'_>) -> Result<ImpliedTags, String> {
+    let prefixes: Option<Vec<String>> = match value {
+        DeValue::Array(items) => items.iter().map(|item| string(item.get_ref()).ok()).collect(),
+        _ => None,
+    };
+    let prefixes = prefixes.ok_or("must be a list of prefixes in quotes, such as [\"jobs:\"]")?;
+    ImpliedTags::new(prefixes).map_err(|error| format!("is invalid: {error}"))
 }
 
 fn replicas(value: &DeValue<'_>) -> Result<u16, String> {

@@ -12,9 +12,10 @@ use super::plan::meta_seats;
 use super::replace::can_lose;
 use crate::config::{Config, Durability};
 use ringfort_ring::NodeId;
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{NodeSpec, PlaceError, place};
 use ringfort_wire::hello::ProbeAck;
-use ringfort_wire::level::internal::LEADERS;
+use ringfort_wire::level::internal::{IMPLIED_TAGS, LEADERS};
 use ringfort_wire::map::{ClusterMap, MapGroup, MapNode, MapSeat};
 use ringfort_wire::settings::{MAXMEMORY, MAXMEMORY_POLICY};
 
@@ -97,6 +98,10 @@ pub fn step(
     let mut map = first_map(config, own.cluster_id, &stores)?;
     if own.level < LEADERS {
         super::leaders::prefer(&mut map, "");
+    }
+    // A process of a lower level would send the keys to other slots.
+    if own.level < IMPLIED_TAGS {
+        map.set_implied_tags(ImpliedTags::default());
     }
     Ok(Step::Form(Box::new(ClusterMap { feature_level: own.level, ..map })))
 }
@@ -185,6 +190,7 @@ pub fn first_map(
         change: None,
     };
     super::leaders::prefer(&mut map, config.leaders());
+    map.set_implied_tags(config.implied_tags().clone());
     Ok(map)
 }
 
@@ -226,6 +232,23 @@ pub(crate) mod tests {
             step(&config(), own(&n2), &[empty("n1", 8), empty("n3", 9)]).unwrap(),
             Step::Wait(_)
         ));
+    }
+
+    #[test]
+    fn only_a_cluster_that_forms_at_their_level_gets_the_implied_tags_of_the_file() {
+        let (file, n1) = (Config::parse(crate::config::LOCAL_TOML, "x.toml").unwrap(), NodeId("n1".into()));
+        let has_tags =
+            |level, answers: &[_]| match step(&file, Own { level, store_id: 10, ..own(&n1) }, answers) {
+                Ok(Step::Form(map) | Step::Join(map)) => {
+                    !ClusterMap::from_json(&map.to_json()).unwrap().implied_tags().is_empty()
+                }
+                other => panic!("{other:?}"),
+            };
+        assert!(has_tags(IMPLIED_TAGS, &[]));
+        assert!(!has_tags(IMPLIED_TAGS - 1, &[]));
+        let mut formed = empty("n2", 11);
+        formed.1.as_mut().unwrap().map = sample_map().to_json();
+        assert!(!has_tags(IMPLIED_TAGS, &[formed]));
     }
 
     #[test]

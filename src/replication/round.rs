@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use ringfort_ring::{UNSHARDED_DATABASES, slot_in};
+use ringfort_ring::UNSHARDED_DATABASES;
+use ringfort_ring::internal::ImpliedTags;
 
 use super::Write;
 
@@ -21,6 +22,7 @@ type Place = (u16, Option<u8>);
 /// The writes of one round.
 #[derive(Debug, Default)]
 pub struct Round {
+    tags: ImpliedTags,
     groups: Vec<Vec<Write>>,
     /// The index of each used slot's group; `None` if that group is a write over several slots, which stays alone.
     by_place: BTreeMap<Place, Option<usize>>,
@@ -29,6 +31,11 @@ pub struct Round {
 }
 
 impl Round {
+    /// Creates an empty round for a cluster with this rule for the slots of keys.
+    pub(crate) fn new(tags: &ImpliedTags) -> Self {
+        Self { tags: tags.clone(), ..Self::default() }
+    }
+
     /// Adds a write, whose database must be one of the cluster.
     ///
     /// # Errors
@@ -36,7 +43,8 @@ impl Round {
     pub fn add(&mut self, write: Write) -> Result<(), Write> {
         let database = write.database as u8;
         let unsharded = UNSHARDED_DATABASES.contains(&database).then_some(database);
-        let mut places: Vec<Place> = write.keys().map(|key| (slot_in(database, key).0, unsharded)).collect();
+        let mut places: Vec<Place> =
+            write.keys().map(|key| (self.tags.slot_in(database, key).0, unsharded)).collect();
         places.dedup();
         if self.writes >= WRITES_MAX || self.bytes >= BYTES_MAX {
             return Err(write);
@@ -59,7 +67,8 @@ impl Round {
 
     /// Ends the round. Returns the groups of one slot, and the writes over several slots as groups of their own.
     pub fn take(&mut self) -> [Vec<Vec<Write>>; 2] {
-        let Self { mut groups, by_place, .. } = std::mem::take(self);
+        let Self { mut groups, by_place, tags, .. } = std::mem::take(self);
+        self.tags = tags;
         let of_one_slot =
             by_place.into_values().flatten().map(|group| std::mem::take(&mut groups[group])).collect();
         groups.retain(|group| !group.is_empty());

@@ -426,7 +426,7 @@ mod tests {
             session.store.select(16);
             session.run("SET {held}unsharded v EX 200");
             let mut evictor = Evictor::new(1);
-            evictor.spare_slots([ringfort_ring::slot_of(b"held").0].into_iter());
+            evictor.spare_slots([ringfort_testing::slot_of(b"held").0].into_iter());
             let mut victims: Vec<_> =
                 (0..20).flat_map(|_| session.store.victims(&mut evictor, 1, 1)).collect();
             victims.sort_by(|a, b| a.key.cmp(&b.key));

@@ -8,8 +8,8 @@ use std::{collections::BTreeMap, sync::LazyLock};
 
 use proptest::prelude::*;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_ring::slot_of;
 use ringfort_store::{ApplyContext, Name, ReadContext, Store};
+use ringfort_testing::slot_of;
 
 const FIRST: u16 = 4096;
 const LAST: u16 = 4159;

@@ -354,7 +354,7 @@ pub(crate) fn encode(ask: &Request, is_hot: bool) -> Vec<u8> {
 /// Maps a reply to an outcome. Fails on an error that no client should ever get.
 pub(crate) fn classify_reply(reply: &Value) -> Result<Outcome, String> {
     if let Some(error) = reply.as_error() {
-        let is_failed = ["CLUSTERDOWN", "MOVED", "TRYAGAIN", "LOADING", "MISCONF", "OOM", "EXECABORT"]
+        let is_failed = ["CLUSTERDOWN", "MOVED", "ASK", "TRYAGAIN", "LOADING", "MISCONF", "OOM", "EXECABORT"]
             .iter()
             .any(|e| error.starts_with(e));
         return match () {
@@ -384,8 +384,8 @@ pub(crate) fn classify_reply(reply: &Value) -> Result<Outcome, String> {
     }))
 }
 
-/// Returns the index of the node that a MOVED error points to.
+/// Returns the index of the node that a MOVED or ASK error points to.
 pub(crate) fn moved_to(error: &str) -> Option<usize> {
-    let port: usize = error.strip_prefix("MOVED ")?.rsplit(':').next()?.parse().ok()?;
+    let port: usize = ringfort_resp::internal::parse_redirect(error)?.1.rsplit(':').next()?.parse().ok()?;
     port.checked_sub(7001)
 }

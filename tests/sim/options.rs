@@ -3,6 +3,7 @@
 use ringfort::shard::limits::Limits;
 use ringfort::shard::raft::ELECTION_TICKS_MAX;
 use ringfort_proxy::limits::Limits as ProxyLimits;
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_store::Policy;
 use ringfort_testing::Rng;
 use ringfort_wire::{FEATURE_LEVEL, level};
@@ -525,6 +526,26 @@ impl Options {
         }
     }
 
+    /// The cluster's implied tags. Half of the seeds that form at their level draw some.
+    pub(crate) fn implied_tags(&self) -> ImpliedTags {
+        // The first five gather the keys of a workload. The others are also tags of distributed transactions.
+        let prefixes = [
+            "ephemeral:",
+            "counter:",
+            "hash:",
+            "cached:",
+            "ordered:",
+            "register:0",
+            "list:0",
+            "mixed:0",
+            "q0",
+            "q3",
+        ];
+        let mut rng = Rng::new(self.seed ^ 0x696d_706c);
+        let has_any = self.first_level() >= level::internal::IMPLIED_TAGS && rng.one_in(2);
+        ImpliedTags::new(prefixes.into_iter().filter(|_| has_any && !rng.one_in(3))).unwrap()
+    }
+
     /// Whether nodes join and leave during the run.
     pub(crate) fn changes_members(&self) -> bool {
         self.change_us > 0
@@ -540,6 +561,7 @@ impl Options {
         if self.changes_leaders() && !self.is_upgrading {
             toml += "leaders = \"auto\"\n";
         }
+        toml += &format!("implied_tags = {:?}\n", self.implied_tags());
         if let Some(seconds) = self.down_after_s {
             toml += &format!("down_after = \"{seconds}s\"\n");
         }

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use ringfort_resp::internal::{ErrorClass, parse_moved};
+use ringfort_resp::internal::{ErrorClass, parse_redirect};
 use ringfort_resp::reply::Value;
 use tokio::time::{Instant, sleep};
 
@@ -65,7 +65,7 @@ async fn probe_kinds(options: &Options, target: &str, run: &str, deadline: Insta
         let command = [&[command[0], key.as_bytes()], &command[1..]].concat();
         let mut refused = error_reply(target, &command, deadline).await?;
         // Follow a redirection, because only the key's leader checks a write against the feature level.
-        let moved = refused.as_deref().and_then(parse_moved);
+        let moved = refused.as_deref().and_then(parse_redirect);
         if let Some((_, leader)) = moved.filter(|_| options.is_cluster) {
             refused = error_reply(leader, &command, deadline).await?;
         }

@@ -5,7 +5,6 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use ringfort_resp::internal::{ErrorClass, Rejection};
-use ringfort_ring::slot::slot_of;
 
 use super::in_flight::InFlight;
 use super::node_binding::NodeBinding;
@@ -74,8 +73,11 @@ impl<'a> Client<'a> {
             self.generate(binding.as_ref());
             let is_idle = self.in_flight.is_empty();
             match self.exchange(connected).await {
-                // The batch was empty, because this node serves no slots. Reconnect to pick another node.
-                Ok(_) if is_idle => stream = None,
+                // The batch was empty, because this node serves none of the keys. Reconnect to pick another node.
+                Ok(_) if is_idle => {
+                    stream = None;
+                    tokio::time::sleep(BACK_OFF).await;
+                }
                 // The slot map is outdated. Other error replies are only counted.
                 Ok(Some(error)) if binding.is_some() && ErrorClass::of_text(&error) == ErrorClass::Moved => {
                     stream = None
@@ -145,7 +147,7 @@ impl<'a> Client<'a> {
             let address = match &nodes.routes {
                 None => self.target,
                 Some(routes) => routes
-                    .address(slot_of(first_key(&command)))
+                    .of_key(first_key(&command))
                     .ok_or_else(|| io::Error::other("the cluster's map has a gap"))?,
             };
             let (out, ops) = parts.entry(address).or_default();
@@ -175,7 +177,7 @@ impl<'a> Client<'a> {
         for _ in 0..self.pipeline {
             let op = match binding {
                 None => Some(self.generator.next(&mut self.out)),
-                Some(binding) => self.generator.next_in(&mut self.out, |slot| binding.has(slot)),
+                Some(binding) => self.generator.next_in(&mut self.out, |key| binding.has(key)),
             };
             let Some(op) = op else { return };
             self.in_flight.add(op, 0);

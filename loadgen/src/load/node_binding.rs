@@ -2,8 +2,6 @@
 
 use std::io;
 
-use ringfort_ring::slot::Slot;
-
 use crate::routes::Routes;
 
 /// The cluster node that a client uses: number `client`, modulo the number of nodes that serve slots.
@@ -36,9 +34,9 @@ impl NodeBinding {
         &self.address
     }
 
-    /// Whether the node serves `slot`.
-    pub(super) fn has(&self, slot: Slot) -> bool {
-        self.routes.address(slot) == Some(self.address.as_str())
+    /// Whether the node serves `key`.
+    pub(super) fn has(&self, key: &[u8]) -> bool {
+        self.routes.of_key(key) == Some(self.address.as_str())
     }
 
     /// Updates the slot map if `error` is a `MOVED`. Returns `true` if that leaves the node without any slot.

@@ -167,7 +167,7 @@ impl Client {
         let op = match &self.binding {
             None => Some(self.generator.next(&mut self.out)),
             Some(binding) if binding.address().is_empty() => None,
-            Some(binding) => self.generator.next_in(&mut self.out, |slot| binding.has(slot)),
+            Some(binding) => self.generator.next_in(&mut self.out, |key| binding.has(key)),
         };
         let Some(op) = op else { return false };
         self.in_flight.add(op, due_ns);

@@ -5,8 +5,6 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use ringfort_ring::slot::{Slot, slot_of};
-
 use super::keys::{Chooser, Records};
 use super::template::{ELEMENT_DIGITS, Template};
 use super::ycsb::{self, Ycsb};
@@ -362,12 +360,12 @@ impl Generator {
         }
     }
 
-    /// Appends the next single-key operation whose slot satisfies `is_own`. Returns `None` if many draws found none.
-    pub(super) fn next_in(&mut self, out: &mut Vec<u8>, is_own: impl Fn(Slot) -> bool) -> Option<Op> {
+    /// Appends the next single-key operation whose key satisfies `is_own`. Returns `None` if many draws found none.
+    pub(super) fn next_in(&mut self, out: &mut Vec<u8>, is_own: impl Fn(&[u8]) -> bool) -> Option<Op> {
         let start = out.len();
         for _ in 0..DRAWS_MAX {
             let op = self.next(out);
-            if is_own(slot_of(first_key(&out[start..]))) {
+            if is_own(first_key(&out[start..])) {
                 return Some(op);
             }
             out.truncate(start);
@@ -584,10 +582,10 @@ mod tests {
         let mut generator = generator(&workload("get=1,set=1,incr=1", "uniform"));
         for _ in 0..1_000 {
             let mut out = b"before".to_vec();
-            assert!(generator.next_in(&mut out, |slot| slot.0 % 3 == 1).is_some());
+            assert!(generator.next_in(&mut out, |key| ringfort_ring::slot_of(key).0 % 3 == 1).is_some());
             let text = String::from_utf8(out).expect("ASCII");
             let key = text.split("\r\n").nth(4).expect("a key");
-            assert_eq!(slot_of(key.as_bytes()).0 % 3, 1, "{text}");
+            assert_eq!(ringfort_ring::slot_of(key.as_bytes()).0 % 3, 1, "{text}");
         }
         let mut out = Vec::new();
         assert!(generator.next_in(&mut out, |_| false).is_none() && out.is_empty());

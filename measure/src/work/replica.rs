@@ -37,6 +37,7 @@ pub(super) struct Outcome {
 
 impl Replica {
     /// Creates a replica at feature level `level`, and applies the `setup` commands.
+    #[expect(clippy::disallowed_methods, reason = "there are no implied tags here")]
     pub(super) fn with(level: u16, setup: &[Setup]) -> Self {
         let slot = slot_of(TAG.as_bytes()).0;
         let mut replica = Self { machine: PartitionMachine::new(slot, slot), level, index: 0 };

@@ -12,6 +12,8 @@ image:
 cluster:
   # Cannot be changed later. Choose at least 8 for each node that you will ever have.
   partitions: 64
+  # Cannot be changed later. Without this value, a new installation lists the prefixes of common job queues.
+  # implied_tags: []
   replicas: 3
   durability: fsync
   # These two are read at the first start only. Later, use CONFIG SET.

@@ -144,8 +144,9 @@ mod tests {
     use super::*;
     use crate::Proxy;
     use crate::testing;
-    use ringfort_ring::{NodeId, slot_of};
+    use ringfort_ring::NodeId;
     use ringfort_session::clients::{Address, Clients};
+    use ringfort_testing::slot_of;
     use ringfort_wire::frame::FRAME_HEADER_BYTES;
 
     #[test]

@@ -370,7 +370,7 @@ mod tests {
     #[test]
     fn a_tracking_ends_at_its_time() {
         let worker = Clients::new(1).worker(0);
-        let slots = BTreeSet::from([ringfort_ring::slot_of(b"k0").0]);
+        let slots = BTreeSet::from([ringfort_testing::slot_of(b"k0").0]);
         assert!(worker.start_tracking(Options {
             has_cpu: true,
             has_net: true,

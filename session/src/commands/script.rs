@@ -374,7 +374,7 @@ impl Session {
                     None => self.answer_with(ticket, answer),
                 };
             }
-            Progress::Answers(reply) => reply,
+            Progress::Answers(reply) => self.ask_in_place_of(ticket, &reply).unwrap_or(reply),
         };
         if let Some(line) = job.monitor_line {
             self.connection.show([line]);

@@ -153,6 +153,7 @@ impl Session {
 
     /// The run that the command at `start` belongs to; `None` if it is only queued, or if the session answers it itself.
     /// Subscriptions and WAIT have none either, because the hub starts them after all earlier commands in any case.
+    #[expect(clippy::disallowed_methods, reason = "channels have no implied tags")]
     fn run_of(&self, dispatch: &Dispatch, start: usize) -> Option<Run> {
         let ordered = |slot| {
             unsharded_slot(self.connection.database)

@@ -271,6 +271,11 @@ impl Transaction {
                 && watched.watched_keys().any(|key| is_elsewhere(tags.slot_in(key.database, key.key)))
     }
 
+    /// The first key, if there is one. It is empty in an unsharded database.
+    pub(crate) fn first_key(&self) -> Option<&[u8]> {
+        self.home.as_ref().map(|(_, key)| &key[..])
+    }
+
     /// The slot of the first key, if there is one.
     pub(crate) fn first_slot(&self) -> Slots {
         self.home.as_ref().map_or(Slots::None, |(slot, _)| Slots::One(*slot))

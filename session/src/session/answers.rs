@@ -44,6 +44,11 @@ impl Session {
             Answer::Copied(reply) => reply.strip_prefix(b"-"),
             Answer::Shared(_) => None,
         };
+        if error.is_some()
+            && let Some(ask) = self.ask_in_place_of(ticket, &reply.bytes())
+        {
+            return self.answer(ticket, &ask);
+        }
         self.notice_flush(error);
         // Check before filing the reply, which advances the queue.
         let is_next = self.replies.is_next(ticket);
@@ -145,7 +150,8 @@ impl Session {
         let args = Args::new(&self.decoder, whole, 0);
         let asked = self.connection.record_command(spec, whole, args, &mut self.recent_args);
         self.replies.check_set_options(spec, args);
-        self.replies.expect_one(CommandInfo { is_silent: self.is_silent, ..asked })
+        let ask_slot = self.ask_slot(spec, args);
+        self.replies.expect_one(CommandInfo { is_silent: self.is_silent, ask_slot, ..asked })
     }
 
     /// Answers a command with an error without executing it, and counts it as rejected.

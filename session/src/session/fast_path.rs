@@ -13,7 +13,7 @@
 use crate::clients::hot_keys::Sample;
 use crate::connection::{Connection, Silence};
 use crate::dispatch::distributed::is_distributed;
-use crate::replies::recent_args;
+use crate::replies::{CommandInfo, recent_args};
 use crate::{Args, ClientCommand, Host, Session, Slots, Ticket};
 use core::ops::Range;
 use ringfort_resp::decode::split_whole;
@@ -309,7 +309,8 @@ impl Session {
         let whole = &self.input[core::mem::replace(&mut self.start, fast.end)..fast.end];
         let asked = self.connection.record_command(fast.spec, whole, args, &mut self.recent_args);
         self.replies.check_set_options(fast.spec, args);
-        let ticket = self.replies.expect_one(asked);
+        let ask_slot = self.ask_slot(fast.spec, args);
+        let ticket = self.replies.expect_one(CommandInfo { ask_slot, ..asked });
         self.client_command(ticket, fast.spec, fast.slots, args)
     }
 

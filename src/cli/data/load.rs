@@ -30,6 +30,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{PartitionCount, PartitionId, unsharded_slot};
 use ringfort_store::DATABASES;
 use ringfort_wire::level;
@@ -202,6 +203,11 @@ impl<'a> Loader<'a> {
         Ok(Self { options, progress, expired, target, leaders, announced: OnceLock::new() })
     }
 
+    /// The cluster's rule for the slots of keys.
+    pub(in crate::cli) fn implied_tags(&self) -> &ImpliedTags {
+        &self.leaders.tags
+    }
+
     /// Checks and loads the files that `receive` returns, and prints the result.
     ///
     /// # Errors
@@ -256,7 +262,13 @@ impl<'a> Loader<'a> {
         let of_cluster =
             (scope == Scope::Cluster).then(|| self.check_keys(&(0..DATABASES).collect())).transpose()?;
         let partitions = self.leaders.partitions;
-        let mut survey = self.survey(files, Survey::new(Sizes::bounded(partitions), survey::LISTED_MAX))?;
+        let mut survey = self.survey(
+            files,
+            Survey::new(
+                Sizes::bounded(partitions).with_implied_tags(self.implied_tags()),
+                survey::LISTED_MAX,
+            ),
+        )?;
         survey.warn_of_mappings(self.options, self.progress);
         survey.refuse_unsupported(self.options)?;
         let existing = of_cluster.map_or_else(|| self.check_keys(&survey.databases()), Ok)?;
@@ -265,7 +277,12 @@ impl<'a> Loader<'a> {
         let status = fetch_status(self.target)?;
         let room = size::Room::new(&mut Connections::new(self.leaders.clone()), &status, deleted)?;
         if !room.is_ample(&survey.sizes) && !survey.sizes.is_exact() {
-            survey = self.survey(files, Survey::silent(Sizes::exact(partitions, room.thresholds)))?;
+            survey = self.survey(
+                files,
+                Survey::silent(
+                    Sizes::exact(partitions, room.thresholds).with_implied_tags(self.implied_tags()),
+                ),
+            )?;
         }
         room.admit(&survey.sizes, self.progress)?;
         if !deleted.is_empty() {

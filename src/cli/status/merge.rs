@@ -1,6 +1,7 @@
 //! Merges the cluster map and the nodes' replies into a [`Status`]. Does no I/O.
 
 use anyhow::Context as _;
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount, PartitionId, Seats};
 use ringfort_wire::following::{Following, databases_in};
 use serde::{Deserialize, Serialize};
@@ -8,6 +9,7 @@ use std::collections::BTreeSet;
 
 use super::acknowledge::LeaderAcknowledged;
 use super::health::{self, Health};
+use super::implied_tags::{self, ImpliedTagStatus};
 use super::leaders::Leadership;
 use super::lookups;
 use super::memory::{DatabaseSize, DatabaseStatus};
@@ -67,6 +69,8 @@ struct MetaGroup {
     durability: DurabilityChange,
     #[serde(default)]
     leaders: LeaderPreference,
+    #[serde(default)]
+    implied_tags: ImpliedTags,
 }
 
 /// A node in the map.
@@ -205,6 +209,9 @@ pub(in crate::cli) struct Status {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(in crate::cli) following: Vec<u8>,
     pub(in crate::cli) leadership: Leadership,
+    /// The prefixes of `implied_tags`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(in crate::cli) implied_tags: Vec<ImpliedTagStatus>,
     /// The node that leads the meta group, which owns the map and the settings.
     pub(in crate::cli) meta_leader: Option<NodeId>,
     /// Nodes whose replicas of the meta group are in sync with its leader.
@@ -483,6 +490,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
         open_addresses: map.open_addresses.clone(),
         following: databases_in(map.meta.following.databases()).collect(),
         leadership: Leadership::new(&map.meta.leaders, &succession, &nodes),
+        implied_tags: implied_tags::locate(&map.meta.implied_tags, count, &partitions),
         meta_leader,
         meta_live,
         keys: leaders.iter().flatten().map(|leader| leader.group.keys).sum(),

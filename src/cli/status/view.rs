@@ -99,6 +99,7 @@ pub(super) fn sections(status: &Status) -> Vec<Section> {
         ("import", crate::cli::data::promote::sentences(&status.following)),
         ("durability", Vec::from_iter(durability_sentence(&status.awaited_for_fsync))),
         ("memory", memory::sentences(status)),
+        ("implied tags", super::implied_tags::sentences(&status.implied_tags)),
         ("transactions", status.transactions.sentences()),
         ("acknowledge", status.leader_acknowledged.sentences()),
         ("recovered", recovery::sentences(&status.recoveries, status.at_ms)),

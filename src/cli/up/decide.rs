@@ -19,9 +19,10 @@ pub(super) type Ignored = (Place, String);
 /// ignored keys.
 pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>) {
     let mut ignored = keep_identity(&running.cluster, &mut file.cluster);
-    // Each node has a copy of this key, which must not make it look changed.
-    let leaders = file.leaders().to_owned();
-    file.set_leaders(running.leaders());
+    // Each node has a copy of these keys, which must not make it look changed. The plan compares them with the cluster.
+    let mut running = running.clone();
+    running.set_leaders(file.leaders());
+    running.change_keys(|keys| keys.implied_tags.clone_from(&file.keys().implied_tags));
     let mut ignore = |place, text: &str| ignored.push((place, text.to_owned()));
     if running.password_file() != file.password_file() {
         file.change_keys(|keys| keys.password_file.clone_from(&running.keys().password_file));
@@ -89,7 +90,6 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>)
             *node = new;
         }
     }
-    file.set_leaders(&leaders);
     (file, ignored)
 }
 
@@ -255,6 +255,14 @@ mod tests {
             ..map.nodes[0].clone()
         });
         ClusterMap { nodes: nodes.collect(), ..map }
+    }
+
+    #[test]
+    fn other_implied_tags_are_left_to_the_plan() {
+        let file =
+            Config::parse(&spread_toml().replace("# implied_tags =", "implied_tags ="), "x.toml").unwrap();
+        let (kept, ignored) = keep(&local(), file.clone());
+        assert!(kept == file && kept != local() && ignored.is_empty());
     }
 
     #[test]

@@ -24,8 +24,9 @@ const POLL: Duration = Duration::from_millis(2);
 /// Serves on `port` of 127.0.0.1, or on a free port if that is 0, until SIGTERM, SIGINT or SIGHUP.
 pub(super) fn run(port: Option<u16>, log: &process::LogArgs) -> anyhow::Result<()> {
     let [proxy, client, peer] = addresses(port.unwrap_or(DEFAULT_PORT))?;
+    let implied_tags = crate::config::implied_tags::shipped_line();
     let text = format!(
-        "[cluster]\nname = \"single\"\npartitions = 16\nreplicas = 1\n[log]\nlevel = \"warn\"\n\
+        "[cluster]\nname = \"single\"\npartitions = 16\nreplicas = 1\n{implied_tags}\n[log]\nlevel = \"warn\"\n\
          [[node]]\nid = \"n1\"\nproxy = \"{proxy}\"\nclient = \"{client}\"\npeer = \"{peer}\"\n"
     );
     let config = Config::parse(&text, "the config of --single")?;

@@ -120,3 +120,10 @@ fn nodes_rejoin_a_partition_that_restarted_without_them() {
     replace::replace(&mut map, &node(2), "2", "e").unwrap();
     replace::replace(&mut map, &node(3), "3", "f").unwrap();
 }
+
+#[test]
+fn a_successor_keeps_the_implied_tags() {
+    let mut old = five_nodes();
+    old.set_implied_tags(ringfort_ring::internal::ImpliedTags::new(["jobs:"]).unwrap());
+    assert_eq!(first_map(&old, &[node(1)].into(), 2, 0).unwrap().implied_tags(), old.implied_tags());
+}

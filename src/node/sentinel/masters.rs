@@ -56,6 +56,7 @@ impl Masters {
     }
 
     /// Chooses the masters again, and returns the resulting view.
+    #[expect(clippy::disallowed_methods, reason = "the name of a master is no key")]
     pub(super) fn update<'a>(
         &mut self,
         map: &ClusterMap,
@@ -137,7 +138,8 @@ mod tests {
         [home, rest]: [usize; 2],
         now_ms: u64,
     ) -> Option<String> {
-        let (ids, partition) = ([0, 1, 2, 3].map(id), map.partitions.of(slot_of(b"mymaster")));
+        let (ids, partition) =
+            ([0, 1, 2, 3].map(id), map.partitions.of(ringfort_testing::slot_of(b"mymaster")));
         let leader_of =
             |p| Some(if p == partition { home } else { rest }).filter(|n| *n != 0).map(|n| &ids[n]);
         let master = masters.update(map, leader_of, now_ms * 1000).masters.get("mymaster")?;

@@ -4,6 +4,7 @@ use super::Probe;
 use crate::log::{PinnedDecoder, PinnedPart};
 use crate::shard::machine::{MachineRestorer, PartitionMachine, Turns};
 use crate::shard::raft::ENTRY_NORMAL;
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{PartitionCount, PartitionId};
 use ringfort_wire::entry::Entry;
 use ringfort_wire::request::Status;
@@ -22,10 +23,22 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Starts with an empty partition. `snapshot_bytes` is the reply to `RINGFORT BACKUP PIN`.
+    /// Starts with an empty partition of a cluster without implied tags.
+    /// `snapshot_bytes` is the reply to `RINGFORT BACKUP PIN`.
     pub fn new(count: PartitionCount, partition: PartitionId, snapshot_bytes: u64) -> Self {
+        Self::under(ImpliedTags::NONE, count, partition, snapshot_bytes)
+    }
+
+    /// Like [`Replay::new`], under a cluster's rule for the slots of keys.
+    #[doc(hidden)]
+    pub fn under(
+        tags: &ImpliedTags,
+        count: PartitionCount,
+        partition: PartitionId,
+        snapshot_bytes: u64,
+    ) -> Self {
         let (first, last) = count.slots(partition);
-        let machine = PartitionMachine::new(first.0, last.0);
+        let machine = PartitionMachine::new(first.0, last.0).with_implied_tags(tags);
         let decoder = PinnedDecoder::new(GroupId::of(partition).0, snapshot_bytes);
         Self { decoder, restorer: (snapshot_bytes != 0).then(|| machine.restorer()), machine }
     }

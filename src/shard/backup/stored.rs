@@ -17,6 +17,7 @@ use super::replay::apply;
 use crate::log::Disk;
 use crate::shard::machine::{PartitionMachine, Turns};
 use history::{History, Source, steps_of, writes_in};
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{PartitionCount, PartitionId};
 use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, Writes};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
@@ -26,14 +27,15 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug)]
 pub struct StoredPartitions<'a, D: Disk> {
     count: PartitionCount,
+    tags: ImpliedTags,
     replicas: BTreeMap<PartitionId, StoredReplica<'a, D>>,
     history: History,
 }
 
 impl<'a, D: Disk> StoredPartitions<'a, D> {
     /// Starts without any of a cluster's `count` partitions.
-    pub fn new(count: PartitionCount) -> Self {
-        Self { count, replicas: BTreeMap::new(), history: History::default() }
+    pub fn new(count: PartitionCount, tags: ImpliedTags) -> Self {
+        Self { count, tags, replicas: BTreeMap::new(), history: History::default() }
     }
 
     /// Replays the whole log of a partition's replica, and adds the partition.
@@ -41,7 +43,7 @@ impl<'a, D: Disk> StoredPartitions<'a, D> {
     /// # Errors
     /// The replica is damaged, or of a later version. It is not added.
     pub fn add(&mut self, partition: PartitionId, replica: StoredReplica<'a, D>) -> Result<(), String> {
-        self.history.replay(partition, replica.restore(self.count, partition)?, &replica)?;
+        self.history.replay(partition, replica.restore(&self.tags, self.count, partition)?, &replica)?;
         self.replicas.insert(partition, replica);
         Ok(())
     }
@@ -83,7 +85,8 @@ impl<'a, D: Disk> StoredPartitions<'a, D> {
     /// A file can no longer be read.
     pub fn rebuild(&self, partition: PartitionId, cut: &StoredCut) -> Result<PartitionMachine, String> {
         let (replica, mut index) = (&self.replicas[&partition], cut.indexes[&partition]);
-        let (mut machine, mut turns) = (replica.restore(self.count, partition)?, Turns::new(usize::MAX));
+        let (mut machine, mut turns) =
+            (replica.restore(&self.tags, self.count, partition)?, Turns::new(usize::MAX));
         replica.for_each_entry(replica.snapshot_index + 1..=index, |index, data| {
             machine.reclaim(super::replay::RECLAIM_STEPS);
             apply(&mut machine, &mut turns, index, data, |_, _| {})

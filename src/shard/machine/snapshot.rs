@@ -220,3 +220,16 @@ fn split_head(bytes: &[u8]) -> Option<(u16, Range<usize>)> {
     let head = at + 4..at + 4 + number(at)?;
     (head.end <= bytes.len()).then_some((level, head))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restored_state_keeps_the_implied_tags() {
+        let tags = ImpliedTags::new(["jobs:"]).unwrap();
+        let mut machine = PartitionMachine::new(0, 0).with_implied_tags(&tags);
+        machine.pass_through_snapshot();
+        assert_eq!(machine.store().implied_tags(), &tags);
+    }
+}

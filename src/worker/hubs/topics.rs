@@ -144,6 +144,7 @@ impl HubService {
 
     /// Counts the matching patterns, or the matching channels of the partitions led here, and encodes as many of their
     /// names as fit in one answer.
+    #[expect(clippy::disallowed_methods, reason = "channels have no implied tags")]
     pub(super) fn list(
         &self,
         asker: HubRoute,

@@ -3,8 +3,9 @@
 use std::hint::black_box;
 
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_ring::{SLOTS, slot_of};
+use ringfort_ring::SLOTS;
 use ringfort_store::{ApplyContext, Name, PrefetchStage, Store};
+use ringfort_testing::slot_of;
 
 pub(crate) const VALUE: [u8; 32] = [b'v'; 32];
 pub(crate) const CONTEXT: ApplyContext = ApplyContext { log_time_ms: 1_700_000_000_000, seed: 0 };

@@ -341,7 +341,7 @@ pub(super) mod testing {
 
         /// Creates a session whose store has only the slot of `{t}`, so that checking its invariants is fast.
         pub(crate) fn of_tag() -> Self {
-            let slot = ringfort_ring::slot_of(b"{t}").0;
+            let slot = ringfort_testing::slot_of(b"{t}").0;
             Self { store: Store::new(slot, slot), ..Self::new() }
         }
 

@@ -3,7 +3,7 @@
 mod random;
 
 use ringfort_resp::{Command, Protocol, ReplyWriter, commands::lookup, reply};
-use ringfort_ring::slot_of;
+use ringfort_testing::slot_of;
 
 use super::MOVED_BYTES_MAX;
 use crate::{ApplyContext, KEY_BYTES_MAX, Limit, Name, Store, Task, commands::testing::START_MS};

@@ -1,7 +1,7 @@
 //! Tests of how the keyspace stores, counts and finds records.
 
 use ringfort_resp::Command;
-use ringfort_ring::slot_of;
+use ringfort_testing::slot_of;
 
 use super::*;
 use crate::commands::testing::{START_MS, Session, apply};

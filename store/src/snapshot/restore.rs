@@ -446,7 +446,7 @@ mod tests {
         assert_eq!(with(&[0, 0x40, 1, 0, 0, 0]), Some(RestoreError::Slot(16384)));
         assert_eq!(with(&[7, 0, 0, 0, 0, 0]), Some(RestoreError::Slot(7)));
         let record = |kind: u8, expiry: &[u8]| {
-            let slot = ringfort_ring::slot_of(b"a").0;
+            let slot = ringfort_testing::slot_of(b"a").0;
             let head = [kind, 1, 0, 1, 0, 0, 0];
             let once = [&head[..], expiry, b"av"].concat();
             (slot, [&slot.to_le_bytes()[..], &[2, 0, 0, 0], &once, &once].concat())
@@ -459,7 +459,7 @@ mod tests {
 
     #[test]
     fn collections_that_are_malformed_are_refused() {
-        let slot = ringfort_ring::slot_of(b"a").0;
+        let slot = ringfort_testing::slot_of(b"a").0;
         let with = |kind: u8, value_len: u8, rest: &[u8]| {
             let head = [&[2, 0, 0, 0xff, 0x3f][..], &slot.to_le_bytes(), &[1, 0, 0, 0]].concat();
             let error = restore(&[&head[..], &[kind, 1, 0, value_len, 0, 0, 0, b'a'], rest].concat()).err();

@@ -1,7 +1,8 @@
 //! Tests of snapshots that are written while commands change the store.
 
 use ringfort_resp::{Command, level};
-use ringfort_ring::{SLOTS, slot_of, unsharded_slot};
+use ringfort_ring::{SLOTS, unsharded_slot};
+use ringfort_testing::slot_of;
 
 use crate::{
     RestoreError, Store,

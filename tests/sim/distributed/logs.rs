@@ -8,7 +8,8 @@ use ringfort::shard::backup::internal::StoredCut;
 use ringfort::shard::invariants::{self as laws, HoldView};
 use ringfort::shard::machine::{PartitionMachine, Turns};
 use ringfort_resp::Command;
-use ringfort_ring::{PartitionCount, PartitionId, slot_of, unsharded_slot};
+use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::{PartitionCount, PartitionId, unsharded_slot};
 use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, StepAnswer, step_of};
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::frame::{self, Kind};
@@ -88,9 +89,9 @@ pub(crate) struct Logs {
 }
 
 impl Logs {
-    pub(crate) fn new(count: PartitionCount) -> Self {
+    pub(crate) fn new(count: PartitionCount, tags: &ImpliedTags) -> Self {
         let partitions = count.iter().map(|p| count.slots(p)).map(|(first, last)| Partition {
-            machine: PartitionMachine::new(first.0, last.0),
+            machine: PartitionMachine::new(first.0, last.0).with_implied_tags(tags),
             index: 0,
             holds: Vec::new(),
             held_at: BTreeSet::new(),
@@ -122,7 +123,9 @@ impl Logs {
     /// The digest that a partition had at `index`. Applies its whole log again.
     pub(crate) fn digest_at(&self, count: PartitionCount, p: PartitionId, index: u64) -> u64 {
         let (first, last) = count.slots(p);
-        let (mut machine, mut turns) = (PartitionMachine::new(first.0, last.0), Turns::new(usize::MAX));
+        let tags = self.machine(p).store().implied_tags();
+        let (mut machine, mut turns) =
+            (PartitionMachine::new(first.0, last.0).with_implied_tags(tags), Turns::new(usize::MAX));
         for (at, data) in self.partitions[usize::from(p.0)].entries.iter().take_while(|(at, _)| *at <= index)
         {
             machine.apply_in_turns(&mut turns, *at, data, |_, _| {}).unwrap();
@@ -388,7 +391,7 @@ impl Partition {
             .iter()
             .filter(|op| op.kind == OpKind::Expire)
             .filter_map(|op| op.body.get(size_of::<u64>()..));
-        keys.filter(|key| slot_of(key).0 == slot)
+        keys.filter(|key| self.machine.store().implied_tags().slot_of(key).0 == slot)
             .any(|key| self.machine.store().due(granted_ms, 1 << 10).iter().any(|due| due.name().key == key))
     }
 }

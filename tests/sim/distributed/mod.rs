@@ -21,8 +21,10 @@ mod untagged;
 pub(crate) mod workload;
 
 use crate::options::{Options, PARTITIONS};
-use ringfort_ring::{PartitionCount, PartitionId, slot_of};
+use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::{PartitionCount, PartitionId};
 use ringfort_testing::Rng;
+use ringfort_testing::slot_of;
 
 /// Number of hash tags, and so of slots.
 const TAGS: usize = 6;
@@ -53,6 +55,7 @@ pub(crate) struct Tags {
     tags: [String; TAGS],
     /// Whether most keys are sent [without their tags](untagged).
     are_removed: bool,
+    implied: ImpliedTags,
 }
 
 impl Tags {
@@ -68,12 +71,16 @@ impl Tags {
         }
         let mut others = (0..).map(|n| format!("other:{n}"));
         tags[1] = others.find(|tag| partition_of(tag) == partition_of(&tags[0])).unwrap();
-        Self { tags, are_removed }
+        Self { tags, are_removed, implied: options.implied_tags() }
     }
 
     /// Returns the name of a key. Keys whose `number`s differ by [`TAGS`] share a slot.
     fn name(&self, kind: &str, number: usize) -> String {
-        format!("{{{}}}:{kind}:{number}", self.tags[number % TAGS])
+        let tag = &self.tags[number % TAGS];
+        // Keys with an implied tag share their slot with keys that spell the tag out.
+        let is_implied =
+            (number / TAGS).is_multiple_of(2) && self.implied.iter().any(|(prefix, _)| prefix == tag);
+        if is_implied { format!("{tag}:{kind}:{number}") } else { format!("{{{tag}}}:{kind}:{number}") }
     }
 
     fn partition(&self, number: usize) -> PartitionId {

@@ -1,6 +1,7 @@
 //! Replaces the workload's keys by keys without a hash tag that lie in the same slots. Only those are held by key.
 
-use ringfort_ring::{SLOTS, slot_of};
+use ringfort_ring::SLOTS;
+use ringfort_testing::slot_of;
 use ringfort_wire::internal::HoldName;
 use std::sync::LazyLock;
 

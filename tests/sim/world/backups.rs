@@ -168,7 +168,12 @@ impl World {
             (None, _) => {}
             (Some(Value::Integer(snapshot_bytes)), None) => {
                 let snapshot_bytes = snapshot_bytes.cast_unsigned();
-                reading.replay = Some(Replay::new(self.map.partitions, reading.partition, snapshot_bytes));
+                reading.replay = Some(Replay::under(
+                    self.map.implied_tags(),
+                    self.map.partitions,
+                    reading.partition,
+                    snapshot_bytes,
+                ));
                 reading.dawdles_until = self.now + self.rng.spread(1, 2 * SECOND);
                 self.report.pinned_snapshots += u64::from(snapshot_bytes != 0);
             }

@@ -7,7 +7,6 @@ use crate::options::SECOND;
 use crate::transaction::{self, Choices, Pair, Step, Watch};
 use crate::unsharded;
 use ringfort_resp::reply::Value;
-use ringfort_ring::slot_of;
 use ringfort_session::clients::{Address, Clients};
 use ringfort_wire::level;
 
@@ -74,8 +73,10 @@ impl World {
                 self.want_proxy_turn(proxy, 50);
             }
             Via::Nodes => {
-                let partition =
-                    self.map.partitions.of(slot_of(ask.key().name(self.options.is_hot).as_bytes()));
+                let partition = self
+                    .map
+                    .partitions
+                    .of(self.map.implied_tags().slot_of(ask.key().name(self.options.is_hot).as_bytes()));
                 let c = &mut self.clients[client];
                 // Sometimes pick a random node, to test that a deposed leader notices by itself. A READONLY client
                 // always does, and so mostly reaches followers.
@@ -154,8 +155,10 @@ impl World {
             self.line(|| format!("client {client}: {} (of {invoke}) -> {replies:?}", ask.text()));
             self.clients[client].asked += 1;
             if self.clients[client].via == Via::Nodes && outcome != Outcome::Unknown {
-                let partition =
-                    self.map.partitions.of(slot_of(ask.key().name(self.options.is_hot).as_bytes()));
+                let partition = self
+                    .map
+                    .partitions
+                    .of(self.map.implied_tags().slot_of(ask.key().name(self.options.is_hot).as_bytes()));
                 if let Some(error) = error {
                     let guess = moved_to(error).filter(|n| *n < self.nodes.len());
                     let other = self.rng.index(self.nodes.len());

@@ -120,7 +120,7 @@ impl World {
                 client.unanswered.front_mut().ok_or("transactions: a reply that nobody asked for")?;
             sent.replies.push(reply);
             if let Some((sent, level)) = client.unanswered.pop_front_if(|(sent, _)| sent.is_answered()) {
-                is_redirected |= sent.has_error("MOVED");
+                is_redirected |= sent.has_error("MOVED") || sent.has_error("ASK");
                 self.check_transaction(local, &sent, level)?;
             }
         }

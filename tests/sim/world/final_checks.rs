@@ -12,7 +12,8 @@ use crate::{settings, unsharded};
 use ringfort::shard::invariants::follows_as_mapped;
 use ringfort::shard::{Group, Machine};
 use ringfort_loadgen::linear::Op;
-use ringfort_ring::{PartitionId, slot_of};
+use ringfort_ring::PartitionId;
+use ringfort_testing::slot_of;
 use ringfort_wire::{FEATURE_LEVEL, GroupId};
 use std::cmp::Reverse;
 
@@ -231,6 +232,13 @@ impl World {
         for node in &self.nodes {
             let Some(core) = &node.workers[0].core else { continue };
             let map = core.shared().map().ok_or("a node without a map")?;
+            if *map.implied_tags() != self.options.implied_tags() {
+                return Err(format!(
+                    "slots_never_change: {} has the implied tags {:?}",
+                    node.id,
+                    map.implied_tags()
+                ));
+            }
             self.settings.check(&map).map_err(|error| format!("{}: {error}", node.id))?;
             let Some(Machine::Meta(meta)) = core.group(GroupId::META).map(Group::machine) else { continue };
             if meta.map() != Some(&*map) {

@@ -25,7 +25,8 @@ impl World {
             )
         };
         let logs = self.nodes[node].workers.iter().map(open).collect::<Result<Vec<_>, _>>()?;
-        let (mut partitions, mut snapshots) = (StoredPartitions::new(count), BTreeMap::new());
+        let (mut partitions, mut snapshots) =
+            (StoredPartitions::new(count, self.map.implied_tags().clone()), BTreeMap::new());
         for partition in count.iter() {
             let group = GroupId::of(partition);
             if let Some(replica) = logs[usize::from(worker_of(group, logs.len() as u16))].replica(group)? {

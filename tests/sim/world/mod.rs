@@ -171,7 +171,9 @@ impl World {
                 Node::new(n, &options, clocks, &map)
             })
             .collect();
-        let invariants = Invariants::new(workload::is_in(options.seed).then(|| Logs::new(map.partitions)));
+        let invariants = Invariants::new(
+            workload::is_in(options.seed).then(|| Logs::new(map.partitions, map.implied_tags())),
+        );
         let hosts = options.nodes + options.proxies + options.direct_clients + 1;
         let mut world = Self {
             rng,

@@ -19,3 +19,9 @@ pub use wait::is_long_run;
 pub fn repetitions(full: u64) -> u64 {
     if is_long_run() { full } else { full.div_ceil(3) }
 }
+
+/// The slot of a key in a cluster without implied tags, such as those of most tests.
+#[inline]
+pub fn slot_of(key: &[u8]) -> ringfort_ring::Slot {
+    ringfort_ring::internal::ImpliedTags::NONE.slot_of(key)
+}

@@ -35,7 +35,8 @@ fn waiters_keep_their_order_through_a_hand_over_and_a_kill() {
     assert_eq!(client.call(&format!("RPUSH {{jobs}}large {large}")), ":1\r\n");
     assert!(cluster.node_client(first).call("BLPOP {jobs}large 0").contains(&large));
     let mut direct = block(cluster.node_client(first), "BLPOP jobs 0", &mut cluster.node_client(first), 1);
-    let partition = ringfort_ring::slot_of(b"jobs").0 / (ringfort_ring::SLOTS / cluster.options.partitions);
+    let partition =
+        ringfort_testing::slot_of(b"jobs").0 / (ringfort_ring::SLOTS / cluster.options.partitions);
     assert_eq!(client.call(&format!("RINGFORT TRANSFER {partition} n{}", heir + 1)), "+OK\r\n");
     assert_eq!(moved_to(&direct.reply()), Some(cluster.addresses[heir].client));
 

@@ -48,7 +48,7 @@ fn publish_across(
 fn subscribers_stay_and_miss_nothing_through_a_hand_over_and_a_kill() {
     let mut cluster = Cluster::start(Options { workers: 2, ..Options::default() });
     cluster.wait_for_preferred_leaders();
-    assert_eq!(ringfort_ring::slot_of(NEWS.as_bytes()).0, ringfort_ring::SLOTS - 1);
+    assert_eq!(ringfort_testing::slot_of(NEWS.as_bytes()).0, ringfort_ring::SLOTS - 1);
     let first = cluster.leader_of(NEWS);
     let (transferee, other) = ((first + 1) % 3, (first + 2) % 3);
     let mut publishers = [cluster.client(), cluster.node_client(other)];

@@ -80,7 +80,7 @@ fn keys_are_listed_through_the_proxy_and_on_the_nodes() {
     }
     assert_eq!(scan_all(&mut client, "MATCH {t}4?9 COUNT 100", |_| ()).len(), 10);
     assert_eq!(texts(&client.value("KEYS *")).into_iter().collect::<BTreeSet<_>>(), keys);
-    let slot = ringfort_ring::slot_of(b"t").0;
+    let slot = ringfort_testing::slot_of(b"t").0;
     assert_eq!(client.call(&format!("CLUSTER COUNTKEYSINSLOT {slot}")), ":500\r\n");
     assert_eq!(client.call(&format!("CLUSTER GETKEYSINSLOT {slot} 1")), "*1\r\n$4\r\n{t}0\r\n");
     let drawn: BTreeSet<_> = (0..100).map(|_| client.call("RANDOMKEY")).collect();

@@ -3,7 +3,7 @@
 use crate::support::client::{Client, encode_line, moved_to};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::eventually;
-use ringfort_ring::slot_of;
+use ringfort_testing::slot_of;
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;

@@ -5,7 +5,7 @@ use super::generator::Words;
 use super::link::{Disturbed, Link, ask, words};
 use crate::support::client::Client;
 use ringfort_resp::reply::{array_elements, integer};
-use ringfort_ring::slot_of;
+use ringfort_testing::slot_of;
 
 /// Sometimes sends a random keyspace-wide command and compares the replies. Returns the name of the command to count.
 pub(crate) fn compare(

@@ -7,7 +7,7 @@ use crate::support::cluster::Cluster;
 use ringfort_resp::Command;
 use ringfort_resp::commands::{self, CommandSpec};
 use ringfort_resp::reply::array_elements;
-use ringfort_ring::slot_of;
+use ringfort_testing::slot_of;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 

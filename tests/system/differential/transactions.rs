@@ -4,7 +4,7 @@
 use super::Target;
 use super::generator::{Generator, Words};
 use super::link::{Counted, Disturbed, Link, slots, spans_slots, words};
-use ringfort_ring::slot_of;
+use ringfort_testing::slot_of;
 
 /// Commands sent before MULTI. In all lists, `@` stands for one of a few keys and `#` for a database.
 const BEFORE: &[&str] = &[

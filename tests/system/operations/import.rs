@@ -29,10 +29,14 @@ struct Pair {
 
 impl Pair {
     fn start() -> Option<Self> {
+        Self::with_implied_tags(&[])
+    }
+
+    fn with_implied_tags(implied_tags: &'static [&'static str]) -> Option<Self> {
         let redis = Redis::start(&["--requirepass", PASSWORD, "--repl-diskless-sync-delay", "0"])?;
         let mut source = Client::connect(redis.address);
         assert_eq!(source.call(&format!("AUTH {PASSWORD}")), "+OK\r\n");
-        let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+        let cluster = Cluster::start(Options { nodes: 1, replicas: 1, implied_tags, ..Options::default() });
         Some(Self { cluster, redis, source, runs: 0 })
     }
 
@@ -59,6 +63,22 @@ impl Pair {
             assert!(!self.source.call(line).starts_with('-'), "{line}");
         }
     }
+}
+
+/// Starts a Redis Cluster of two primaries, which serve the keys `b` and `a`, and connects to each.
+fn two_primaries() -> ([Redis; 2], [Client; 2]) {
+    let servers = [(); 2]
+        .map(|()| Redis::start(&["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0"]).unwrap());
+    let mut clients = servers.each_ref().map(|server| Client::connect(server.address));
+    let bus = clients[0].call("CONFIG GET cluster-port").lines().last().unwrap().to_owned();
+    for (client, slots) in clients.iter_mut().zip(["0 8000", "8001 16383"]) {
+        client.call(&format!("CLUSTER ADDSLOTSRANGE {slots}"));
+        client.call(&format!("CLUSTER MEET 127.0.0.1 {} {bus}", servers[0].address.port()));
+    }
+    for (client, line) in clients.iter_mut().zip(["DEL b", "DEL a"]) {
+        wait_for(client, line, ":0\r\n");
+    }
+    (servers, clients)
 }
 
 #[track_caller]
@@ -165,4 +185,25 @@ fn a_server_that_refuses_psync_is_scanned() {
     pair.write("CONFIG SET requirepass other");
     pair.expect("import URL --scan", false, "it refuses the user and password");
     pair.expect("import URL URL", false, "name one source");
+}
+
+#[test]
+fn a_flushed_primary_takes_only_its_own_keys_from_an_implied_tag() {
+    let Some(mut pair) = Pair::with_implied_tags(&["job:"]) else { return };
+    let (servers, mut sources) = two_primaries();
+    // Each primary refuses the keys of the other.
+    let fill = |source: &mut Client| {
+        (0..600).filter(|n| source.call(&format!("SET job:{n} 1")) == "+OK\r\n").count()
+    };
+    let counts = sources.each_mut().map(fill);
+    let import = pair.spawn(&format!("import redis://{}", servers[0].address));
+    import.wait_until_it_says("following the source");
+    let mut client = pair.cluster.client();
+    for (source, count) in sources.iter_mut().zip(counts) {
+        wait_for(&mut client, "DBSIZE", ":600\r\n");
+        source.call("FLUSHALL");
+        wait_for(&mut client, "DBSIZE", &format!(":{}\r\n", 600 - count));
+        fill(source);
+    }
+    wait_for(&mut client, "DBSIZE", ":600\r\n");
 }

@@ -4,6 +4,7 @@ pub(crate) mod backup;
 mod cli;
 mod confirm;
 mod first_hour;
+mod implied_tags;
 mod import;
 pub(crate) mod metrics;
 pub(crate) mod operator;

@@ -35,6 +35,8 @@ pub(crate) struct Options {
     pub(crate) durability: &'static str,
     /// The key `leaders`. By default it is the variable LEADERS, with which the release check repeats some tests.
     pub(crate) leaders: Option<String>,
+    /// The key `implied_tags`, which the file lacks if this is empty.
+    pub(crate) implied_tags: &'static [&'static str],
     /// Name of the cluster.
     pub(crate) name: &'static str,
     /// Number of worker threads in each node.
@@ -57,6 +59,7 @@ impl Default for Options {
             partitions: 16,
             durability: "buffered",
             leaders: std::env::var("LEADERS").ok(),
+            implied_tags: &[],
             name: "test",
             workers: 1,
             maxmemory: 1 << 30,
@@ -279,9 +282,11 @@ impl Cluster {
         let Options { name, partitions, replicas, durability, maxmemory, move_rate, .. } = &self.options;
         let leaders =
             self.options.leaders.as_ref().map_or_else(String::new, |name| format!("leaders = {name:?}\n"));
+        let tags = self.options.implied_tags;
+        let tags = if tags.is_empty() { String::new() } else { format!("implied_tags = {tags:?}\n") };
         let mut text = format!(
             "[cluster]\nname = \"{name}\"\npartitions = {partitions}\nreplicas = {replicas}\n\
-             durability = \"{durability}\"\nmaxmemory = {maxmemory}\nmove_rate = \"{move_rate}\"\n{leaders}[proxy]\nlisten = \"{}\"\nmetrics = \"{}\"\n",
+             durability = \"{durability}\"\nmaxmemory = {maxmemory}\nmove_rate = \"{move_rate}\"\n{leaders}{tags}[proxy]\nlisten = \"{}\"\nmetrics = \"{}\"\n",
             self.proxy_address, self.proxy_metrics
         );
         for (n, Addresses { client, peer, proxy, metrics }) in self.addresses.iter().enumerate() {
@@ -435,7 +440,7 @@ impl Cluster {
     /// Returns a key without a hash tag that starts with `name` and lies in the given partition.
     pub(crate) fn key_in(&self, partition: u16, name: &str) -> String {
         let slots = ringfort_ring::SLOTS / self.options.partitions;
-        let is_there = |key: &String| ringfort_ring::slot_of(key.as_bytes()).0 / slots == partition;
+        let is_there = |key: &String| ringfort_testing::slot_of(key.as_bytes()).0 / slots == partition;
         (0..u32::MAX).map(|n| format!("{name}{n}")).find(is_there).expect("every partition has keys")
     }
 

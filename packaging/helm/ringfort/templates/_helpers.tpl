@@ -48,6 +48,17 @@ app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
 name = {{ quote $name }}
 peer_secret_file = "/run/ringfort/peer-secret"
 password_file = "/run/ringfort/password"
+{{- /* An upgrade adds no list: the cluster keeps its own, and a pod of 0.3.0 that restarts would refuse the key. */}}
+{{- if not (hasKey .Values.cluster "implied_tags") }}
+{{- if .Release.IsInstall }}
+implied_tags = ["bull:", "bq:", "rq:", "arq:", "dramatiq", "unacked"]
+{{- else }}
+{{- $kept := (lookup "v1" "ConfigMap" .Release.Namespace $name).data | default dict }}
+{{- with regexFind "(?m)^implied_tags = .*" (get $kept "cluster.toml") }}
+{{ . }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- range $key, $value := .Values.cluster }}
 {{ $key }} = {{ toJson $value }}
 {{- end }}

@@ -165,3 +165,16 @@ fn what_scripts_publish_and_show_keeps_the_order_of_the_commands() {
     carried::wrap(&[a.0, b.0, c.0].concat(), &mut expected, 0);
     assert_eq!(commit(&mut bench), String::from_utf8_lossy(&expected).replace("\r\n", " "));
 }
+
+#[test]
+fn an_implied_tag_places_keys_but_does_not_narrow_a_pattern() {
+    let holds = |commands| {
+        let (mut bench, mut map) = (Bench::new(), testing::map(3, PARTITIONS));
+        map.set_implied_tags(ringfort_ring::internal::ImpliedTags::new(["job:"]).unwrap());
+        bench.host.update_map(ClusterMap { feature_level: FEATURE_LEVEL, epoch: map.epoch + 1, ..map });
+        bench.begin(commands);
+        bench.unanswered.len()
+    };
+    assert_eq!(holds("MULTI;INCR job:1;MGET job:2 job:3;KEYS {job:}*;EXEC"), 1);
+    assert_eq!(holds("MULTI;INCR job:1;KEYS job:*;EXEC"), usize::from(PARTITIONS));
+}

@@ -87,6 +87,7 @@ impl Hub {
     }
 
     /// The partition whose leader publishes to a channel or a shard channel, and counts its subscribers.
+    #[expect(clippy::disallowed_methods, reason = "channels have no implied tags")]
     pub(in crate::hub) fn partition_of_channel(&self, topic: Topic, name: &[u8]) -> u16 {
         match topic == Topic::Shard || self.routing.is_by_slot() {
             true => self.partition_of(slot_of(name)),
@@ -95,6 +96,7 @@ impl Hub {
     }
 
     /// The places from which a new subscription may get messages.
+    #[expect(clippy::disallowed_methods, reason = "channels have no implied tags")]
     pub(in crate::hub) fn places_of(&self, topic: Topic, name: &[u8]) -> Places {
         let (last, by_slot) = (self.last_partition(), self.partition_of(slot_of(name)));
         let (is_by_slot, unaware) = (self.routing.is_by_slot(), &self.routing.unaware);
@@ -130,6 +132,7 @@ impl Hub {
     }
 
     /// Delivers a published message, or holds it back while an earlier one may be on its way from another leader.
+    #[expect(clippy::disallowed_methods, reason = "channels have no implied tags")]
     pub(in crate::hub) fn take_message(
         &mut self,
         partition: u16,

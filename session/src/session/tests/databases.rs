@@ -1,7 +1,8 @@
 //! Where the commands of the unsharded databases go, and what is refused there.
 
 use super::*;
-use ringfort_ring::{slot_of, unsharded_slot};
+use ringfort_ring::unsharded_slot;
+use ringfort_testing::slot_of;
 
 /// Raises a host's map to the level of the unsharded databases.
 pub(super) fn upgraded(mut host: Fake) -> Fake {

@@ -124,7 +124,7 @@ fn nothing_is_queued_before_the_password_is_known() {
 /// Two keys of different slots in one partition.
 fn neighbours() -> [String; 2] {
     let partitions = testing::map(3, 16).partitions;
-    let is_first = |key: &String| partitions.of(ringfort_ring::slot_of(key.as_bytes())) == PartitionId(0);
+    let is_first = |key: &String| partitions.of(ringfort_testing::slot_of(key.as_bytes())) == PartitionId(0);
     let mut keys = (0..).map(|n| format!("k{n}")).filter(is_first);
     [(); 2].map(|()| keys.next().unwrap())
 }

@@ -168,7 +168,7 @@ fn client_order_overrides_the_setting() {
 #[test]
 fn an_unsharded_database_does_not_overtake_the_sharded_keys_of_its_slot() {
     let is_there =
-        |key: &String| Some(ringfort_ring::slot_of(key.as_bytes())) == ringfort_ring::unsharded_slot(16);
+        |key: &String| Some(ringfort_testing::slot_of(key.as_bytes())) == ringfort_ring::unsharded_slot(16);
     let key = (0..).map(|n| n.to_string()).find(is_there).unwrap();
     for next in ["SET a 1", "GET a"] {
         let commands = format!("CLIENT ORDER CONNECTION;SET {key} 1;SELECT 1;SET {key} 1;SELECT 16;{next}");

@@ -152,7 +152,7 @@ impl<'a> Reader<'a> {
     }
 
     fn read_partitions(&mut self) -> StoredPartitions<'a, ReadOnlyDisk> {
-        let mut partitions = StoredPartitions::new(self.map.partitions);
+        let mut partitions = StoredPartitions::new(self.map.partitions, self.map.implied_tags().clone());
         let mut by_loss: BTreeMap<String, Vec<u16>> = BTreeMap::new();
         for partition in self.map.partitions.iter() {
             let group = GroupId::of(partition);

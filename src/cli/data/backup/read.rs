@@ -80,7 +80,12 @@ impl<'a> Reader<'a> {
         connection.send(&first)?;
         let reply = connection.receive()?;
         let snapshot_bytes = reply.as_integer().ok_or_else(|| unexpected(&reply))?.cast_unsigned();
-        let mut replay = Replay::new(self.cluster.map.partitions, partition, snapshot_bytes);
+        let mut replay = Replay::under(
+            self.cluster.map.implied_tags(),
+            self.cluster.map.partitions,
+            partition,
+            snapshot_bytes,
+        );
         let unusable = |why: String| anyhow::anyhow!("its copy is unusable: {why}");
         for next in PIECES_IN_FLIGHT.. {
             let reply = connection.receive()?;

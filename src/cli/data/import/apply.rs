@@ -21,6 +21,7 @@ use super::live::Live;
 use super::receive::Feed;
 use crate::cli::access::client::Client;
 use crate::cli::access::find::in_parallel;
+use crate::cli::data::load::Slots;
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
 use crate::replication::{Action, Rewriter, Round, Write};
@@ -34,6 +35,10 @@ const CONNECTIONS_MAX: usize = 8;
 /// Slots, and keys of each, that one step of a flush removes.
 const FLUSHED_SLOTS: usize = 128;
 const FLUSHED_KEYS: &str = "256";
+/// Most deletions that are sent before their replies are read.
+const DELETIONS_MAX: usize = 1 << 15;
+/// The count with which CLUSTER GETKEYSINSLOT lists a whole slot, or else fails.
+const ALL_KEYS: &str = "2147483647";
 
 /// Writes that are executed wholly or not at all.
 type Group = Vec<Write>;
@@ -49,7 +54,7 @@ pub(super) struct Applier<'a> {
 
 impl<'a> Applier<'a> {
     pub(super) fn new(live: &'a Live<'a>, feed: &'a Feed<'a>) -> Self {
-        Self { live, feed, round: Round::default(), misplaced: 0 }
+        Self { live, feed, round: Round::new(live.loader.implied_tags()), misplaced: 0 }
     }
 
     /// Applies the stream until the import ends.
@@ -234,8 +239,16 @@ impl<'a> Applier<'a> {
             if is_only_primary {
                 return repeat(connection, &[b"FLUSHDB"]).map(drop);
             }
-            let slots: Vec<u16> = (0..SLOTS).filter(|slot| self.feed.primary.slots.contains(*slot)).collect();
-            slots.chunks(FLUSHED_SLOTS).try_for_each(|slots| empty_slots(connection, slots))
+            let own = &self.feed.primary.slots;
+            let mut slots: Vec<u16> = (0..SLOTS).filter(|slot| own.contains(*slot)).collect();
+            // The slot of an implied tag has keys of every primary. Those that stay would hide the rest of a partial list.
+            for (prefix, shared) in self.live.loader.implied_tags().iter() {
+                slots.retain(|slot| *slot != shared.0);
+                empty_slots(connection, own, &[shared.0], ALL_KEYS).with_context(|| {
+                    format!("it has flushed its slots, and its keys with the implied tag {prefix:?} cannot be removed")
+                })?;
+            }
+            slots.chunks(FLUSHED_SLOTS).try_for_each(|slots| empty_slots(connection, own, slots, FLUSHED_KEYS))
         })
     }
 
@@ -305,16 +318,18 @@ fn encode(group: &[Write], selected: &mut Option<u64>, out: &mut Vec<u8>) -> usi
     len
 }
 
-/// Removes all keys from some slots of the selected database. SCAN would hide the keys that are due, which must go too.
-fn empty_slots(connection: &mut Client, slots: &[u16]) -> anyhow::Result<()> {
+/// Removes the keys of the primary that has `own` from some slots of the selected database, listing `count` at a time.
+/// SCAN would hide the keys that are due, which must go too.
+fn empty_slots(connection: &mut Client, own: &Slots, slots: &[u16], count: &str) -> anyhow::Result<()> {
     let (mut lists, mut started_us) = (Vec::new(), SystemClock.now().boot_us);
     for slot in slots {
-        write_command(&["CLUSTER", "GETKEYSINSLOT", &slot.to_string(), FLUSHED_KEYS], &mut lists);
+        write_command(&["CLUSTER", "GETKEYSINSLOT", &slot.to_string(), count], &mut lists);
     }
     loop {
         let (mut replies, mut deletions, mut len) =
             (connection.exchange(&lists, slots.len())?, Vec::new(), 0);
-        for key in replies.iter().filter_map(Value::elements).flatten().filter_map(Value::as_bytes) {
+        let keys = replies.iter().filter_map(Value::elements).flatten().filter_map(Value::as_bytes);
+        for key in keys.filter(|key| own.serves(key)).take(DELETIONS_MAX) {
             write_command(&[&b"UNLINK"[..], key], &mut deletions);
             len += 1;
         }

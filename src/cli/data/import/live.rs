@@ -42,7 +42,7 @@ pub(super) struct Live<'a> {
     pub(super) progress: &'a Progress,
     pub(super) cluster: Cluster,
     pub(super) feeds: Vec<Feed<'a>>,
-    loader: Loader<'a>,
+    pub(super) loader: Loader<'a>,
     claims: Mutex<Claims>,
     pub(super) libraries: Mutex<Libraries>,
     filter: Filter,

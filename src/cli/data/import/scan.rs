@@ -9,6 +9,7 @@ use std::io::{BufWriter, Seek as _, Write as _};
 use anyhow::Context as _;
 use ringfort_rdb::payload::Checksum;
 use ringfort_rdb::write;
+use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply::Value;
 use ringfort_resp::write_command;
 
@@ -49,12 +50,28 @@ pub(super) fn copy(source: &Source, progress: &Progress) -> anyhow::Result<Vec<I
     source.check_unchanged()?;
     progress.phase("scanning", Total::Unknown);
     let copies = in_parallel(&source.primaries, |primary| {
-        let copy = |mut connection| copy_server(&mut connection, source, primary, progress);
-        source.ask(&primary.address, copy).map(|file| primary.input(file))
+        source.ask(&primary.address, |mut connection| {
+            // A node of Ringfort lists only keys that it serves. Those with an implied tag would seem to be another's.
+            let serves_all = source.primaries.len() > 1 && is_ringfort(&mut connection)?;
+            let slots = if serves_all { Slots(None) } else { primary.slots.clone() };
+            let primary = Primary { address: primary.address.clone(), slots };
+            copy_server(&mut connection, source, &primary, progress).map(|file| primary.input(file))
+        })
     });
     let files = copies.into_iter().collect::<anyhow::Result<_>>()?;
     source.check_unchanged()?;
     Ok(files)
+}
+
+/// Whether a server knows the command RINGFORT. That takes no right, because only a known command can be denied.
+fn is_ringfort(connection: &mut Client) -> anyhow::Result<bool> {
+    let mut request = Vec::new();
+    write_command(&["RINGFORT", "MAP"], &mut request);
+    connection.send(&request)?;
+    Ok(connection
+        .read_reply()?
+        .as_error()
+        .is_none_or(|error| ErrorClass::of_text(error) == ErrorClass::NoPerm))
 }
 
 fn copy_server(

@@ -63,6 +63,7 @@ impl Slots {
 
     /// Whether clients can reach `key` on this server. A primary may hold keys of other primaries' slots, since Valkey 9.1
     /// executes MSETEX on any primary.
+    #[expect(clippy::disallowed_methods, reason = "the source follows the rule of Redis")]
     pub(in crate::cli) fn serves(&self, key: &[u8]) -> bool {
         self.0.is_none() || self.contains(slot_of(key).0)
     }

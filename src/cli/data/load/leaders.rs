@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use ringfort_loadgen::terminal::escape;
 use ringfort_resp::internal::{ErrorClass, Rejection, parse_redirect};
 use ringfort_resp::reply::Value;
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{NodeId, PartitionCount, PartitionId};
 
 use super::commands::Batch;
@@ -36,6 +37,7 @@ const CONNECTIONS_MAX: usize = 32;
 /// What all threads know about the cluster.
 pub(super) struct Leaders {
     pub(super) partitions: PartitionCount,
+    pub(super) tags: ImpliedTags,
     /// The client addresses of all nodes.
     nodes: Vec<String>,
     /// For each partition, the address to try first.
@@ -99,6 +101,7 @@ impl Leaders {
         let words = |command: &&[&str]| command.iter().map(|word| (*word).to_owned()).collect();
         Ok(Self {
             partitions,
+            tags: ImpliedTags::new(status.implied_tags.iter().map(|tag| &tag.prefix))?,
             nodes: status.nodes.iter().map(|node| node.client.clone()).collect(),
             addresses: Mutex::new(leaders.map(|leader| leader.unwrap_or(running).client.clone()).collect()),
             greeting: greeting.iter().map(words).collect(),

@@ -113,6 +113,7 @@ fn take_records(
 }
 
 /// Whether a key belongs to another server, from which the file's server was only receiving it.
+#[expect(clippy::disallowed_methods, reason = "the source follows the rule of Redis")]
 fn is_partial_copy(reader: &FileReader, key: &[u8]) -> bool {
     reader.imported_slots().iter().any(|slots| slots.contains(&slot_of(key).0.into()))
 }

@@ -9,7 +9,8 @@ use anyhow::Context as _;
 use ringfort_rdb::{KeyRecord, Value};
 use ringfort_resp::reply::Value as Reply;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_ring::{NodeId, PartitionCount, PartitionId, SLOTS, slot_in, unsharded_slot};
+use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::{NodeId, PartitionCount, PartitionId, SLOTS, unsharded_slot};
 use ringfort_store::{ApplyContext, MemoryLimit, Store, Thresholds};
 
 use super::commands::{self, Batch, Sink};
@@ -33,6 +34,7 @@ const EVICTION_RATIO: u64 = 32;
 /// The logical bytes that keys add to each partition.
 pub(super) struct Sizes {
     partitions: PartitionCount,
+    tags: ImpliedTags,
     bytes: Vec<u64>,
     /// The store in which collections are measured; `None` if they are bounded instead.
     scratch: Option<Scratch>,
@@ -65,7 +67,13 @@ struct Load {
 impl Sizes {
     /// Counts an upper bound for each collection.
     pub(super) fn bounded(partitions: PartitionCount) -> Self {
-        Self { partitions, bytes: vec![0; partitions.get().into()], scratch: None, has_bounds: false }
+        Self {
+            partitions,
+            tags: ImpliedTags::default(),
+            bytes: vec![0; partitions.get().into()],
+            scratch: None,
+            has_bounds: false,
+        }
     }
 
     /// Counts what a cluster with these thresholds would count.
@@ -73,6 +81,11 @@ impl Sizes {
         let mut store = Box::new(Store::new(0, SLOTS - 1));
         store.set_limit(MemoryLimit { thresholds, ..MemoryLimit::default() });
         Self { scratch: Some(Scratch { store, reply: Vec::new() }), ..Self::bounded(partitions) }
+    }
+
+    /// Counts each key for the partition that it has under a cluster's rule.
+    pub(super) fn with_implied_tags(self, tags: &ImpliedTags) -> Self {
+        Self { tags: tags.clone(), ..self }
     }
 
     pub(super) fn is_exact(&self) -> bool {
@@ -99,7 +112,7 @@ impl Sizes {
                 (of_key + bound(value)) as u64
             }
         };
-        self.bytes[usize::from(self.partitions.of(slot_in(database, &record.key)).0)] += bytes;
+        self.bytes[usize::from(self.partitions.of(self.tags.slot_in(database, &record.key)).0)] += bytes;
         Ok(())
     }
 }

@@ -13,7 +13,8 @@ use crossbeam::channel::{Sender, bounded};
 use parking_lot::Mutex;
 use ringfort_rdb::{KeyRecord, Value};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_ring::{PartitionCount, PartitionId, slot_in};
+use ringfort_ring::internal::ImpliedTags;
+use ringfort_ring::{PartitionCount, PartitionId};
 
 use super::commands::{self, Batch, Sink};
 use super::leaders::{Connections, Leaders};
@@ -32,6 +33,7 @@ const ATTEMPTS_MAX: usize = 3;
 /// Writes keys to the cluster. A key is certain to be stored only once [`Writer::finish`] has succeeded.
 pub(in crate::cli) struct Writer {
     partitions: PartitionCount,
+    tags: ImpliedTags,
     /// The database of the open batches.
     database: u8,
     /// The open batch of each partition.
@@ -84,6 +86,7 @@ impl Writer {
         let threads = (0..THREADS).map(spawn).collect::<Result<_, _>>().context("cannot start a thread")?;
         Ok(Self {
             partitions: leaders.partitions,
+            tags: leaders.tags.clone(),
             database: 0,
             open: leaders.partitions.iter().map(|_| Open::default()).collect(),
             queue: Some(queue),
@@ -98,7 +101,7 @@ impl Writer {
     /// # Errors
     /// This key or an earlier one could not be written.
     pub(in crate::cli) fn put(&mut self, database: u8, record: &KeyRecord) -> anyhow::Result<()> {
-        let partition = self.partitions.of(slot_in(database, &record.key));
+        let partition = self.partitions.of(self.tags.slot_in(database, &record.key));
         if commands::is_large(&record.value) {
             let written = self.put_large(database, partition, record);
             return written

@@ -7,6 +7,7 @@ use crate::shard::machine::PartitionMachine;
 use crate::shard::raft::ENTRY_NORMAL;
 use crate::shard::skip::{self, Skip};
 use ringfort_resp::Command;
+use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{PartitionCount, PartitionId};
 use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::{Entry, Op, OpKind};
@@ -120,11 +121,12 @@ impl<D: Disk> StoredReplica<'_, D> {
     /// Returns the state of a partition's replica at its snapshot.
     pub(super) fn restore(
         &self,
+        tags: &ImpliedTags,
         count: PartitionCount,
         partition: PartitionId,
     ) -> Result<PartitionMachine, String> {
         let (first, last) = count.slots(partition);
-        let mut machine = PartitionMachine::new(first.0, last.0);
+        let mut machine = PartitionMachine::new(first.0, last.0).with_implied_tags(tags);
         if self.snapshot_index != 0 {
             let mut restorer = machine.restorer();
             self.for_each_chunk(|chunk| restorer.push(chunk))?;

@@ -4,7 +4,7 @@ use super::*;
 use crate::log::{HardState, LastStop, Log, LogEntry, LogOptions, MemDisk, SnapshotFiles, SnapshotHeader};
 use crate::shard::machine::distributed::testing::{attempt, command, commit, release, run};
 use crate::shard::raft::ENTRY_NORMAL;
-use ringfort_ring::slot_of;
+use ringfort_testing::slot_of;
 use ringfort_wire::distributed::{Decision, Write, WriteSource};
 use ringfort_wire::{GroupId, level};
 
@@ -22,7 +22,7 @@ const FURTHER_TAG: &str = "{t14}";
 fn back_up(logs: [&str; 2]) -> ([usize; 2], StoredCut) {
     let count = PartitionCount::new(16).unwrap();
     let logs = [0, 1].map(|p| store(count, PartitionId(p), logs[usize::from(p)]));
-    let mut partitions = StoredPartitions::new(count);
+    let mut partitions = StoredPartitions::new(count, Default::default());
     for (p, log) in count.iter().zip(&logs) {
         partitions.add(p, log.replica(GroupId::of(p)).unwrap().unwrap()).unwrap();
     }

@@ -1,7 +1,8 @@
 //! Builds the commands and steps that tests of distributed transactions send.
 
 use ringfort_resp::{Command, Protocol, commands};
-use ringfort_ring::{PartitionId, slot_of};
+use ringfort_ring::PartitionId;
+use ringfort_testing::slot_of;
 use ringfort_wire::distributed::{AttemptId, Decision, Step, StepAnswer, WriteSource, Writes};
 use ringfort_wire::internal::HoldName;
 use ringfort_wire::request::CommandBody;

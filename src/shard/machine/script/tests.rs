@@ -164,7 +164,7 @@ fn the_first_key_decides_for_a_script_without_keys() {
     };
     assert_eq!(
         elsewhere(format!("{}\r\n", partition.write(&incr("a", "k"))).as_bytes()),
-        Some(ringfort_ring::slot_of(b"a"))
+        Some(ringfort_testing::slot_of(b"a"))
     );
     assert!(partition.write(&incr("c", "k")).starts_with("-CROSSSLOT Script"));
     assert_eq!(partition.write(&incr("k", "k")), ":2");

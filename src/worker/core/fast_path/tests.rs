@@ -4,8 +4,8 @@ use crate::log::MemDisk;
 use crate::meta::form::tests::sample_map;
 use crate::worker::core::tests::start;
 use ringfort_resp::write_command;
-use ringfort_ring::slot_of;
 use ringfort_session::clients::Address;
+use ringfort_testing::slot_of;
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, frame};
 
 /// A clock that always shows the given time, in µs.

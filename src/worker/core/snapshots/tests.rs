@@ -342,7 +342,7 @@ fn a_late_piece_of_a_snapshot_is_larger() {
         let partitions = trio.map.partitions;
         let keys = (0..u32::MAX).map(|number| number.to_le_bytes().to_vec());
         trio.write_keys(
-            keys.filter(|key| GroupId::of(partitions.of(ringfort_ring::slot_of(key))) == GROUP).take(50),
+            keys.filter(|key| GroupId::of(partitions.of(ringfort_testing::slot_of(key))) == GROUP).take(50),
         );
         let core = &mut trio.cores[0];
         core.options.limits.snapshot_step_bytes = 64;

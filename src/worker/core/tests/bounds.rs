@@ -2,8 +2,9 @@
 
 use super::*;
 use ringfort_resp::{Command, Protocol};
-use ringfort_ring::{PartitionId, slot_of};
+use ringfort_ring::PartitionId;
 use ringfort_session::clients::Address;
+use ringfort_testing::slot_of;
 use ringfort_wire::frame;
 use ringfort_wire::request::{CONNECTION_SHIFT, CommandBody, Reply, ReplyPart, Request, RequestKind, Status};
 use ringfort_wire::working::Working;

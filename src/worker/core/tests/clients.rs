@@ -1,8 +1,8 @@
 //! Tests of expiry, counters and restarts, as a client of a node's port sees them.
 
 use super::*;
-use ringfort_ring::slot_of;
 use ringfort_session::clients::Address;
+use ringfort_testing::slot_of;
 use ringfort_wire::worker_stats::KeyEvents;
 
 impl Cluster {

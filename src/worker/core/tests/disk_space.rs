@@ -56,7 +56,7 @@ impl Bench {
     /// Sends a command on a key to its leader, and lets a tick pass.
     fn write(&mut self, command: Command, key: u32, more: &[&[u8]]) {
         let key = key.to_string();
-        let id = GroupId::of(self.map.partitions.of(ringfort_ring::slot_of(key.as_bytes())));
+        let id = GroupId::of(self.map.partitions.of(ringfort_testing::slot_of(key.as_bytes())));
         let mut body = Vec::new();
         CommandBody::encode(
             &mut body,

@@ -172,7 +172,7 @@ fn a_node_counts_its_own_subscribers_and_those_of_proxies_in_the_partitions_that
     let mut hubs = HubLinks::new();
     let partitions = sample_map().partitions;
     let is_led = |name: &String| {
-        let partition = partitions.of(ringfort_ring::slot_of(name.as_bytes()));
+        let partition = partitions.of(ringfort_testing::slot_of(name.as_bytes()));
         hubs.cluster.nodes[0].group(GroupId::of(partition)).is_some_and(|group| group.raft().is_leader())
     };
     let name = (10..).map(|n| format!("c{n}")).find(is_led).unwrap();

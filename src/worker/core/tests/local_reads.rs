@@ -4,8 +4,8 @@ mod several_keys;
 
 use super::*;
 use ringfort_proxy::{ClientId, LinkId, Proxy};
-use ringfort_ring::slot_of;
 use ringfort_session::clients::{Address, Clients};
+use ringfort_testing::slot_of;
 
 struct Hosted {
     cluster: Cluster,

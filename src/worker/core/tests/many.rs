@@ -2,7 +2,8 @@
 
 use super::*;
 use ringfort_resp::{Command, Protocol};
-use ringfort_ring::{PartitionId, slot_of};
+use ringfort_ring::PartitionId;
+use ringfort_testing::slot_of;
 use ringfort_wire::frame;
 use ringfort_wire::many::{self, ReadMany};
 use ringfort_wire::request::{CREDIT_REQUESTS, CommandBody, Reply, Request, RequestKind, Status};

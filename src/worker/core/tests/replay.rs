@@ -2,7 +2,7 @@
 
 use super::clients::group;
 use super::*;
-use ringfort_ring::slot_of;
+use ringfort_testing::slot_of;
 
 /// A script that takes a few thousand slices, which is several seconds at one turn per millisecond.
 const SLOW_INCR: &str = "EVAL \"for i = 1, 1e7 do end return redis.call('incr', KEYS[1])\" 1 k";

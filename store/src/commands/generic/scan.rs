@@ -502,7 +502,7 @@ mod tests {
             session.store.read(session.now_ms, command, args, &mut reply, &mut Vec::new());
             String::from_utf8(out).unwrap()
         };
-        let slot = ringfort_ring::slot_of(b"t").0.to_string();
+        let slot = ringfort_testing::slot_of(b"t").0.to_string();
         let slot = slot.as_bytes();
         assert_eq!(read(Command::SlotCount, &[b"", slot]), ":3\r\n");
         assert_eq!(read(Command::SlotKeys, &[b"", slot, b"2"]), "*2\r\n$4\r\n{t}a\r\n$4\r\n{t}b\r\n");

@@ -1,5 +1,5 @@
 use ringfort_resp::{Command, level};
-use ringfort_ring::slot_of;
+use ringfort_testing::slot_of;
 
 use crate::{
     Evictor, MemoryLimit, Policy, Store,

@@ -92,7 +92,7 @@ const SLOTS: [u16; 2] = [12_000, 12_100];
 
 /// Keys in [`SLOTS`]. Two of them share a slot.
 static KEYS: LazyLock<Vec<String>> = LazyLock::new(|| {
-    let own = |key: &String| (SLOTS[0]..=SLOTS[1]).contains(&ringfort_ring::slot_of(key.as_bytes()).0);
+    let own = |key: &String| (SLOTS[0]..=SLOTS[1]).contains(&ringfort_testing::slot_of(key.as_bytes()).0);
     let keys: Vec<String> = (0..).map(|n| n.to_string()).filter(own).take(KEYS_LEN - 1).collect();
     let neighbour = format!("{{{}}}", keys[0]);
     keys.into_iter().chain([neighbour]).collect()

@@ -212,7 +212,7 @@ mod tests {
         );
         session.store.select(16);
         session.run("SET unsharded v PX 30");
-        let (store, free) = (&mut session.store, ringfort_ring::slot_of(b"free").0);
+        let (store, free) = (&mut session.store, ringfort_testing::slot_of(b"free").0);
         let held_since_ms = |slot| (slot != free).then_some(START_MS + 10);
         let mut deleted = Vec::new();
         for _ in 0..40 {

@@ -1,10 +1,9 @@
 //! Users who lack a right, at the source or in the cluster. A tool then does all of its work, or fails and names the right.
 
 use super::{LIBRARY, Pair, ends, wait_for};
-use crate::support::client::{Client, encode};
+use crate::support::client::encode;
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
-use crate::support::redis::Redis;
 use crate::support::wait::eventually;
 
 #[test]
@@ -38,13 +37,7 @@ fn a_scan_copies_all_databases_and_functions_or_names_the_right() {
 #[test]
 fn a_scan_without_info_finds_all_primaries() {
     let Some(mut pair) = Pair::start() else { return };
-    let servers = [(); 2].map(|()| Redis::start(&["--cluster-enabled", "yes"]).unwrap());
-    let mut clients = servers.each_ref().map(|server| Client::connect(server.address));
-    let bus = clients[0].call("CONFIG GET cluster-port").lines().last().unwrap().to_owned();
-    for (client, slots) in clients.iter_mut().zip(["0 8000", "8001 16383"]) {
-        client.call(&format!("CLUSTER ADDSLOTSRANGE {slots}"));
-        client.call(&format!("CLUSTER MEET 127.0.0.1 {} {bus}", servers[0].address.port()));
-    }
+    let (servers, mut clients) = super::two_primaries();
     for (client, key) in clients.iter_mut().zip(["b", "a"]) {
         wait_for(client, &format!("SET {key} 1"), "+OK\r\n");
         client.call("ACL SETUSER default -info");

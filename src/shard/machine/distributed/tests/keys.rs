@@ -1,7 +1,7 @@
 //! Holds of single keys. A partition does not care whether a key has a tag, so tags put these keys into one slot.
 
 use super::*;
-use ringfort_ring::slot_of;
+use ringfort_testing::slot_of;
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion};
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::shard::machine::distributed::decisions::DECISION_BYTES_MAX;
-use ringfort_ring::slot_of;
+use ringfort_testing::slot_of;
 
 fn at_once(id: u64, keys: &str) -> Vec<u8> {
     hold_with(id, keys, HoldOptions { is_at_once: true, ..HoldOptions::default() })

@@ -4,8 +4,8 @@ use super::*;
 use crate::shard::machine::distributed::queues::{WAITING_BYTES_MAX, WAITING_MAX};
 use crate::shard::machine::sessions::LATE_REPLY_BYTES_MAX;
 use crate::shard::skip::{self, LogPosition, Skip};
-use ringfort_ring::slot_of;
 use ringfort_store::{Evictor, Policy};
+use ringfort_testing::slot_of;
 use ringfort_wire::script::{elsewhere, name_slot};
 use ringfort_wire::transaction::{WatchedKey, WatchedVersion};
 

@@ -107,7 +107,7 @@ fn a_script_without_keys_adopts_its_first_slot_and_roams_at_the_second() {
     assert_eq!(run("return redis.call('KEYS', '*')"), roams());
     assert_eq!(
         elsewhere(format!("{}\r\n", run("redis.call('INCR', 'a')")).as_bytes()),
-        Some(ringfort_ring::slot_of(b"a"))
+        Some(ringfort_testing::slot_of(b"a"))
     );
     assert_eq!(run("return redis.call('GET', 'c')"), "$1|1");
 }

@@ -4,7 +4,8 @@
 //! a script's first key, gives its slot.
 
 use super::*;
-use ringfort_ring::{PartitionId, Slot, slot_of};
+use ringfort_ring::{PartitionId, Slot};
+use ringfort_testing::slot_of;
 use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Decision, Step, StepAnswer, WriteSource, Writes};
 use ringfort_wire::transaction::Commands;
 

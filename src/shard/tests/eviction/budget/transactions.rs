@@ -88,7 +88,7 @@ fn eviction_passes_over_a_held_slot() {
         }
         assert_eq!(refused(&nodes.answers()), 0, "{policy:?}");
         within_budget(nodes.peak_bytes, BUDGET, 1100).unwrap_or_else(|v| panic!("{policy:?}: {v}"));
-        assert_eq!(nodes.leader(0).store().unwrap().slot_len(ringfort_ring::slot_of(b"held").0), 180);
+        assert_eq!(nodes.leader(0).store().unwrap().slot_len(ringfort_testing::slot_of(b"held").0), 180);
     }
 }
 

@@ -1,9 +1,9 @@
 //! Tests of a leader's offers for one list, and of the blocking pops of its own clients.
 
 use super::*;
-use ringfort_ring::slot_of;
 use ringfort_session::clients::Address;
 use ringfort_session::link::LinkId;
+use ringfort_testing::slot_of;
 use ringfort_wire::hub::WaitKind;
 use ringfort_wire::leads::LeaderTerm;
 

@@ -27,7 +27,7 @@ fn sealed(version: u16, value: &[u8]) -> Vec<u8> {
 }
 
 fn at_level(level: u16) -> Session {
-    let slot = ringfort_ring::slot_of(b"k").0;
+    let slot = ringfort_testing::slot_of(b"k").0;
     let mut session = Session { store: crate::Store::new(slot, slot), ..Session::new() };
     session.store.set_level(level);
     session

@@ -1,0 +1,49 @@
+//! Answers ASK in place of MOVED for a key with an implied tag, on a node's own port.
+//!
+//! A cluster-aware client computes another slot for such a key. After MOVED it would look that slot up again, and come
+//! back to the same node. ASK sends it on for this one command, and leaves its map alone.
+
+use super::{Mode, Session};
+use crate::{Args, Ticket};
+use ringfort_resp::internal::parse_moved;
+use ringfort_resp::{Command, CommandSpec, Scope};
+use ringfort_ring::Slot;
+use ringfort_ring::internal::ImpliedTags;
+
+impl Session {
+    /// The slot that a client of a node's own port has computed for `key`, if the key has an implied tag.
+    #[inline(always)]
+    pub(crate) fn ask_slot_of_key(&self, key: &[u8]) -> Option<Slot> {
+        let is_implied = self.mode == Mode::Node && self.connection.tags.implied_slot(key).is_some();
+        is_implied.then(|| ImpliedTags::NONE.slot_of(key))
+    }
+
+    /// Like [`Session::ask_slot_of_key`], for the first key of a command whose arity is right.
+    #[inline(always)]
+    pub(crate) fn ask_slot(&self, spec: &CommandSpec, args: Args<'_>) -> Option<Slot> {
+        if self.mode != Mode::Node || self.connection.tags.is_empty() {
+            return None;
+        }
+        self.ask_slot_of_key(match spec.command {
+            Command::Get | Command::Set => args.get(1),
+            _ => first_key(spec, args)?,
+        })
+    }
+
+    /// The ASK error that replaces `reply`; `None` unless that is MOVED, for a command with an implied tag.
+    #[cold]
+    pub(crate) fn ask_in_place_of(&self, ticket: Ticket, reply: &[u8]) -> Option<Vec<u8>> {
+        let Slot(slot) = self.replies.asked(ticket)?.ask_slot?;
+        let (_, address) = parse_moved(str::from_utf8(reply.strip_prefix(b"-")?).ok()?.trim_end())?;
+        Some(format!("-ASK {slot} {address}\r\n").into_bytes())
+    }
+}
+
+#[inline(never)]
+fn first_key<'a>(spec: &CommandSpec, args: Args<'a>) -> Option<&'a [u8]> {
+    // The command table lists shard channels as keys.
+    if spec.scope == Scope::Connection {
+        return None;
+    }
+    spec.keys_among(args.len(), |i| args.get(i)).next().map(|i| args.get(i))
+}

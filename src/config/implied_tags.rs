@@ -1,0 +1,73 @@
+//! The key `implied_tags`, which a cluster takes from its file only when it forms.
+
+use super::Config;
+use ringfort_ring::internal::ImpliedTags;
+use ringfort_wire::ClusterMap;
+
+impl Config {
+    /// The rule for the slots of keys with which a new cluster forms.
+    pub(crate) fn implied_tags(&self) -> &ImpliedTags {
+        self.keys().implied_tags.as_ref().unwrap_or(ImpliedTags::NONE)
+    }
+
+    /// The note for a file that lists other prefixes than its cluster has. A file without the key accepts any list.
+    pub(crate) fn implied_tags_note(&self, map: &ClusterMap) -> Option<String> {
+        let (listed, kept) = (self.keys().implied_tags.as_ref()?, map.implied_tags());
+        (listed != kept).then(|| {
+            format!(
+                "implied_tags is {listed:?}, which only a new cluster gets: this one keeps {kept:?}. Remove the key, or \
+                 restore a backup into a new cluster"
+            )
+        })
+    }
+}
+
+/// The key's line in the built-in config.
+pub(crate) fn shipped_line() -> &'static str {
+    super::LOCAL_TOML.lines().find(|line| line.starts_with("implied_tags")).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{ConfigError, LOCAL_TOML};
+    use crate::meta::form::first_map;
+
+    fn with(line: &str) -> Result<Config, ConfigError> {
+        Config::parse(&LOCAL_TOML.replace(shipped_line(), line), "x.toml")
+    }
+
+    #[test]
+    fn the_key_is_written_again_and_all_nodes_must_agree_on_it() {
+        let lines = ["", "implied_tags = []", r#"implied_tags = ['a"\', 'ü']"#, shipped_line()];
+        let [absent, empty, odd, shipped] = lines.map(|line| with(line).unwrap());
+        for config in [&absent, &empty, &odd, &shipped] {
+            assert_eq!(&Config::parse(&config.to_toml(), "written").unwrap(), config);
+        }
+        assert!(absent.hash() == empty.hash() && empty.hash() != odd.hash() && odd.hash() != shipped.hash());
+        let map = first_map(&shipped, 1, &[]).unwrap();
+        let has_note = [absent, empty, odd, shipped].map(|config| config.implied_tags_note(&map).is_some());
+        assert_eq!(has_note, [false, true, true, false]);
+    }
+
+    #[test]
+    fn a_wrong_list_is_refused() {
+        for (list, why) in
+            [("'a'", "must be a list"), ("[1]", "must be a list"), ("['a', 'ab']", "begins with")]
+        {
+            let error = with(&format!("implied_tags = {list}")).unwrap_err().to_string();
+            assert!(error.contains("'implied_tags' in [cluster]") && error.contains(why), "{error}");
+        }
+    }
+
+    #[test]
+    fn all_shipped_files_have_the_same_list() {
+        for text in [
+            include_str!("../../configs/production.toml"),
+            include_str!("../../packaging/compose/cluster.toml"),
+            include_str!("../../packaging/helm/ringfort/templates/_helpers.tpl"),
+        ] {
+            assert!(text.lines().any(|line| !line.is_empty() && line == shipped_line()), "{text}");
+        }
+    }
+}
