@@ -40,7 +40,7 @@ use ringfort_session::slab::Slab;
 use ringfort_session::{
     Answer, Mode, OwnedCommand, PIPELINE_MAX, PendingReads, ProcessInfo, Session, Ticket,
 };
-use ringfort_wire::internal::WorkerReport;
+use ringfort_wire::internal::{HoldReport, WorkerReport};
 use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::working::{Subject, Working};
@@ -71,7 +71,8 @@ struct Client {
     reads: PendingReads,
     /// Whether decoding waits for room in a full lane. This is unrelated to blocking commands such as BLPOP.
     is_blocked: bool,
-    /// Whether the client's next command is a write that must wait for one of its earlier reads.
+    /// Whether the client's next command is a write that must wait for one of its earlier reads, or follows a command
+    /// that waits for a long hold. Any reply ends that.
     is_held: bool,
     /// Whether the client's next commands wait for [local reads](local_reads).
     has_run: bool,
@@ -309,6 +310,7 @@ impl Proxy {
     pub(crate) fn begin_stop(&mut self, now_us: u64) {
         self.set_now(now_us);
         self.upstream.begin_stop();
+        self.coordinator.begin_stop(now_us);
     }
 
     /// The number of clients, including those whose commands outlive their connection.
@@ -405,6 +407,9 @@ impl Proxy {
     /// # Errors
     /// The frame is malformed. The caller should drop the link.
     pub fn link_working(&mut self, link: LinkId, body: &[u8], now_us: u64) -> Result<(), WireError> {
+        if HoldReport::is_in(body) {
+            return HoldReport::decode(body).map(|report| self.follow_hold_report(link, report, now_us));
+        }
         let working = Working::decode(body)?;
         self.set_now(now_us);
         if let Working::Accepted(request) = working {
@@ -609,6 +614,7 @@ impl Proxy {
             for (p, origin, failure) in self.upstream.sweep() {
                 self.deliver_failure(p, origin, failure);
             }
+            self.coordinator.held_slots.expire(now_us);
             if !self.coordinator.is_idle() {
                 self.sweep_transactions();
             }
@@ -791,6 +797,11 @@ impl Proxy {
             if let Some(p) = full {
                 client.is_blocked = true;
                 self.upstream.block(p, id);
+            }
+            // The rest of a pipeline waits in the client's input, where it takes no room from other clients.
+            if self.coordinator.held_slots.delays(&command) {
+                client.is_held = true;
+                break;
             }
         }
         self.upstream.import_mark = 0;

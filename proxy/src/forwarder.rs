@@ -15,6 +15,7 @@ use ringfort_session::hub::{Hub, InternalCommand};
 use ringfort_session::link::{Failure, LinkId};
 use ringfort_wire::distributed::step_of;
 use ringfort_wire::internal::FrameKind;
+use ringfort_wire::internal::HoldReport;
 use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::working::Working;
@@ -142,6 +143,9 @@ impl Forwarder {
                 }
             }
             FrameKind::Leads => self.upstream.handle_leads(link, &Leads::decode(body)?),
+            FrameKind::Working if HoldReport::is_in(body) => {
+                self.upstream.pass_waiting(link, &HoldReport::decode(body)?)
+            }
             FrameKind::Working => {
                 let refused = self.upstream.working(link, Working::decode(body)?);
                 debug_assert!(refused.is_empty(), "patient orders wait for an overdue script");

@@ -24,7 +24,7 @@
 //!
 //! # Invariants
 //! - `sent` holds the seqs `next_seq - sent.len() .. next_seq`, at most [`SESSION_WINDOW`] of them. All lower seqs are
-//!   answered.
+//!   answered or [detached].
 //! - Every unanswered write in `sent[..cursor]` was sent in this round. The writes from the cursor on were not, or were
 //!   sent after a write that the partition rejected.
 //! - No copy of a write in `waiting` is in doubt.
@@ -35,6 +35,7 @@
 mod accepted;
 mod backpressure;
 mod bundled;
+mod detached;
 mod last_writes;
 mod urgent;
 mod withdrawn;
@@ -109,7 +110,7 @@ enum WriteState<O> {
     },
     /// Timed out or refused. The client has its error, but the partition still needs a skip for this seq.
     Skipped,
-    /// Answered, and kept only until all earlier writes are answered too.
+    /// Answered or [detached], and kept only until all earlier writes are answered too.
     Answered,
 }
 
@@ -175,6 +176,7 @@ pub(crate) struct Lane<O> {
     next_seq: u64,
     /// Writes that have a seq, in order, starting with the oldest unanswered one.
     sent: VecDeque<Write<O>>,
+    detached: detached::Detached<O>,
     /// Index in `sent` of the next write to send in this round.
     cursor: usize,
     /// Writes that have no seq yet, in order.
@@ -220,6 +222,7 @@ impl<O> Default for Lane<O> {
             next_number: 1,
             next_seq: 1,
             sent: VecDeque::new(),
+            detached: detached::Detached::default(),
             cursor: 0,
             waiting: VecDeque::new(),
             reads: VecDeque::new(),
@@ -297,7 +300,10 @@ impl<O> Lane<O> {
 
     /// Whether the lane has nothing to send. It may still be waiting for replies.
     pub(crate) fn is_drained(&self) -> bool {
-        self.cursor == self.sent.len() && self.waiting.is_empty() && !self.has_queued_reads()
+        self.cursor == self.sent.len()
+            && self.waiting.is_empty()
+            && !self.has_queued_reads()
+            && !self.detached.has_unsent()
     }
 
     /// The number of the current round.
@@ -317,7 +323,7 @@ impl<O> Lane<O> {
 
     /// Whether a write, or the request to open a session, was sent in this round and is unanswered.
     pub(crate) fn has_writes_in_flight(&self) -> bool {
-        self.is_opening || self.cursor > 0
+        self.is_opening || self.cursor > 0 || !self.detached.writes.is_empty()
     }
 
     /// The latest write up to `number` that is still open, meaning neither answered nor skipped.
@@ -384,9 +390,11 @@ impl<O> Lane<O> {
     /// Picks the next request and moves it from its queue to `sent` or `reads_sent`.
     fn choose(&mut self, now_us: u64, has_room: impl Fn(usize) -> bool) -> Option<What> {
         let has_writes =
-            (self.cursor < self.sent.len() || !self.waiting.is_empty()) && self.write_resume_us <= now_us;
+            (self.cursor < self.sent.len() || !self.waiting.is_empty() || self.detached.has_unsent())
+                && self.write_resume_us <= now_us;
         if has_writes {
             if self.sent.is_empty()
+                && self.detached.writes.is_empty()
                 && self.session.is_some()
                 && now_us.saturating_sub(self.session_used_us) > SESSION_RENEW_US
             {
@@ -427,6 +435,9 @@ impl<O> Lane<O> {
     }
 
     fn choose_write(&mut self, session: u64, has_room: &impl Fn(usize) -> bool) -> Option<What> {
+        if self.detached.has_unsent() {
+            return self.detached.take_unsent(has_room).map(|seq| What::Write { session, seq });
+        }
         if !self.is_window_open() {
             return None;
         }
@@ -532,7 +543,7 @@ impl<O> Lane<O> {
             What::Write { session, seq } => {
                 let command = match self.write(seq).map(|write| &write.state) {
                     Some(WriteState::Open { call, .. }) => &call.body[..],
-                    _ => &[],
+                    _ => self.detached.body(seq),
                 };
                 Outgoing { what, kind: RequestKind::Write, session, seq, acked, connection: 0, command }
             }
@@ -543,6 +554,11 @@ impl<O> Lane<O> {
                 let read = self.reads_sent.get(number);
                 // Name the write that the read must see, so that the leader holds the read until it is applied.
                 let seq = read.and_then(|r| self.seq_of(self.last_open(r.after)?)).unwrap_or(0);
+                let seq = if self.detached.writes.is_empty() {
+                    seq
+                } else {
+                    seq.max(self.detached_seq_for(number))
+                };
                 let session = if seq == 0 { 0 } else { self.session.unwrap_or(0) };
                 let (connection, command) =
                     read.map_or((0, &[][..]), |read| (read.connection, &read.call.body));
@@ -595,6 +611,11 @@ impl<O> Lane<O> {
         if self.session != Some(session) {
             return None;
         }
+        if !self.detached.writes.is_empty()
+            && let Some(call) = self.detached.remove(seq)
+        {
+            return Some(call);
+        }
         let position = self.position(seq)?;
         let state = core::mem::replace(&mut self.sent[position].state, WriteState::Answered);
         self.drop_answered();
@@ -615,6 +636,9 @@ impl<O> Lane<O> {
 
     /// Records that a node has not executed its copy of a write and never will, so that copy is no longer in doubt.
     pub(crate) fn disown(&mut self, session: u64, seq: u64) {
+        if self.session == Some(session) {
+            self.detached.resend(seq);
+        }
         if self.session == Some(session)
             && let Some(position) = self.position(seq)
             && let WriteState::Open { in_doubt, .. } = &mut self.sent[position].state
@@ -679,6 +703,9 @@ impl<O> Lane<O> {
 
     /// The recipient of the reply to a write in flight.
     pub(crate) fn writer(&self, session: u64, seq: u64) -> Option<&O> {
+        if let Some((_, call)) = self.detached.writes.get(&seq).filter(|_| self.session == Some(session)) {
+            return Some(&call.origin);
+        }
         match &self.write(seq).filter(|_| self.session == Some(session))?.state {
             WriteState::Open { call, .. } => Some(&call.origin),
             WriteState::Skipped | WriteState::Answered => None,
@@ -693,6 +720,7 @@ impl<O> Lane<O> {
         self.is_opening = false;
         self.cursor = 0;
         self.backpressure.awaited_seq = 0;
+        self.detached.resend_all();
         // `URGENT` is the lowest number, so this requeues every read in flight.
         self.recall_reads(URGENT);
     }
@@ -702,7 +730,7 @@ impl<O> Lane<O> {
         self.session = None;
         self.next_seq = 1;
         self.cursor = 0;
-        let mut unknown = Vec::new();
+        let mut unknown = self.detached.take_due(NO_DEADLINE);
         // Go from newest to oldest, so that pushing to the front of `waiting` preserves the order.
         while let Some(Write { number, state }) = self.sent.pop_back() {
             match state {
@@ -747,6 +775,7 @@ impl<O> Lane<O> {
             }
             expired.has_skips = true;
         }
+        expired.unknown.extend(self.detached.take_due(now_us));
         // Writes without a seq are certainly not executed. Step over those that have no deadline.
         let mut patient = 0;
         while let Some((_, call)) = self.waiting.get(patient) {

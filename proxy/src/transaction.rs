@@ -10,8 +10,11 @@
 //! - Each transaction that is begun gets exactly one reply.
 //! - A transaction holds nothing while it waits for a partition to serve again.
 
+mod announce;
 mod attempt;
+mod deadlines;
 mod group;
+mod held_slots;
 mod interactive;
 mod memory;
 mod observe;
@@ -26,7 +29,7 @@ use memory::TransactionMemory;
 use observe::Observer;
 use plan::Plan;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_ring::PartitionId;
+use ringfort_ring::{PartitionId, Slot};
 use ringfort_session::clients::WorkerClients;
 use ringfort_session::link::Failure;
 use ringfort_session::random::Random;
@@ -106,8 +109,9 @@ struct Environment {
 struct Transaction {
     client: u64,
     ticket: Ticket,
-    /// The time after which it takes no more holds.
-    deadline_us: u64,
+    deadlines: deadlines::Deadlines,
+    /// `Some` once it has executed for long.
+    announced: Option<Box<announce::Announced>>,
     /// How often it has paused because eviction found no room.
     pauses: u8,
     plan: Plan,
@@ -118,7 +122,7 @@ impl Transaction {
     /// The end of a pause that begins now; `None` if the transaction may not pause again.
     fn pause_until_us(&self, now_us: u64) -> Option<u64> {
         let until_us = now_us + (NO_ROOM_PAUSE_US << self.pauses);
-        (self.pauses < NO_ROOM_PAUSES_MAX && until_us < self.deadline_us).then_some(until_us)
+        (self.pauses < NO_ROOM_PAUSES_MAX).then_some(until_us)
     }
 }
 
@@ -130,6 +134,8 @@ struct Partition {
     /// Whether no attempt may start that needs the partition, until it answers a `KeepAlive`. Otherwise a stream of doomed
     /// attempts would keep the slots of healthy partitions held.
     is_suspect: bool,
+    /// Whether the partition is suspect, and has left the last `KeepAlive` unanswered for a whole deadline.
+    is_down: bool,
     /// When the oldest unanswered `KeepAlive` was sent.
     asked_us: Option<u64>,
     /// The attempts whose decisions the partition may drop.
@@ -142,8 +148,10 @@ pub(crate) struct Coordinator {
     /// The random part of this worker's attempt ids.
     worker: u64,
     random: Random,
-    /// How long a transaction may take to get its holds, in µs.
+    /// How long a command may take, in µs.
     deadline_us: u64,
+    /// The time at which a stopping proxy gives up its undecided transactions.
+    stop_us: u64,
     environment: Environment,
     groups: group::Queue,
     last_attempt: u64,
@@ -153,6 +161,11 @@ pub(crate) struct Coordinator {
     queued: VecDeque<Transaction>,
     /// The transactions that wait for a suspect partition.
     suspended: Vec<Transaction>,
+    /// The transactions that wait without holds, each after the slot that a long transaction holds.
+    yielding: Vec<(Slot, Transaction)>,
+    pub(crate) held_slots: held_slots::HeldSlots,
+    /// The stopped scripts, each with the time at which its reply is due, and that reply.
+    delayed_errors: VecDeque<(u64, Transaction, Vec<u8>)>,
     /// The transactions that wait for eviction, each after the time at which it starts again.
     paused: Vec<(u64, Transaction)>,
     /// The transactions that wait for [memory] for their replies.
@@ -162,6 +175,7 @@ pub(crate) struct Coordinator {
     /// Whether some partition has `finished` attempts.
     has_finished: bool,
     next_keep_alive_us: u64,
+    next_renew_us: u64,
     next_forget_us: u64,
     pub(crate) output: Output,
     pub(crate) observer: Observer,
@@ -187,10 +201,15 @@ impl Coordinator {
             attempts: BTreeMap::new(),
             queued: VecDeque::new(),
             suspended: Vec::new(),
+            yielding: Vec::new(),
+            held_slots: held_slots::HeldSlots::default(),
+            delayed_errors: VecDeque::new(),
+            stop_us: u64::MAX,
             paused: Vec::new(),
             partitions: Vec::new(),
             has_finished: false,
             next_keep_alive_us: 0,
+            next_renew_us: 0,
             next_forget_us: 0,
             output: Output::default(),
             observer: Observer::default(),
@@ -203,6 +222,8 @@ impl Coordinator {
         self.attempts.is_empty()
             && self.groups.is_empty()
             && self.suspended.is_empty()
+            && self.yielding.is_empty()
+            && self.delayed_errors.is_empty()
             && self.paused.is_empty()
             && self.awaiting_memory.is_empty()
             && !self.has_finished
@@ -228,12 +249,12 @@ impl Coordinator {
     }
 
     fn begin_planned(&mut self, client: u64, command: &ClientCommand<'_>, plan: Plan) {
-        let deadline_us = self.environment.now_us + self.deadline_us;
         let memory = TransactionMemory::new(&self.clients, command.args.body_bytes());
         self.queued.push_back(Transaction {
             client,
             ticket: command.ticket,
-            deadline_us,
+            deadlines: deadlines::Deadlines::default(),
+            announced: None,
             pauses: 0,
             plan,
             memory,
@@ -253,20 +274,7 @@ impl Coordinator {
     /// Starts a new attempt of a transaction, unless it must wait or is too late.
     fn start(&mut self, mut transaction: Transaction) {
         transaction.plan.adopt_met_slots();
-        let suspect = transaction.plan.partitions().find(|p| self.partitions[usize::from(p.0)].is_suspect);
-        if suspect.is_some() && transaction.plan.is_group() {
-            // Only the members that need the partition are to wait for it.
-            return self.groups.dissolve(transaction.client);
-        }
-        if transaction.deadline_us <= self.environment.now_us {
-            let error = suspect.map_or_else(|| TOO_SLOW.to_owned(), |p| Failure::NotExecuted.text(p.0));
-            self.refuse(&transaction, error_reply(&error));
-        } else if let Some(p) = suspect {
-            if self.partitions[usize::from(p.0)].asked_us.is_none() {
-                self.keep_alive(p, Vec::new());
-            }
-            self.suspended.push(transaction);
-        } else {
+        if let Some(transaction) = self.admit(transaction) {
             self.last_attempt += 1;
             let (id, plan) = (AttemptId::new(self.worker, self.last_attempt), &transaction.plan);
             let fence = plan.partitions().next().map_or(0, |home| self.partitions[usize::from(home.0)].fence);
@@ -291,6 +299,9 @@ impl Coordinator {
             let failure = || error_reply(&Failure::NotExecuted.text(p.0));
             return self.resume(number, vec![bytes.map_or_else(failure, <[u8]>::to_vec)]);
         }
+        if step == Command::Announce {
+            return self.announcement_answered(number, bytes);
+        }
         let answer = bytes.and_then(StepAnswer::decode);
         let partition = &mut self.partitions[usize::from(p.0)];
         match answer {
@@ -310,6 +321,9 @@ impl Coordinator {
         match self.attempts.get_mut(&number) {
             Some(entry) => {
                 let (transaction, attempt) = &mut **entry;
+                if bytes.is_none() {
+                    transaction.deadlines.note_failure(now_us);
+                }
                 let end =
                     attempt.answer(p, bytes, &self.environment, &mut transaction.plan, &mut self.output);
                 transaction.memory.count_attempt(&self.clients, attempt.held_bytes());
@@ -377,6 +391,7 @@ impl Coordinator {
             attempt.release(&mut self.output);
             return self.groups.dissolve(transaction.client);
         }
+        transaction.deadlines.executed_us += attempt.executed_us(self.environment.now_us);
         let end = match end {
             // A permit has not helped, so the worker's other scripts hold the memory.
             End::AwaitsMemory if transaction.memory.has_permit() => End::NoRoom(error_reply(WORKER_FULL)),
@@ -391,6 +406,7 @@ impl Coordinator {
                         self.forget(home);
                     }
                 }
+                self.announce_end(&transaction, None);
                 self.answer_committed(&transaction, reply);
             }
             End::NoRoom(_) if let Some(until_us) = transaction.pause_until_us(self.environment.now_us) => {
@@ -399,7 +415,8 @@ impl Coordinator {
             }
             End::NotExecuted(reply) | End::NoRoom(reply) => {
                 attempt.release(&mut self.output);
-                self.refuse(&transaction, transaction.plan.refusal(reply));
+                let reply = transaction.plan.refusal(reply);
+                self.refuse(transaction, reply);
             }
             End::Again => {
                 self.observer.restarted();
@@ -417,10 +434,12 @@ impl Coordinator {
     }
 
     /// Answers a transaction that has changed nothing, or dissolves it if it is a group.
-    fn refuse(&mut self, transaction: &Transaction, reply: Vec<u8>) {
-        match transaction.plan.is_group() {
-            true => self.groups.dissolve(transaction.client),
-            false => self.answer_all(transaction, &reply),
+    fn refuse(&mut self, transaction: Transaction, reply: Vec<u8>) {
+        self.announce_end(&transaction, Some(&reply));
+        match self.delayed_until_us(&transaction) {
+            _ if transaction.plan.is_group() => self.groups.dissolve(transaction.client),
+            Some(until_us) => self.delayed_errors.push_back((until_us, transaction, reply)),
+            None => self.answer_all(&transaction, &reply),
         }
     }
 
@@ -434,6 +453,7 @@ impl Coordinator {
         partition.asked_us = None;
         if partition.is_suspect {
             partition.is_suspect = !is_serving;
+            partition.is_down = !is_serving;
             // A suspended transaction that still cannot start asks again whether its partitions are serving.
             let waiting: Vec<_> = self
                 .suspended

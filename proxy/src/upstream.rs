@@ -110,6 +110,8 @@ struct Link {
     used_by_bundles: Used,
     /// Credit held by urgent requests.
     used_by_urgent: Used,
+    /// The number of flights that [wait for a slot](Flight::is_waiting).
+    waiting_requests: usize,
     /// Since when at least one bundle has been in flight.
     bundled_since_us: u64,
     /// Lanes that are waiting for credit, in order of arrival.
@@ -158,6 +160,8 @@ struct Flight {
     /// Bytes of credit that the request holds.
     bytes: usize,
     is_urgent: bool,
+    /// Whether the request waits for a long hold, and counts only with its bytes towards the credit.
+    is_waiting: bool,
     sent_us: u64,
 }
 
@@ -463,6 +467,8 @@ impl Upstream {
                 for flight in self.flights.values().filter(|flight| flight.link == id) {
                     used.add(flight.bytes);
                     used_by_lane[usize::from(flight.lane)].add(flight.bytes);
+                    used.requests -= usize::from(flight.is_waiting);
+                    used_by_lane[usize::from(flight.lane)].requests -= usize::from(flight.is_waiting);
                 }
                 assert_eq!(used, link.used, "credit is miscounted on {id:?}");
                 assert_eq!(used_by_lane, link.used_by_lane, "credit is miscounted on {id:?}");

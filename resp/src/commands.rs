@@ -259,6 +259,8 @@ pub enum Command {
     Resolve = 255,
     Forget = 256,
     KeepAlive = 257,
+    Renew = 286,
+    Announce = 287,
     // Internal: move keys between the partitions of a transaction; see `ringfort_wire::distributed::guests`.
     Export = 258,
     WithGuests = 259,

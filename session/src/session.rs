@@ -253,6 +253,14 @@ impl Session {
         self.connection.id()
     }
 
+    /// Identifies the client for an operator, with the fields of CLIENT LIST.
+    #[doc(hidden)]
+    pub fn describe_client(&self) -> String {
+        let Address { peer, local, .. } = &self.connection.record.address;
+        let name = self.connection.name();
+        format!("id={} addr={peer} laddr={local} name={name:.64}", self.id())
+    }
+
     /// The protocol version that the client speaks now.
     pub fn protocol(&self) -> Protocol {
         self.connection.protocol()

@@ -35,6 +35,7 @@
 //! | [`held_slots_rest`], [`one_outcome`], [`nothing_left`] | two-phase commit with strict two-phase locking (Bernstein et al. 1987, 3.5 and 7.3) |
 //! | [`undivided_transactions`], [`exact_backup`] | our own: `docs/internals/backup.md` |
 //! | `lowest_tier_leads`, `transfers_end` | our own: `docs/internals/leaders.md` |
+//! | `renewed_holds_live` | our own: `docs/internals/long-holds.md` |
 //! | [`one_place`] | what Redis promises of LMOVE, SMOVE and RENAME |
 //! | [`run_as_tried`], [`unchanged_elsewhere`], [`ascending_waits`], [`nothing_returns`] | our own: `docs/internals/distributed-transactions.md` |
 
@@ -68,6 +69,7 @@ pub(crate) use succession::separate_successor;
 #[doc(hidden)]
 pub mod internal {
     pub use super::distributed::held_digest;
+    pub use super::distributed::renewed_holds_live;
     pub use super::leaders::{lowest_tier_leads, transfers_end};
 }
 

@@ -507,6 +507,10 @@ impl PartitionMachine {
                 self.store.count_spent(kept.len() / super::reads::BYTES_PER_STEP);
                 return Outcome::Replied;
             }
+            // A proxy may acknowledge the seq of a write that still waits for a slot.
+            Some(Seq::Repeated(None)) if level::internal::LONG_HOLDS <= self.level => {
+                return self.repeat_waiting(op, reply);
+            }
             Some(Seq::Repeated(None)) => {
                 ReplyWriter::new(reply, Protocol::Resp2).error(REPLY_GONE);
                 return Outcome::Replied;

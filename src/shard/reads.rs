@@ -159,6 +159,11 @@ impl Reads {
         self.waiting.iter().filter(|read| read.queued.is_some()).map(|read| read.origin)
     }
 
+    /// The recipients of all waiting reads.
+    pub(super) fn origins(&self) -> impl Iterator<Item = Origin> {
+        self.waiting.iter().map(|read| read.origin)
+    }
+
     /// Whether reads wait that only a leader may answer.
     pub(super) fn awaits_leader(&self) -> bool {
         self.waiting.iter().any(|r| !r.may_follow)
@@ -566,6 +571,7 @@ impl Group {
         self.reads.connections.clear();
         // Connections for which a read that had waited for output space finished in this pass.
         let mut draining = BTreeSet::new();
+        let mut is_slot_awaited = false;
         for _ in 0..self.reads.waiting.len() {
             let Some(mut read) = self.reads.waiting.pop_front() else { break };
             let is_confirmed = read.round != 0 && read.round <= confirmed;
@@ -605,7 +611,10 @@ impl Group {
             let is_taking_replies = matches!(read.origin, Origin::Link { .. })
                 || Connection::of(read.origin).is_some_and(|connection| draining.contains(&connection));
             let waits_for_work = self.has_long_work() || read.is_long && !executed.has_long_read_permit();
-            if is_leader && waits_for_work || !has_room && is_taking_replies {
+            // A hold ends or gets stuck, so a read that waits for one, or behind such a read, needs no timeout.
+            is_slot_awaited |= read.queued.is_some();
+            let waits_for_slot = read.queued.is_some() || is_held && is_slot_awaited;
+            if is_leader && (waits_for_work || waits_for_slot) || !has_room && is_taking_replies {
                 read.stalled_since_us = now.boot_us;
             }
             if !is_over && now.boot_us.saturating_sub(read.stalled_since_us) > READ_WAIT_US {

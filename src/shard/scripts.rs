@@ -7,11 +7,15 @@ use super::raft::TICK_MS;
 use super::{Group, Machine, Origin, Ports, Submission};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_wire::entry::{Op, OpKind};
+use ringfort_wire::internal::UNKILLABLE_BUSY;
 use ringfort_wire::request::{CommandBody, Status};
 use ringfort_wire::working::Overdue;
 use ringfort_wire::{ClusterMap, level, settings};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+
+/// The reply to a `ScriptKill` that has ended a script.
+pub(super) const KILLED: &[u8] = b"*2\r\n:1\r\n:0\r\n";
 
 /// The cluster's settings for scripts.
 #[derive(Debug, Clone, Copy)]
@@ -155,16 +159,23 @@ impl Group {
     /// The BUSY error for commands, if a script has run for too long.
     #[inline]
     pub(super) fn busy_error(&self) -> Option<&'static [u8]> {
-        self.overdue_script().map(Overdue::error)
+        self.overdue_script()
+            .map(|kind| if self.is_script_killable() { kind.error() } else { UNKILLABLE_BUSY })
+    }
+
+    /// Whether SCRIPT KILL or FUNCTION KILL would end the suspended script.
+    #[cold]
+    pub(crate) fn is_script_killable(&self) -> bool {
+        self.running_script().is_some_and(|running| !running.is_logged)
     }
 
     /// Answers `ScriptKill` and `FunctionStats` at once, without waiting behind the script. Returns whether the read
     /// was one of them.
     #[inline]
-    pub(super) fn answer_script_control(&self, read: &Submission<'_>, ports: &mut impl Ports) -> bool {
+    pub(super) fn answer_script_control(&mut self, read: &Submission<'_>, ports: &mut impl Ports) -> bool {
         let is = |command: Command| read.body.starts_with(&(command as u16).to_le_bytes());
         if is(Command::ScriptKill) {
-            ports.reply(read.origin, Status::Done(self.kill_script(read.body)));
+            self.kill_scripts(read, ports);
         } else if is(Command::FunctionStats) {
             ports.reply(
                 read.origin,
@@ -192,14 +203,19 @@ impl Group {
     }
 
     #[cold]
-    fn kill_script(&self, command: &[u8]) -> &'static [u8] {
-        let is_function = parse(command).is_some_and(|(.., args)| args[..] == [b"function"]);
+    fn kill_scripts(&mut self, read: &Submission<'_>, ports: &mut impl Ports) {
+        let is_function = parse(read.body).is_some_and(|(.., args)| args[..] == [b"function"]);
+        let kind = if is_function { Overdue::Function } else { Overdue::Script };
+        self.kill_in_proxies(read.origin, kind, self.kill_script(is_function), ports);
+    }
+
+    fn kill_script(&self, is_function: bool) -> &'static [u8] {
         match self.running_script().filter(|running| running.is_function == is_function) {
             None => b"*2\r\n:0\r\n:0\r\n",
             Some(running) if running.is_logged => b"*2\r\n:0\r\n:1\r\n",
             Some(running) => {
                 running.is_killed.store(true, Relaxed);
-                b"*2\r\n:1\r\n:0\r\n"
+                KILLED
             }
         }
     }

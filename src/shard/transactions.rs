@@ -1,6 +1,8 @@
 //! What a replica does for distributed transactions outside the log: it answers the writes that have waited for a slot,
 //! executes `Try` ([`tries`]), and ends what a dead proxy has begun ([`finisher`]). None of this is replicated.
 
+pub(crate) mod announced;
+mod exhausted;
 pub(crate) mod finisher;
 pub(super) mod overtaking;
 pub(super) mod stats;
@@ -27,6 +29,9 @@ pub(super) struct Transactions {
     pub(super) waiting: BTreeMap<OpId, Origin>,
     /// Ticks for which this replica has had such recipients without leading.
     following_ticks: u64,
+    /// The applied index when `following_ticks` last began.
+    following_index: u64,
+    pub(super) announced: announced::Announced,
     /// The number of the first queued batch that may have an [overtaking] step.
     steps_from_batch: Option<u64>,
     tries: Tries,
@@ -83,11 +88,13 @@ impl Group {
             || !self.transactions.waiting.is_empty()
             || self.has_waiting_tries()
             || self.transactions.pause.is_some()
+            || !self.transactions.announced.is_empty()
     }
 
     /// The recipients of the writes and reads that wait for a slot.
     pub(crate) fn waiting_for_slots(&self) -> impl Iterator<Item = Origin> {
-        self.transactions.waiting.values().copied().chain(self.reads.waiting_for_slots())
+        let writes = self.transactions.waiting.values().copied();
+        writes.chain(self.reads.waiting_for_slots()).chain(self.transactions.announced.killers())
     }
 
     /// Lets time pass for the requests that wait because of a transaction.
@@ -95,6 +102,7 @@ impl Group {
     pub(super) fn age_transactions(&mut self, ticks: u64, ports: &mut impl Ports) {
         self.age_tries(ticks, ports);
         self.age_commit_pause(ticks, ports);
+        self.age_announced(ticks, ports);
         let state = &mut self.transactions;
         if self.raft.is_leader() || state.waiting.is_empty() {
             state.following_ticks = 0;
@@ -102,6 +110,11 @@ impl Group {
         }
         // A proxy asks the next leader. A client of the node's own port cannot, and would only learn that the outcome is
         // unknown. So it waits for this replica to apply its write, unless the replica seems to be cut off.
+        if std::mem::replace(&mut state.following_index, self.raft.applied_index())
+            != self.raft.applied_index()
+        {
+            state.following_ticks = 0;
+        }
         state.following_ticks += ticks;
         let is_cut_off = state.following_ticks > FOLLOWING_TICKS;
         let given_up =
@@ -112,6 +125,7 @@ impl Group {
     /// Answers all that waits because of a transaction, since the state is about to be replaced or dropped.
     pub(super) fn give_up_transactions(&mut self, ports: &mut impl Ports) {
         self.give_up_tries(ports);
+        self.give_up_announced(ports);
         self.transactions.pause.take().into_iter().for_each(|pause| pause.give_up(ports));
         for origin in std::mem::take(&mut self.transactions.waiting).into_values() {
             ports.reply(origin, Status::Retry);

@@ -778,6 +778,8 @@ impl<D: Disk> WorkerCore<D> {
         self.shared.publish_databases(self.options.worker, sizes.collect());
         let scripts = self.groups.iter().filter_map(|group| Some((group.id(), group.script_status()?)));
         self.shared.publish_scripts(self.options.worker, scripts.collect());
+        let scripts = self.groups.iter().flat_map(Group::proxy_scripts);
+        self.shared.publish_proxy_scripts(self.options.worker, scripts.collect());
         self.shared.publish_stuck_slots(
             self.options.worker,
             self.groups.iter().filter_map(Group::stuck_slots).collect(),

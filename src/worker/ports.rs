@@ -22,6 +22,7 @@ use ringfort_session::{Answer, InFlight, PendingReads, Session, Ticket};
 use ringfort_store::LargeValue;
 use ringfort_store::REPLY_BYTES_MAX;
 use ringfort_wire::frame::{self, Kind};
+use ringfort_wire::internal::{HoldReport, WAITING_REQUESTS_MAX};
 use ringfort_wire::request::{Reply, Status};
 use ringfort_wire::working::{Overdue, Working};
 use ringfort_wire::{ClusterMap, GroupId, MetaAnswer, level};
@@ -58,6 +59,8 @@ pub(super) struct Link {
     pub(super) replies: LinkReplies,
     /// Number of unanswered requests, which is the credit in use.
     pub(super) unanswered: usize,
+    /// Requests by which the proxy may exceed its credit, because so many were reported to wait for slots.
+    pub(super) extra_credit: usize,
 }
 
 /// A client of the node's own port.
@@ -489,10 +492,18 @@ impl PortTable {
     }
 
     /// Reports to the proxies that a partition is running a long command.
-    pub(super) fn report_working(&mut self, partition: PartitionId, overdue: Option<Overdue>) {
+    pub(super) fn report_working(
+        &mut self,
+        partition: PartitionId,
+        overdue: Option<Overdue>,
+        is_killable: bool,
+    ) {
         for link in self.links.keys() {
             let Some(state) = self.links.get_mut(link) else { continue };
             let working = match overdue {
+                Some(_) if !is_killable && level::internal::LONG_HOLDS <= state.level => {
+                    Working::Unkillable(partition)
+                }
                 Some(overdue) if level::internal::WORK_REPORTS <= state.level => {
                     Working::Overdue(partition, overdue)
                 }
@@ -511,6 +522,18 @@ impl PortTable {
     /// Reports to a proxy that its request `id` waits for a slot that a transaction holds.
     pub(super) fn report_waiting(&mut self, link: u64, id: u64) {
         self.report(link, Working::Request(id));
+    }
+
+    /// Sends a report of held slots. Returns `false` if the link is congested, or its proxy too old.
+    pub(super) fn report_holds(&mut self, link: u64, report: &HoldReport) -> bool {
+        let Some(state) = self.links.get_mut(link) else { return false };
+        let is_sent = level::internal::LONG_HOLDS <= state.level
+            && state.replies.put_report(&self.limits, |out| report.encode(out));
+        if is_sent {
+            state.extra_credit = WAITING_REQUESTS_MAX.min(state.extra_credit + report.waiting.len());
+            self.touched_links.push(link);
+        }
+        is_sent
     }
 
     /// Sends a report about one request, unless the link is congested. The request's reply follows in any case.

@@ -221,10 +221,15 @@ impl LinkReplies {
     /// Queues a frame that reports what the node is working on. Returns `false` if it was dropped because the proxy is
     /// not reading.
     pub(super) fn put_working(&mut self, working: Working, limits: &Limits) -> bool {
+        self.put_report(limits, |out| working.encode(out))
+    }
+
+    /// Like [`Self::put_working`], for the frame that `encode` appends.
+    pub(super) fn put_report(&mut self, limits: &Limits, encode: impl FnOnce(&mut Vec<u8>)) -> bool {
         // Replies to reads may fill their room while the proxy reads as fast as it can, so these frames get as much again.
         let has_room = self.small_bytes() < limits.reply_room_bytes.saturating_mul(2);
         if has_room {
-            working.encode(&mut self.small);
+            encode(&mut self.small);
         }
         has_room
     }

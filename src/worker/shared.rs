@@ -11,6 +11,7 @@ use crate::shard::GroupStatus;
 use crate::shard::StuckSlots;
 use crate::shard::memory::budget::NodeMemory;
 use crate::shard::scripts::ScriptStatus;
+use crate::shard::transactions::announced::ProxyScript;
 use parking_lot::{Mutex, RwLock};
 use ringfort_net::directory::Directory;
 use ringfort_ring::{NodeId, PartitionId, Slot};
@@ -123,6 +124,7 @@ pub struct Shared {
     databases: Vec<Mutex<BTreeMap<GroupId, DatabaseSizes>>>,
     scripts: Vec<Mutex<BTreeMap<GroupId, ScriptStatus>>>,
     stuck_slots: Vec<Mutex<Vec<StuckSlots>>>,
+    proxy_scripts: Vec<Mutex<Vec<ProxyScript>>>,
     worker_statuses: Vec<Mutex<WorkerStatus>>,
     /// The clients of the node's own port. It has one part per worker, and a last one for clients that connect before
     /// the node serves.
@@ -210,6 +212,7 @@ impl Shared {
             statuses: (0..workers).map(|_| Mutex::new(Vec::new())).collect(),
             databases: (0..workers).map(|_| Mutex::default()).collect(),
             scripts: (0..workers).map(|_| Mutex::default()).collect(),
+            proxy_scripts: (0..workers).map(|_| Mutex::default()).collect(),
             stuck_slots: (0..workers).map(|_| Mutex::default()).collect(),
             worker_statuses: (0..workers).map(|_| Mutex::default()).collect(),
             clients: Clients::new(usize::from(workers) + 1),
@@ -399,6 +402,14 @@ impl Shared {
     pub fn publish_stuck_slots(&self, worker: u16, stuck: Vec<StuckSlots>) {
         if let Some(place) = self.stuck_slots.get(usize::from(worker)) {
             *place.lock() = stuck;
+        }
+    }
+
+    /// Publishes the long scripts in proxies whose homes a worker leads.
+    #[doc(hidden)]
+    pub fn publish_proxy_scripts(&self, worker: u16, scripts: Vec<ProxyScript>) {
+        if let Some(place) = self.proxy_scripts.get(usize::from(worker)) {
+            *place.lock() = scripts;
         }
     }
 
@@ -615,11 +626,13 @@ impl View {
 
     fn transactions_json(&self) -> serde_json::Value {
         let stats = self.shared.totals(None).transactions;
+        let scripts: Vec<_> =
+            self.shared.proxy_scripts.iter().flat_map(|scripts| scripts.lock().clone()).collect();
         let stuck: Vec<_> = self.shared.stuck_slots.iter().flat_map(|stuck| stuck.lock().clone()).collect();
         serde_json::json!({
             "held_slots": stats.held_slots, "waiting_writes": stats.waiting_writes, "decisions": stats.decisions,
             "commits": stats.commits, "finisher_aborts": stats.finisher_aborts,
-            "finisher_deliveries": stats.finisher_deliveries, "stuck": stuck,
+            "finisher_deliveries": stats.finisher_deliveries, "stuck": stuck, "scripts": scripts,
         })
     }
 

@@ -15,9 +15,12 @@
 //! | `Resolve` | a write without a session | attempt (16) |
 //! | `Forget` | a write without a session | whether a finisher sends it (1), attempts (16 each) |
 //! | `KeepAlive` | a read | attempts (16 each) |
+//! | `Renew` | a write without a session | attempts (16 each) |
+//! | `Announce` | a read | see `long_holds.rs` |
 
 mod answer;
 pub mod guests;
+pub(crate) mod long_holds;
 pub(crate) mod names;
 mod try_options;
 mod writes;
@@ -163,13 +166,23 @@ pub enum Step<'a> {
         /// The attempts.
         ids: Vec<AttemptId>,
     },
+    /// Restarts the time after which the granted holds of some attempts are stuck.
+    Renew {
+        /// The attempts.
+        ids: Vec<AttemptId>,
+    },
 }
 
 /// The step that an encoded command is; `None` for any other command.
 #[inline]
 pub fn step_of(command: &[u8]) -> Option<Command> {
     let number = u16::from_le_bytes(*command.first_chunk()?);
-    (Command::Hold as u16..=Command::KeepAlive as u16).contains(&number).then(|| Command::from_u16(number))?
+    if number < Command::Hold as u16 {
+        return None;
+    }
+    Command::from_u16(number).filter(|command| {
+        number <= Command::KeepAlive as u16 || matches!(command, Command::Renew | Command::Announce)
+    })
 }
 
 impl<'a> Step<'a> {
@@ -184,6 +197,7 @@ impl<'a> Step<'a> {
             Self::Resolve { .. } => Command::Resolve,
             Self::Forget { .. } => Command::Forget,
             Self::KeepAlive { .. } => Command::KeepAlive,
+            Self::Renew { .. } => Command::Renew,
         }
     }
 
@@ -233,7 +247,7 @@ impl<'a> Step<'a> {
                 out.push(u8::from(*is_from_finisher));
                 ids.iter().for_each(|id| id.encode(out));
             }
-            Self::KeepAlive { ids } => ids.iter().for_each(|id| id.encode(out)),
+            Self::KeepAlive { ids } | Self::Renew { ids } => ids.iter().for_each(|id| id.encode(out)),
         }
         bytes
     }
@@ -266,6 +280,7 @@ impl<'a> Step<'a> {
                 Self::Forget { is_from_finisher: r.u8()? != 0, ids: decode_all(r, AttemptId::decode)? }
             }
             Some(Command::KeepAlive) => Self::KeepAlive { ids: decode_all(r, AttemptId::decode)? },
+            Some(Command::Renew) => Self::Renew { ids: decode_all(r, AttemptId::decode)? },
             _ => return Err(r.malformed()),
         })
     }
@@ -330,6 +345,7 @@ mod tests {
             Step::Resolve { id },
             Step::Forget { ids: vec![id, id], is_from_finisher: true },
             Step::KeepAlive { ids: Vec::new() },
+            Step::Renew { ids: vec![id] },
         ] {
             let command = step.encode();
             assert_eq!(CommandBody::decode(&command).unwrap().first_arg(), None);

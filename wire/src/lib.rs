@@ -67,6 +67,9 @@ pub use secret::PeerSecret;
 /// What Ringfort's own crates share. It is not offered to other programs.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::distributed::long_holds::{
+        Announcement, ExecutionState, HoldReport, SCRIPT_TIME_LIMIT, UNKILLABLE_BUSY, WAITING_REQUESTS_MAX,
+    };
     pub use crate::distributed::names::{HELD_KEYS_MAX, HoldName, needs_whole_slots};
     pub use crate::frame::kind::{FrameKind, LinkFrame, next_frame, put_frame};
     pub use crate::map::leaders::LeaderPreference;

@@ -7,9 +7,11 @@
 //! | --- | --- | --- |
 //! | 2 | partition | [`level::LISTS`](crate::level::LISTS) |
 //! | 3 | partition (2), [`Overdue`] (1) | [`level::BOUNDS`](crate::level::BOUNDS) |
+//! | 3 | partition (2), then 3 (1): [`Working::Unkillable`] | level 8 |
 //! | 8 | id of a request | [`level::BOUNDS`](crate::level::BOUNDS) |
 //! | 9 | id of an [accepted](Working::Accepted) write (8), then 1 (1); sent once | [`level::BOUNDS`](crate::level::BOUNDS) |
 //! | 15 | [`Timing`]: a turn (0), reads (1) or writes (2); partition (2); queue, commit and execution, µs (4 each); sent once | [`level::BOUNDS`](crate::level::BOUNDS) |
+//! | over 16 | a report of held slots; see `distributed/long_holds.rs` | level 8 |
 
 use crate::frame::{self, Kind, Reader, WireError};
 use ringfort_ring::PartitionId;
@@ -33,6 +35,8 @@ pub enum Working {
     Accepted(u64),
     /// The requests that were just answered took long.
     Timing(Timing),
+    /// Like [`Working::Overdue`], for a script that cannot be killed.
+    Unkillable(PartitionId),
 }
 
 /// Where the requests that a worker has just answered spent their time. It follows their replies, because a worker reads
@@ -135,6 +139,10 @@ impl Working {
                 out.push(1);
             }
             Self::Timing(timing) => timing.encode(out),
+            Self::Unkillable(partition) => {
+                out.extend_from_slice(&partition.0.to_le_bytes());
+                out.push(3);
+            }
         });
     }
 
@@ -148,6 +156,7 @@ impl Working {
             [_, _] => Ok(Self::Partition(PartitionId(r.u16()?))),
             [_, _, 1] => Ok(Self::Overdue(PartitionId(r.u16()?), Overdue::Script)),
             [_, _, 2] => Ok(Self::Overdue(PartitionId(r.u16()?), Overdue::Function)),
+            [_, _, 3] => Ok(Self::Unkillable(PartitionId(r.u16()?))),
             _ if body.len() == size_of::<u64>() => Ok(Self::Request(r.u64()?)),
             [id @ .., 1] if id.len() == size_of::<u64>() => Ok(Self::Accepted(r.u64()?)),
             _ if body.len() == TIMING_BYTES => Timing::decode(r).map(Self::Timing),
@@ -167,6 +176,7 @@ mod tests {
             Working::Partition(partition),
             Working::Overdue(partition, Overdue::Script),
             Working::Overdue(partition, Overdue::Function),
+            Working::Unkillable(partition),
             Working::Request(u64::MAX - 1),
             Working::Accepted(u64::MAX - 1),
             Working::Timing(Timing::new(Subject::Turn, [0, 0, 7])),
@@ -177,7 +187,7 @@ mod tests {
             working.encode(&mut out);
             assert_eq!(Working::decode(frame::next(&out).unwrap().unwrap().body).unwrap(), working);
         }
-        for body in [&[][..], &[1], &[1, 0, 3], &[0; 9], &[3; TIMING_BYTES]] {
+        for body in [&[][..], &[1], &[1, 0, 4], &[0; 9], &[3; TIMING_BYTES]] {
             assert!(Working::decode(body).is_err());
         }
     }

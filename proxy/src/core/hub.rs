@@ -86,6 +86,9 @@ impl Proxy {
 
     #[cold]
     pub(super) fn publish_carried(&mut self, id: u64, ticket: Ticket, reply: &Answer<'_>) {
+        if self.clients.get_mut(id).is_some_and(|client| core::mem::take(&mut client.is_held)) {
+            self.plan_decode(id);
+        }
         let now_us = self.shared.now_us();
         let (hub, mut clients) = self.hub();
         hub.publish_carried(id, ticket, &reply.bytes(), now_us, &mut clients);

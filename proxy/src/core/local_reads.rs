@@ -123,8 +123,9 @@ impl Proxy {
                 self.finish_run(run, replicas);
             }
         }
-        // Only a read in a lane can be deferred until its reply has room.
-        if !ClientMemory(self.shared.all()).is_short() {
+        // Only a read in a lane can be deferred until its reply has room. And only the general path stops a pipeline at a
+        // slot that is held for long.
+        if !ClientMemory(self.shared.all()).is_short() && self.coordinator.held_slots.is_empty() {
             let mut to_decode = core::mem::take(&mut self.to_decode);
             to_decode.retain(|&id| !self.start_run(id, replicas));
             self.to_decode = to_decode;

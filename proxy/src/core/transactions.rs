@@ -5,7 +5,9 @@ use super::gatherings::answer_in_pieces;
 use crate::transaction::StepOrigin;
 use ringfort_resp::Command;
 use ringfort_session::hub::HUB_CLIENT;
+use ringfort_session::link::LinkId;
 use ringfort_session::{Host as _, OwnedCommand, Ticket};
+use ringfort_wire::internal::HoldReport;
 use ringfort_wire::request::CommandBody;
 
 impl Proxy {
@@ -32,6 +34,13 @@ impl Proxy {
             session.is_none_or(|session| session.is_over() || session.reply_room(ticket) == usize::MAX)
         });
         self.follow_coordinator();
+    }
+
+    #[cold]
+    pub(super) fn follow_hold_report(&mut self, link: LinkId, report: HoldReport, now_us: u64) {
+        self.set_now(now_us);
+        self.upstream.pass_waiting(link, &report);
+        self.coordinator.held_slots.update(report, now_us);
     }
 
     /// Passes the answer to a step to the coordinator; `None` if there was none in time.
@@ -67,6 +76,12 @@ impl Proxy {
                     self.coordinator.client_of(origin.attempt).and_then(|id| self.clients.get(id))
             {
                 CommandBody::mark_import(&mut step, client.session.import_mark());
+            }
+            if origin.step == Command::Announce
+                && let Some(client) =
+                    self.coordinator.client_of(origin.attempt).and_then(|id| self.clients.get(id))
+            {
+                step.extend(client.session.describe_client().into_bytes());
             }
             self.upstream.submit_step(origin, step, None);
         }

@@ -221,3 +221,24 @@ fn a_full_session_resumes_when_the_write_that_waits_for_a_slot_is_answered() {
     assert_eq!(lane.settle(SESSION, 1).map(|call| call.origin), Some(1));
     assert_eq!(send(&mut lane), [(RequestKind::Write, 4, 3)]);
 }
+
+#[test]
+fn a_detached_write_opens_the_window_and_still_gets_one_answer() {
+    use RequestKind::{Read, Write};
+    let mut lane = open_lane(5);
+    lane.set_limits(&Limits { write_window: 4, ..Limits::default() });
+    assert_eq!(send(&mut lane).len(), 4);
+    lane.settle(SESSION, 3);
+    [1, 2, 4].into_iter().for_each(|seq| lane.detach(SESSION, seq));
+    assert_eq!(send(&mut lane), [(Write, 5, 4)]);
+    lane.restart_round(true);
+    assert_eq!(send(&mut lane), [1, 2, 4, 5].map(|seq| (Write, seq, 4)));
+    lane.disown(SESSION, 2);
+    assert!(lane.refuse(SESSION, 2).is_none() && !lane.is_drained());
+    assert_eq!(send(&mut lane), [(Write, 2, 4)]);
+    lane.push_read(call(9), after(3));
+    assert_eq!(send(&mut lane), [(Read, 2, 0)]);
+    assert_eq!([4, 4].map(|seq| lane.settle(SESSION, seq).map(|call| call.origin)), [Some(4), None]);
+    assert_eq!(lane.expire(100).unknown.len(), 3);
+    assert!(lane.lose_session().is_empty());
+}

@@ -120,6 +120,10 @@ pub(super) struct Attempt {
     /// The indexes of the other parts.
     further: BTreeMap<PartitionId, usize>,
     execution: Option<Execution>,
+    /// When the execution began.
+    executing_since_us: Option<u64>,
+    /// The slots of the last further hold, if it may wait.
+    further_slots: Vec<Slot>,
     /// The indexes of the parts that the execution's last request has gone to.
     requested: Vec<usize>,
     /// Whether the present further holds may not wait.
@@ -159,6 +163,8 @@ impl Attempt {
             planned: plan.parts.len(),
             further: BTreeMap::new(),
             execution: None,
+            executing_since_us: None,
+            further_slots: Vec::new(),
             requested: Vec::new(),
             is_out_of_order: false,
             unanswered: 0,
@@ -202,6 +208,27 @@ impl Attempt {
 
     pub(super) fn is_taking_holds(&self) -> bool {
         matches!(self.phase, Phase::Holding | Phase::HoldingFurther)
+    }
+
+    /// When the attempt started, or a step of it was last answered.
+    pub(super) fn answered_us(&self) -> u64 {
+        self.answered_us
+    }
+
+    /// The time since the execution began; 0 for a batch.
+    pub(super) fn executed_us(&self, now_us: u64) -> u64 {
+        self.executing_since_us.map_or(0, |since_us| now_us.saturating_sub(since_us))
+    }
+
+    /// The slots of the planned holds that are unanswered.
+    pub(super) fn awaited_slots(&self, plan: &Plan) -> impl Iterator<Item = Slot> {
+        let parts = self.parts.iter().zip(&plan.parts).take_while(|_| self.phase == Phase::Holding);
+        parts.filter(|(part, _)| part.state == State::Asked).flat_map(|(_, part)| part.slots.iter().copied())
+    }
+
+    /// The slots for which the execution waits.
+    pub(super) fn awaited_further_slots(&self) -> impl Iterator<Item = Slot> {
+        self.further_slots.iter().copied().take_while(|_| self.phase == Phase::HoldingFurther)
     }
 
     /// Since when the attempt has kept a hold above one that is unanswered; `None` if it keeps none.

@@ -56,9 +56,11 @@ impl Coordinator {
         let Some(map) = self.environment.map.clone() else { return };
         self.environment.now_us = now_us;
         let has_suspects = self.partitions.iter().any(|partition| partition.is_suspect);
+        // A member whose slot a long transaction holds would dissolve its group too.
         let needs_suspect = |member: &Member| {
             let is_suspect = |p: PartitionId| self.partitions[usize::from(p.0)].is_suspect;
             has_suspects && member.slots.iter().any(|slot| is_suspect(map.partitions.of(*slot)))
+                || self.held_slots.first_of(member.slots.iter().copied()).is_some()
         };
         let started = self.groups.start(map.partitions, now_us, has_room, needs_suspect);
         for client in started {

@@ -20,6 +20,8 @@ mod moves;
 mod runs;
 mod script;
 
+pub(super) use exhausted::{time_limit_us, took_too_long};
+
 use bodies::Bodies;
 use context::Context;
 use core::pin::Pin;
@@ -113,8 +115,8 @@ pub(super) struct Granted {
 #[derive(Debug)]
 pub(super) struct Shared {
     clients: WorkerClients,
-    /// How long an execution may go on with further commands, in µs.
-    duration_max_us: u64,
+    /// How long a command may take, in µs.
+    deadline_us: u64,
     bodies: Mutex<Bodies>,
     exhausted: Mutex<Exhausted>,
     /// The last answer of TIME to a script, in µs since 1970.
@@ -124,10 +126,10 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(clients: WorkerClients, duration_max_us: u64) -> Self {
+    pub(super) fn new(clients: WorkerClients, deadline_us: u64) -> Self {
         Self {
             clients,
-            duration_max_us,
+            deadline_us,
             bodies: Mutex::default(),
             exhausted: Mutex::default(),
             time_us: 0.into(),
@@ -216,11 +218,13 @@ impl core::fmt::Debug for Execution {
 async fn execute(start: Start, exchange: Arc<Mutex<Exchange>>) -> Result<Outcome, Stop> {
     let owned = Arc::clone(&start.command);
     let (command, mut context) = (owned.command(), Context::new(start, exchange));
-    let mut reply = match command.spec.command {
-        Command::Exec => exec::execute(&mut context, &command).await?,
-        name if name.is_script() => runs::execute(&mut context, &command).await?,
-        _ => commands::execute(&mut context, &command).await?,
+    let script = exhausted::recall(&mut context, &command);
+    let result = match command.spec.command {
+        Command::Exec => exec::execute(&mut context, &command).await,
+        name if name.is_script() => runs::execute(&mut context, &command).await,
+        _ => commands::execute(&mut context, &command).await,
     };
+    let mut reply = result.inspect_err(|stop| exhausted::remember(&context, script, stop))?;
     carried::wrap(&context.published, &mut reply, 0);
     Ok(Outcome { reply, writes: context.take_writes() })
 }

@@ -2,7 +2,7 @@
 //!
 //! A transaction that must wait releases its slots and drops its replies. It starts again with a [`ReplyPermit`].
 
-use super::{Coordinator, Transaction};
+use super::Coordinator;
 use ringfort_session::clients::WorkerClients;
 use ringfort_session::internal::{ClientMemory, HeldBytes, PermitUse, ReplyPermit, SMALL_REPLY_BYTES};
 
@@ -60,9 +60,8 @@ impl Coordinator {
             && let Some(mut transaction) = self.awaiting_memory.pop_front()
         {
             transaction.memory.permit = Some(permit);
-            // The deadline is for getting slots, and this transaction has had them once.
-            let deadline_us = self.environment.now_us + self.deadline_us;
-            self.queued.push_back(Transaction { deadline_us, ..transaction });
+            transaction.deadlines.note_waiting();
+            self.queued.push_back(transaction);
         }
     }
 }

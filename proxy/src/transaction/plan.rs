@@ -201,6 +201,11 @@ impl Plan {
         self.parts.iter().map(|part| part.partition)
     }
 
+    /// The number of slots that the present attempt holds or has asked for.
+    pub(super) fn slots_len(&self) -> usize {
+        self.parts.iter().map(|part| part.slots.len()).sum::<usize>() + self.met_slots.len()
+    }
+
     pub(super) fn position(&self, partition: PartitionId) -> Option<usize> {
         self.parts.binary_search_by_key(&partition, |part| part.partition).ok()
     }

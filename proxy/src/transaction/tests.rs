@@ -7,6 +7,7 @@ mod ending;
 mod groups;
 mod holds;
 mod interactive;
+mod long_holds;
 mod plans;
 mod waiting;
 
@@ -121,13 +122,14 @@ impl Bench {
         }
     }
 
-    /// Takes the coordinator's steps, and then its replies with spaces in place of their line ends.
+    /// Takes the coordinator's steps but those of [`long_holds`], and then its replies with spaces in place of their line ends.
     fn output(&mut self) -> String {
         let paused = core::mem::take(&mut self.coordinator.output.paused);
         let Output { requests, replies, questions, .. } =
             core::mem::replace(&mut self.coordinator.output, Output { paused, ..Output::default() });
-        let mut all: Vec<_> =
-            requests.iter().map(|(origin, step)| describe(origin.partition, step)).collect();
+        let steps =
+            requests.iter().filter(|(origin, _)| !matches!(origin.step, Command::Renew | Command::Announce));
+        let mut all: Vec<_> = steps.map(|(origin, step)| describe(origin.partition, step)).collect();
         all.extend(questions.iter().map(|question| format!("Question {}", shown(&question.command))));
         for (.., reply) in replies {
             all.push(String::from_utf8_lossy(&reply).trim_end().replace("\r\n", " "));

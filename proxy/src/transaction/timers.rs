@@ -3,6 +3,8 @@
 use super::attempt::{Attempt, End};
 use super::{Coordinator, Transaction};
 use ringfort_ring::PartitionId;
+use ringfort_wire::distributed::Step;
+use ringfort_wire::level;
 use std::collections::BTreeMap;
 
 /// Age from which an attempt gives up if one of its partitions cannot be reached, in µs. A redirection takes less.
@@ -13,6 +15,8 @@ pub(super) const OUT_OF_ORDER_US: u64 = 100_000;
 const OUT_OF_ORDER_DOUBLINGS_MAX: u8 = 4;
 /// Interval of an attempt's signs of life, in µs. A partition that does not answer one in this time is not serving.
 pub(super) const KEEP_ALIVE_US: u64 = 250_000;
+/// Interval at which holds are renewed, in µs. They are stuck after 3 s, so a slow partition may delay several renewals.
+pub(super) const RENEW_US: u64 = 500_000;
 /// Interval at which the homes are told to drop decisions, in µs. It is well below the second after which a home delivers a
 /// decision itself.
 pub(super) const FORGET_US: u64 = 200_000;
@@ -22,19 +26,24 @@ impl Coordinator {
     pub(crate) fn sweep(&mut self, now_us: u64, is_reachable: impl Fn(PartitionId) -> bool) {
         self.environment.now_us = now_us;
         self.pass_slow_groups();
-        self.give_up_stalled(is_reachable);
-        let mut late: Vec<_> =
-            self.suspended.extract_if(.., |waiting| waiting.deadline_us <= now_us).collect();
-        late.extend(core::iter::from_fn(|| {
-            self.queued.pop_front_if(|waiting| waiting.deadline_us <= now_us)
-        }));
-        late.into_iter().for_each(|transaction| self.start(transaction));
+        self.give_up_stalled(&is_reachable);
+        self.end_waits();
+        self.announce();
+        while let Some((_, transaction, reply)) =
+            self.delayed_errors.pop_front_if(|(due_us, ..)| self.stop_us.min(*due_us) <= now_us)
+        {
+            self.answer_all(&transaction, &reply);
+        }
         let resumed = self.paused.extract_if(.., |(until_us, _)| *until_us <= now_us);
         self.queued.extend(resumed.map(|(_, transaction)| transaction));
         self.start_queued();
         if self.next_keep_alive_us <= now_us {
             self.next_keep_alive_us = now_us + KEEP_ALIVE_US;
             self.send_signs_of_life();
+        }
+        if self.next_renew_us <= now_us {
+            self.next_renew_us = now_us + RENEW_US;
+            self.renew_holds(is_reachable);
         }
         if self.next_forget_us <= now_us {
             (self.next_forget_us, self.has_finished) = (now_us + FORGET_US, false);
@@ -48,30 +57,43 @@ impl Coordinator {
         all.take_while(|(_, attempt)| attempt.started_us() + UNREACHABLE_US <= self.environment.now_us)
     }
 
-    /// Ends the undecided attempts that are too late, that need a partition which is not serving, or that may be part of a
-    /// deadlock.
+    /// Ends the undecided attempts that wait for a long transaction, that need a partition which is not serving, or that
+    /// may be part of a deadlock.
     fn give_up_stalled(&mut self, is_reachable: impl Fn(PartitionId) -> bool) {
         let mut stalled = Vec::new();
         for (transaction, attempt) in self.old_attempts().filter(|(_, attempt)| !attempt.has_sent_commit()) {
+            let (deadlines, now_us) = (&transaction.deadlines, self.environment.now_us);
             // A partition is also silent during the attempt's own long `Try`, so silence counts only before that.
             let is_silent = |p: PartitionId| {
                 let asked_us = self.partitions[usize::from(p.0)].asked_us;
                 attempt.is_taking_holds()
-                    && asked_us.is_some_and(|us| us + KEEP_ALIVE_US <= self.environment.now_us)
+                    && asked_us.is_some_and(|us| us + deadlines.stretched(KEEP_ALIVE_US) <= now_us)
             };
             let suspect = attempt.partitions().find(|p| !is_reachable(*p) || is_silent(*p));
-            let is_late = attempt.is_taking_holds() && transaction.deadline_us <= self.environment.now_us;
+            let is_behind_long = self.held_slots.first_of(attempt.awaited_slots(&transaction.plan)).is_some();
+            // The attempt's other holds would delay their clients as long, and an execution would use up its time.
+            let yields = is_behind_long && deadlines.may_yield()
+                || self.held_slots.first_of(attempt.awaited_further_slots()).is_some();
+            // Full lanes can close a cycle of waits, and renewed holds would never end it by getting stuck.
+            let is_late = attempt.is_taking_holds()
+                && !is_behind_long
+                && attempt.answered_us() + deadlines.stretched(self.deadline_us) <= now_us;
             // A further hold cannot be taken in order. Its limit doubles, or a slow disk could end every attempt.
             let limit_us =
                 OUT_OF_ORDER_US << transaction.plan.out_of_order_attempts.min(OUT_OF_ORDER_DOUBLINGS_MAX);
             let is_out_of_order = attempt
                 .holds_out_of_order_since_us()
                 .is_some_and(|us| us + limit_us <= self.environment.now_us);
-            if suspect.is_some() || is_late || is_out_of_order {
-                stalled.push((attempt.id().number(), suspect, is_out_of_order));
+            if suspect.is_some() || is_late || is_out_of_order || yields || self.stop_us <= now_us {
+                stalled.push((attempt.id().number(), suspect, is_late, is_out_of_order));
             }
         }
-        for (number, suspect, is_out_of_order) in stalled {
+        for (number, suspect, is_late, is_out_of_order) in stalled {
+            if (suspect.is_some() || is_late)
+                && let Some(entry) = self.attempts.get_mut(&number)
+            {
+                entry.0.deadlines.note_stall();
+            }
             if is_out_of_order && let Some(entry) = self.attempts.get_mut(&number) {
                 entry.0.plan.out_of_order_attempts = entry.0.plan.out_of_order_attempts.saturating_add(1);
             }
@@ -80,19 +102,38 @@ impl Coordinator {
         }
     }
 
+    /// Keeps the holds of slow attempts from getting stuck, unless they wait for a home that cannot decide.
+    fn renew_holds(&mut self, is_reachable: impl Fn(PartitionId) -> bool) {
+        if self.environment.map.as_ref().is_none_or(|map| map.feature_level < level::internal::LONG_HOLDS) {
+            return;
+        }
+        let mut renewed = BTreeMap::<_, Vec<_>>::new();
+        for (_, attempt) in self.old_attempts() {
+            let is_slow = attempt.started_us() + KEEP_ALIVE_US <= self.environment.now_us;
+            if is_slow && !attempt.is_refused() && attempt.home().is_some_and(&is_reachable) {
+                attempt
+                    .partitions_with_holds()
+                    .for_each(|p| renewed.entry(p).or_default().push(attempt.id()));
+            }
+        }
+        renewed.into_iter().for_each(|(p, ids)| self.output.send(0, p, &Step::Renew { ids }));
+    }
+
     fn send_signs_of_life(&mut self) {
         let (mut alive, mut refused) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
-        for (transaction, attempt) in self.old_attempts() {
+        for (_, attempt) in self.old_attempts() {
             attempt.partitions_with_holds().for_each(|p| alive.entry(p).or_default().push(attempt.id()));
-            refused.extend(attempt.is_refused().then(|| (attempt.id().number(), transaction.deadline_us)));
+            refused.extend(attempt.is_refused().then(|| attempt.id().number()));
         }
         alive.into_iter().for_each(|(p, ids)| self.keep_alive(p, ids));
         // A `Commit` or `Run` that a full disk has refused is sent again, until the deadline.
-        for (number, deadline_us) in refused {
+        for number in refused {
             let Some((transaction, attempt)) = self.attempts.get_mut(&number).map(|entry| &mut **entry)
             else {
                 continue;
             };
+            let refused_us = *transaction.deadlines.refused_since_us.get_or_insert(self.environment.now_us);
+            let deadline_us = self.stop_us.min(refused_us + self.deadline_us);
             if let Some(end) = attempt.send_refused(
                 deadline_us <= self.environment.now_us,
                 &transaction.plan,

@@ -27,6 +27,9 @@ impl Upstream {
         self.last_answered = (flight.sent_us, matches!(flight.what, What::Read(_)));
         // Any reply returns its credit, even one from an earlier round.
         if let Some(link) = self.link_mut(link) {
+            if flight.is_waiting {
+                link.end_waiting(flight.lane);
+            }
             link.answered(flight.lane, flight.bytes);
             if flight.is_urgent {
                 link.used_by_urgent.release(flight.bytes);

@@ -106,6 +106,7 @@ impl Upstream {
                 what,
                 bytes,
                 is_urgent: is_urgent.get(),
+                is_waiting: false,
                 sent_us: self.now_us,
             };
             link.send(flight, &request, &mut self.flights, self.now_us);
@@ -141,6 +142,7 @@ impl Upstream {
                 what,
                 bytes,
                 is_urgent: true,
+                is_waiting: false,
                 sent_us: self.now_us,
             };
             link.send(flight, &request, &mut self.flights, self.now_us);

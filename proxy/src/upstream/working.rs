@@ -2,9 +2,10 @@
 //!
 //! A dead or paused leader reports nothing, so an outage still shows after one deadline.
 
-use super::{Origin, Upstream, flight_key};
+use super::{Link, Origin, Upstream, flight_key};
 use crate::lane::What;
 use ringfort_session::link::LinkId;
+use ringfort_wire::internal::{HoldReport, UNKILLABLE_BUSY, WAITING_REQUESTS_MAX};
 use ringfort_wire::working::Working;
 
 /// How long a lane pauses its writes after a report of an overdue script, in µs. Reports come every 100 ms.
@@ -31,12 +32,37 @@ impl Upstream {
             .then(|| lane.keep_accepted(session, seq))?
     }
 
+    /// Frees the credit and the window of the requests that wait for a long hold, so that those of other slots go on.
+    pub(crate) fn pass_waiting(&mut self, id: LinkId, report: &HoldReport) {
+        let p = report.partition.0;
+        let link = self.nodes.get_mut(id.node).and_then(|node| node.links.get_mut(usize::from(id.worker)));
+        let (Some(link), Some(partition)) = (link, self.partitions.get_mut(usize::from(p))) else { return };
+        for request in &report.waiting {
+            let flight = self.flights.get_mut(flight_key(*request));
+            let Some(flight) = flight.filter(|flight| flight.link == id && flight.lane == p) else {
+                continue;
+            };
+            if let What::Write { session, seq } = flight.what
+                && flight.round == partition.lane.round()
+            {
+                partition.lane.detach(session, seq);
+            }
+            if !flight.is_waiting && !flight.is_urgent && link.waiting_requests < WAITING_REQUESTS_MAX {
+                flight.is_waiting = true;
+                link.begin_waiting(p);
+            }
+        }
+        core::mem::take(&mut link.starved).into_iter().for_each(|p| self.make_ready(p));
+        self.working(id, Working::Partition(report.partition));
+    }
+
     /// Handles a progress report. Returns the writes that are refused because of an overdue script, each with its
     /// error.
     pub(crate) fn working(&mut self, link: LinkId, working: Working) -> Vec<(Origin, &'static [u8])> {
         let (p, overdue) = match working {
             Working::Partition(partition) => (partition.0, None),
-            Working::Overdue(partition, overdue) => (partition.0, Some(overdue)),
+            Working::Overdue(partition, overdue) => (partition.0, Some(overdue.error())),
+            Working::Unkillable(partition) => (partition.0, Some(UNKILLABLE_BUSY)),
             Working::Request(id) if let Some(flight) = self.flights.get(flight_key(id)) => {
                 (flight.lane, None)
             }
@@ -51,19 +77,30 @@ impl Upstream {
         };
         partition.lane.wait_on(self.now_us, self.postponable_until_us.min(self.now_us + self.deadline_us));
         let mut refused = Vec::new();
-        if let Some(overdue) = overdue {
+        if let Some(error) = overdue {
             let resume_us = self.now_us + OVERDUE_US;
-            refused.extend(
-                partition
-                    .lane
-                    .refuse_unsent(resume_us)
-                    .into_iter()
-                    .map(|call| (call.origin, overdue.error())),
-            );
+            refused
+                .extend(partition.lane.refuse_unsent(resume_us).into_iter().map(|call| (call.origin, error)));
             self.asleep.insert((resume_us, p));
             self.calls -= refused.len();
         }
         self.make_ready(p);
         refused
+    }
+}
+
+impl Link {
+    fn begin_waiting(&mut self, lane: u16) {
+        self.waiting_requests += 1;
+        self.used.requests -= 1;
+        self.used_by_lane[usize::from(lane)].requests -= 1;
+    }
+
+    /// Counts a request again whose reply is about to return its credit.
+    #[cold]
+    pub(super) fn end_waiting(&mut self, lane: u16) {
+        self.waiting_requests -= 1;
+        self.used.requests += 1;
+        self.used_by_lane[usize::from(lane)].requests += 1;
     }
 }

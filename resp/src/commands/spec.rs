@@ -342,6 +342,7 @@ impl CommandSpec {
         let listed = match self.command {
             Command::PutBack => Command::LPush,
             Command::SlotCount | Command::SlotKeys => Command::Cluster,
+            Command::Renew | Command::Announce => Command::Exec,
             Command::Keyspace => Command::Info,
             Command::Follow => Command::Ringfort,
             Command::FunctionKeep | Command::FunctionStats => Command::Function,

@@ -184,7 +184,7 @@ const PARTLY: &[(&str, &str)] = &[
     ("script|debug", "only NO, because a paused script would stop its partition"),
     (
         "script|kill",
-        "kills only read-only scripts, because all replicas must end a writing one at the same point; those stop when their budget runs out",
+        "kills read-only scripts and those over several slots; a writing script of one slot runs on all replicas, and stops at its budget",
     ),
     (
         "script|load",

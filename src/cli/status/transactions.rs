@@ -2,6 +2,7 @@
 
 use crate::cli::terminal::output::grouped;
 use crate::shard::StuckSlots;
+use crate::shard::transactions::announced::ProxyScript;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -18,6 +19,8 @@ pub(in crate::cli) struct Transactions {
     finisher_deliveries: u64,
     /// One entry for each partition that has stuck slots.
     stuck: Vec<StuckSlots>,
+    /// The long scripts that run in proxies.
+    scripts: Vec<ProxyScript>,
 }
 
 impl Transactions {
@@ -35,6 +38,7 @@ impl Transactions {
             finisher_aborts: sum(|node| node.finisher_aborts),
             finisher_deliveries: sum(|node| node.finisher_deliveries),
             stuck,
+            scripts: nodes.clone().flat_map(|node| node.scripts.iter().cloned()).collect(),
         }
     }
 
@@ -57,7 +61,7 @@ impl Transactions {
         if is_unused { Vec::new() } else { vec![figures(now), figures(so_far)] }
     }
 
-    /// Describes the stuck slots, in one sentence for each home that they wait for.
+    /// Describes the stuck slots, in one sentence for each home that they wait for, and then the long scripts.
     pub(super) fn problems(&self) -> Vec<String> {
         let sentence = |home| {
             let of_home = || self.stuck.iter().filter(move |stuck| stuck.home == home);
@@ -73,8 +77,18 @@ impl Transactions {
             ))
         };
         let homes: BTreeSet<_> = self.stuck.iter().map(|stuck| stuck.home).collect();
-        homes.into_iter().filter_map(sentence).collect()
+        homes.into_iter().filter_map(sentence).chain(self.scripts.iter().filter_map(long_script)).collect()
     }
+}
+
+/// Describes a script that has run in a proxy for a second or more.
+fn long_script(script: &ProxyScript) -> Option<String> {
+    let ProxyScript { name, client, .. } = script;
+    let (slots, seconds) = (grouped(u64::from(script.slots)), script.ms / 1000);
+    let (kind, command) = if script.is_function { ("function", "FUNCTION") } else { ("script", "SCRIPT") };
+    (seconds != 0).then(|| {
+        format!("{kind} {name} of client ({client}) has held {slots} slots for {seconds} s: {command} KILL ends it")
+    })
 }
 
 #[cfg(test)]

@@ -115,6 +115,17 @@ pub fn ascending_waits(kept: PartitionId, waited: Option<PartitionId>) -> CheckR
     })
 }
 
+/// No slot of a living attempt is stuck. Call this after an entry with a `Renew` of `attempt`.
+///
+/// # Errors
+/// A hold of the attempt would be stuck before the next `Renew` is overdue.
+pub fn renewed_holds_live(machine: &PartitionMachine, attempt: AttemptId) -> CheckResult {
+    let last_ms = machine.log_time_ms() + crate::shard::machine::distributed::PATIENCE_MS - 1;
+    require("a renewed hold is not stuck", !machine.queues().is_attempt_stuck(attempt, last_ms), || {
+        format!("a hold of {attempt} is stuck at {last_ms}")
+    })
+}
+
 /// Some time after the last fault and the last transaction, a replica has no queue, decision or unanswered step. A draft is
 /// part of its hold, so there is none either.
 ///

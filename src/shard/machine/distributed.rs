@@ -32,7 +32,7 @@ pub(super) use decisions::Decisions;
 pub(in crate::shard) use drafts::DraftAccount;
 pub(super) use drafts::{DRAFT_BYTES_MAX, HoldDraft};
 pub(super) use queues::Sender;
-pub(crate) use queues::{OpId, Queues};
+pub(crate) use queues::{OpId, PATIENCE_MS, Queues};
 pub(in crate::shard) use slots::slots_of;
 pub(super) use waiting::WaitingWrite;
 pub(in crate::shard) use waiting::{QueuedRead, ReadTurn, SLOT_STUCK, slot_barrier};
@@ -87,6 +87,11 @@ impl PartitionMachine {
             Ok(Step::Run { id, writes }) => return self.run(id, writes, StepAnswer::Done, op_context, reply),
             Ok(Step::Release { id, number }) => {
                 self.release(id, number);
+                StepAnswer::Done
+            }
+            Ok(Step::Renew { ids }) if level::internal::LONG_HOLDS <= self.level => {
+                self.store.count_spent(NAME_STEPS * ids.len());
+                ids.into_iter().for_each(|id| self.queues.renew(id, self.log_time_ms));
                 StepAnswer::Done
             }
             Ok(Step::Resolve { id }) if self.decisions.contains(id) => StepAnswer::Committed,

@@ -10,6 +10,9 @@
 //!   replicated state and its digest stay the same. Such a write is never executed again, but a copy of it that this replica
 //!   has to answer gets `outcome unknown`.
 
+mod detached;
+
+use detached::DetachedReplies;
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
 use ringfort_wire::level;
 use ringfort_wire::request::{SESSION_WINDOW, SESSIONS_MAX};
@@ -33,6 +36,7 @@ pub(super) struct Sessions {
     by_id: BTreeMap<u64, Session>,
     /// Bytes of the replies that are kept and not dropped.
     held_bytes: usize,
+    detached: DetachedReplies,
 }
 
 #[derive(Debug)]
@@ -195,6 +199,7 @@ impl Sessions {
     /// Forgets the session with the lowest id if it was last used before `idle_before_ms`.
     #[inline]
     pub(super) fn forget_if_idle(&mut self, idle_before_ms: u64) {
+        self.detached.forget_before(idle_before_ms);
         if let Some((&id, first)) = self.by_id.first_key_value()
             && first.used_ms < idle_before_ms
         {
@@ -223,7 +228,8 @@ impl Sessions {
         } else if seq <= last {
             match session.position(seq).map(|position| &session.replies[position]) {
                 Some(KeptReply::Waiting) => Seq::Waiting,
-                kept => Seq::Repeated(kept.and_then(KeptReply::bytes)),
+                Some(kept) => Seq::Repeated(kept.bytes()),
+                None => Seq::Repeated(self.detached.get(id, seq)),
             }
         } else if session.bytes >= session.bytes_max as usize {
             Seq::Full { last }
@@ -253,6 +259,11 @@ impl Sessions {
             *kept = reply;
             (session.bytes, session.late_until) = (session.bytes + bytes, session.last);
             self.count_held(id, bytes, level);
+        } else if level::internal::LONG_HOLDS <= level
+            && let Some(session) = self.by_id.get(&id)
+            && let Some(bytes) = reply.bytes()
+        {
+            self.detached.keep(id, seq, bytes, session.used_ms);
         }
     }
 
@@ -349,7 +360,7 @@ impl Sessions {
 
     /// Appends the count (4) and each session: id, last, used (8 each), from [`level::internal::REPLY_BOUNDS`] on its bound (4) and
     /// `late_until` (8), the count of
-    /// its replies (4), and [each reply](KeptReply::encode).
+    /// its replies (4), and [each reply](KeptReply::encode). From level 8 on the [detached] replies follow.
     pub(super) fn encode(&self, level: u16, purpose: Purpose, out: &mut Vec<u8>) {
         out.extend_from_slice(&(self.by_id.len() as u32).to_le_bytes());
         for (id, session) in &self.by_id {
@@ -363,6 +374,9 @@ impl Sessions {
             out.extend_from_slice(&(session.replies.len() as u32).to_le_bytes());
             let is_hashed = level::internal::REPLY_BOUNDS <= level && purpose == Purpose::Digest;
             session.replies.iter().for_each(|reply| reply.encode(is_hashed, out));
+        }
+        if level::internal::LONG_HOLDS <= level {
+            self.detached.encode(out);
         }
     }
 
@@ -382,7 +396,9 @@ impl Sessions {
             let bytes = replies.iter().map(|reply| reply.sizes().0).sum();
             by_id.insert(id, Session { last, used_ms, replies, bytes, bytes_max, late_until });
         }
-        Ok(Self { held_bytes: by_id.values().map(Session::held_bytes).sum(), by_id })
+        let has_detached = level::internal::LONG_HOLDS <= level;
+        let detached = if has_detached { DetachedReplies::decode(r)? } else { DetachedReplies::default() };
+        Ok(Self { held_bytes: by_id.values().map(Session::held_bytes).sum(), by_id, detached })
     }
 }
 

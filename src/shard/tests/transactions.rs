@@ -126,6 +126,18 @@ fn a_read_of_a_held_slot_waits_for_the_run_on_every_path_of_the_leader() {
 }
 
 #[test]
+fn a_read_behind_a_renewed_hold_does_not_time_out() {
+    let mut trio = Trio::with_a_hold();
+    trio.read(1, 1, b"b");
+    for _ in 0..12 {
+        trio.tick((1000 / TICK_MS) as usize);
+        trio.log(1, STEP, &Step::Renew { ids: vec![attempt(1)] }.encode());
+    }
+    trio.log(1, STEP, &run(1, &[]));
+    assert_eq!(trio.answers(1), ["$-1"]);
+}
+
+#[test]
 fn a_read_follows_the_waiting_writes_and_is_not_held_up_by_a_later_hold() {
     let mut trio = Trio::with_a_hold();
     trio.log(1, 1, &command("SET b 2 PX 20"));

@@ -94,7 +94,7 @@ impl<D: Disk> WorkerCore<D> {
     fn take_credit(&mut self, link: u64) -> Result<(), WireError> {
         let Some(state) = self.ports.links.get_mut(link) else { return Ok(()) };
         state.unanswered += 1;
-        if state.unanswered > CREDIT_REQUESTS {
+        if state.unanswered > CREDIT_REQUESTS + state.extra_credit {
             return Err(WireError::Malformed("use of the link's credit"));
         }
         Ok(())

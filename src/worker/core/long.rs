@@ -126,7 +126,7 @@ impl<D: Disk> WorkerCore<D> {
         };
         for group in self.groups.iter().filter(is_working) {
             if let Some(partition) = group.id().partition() {
-                self.ports.report_working(partition, group.overdue_script());
+                self.ports.report_working(partition, group.overdue_script(), group.is_script_killable());
             }
         }
     }

@@ -7,9 +7,11 @@ use crate::clock::Now;
 use crate::log::Disk;
 use crate::shard::transactions::finisher::FinisherRequest;
 use crate::shard::{Origin, Ports as _, Submission};
+use ringfort_resp::Command;
 use ringfort_session::Host as _;
 use ringfort_session::slab::Slab;
-use ringfort_wire::distributed::{Step, StepAnswer};
+use ringfort_wire::distributed::{Step, StepAnswer, step_of};
+use ringfort_wire::internal::Announcement;
 use ringfort_wire::request::Status;
 use ringfort_wire::{GroupId, WireError, level};
 
@@ -31,6 +33,15 @@ impl<D: Disk> WorkerCore<D> {
     /// The step is malformed. The caller drops the link.
     #[inline(never)]
     pub(super) fn read_step(&mut self, id: GroupId, read: Submission<'_>, now: Now) -> Result<(), WireError> {
+        if step_of(read.body) == Some(Command::Announce) {
+            let announcement = Announcement::decode(read.body)?;
+            match self.groups.get_mut(id.0) {
+                Some(group) => group.take_announcement(read.origin, announcement, now, &mut self.ports),
+                None => self.ports.reply(read.origin, Status::NotHere(self.shared.epoch())),
+            }
+            self.schedule(id.0);
+            return Ok(());
+        }
         let (step, origin) = (Step::decode(read.body)?, read.origin);
         if let Step::KeepAlive { ids } = &step {
             // A sign of life counts on arrival, because no read is executed during a long write.
@@ -86,6 +97,11 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Reports to the proxies that their requests wait for a slot. They would otherwise take the silence for a failure.
     pub(super) fn report_waiting_for_slots(&mut self) {
+        for group in self.groups.iter_mut().filter(|group| group.has_announced()) {
+            let Some(partition) = group.id().partition() else { continue };
+            let links = self.ports.links.keys();
+            group.report_long_holds(partition, &links, |link, report| self.ports.report_holds(link, report));
+        }
         for group in self.groups.iter().filter(|group| group.has_transactions() && group.raft().is_leader()) {
             // One report keeps a whole lane waiting.
             let mut links = Vec::new();

@@ -196,6 +196,10 @@ impl Logs {
                 (None, Some(answer)) => self.counts.roams += u64::from(has_roamed(answer)),
                 (Some(_), Some(answer)) => {
                     let step = Step::decode(op.body).unwrap();
+                    if let Step::Renew { ids } = &step {
+                        ids.iter()
+                            .try_for_each(|id| laws::internal::renewed_holds_live(self.machine(p), *id))?;
+                    }
                     ids.extend(self.follow_step(p, &step, StepAnswer::decode(answer), &mut granted)?);
                 }
                 (Some(_), None) => {}

@@ -2,7 +2,8 @@
 
 use super::scripts::{pipeline, wait_for};
 use crate::support::client::{Client, encode};
-use crate::support::cluster::{Cluster, Options};
+use crate::support::cluster::{Cluster, Options, START};
+use crate::support::wait::eventually;
 use ringfort_script::Sha;
 
 const OK: &str = "+OK\r\n";
@@ -25,6 +26,7 @@ fn a_script_over_any_keys_behaves_as_in_one_redis() {
     subscribers_are_counted(&cluster);
     the_server_answers_questions(client);
     others_see_one_run(&cluster);
+    a_long_script_delays_only_its_slots_until_it_is_killed(&cluster);
     a_nodes_port_keeps_a_script_in_its_slot(&cluster);
     cluster.wait_until_digests_are_equal();
 }
@@ -53,6 +55,30 @@ fn eval(client: &mut Client, script: &str, rest: &str) -> String {
 fn load(client: &mut Client, script: &str) -> Sha {
     assert!(run(client, "SCRIPT LOAD", script, "").starts_with("$40 "));
     Sha::of(script.as_bytes())
+}
+
+fn a_long_script_delays_only_its_slots_until_it_is_killed(cluster: &Cluster) {
+    let [slow, writer, multi, other] = &mut [(); 4].map(|()| cluster.client());
+    let [low, held, free, high] = [(1, "low"), (2, "held"), (2, "free"), (3, "high")]
+        .map(|(partition, name)| cluster.key_in(partition, name));
+    assert_eq!(slow.call("CLIENT SETNAME endless"), OK);
+    let endless = "redis.call('INCR', KEYS[1]) while true do redis.call('GET', KEYS[2]) end";
+    slow.send(&encode_script("EVAL", endless, &format!("2 {held} {high}"))).expect("sent");
+    eventually("the script among the problems", START, || {
+        let problems = cluster.status()["problems"].to_string();
+        if problems.contains("name=endless) has held 2 slots") { Ok(()) } else { Err(problems) }
+    });
+    writer.send(format!("INCR {held}\r\nGET {held}\r\n").as_bytes()).expect("sent");
+    multi.send(format!("MULTI\r\nINCR {low}\r\nINCR {high}\r\nEXEC\r\n").as_bytes()).expect("sent");
+    // These are more writes than the window of their lane holds.
+    other.send(format!("INCR {free}\r\n").repeat(3000).as_bytes()).expect("sent");
+    assert!(replies(other, 3000).ends_with(" :3000"));
+    assert_eq!(other.call(&format!("INCR {low}")), ":1\r\n");
+    assert!(other.call("FUNCTION KILL").starts_with("-NOTBUSY "));
+    assert_eq!(other.call("SCRIPT KILL"), OK);
+    assert!(slow.reply().starts_with("-ERR Script killed "));
+    assert_eq!(replies(writer, 2), ":1 $1 1");
+    assert_eq!(replies(multi, 4), "+OK +QUEUED +QUEUED *2 :2 :1");
 }
 
 fn any_keys_can_be_used(client: &mut Client) {

@@ -238,6 +238,15 @@ pub static ALL: &[Setting] = &[
         "268435456",
         "Bytes that one run of a script may hold. The undo log of a script or transaction may take as much.",
     ),
+    Setting {
+        level: level::internal::LONG_HOLDS,
+        ..own(
+            "script-time-limit",
+            Kind::Integer { min: 100, max: 300_000 },
+            "30000",
+            "Milliseconds that a script over several slots may run.",
+        )
+    },
     of_scripts(
         "script-units",
         Kind::Integer { min: 1000, max: 10_000_000_000 },

@@ -25,6 +25,7 @@ impl Attempt {
     ) -> Option<End> {
         if self.execution.is_none() {
             self.execution = Some(self.start_execution(environment, plan)?);
+            self.executing_since_us = Some(environment.now_us);
         }
         (self.phase, self.answered_us, self.replies_bytes) = (Phase::Executing, environment.now_us, 0);
         match self.execution.as_mut()?.resume(answers) {
@@ -78,6 +79,7 @@ impl Attempt {
         // Waiting anywhere but above all present holds could close a cycle of attempts that wait for each other.
         let may_wait = matches!(holds[..], [(only, _)] if self.partitions().all(|held| held < only));
         (self.phase, self.is_out_of_order) = (Phase::HoldingFurther, !may_wait);
+        self.further_slots = if may_wait { holds[0].1.clone() } else { Vec::new() };
         for (partition, slots) in holds {
             plan.meet(slots.iter().copied());
             let i = self.part_of(partition);

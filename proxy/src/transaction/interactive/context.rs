@@ -5,7 +5,7 @@
 //! - A slot is in at most one hold, and so has one time and one draft throughout the execution.
 //! - All keys of a tried command lie in one hold.
 
-use super::exhausted::DURATION_DIVISOR;
+use super::exhausted::{DURATION_DIVISOR, time_limit_us, took_too_long};
 use super::{Exchange, Granted, Request, Shared, Start, Stop, Strategy};
 use crate::transaction::attempt::REPLIES_BYTES_MAX;
 use crate::transaction::plan::resolve_writes;
@@ -92,6 +92,7 @@ pub(super) struct Context {
     /// Most bytes of the commands that MONITOR gets to see of one script.
     pub(super) monitored_bytes_max: usize,
     pub(super) started_us: u64,
+    time_limit_us: u64,
     /// Whether the execution has only a part of the usual time, because its script is [remembered](super::exhausted).
     pub(super) is_reduced: bool,
     exchange: Arc<Mutex<Exchange>>,
@@ -124,6 +125,7 @@ impl Context {
             reply_bytes: 0,
             monitored_bytes_max: LIST_BYTES_MAX,
             started_us: shared.clients.now_us(),
+            time_limit_us: time_limit_us(&map, shared.deadline_us),
             is_reduced: false,
             exchange,
             home: holds.first().map(|hold| hold.partition),
@@ -160,19 +162,15 @@ impl Context {
     pub(super) fn check_duration(&self) -> Result<(), Stop> {
         let (duration_max_us, why) = match self.is_reduced {
             true => (
-                self.shared.duration_max_us / DURATION_DIVISOR,
+                self.time_limit_us / DURATION_DIVISOR,
                 " for a minute after this script has held every slot in vain",
             ),
-            false => (self.shared.duration_max_us, ""),
+            false => (self.time_limit_us, ""),
         };
         if self.shared.clients.now_us() < self.started_us + duration_max_us {
             return Ok(());
         }
-        Err(Stop::at_limit(
-            "ERR a script or transaction over several slots took too long; do less at once, give its keys one hash \
-             tag, or use database 16",
-            &format!("{} ms{why}", duration_max_us / 1000),
-        ))
+        Err(Stop::Refused(took_too_long(duration_max_us, why)))
     }
 
     /// The slot of a key in a sharded database.

@@ -11,7 +11,7 @@ const INCREMENTS: &str = "for _, key in ipairs(ARGV) do local _ = redis.call('in
 
 impl Bench {
     /// Begins a command as if a session had handed it on. `script` comes before the other arguments.
-    fn begin_command(&mut self, name: &str, script: Option<&str>, args: &str) -> String {
+    pub(super) fn begin_command(&mut self, name: &str, script: Option<&str>, args: &str) -> String {
         let clients = Clients::new(1);
         let mut session =
             Session::new(Mode::Proxy, clients.accept(1).unwrap(), &Address::default(), clients.worker(0));
@@ -217,7 +217,9 @@ fn a_long_script_pauses_and_is_ended_without_a_write() {
     let (mut bench, _) = Bench::running("redis.call('incr', KEYS[1]) while true do end", "");
     assert_eq!(bench.tried(3, "*1 :1", &[0]), "");
     assert_eq!(bench.resume_paused(), "");
-    bench.clients.set_now(DEADLINE_US);
+    bench.clients.set_now(29_999_999);
+    assert_eq!(bench.resume_paused(), "");
+    bench.clients.set_now(30_000_000);
     let output = bench.resume_paused();
     assert!(
         output.starts_with("Release 3, -ERR a script or transaction over several slots took too long"),
@@ -229,6 +231,8 @@ fn a_long_script_pauses_and_is_ended_without_a_write() {
 #[test]
 fn a_script_that_has_held_every_slot_in_vain_gets_less_time_for_a_minute() {
     let (mut bench, all) = (Bench::new(), Vec::from_iter(0..PARTITIONS));
+    let map = bench.host.map().unwrap().clone();
+    assert!(bench.host.update_map(ClusterMap { feature_level: 7, epoch: map.epoch + 1, ..map }));
     let mut ending = |start_us: u64, duration_us: u64| {
         bench.clients.set_now(start_us);
         bench.begin_command("eval", Some("redis.call('dbsize') while true do end"), "1 @3a");

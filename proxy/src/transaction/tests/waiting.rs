@@ -4,7 +4,7 @@ use super::*;
 use Command::{Hold, KeepAlive};
 
 /// A [`PAIR`] that holds its slot in partition 1, and waits in partition 2.
-fn waiting() -> Bench {
+pub(super) fn waiting() -> Bench {
     let mut bench = Bench::new();
     bench.begin(PAIR);
     bench.answer(Hold, 1, GRANTED);
@@ -13,7 +13,7 @@ fn waiting() -> Bench {
 }
 
 #[test]
-fn a_waiting_attempt_shows_life_until_its_deadline() {
+fn a_waiting_attempt_shows_life_and_is_never_refused() {
     let mut bench = waiting();
     assert_eq!(bench.wait(10_000), "", "most attempts end before they need a sign of life");
     while bench.now_us + KEEP_ALIVE_US < DEADLINE_US {
@@ -21,8 +21,17 @@ fn a_waiting_attempt_shows_life_until_its_deadline() {
         assert!(matches!(bench.step(KeepAlive, 2), Step::KeepAlive { ids } if ids.len() == 1));
         bench.answer_all(KeepAlive, &[1, 2], Done);
     }
-    assert_eq!(bench.wait(KEEP_ALIVE_US), format!("Release 1, Release 2, -{TOO_SLOW}"));
-    assert!(bench.coordinator.is_idle());
+    let mut restarts = 0;
+    for _ in 0..60 {
+        let output = bench.wait(DEADLINE_US);
+        if output == "KeepAlive 1, KeepAlive 2" {
+            bench.answer_all(KeepAlive, &[1, 2], Done);
+        } else {
+            assert_eq!(output, "Release 1, Release 2, Hold 1 #1, Hold 2 #1");
+            restarts += 1;
+        }
+    }
+    assert_eq!(restarts, 5, "each attempt keeps its place for twice as long");
 }
 
 #[test]
@@ -42,7 +51,8 @@ fn a_partition_that_stays_away_is_named_at_the_deadline() {
     let mut bench = waiting();
     bench.unreachable.push(2);
     bench.wait(UNREACHABLE_US);
-    assert_eq!(bench.wait(DEADLINE_US), format!("-{}", Failure::NotExecuted.text(2)));
+    assert_eq!(bench.wait(10 * DEADLINE_US), "", "a leader that works postpones its answer");
+    assert_eq!(bench.answer(KeepAlive, 2, None), format!("-{}", Failure::NotExecuted.text(2)));
     assert!(bench.coordinator.is_idle());
 }
 
@@ -67,10 +77,22 @@ fn a_long_write_in_one_partition_frees_the_others() {
 }
 
 #[test]
-fn no_attempt_starts_after_the_deadline() {
+fn no_attempt_starts_after_the_deadline_of_a_stop() {
     let mut bench = Bench::committing();
+    bench.coordinator.begin_stop(0);
     bench.now_us = DEADLINE_US;
     assert_eq!(bench.answer(Command::Commit, 1, Aborted), format!("Release 1, Release 2, -{TOO_SLOW}"));
+}
+
+#[test]
+fn a_transaction_whose_attempts_keep_failing_is_refused_in_the_end() {
+    let mut bench = Bench::new();
+    bench.begin(PAIR);
+    for _ in 0..deadlines::ATTEMPTS_MAX {
+        assert!(bench.answer(Hold, 1, StepAnswer::Lost).ends_with("Hold 2 #1"));
+    }
+    bench.now_us = deadlines::FAILING_DEADLINES * DEADLINE_US;
+    assert!(bench.answer(Hold, 1, StepAnswer::Lost).ends_with(TOO_SLOW));
 }
 
 #[test]
@@ -83,11 +105,11 @@ fn transactions_beyond_the_limit_wait_for_a_place() {
 }
 
 #[test]
-fn a_transaction_that_gets_no_place_is_answered_at_its_deadline() {
+fn a_transaction_that_gets_no_place_goes_on_waiting() {
     let mut bench = Bench::new();
     bench.begin_times("MULTI;INCR @5a;INCR @5b;EXEC", TRANSACTIONS_MAX + 1);
     (0..TRANSACTIONS_MAX).for_each(|_| assert_eq!(bench.answer(Hold, 5, GRANTED), "Try 5"));
-    assert_eq!(bench.wait(DEADLINE_US), format!("KeepAlive 5, -{TOO_SLOW}"));
+    assert_eq!(bench.wait(100 * DEADLINE_US), "KeepAlive 5");
 }
 
 #[test]

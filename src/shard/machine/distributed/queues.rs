@@ -9,7 +9,7 @@
 //!
 //! # Invariants
 //! - Between two operations of the log, every member that is first in all its queues is a granted hold.
-//! - Between two entries, nothing waits behind a hold that has been granted for [`PATIENCE_MS`].
+//! - Between two entries, nothing waits behind a hold that was granted or last renewed [`PATIENCE_MS`] ago.
 
 use super::claim::Claim;
 use super::decisions::{put_body, take_body};
@@ -26,7 +26,7 @@ use ringfort_wire::internal::HoldName;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Log time after which a granted hold is *stuck*, and commands are refused instead of waiting for it. A finisher ends the
-/// hold of a dead proxy much sooner, so a hold gets stuck only if its home has no majority, or its transaction runs that long.
+/// hold of a dead proxy much sooner, and a living proxy renews it, so a hold gets stuck only if its home has no majority.
 pub(crate) const PATIENCE_MS: u64 = 3000;
 /// Most waiting writes and holds in one partition.
 pub(crate) const WAITING_MAX: usize = 16_384;
@@ -36,6 +36,8 @@ pub(crate) const WAITING_BYTES_MAX: usize = 16 << 20;
 const NAME_BYTES: usize = 32;
 /// Added to the count of a member's names in a snapshot, if some are those of keys.
 const HAS_KEYS: u16 = 1 << 15;
+/// Marks a renewed hold in a snapshot.
+const RENEWED: u8 = 0x7f;
 /// The number with which a `Try` or a write names the first granted hold of its attempt.
 pub(super) const FIRST_HOLD: u8 = 0;
 
@@ -102,6 +104,8 @@ pub(super) struct Member {
     blocked: usize,
     pub(super) operation: Operation,
     pub(super) claim: Claim,
+    /// The log time of a granted hold's last `Renew`.
+    renewed_ms: Option<u64>,
     /// Not replicated.
     draft: Option<Box<HoldDraft>>,
 }
@@ -133,6 +137,15 @@ impl Member {
 
     fn grant(&self) -> Option<Conditions> {
         self.hold()?.grant
+    }
+
+    /// The log time from which [`PATIENCE_MS`] counts; `None` unless the member is a granted hold.
+    fn alive_ms(&self) -> Option<u64> {
+        self.grant().map(|grant| self.renewed_ms.unwrap_or(grant.time_ms))
+    }
+
+    fn is_stuck(&self, now_ms: u64) -> bool {
+        self.alive_ms().is_some_and(|alive_ms| is_overdue(alive_ms, now_ms))
     }
 
     /// What the member counts towards [`WAITING_BYTES_MAX`].
@@ -171,7 +184,7 @@ pub(crate) struct Queues {
     by_attempt: BTreeSet<(AttemptId, OpId)>,
     /// The members that wait.
     by_sender: BTreeSet<(Sender, OpId)>,
-    /// The granted holds that were not stuck at the last entry, by the time of their grant.
+    /// The granted holds that were not stuck at the last entry, by [`Member::alive_ms`].
     by_grant: BTreeSet<(u64, OpId)>,
     waiting_bytes: usize,
     /// The logical bytes that all members may still add.
@@ -230,7 +243,8 @@ impl Queues {
 
     /// Whether one of `names` conflicts with a hold that has been granted for too long at `now_ms`.
     pub(super) fn is_stuck(&self, names: &[HoldName], now_ms: u64) -> bool {
-        names.iter().filter_map(|name| self.held_since_ms(*name)).any(|since_ms| is_overdue(since_ms, now_ms))
+        let front = names.iter().flat_map(|name| self.by_name.front(*name));
+        front.filter_map(|(_, id)| self.members.get(&id)).any(|member| member.is_stuck(now_ms))
     }
 
     /// Whether an entry with the time `now_ms` would find a hold newly stuck.
@@ -272,7 +286,8 @@ impl Queues {
 
     /// The [granted](Self::granted) holds that are stuck at `now_ms`.
     pub(crate) fn stuck(&self, now_ms: u64) -> impl Iterator<Item = (u64, PartitionId, &[HoldName])> {
-        self.granted().filter(move |(since_ms, ..)| is_overdue(*since_ms, now_ms))
+        let stuck = self.members.values().filter(move |member| member.is_stuck(now_ms));
+        stuck.filter_map(|member| Some((member.grant()?.time_ms, member.hold()?.home, &member.names[..])))
     }
 
     /// Every hold, as the invariants see it.
@@ -369,7 +384,7 @@ impl Queues {
     ) {
         let blocked = names.iter().filter(|name| !name.is_key() && self.has_conflict(**name)).count();
         names.iter().for_each(|name| self.by_name.insert(*name, id));
-        let member = Member { sender, names, blocked, operation, claim, draft: None };
+        let member = Member { sender, names, blocked, operation, claim, renewed_ms: None, draft: None };
         self.growth += member.claim.growth;
         self.by_attempt.extend(member.hold().map(|hold| (hold.attempt, id)));
         if let Some(grant) = member.grant() {
@@ -403,8 +418,8 @@ impl Queues {
         if let Some(hold) = member.hold() {
             self.by_attempt.remove(&(hold.attempt, id));
         }
-        if let Some(grant) = member.grant() {
-            self.by_grant.remove(&(grant.time_ms, id));
+        if let Some(alive_ms) = member.alive_ms() {
+            self.by_grant.remove(&(alive_ms, id));
         } else {
             let was_waiting = self.by_sender.remove(&(member.sender, id));
             debug_assert!(was_waiting, "a member without a grant is among those that wait");
@@ -458,6 +473,41 @@ impl Queues {
         }
     }
 
+    /// Restarts [`PATIENCE_MS`] for an attempt's granted holds, even if they are stuck. Their conditions stay.
+    pub(super) fn renew(&mut self, attempt: AttemptId, now_ms: u64) {
+        let ids: Vec<OpId> = self.grants_of(attempt).map(|grant| grant.id).collect();
+        ids.into_iter().for_each(|id| self.renew_hold(id, now_ms));
+    }
+
+    fn renew_hold(&mut self, id: OpId, now_ms: u64) {
+        if let Some(member) = self.members.get_mut(&id)
+            && let Some(alive_ms) = member.alive_ms()
+        {
+            member.renewed_ms = Some(now_ms);
+            self.by_grant.remove(&(alive_ms, id));
+            self.by_grant.insert((now_ms, id));
+        }
+    }
+
+    fn granted_members(&self, attempt: AttemptId) -> impl Iterator<Item = &Member> {
+        self.grants_of(attempt).filter_map(|grant| self.members.get(&grant.id))
+    }
+
+    /// Whether a hold of an attempt is stuck at `now_ms`.
+    pub(crate) fn is_attempt_stuck(&self, attempt: AttemptId, now_ms: u64) -> bool {
+        self.granted_members(attempt).any(|member| member.is_stuck(now_ms))
+    }
+
+    /// The slots of an attempt's granted holds.
+    pub(crate) fn slots_held_by(&self, attempt: AttemptId) -> impl Iterator<Item = u16> {
+        self.granted_members(attempt).flat_map(|member| slots_among(&member.names))
+    }
+
+    /// Whether so many further writes of a usual size could wait.
+    pub(crate) fn has_room_for(&self, writes: usize) -> bool {
+        self.by_sender.len() + writes <= WAITING_MAX && self.waiting_bytes < WAITING_BYTES_MAX / 2
+    }
+
     /// Dismisses all that waits for the holds that are stuck from `now_ms` on.
     #[inline(never)]
     pub(in crate::shard::machine) fn dismiss_behind_stuck(&mut self, now_ms: u64) {
@@ -478,13 +528,19 @@ impl Queues {
     /// - 1, a waiting hold: attempt (16), number (1), home (2), growth (8).
     /// - 2, a granted hold: the same, and its [conditions](Conditions::encode).
     /// - 3 and 4: like 1 and 2, for the hold of an import.
+    ///
+    /// The kind of a renewed hold is preceded by [`RENEWED`] and the time of the renewal (8).
     pub(in crate::shard::machine) fn encode(&self, out: &mut Vec<u8>, bodies: &mut Vec<Bytes>) {
         out.extend_from_slice(&(self.members.len() as u32).to_le_bytes());
-        for (id, Member { sender, names, operation, claim, .. }) in &self.members {
+        for (id, Member { sender, names, operation, claim, renewed_ms, .. }) in &self.members {
             out.extend_from_slice(&id.index.to_le_bytes());
             out.extend_from_slice(&id.position.to_le_bytes());
             out.extend([sender.session, sender.seq].into_iter().flat_map(u64::to_le_bytes));
             encode_names(names, out);
+            if let Some(renewed_ms) = renewed_ms {
+                out.push(RENEWED);
+                out.extend_from_slice(&renewed_ms.to_le_bytes());
+            }
             match operation {
                 Operation::Write(command) => {
                     out.push(0);
@@ -514,7 +570,11 @@ impl Queues {
             let (id, sender) =
                 (OpId { index: r.u64()?, position: r.u16()? }, Sender { session: r.u64()?, seq: r.u64()? });
             let names = decode_names(r)?;
-            let operation = match r.u8()? {
+            let (renewed_ms, kind) = match r.u8()? {
+                RENEWED => (Some(r.u64()?), r.u8()?),
+                kind => (None, kind),
+            };
+            let operation = match kind {
                 0 => Operation::Write(Bytes::copy_from_slice(take_body(r, bodies)?)),
                 kind @ 1..=4 => Operation::Hold(Hold {
                     attempt: AttemptId::decode(r)?,
@@ -537,6 +597,7 @@ impl Queues {
             }
             let claim = Claim::decode(r, &operation)?;
             queues.join(id, sender, names, operation, claim);
+            renewed_ms.into_iter().for_each(|renewed_ms| queues.renew_hold(id, renewed_ms));
         }
         Ok(queues)
     }

@@ -7,6 +7,7 @@ mod guests;
 mod holds;
 mod keys;
 mod locks;
+mod long_holds;
 mod random;
 mod reads;
 mod steps;
@@ -14,7 +15,6 @@ mod stored;
 mod tries;
 mod waiting;
 
-use super::queues::PATIENCE_MS;
 use super::testing::*;
 use super::*;
 use crate::shard::machine::{Answers, TryRequest, Turns};

@@ -170,6 +170,9 @@ fn full_node(map: &ClusterMap) -> View {
     node.publish_scripts(0, [(groups[1].id, ScriptStatus { kept: [1, 1], running })].into());
     let stuck = serde_json::json!([{"partition": 0, "slots": 1, "slot": 1, "home": 0, "since_ms": 1}]);
     node.publish_stuck_slots(0, serde_json::from_value(stuck).expect("the shape of stuck slots"));
+    let scripts =
+        serde_json::json!([{"name": "f", "is_function": true, "client": "id=1", "slots": 2, "ms": 1}]);
+    node.publish_proxy_scripts(0, serde_json::from_value(scripts).expect("the shape of scripts"));
     let mut store = Store::new(0, 1023);
     store.select(16);
     let (context, reply) = (ApplyContext { log_time_ms: 1, seed: 1 }, &mut Vec::new());
