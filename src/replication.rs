@@ -2,13 +2,19 @@
 //!
 //! - [`Transfer`] divides the answer to PSYNC into the RDB file and the stream of commands.
 //! - [`Rewriter`] decodes that stream, and turns its commands into ones that have the same effect in Ringfort.
+//! - `StreamReader` holds back a transaction until it is complete, and `Schedule` reorders the writes.
 //! - [`Round`] collects those that may be sent at the same time.
 
+mod reader;
 mod rewrite;
 mod round;
+mod schedule;
+mod split;
 mod transfer;
 
+pub(crate) use reader::{StreamCommand, StreamReader};
 pub(crate) use rewrite::FIELD_EXPIRY_MS_MAX;
 pub use rewrite::{Action, Rewriter, StreamError, Write};
 pub use round::Round;
+pub(crate) use schedule::{MoveHalf, Schedule};
 pub use transfer::{Piece, Transfer, TransferError};

@@ -14,6 +14,8 @@ use ringfort_resp::{
     Command, CommandDecoder, CommandSpec, Limits, ProtocolError, Status, commands, parse_i64,
 };
 
+use super::MoveHalf;
+
 /// Most bytes of a key or a name that an error quotes.
 const QUOTED_BYTES_MAX: usize = 128;
 
@@ -21,19 +23,8 @@ const QUOTED_BYTES_MAX: usize = 128;
 pub(crate) const FIELD_EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
 
 /// Commands that change nothing that Ringfort keeps. PFCOUNT and PFDEBUG change only how a value is stored.
-const IGNORED: [&str; 11] = [
-    "ping",
-    "replconf",
-    "multi",
-    "exec",
-    "publish",
-    "spublish",
-    "script",
-    "pfcount",
-    "pfdebug",
-    "xcfgset",
-    "xidmprecord",
-];
+const IGNORED: [&str; 9] =
+    ["ping", "replconf", "publish", "spublish", "script", "pfcount", "pfdebug", "xcfgset", "xidmprecord"];
 
 /// The options of SET and its kin that decide the expiry, each with its number of values.
 const EXPIRIES: [(&str, usize); 6] =
@@ -79,15 +70,17 @@ pub struct Write {
     pub args: Args,
     /// The index of the argument that names a second database, in MOVE and COPY.
     pub target_at: Option<usize>,
-    spec: &'static CommandSpec,
+    pub(crate) spec: &'static CommandSpec,
+    /// Which half of a divided move the write is, if any.
+    pub(crate) half: Option<MoveHalf>,
 }
 
 /// Why a stream cannot be followed any further.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StreamError {
-    /// The bytes are no command, or one beyond Ringfort's limits.
-    #[error("a command is malformed, or above the limits of 32 MiB for an argument and 48 MiB in all ({0})")]
+    /// The bytes are no command, or one beyond the reader's limits.
+    #[error("a command is malformed or too large ({0})")]
     Protocol(#[from] ProtocolError),
     /// A command names a database by something other than a number.
     #[error("a command names an invalid database")]
@@ -105,13 +98,20 @@ pub struct Rewriter {
     /// The bytes of `buffer` that are decoded.
     taken: usize,
     decoded_bytes: u64,
-    database: u64,
+    pub(super) database: u64,
+    /// Whether the latest MULTI still lacks its EXEC.
+    pub(super) is_in_multi: bool,
 }
 
 impl Write {
     /// Iterates over the command's keys.
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
         self.spec.keys_among(self.args.len(), |i| &self.args[i]).map(|i| &self.args[i][..])
+    }
+
+    /// The second database of MOVE or COPY.
+    pub(crate) fn target(&self) -> Option<u64> {
+        database(&self.args[self.target_at?]).ok()
     }
 
     /// The command's name and first key, fit for printing.
@@ -154,6 +154,10 @@ impl Rewriter {
         name.make_ascii_lowercase();
         let action = match (&args[0][..], &args[1..]) {
             (name, _) if IGNORED.iter().any(|ignored| ignored.as_bytes() == name) => return Ok(Vec::new()),
+            (name @ (b"multi" | b"exec"), _) => {
+                self.is_in_multi = name == b"multi";
+                return Ok(Vec::new());
+            }
             (b"select", [number]) => {
                 self.database = database(number)?;
                 return Ok(Vec::new());
@@ -195,7 +199,7 @@ impl Rewriter {
             _ => None,
         };
         target_at.map(|at| database(&args[at])).transpose()?;
-        Ok(Action::Write(Write { database: self.database, args, target_at, spec }))
+        Ok(Action::Write(Write { database: self.database, args, target_at, spec, half: None }))
     }
 }
 

@@ -66,6 +66,10 @@ pub struct Import {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "is_zero")]
     pub answered_probes: u32,
+    /// The number of the cause for which the run has refused the cut-over; 0 if it has not.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub refusal: u32,
 }
 
 /// A change of the import with the given id. Each is idempotent.
@@ -98,6 +102,10 @@ pub enum Change {
     /// Like `Forget`, but records that the import has cut over.
     #[doc(hidden)]
     Complete(internal::Completed),
+    /// Refuses the request for a numbered cause, and all further ones until that is set to 0 again. So a request that was
+    /// repeated just before the refusal starts no cut-over for which nobody waits.
+    #[doc(hidden)]
+    Refuse(u32, u32),
 }
 
 impl Following {
@@ -153,7 +161,9 @@ impl Following {
                 // Each import that stays has a database of its own, which bounds their number.
                 self.imports.retain(|import| import.databases != 0);
             }
-            Change::Request(id) => self.edit(id, |import| import.is_promotion_requested = true),
+            Change::Request(id) => {
+                self.edit(id, |import| import.is_promotion_requested = import.refusal == 0)
+            }
             Change::Acknowledge(id) => self.edit(id, |import| import.is_promotion_requested = false),
             Change::Promote(id) => self.edit(id, |import| import.databases = 0),
             Change::Forget(id) => self.imports.retain(|import| import.id != id),
@@ -164,6 +174,10 @@ impl Following {
             }
             Change::Abandon(id) => self.abandon(id),
             Change::Complete(completed) => self.complete(completed),
+            Change::Refuse(id, cause) => self.edit(id, |import| {
+                import.refusal = cause;
+                import.is_promotion_requested &= cause == 0;
+            }),
         }
         self.version += u64::from((self.databases(), self.writers()) != before);
     }
@@ -224,6 +238,7 @@ impl Following {
                 is_replaced: false,
                 probes: 0,
                 answered_probes: 0,
+                refusal: 0,
             }),
         }
     }
@@ -247,6 +262,7 @@ impl Change {
             | Self::Probe(..)
             | Self::Answer(..)
             | Self::Abandon(_)
+            | Self::Refuse(..)
             | Self::Complete(_) => level::internal::IMPORT_CLAIMS,
         }
     }
@@ -300,6 +316,22 @@ mod tests {
             claim(&mut following, 9, 0b100);
             following.apply(Change::Complete(internal::Completed { id: 7, databases: 0b11, hold_s: 0 }));
             assert_eq!(following.completed(7).is_some(), is_completed, "{change:?}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_stops_requests_until_it_is_cleared() {
+        let mut following = Following::default();
+        claim(&mut following, 7, 1);
+        for (change, is_requested) in [
+            (Change::Request(7), true),
+            (Change::Refuse(7, 4), false),
+            (Change::Request(7), false),
+            (Change::Refuse(7, 0), false),
+            (Change::Request(7), true),
+        ] {
+            following.apply(change);
+            assert_eq!(following.imports[0].is_promotion_requested, is_requested, "{change:?}");
         }
     }
 

@@ -13,7 +13,8 @@ use ringfort_wire::level;
 const LEVEL_TOO_LOW: &str = "ERR a live import needs feature level 7: run `ringfort upgrade --finish`";
 
 /// Classifies `RINGFORT IMPORT <BEGIN id databases | REQUEST id | ACKNOWLEDGE id | PROMOTE id | FORGET id | SYNC | WRITES id>`,
-/// and `<CLAIM id databases version | PROBE id number | ANSWER id number | ABANDON id | COMPLETE id databases seconds>`.
+/// and `<CLAIM id databases version | PROBE id number | ANSWER id number | ABANDON id | COMPLETE id databases seconds |
+/// REFUSE id cause>`.
 ///
 /// SYNC is answered once every partition has logged the following databases of the proxy's map. After the reply to
 /// WRITES, the connection's writes are those of that import. The other actions change the map.
@@ -33,6 +34,7 @@ pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, h
         (b"claim", Some(&[id, databases, version])) => Change::Claim { id, databases, version },
         (b"probe", Some(&[id, probe])) => Change::Probe(id, probe),
         (b"answer", Some(&[id, probe])) => Change::Answer(id, probe),
+        (b"refuse", Some(&[id, cause])) => Change::Refuse(id, cause),
         (b"abandon", Some(&[id])) => Change::Abandon(id),
         (b"complete", Some(&[id, databases, hold_s])) => {
             Change::Complete(Completed { id, databases, hold_s })

@@ -19,6 +19,7 @@ use ringfort_wire::acl::DEFAULT_USER;
 
 use super::find::resolve;
 use super::transport::Transport;
+use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::reason;
 
@@ -55,6 +56,18 @@ pub(in crate::cli) enum AccessDenied {
     NeedsTls,
 }
 
+/// The server has answered BUSY or LOADING for longer than [`Limits::waiting_while_busy`] allows.
+#[derive(Debug, thiserror::Error)]
+#[error("it answers: {0}")]
+pub(in crate::cli) struct Busy(String);
+
+impl Busy {
+    /// Whether an error reply says that the server executes nothing for now.
+    pub(in crate::cli) fn matches(error: impl AsRef<[u8]>) -> bool {
+        matches!(ErrorClass::of_text(error), ErrorClass::Busy | ErrorClass::Loading)
+    }
+}
+
 /// How long a [`Client`] waits, and how much it accepts.
 #[derive(Debug, Clone, Copy)]
 pub(in crate::cli) struct Limits {
@@ -62,6 +75,8 @@ pub(in crate::cli) struct Limits {
     write_timeout: Duration,
     reply_timeout: ReplyTimeout,
     reply_bytes_max: usize,
+    /// `None` if BUSY and LOADING are error replies like any other.
+    busy_timeout: Option<Duration>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -79,6 +94,7 @@ impl Limits {
         write_timeout: Duration::from_secs(2),
         reply_timeout: ReplyTimeout::Total(Duration::from_secs(2)),
         reply_bytes_max: 16 << 20,
+        busy_timeout: None,
     };
 
     /// For copying keys from or to a server that may be silent for `silence`. A payload of DUMP has up to 512 MiB.
@@ -88,7 +104,14 @@ impl Limits {
             write_timeout: silence,
             reply_timeout: ReplyTimeout::Silence(silence),
             reply_bytes_max: 1 << 30,
+            busy_timeout: None,
         }
+    }
+
+    /// Makes a call repeat its command after BUSY or LOADING, and fail with [`Busy`] after `timeout`. So its caller never
+    /// takes them for a refusal of the command.
+    pub(in crate::cli) const fn waiting_while_busy(self, timeout: Duration) -> Self {
+        Self { busy_timeout: Some(timeout), ..self }
     }
 }
 
@@ -182,11 +205,19 @@ impl Client {
         &mut self,
         args: &[impl AsRef<[u8]>],
     ) -> anyhow::Result<Result<Value, String>> {
-        self.send_command(args)?;
-        Ok(match self.read_reply()? {
-            Value::Error(text) => Err(text),
-            value => Ok(value),
-        })
+        let started_us = SystemClock.now().boot_us;
+        loop {
+            self.send_command(args)?;
+            match (self.read_reply()?, self.limits.busy_timeout) {
+                (Value::Error(text), Some(timeout)) if Busy::matches(&text) => {
+                    let waited = Duration::from_micros(SystemClock.now().boot_us - started_us);
+                    anyhow::ensure!(waited < timeout, Busy(escape(&text)));
+                    pause(POLL_TIMEOUT);
+                }
+                (Value::Error(text), _) => return Ok(Err(text)),
+                (value, _) => return Ok(Ok(value)),
+            }
+        }
     }
 
     /// Sends `len` encoded commands at once and reads their replies, which may be error replies.
@@ -417,6 +448,17 @@ mod tests {
         const DENIAL: &[&[u8]] = &[b"-NOAUTH log in\r\n"];
         assert!(Client::connect(server(DENIAL)).unwrap().call(&["PING"]).unwrap_err().is::<AccessDenied>());
         assert_eq!(source(DENIAL).call(&["PING"]).unwrap_err().to_string(), "it answers: NOAUTH log in");
+    }
+
+    #[test]
+    fn busy_and_loading_are_no_refusals() {
+        let call = |timeout| {
+            let mut client = source(&[b"-LOADING\r\n", b"-BUSY script\r\n", b":7\r\n"]);
+            client.limits = client.limits.waiting_while_busy(timeout);
+            client.try_call(&["DBSIZE"])
+        };
+        assert_eq!(call(ringfort_testing::wait::DEADLINE).unwrap(), Ok(Value::Integer(7)));
+        assert!(call(Duration::ZERO).unwrap_err().is::<Busy>());
     }
 
     #[test]

@@ -154,6 +154,16 @@ impl Users {
         Ok(users)
     }
 
+    /// The names of the users that `others` lack, or have with other rules. A `default` without a password is left out,
+    /// since taking it over could open a cluster.
+    pub(in crate::cli) fn differing_from(&self, others: &Self) -> Vec<String> {
+        let differing = self.0.iter().filter(|(name, user)| others.0.get(*name) != Some(*user));
+        differing
+            .map(|(name, _)| name.clone())
+            .filter(|name| name != DEFAULT_USER || !self.is_open())
+            .collect()
+    }
+
     /// Whether `default` is among the users, and needs no password.
     fn is_open(&self) -> bool {
         self.0.get(DEFAULT_USER).is_some_and(|user| user.accepts(None))

@@ -7,12 +7,24 @@ mod apply;
 mod claim;
 mod cluster;
 mod cut_over;
+mod deletions;
+mod differences;
+mod feed;
+mod flush;
+mod hold;
 mod inspect;
+mod large_keys;
 mod libraries;
 mod live;
+mod members;
+mod predict;
 mod receive;
+mod refusal;
 mod registry;
+mod reload;
+mod replica_set;
 mod scan;
+mod server;
 mod source;
 mod spool;
 mod url;
@@ -23,7 +35,8 @@ use std::path::{Path, PathBuf};
 use super::load::{self, Expired, Loader, Scope};
 use crate::cli::access::find::Target;
 use crate::cli::terminal::progress::{self, Progress, Stdout, Total};
-pub(in crate::cli) use cut_over::PAUSE_S;
+pub(in crate::cli) use hold::PAUSE_S;
+pub(in crate::cli) use refusal::Refusal;
 pub(in crate::cli) use registry::{Registry, has_claims};
 use source::Source;
 use url::Url;
@@ -41,16 +54,17 @@ Examples:
   ringfort import dump.rdb
   ringfort import redis://old-cache:6379 --check
   ringfort import redis://old-cache:6379 --database 0:16
+  ringfort import redis://old-cache:6379/3 --no-pause
   ringfort import rediss://app@old-cache:6380 --scan
 
 Environment:
   RINGFORT_SOURCE_PASSWORD  the source's password, unless the URL has one")]
 pub(in crate::cli) struct Args {
-    /// An RDB file, - for stdin, or redis://[USER[:PASSWORD]@]HOST[:PORT]; rediss:// uses TLS
+    /// An RDB file, - for stdin, or redis://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE]; rediss:// uses TLS
     // Further values are refused later, because the parser's error would show them with their passwords.
     #[arg(value_name = "SOURCE", required = true)]
     sources: Vec<OsString>,
-    /// Only read the source, and print what it holds and what cannot be imported; needs no cluster
+    /// Only read the source, and print what it holds, what would stop an import, and how its settings differ; needs no cluster
     #[arg(long)]
     check: bool,
     /// Copy once by SCAN and DUMP, for a server that refuses PSYNC; its writes must rest meanwhile
@@ -61,6 +75,9 @@ pub(in crate::cli) struct Args {
     /// Seconds for which the source's writes stay paused after the cut-over
     #[arg(long, value_name = "SECONDS", default_value_t = 600, conflicts_with_all = ["check", "scan"])]
     hold: u32,
+    /// Never pause the source: stop its writers yourself, and the cut-over follows a second without a write
+    #[arg(long, conflicts_with = "scan")]
+    no_pause: bool,
     #[command(flatten)]
     target: Target,
     /// With --at, the cluster's peer secret, which following a server needs
@@ -85,14 +102,20 @@ pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
             false => load::load_file(Path::new(named), &args.target, &args.load, Scope::Written, &progress),
         };
     };
-    let source = Source::discover(url, &args.source_tls)?;
+    args.load.only = url.database;
+    let source = Source::discover(url, &args.source_tls, &progress)?;
+    warn_of_other_databases(&source, &args, &progress);
     if args.check {
-        match source.unsupported_commands() {
+        match predict::commands(&source, &args) {
             Ok(warnings) => warnings.iter().for_each(|warning| progress.warn(warning)),
             // The commands of the source's clients matter only to a live import.
             Err(error) if args.scan => progress.warn(&format!("{error:#}; --scan works without that")),
             Err(error) => anyhow::bail!("{error:#}; --check --scan checks only the data"),
         }
+        if !args.scan {
+            predict::cut_over(&source, &args).iter().for_each(|warning| progress.warn(warning));
+        }
+        differences::report(&source, &args.target, &progress);
         let files =
             if args.scan { scan::copy(&source, &progress) } else { receive::copy(&source, &progress) };
         let files = files?;
@@ -105,4 +128,15 @@ pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
         return loader.load_all(Scope::Written, || scan::copy(&source, &progress));
     }
     live::run(&args, &source, &progress)
+}
+
+/// Warns if the URL names one database, and the source has keys in others.
+fn warn_of_other_databases(source: &Source, args: &Args, progress: &Progress) {
+    let Some(only) = args.load.only else { return };
+    if source.all_databases().is_ok_and(|all| all.iter().any(|database| *database != only)) {
+        let pause =
+            "; the cut-over pauses their writes too, for --hold and 30 s more, unless you give --no-pause";
+        let pause = if args.scan || args.no_pause { "" } else { pause };
+        progress.warn(&format!("only database {only} is imported, and the source has keys in others{pause}"));
+    }
 }

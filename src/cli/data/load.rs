@@ -45,11 +45,12 @@ use crate::cli::terminal::output::{bytes, grouped};
 use crate::cli::terminal::progress::{Progress, Total, duration};
 use crate::clock::{Clock as _, SystemClock};
 use commands::Batch;
-pub(in crate::cli) use filter::{Expired, Filter, Mapping, Slots};
+pub(in crate::cli) use filter::{Expired, Filter, Mapping, Slots, excess};
 pub(in crate::cli) use functions::{Codes, codes_in};
 pub(in crate::cli) use input::{no_room, spool_file};
 use leaders::{Connections, Leaders};
 use records::Item;
+pub(in crate::cli) use records::VALUE_BYTES_MAX as UNPACKED_BYTES_MAX;
 use size::Sizes;
 pub(in crate::cli) use survey::Survey;
 pub(in crate::cli) use writer::Writer;
@@ -75,6 +76,9 @@ pub(in crate::cli) struct Options {
     /// Whether the users of a backup are loaded too. Only `restore` has that flag.
     #[arg(skip)]
     pub(in crate::cli) loads_users: bool,
+    /// The only database of the source that is loaded, if the URL of an import names one.
+    #[arg(skip)]
+    pub(in crate::cli) only: Option<u64>,
 }
 
 /// What the refusal of existing keys and `--replace` apply to.
@@ -116,7 +120,7 @@ pub(in crate::cli) struct Existing {
 }
 
 impl Existing {
-    fn keys(&self) -> u64 {
+    pub(in crate::cli) fn keys(&self) -> u64 {
         self.counts.iter().map(|(.., keys)| keys).sum()
     }
 
@@ -206,6 +210,11 @@ impl<'a> Loader<'a> {
     /// The cluster's rule for the slots of keys.
     pub(in crate::cli) fn implied_tags(&self) -> &ImpliedTags {
         &self.leaders.tags
+    }
+
+    /// Returns a loader for the same cluster, which has announced nothing.
+    pub(in crate::cli) fn with_options(&self, options: &'a Options) -> Self {
+        Self { options, leaders: self.leaders.clone(), announced: OnceLock::new(), ..*self }
     }
 
     /// Checks and loads the files that `receive` returns, and prints the result.

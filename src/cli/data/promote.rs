@@ -23,6 +23,7 @@ const POLL: Duration = Duration::from_millis(50);
 ///
 /// The import catches up, pauses the source's writes, applies the last of them, and lets clients write here. Switch the
 /// clients when this command says so. The import then keeps the source paused for a while, and reports any write to it.
+/// If the import refuses, it goes on following, and this command can be repeated.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -42,7 +43,8 @@ pub(in crate::cli) struct Args {
 
 pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
     let mut registry = Registry::find(&args.target)?;
-    let mut map = registry.map()?;
+    // An older map could show a refusal that is cleared, or hide one that is not.
+    let mut map = registry.current_map()?;
     // The check keeps one source from being paused in vain because the import of another has died.
     if has_claims(&map) && !args.force && args.imports(map.following()).len() > 1 {
         check_alive(&mut registry, &args.imports(map.following()))?;

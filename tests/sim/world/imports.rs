@@ -94,6 +94,7 @@ impl World {
                 Change::Complete(Completed { id: 2, databases: 2 << DATABASE, hold_s: 0 }),
                 Change::Probe(ID, version),
                 Change::Answer(ID, version),
+                Change::Refuse(ID, version % 2),
                 // The delayed claim of an import that saw the database free, before the first import began.
                 Change::Claim { id: 3, databases: 1 << DATABASE, version: 0 },
             ];

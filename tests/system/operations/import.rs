@@ -4,6 +4,7 @@
 
 mod rights;
 mod several;
+mod sources;
 
 use std::process::Command;
 
@@ -156,7 +157,8 @@ fn a_failed_import_leaves_its_databases_read_only_until_that_is_forced() {
     let import = pair.spawn("import URL --database 0:16 --json");
     import.wait_until_it_says(r#""databases":[16]"#);
     pair.write("SORT list BY weight_* STORE sorted; MOVE list 1");
-    ends(import, false, "MOVE 'list' in database 16");
+    pair.write(&format!("SET {} 1", "k".repeat(1 << 16)));
+    ends(import, false, "in database 16: ERR key exceeds");
 
     let mut client = pair.cluster.client();
     assert_eq!(client.call("SELECT 16") + &client.call("LLEN sorted"), "+OK\r\n:2\r\n");

@@ -1,30 +1,39 @@
-//! Applies the spooled stream of one primary to the cluster, in [rounds](Round).
+//! Applies the spooled stream of one primary to the cluster, in [stages](Schedule) of [rounds](Round).
 //!
 //! # Invariants
 //! - A command is sent again only after an error that says that it was not executed.
 //! - A round is complete before the next one starts, and before a command that concerns whole databases.
-//! - The feed's applied offset passes a command only when the cluster has acknowledged it.
+//! - The stream's applied offset passes a command only when the cluster has acknowledged it.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use parking_lot::Mutex;
 use ringfort_loadgen::terminal::escape;
+use ringfort_resp::commands::is_option;
 use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
-use ringfort_resp::{parse_i64, write_command};
-use ringfort_ring::{SLOTS, UNSHARDED_DATABASES};
+use ringfort_resp::{Command, write_command};
+use ringfort_ring::UNSHARDED_DATABASES;
+use ringfort_store::VALUE_BYTES_MAX;
 use ringfort_wire::following::databases_in;
 
 use super::cluster::{RETRY_PAUSE, may_pass};
-use super::live::Live;
-use super::receive::Feed;
+use super::deletions::count_writes;
+use super::feed::{Feed, NeedsCopy, Stream};
+use super::live::{Live, uptime};
+use super::server::Server;
+use super::{flush, large_keys};
 use crate::cli::access::client::Client;
 use crate::cli::access::find::in_parallel;
-use crate::cli::data::load::Slots;
+use crate::cli::data::load::Filter;
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
-use crate::replication::{Action, Rewriter, Round, Write};
+use crate::replication::{
+    Action, MoveHalf, Round, Schedule, StreamCommand, StreamError, StreamReader, Write,
+};
 
 /// Bytes of the stream that are read at once.
 const READ_BYTES: usize = 256 << 10;
@@ -32,70 +41,118 @@ const READ_BYTES: usize = 256 << 10;
 const READ_WAIT: Duration = Duration::from_millis(100);
 /// Most connections for writes over several slots. A proxy runs one such write of a connection at a time.
 const CONNECTIONS_MAX: usize = 8;
-/// Slots, and keys of each, that one step of a flush removes.
-const FLUSHED_SLOTS: usize = 128;
-const FLUSHED_KEYS: &str = "256";
-/// Most deletions that are sent before their replies are read.
-const DELETIONS_MAX: usize = 1 << 15;
-/// The count with which CLUSTER GETKEYSINSLOT lists a whole slot, or else fails.
-const ALL_KEYS: &str = "2147483647";
+/// Most new copies in a row that commands may need, each within `STABLE` of the last. The source forks for every one.
+const COPIES_MAX: u64 = 10;
+const STABLE: Duration = Duration::from_secs(60);
 
 /// Writes that are executed wholly or not at all.
 type Group = Vec<Write>;
 
-/// The applying side of one primary.
+/// The applying side of one stream.
 pub(super) struct Applier<'a> {
     live: &'a Live<'a>,
     feed: &'a Feed<'a>,
+    schedule: Schedule,
     round: Round,
+    /// The elements of the divided moves that are popped and not yet pushed, by the number of their move.
+    popped: Mutex<BTreeMap<usize, Vec<u8>>>,
     /// The writes so far to keys outside the primary's slots.
     misplaced: u64,
 }
 
 impl<'a> Applier<'a> {
     pub(super) fn new(live: &'a Live<'a>, feed: &'a Feed<'a>) -> Self {
-        Self { live, feed, round: Round::new(live.loader.implied_tags()), misplaced: 0 }
+        Self {
+            live,
+            feed,
+            schedule: Schedule::new(live.loader.implied_tags()),
+            round: Round::new(live.loader.implied_tags()),
+            popped: Mutex::default(),
+            misplaced: 0,
+        }
     }
 
-    /// Applies the stream until the import ends.
+    /// Applies a stream until it or the import ends.
     ///
     /// # Errors
     /// A command cannot be applied, so that the cluster would differ from the source.
-    pub(super) fn run(mut self) -> anyhow::Result<()> {
-        let (mut rewriter, mut buffer) = (Rewriter::default(), vec![0; READ_BYTES]);
-        while !self.live.is_over() {
-            let len =
-                self.feed.spool.read(&mut buffer, READ_WAIT).context("cannot read the spooled stream")?;
-            rewriter.push(&buffer[..len]);
-            // Redis before 7.0 sends relative expiries, which count from about the time of their arrival.
-            let (now_ms, mut commands) =
-                (SystemClock.now().wall_ms.saturating_sub(self.feed.lag().1 / 1000), 0);
-            while let Some(actions) = rewriter.next_command(now_ms)? {
-                commands += u64::from(!actions.is_empty());
-                actions.into_iter().try_for_each(|action| self.take(action))?;
+    pub(super) fn run(mut self, stream: &Stream) -> anyhow::Result<()> {
+        let started = uptime();
+        match self.follow(stream) {
+            Err(error) if error.is::<NeedsCopy>() && !self.live.is_promoted.load(SeqCst) => {
+                anyhow::ensure!(
+                    !self.live.args.load.merge,
+                    "{error:#}; that takes a new copy, which --merge forbids"
+                );
+                let copies =
+                    if uptime() < started + STABLE { self.feed.needed_copies.load(SeqCst) + 1 } else { 1 };
+                anyhow::ensure!(
+                    copies <= COPIES_MAX,
+                    "{error:#}; that takes a new copy, and happens too often"
+                );
+                self.feed.needed_copies.store(copies, SeqCst);
+                self.live
+                    .progress
+                    .warn(&format!("copying the source {} again: {error:#}", self.feed.servers.primary()));
+                stream.has_ended.store(true, SeqCst);
+                Ok(())
             }
-            self.end_round()?;
-            self.live.commands.fetch_add(commands, SeqCst);
-            self.feed.applied.store(self.feed.start.load(SeqCst) + rewriter.decoded_bytes(), SeqCst);
+            outcome => outcome,
+        }
+    }
+
+    fn follow(&mut self, stream: &Stream) -> anyhow::Result<()> {
+        let (mut reader, mut buffer) = (StreamReader::new(stream.applied.load(SeqCst)), vec![0; READ_BYTES]);
+        while !self.live.is_over() {
+            // A stream that has ended is still applied to its end, in case the new copy is refused.
+            let has_ended = stream.has_ended.load(SeqCst);
+            let len = stream.spool.read(&mut buffer, READ_WAIT).context("cannot read the spooled stream")?;
+            if len == 0 && has_ended {
+                break;
+            }
+            // Redis before 7.0 sends relative expiries, which count from about the time of their arrival.
+            let now_ms = SystemClock.now().wall_ms.saturating_sub(stream.lag().1 / 1000);
+            let commands = reader.read(&buffer[..len], now_ms)?;
+            if let Some(offset) = commands.last().map(|command| command.offset) {
+                self.apply(commands)?;
+                stream.applied.store(offset, SeqCst);
+            }
+            anyhow::ensure!(
+                !reader.is_full(),
+                NeedsCopy("it has executed a transaction of over 1 GiB".to_owned())
+            );
         }
         Ok(())
     }
 
-    fn take(&mut self, action: Action) -> anyhow::Result<()> {
-        if self.live.is_promoted.load(SeqCst) {
-            self.live.report_late(&if let Action::Write(write) = action {
-                write.describe()
-            } else {
-                "a command".into()
-            });
+    fn apply(&mut self, mut commands: Vec<StreamCommand>) -> anyhow::Result<()> {
+        let live = self.live;
+        for StreamCommand { database, actions, .. } in &mut commands {
+            actions.retain(|action| is_imported(&live.filter, *database, action));
+        }
+        commands.retain(|command| !command.actions.is_empty());
+        let _applying = live.applying.read();
+        if live.is_counting_writes.load(SeqCst) {
+            count_writes(live, self.feed, &commands)?;
+        }
+        if live.is_promoted.load(SeqCst) {
             return Ok(());
         }
+        let len = commands.len() as u64;
+        commands.into_iter().flat_map(|command| command.actions).try_for_each(|action| self.take(action))?;
+        self.end_schedule()?;
+        live.commands.fetch_add(len, SeqCst);
+        self.feed.keys.fetch_max(len.min(1), SeqCst);
+        Ok(())
+    }
+
+    fn take(&mut self, action: Action) -> anyhow::Result<()> {
         match action {
             Action::Write(write) => return self.add(write),
             Action::Unsupported(what) => {
                 return self.live.skip(&format!("Ringfort lacks the command of {what}"));
             }
-            _ => self.end_round()?,
+            _ => self.end_schedule()?,
         }
         let is_merged = self.live.args.load.merge;
         match action {
@@ -107,30 +164,84 @@ impl<'a> Applier<'a> {
             _ if is_merged => {
                 anyhow::bail!("it has flushed or swapped a database, which with --merge has other keys too")
             }
-            Action::Flush(database) => {
-                self.live.followed(database).try_for_each(|database| self.flush(database))
-            }
+            Action::Flush(database) => self
+                .live
+                .followed(database)
+                .try_for_each(|database| flush::run(self.live, database, &self.feed.primary.slots)),
             Action::Swap(one, other) => self.swap(one, other),
             _ => Ok(()),
         }
     }
 
-    /// Gives a write the cluster's databases, and adds it to the round.
+    /// Gives a write the cluster's databases, and schedules it in pieces that the cluster accepts.
     fn add(&mut self, mut write: Write) -> anyhow::Result<()> {
         // A server refuses a command whose keys are in several slots, except MSETEX, which is divided by now.
         if !write.keys().all(|key| self.feed.primary.slots.serves(key)) {
             return self.leave_out(&write);
         }
+        if !self.live.filter.includes(write.database) {
+            return self.copy_again(format!(
+                "{} has brought a key from database {}",
+                write.describe(),
+                write.database
+            ));
+        }
+        if write.target().is_some_and(|target| !self.live.filter.includes(target)) {
+            write = write.replaced(Command::Del, &[&write.args[1]]);
+        }
         let Some(database) = self.live.database(write.database)? else { return Ok(()) };
         write.database = database.into();
-        if let Some(at) = write.target_at {
-            let target = parse_i64(&write.args[at]).unwrap_or_default().cast_unsigned();
+        if let Some((at, target)) = write.target_at.zip(write.target()) {
             let Some(target) = self.live.database(target)? else { return Ok(()) };
             write.args[at] = target.to_string().into_bytes();
         }
-        while let Err(refused) = self.round.add(write) {
+        match write.split() {
+            Some(pieces) => pieces.into_iter().try_for_each(|piece| self.schedule(piece)),
+            None => self.schedule(write),
+        }
+    }
+
+    fn schedule(&mut self, write: Write) -> anyhow::Result<()> {
+        let is_apart = write.target().is_some_and(|target| are_apart(write.database, target));
+        if write.fits_a_request() && !is_apart && !may_need_copy(&write) {
+            self.schedule.add(write);
+            return if self.schedule.is_full() { self.end_schedule() } else { Ok(()) };
+        }
+        self.end_schedule()?;
+        if is_apart {
+            let refusal =
+                self.live.with_connection(|connection| large_keys::execute(self.live, connection, &write))?;
+            refusal.map_or(Ok(()), |error| self.check(&write, &Value::Error(error)))
+        } else if write.fits_a_request() {
+            self.live
+                .with_connection(|connection| self.execute(connection, vec![std::slice::from_ref(&write)]))
+        } else if write.spec.command == Command::Restore {
+            large_keys::restore(self.live, &write)
+        } else if write.args.iter().any(|arg| arg.len() > VALUE_BYTES_MAX) {
+            self.live.skip(&format!(
+                "{} has a value above {} MiB, which Ringfort cannot hold",
+                write.describe(),
+                VALUE_BYTES_MAX >> 20
+            ))
+        } else {
+            self.copy_again(format!("{} is too large for one request", write.describe()))
+        }
+    }
+
+    fn end_schedule(&mut self) -> anyhow::Result<()> {
+        for stage in self.schedule.take() {
+            for mut write in stage {
+                if let Some(MoveHalf::Push(number)) = write.half {
+                    // The list can be empty here only if an earlier command was skipped.
+                    let Some(element) = self.popped.get_mut().remove(&number) else { continue };
+                    write.args.push(element);
+                }
+                while let Err(refused) = self.round.add(write) {
+                    self.end_round()?;
+                    write = refused;
+                }
+            }
             self.end_round()?;
-            write = refused;
         }
         Ok(())
     }
@@ -139,11 +250,15 @@ impl<'a> Applier<'a> {
     fn leave_out(&mut self, write: &Write) -> anyhow::Result<()> {
         self.misplaced += 1;
         // The cut-over checks the slots in any case. These checks only end a doomed import sooner.
-        if self.misplaced.is_power_of_two() {
-            self.live.source.check_unchanged()?;
+        let source = self.live.source;
+        if self.misplaced.is_power_of_two()
+            && let Ok(primaries) =
+                Server::new(source, self.feed.servers.primary()).ask(|it| source.settled_primaries(it))
+        {
+            source.check_same_slots(&primaries.ok_or(StreamError::Resharding)?)?;
         }
         if self.misplaced == 1 {
-            let (address, what) = (&self.feed.primary.address, write.describe());
+            let (address, what) = (self.feed.servers.primary(), write.describe());
             self.live.progress.warn(&format!(
                 "the source {address} has executed {what} outside its slots, hidden from clients: such writes are left out"
             ));
@@ -188,6 +303,7 @@ impl<'a> Applier<'a> {
             for (group, len) in groups.into_iter().zip(lens) {
                 match (replies.nth(len - 1).context("a reply is missing")?, group) {
                     (Value::Error(error), _) if may_pass(&error, started_us) => refused.push(group),
+                    (Value::Error(error), [write]) => self.retry(connection, write, error)?,
                     (reply, [write]) => self.check(write, &reply)?,
                     // The transaction has met a limit or was not even queued, and so has changed nothing.
                     (Value::Error(error), _) if ErrorClass::of_text(&error) == ErrorClass::ExecAbort => {
@@ -217,6 +333,9 @@ impl<'a> Applier<'a> {
     }
 
     fn check(&self, write: &Write, reply: &Value) -> anyhow::Result<()> {
+        if let (Some(MoveHalf::Pop(number)), Value::Bulk(element)) = (write.half, reply) {
+            self.popped.lock().insert(number, element.clone());
+        }
         let Value::Error(error) = reply else { return Ok(()) };
         let what = format!(
             "the cluster answers {} in database {}: {}",
@@ -227,35 +346,38 @@ impl<'a> Applier<'a> {
         self.live.skip_refused(&what, error)
     }
 
-    /// Removes this primary's keys from a database of the cluster.
-    fn flush(&self, database: u8) -> anyhow::Result<()> {
-        let is_only_primary = self.live.source.primaries.len() == 1;
-        anyhow::ensure!(
-            is_only_primary || !UNSHARDED_DATABASES.contains(&database),
-            "it has flushed its slots, which database {database} cannot tell from those of the other primaries"
-        );
-        self.live.with_connection(|connection| {
-            connection.call(&["SELECT", &database.to_string()])?;
-            if is_only_primary {
-                return repeat(connection, &[b"FLUSHDB"]).map(drop);
+    /// Executes a write that the cluster has refused with `error` in another way, if there is one.
+    fn retry(&self, connection: &mut Client, write: &Write, error: String) -> anyhow::Result<()> {
+        let is_invalid = |error: &str| {
+            matches!(
+                ErrorClass::of_cause(error),
+                ErrorClass::WrongType | ErrorClass::Rejected(Rejection::Syntax)
+            )
+        };
+        let may_be_too_large = self.schedule.spans_slots(write) && !is_final(&error) && !is_invalid(&error);
+        let refusal =
+            if may_be_too_large { large_keys::execute(self.live, connection, write)? } else { Some(error) };
+        match refusal {
+            None => Ok(()),
+            Some(error) if may_need_copy(write) && !is_final(&error) => {
+                self.copy_again(format!("the cluster answers {}: {}", write.describe(), escape(&error)))
             }
-            let own = &self.feed.primary.slots;
-            let mut slots: Vec<u16> = (0..SLOTS).filter(|slot| own.contains(*slot)).collect();
-            // The slot of an implied tag has keys of every primary. Those that stay would hide the rest of a partial list.
-            for (prefix, shared) in self.live.loader.implied_tags().iter() {
-                slots.retain(|slot| *slot != shared.0);
-                empty_slots(connection, own, &[shared.0], ALL_KEYS).with_context(|| {
-                    format!("it has flushed its slots, and its keys with the implied tag {prefix:?} cannot be removed")
-                })?;
-            }
-            slots.chunks(FLUSHED_SLOTS).try_for_each(|slots| empty_slots(connection, own, slots, FLUSHED_KEYS))
-        })
+            Some(error) => self.check(write, &Value::Error(error)),
+        }
+    }
+
+    /// Gets the effect of a command that cannot be applied from a new copy, or with `--skip-unsupported` leaves it out.
+    fn copy_again(&self, why: String) -> anyhow::Result<()> {
+        if self.live.args.load.skip_unsupported { self.live.skip(&why) } else { Err(NeedsCopy(why).into()) }
     }
 
     fn swap(&self, one: u64, other: u64) -> anyhow::Result<()> {
+        let needs_copy = NeedsCopy(format!("it has swapped databases {one} and {other}"));
+        anyhow::ensure!(self.live.filter.includes(one) && self.live.filter.includes(other), needs_copy);
         let (Some(one), Some(other)) = (self.live.database(one)?, self.live.database(other)?) else {
             anyhow::bail!("it has swapped a database that is not imported")
         };
+        anyhow::ensure!(!are_apart(one.into(), other.into()), needs_copy);
         // After an error some partitions may have swapped, so the command cannot be sent again.
         let swap =
             |connection: &mut Client| connection.call(&["SWAPDB", &one.to_string(), &other.to_string()]);
@@ -272,17 +394,7 @@ impl Live<'_> {
     /// # Errors
     /// The error does not mean that the command is unsupported, or `--skip-unsupported` is not given.
     pub(super) fn skip_refused(&self, what: &str, error: &str) -> anyhow::Result<()> {
-        // After these errors the import cannot go on, whatever `--skip-unsupported` says.
-        let is_final = matches!(
-            ErrorClass::of_cause(error),
-            ErrorClass::NoPerm
-                | ErrorClass::NoAuth
-                | ErrorClass::OutOfMemory { .. }
-                | ErrorClass::OutcomeUnknown
-                | ErrorClass::ReadOnly
-                | ErrorClass::Rejected(Rejection::NotFollowing)
-        );
-        anyhow::ensure!(!is_final && !may_pass(error, SystemClock.now().boot_us), "{what}");
+        anyhow::ensure!(!is_final(error), "{what}");
         self.skip(what)
     }
 
@@ -291,6 +403,50 @@ impl Live<'_> {
         let sources = *self.sources.lock();
         databases_in(self.cluster.databases())
             .filter(move |database| source.is_none() || sources[usize::from(*database)] == source)
+    }
+}
+
+/// Whether the import cannot go on after this error of the cluster, whatever `--skip-unsupported` says.
+pub(super) fn is_final(error: &str) -> bool {
+    let is_lasting = matches!(
+        ErrorClass::of_cause(error),
+        ErrorClass::NoPerm
+            | ErrorClass::NoAuth
+            | ErrorClass::OutOfMemory { .. }
+            | ErrorClass::OutcomeUnknown
+            | ErrorClass::ReadOnly
+            | ErrorClass::Rejected(Rejection::NotFollowing)
+    );
+    // An error that may pass gets here only once it has lasted too long.
+    is_lasting || may_pass(error, SystemClock.now().boot_us)
+}
+
+/// Whether an action changes something that is imported. `selected` is the source's database.
+fn is_imported(filter: &Filter, selected: u64, action: &Action) -> bool {
+    match action {
+        Action::Write(write) => {
+            filter.includes(write.target().unwrap_or(selected))
+                || write.spec.command == Command::Move && filter.includes(selected)
+        }
+        Action::Flush(database) => database.is_none_or(|database| filter.includes(database)),
+        Action::Swap(one, other) => filter.includes(*one) || filter.includes(*other),
+        Action::Function(_) => true,
+        Action::Unsupported(_) => filter.includes(selected),
+    }
+}
+
+/// Whether no command may use both of these databases of the cluster.
+fn are_apart(one: u64, other: u64) -> bool {
+    one != other && [one, other].iter().any(|database| UNSHARDED_DATABASES.contains(&(*database as u8)))
+}
+
+/// Whether a write must run alone, and takes a new copy if the cluster refuses it. The patterns of SORT read keys that the
+/// command does not name, and Ringfort lacks Valkey's search in a polygon.
+fn may_need_copy(write: &Write) -> bool {
+    match write.spec.command {
+        Command::Sort => write.args[2..].iter().any(|arg| arg.contains(&b'*')),
+        Command::GeoSearchStore => write.args[3..].iter().any(|arg| is_option(arg, "bypolygon")),
+        _ => false,
     }
 }
 
@@ -316,31 +472,6 @@ fn encode(group: &[Write], selected: &mut Option<u64>, out: &mut Vec<u8>) -> usi
         push(&[b"EXEC"]);
     }
     len
-}
-
-/// Removes the keys of the primary that has `own` from some slots of the selected database, listing `count` at a time.
-/// SCAN would hide the keys that are due, which must go too.
-fn empty_slots(connection: &mut Client, own: &Slots, slots: &[u16], count: &str) -> anyhow::Result<()> {
-    let (mut lists, mut started_us) = (Vec::new(), SystemClock.now().boot_us);
-    for slot in slots {
-        write_command(&["CLUSTER", "GETKEYSINSLOT", &slot.to_string(), count], &mut lists);
-    }
-    loop {
-        let (mut replies, mut deletions, mut len) =
-            (connection.exchange(&lists, slots.len())?, Vec::new(), 0);
-        let keys = replies.iter().filter_map(Value::elements).flatten().filter_map(Value::as_bytes);
-        for key in keys.filter(|key| own.serves(key)).take(DELETIONS_MAX) {
-            write_command(&[&b"UNLINK"[..], key], &mut deletions);
-            len += 1;
-        }
-        replies.extend(connection.exchange(&deletions, len)?);
-        match replies.iter().find_map(Value::as_error) {
-            None if len == 0 => return Ok(()),
-            None => started_us = SystemClock.now().boot_us,
-            Some(error) if may_pass(error, started_us) => pause(RETRY_PAUSE),
-            Some(error) => anyhow::bail!("the cluster answers: {}", escape(error)),
-        }
-    }
 }
 
 /// Sends an idempotent command until it succeeds.

@@ -16,6 +16,7 @@ use ringfort_wire::following::databases_in;
 
 use super::Args;
 use super::apply::repeat;
+use super::refusal::Refusal;
 use super::registry::{NO_IMPORT, has_claims};
 use crate::cli::access::client::{Client, Limits};
 use crate::cli::access::find::check_map;
@@ -120,6 +121,17 @@ impl Cluster {
             self.change(&["ACKNOWLEDGE", &self.id.to_string()])?;
         }
         Ok(import.is_promotion_requested)
+    }
+
+    /// Tells `ringfort promote` that the import does not cut over. Below the level of claims, that command goes on asking.
+    ///
+    /// # Errors
+    /// The cluster fails for long.
+    pub(super) fn refuse(&self, refusal: Refusal) -> anyhow::Result<()> {
+        if !has_claims(&self.map()?) {
+            return Ok(());
+        }
+        self.change(&["REFUSE", &self.id.to_string(), &(refusal as u32).to_string()])
     }
 
     /// Checks that the import may still write.

@@ -6,52 +6,61 @@
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use anyhow::Context as _;
-use ringfort_loadgen::terminal::escape;
+use parking_lot::Mutex;
 use serde_json::json;
 
-use super::cluster::TakenAway;
-use super::inspect::Info;
-use super::live::{Live, uptime};
-use crate::cli::access::client::Client;
+use super::hold::{self, PAUSE};
+use super::live::{Live, POLL, uptime};
+use super::members::{Members, unavailable};
+use super::refusal::Refusal;
+use crate::cli::access::find::in_parallel;
 use crate::cli::terminal::output::grouped;
-use crate::cli::terminal::progress::Total;
 
-/// How long the source stays paused unless that is renewed. So a tool that dies does not block it for good.
-pub(in crate::cli) const PAUSE_S: u64 = 30;
-const RENEWAL: Duration = Duration::from_secs(1);
 /// How long catching up may take during the pause. The promotion comes on top.
 const ALLOWANCE: Duration = Duration::from_millis(500);
 /// Attempts after which the allowance doubles, up to four times, because a busy source may never let the import get closer.
 const ATTEMPTS_PER_DOUBLING: u32 = 20;
 /// Time without a write after which a source that cannot be paused counts as stopped.
 const QUIET: Duration = Duration::from_secs(1);
+/// How long a [brief](Refusal::is_brief) cause may last before the cut-over is refused.
+const RETRY: Duration = Duration::from_secs(15);
 
-/// A connection to each primary.
-struct Primaries<'a> {
+struct CutOver<'a> {
     live: &'a Live<'a>,
-    connections: Vec<Client>,
+    sets: Vec<Members<'a>>,
+    /// The uptime at which the pause began, if the source is paused.
+    paused_at: Option<Duration>,
 }
 
 /// Cuts over, and keeps the source paused for the time of `--hold`.
 ///
 /// # Errors
-/// The source or the cluster fails, or the source is written after the cut-over.
+/// After a [`Refusal`] the source takes writes, and the import can go on. Any other error is final: the cluster fails, or
+/// the source is written after the cut-over.
 pub(super) fn run<'a>(live: &'a Live<'a>) -> anyhow::Result<()> {
-    let connections = live.source.primaries.iter().map(|primary| live.source.ask(&primary.address, Ok));
-    let mut primaries = Primaries { live, connections: connections.collect::<anyhow::Result<_>>()? };
-    // An error before the promotion leaves the source in charge, so its clients must go on.
-    let paused_at = primaries.catch_up().inspect_err(|_| primaries.unpause())?;
-    let restore =
-        || live.with_connection(|connection| live.libraries.lock().restore_missing(live, connection));
-    primaries.while_paused(paused_at.is_some(), restore).inspect_err(|_| primaries.unpause())?;
-    let databases = live.cluster.databases();
-    live.is_promoted.store(true, SeqCst);
-    primaries.while_paused(paused_at.is_some(), || live.cluster.promote()).inspect_err(|error| {
-        if error.is::<TakenAway>() {
-            primaries.unpause();
+    let mut failing_since = None;
+    let CutOver { sets, paused_at, .. } = loop {
+        match CutOver::stop_writes(live) {
+            Err(error)
+                if error.downcast_ref().copied().is_some_and(Refusal::is_brief)
+                    && uptime() < *failing_since.get_or_insert_with(uptime) + RETRY =>
+            {
+                live.wait_for(POLL)?;
+            }
+            outcome => break outcome?,
         }
-    })?;
+    };
+    sets.iter().flat_map(|set| &set.warnings).for_each(|warning| live.progress.warn(warning));
+    if paused_at.is_some() && sets.iter().any(|set| set.has_sentinel) {
+        live.progress
+            .warn("Sentinel will take the paused servers for down and may fail over; they all stay paused");
+    }
+    hold::run(live, sets, paused_at.is_some(), || promote(live, paused_at))
+}
+
+fn promote(live: &Live<'_>, paused_at: Option<Duration>) -> anyhow::Result<()> {
+    let databases = live.cluster.databases();
+    live.cluster.promote()?;
     live.check_no_late_writes()?;
     let pause_ms = paused_at.map(|at| (uptime() - at).as_millis() as u64);
     let pause = pause_ms.map_or_else(String::new, |ms| format!("; the cut-over paused writes for {ms} ms"));
@@ -66,26 +75,40 @@ pub(super) fn run<'a>(live: &'a Live<'a>) -> anyhow::Result<()> {
         ),
         json!({ "pause_ms": pause_ms }),
     );
-    primaries.while_paused(paused_at.is_some(), || live.cluster.complete(databases, live.args.hold))?;
-    primaries.hold(paused_at.is_some())
+    live.cluster.complete(databases, live.args.hold)
 }
 
-impl Live<'_> {
-    fn check_no_late_writes(&self) -> anyhow::Result<()> {
-        let late = self.late.load(SeqCst);
-        anyhow::ensure!(
-            late == 0,
-            "the cluster lacks the writes that the source has executed after the cut-over: {} in all",
-            grouped(late)
-        );
-        Ok(())
+impl<'a> CutOver<'a> {
+    /// Returns once the cluster has all writes of a source that writes no more, and the streams change nothing any more.
+    fn stop_writes(live: &'a Live<'a>) -> anyhow::Result<Self> {
+        anyhow::ensure!(!live.needs_copy(), Refusal::Copying);
+        let sets = live.feeds.iter().map(|feed| Members::connect(live.source, feed));
+        let mut cut_over = Self { live, sets: sets.collect::<anyhow::Result<_>>()?, paused_at: None };
+        let stopped = match cut_over.why_no_pause()? {
+            None => cut_over.pause_and_catch_up(),
+            Some(why) => {
+                live.progress.warn(&format!("{why}: stop its writers to cut over"));
+                cut_over.wait_until_quiet()
+            }
+        };
+        if stopped.is_err() {
+            // The source stays in charge, so its clients must go on.
+            cut_over.unpause();
+            live.is_counting_writes.store(false, SeqCst);
+        }
+        stopped.map(|()| cut_over)
     }
-}
 
-impl Primaries<'_> {
-    /// Returns once the cluster has all writes of a source that writes no more. Holds the start of the pause, or `None` if
-    /// the source has refused it and has stopped by itself.
-    fn catch_up(&mut self) -> anyhow::Result<Option<Duration>> {
+    fn why_no_pause(&mut self) -> anyhow::Result<Option<String>> {
+        if self.live.args.no_pause {
+            return Ok(Some("--no-pause leaves the source running".to_owned()));
+        }
+        let refusals = self.each(|set| set.primary.server.try_pause(Duration::ZERO).map_err(unavailable))?;
+        Ok(refusals.into_iter().flatten().next())
+    }
+
+    fn pause_and_catch_up(&mut self) -> anyhow::Result<()> {
+        self.take_deletions();
         for attempt in 0.. {
             let allowance = ALLOWANCE * (1 << (attempt / ATTEMPTS_PER_DOUBLING).min(4));
             let started = uptime();
@@ -93,26 +116,58 @@ impl Primaries<'_> {
             if uptime() - started > allowance / 2 {
                 continue;
             }
-            let paused_at = uptime();
-            if let Some(refusal) = self.pause()? {
-                self.unpause();
-                let text =
-                    format!("the source refuses CLIENT PAUSE ({refusal}): stop its writers to cut over");
-                self.live.progress.warn(&text);
+            // Meet the refusals before any client has to wait.
+            self.each(|set| set.find_replicas(true))?;
+            self.check_slots()?;
+            if self.attempt(allowance)? {
                 break;
-            }
-            if self.reach_offsets(paused_at + allowance)? {
-                self.live.source.check_unchanged()?;
-                return Ok(Some(paused_at));
             }
             self.unpause();
         }
+        Ok(())
+    }
+
+    /// Pauses the source. Returns whether the import has caught up in time, and has stopped applying.
+    fn attempt(&mut self, allowance: Duration) -> anyhow::Result<bool> {
+        let paused_at = *self.paused_at.insert(uptime());
+        // The first pause is short, in case the import cannot end it.
+        self.each(|set| set.primary.server.pause(2 * allowance).map_err(unavailable))?;
+        if !self.reach_offsets(paused_at + allowance)? {
+            return Ok(false);
+        }
+        self.restore_libraries()?;
+        let renewed_at = uptime();
+        self.each(|set| set.pause_all(PAUSE))?;
+        // The first pause may have run out meanwhile.
+        if !self.reach_offsets(uptime() + allowance)? {
+            return Ok(false);
+        }
+        self.each(Members::check_replicas)?;
+        self.check_slots()?;
+        Ok(uptime() < renewed_at + PAUSE / 2 && self.live.stop_applying(allowance))
+    }
+
+    fn wait_until_quiet(&mut self) -> anyhow::Result<()> {
+        let live = self.live;
+        let calls = |sets: &[Members<'_>]| -> Option<u64> {
+            sets.iter().map(|set| set.primary.info.write_calls()).sum()
+        };
+        live.is_counting_writes.store(true, SeqCst);
         loop {
-            let (commands, until) = (self.live.commands.load(SeqCst), uptime() + QUIET);
-            self.live.wait_until(|| uptime() >= until)?;
             self.reach_offsets(Duration::MAX)?;
-            if self.live.commands.load(SeqCst) == commands {
-                return self.live.source.check_unchanged().map(|()| None);
+            self.take_deletions();
+            let (writes, calls_before) = (live.writes.load(SeqCst), calls(&self.sets));
+            live.wait_for(QUIET)?;
+            self.each(|set| set.find_replicas(false))?;
+            self.check_slots()?;
+            self.reach_offsets(Duration::MAX)?;
+            let are_expiries =
+                self.take_deletions() == 0 || calls_before.is_some() && calls(&self.sets) == calls_before;
+            if are_expiries && live.writes.load(SeqCst) == writes {
+                self.restore_libraries()?;
+                if live.stop_applying(ALLOWANCE) {
+                    return Ok(());
+                }
             }
         }
     }
@@ -121,98 +176,67 @@ impl Primaries<'_> {
     /// whether it is.
     fn reach_offsets(&mut self, until: Duration) -> anyhow::Result<bool> {
         let live = self.live;
-        let mut offsets = Vec::new();
-        for (connection, feed) in self.connections.iter_mut().zip(&live.feeds) {
-            // A primary may have closed the connection while it was idle.
-            let info = Info::of(connection, "replication").or_else(|_| {
-                *connection = live.source.connect(&feed.primary.address)?;
-                Info::of(connection, "replication")
-            });
-            let offset = info.and_then(|info| {
-                // After a restart the offset is small again, and would count as reached.
-                let is_same =
-                    info.get("master_replid").is_none_or(|id| feed.id.lock().as_deref() == Some(id));
-                anyhow::ensure!(is_same, "it has restarted or failed over");
-                info.primary_offset()
-            });
-            offsets.push(offset.with_context(|| format!("the source {}", feed.primary.address))?);
-        }
+        let offsets = self.each(Members::offset)?;
         let is_reached =
-            || live.feeds.iter().zip(&offsets).all(|(feed, offset)| feed.applied.load(SeqCst) >= *offset);
-        live.wait_until(|| is_reached() || uptime() >= until)?;
-        Ok(is_reached())
+            || live.feeds.iter().zip(&offsets).all(|(feed, offset)| feed.applied() >= Some(*offset));
+        let is_broken = |set: &Members<'_>| {
+            set.feed.disconnected_us().is_some() || !set.feed.servers.is_followed(&set.primary.info)
+        };
+        let mut refusal = None;
+        live.wait_until(|| {
+            refusal = match live.needs_copy() {
+                true => Some(Refusal::Copying),
+                false => self.sets.iter().any(is_broken).then_some(Refusal::Unavailable),
+            };
+            refusal.is_some() || is_reached() || uptime() >= until
+        })?;
+        refusal.map_or_else(|| Ok(is_reached()), |refusal| Err(refusal.into()))
     }
 
-    /// Pauses the writes of all primaries, or renews that. Returns the error of one that refuses.
-    fn pause(&mut self) -> anyhow::Result<Option<String>> {
-        for connection in &mut self.connections {
-            if let Err(error) = pause_writes(connection)? {
-                return Ok(Some(escape(&error)));
-            }
+    /// Checks that the primaries of a cluster agree on who has which slots, and that none have moved.
+    fn check_slots(&mut self) -> anyhow::Result<()> {
+        let source = self.live.source;
+        if !source.is_cluster() {
+            return Ok(());
         }
-        Ok(None)
+        let views = self.each(|set| {
+            set.primary.server.ask(|connection| source.settled_primaries(connection)).map_err(unavailable)
+        })?;
+        let views: Vec<_> = views.into_iter().collect::<Option<_>>().ok_or(Refusal::MovingSlots)?;
+        anyhow::ensure!(views.iter().all(|view| *view == views[0]), Refusal::FailingOver);
+        source.check_same_slots(&views[0])
     }
 
-    /// Lets the primaries write again. One that does not get the command does so when its pause ends.
-    fn unpause(&mut self) {
-        self.connections.iter_mut().for_each(|connection| drop(connection.try_call(&["CLIENT", "UNPAUSE"])));
-    }
-
-    /// Renews the pause of each primary that is still there.
-    fn renew(&mut self) {
-        self.connections.retain_mut(|connection| pause_writes(connection).is_ok());
-    }
-
-    /// Calls `work`, and renews the pause for as long as that takes.
-    fn while_paused(
-        &mut self,
-        is_paused: bool,
-        work: impl FnOnce() -> anyhow::Result<()> + Send,
-    ) -> anyhow::Result<()> {
-        let (done, outcome) = std::sync::mpsc::channel();
-        std::thread::scope(|threads| {
-            std::thread::Builder::new().spawn_scoped(threads, move || done.send(work()))?;
-            loop {
-                match outcome.recv_timeout(RENEWAL) {
-                    Err(std::sync::mpsc::RecvTimeoutError::Timeout) if is_paused => self.renew(),
-                    Err(std::sync::mpsc::RecvTimeoutError::Timeout) => {}
-                    received => return received?,
-                }
-            }
-        })
-    }
-
-    /// Keeps the source paused while its clients switch, until the time of `--hold` is over or all primaries have gone.
-    fn hold(&mut self, is_paused: bool) -> anyhow::Result<()> {
+    fn restore_libraries(&self) -> anyhow::Result<()> {
         let live = self.live;
-        let (seconds, started) = (live.args.hold, uptime());
-        let (until, has_gone) = (started + Duration::from_secs(seconds.into()), || {
-            live.gone.load(SeqCst) == live.feeds.len() as u64
-        });
-        live.progress.phase("holding", Total::Unknown);
-        while uptime() < until && !has_gone() {
-            let left_s = until.saturating_sub(uptime()).as_secs();
-            let text = format!("watching the source for {left_s} s more, or until it is shut down");
-            live.progress.detail(text, json!({ "hold_seconds_left": left_s }));
-            let renew_at = until.min(uptime() + RENEWAL);
-            live.wait_until(|| uptime() >= renew_at || has_gone())?;
-            if is_paused {
-                self.renew();
-            }
+        live.with_connection(|connection| live.libraries.lock().restore_missing(live, connection))
+            .map_err(|error| Refusal::Functions.because(error))
+    }
+
+    /// Forgets the deletions that wait to be judged, all of which the cluster applies. Returns their number.
+    fn take_deletions(&self) -> usize {
+        self.live.feeds.iter().map(|feed| std::mem::take(&mut *feed.deletions.lock()).len()).sum()
+    }
+
+    fn unpause(&mut self) {
+        if self.paused_at.take().is_some() {
+            for_all(&mut self.sets, Members::unpause);
         }
-        live.check_no_late_writes()?;
-        let [commands, skipped] = [&live.commands, &live.skipped].map(|count| count.load(SeqCst));
-        let mut text = format!("followed {} commands", grouped(commands));
-        text.extend((skipped != 0).then(|| format!(", of which {} were skipped", grouped(skipped))));
-        text.extend(
-            is_paused.then_some("; if the source still runs, it takes writes again in 30 s, so shut it down"),
-        );
-        live.progress.finish(&text, json!({ "commands": commands, "skipped": skipped }));
-        Ok(())
+    }
+
+    fn each<T: Send>(
+        &mut self,
+        work: impl Fn(&mut Members<'a>) -> anyhow::Result<T> + Sync,
+    ) -> anyhow::Result<Vec<T>> {
+        for_all(&mut self.sets, work).into_iter().collect()
     }
 }
 
-/// Pauses the writes of one primary. Returns the text of a refusal.
-fn pause_writes(connection: &mut Client) -> anyhow::Result<Result<(), String>> {
-    Ok(connection.try_call(&["CLIENT", "PAUSE", &(PAUSE_S * 1000).to_string(), "WRITE"])?.map(drop))
+/// Calls `work` for all items at once, so that a silent server delays no other.
+pub(super) fn for_all<I: Send, T: Send>(items: &mut [I], work: impl Fn(&mut I) -> T + Sync) -> Vec<T> {
+    if let [item] = items {
+        return vec![work(item)];
+    }
+    let items: Vec<Mutex<&mut I>> = items.iter_mut().map(Mutex::new).collect();
+    in_parallel(&items, |item| work(&mut item.lock()))
 }

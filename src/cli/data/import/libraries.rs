@@ -40,10 +40,25 @@ impl Libraries {
         connection: &mut Client,
         args: &[Vec<u8>],
     ) -> anyhow::Result<()> {
-        let wanted = match self.after(args) {
-            Ok(wanted) => wanted,
-            Err(error) => return live.skip(&format!("a change of its functions is refused: {error:#}")),
-        };
+        match self.after(args) {
+            Ok(wanted) => self.replace(live, connection, wanted),
+            Err(error) => live.skip(&format!("a change of its functions is refused: {error:#}")),
+        }
+    }
+
+    /// Makes `wanted` the libraries of the source.
+    ///
+    /// # Errors
+    /// See [`Libraries::apply`].
+    pub(super) fn replace(
+        &mut self,
+        live: &Live<'_>,
+        connection: &mut Client,
+        wanted: Codes,
+    ) -> anyhow::Result<()> {
+        if wanted == self.codes {
+            return Ok(());
+        }
         let present = fetch(live, connection)?;
         // Delete first, because a new library may reuse the name of a function.
         for (name, code) in self.codes.extract_if(.., |name, _| !wanted.contains_key(name)) {

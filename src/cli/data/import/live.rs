@@ -1,15 +1,17 @@
 //! A live import from start to end: copies the source, follows it, and cuts over (`docs/internals/following.md`).
 //!
-//! Each primary has a thread that [receives](super::receive) and one that [applies](super::apply). The main thread loads the
-//! copy, shows the lag, and watches the map for `ringfort promote`.
+//! Each primary has a thread that [receives](super::receive), one that [applies](super::apply), and one that
+//! [looks out for a failover](super::replica_set). One more shows the lag and watches the map for `ringfort promote`. The main
+//! thread loads the copies and cuts over.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::thread::Scope as Threads;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, RwLock};
 use ringfort_store::DATABASES;
 use ringfort_wire::following::databases_in;
 use serde_json::json;
@@ -18,20 +20,22 @@ use super::Args;
 use super::apply::Applier;
 use super::claim::Claims;
 use super::cluster::{Cluster, TakenAway};
-use super::cut_over;
+use super::feed::Feed;
 use super::libraries::Libraries;
-use super::receive::{Feed, Receiver};
+use super::receive::Receiver;
+use super::refusal::Refusal;
 use super::source::Source;
+use super::{cut_over, reload, replica_set};
 use crate::cli::access::client::Client;
-use crate::cli::data::load::{Expired, Filter, Loader, Scope};
+use crate::cli::data::load::{Expired, Filter, Input, Loader, Plan, Scope};
 use crate::cli::data::promote::{databases_named, set_of};
 use crate::cli::process::pause;
 use crate::cli::terminal::output::{bytes, grouped};
 use crate::cli::terminal::progress::{Progress, Total};
 use crate::clock::{Clock as _, SystemClock};
 
-/// Time between two looks at the cluster map.
-const POLL: Duration = Duration::from_millis(250);
+/// Time between two looks at the cluster map, or at a server of the source.
+pub(super) const POLL: Duration = Duration::from_millis(250);
 /// Most skipped commands, and most writes after the cut-over, that are listed.
 const LISTED_MAX: u64 = 20;
 
@@ -45,7 +49,7 @@ pub(super) struct Live<'a> {
     pub(super) loader: Loader<'a>,
     claims: Mutex<Claims>,
     pub(super) libraries: Mutex<Libraries>,
-    filter: Filter,
+    pub(super) filter: Filter,
     /// For each database of the cluster that is ready for the stream, the source's database. The lock is held while a
     /// database is being prepared.
     pub(super) sources: Mutex<[Option<u64>; DATABASES as usize]>,
@@ -54,12 +58,18 @@ pub(super) struct Live<'a> {
     /// Commands of the stream that were applied, skipped, and found after the cut-over.
     pub(super) commands: AtomicU64,
     pub(super) skipped: AtomicU64,
-    pub(super) late: AtomicU64,
+    late: AtomicU64,
     /// Whether the stream must change nothing any more.
     pub(super) is_promoted: AtomicBool,
-    /// Primaries that have gone away since the cut-over.
-    pub(super) gone: AtomicU64,
-    is_requested: AtomicBool,
+    /// Shared while commands are applied, so that `is_promoted` does not change meanwhile.
+    pub(super) applying: RwLock<()>,
+    /// Whether writes are [told from expiries](super::deletions), and how many there have been since.
+    pub(super) is_counting_writes: AtomicBool,
+    pub(super) writes: AtomicU64,
+    /// Whether the first copies are loaded.
+    has_followed: AtomicBool,
+    /// Whether `ringfort promote` waits. Locked while the map is read or changed for that, so that no request outlives its refusal.
+    is_requested: Mutex<bool>,
     is_over: AtomicBool,
     /// The first error of any thread.
     error: Mutex<Option<anyhow::Error>>,
@@ -80,7 +90,8 @@ pub(super) fn run(args: &Args, source: &Source, progress: &Progress) -> anyhow::
     if args.load.merge {
         progress.warn("with --merge, a key that the source creates later is changed on top of the cluster's key of that name");
     }
-    let (sources, idle, commands, skipped, late, gone) = Default::default();
+    let (sources, idle, commands, skipped, late, writes) = Default::default();
+    let (applying, is_counting_writes, has_followed) = Default::default();
     let (is_promoted, is_requested, is_over, error, has_failed) = Default::default();
     let live = Live {
         args,
@@ -98,7 +109,10 @@ pub(super) fn run(args: &Args, source: &Source, progress: &Progress) -> anyhow::
         skipped,
         late,
         is_promoted,
-        gone,
+        applying,
+        is_counting_writes,
+        writes,
+        has_followed,
         is_requested,
         is_over,
         error,
@@ -121,21 +135,37 @@ impl<'a> Live<'a> {
         let announced = self.announce()?;
         self.progress.phase("receiving", Total::Unknown);
         for feed in &self.feeds {
+            self.spawn(threads, move || Receiver::new(self.source, feed, self.progress, Some(self)).run())?;
             self.spawn(threads, move || {
-                Receiver::new(self.source, feed, self.progress)
-                    .run_until_promoted(|| self.is_over(), &self.is_promoted)?;
-                self.gone.fetch_add(1, SeqCst);
+                replica_set::monitor(self, feed);
                 Ok(())
             })?;
         }
-        self.wait_until(|| self.feeds.iter().all(|feed| feed.file.lock().is_some()))?;
-        self.load(announced)?;
-        for feed in &self.feeds {
-            let failed = || format!("cannot follow the source {}", feed.primary.address);
-            self.spawn(threads, move || Applier::new(self, feed).run().with_context(failed))?;
+        self.wait_until(|| self.feeds.iter().all(Feed::can_load))?;
+        self.load(threads, Some(announced))?;
+        loop {
+            // The watching thread keeps the lock while the cluster is away.
+            let is_requested = || self.is_requested.try_lock().is_some_and(|is_requested| *is_requested);
+            self.wait_until(|| self.needs_copy() || is_requested())?;
+            if self.needs_copy() {
+                self.progress.phase("receiving", Total::Unknown);
+                self.wait_until(|| self.feeds.iter().any(Feed::can_load))?;
+                self.load(threads, None)?;
+                continue;
+            }
+            let Err(error) = cut_over::run(self) else { return Ok(()) };
+            let Some(&refusal) = error.downcast_ref() else { return Err(error) };
+            self.refuse(&mut self.is_requested.lock(), refusal, &error)?;
         }
-        self.wait_until(|| self.is_requested.load(SeqCst))?;
-        cut_over::run(self)
+    }
+
+    /// Answers the request for the cut-over with no.
+    fn refuse(&self, is_requested: &mut bool, refusal: Refusal, why: &dyn Display) -> anyhow::Result<()> {
+        if !std::mem::take(is_requested) {
+            return Ok(());
+        }
+        self.progress.warn(&format!("no cut-over: {why:#}"));
+        self.cluster.refuse(refusal)
     }
 
     /// Refuses what is known now, before the source forks for nothing, and announces what `--replace` deletes. Returns the
@@ -143,6 +173,9 @@ impl<'a> Live<'a> {
     fn announce(&self) -> anyhow::Result<BTreeSet<u64>> {
         let mut sources = self.source.databases()?;
         if self.filter.databases(&sources).is_empty() {
+            if let Some(only) = self.args.load.only {
+                anyhow::bail!("database {only} needs --database {only}:TO");
+            }
             // Even an empty source needs a database to promote, which is the one that its clients probably use.
             sources.insert(self.args.load.databases.iter().map(|mapping| mapping.from).min().unwrap_or(0));
         }
@@ -152,19 +185,37 @@ impl<'a> Live<'a> {
         Ok(sources)
     }
 
-    /// Checks the received files, makes their databases and the source's databases `sources` follow, and loads the files.
-    fn load(&self, mut sources: BTreeSet<u64>) -> anyhow::Result<()> {
-        let input = |feed: &Feed<'_>| Some(feed.primary.input(feed.file.lock().take()?));
-        let mut files: Vec<_> = self.feeds.iter().filter_map(input).collect();
-        let plan = self.loader.check(&mut files, Scope::Written)?;
-        sources.extend(plan.survey.source_databases());
-        self.prepare(&sources, &mut self.sources.lock(), || {
-            let before = self.loader.install_functions(&plan, &self.filter.databases(&sources))?;
-            *self.libraries.lock() = Libraries::new(plan.codes(), &before);
-            Ok(())
-        })?;
+    /// Loads the copies that are complete, and starts to apply their streams. `announced` has the source's databases if these
+    /// are the first copies.
+    fn load<'s>(
+        &'s self,
+        threads: &'s Threads<'s, '_>,
+        announced: Option<BTreeSet<u64>>,
+    ) -> anyhow::Result<()> {
+        let ready = self.feeds.iter().filter(|feed| feed.can_load());
+        let copies: Vec<_> = ready.filter_map(|feed| Some((feed, feed.copy.lock().take()?))).collect();
+        let files =
+            copies.iter().map(|(feed, copy)| copy.file.try_clone().map(|file| feed.primary.input(file)));
+        let mut files: Vec<Input> = files.collect::<Result<_, _>>()?;
+        let plan = match announced {
+            Some(sources) => self.prepare_first(sources, &mut files)?,
+            None => reload::prepare(self, &copies, &mut files)?,
+        };
         self.progress.phase("loading", Total::Bytes(plan.survey.file_bytes));
         let keys = files.into_iter().map(|file| self.loader.load(file)).sum::<anyhow::Result<u64>>()?;
+        for ((feed, copy), keys) in copies.into_iter().zip(&plan.survey.keys_by_file) {
+            let stream = copy.stream;
+            feed.keys.store(*keys, SeqCst);
+            feed.is_applying.store(true, SeqCst);
+            stream.is_loaded.store(true, SeqCst);
+            self.spawn(threads, move || {
+                let failed = || format!("cannot follow the source {}", feed.servers.primary());
+                Applier::new(self, feed).run(&stream).with_context(failed)?;
+                feed.is_applying.store(false, SeqCst);
+                Ok(())
+            })?;
+        }
+        self.has_followed.store(true, SeqCst);
         self.progress.phase("following", Total::Unknown);
         let text = format!(
             "copied {}; following the source in {}: `ringfort promote` cuts over",
@@ -174,6 +225,18 @@ impl<'a> Live<'a> {
         let databases: Vec<u8> = databases_in(self.cluster.databases()).collect();
         self.progress.say("following", &text, json!({ "keys": keys, "databases": databases }));
         Ok(())
+    }
+
+    /// Checks the first copies, and makes their databases and the source's databases `sources` follow.
+    fn prepare_first(&self, mut sources: BTreeSet<u64>, files: &mut [Input]) -> anyhow::Result<Plan> {
+        let plan = self.loader.check(files, Scope::Written)?;
+        sources.extend(plan.survey.source_databases());
+        self.prepare(&sources, &mut self.sources.lock(), || {
+            let before = self.loader.install_functions(&plan, &self.filter.databases(&sources))?;
+            *self.libraries.lock() = Libraries::new(plan.codes(), &before);
+            Ok(())
+        })?;
+        Ok(plan)
     }
 
     /// Makes the cluster's databases for some of the source's follow, and refuses or deletes their keys. `before_deleting`
@@ -261,6 +324,37 @@ impl<'a> Live<'a> {
         }
     }
 
+    pub(super) fn check_no_late_writes(&self) -> anyhow::Result<()> {
+        let late = self.late.load(SeqCst);
+        anyhow::ensure!(
+            late == 0,
+            "the cluster lacks the writes that the source has executed after the cut-over: {} in all",
+            grouped(late)
+        );
+        Ok(())
+    }
+
+    /// Whether the cluster waits for a copy of some primary.
+    pub(super) fn needs_copy(&self) -> bool {
+        self.feeds.iter().any(|feed| feed.applied().is_none())
+    }
+
+    /// Makes all further writes of the source late ones, if the current ones are applied within `timeout`. Returns whether it
+    /// has.
+    pub(super) fn stop_applying(&self, timeout: Duration) -> bool {
+        let locks = self.is_requested.try_lock_for(timeout).zip(self.applying.try_write_for(timeout));
+        let can_stop = locks.is_some() && !self.needs_copy();
+        self.is_counting_writes.fetch_or(can_stop, SeqCst);
+        self.is_promoted.store(can_stop, SeqCst);
+        can_stop
+    }
+
+    /// Like [`Live::wait_until`], for a time.
+    pub(super) fn wait_for(&self, time: Duration) -> anyhow::Result<()> {
+        let until = uptime() + time;
+        self.wait_until(|| uptime() >= until)
+    }
+
     pub(super) fn is_over(&self) -> bool {
         self.is_over.load(SeqCst)
     }
@@ -283,12 +377,12 @@ impl<'a> Live<'a> {
     /// Shows the lag, and answers probes and `ringfort promote`, until the import ends.
     fn watch(&self) -> anyhow::Result<()> {
         while !self.is_over() {
-            match self.cluster.check_listed().and_then(|()| self.cluster.answer()) {
-                Ok(is_requested) => _ = self.is_requested.fetch_or(is_requested, SeqCst),
+            match self.cluster.check_listed().and_then(|()| self.answer()) {
+                Ok(()) => {}
                 Err(_) if self.is_promoted.load(SeqCst) => {}
                 Err(error) => return Err(error),
             }
-            let lags = self.feeds.iter().map(Feed::lag);
+            let lags = self.feeds.iter().map(|feed| feed.stream().lag());
             let (lag_bytes, lag_us) = lags.fold((0, 0), |all, lag| (all.0 + lag.0, all.1.max(lag.1)));
             // Nothing waits to be applied while the source is out of reach, but it may still be taking writes.
             let disconnected_us = self.feeds.iter().filter_map(Feed::disconnected_us).max();
@@ -304,6 +398,16 @@ impl<'a> Live<'a> {
                 self.progress.detail(text, fields);
             }
             pause(POLL);
+        }
+        Ok(())
+    }
+
+    /// Takes a request for the cut-over. While a new copy is needed, it refuses for the main thread, which may be loading.
+    fn answer(&self) -> anyhow::Result<()> {
+        let mut is_requested = self.is_requested.lock();
+        *is_requested |= self.cluster.answer()?;
+        if self.has_followed.load(SeqCst) && self.needs_copy() && !self.is_promoted.load(SeqCst) {
+            self.refuse(&mut is_requested, Refusal::Copying, &Refusal::Copying)?;
         }
         Ok(())
     }

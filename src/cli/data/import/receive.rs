@@ -1,19 +1,21 @@
 //! Acts as a replica of one primary: receives its RDB file, and then spools its stream.
 //!
-//! A broken connection is continued from the primary's backlog. If that no longer reaches back, the import cannot go on.
+//! A broken connection is continued from the backlog of the primary or of its successor. If that no longer reaches back, a new
+//! copy is received.
 
-use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{Seek as _, Write as _};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use parking_lot::Mutex;
 
-use super::source::{Primary, Source};
-use super::spool::Spool;
-use crate::cli::access::client::Client;
+use super::feed::{Feed, FullCopy};
+use super::inspect::Info;
+use super::live::{Live, uptime};
+use super::replica_set::follow_failover;
+use super::source::Source;
+use crate::cli::access::client::{Busy, Client};
 use crate::cli::access::find::in_parallel;
 use crate::cli::data::load::{Input, no_room, spool_file};
 use crate::cli::process::pause;
@@ -22,43 +24,29 @@ use crate::clock::{Clock as _, SystemClock};
 use crate::replication::{Piece, Transfer, TransferError};
 
 /// Time between two acknowledgements. The primary starts the stream only after one that follows the file by a moment.
-const ACK_US: u64 = 200_000;
+const ACK_INTERVAL: Duration = Duration::from_millis(200);
 /// Silence after which a connection counts as broken. By default a primary sends a PING every 10 s.
-const SILENCE_US: u64 = 120_000_000;
-/// How long a broken connection is tried again.
-const RECONNECT_US: u64 = 60_000_000;
+const SILENCE: Duration = Duration::from_secs(120);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
-/// The resolution of the lag in time.
-const ARRIVAL_US: u64 = 100_000;
-
-/// What the threads of one primary share. Offsets are those of its replication stream.
-pub(super) struct Feed<'a> {
-    pub(super) primary: &'a Primary,
-    pub(super) spool: Spool,
-    /// The complete RDB file, until it is taken.
-    pub(super) file: Mutex<Option<File>>,
-    /// The replication id to which the offsets refer.
-    pub(super) id: Mutex<Option<String>>,
-    /// The offset that the file corresponds to.
-    pub(super) start: AtomicU64,
-    pub(super) received: AtomicU64,
-    /// The offset up to which every command is acknowledged by the cluster.
-    pub(super) applied: AtomicU64,
-    /// Offsets, each with the time at which the bytes after it began to arrive.
-    arrivals: Mutex<VecDeque<(u64, u64)>>,
-    /// When the connection broke, unless it has been continued.
-    broken_us: Mutex<Option<u64>>,
-}
+/// How long a server is tried that has not even begun a copy. After that there is no limit, as for a Redis replica.
+const FIRST_CONNECT_US: u64 = 60_000_000;
+/// Each copy makes the source fork. So the pause between copies doubles up to this, until a stream has lasted that long.
+const COPY_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The receiving side of one primary.
 pub(super) struct Receiver<'a> {
     source: &'a Source,
     feed: &'a Feed<'a>,
     progress: &'a Progress,
-    /// The replication id; `None` until the primary has named it.
-    id: Option<String>,
+    /// `None` if only one copy is wanted, and from this very server.
+    live: Option<&'a Live<'a>>,
     /// The RDB file while it is incomplete.
     file: Option<File>,
+    /// The uptime at which the latest complete copy ended.
+    copied_at: Option<Duration>,
+    copy_pause: Duration,
+    /// See [`FullCopy::is_unrelated`].
+    is_unrelated: bool,
 }
 
 /// Why a connection has ended.
@@ -76,174 +64,231 @@ pub(super) fn copy(source: &Source, progress: &Progress) -> anyhow::Result<Vec<I
     progress.phase("receiving", Total::Unknown);
     let copies = in_parallel(&source.primaries, |primary| {
         let feed = Feed::new(primary);
-        Receiver::new(source, &feed, progress).run(|| feed.file.lock().is_some())?;
-        feed.file.into_inner().map(|file| primary.input(file)).context("the transfer has ended early")
+        Receiver::new(source, &feed, progress, None).run()?;
+        feed.copy.into_inner().map(|copy| primary.input(copy.file)).context("the transfer has ended early")
     });
     copies.into_iter().collect()
 }
 
-impl<'a> Feed<'a> {
-    pub(super) fn new(primary: &'a Primary) -> Self {
-        let (spool, file, id, start, received, applied, arrivals, broken_us) = Default::default();
-        Self { primary, spool, file, id, start, received, applied, arrivals, broken_us }
-    }
-
-    /// For how many µs the connection has been broken, if it is.
-    pub(super) fn disconnected_us(&self) -> Option<u64> {
-        self.broken_us.lock().map(|since_us| SystemClock.now().boot_us.saturating_sub(since_us))
-    }
-
-    /// The bytes that are received but not applied, and for how many µs the oldest of them have waited.
-    pub(super) fn lag(&self) -> (u64, u64) {
-        let (applied, mut arrivals) = (self.applied.load(SeqCst), self.arrivals.lock());
-        let bytes = self.received.load(SeqCst).saturating_sub(applied);
-        while arrivals.get(1).is_some_and(|(offset, _)| *offset <= applied) {
-            arrivals.pop_front();
-        }
-        let oldest = arrivals.front().filter(|_| bytes != 0);
-        (bytes, oldest.map_or(0, |(_, at_us)| SystemClock.now().boot_us - at_us))
-    }
-
-    fn add(&self, bytes: &[u8]) -> anyhow::Result<()> {
-        let (offset, now_us) =
-            (self.received.fetch_add(bytes.len() as u64, SeqCst), SystemClock.now().boot_us);
-        let mut arrivals = self.arrivals.lock();
-        if arrivals.back().is_none_or(|(_, at_us)| at_us + ARRIVAL_US <= now_us) {
-            arrivals.push_back((offset, now_us));
-        }
-        drop(arrivals);
-        self.spool.write(bytes)
-    }
-}
-
 impl<'a> Receiver<'a> {
-    pub(super) fn new(source: &'a Source, feed: &'a Feed<'a>, progress: &'a Progress) -> Self {
-        Self { source, feed, progress, id: None, file: None }
-    }
-
-    /// Receives until `is_done`.
-    ///
-    /// # Errors
-    /// The primary refuses, a broken connection cannot be continued, or the spool is full.
-    pub(super) fn run(self, is_done: impl Fn() -> bool) -> anyhow::Result<()> {
-        self.run_until_promoted(is_done, &AtomicBool::new(false))
-    }
-
-    /// Like [`Receiver::run`], but once `is_promoted`, a primary that goes away ends the work.
-    ///
-    /// # Errors
-    /// See [`Receiver::run`].
-    pub(super) fn run_until_promoted(
-        mut self,
-        is_done: impl Fn() -> bool,
-        is_promoted: &AtomicBool,
-    ) -> anyhow::Result<()> {
-        let address = &self.feed.primary.address;
-        loop {
-            let now_us = || SystemClock.now().boot_us;
-            let error = match self.receive(&is_done) {
-                Ok(()) => return Ok(()),
-                Err(Failure::Broken(_)) if is_done() => return Ok(()),
-                // A primary that has only closed this connection may still execute writes, which must be reported.
-                Err(Failure::Broken(_)) if is_promoted.load(SeqCst) && !self.source.is_up(address) => {
-                    return Ok(());
-                }
-                Err(Failure::Broken(error)) if self.id.is_some() && self.file.is_none() => {
-                    if self.feed.disconnected_us().is_none() {
-                        self.progress.warn(&format!("the source {address}: {error:#}; connecting again"));
-                    }
-                    let broken_us = *self.feed.broken_us.lock().get_or_insert_with(now_us);
-                    if now_us() < broken_us + RECONNECT_US {
-                        pause(RECONNECT_PAUSE);
-                        continue;
-                    }
-                    error
-                }
-                Err(Failure::Broken(error) | Failure::Final(error)) => error,
-            };
-            return Err(error.context(format!("the source {address}")));
+    pub(super) fn new(
+        source: &'a Source,
+        feed: &'a Feed<'a>,
+        progress: &'a Progress,
+        live: Option<&'a Live<'a>>,
+    ) -> Self {
+        Self {
+            source,
+            feed,
+            progress,
+            live,
+            file: None,
+            copied_at: None,
+            copy_pause: Duration::ZERO,
+            is_unrelated: false,
         }
     }
 
-    /// Receives on one connection until `is_done`.
-    fn receive(&mut self, is_done: &impl Fn() -> bool) -> Result<(), Failure> {
-        let mut connection = self.request().map_err(Failure::Broken)?;
-        let (mut transfer, mut heard_us, mut acknowledged_us) =
-            (Transfer::default(), SystemClock.now().boot_us, 0);
+    /// Receives until the import ends.
+    ///
+    /// # Errors
+    /// The primary refuses the first copy, `--merge` forbids a further one, or the spool is full.
+    pub(super) fn run(mut self) -> anyhow::Result<()> {
+        while !self.is_done() {
+            let address = self.feed.servers.primary();
+            let outcome = match self.receive(&address) {
+                Err(Failure::Broken(error)) if !self.is_done() => self.note_break(&address, error),
+                Err(Failure::Final(error)) => Err(error),
+                _ => Ok(()),
+            };
+            outcome.with_context(|| format!("the source {address}"))?;
+            if self.file.take().is_some() {
+                self.feed.stream().has_ended.store(true, SeqCst);
+            }
+            let is_stable = self.copied_at.is_some_and(|at| uptime() > at + COPY_PAUSE_MAX);
+            if is_stable && self.feed.stream().is_loaded.load(SeqCst) {
+                self.copy_pause = Duration::ZERO;
+            }
+            let needs_copy = self.feed.stream().has_ended.load(SeqCst);
+            let until =
+                uptime() + if needs_copy { self.copy_pause.max(RECONNECT_PAUSE) } else { RECONNECT_PAUSE };
+            while uptime() < until && !self.is_done() {
+                pause(RECONNECT_PAUSE / 4);
+            }
+        }
+        Ok(())
+    }
+
+    fn is_done(&self) -> bool {
+        // A copy after the cut-over would show nothing.
+        let is_over = |live: &Live<'_>| live.is_over() || self.is_promoted() && self.feed.applied().is_none();
+        self.live.map_or_else(|| self.copied_at.is_some(), is_over)
+    }
+
+    fn is_promoted(&self) -> bool {
+        self.live.is_some_and(|live| live.is_promoted.load(SeqCst))
+    }
+
+    /// Reports a broken connection, and returns `error` if it is not tried again.
+    fn note_break(&self, address: &str, error: anyhow::Error) -> anyhow::Result<()> {
+        let Some(broken_us) = self.feed.disconnected_us() else {
+            *self.feed.broken_us.lock() = Some(SystemClock.now().boot_us);
+            if !self.is_promoted() {
+                self.progress.warn(&format!("the source {address}: {error:#}; connecting again"));
+            }
+            return Ok(());
+        };
+        let is_busy = error.is::<Busy>() || error.downcast_ref().is_some_and(is_temporary);
+        let has_begun = self.live.is_some() && self.feed.servers.id().is_some();
+        if is_busy || has_begun || broken_us < FIRST_CONNECT_US { Ok(()) } else { Err(error) }
+    }
+
+    /// Receives on one connection, for as long as that is wanted.
+    fn receive(&mut self, address: &str) -> Result<(), Failure> {
+        let Some((mut connection, info)) = self.request(address).map_err(Failure::Broken)? else {
+            return Ok(());
+        };
+        let (mut transfer, mut heard_at, mut acknowledged_at) =
+            (Transfer::default(), uptime(), Duration::ZERO);
         let mut has_stream = false;
-        while !is_done() {
-            let (bytes, now_us) =
-                (connection.read_bytes().map_err(Failure::Broken)?, SystemClock.now().boot_us);
-            heard_us = if bytes.is_empty() { heard_us } else { now_us };
-            if now_us > heard_us + SILENCE_US {
+        while !self.is_done() && self.feed.servers.primary() == address {
+            let (bytes, now) = (connection.read_bytes().map_err(Failure::Broken)?, uptime());
+            heard_at = if bytes.is_empty() { heard_at } else { now };
+            if now > heard_at + SILENCE {
                 return Err(Failure::Broken(anyhow::anyhow!("it has been silent for two minutes")));
             }
             transfer.push(bytes);
             while let Some(piece) = transfer.next_piece().map_err(|error| self.failure(error))? {
                 has_stream |= matches!(piece, Piece::FileEnd | Piece::Continued(_));
-                self.take(piece).map_err(Failure::Final)?;
+                self.take(piece, &info).map_err(Failure::Final)?;
             }
-            // Acknowledge only what is applied, so that a WAIT at the source does not count a mere spool as a replica.
-            if has_stream && now_us >= acknowledged_us + ACK_US {
-                let offset = self.feed.applied.load(SeqCst).to_string();
+            if has_stream && self.feed.stream().has_ended.load(SeqCst) {
+                break;
+            }
+            if has_stream && now >= acknowledged_at + ACK_INTERVAL {
+                let offset = self.offset_to_acknowledge(&info).to_string();
                 connection.send_command(&["REPLCONF", "ACK", &offset]).map_err(Failure::Broken)?;
-                acknowledged_us = now_us;
+                acknowledged_at = now;
             }
         }
         Ok(())
     }
 
-    /// Connects, and asks for the whole data or for the rest of the stream.
-    fn request(&self) -> anyhow::Result<Client> {
-        let mut connection = self.source.connect(&self.feed.primary.address)?;
+    fn offset_to_acknowledge(&self, info: &Info) -> u64 {
+        let stream = self.feed.stream();
+        // SHUTDOWN waits up to ten seconds for a replica that is behind.
+        if self.feed.servers.is_stopping(info) {
+            return stream.received.load(SeqCst);
+        }
+        harmless_offset(stream.applied.load(SeqCst), !self.feed.servers.others().is_empty())
+    }
+
+    /// Connects, and asks for the rest of the stream or for the whole data. `None` if the server has a successor.
+    fn request(&self, address: &str) -> anyhow::Result<Option<(Client, Info)>> {
+        let servers = &self.feed.servers;
+        let mut connection = self.source.connect_without_waiting(address)?;
+        let info = Info::with_replication(&mut connection, "default")?;
+        if servers.is_followed(&info) {
+            servers.update(&info);
+        } else if self.live.is_some_and(|live| follow_failover(live, self.feed, address, Some(&info))) {
+            return Ok(None);
+        }
         // Servers refuse what they do not know. Without a version, Valkey 9 breaks off at a hash field that expires.
         drop(connection.try_call(&["REPLCONF", "capa", "eof", "capa", "psync2"])?);
         drop(connection.try_call(&["REPLCONF", "version", "9.0.0"])?);
-        match &self.id {
+        let stream = self.feed.stream();
+        match servers.id().filter(|_| !stream.has_ended.load(SeqCst)) {
             None => connection.send_command(&["PSYNC", "?", "-1"])?,
             Some(id) => {
-                connection.send_command(&["PSYNC", id, &(self.feed.received.load(SeqCst) + 1).to_string()])?
+                connection.send_command(&["PSYNC", &id, &(stream.received.load(SeqCst) + 1).to_string()])?
             }
         }
-        Ok(connection)
+        Ok(Some((connection, info)))
     }
 
     fn failure(&self, error: TransferError) -> Failure {
-        match self.id {
-            None => Failure::Final(anyhow::anyhow!("{error}; --scan copies a server without PSYNC")),
-            Some(_) => Failure::Broken(error.into()),
+        if self.feed.servers.id().is_some() || is_temporary(&error) {
+            return Failure::Broken(error.into());
         }
+        Failure::Final(anyhow::anyhow!("{error}; --scan copies a server without PSYNC"))
     }
 
-    fn take(&mut self, piece: Piece<'_>) -> anyhow::Result<()> {
+    /// Takes a piece from the server that has answered with `info`.
+    fn take(&mut self, piece: Piece<'_>, info: &Info) -> anyhow::Result<()> {
+        let feed = self.feed;
         match (piece, &mut self.file) {
-            (Piece::Full { .. }, _) if self.id.is_some() => anyhow::bail!(
-                "it cannot continue its stream, because it has restarted or its repl-backlog-size is too small"
-            ),
-            (Piece::Full { id, offset }, _) => {
-                (self.id, self.file) = (Some(id), Some(spool_file()?));
-                let feed = self.feed;
-                feed.id.lock().clone_from(&self.id);
-                [&feed.start, &feed.received, &feed.applied]
-                    .iter()
-                    .for_each(|counter| counter.store(offset, SeqCst));
+            (Piece::Full { id, offset }, _) => self.start_copy(id, offset, info)?,
+            (Piece::Continued(id), _) if self.copied_at.is_some() => {
+                id.into_iter().for_each(|id| feed.servers.set_id(id));
+                *feed.broken_us.lock() = None;
             }
-            (Piece::Continued(id), _) if self.id.is_some() => {
-                self.id = id.or_else(|| self.id.take());
-                *self.feed.broken_us.lock() = None;
-                self.feed.id.lock().clone_from(&self.id);
-            }
+            _ if feed.stream().has_ended.load(SeqCst) && self.copied_at.is_some() => {}
             (Piece::File(bytes), Some(file)) => {
                 file.write_all(bytes).map_err(|error| no_room(&error))?;
                 self.progress.add(0, bytes.len() as u64);
             }
-            (Piece::FileEnd, Some(file)) => {
+            (Piece::FileEnd, _) => {
+                let mut file = self.file.take().ok_or(TransferError::Malformed)?;
                 file.rewind()?;
-                *self.feed.file.lock() = self.file.take();
+                let mut copy = feed.copy.lock();
+                let is_unrelated =
+                    std::mem::take(&mut self.is_unrelated) || copy.as_ref().is_some_and(|it| it.is_unrelated);
+                *copy = Some(FullCopy { file, stream: feed.stream(), is_unrelated });
+                self.copied_at = Some(uptime());
             }
-            (Piece::Stream(bytes), _) => self.feed.add(bytes)?,
+            (Piece::Stream(bytes), _) => feed.stream().add(bytes)?,
             _ => anyhow::bail!(TransferError::Malformed),
         }
         Ok(())
+    }
+
+    fn start_copy(&mut self, id: String, offset: u64, info: &Info) -> anyhow::Result<()> {
+        let servers = &self.feed.servers;
+        let was_asked_for = self.feed.stream().has_ended.swap(true, SeqCst);
+        if self.is_promoted() {
+            return Ok(());
+        }
+        if !was_asked_for {
+            let why = match servers.id().as_ref() == Some(&id) {
+                true => "its repl-backlog-size or its client-output-buffer-limit for replicas is too small",
+                false => "it has restarted or failed over, and may have lost its latest writes",
+            };
+            anyhow::ensure!(
+                self.live.is_none_or(|live| !live.args.load.merge),
+                "it cannot continue its stream, because {why}, and with --merge a new copy replaces nothing"
+            );
+            self.progress.warn(&format!("copying the source {} again, because {why}", servers.primary()));
+        }
+        self.is_unrelated |= self.copied_at.is_some() && !servers.is_related(info);
+        self.copy_pause = (2 * self.copy_pause).clamp(RECONNECT_PAUSE / 4, COPY_PAUSE_MAX);
+        self.file = Some(spool_file()?);
+        self.feed.start_stream(offset);
+        servers.set_id(id);
+        *self.feed.broken_us.lock() = None;
+        Ok(())
+    }
+}
+
+/// The offset to acknowledge when the cluster has the stream up to `applied`.
+///
+/// FAILOVER promotes any replica that acknowledges exactly the primary's offset, so this one is never the end of a command.
+/// Beside real replicas it does not grow either: WAIT must count only those, whose writes survive a failover.
+fn harmless_offset(applied: u64, has_replicas: bool) -> u64 {
+    if has_replicas { 1 } else { applied.saturating_sub(1).max(1) }
+}
+
+/// Whether a server refuses PSYNC only for now. NOMASTERLINK is its answer during a failover.
+fn is_temporary(error: &TransferError) -> bool {
+    matches!(error, TransferError::Refused(text) if Busy::matches(text) || text.starts_with(b"NOMASTERLINK"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::harmless_offset;
+
+    #[test]
+    fn the_offset_of_the_primary_is_never_acknowledged() {
+        assert_eq!([0, 14, 500].map(|applied| harmless_offset(applied, false)), [1, 13, 499]);
+        assert_eq!(harmless_offset(500, true), 1);
     }
 }

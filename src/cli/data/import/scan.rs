@@ -3,6 +3,7 @@
 //! A payload of DUMP is a value in the encoding of RDB files, so it only needs its key put in. The copy is exact if the
 //! server's writes rest meanwhile. SCAN may return a key twice, which then is loaded twice.
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{BufWriter, Seek as _, Write as _};
 
@@ -15,7 +16,7 @@ use ringfort_resp::write_command;
 
 use super::inspect::{self, Info, refusal};
 use super::source::{Primary, Source};
-use crate::cli::access::client::Client;
+use crate::cli::access::client::{Busy, Client};
 use crate::cli::access::find::in_parallel;
 use crate::cli::data::load::{Input, Slots, no_room, spool_file};
 use crate::cli::terminal::progress::{Progress, Total};
@@ -87,7 +88,10 @@ fn copy_server(
     let changes_before = changes(connection)?;
     // Ask for the functions first, so that a missing right shows before a long scan.
     let functions = inspect::functions(connection)?;
-    let mut databases = inspect::databases(source.connect(&primary.address)?)?;
+    let mut databases = match source.only_database() {
+        Some(database) => [database].into(),
+        None => inspect::databases(source.connect(&primary.address)?)?,
+    };
     // A proxy in front of several servers may show the statistics of only one. Its keys are all in database 0.
     databases.extend(databases.is_empty().then_some(0));
     for database in databases {
@@ -122,16 +126,17 @@ fn copy_database(
     write::len(database, &mut select);
     loop {
         let (next, keys) = inspect::scan(connection, &cursor)?;
-        let mut keys = keys.iter().map(Vec::as_slice).filter(|key| slots.serves(key)).peekable();
-        while keys.peek().is_some() {
+        let mut keys: VecDeque<_> = keys.iter().map(Vec::as_slice).filter(|key| slots.serves(key)).collect();
+        while !keys.is_empty() {
             let (mut requests, mut asked) = (Vec::new(), Vec::new());
-            while let Some(key) = keys.next_if(|_| requests.len() < REQUEST_BYTES) {
+            while let Some(key) = keys.pop_front_if(|_| requests.len() < REQUEST_BYTES) {
                 [b"PTTL", b"DUMP"].iter().for_each(|name| write_command(&[&name[..], key], &mut requests));
                 asked.push(key);
             }
             // The time before the request keeps the delay of the replies from prolonging a key's life.
             let now_ms = SystemClock.now().wall_ms;
             connection.send(&requests)?;
+            let mut refused = Vec::new();
             for key in asked {
                 match (connection.read_reply()?, connection.read_reply()?) {
                     (Value::Integer(-2), _) | (_, Value::Null) => {}
@@ -140,12 +145,20 @@ fn copy_database(
                         copy.add_key(&std::mem::take(&mut select), key, expires_ms, &payload)?;
                         progress.add(1, payload.len() as u64);
                     }
+                    (Value::Error(error), _) | (_, Value::Error(error)) if Busy::matches(&error) => {
+                        refused.push(key)
+                    }
                     (Value::Error(error), _) | (_, Value::Error(error)) => {
                         return Err(refusal("read all keys", "+pttl +dump %R~*", &error));
                     }
                     _ => anyhow::bail!("its reply to PTTL or DUMP is malformed"),
                 }
             }
+            if let Some(key) = refused.first() {
+                // This call waits until the server is busy no longer.
+                connection.call(&[&b"PTTL"[..], key])?;
+            }
+            keys.extend(refused);
         }
         if next == b"0" {
             return Ok(());

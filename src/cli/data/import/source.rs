@@ -16,17 +16,22 @@ use ringfort_ring::SLOTS;
 
 use super::inspect::{self, Info, refusal};
 use super::url::Url;
-use crate::cli::access::client::{Client, Limits};
+use crate::cli::access::client::{Busy, Client, Limits};
 use crate::cli::data::load::{Input, Slots};
+use crate::cli::terminal::progress::{Progress, Total};
 
 /// Environment variable with the source's password. Unlike a URL, other users of the machine cannot see it.
 const PASSWORD: &str = "RINGFORT_SOURCE_PASSWORD";
 /// The source may be silent for long, because DUMP of a large value takes seconds.
-const LIMITS: Limits = Limits::for_data(Duration::from_secs(60));
+const LIMITS: Limits = Limits::for_data(Duration::from_secs(60)).waiting_while_busy(BUSY_TIMEOUT);
+/// How long a server may be busy or loading before an import starts, or during a scan. Loading 100 GB takes minutes.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(3600);
+/// For a caller that tries again, and has other servers to look after meanwhile.
+const SHORT_LIMITS: Limits = Limits::for_data(Duration::from_secs(3)).waiting_while_busy(Duration::ZERO);
 /// Most primaries of a source. Each takes a dozen threads and connections.
 const PRIMARIES_MAX: usize = 256;
 /// Writes that Ringfort lacks, but that a primary sends as other commands, or whose usual form is rewritten.
-const REWRITTEN: [&str; 6] = ["increx", "migrate", "pfdebug", "xcfgset", "xdelex", "xidmprecord"];
+pub(super) const REWRITTEN: [&str; 6] = ["increx", "migrate", "pfdebug", "xcfgset", "xdelex", "xidmprecord"];
 
 /// The flags for a `rediss://` URL.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -66,7 +71,7 @@ impl Source {
     ///
     /// # Errors
     /// The server does not answer, refuses the login, or belongs to a cluster that is incomplete.
-    pub(super) fn discover(mut url: Url, flags: &TlsFlags) -> anyhow::Result<Self> {
+    pub(super) fn discover(mut url: Url, flags: &TlsFlags, progress: &Progress) -> anyhow::Result<Self> {
         let mut options = tls::Options::default();
         (options.ca, options.cert) = (flags.source_cacert.clone(), flags.source_cert.clone());
         (options.key, options.server_name) = (flags.source_key.clone(), flags.source_sni.clone());
@@ -78,7 +83,13 @@ impl Source {
         let from_environment = || std::env::var_os(PASSWORD).filter(|text| !text.is_empty());
         url.password = url.password.or_else(|| Some(from_environment()?.into_vec()));
         let mut source = Self { url, tls, primaries: Vec::new() };
-        source.primaries = source.ask(&source.url.address, |connection| source.find_primaries(connection))?;
+        // While a server loads, INFO shows only a part of its databases. PING waits for the end of that.
+        progress.phase("connecting", Total::Unknown);
+        source.primaries = source.ask(&source.url.address, |mut connection| {
+            drop(connection.try_call(&["PING"])?);
+            source.find_primaries(&mut connection)
+        })?;
+        progress.end_phase();
         Ok(source)
     }
 
@@ -99,7 +110,24 @@ impl Source {
     /// # Errors
     /// The server does not answer, or refuses the login.
     pub(super) fn connect(&self, address: &str) -> anyhow::Result<Client> {
-        let mut connection = Client::open_host(address, self.tls.as_ref(), LIMITS)?;
+        self.log_in(Client::open_host(address, self.tls.as_ref(), LIMITS)?)
+    }
+
+    /// Like [`Source::connect`], but each call fails at once if the server is busy, and after seconds if it is silent.
+    ///
+    /// # Errors
+    /// See [`Source::connect`].
+    pub(super) fn connect_without_waiting(&self, address: &str) -> anyhow::Result<Client> {
+        let connection = Client::open_host(address, self.tls.as_ref(), SHORT_LIMITS)?;
+        // A replica that loads or has lost its link may refuse PING, and can still be paused.
+        if self.url.user.is_none() && self.url.password.is_none() {
+            Ok(connection)
+        } else {
+            self.log_in(connection)
+        }
+    }
+
+    fn log_in(&self, mut connection: Client) -> anyhow::Result<Client> {
         let login: Vec<&[u8]> = match (&self.url.user, &self.url.password) {
             (Some(user), password) => vec![b"AUTH", user, password.as_deref().unwrap_or_default()],
             (None, Some(password)) => vec![b"AUTH", password],
@@ -107,8 +135,10 @@ impl Source {
         };
         // The error is never shown after AUTH, because a server may quote the arguments.
         let reply = connection.try_call(&login).map_err(|error| match self.tls {
-            None => anyhow::anyhow!("{error:#}; if the port has TLS, use rediss://"),
-            Some(_) => error,
+            None if self.primaries.is_empty() && !error.is::<Busy>() => {
+                anyhow::anyhow!("{error:#}; if the port has TLS, use rediss://")
+            }
+            _ => error,
         })?;
         match (reply, login.len()) {
             (Ok(_), _) => Ok(connection),
@@ -120,10 +150,13 @@ impl Source {
         }
     }
 
-    /// Whether a server of the source answers at all, even with an error.
-    pub(super) fn is_up(&self, address: &str) -> bool {
-        let connection = Client::open_host(address, self.tls.as_ref(), LIMITS);
-        connection.and_then(|mut connection| connection.try_call(&["PING"])).is_ok()
+    pub(super) fn is_cluster(&self) -> bool {
+        self.primaries[0].slots.0.is_some()
+    }
+
+    /// The only database that is imported, if the URL names one.
+    pub(super) fn only_database(&self) -> Option<u64> {
+        self.url.database
     }
 
     /// Checks that each primary still has the slots that it had at the start.
@@ -131,26 +164,49 @@ impl Source {
     /// # Errors
     /// A server does not answer, or the cluster has changed.
     pub(super) fn check_unchanged(&self) -> anyhow::Result<()> {
-        for Primary { address, .. } in self.primaries.iter().filter(|primary| primary.slots.0.is_some()) {
+        for Primary { address, .. } in self.primaries.iter().filter(|_| self.is_cluster()) {
             self.ask(address, |mut connection| {
-                // The keys of a slot that is still moving may be on a new primary, which this import does not follow.
-                let nodes = connection.try_call(&["CLUSTER", "NODES"])?;
-                let nodes = nodes
-                    .map_err(|error| refusal("see whether slots are moving", "+cluster|nodes", &error))?;
-                let nodes = String::from_utf8_lossy(nodes.as_bytes().unwrap_or_default()).into_owned();
+                let primaries = self.settled_primaries(&mut connection)?;
                 anyhow::ensure!(
-                    !nodes.contains("->-") && !nodes.contains("-<-"),
-                    "slots are moving between its primaries"
-                );
-                let is_same = self.find_primaries(connection)? == self.primaries;
-                anyhow::ensure!(
-                    is_same,
+                    primaries.context("slots are moving between its primaries")? == self.primaries,
                     "slots have moved between the primaries of the source, or one has failed over"
                 );
                 Ok(())
             })?;
         }
         Ok(())
+    }
+
+    /// Asks a node of a cluster for the primaries. `None` if a slot is moving from or to that node, whose keys may be on a
+    /// primary that this import does not follow.
+    ///
+    /// # Errors
+    /// The node does not answer, or does not tell.
+    pub(super) fn settled_primaries(&self, connection: &mut Client) -> anyhow::Result<Option<Vec<Primary>>> {
+        let nodes = connection.try_call(&["CLUSTER", "NODES"])?;
+        let nodes =
+            nodes.map_err(|error| refusal("see whether slots are moving", "+cluster|nodes", &error))?;
+        let nodes = String::from_utf8_lossy(nodes.as_bytes().unwrap_or_default());
+        (!nodes.contains("->-") && !nodes.contains("-<-"))
+            .then(|| self.find_primaries(connection))
+            .transpose()
+    }
+
+    /// Checks that `primaries` divide the slots as at the start, whatever their addresses.
+    ///
+    /// # Errors
+    /// They do not.
+    pub(super) fn check_same_slots(&self, primaries: &[Primary]) -> anyhow::Result<()> {
+        let is_same = primaries.iter().map(|it| &it.slots).eq(self.primaries.iter().map(|it| &it.slots));
+        anyhow::ensure!(is_same, "slots have moved between the primaries of the source");
+        Ok(())
+    }
+
+    /// The address of the primary with exactly these slots, according to the first of `nodes` that answers.
+    pub(super) fn owner_of(&self, slots: &Slots, mut nodes: impl Iterator<Item = String>) -> Option<String> {
+        let primaries = nodes
+            .find_map(|node| self.find_primaries(&mut self.connect_without_waiting(&node).ok()?).ok())?;
+        primaries.into_iter().find(|primary| primary.slots == *slots).map(|primary| primary.address)
     }
 
     /// Checks that each primary answers the commands that following it needs, apart from PSYNC.
@@ -176,11 +232,19 @@ impl Source {
         self.check_unchanged()
     }
 
-    /// The databases in which the source has keys now.
+    /// The database that the URL names, or else [all](Source::all_databases).
     ///
     /// # Errors
     /// A server does not answer, or does not tell.
     pub(super) fn databases(&self) -> anyhow::Result<BTreeSet<u64>> {
+        self.url.database.map_or_else(|| self.all_databases(), |database| Ok([database].into()))
+    }
+
+    /// The databases in which the source has keys now.
+    ///
+    /// # Errors
+    /// A server does not answer, or does not tell.
+    pub(super) fn all_databases(&self) -> anyhow::Result<BTreeSet<u64>> {
         let mut all = BTreeSet::new();
         for Primary { address, .. } in &self.primaries {
             all.extend(self.ask(address, inspect::databases)?);
@@ -188,37 +252,8 @@ impl Source {
         Ok(all)
     }
 
-    /// One sentence for each write command that the source has executed, and that would stop a live import.
-    ///
-    /// # Errors
-    /// A server does not answer, or does not tell.
-    pub(super) fn unsupported_commands(&self) -> anyhow::Result<BTreeSet<String>> {
-        let mut sentences = BTreeSet::new();
-        for Primary { address, .. } in &self.primaries {
-            self.ask(address, |mut connection| {
-                let Info(stats) = Info::of(&mut connection, "commandstats")?;
-                let used = stats.iter().filter(|(_, counts)| !counts.starts_with("calls=0,"));
-                for name in used.filter_map(|(field, _)| field.strip_prefix("cmdstat_")) {
-                    let is_known = ringfort_resp::commands::lookup(name.as_bytes()).is_some();
-                    if !is_known
-                        && !name.contains('|')
-                        && !REWRITTEN.contains(&name)
-                        && is_write(&mut connection, name)?
-                    {
-                        let name = escape(&name.to_uppercase());
-                        sentences.insert(format!(
-                            "the source's clients use {name}, which would stop a live import"
-                        ));
-                    }
-                }
-                Ok(())
-            })?;
-        }
-        Ok(sentences)
-    }
-
-    fn find_primaries(&self, mut connection: Client) -> anyhow::Result<Vec<Primary>> {
-        let Some(reply) = inspect::cluster_slots(&mut connection)? else {
+    fn find_primaries(&self, connection: &mut Client) -> anyhow::Result<Vec<Primary>> {
+        let Some(reply) = inspect::cluster_slots(connection)? else {
             return Ok(vec![Primary { address: self.url.address.clone(), slots: Slots(None) }]);
         };
         let rows: Option<Vec<_>> =
@@ -262,13 +297,4 @@ impl Primary {
     pub(super) fn input(&self, file: File) -> Input {
         Input { file, slots: self.slots.clone() }
     }
-}
-
-/// Whether the server flags a command as a write.
-fn is_write(connection: &mut Client, name: &str) -> anyhow::Result<bool> {
-    let reply = connection.try_call(&["COMMAND", "INFO", name])?;
-    let reply =
-        reply.map_err(|error| refusal("check the commands of its clients", "+command|info", &error))?;
-    let flags = reply.elements().and_then(|all| all.first()?.elements()?.get(2)?.elements());
-    Ok(flags.unwrap_or_default().iter().any(|flag| flag.as_bytes() == Some(b"write")))
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Context as _;
 
-const FORM: &str = "the form is redis://[USER[:PASSWORD]@]HOST[:PORT], or rediss:// for TLS";
+const FORM: &str = "the form is redis://[USER[:PASSWORD]@]HOST[:PORT][/DATABASE], or rediss:// for TLS";
 const DEFAULT_PORT: u16 = 6379;
 
 /// A server, and how to log in.
@@ -15,6 +15,8 @@ pub(super) struct Url {
     pub(super) address: String,
     pub(super) user: Option<Vec<u8>>,
     pub(super) password: Option<Vec<u8>>,
+    /// The only database to import; `None` for all.
+    pub(super) database: Option<u64>,
 }
 
 impl Url {
@@ -40,14 +42,12 @@ impl Url {
         // A password may contain any character, so the last `@` ends it.
         let (login, server) = rest.rsplit_once('@').unwrap_or(("", rest));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
-        let server = server.strip_suffix('/').unwrap_or(server);
-        anyhow::ensure!(
-            !server.contains(['/', '?', '#']),
-            "the URL must end with its port: all databases are imported, and --database FROM:TO moves one"
-        );
+        let (server, path) = server.split_once('/').unwrap_or((server, ""));
+        let database = (!path.is_empty()).then(|| path.parse::<u64>()).transpose().ok();
+        let database = database.with_context(|| format!("the URL has no valid database: {FORM}"))?;
         let address =
             address(server).with_context(|| format!("the URL has no valid host and port: {FORM}"))?;
-        Ok(Some(Self { is_tls, address, user: decode(user), password: decode(password) }))
+        Ok(Some(Self { is_tls, address, user: decode(user), password: decode(password), database }))
     }
 }
 
@@ -106,12 +106,21 @@ mod tests {
     }
 
     #[test]
+    fn a_path_names_one_database() {
+        let database = |text| Url::parse(OsStr::new(text)).unwrap().unwrap().database;
+        assert_eq!(
+            ["redis://a/", "redis://a/0", "redis://:b/1@a:7/3"].map(database),
+            [None, Some(0), Some(3)]
+        );
+    }
+
+    #[test]
     fn no_error_shows_a_password() {
         for text in [
             "redis://app:secret",
             "redis://app:secret@",
             "redis://app:secret@cache:port",
-            "redis://:secret@cache/3",
+            "redis://:secret@cache/three",
             "redis://cache?password=secret",
             "redis:/app:secret@cache",
             "http://app:secret@cache",

@@ -50,6 +50,7 @@ pub(in crate::cli) enum Destination {
 #[derive(Debug)]
 pub(in crate::cli) struct Filter {
     mappings: Vec<Mapping>,
+    only: Option<u64>,
     /// For each database of the cluster, the source's database that has been routed to it.
     sources: [Option<u64>; DATABASES as usize],
     /// Keys that expire until then are left out, in ms since 1970.
@@ -93,7 +94,12 @@ impl Filter {
             anyhow::ensure!(is_unique, "--database gives database {from} two destinations");
         }
         let expired_ms = if expired == Expired::Skip { SystemClock.now().wall_ms } else { 0 };
-        Ok(Self { mappings, sources: Default::default(), expired_ms })
+        Ok(Self { mappings, only: options.only, sources: Default::default(), expired_ms })
+    }
+
+    /// Whether a database of the source is to be loaded at all.
+    pub(in crate::cli) fn includes(&self, source: u64) -> bool {
+        self.only.is_none_or(|only| only == source)
     }
 
     /// Returns the cluster's database for a database of the source, or `None` if there is none.
@@ -140,7 +146,7 @@ pub(in crate::cli) fn describe(database: u64, key: &[u8], why: &str) -> String {
 }
 
 /// Says which limit of the store a key or its value exceeds.
-fn excess(key: &[u8], value: &Value) -> Option<String> {
+pub(in crate::cli) fn excess(key: &[u8], value: &Value) -> Option<String> {
     let over = |what: &str, len: usize, max: usize| {
         (len > max)
             .then(|| format!("has {what} of {}, and the limit is {}", bytes(len as u64), bytes(max as u64)))

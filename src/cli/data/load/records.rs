@@ -11,7 +11,7 @@ use crate::cli::terminal::progress::Progress;
 use crate::config::reason;
 
 /// Maximum size of one value, both in the file and unpacked. A value is held in memory whole.
-pub(super) const VALUE_BYTES_MAX: usize = 8 << 30;
+pub(in crate::cli) const VALUE_BYTES_MAX: usize = 8 << 30;
 
 /// Bytes that are read at once.
 const READ_BYTES: usize = 256 << 10;
@@ -89,6 +89,7 @@ fn take_records(
             Ok(Some(Record::End)) => return Ok(true),
             Ok(Some(Record::Aux(name, value))) => take(Item::Aux(&name, &value))?,
             Ok(Some(Record::Function(code))) => take(Item::Library(&code))?,
+            Ok(Some(Record::Key(record))) if !filter.includes(record.database) => {}
             Ok(Some(Record::Key(record))) if is_partial_copy(reader, &record.key) => {}
             Ok(Some(Record::Key(record))) if !slots.serves(&record.key) => take(Item::Misplaced)?,
             Ok(Some(Record::Key(record))) => take(match filter.route(&record)? {
@@ -106,7 +107,9 @@ fn take_records(
                     }
                     _ => return Err(diagnose::of_error(&error)),
                 };
-                take(Item::Unsupported(describe(reader.database(), why.0, &why.1)))?;
+                if filter.includes(reader.database()) {
+                    take(Item::Unsupported(describe(reader.database(), why.0, &why.1)))?;
+                }
             }
         }
     }

@@ -25,6 +25,8 @@ const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
 /// What some files hold.
 pub(in crate::cli) struct Survey {
     pub(in crate::cli) file_bytes: u64,
+    /// The number of keys to load from each file.
+    pub(in crate::cli) keys_by_file: Vec<u64>,
     pub(super) libraries: Vec<Library>,
     /// The users of a backup, as an ACL file.
     pub(super) users: Option<String>,
@@ -60,6 +62,7 @@ impl Survey {
     pub(super) fn new(sizes: Sizes, listed_max: usize) -> Self {
         Self {
             file_bytes: 0,
+            keys_by_file: Vec::new(),
             libraries: Vec::new(),
             users: None,
             sizes,
@@ -108,6 +111,7 @@ impl Survey {
             }
             Ok(())
         })?;
+        self.keys_by_file.push(self.keys() - self.keys_by_file.iter().sum::<u64>());
         if misplaced != 0 {
             let keys = counted(misplaced, "key", "keys");
             self.warn(

@@ -3,7 +3,7 @@
 use ringfort_wire::following::{Following, Import};
 
 use super::databases_named;
-use crate::cli::data::import::{PAUSE_S, Registry};
+use crate::cli::data::import::{PAUSE_S, Refusal, Registry};
 use crate::clock::{Clock as _, SystemClock};
 
 /// Time after which the request is repeated, to see that the import is still alive.
@@ -62,7 +62,16 @@ impl Request {
                 0 => self.fail("does not answer, so its source may take writes that the cluster lacks"),
                 _ => self.failure = Some(super::advice_for_dead(&import)),
             }
+        } else if import.refusal != 0 && self.sent_us.is_some() {
+            let why = Refusal::from_number(import.refusal)
+                .map_or_else(|| "see its output".to_owned(), |it| it.to_string());
+            self.fail(&format!(
+                "has not cut over and goes on following, so this command can be repeated; {why}"
+            ));
         } else if is_due {
+            if import.refusal != 0 {
+                registry.change("REFUSE", &[self.id, 0])?;
+            }
             registry.change("REQUEST", &[self.id])?;
             self.sent_us = Some(SystemClock.now().boot_us);
             self.unanswered += 1;

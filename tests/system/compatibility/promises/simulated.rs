@@ -136,6 +136,7 @@ fn full_map(config: &Config) -> ClusterMap {
     map.change_following(Change::Request(1));
     map.change_following(Change::Probe(1, 1));
     map.change_following(Change::Answer(1, 1));
+    map.change_following(Change::Refuse(2, 1));
     map.change_following(Change::Begin(3, 4));
     map.change_following(Change::Complete(Completed { id: 3, databases: 4, hold_s: 1 }));
     for (node, tls_first) in [("n2", None), ("n3", Some(7))] {

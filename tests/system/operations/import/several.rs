@@ -19,7 +19,7 @@ fn second_source() -> (Redis, Client, String) {
 }
 
 #[track_caller]
-fn follow(pair: &mut Pair, words: &str) -> Process {
+pub(super) fn follow(pair: &mut Pair, words: &str) -> Process {
     let import = pair.spawn(&format!("import {words}"));
     import.wait_until_it_says("following the source");
     import
@@ -33,7 +33,7 @@ fn load_library(client: &mut Client, name: &str, result: u8) {
 }
 
 #[track_caller]
-fn wait_for_part(client: &mut Client, line: &str, part: &str) {
+pub(super) fn wait_for_part(client: &mut Client, line: &str, part: &str) {
     eventually(part, START, || {
         Some(client.call(line)).filter(|reply| !reply.contains(part)).map_or(Ok(()), Err)
     });

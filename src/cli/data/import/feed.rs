@@ -1,0 +1,130 @@
+//! What the threads of one primary share. Offsets are those of its replication stream.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+
+use parking_lot::Mutex;
+
+use super::deletions::Deletion;
+use super::replica_set::ReplicaSet;
+use super::source::Primary;
+use super::spool::Spool;
+use crate::clock::{Clock as _, SystemClock};
+
+/// The resolution of the lag in time.
+const ARRIVAL_US: u64 = 100_000;
+
+/// The import of one primary, and of its successors.
+pub(super) struct Feed<'a> {
+    /// The slots, and the address at the start of the import.
+    pub(super) primary: &'a Primary,
+    pub(super) servers: ReplicaSet,
+    /// The stream that is being received.
+    stream: Mutex<Arc<Stream>>,
+    /// The latest complete copy, until it is taken.
+    pub(super) copy: Mutex<Option<FullCopy>>,
+    /// Whether a thread applies a stream. It may be one that has ended.
+    pub(super) is_applying: AtomicBool,
+    /// When the connection broke, unless there is a new one.
+    pub(super) broken_us: Mutex<Option<u64>>,
+    /// About how many keys the primary had when it was last followed.
+    pub(super) keys: AtomicU64,
+    /// How many new copies its commands have needed in quick succession.
+    pub(super) needed_copies: AtomicU64,
+    /// The deletions around the cut-over that are not judged yet, the oldest first.
+    pub(super) deletions: Mutex<VecDeque<Deletion>>,
+}
+
+/// An RDB file, with the stream that follows it.
+pub(super) struct FullCopy {
+    pub(super) file: File,
+    pub(super) stream: Arc<Stream>,
+    /// Whether its server shares no history with that of the previous copy, as after a restart.
+    pub(super) is_unrelated: bool,
+}
+
+/// The commands after one copy.
+#[derive(Default)]
+pub(super) struct Stream {
+    pub(super) spool: Spool,
+    pub(super) received: AtomicU64,
+    /// The offset up to which every command is acknowledged by the cluster.
+    pub(super) applied: AtomicU64,
+    /// Whether the cluster has the copy.
+    pub(super) is_loaded: AtomicBool,
+    /// Whether only a new copy can continue the import.
+    pub(super) has_ended: AtomicBool,
+    /// Offsets, each with the time at which the bytes after it began to arrive.
+    arrivals: Mutex<VecDeque<(u64, u64)>>,
+}
+
+/// The stream has a command whose effect only a new copy can bring.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct NeedsCopy(pub(super) String);
+
+impl<'a> Feed<'a> {
+    pub(super) fn new(primary: &'a Primary) -> Self {
+        let (copy, is_applying, broken_us, keys, needed_copies, deletions) = Default::default();
+        let stream = Mutex::new(Arc::new(Stream { has_ended: true.into(), ..Stream::default() }));
+        let servers = ReplicaSet::new(&primary.address);
+        Self { primary, servers, stream, copy, is_applying, broken_us, keys, needed_copies, deletions }
+    }
+
+    pub(super) fn stream(&self) -> Arc<Stream> {
+        self.stream.lock().clone()
+    }
+
+    /// Ends the stream, and starts the one after a copy at `offset`.
+    pub(super) fn start_stream(&self, offset: u64) {
+        let mut stream = self.stream.lock();
+        stream.has_ended.store(true, SeqCst);
+        *stream = Arc::new(Stream { received: offset.into(), applied: offset.into(), ..Stream::default() });
+    }
+
+    /// The offset that the cluster has reached; `None` while it waits for a copy.
+    pub(super) fn applied(&self) -> Option<u64> {
+        let stream = self.stream.lock();
+        (stream.is_loaded.load(SeqCst) && !stream.has_ended.load(SeqCst)).then(|| stream.applied.load(SeqCst))
+    }
+
+    /// Whether a copy is complete, and no earlier stream is being applied.
+    pub(super) fn can_load(&self) -> bool {
+        self.copy.lock().is_some() && !self.is_applying.load(SeqCst)
+    }
+
+    /// For how many µs the connection has been broken, if it is.
+    pub(super) fn disconnected_us(&self) -> Option<u64> {
+        self.broken_us.lock().map(|since_us| SystemClock.now().boot_us.saturating_sub(since_us))
+    }
+}
+
+impl Stream {
+    /// The bytes that are received but not applied, and for how many µs the oldest of them have waited.
+    pub(super) fn lag(&self) -> (u64, u64) {
+        let (applied, mut arrivals) = (self.applied.load(SeqCst), self.arrivals.lock());
+        let bytes = self.received.load(SeqCst).saturating_sub(applied);
+        while arrivals.get(1).is_some_and(|(offset, _)| *offset <= applied) {
+            arrivals.pop_front();
+        }
+        let oldest = arrivals.front().filter(|_| bytes != 0);
+        (bytes, oldest.map_or(0, |(_, at_us)| SystemClock.now().boot_us - at_us))
+    }
+
+    /// Appends received bytes.
+    ///
+    /// # Errors
+    /// The disk or the spool is full.
+    pub(super) fn add(&self, bytes: &[u8]) -> anyhow::Result<()> {
+        let (offset, now_us) =
+            (self.received.fetch_add(bytes.len() as u64, SeqCst), SystemClock.now().boot_us);
+        let mut arrivals = self.arrivals.lock();
+        if arrivals.back().is_none_or(|(_, at_us)| at_us + ARRIVAL_US <= now_us) {
+            arrivals.push_back((offset, now_us));
+        }
+        drop(arrivals);
+        self.spool.write(bytes)
+    }
+}

@@ -1,0 +1,78 @@
+//! Removes the keys of one primary from a database of the cluster, which may also have those of other primaries.
+
+use anyhow::Context as _;
+use ringfort_loadgen::terminal::escape;
+use ringfort_resp::reply::Value;
+use ringfort_resp::write_command;
+use ringfort_ring::{SLOTS, UNSHARDED_DATABASES};
+
+use super::apply::repeat;
+use super::cluster::{RETRY_PAUSE, may_pass};
+use super::large_keys::scan;
+use super::live::Live;
+use crate::cli::access::client::Client;
+use crate::cli::data::load::Slots;
+use crate::cli::process::pause;
+use crate::clock::{Clock as _, SystemClock};
+
+/// Slots, and keys of each, that one step of a flush removes.
+const FLUSHED_SLOTS: usize = 128;
+const FLUSHED_KEYS: &str = "256";
+/// Most deletions that are sent before their replies are read.
+const DELETIONS_MAX: usize = 1 << 15;
+/// The count with which CLUSTER GETKEYSINSLOT lists a whole slot, or else fails.
+const ALL_KEYS: &str = "2147483647";
+
+/// Removes the keys that the source has in the slots `own`.
+///
+/// # Errors
+/// The cluster refuses, or fails for long.
+pub(super) fn run(live: &Live<'_>, database: u8, own: &Slots) -> anyhow::Result<()> {
+    live.with_connection(|connection| {
+        connection.call(&["SELECT", &database.to_string()])?;
+        if live.source.primaries.len() == 1 {
+            return repeat(connection, &[b"FLUSHDB"]).map(drop);
+        }
+        if UNSHARDED_DATABASES.contains(&database) {
+            return scan(connection, b"any", &[b"SCAN"], |connection, keys| {
+                let mut deletion = vec![&b"UNLINK"[..]];
+                deletion.extend(keys.iter().filter(|key| own.serves(key)));
+                if deletion.len() == 1 { Ok(()) } else { repeat(connection, &deletion).map(drop) }
+            });
+        }
+        let mut slots: Vec<u16> = (0..SLOTS).filter(|slot| own.contains(*slot)).collect();
+        // The slot of an implied tag has keys of every primary. Those that stay would hide the rest of a partial list.
+        for (prefix, shared) in live.loader.implied_tags().iter() {
+            slots.retain(|slot| *slot != shared.0);
+            empty_slots(connection, own, &[shared.0], ALL_KEYS).with_context(|| {
+                format!("the primary's keys with the implied tag {prefix:?} cannot be removed")
+            })?;
+        }
+        slots.chunks(FLUSHED_SLOTS).try_for_each(|slots| empty_slots(connection, own, slots, FLUSHED_KEYS))
+    })
+}
+
+/// Removes the keys of the primary that has `own` from some slots of the selected database, listing `count` at a time.
+/// SCAN would hide the keys that are due, which must go too.
+fn empty_slots(connection: &mut Client, own: &Slots, slots: &[u16], count: &str) -> anyhow::Result<()> {
+    let (mut lists, mut started_us) = (Vec::new(), SystemClock.now().boot_us);
+    for slot in slots {
+        write_command(&["CLUSTER", "GETKEYSINSLOT", &slot.to_string(), count], &mut lists);
+    }
+    loop {
+        let (mut replies, mut deletions, mut len) =
+            (connection.exchange(&lists, slots.len())?, Vec::new(), 0);
+        let keys = replies.iter().filter_map(Value::elements).flatten().filter_map(Value::as_bytes);
+        for key in keys.filter(|key| own.serves(key)).take(DELETIONS_MAX) {
+            write_command(&[&b"UNLINK"[..], key], &mut deletions);
+            len += 1;
+        }
+        replies.extend(connection.exchange(&deletions, len)?);
+        match replies.iter().find_map(Value::as_error) {
+            None if len == 0 => return Ok(()),
+            None => started_us = SystemClock.now().boot_us,
+            Some(error) if may_pass(error, started_us) => pause(RETRY_PAUSE),
+            Some(error) => anyhow::bail!("the cluster answers: {}", escape(error)),
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Why an import does not cut over. It then goes on following, and `ringfort promote` can be repeated.
+
+/// The part of a refusal that reaches `ringfort promote`, by its number in the cluster map.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(in crate::cli) enum Refusal {
+    #[error("a new copy of the source is not loaded yet: wait until the import follows again")]
+    Copying = 1,
+    #[error("a server of the source does not answer, or is busy or loading: wait until it is back")]
+    Unavailable = 2,
+    #[error(
+        "the source has no single primary, as during a failover by Sentinel: wait for its end, or shut down the server \
+         that must take no writes"
+    )]
+    FailingOver = 3,
+    #[error(
+        "Sentinel could promote a replica that the import cannot pause: give that replica the primary's user and a \
+         reachable address, shut it down, or run SENTINEL REMOVE on every Sentinel"
+    )]
+    Sentinel = 4,
+    #[error(
+        "the source's cluster could promote a replica that the import cannot pause: give that replica the primary's user \
+         and a reachable address, or shut it down"
+    )]
+    ClusterReplica = 5,
+    #[error("slots are moving between the source's primaries: end that by CLUSTER SETSLOT STABLE")]
+    MovingSlots = 6,
+    #[error("the source's function libraries cannot be installed: remove what conflicts by FUNCTION DELETE")]
+    Functions = 7,
+}
+
+impl Refusal {
+    /// Returns `None` for a number that only a newer version knows.
+    pub(in crate::cli) fn from_number(number: u32) -> Option<Self> {
+        let all = [
+            Self::Copying,
+            Self::Unavailable,
+            Self::FailingOver,
+            Self::Sentinel,
+            Self::ClusterReplica,
+            Self::MovingSlots,
+            Self::Functions,
+        ];
+        all.into_iter().find(|refusal| *refusal as u32 == number)
+    }
+
+    /// Whether the cause usually ends within seconds.
+    pub(super) fn is_brief(self) -> bool {
+        matches!(self, Self::Unavailable | Self::FailingOver)
+    }
+
+    /// Returns the refusal as an error, with details for the import's own output.
+    pub(super) fn because(self, details: impl std::fmt::Display) -> anyhow::Error {
+        anyhow::Error::new(self).context(format!("{details:#}"))
+    }
+}

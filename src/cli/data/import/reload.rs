@@ -1,0 +1,77 @@
+//! Replaces the keys of some primaries by new copies, when their streams cannot be continued.
+//!
+//! # Invariants
+//! - Nothing is deleted before the copies are checked to their end.
+//! - A source that has lost its data does not take the cluster's with it, which may be all that is left.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::SeqCst;
+
+use ringfort_wire::following::databases_in;
+
+use super::feed::{Feed, FullCopy};
+use super::flush;
+use super::live::Live;
+use crate::cli::data::load::{Input, Options, Plan, Scope};
+use crate::cli::terminal::output::grouped;
+
+/// Checks the `files` of new copies, and deletes the keys that they replace.
+///
+/// # Errors
+/// A copy is refused, or the cluster fails for long.
+pub(super) fn prepare(
+    live: &Live<'_>,
+    copies: &[(&Feed<'_>, FullCopy)],
+    files: &mut [Input],
+) -> anyhow::Result<Plan> {
+    let plan = check(live, copies, files)
+        .map_err(|error| anyhow::anyhow!("the source's new copy has replaced nothing: {error:#}"))?;
+    let followed = live.cluster.databases();
+    for source in plan.survey.source_databases() {
+        live.database(source)?;
+    }
+    // Every primary of a cluster has the same functions.
+    if copies[0].0.primary == &live.source.primaries[0] {
+        live.with_connection(|connection| live.libraries.lock().replace(live, connection, plan.codes()))?;
+    }
+    for (feed, _) in copies {
+        databases_in(followed).try_for_each(|database| flush::run(live, database, &feed.primary.slots))?;
+    }
+    Ok(plan)
+}
+
+fn check(live: &Live<'_>, copies: &[(&Feed<'_>, FullCopy)], files: &mut [Input]) -> anyhow::Result<Plan> {
+    let options = Options { replace: true, ..live.args.load.clone() };
+    let loader = live.loader.with_options(&options);
+    let plan = loader.check(files, Scope::Written)?;
+    let databases: BTreeSet<u8> = databases_in(live.cluster.databases()).collect();
+    let present = loader.check_keys(&databases)?.keys();
+    for ((feed, copy), &keys) in copies.iter().zip(&plan.survey.keys_by_file) {
+        let before = if live.feeds.len() == 1 { present } else { present.min(feed.keys.load(SeqCst)) };
+        anyhow::ensure!(
+            !is_loss(before, keys, copy.is_unrelated),
+            "that of {} {}, and the cluster has {} of its keys, so the source may have restarted without its data",
+            feed.servers.primary(),
+            if keys == 0 { "is empty" } else { "has lost most keys" },
+            grouped(before)
+        );
+    }
+    Ok(plan)
+}
+
+/// Whether a copy with `keys` keys looks like that of a server that has lost its data. It need not be empty, since clients
+/// write again at once.
+fn is_loss(before: u64, keys: u64, is_unrelated: bool) -> bool {
+    keys == 0 && before != 0 || is_unrelated && keys < before / 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_loss;
+
+    #[test]
+    fn an_empty_copy_or_a_small_one_after_a_restart_is_a_loss() {
+        assert!(is_loss(1, 0, false) && is_loss(100, 3, true));
+        assert!(!is_loss(0, 0, true) && !is_loss(100, 3, false) && !is_loss(100, 90, true));
+    }
+}

@@ -1,0 +1,83 @@
+//! Reads a stream in the units that the source has executed: single commands, and whole transactions.
+//!
+//! # Invariants
+//! - No command of a MULTI is returned before its EXEC has arrived. A source that dies in between never sends the rest.
+
+use ringfort_resp::Limits;
+
+use super::{Action, Rewriter, StreamError};
+
+/// Most bytes of a transaction, which waits in memory for its EXEC.
+const TRANSACTION_BYTES_MAX: u64 = 1 << 30;
+
+/// What Redis accepts from its clients by default, which is more than Ringfort does.
+const LIMITS: Limits = Limits {
+    bulk_bytes_max: 512 << 20,
+    args_max: 1 << 27,
+    inline_bytes_max: 64 << 10,
+    command_bytes_max: 1 << 30,
+};
+
+/// One command of the source.
+#[derive(Debug)]
+pub(crate) struct StreamCommand {
+    /// The source's selected database.
+    pub(crate) database: u64,
+    pub(crate) actions: Vec<Action>,
+    /// The replication offset after the command.
+    pub(crate) offset: u64,
+}
+
+/// The incremental reader of one stream.
+#[derive(Debug)]
+pub(crate) struct StreamReader {
+    rewriter: Rewriter,
+    start_offset: u64,
+    /// The commands since a MULTI whose EXEC is missing.
+    queued: Vec<StreamCommand>,
+}
+
+impl StreamReader {
+    /// Creates the reader of a stream that begins at `start_offset`.
+    pub(crate) fn new(start_offset: u64) -> Self {
+        Self { rewriter: Rewriter::new(LIMITS), start_offset, queued: Vec::new() }
+    }
+
+    /// Takes the next bytes, and returns the commands that they complete. Relative expiries count from `now_ms`.
+    ///
+    /// # Errors
+    /// The stream cannot be followed any further.
+    pub(crate) fn read(&mut self, bytes: &[u8], now_ms: u64) -> Result<Vec<StreamCommand>, StreamError> {
+        let mut complete = Vec::new();
+        self.rewriter.push(bytes);
+        while let Some(actions) = self.rewriter.next_command(now_ms)? {
+            let offset = self.start_offset + self.rewriter.decoded_bytes();
+            self.queued.push(StreamCommand { database: self.rewriter.database, actions, offset });
+            if !self.rewriter.is_in_multi {
+                complete.append(&mut self.queued);
+            }
+        }
+        Ok(complete)
+    }
+
+    /// Whether an open transaction has outgrown its limit, so that the reader must not be given more.
+    pub(crate) fn is_full(&self) -> bool {
+        matches!(&self.queued[..], [first, .., last] if last.offset - first.offset > TRANSACTION_BYTES_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_transaction_waits_for_its_exec() {
+        let mut reader = StreamReader::new(100);
+        let mut offsets = |text: &str| -> Vec<u64> {
+            reader.read(text.as_bytes(), 0).unwrap().iter().map(|command| command.offset).collect()
+        };
+        assert_eq!(offsets("INCR a\nMULTI\nINCR b\n"), [107]);
+        assert!(offsets("INCR c\nEXE").is_empty());
+        assert_eq!(offsets("C\nINCR d\n"), [113, 120, 127, 132, 139]);
+    }
+}

@@ -1,0 +1,141 @@
+//! Replaces a write whose request or reply may exceed the limits for clients by smaller ones with the same effect.
+
+use ringfort_resp::commands::is_option;
+use ringfort_resp::{Command, Limits, parse_i64};
+
+use super::Write;
+
+/// Bytes of elements at which a piece ends.
+const PIECE_BYTES: usize = if cfg!(test) { 60 } else { 1 << 20 };
+/// More than the bytes that an argument takes in a request beyond its text.
+const ARG_BYTES: usize = 16;
+
+impl Write {
+    /// Whether a proxy accepts the write as one request.
+    pub(crate) fn fits_a_request(&self) -> bool {
+        let limits = Limits::default();
+        self.args.len() <= limits.args_max
+            && self.args.iter().all(|arg| arg.len() <= limits.bulk_bytes_max)
+            && request_bytes(&self.args) <= limits.command_bytes_max
+    }
+
+    /// Returns the writes to execute instead of this one; `None` if it is small or cannot be divided.
+    pub(crate) fn split(&self) -> Option<Vec<Self>> {
+        if let Some(removal) = self.without_reply() {
+            return Some(vec![removal]);
+        }
+        if request_bytes(&self.args) <= 2 * PIECE_BYTES {
+            return None;
+        }
+        let Elements { start, width, is_counted } = self.elements()?;
+        let (head, mut rest) = self.args.split_at_checked(start)?;
+        let mut pieces = Vec::new();
+        while !rest.is_empty() {
+            let mut args = head.to_vec();
+            let mut bytes = 0;
+            while bytes < PIECE_BYTES && !rest.is_empty() {
+                let element = rest.split_off(..width)?;
+                bytes += request_bytes(element);
+                args.extend_from_slice(element);
+            }
+            if is_counted {
+                args[start - 1] = ((args.len() - start) / width).to_string().into_bytes();
+            }
+            pieces.push(Self { args, ..*self });
+        }
+        Some(pieces)
+    }
+
+    /// Returns another command in the same database.
+    pub(crate) fn replaced(&self, command: Command, args: &[&[u8]]) -> Self {
+        let spec = command.spec();
+        let args = [spec.name.as_bytes()].iter().chain(args).map(|arg| arg.to_vec()).collect();
+        Self { database: self.database, args, target_at: None, spec, half: None }
+    }
+
+    /// Turns a pop of several elements into a command that removes them without returning them.
+    fn without_reply(&self) -> Option<Self> {
+        let [_, key, count] = &self.args[..] else { return None };
+        let count = parse_i64(count).filter(|count| *count > 1)?;
+        let (command, first, last) = match self.spec.command {
+            Command::LPop => (Command::LTrim, count, -1),
+            Command::RPop => (Command::LTrim, 0, (-count - 1).max(-i64::MAX)),
+            Command::ZPopMin => (Command::ZRemRangeByRank, 0, count - 1),
+            Command::ZPopMax => (Command::ZRemRangeByRank, -count, -1),
+            _ => return None,
+        };
+        Some(self.replaced(command, &[key, first.to_string().as_bytes(), last.to_string().as_bytes()]))
+    }
+
+    fn elements(&self) -> Option<Elements> {
+        let args = &self.args;
+        let plain = |start, width| Some(Elements { start, width, is_counted: false });
+        let is_flag =
+            |arg: &&Vec<u8>| ["nx", "xx", "gt", "lt", "ch", "incr"].iter().any(|flag| is_option(arg, flag));
+        let after_flags = || 2 + args[2..].iter().take_while(is_flag).count();
+        let counted = |word: &str, width: usize| {
+            let start = 4 + args[2..].iter().position(|arg| is_option(arg, word))?;
+            let count = usize::try_from(parse_i64(args.get(start - 1)?)?).ok()?;
+            (count.checked_mul(width)? == args.len() - start).then_some(Elements {
+                start,
+                width,
+                is_counted: true,
+            })
+        };
+        match self.spec.name {
+            "sadd" | "srem" | "lpush" | "rpush" | "lpushx" | "rpushx" | "hdel" | "zrem" | "pfadd"
+            | "xdel" => plain(2, 1),
+            "hset" | "hmset" => plain(2, 2),
+            "xack" => plain(3, 1),
+            "zadd" => plain(after_flags(), 2),
+            "geoadd" => plain(after_flags(), 3),
+            "hsetex" => counted("fields", 2),
+            "hpexpireat" | "hpersist" | "hgetdel" => counted("fields", 1),
+            "xdelex" => counted("ids", 1),
+            _ => None,
+        }
+    }
+}
+
+/// The last arguments of a command, which it treats one element after the other.
+struct Elements {
+    /// The index of the first one.
+    start: usize,
+    /// The arguments of one element.
+    width: usize,
+    /// Whether the argument before them is the number of elements.
+    is_counted: bool,
+}
+
+fn request_bytes(args: &[Vec<u8>]) -> usize {
+    args.iter().map(|arg| ARG_BYTES + arg.len()).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::Action;
+    use super::super::rewrite::tests::actions;
+
+    #[test]
+    fn large_requests_and_replies_are_avoided() {
+        let table = "
+            SADD k a b ->
+            DEL k ->
+            LPUSH k a b c d e f -> lpush k a b c d; lpush k e f
+            ZADD k GT CH 1 a 2 b 3 c -> zadd k GT CH 1 a 2 b; zadd k GT CH 3 c
+            HSETEX k PXAT 5 FIELDS 3 a 1 b 2 c 3 -> hsetex k PXAT 5 FIELDS 2 a 1 b 2; hsetex k PXAT 5 FIELDS 1 c 3
+            HPERSIST k FIELDS 3 a b c d ->
+            XADD k 1-1 a 1 b 2 c 3 ->
+            LPOP k 5 -> ltrim k 5 -1
+            RPOP k 5 -> ltrim k 0 -6
+            ZPOPMIN k 5 -> zremrangebyrank k 0 4
+            ZPOPMAX k 5 -> zremrangebyrank k -5 -1";
+        for (sent, expected) in table.lines().filter_map(|line| line.split_once("->")) {
+            let [Action::Write(write)] = &actions(sent).unwrap()[..] else { panic!("{sent}") };
+            let pieces = write.split().unwrap_or_default();
+            let shown: Vec<_> =
+                pieces.iter().map(|it| String::from_utf8(it.args.join(&b' ')).unwrap()).collect();
+            assert_eq!(shown.join("; "), expected.trim(), "{sent}");
+        }
+    }
+}
