@@ -272,6 +272,9 @@ pub enum Command {
     LockFence = 265,
     // Internal: sets the databases that follow an import; see `ringfort_wire::following`.
     Follow = 275,
+    // Internal: the parts of a SORT whose patterns name keys of other slots; see `internal::SortPattern`.
+    SortElements = 290,
+    SortStore = 291,
     // Commands from 1000 on are answered by the client's session, and never enter a log.
     Ping = 1000,
     Echo = 1001,

@@ -26,6 +26,7 @@ pub mod level;
 pub mod lock;
 pub mod reply;
 pub mod scan;
+mod sort;
 pub mod timeout;
 
 pub use commands::{Command, CommandSpec, Keys, Scope};
@@ -42,4 +43,5 @@ pub mod internal {
     pub use crate::error_class::{
         DISCARDED, ErrorClass, NOTHING_CHANGED, Rejection, discard_cause, parse_moved, parse_redirect,
     };
+    pub use crate::sort::{SortOption, SortPattern, sort_leaves_slot, sort_options};
 }

@@ -171,6 +171,9 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
             Err(error) => Dispatch::Error(Some(spec), error.to_string()),
         };
     }
+    if distributed::sorts_over_slots(spec, args, host) {
+        return Dispatch::CrossSlot(spec);
+    }
     let slots = slots_of(spec, args, &connection.tags);
     // Only a proxy splits a command across slots, and only a command such as MGET or DEL.
     if slots == Slots::Many && (mode == Mode::Node || !spec.can_split(args.len(), |i| args.get(i))) {

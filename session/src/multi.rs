@@ -15,6 +15,7 @@ pub use queued::{OwnedCommand, QueuedCommands};
 use crate::clients::hot_keys::Sample;
 use crate::commands::pubsub;
 use crate::commands::script::{Request, roaming};
+use crate::dispatch::distributed::can_distribute_flushes;
 use crate::dispatch::{Dispatch, cross_slot, monitoring, slots_of};
 use crate::replies::recent_args;
 use crate::session::{Due, Pending};
@@ -165,10 +166,13 @@ impl Session {
             _ if matches!(spec.scope, Scope::AllPartitions | Scope::Cursor)
                 && slots_of(spec, args, &self.connection.tags) == Slots::None =>
             {
-                match multi.can_be_distributed() && !spec.is_write {
-                    true => multi.push_for_all_slots(spec, protocol, args),
+                match multi.can_be_distributed() && (!spec.is_write || can_distribute_flushes(host)) {
+                    true => multi.push_for_all_slots(spec, protocol, args, &self.connection.tags),
                     false => Err(cross_slot::of_all_slots(spec, multi.can_be_distributed())),
                 }
+            }
+            Dispatch::Host(_, Slots::Many) if matches!(spec.command, Command::Sort | Command::SortRo) => {
+                multi.push_for_all_slots(spec, protocol, args, &self.connection.tags)
             }
             Dispatch::Host(_, slots) if spec.command.is_function_call() => multi.push(
                 spec,

@@ -22,6 +22,7 @@ use super::writes::Batch;
 use super::{Group, Machine};
 use crate::clock::Now;
 use ringfort_store::{ExpiredKey, Store};
+use ringfort_wire::distributed::UNSHARDED_SLOT;
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 
 /// Most keys and fields in a full batch: a few milliseconds of work.
@@ -165,6 +166,10 @@ impl Group {
         let store = machine.store();
         let batch = match machine.queues() {
             queues if queues.is_empty() => store.expired_batch(now_ms, len),
+            // A hold of the unsharded databases has all keys of the partition.
+            queues if let Some(since_ms) = queues.oldest_grant_ms(UNSHARDED_SLOT.0) => {
+                store.expired_batch(since_ms.min(now_ms), len)
+            }
             queues => store.expired_batch_beside_holds(now_ms, len, &|slot| queues.oldest_grant_ms(slot)),
         };
         self.expiry.searched_ms = now_ms;

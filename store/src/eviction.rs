@@ -107,8 +107,8 @@ impl Evictor {
         hash
     }
 
-    /// Sets the slots in which no key is chosen from now on, because transactions hold them. That does not concern the
-    /// unsharded databases.
+    /// Sets the slots in which no key is chosen from now on, because transactions hold them. That concerns the
+    /// unsharded databases only if the slots include the number 16,384.
     pub fn spare_slots(&mut self, slots: impl Iterator<Item = u16>) {
         self.spared.clear();
         self.spared.extend(slots);
@@ -117,9 +117,14 @@ impl Evictor {
 
     #[inline]
     fn spares(&self, name: Name<'_>, tags: &ImpliedTags) -> bool {
-        !self.spared.is_empty()
-            && !UNSHARDED_DATABASES.contains(&name.database)
-            && self.spared.binary_search(&tags.slot_of(name.key).0).is_ok()
+        let slot = || {
+            if UNSHARDED_DATABASES.contains(&name.database) {
+                ringfort_ring::SLOTS
+            } else {
+                tags.slot_of(name.key).0
+            }
+        };
+        !self.spared.is_empty() && self.spared.binary_search(&slot()).is_ok()
     }
 
     fn choose(&mut self, named @ NamedRecord { database, record }: NamedRecord<'_>) -> Victim {

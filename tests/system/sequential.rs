@@ -12,6 +12,11 @@ fn a_large_value_is_renamed_and_a_larger_one_is_refused() {
 }
 
 #[test]
+fn a_transaction_may_read_and_copy_more_than_it_can_commit() {
+    alone(commands::distributed::a_transaction_may_read_and_copy_more_than_it_can_commit);
+}
+
+#[test]
 fn large_values_pass_and_too_large_ones_do_not() {
     alone(connections::limits::large_values_pass_and_too_large_ones_do_not);
 }

@@ -38,6 +38,15 @@ use ringfort_ring::{PartitionId, Slot};
 /// The number in a `Release` that covers every hold of its attempt.
 pub const ALL_HOLDS: u8 = u8::MAX;
 
+/// Stands for a partition's unsharded databases in a `Hold` that has all slots of that partition.
+#[doc(hidden)]
+pub const UNSHARDED_SLOT: Slot = Slot(ringfort_ring::SLOTS);
+
+/// Why a partition undoes an EXEC or a `Try` whose replies do not fit one frame.
+#[doc(hidden)]
+pub const REPLIES_TOO_LARGE: &[u8] =
+    b"ERR the replies of the transaction are too large; ask for less at once";
+
 /// Size of a step's header, in bytes.
 const HEADER_BYTES: usize = 7;
 /// The flag of a `Hold` that may wait.

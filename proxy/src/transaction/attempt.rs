@@ -19,24 +19,29 @@ use super::{Environment, Output, error_reply};
 use ringfort_resp::internal::{ErrorClass, discard_cause};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::distributed::{
-    ALL_HOLDS, AttemptId, Decision, Step, StepAnswer, TryOptions, WRITES_BYTES_MAX, Writes,
+    ALL_HOLDS, AttemptId, Decision, Step, StepAnswer, TryOptions, UNSHARDED_SLOT, WRITES_BYTES_MAX, Writes,
 };
 use ringfort_wire::internal::HoldName;
 use std::collections::BTreeMap;
 
-/// Most bytes of the replies of one transaction, as in a single partition.
-pub(super) const REPLIES_BYTES_MAX: usize = 48 << 20;
+/// Most bytes of the replies of one transaction.
+pub(super) const REPLIES_BYTES_MAX: usize = 256 << 20;
 
 /// How often an attempt finds partitions busy before it takes its holds one by one. A few chance collisions must not cost a
 /// wide transaction one round trip for each of its partitions.
 pub(super) const BUSY_ROUNDS_MAX: u8 = 9;
 
 const REPLIES_TOO_LARGE: &str = "EXECABORT Transaction discarded because of: ERR the replies of the transaction are too large; \
-    ask for less at once. Nothing was changed; the limit is 48 MiB of replies.";
+    ask for less at once. Nothing was changed; the limit is 256 MiB of replies.";
 const WRITES_TOO_LARGE: &str = "EXECABORT Transaction discarded because of: ERR the transaction writes too much; split it \
-    into several. Nothing was changed; the limit is 48 MiB of writes.";
+    into several, give its keys one hash tag, or use database 16. Nothing was changed; the limit is 48 MiB of writes.";
 const MALFORMED: &str =
     "EXECABORT Transaction discarded because of: ERR the partitions' replies do not fit together";
+
+/// Whether a `Try` was refused because its replies do not fit one answer.
+pub(super) fn exceeds_one_answer(error: &[u8]) -> bool {
+    discard_cause(error).is_some_and(|cause| cause.starts_with(ringfort_wire::distributed::REPLIES_TOO_LARGE))
+}
 
 /// How an attempt ends.
 #[derive(Debug, PartialEq, Eq)]
@@ -354,6 +359,10 @@ impl Attempt {
                 Ok(State::Held)
             }
             Some(StepAnswer::WatchedKeyChanged) => Err(End::NotExecuted(plan.nil())),
+            // An execution can divide a partition's commands among several `Try` steps.
+            Some(StepAnswer::Error(error)) if exceeds_one_answer(error) && plan.make_interactive() => {
+                Err(End::Again)
+            }
             Some(StepAnswer::Error(error)) => Err(End::NotExecuted(error.to_vec())),
             Some(StepAnswer::Elsewhere) if !plan.make_interactive() => Err(refuse(MALFORMED)),
             // Wait for the other partitions, or each that needs room would cost an attempt of its own.
@@ -424,7 +433,9 @@ impl Attempt {
 
     fn hold(&mut self, i: usize, may_wait: bool, plan: &Plan, out: &mut Output) {
         let part = &plan.parts[i];
-        self.send_hold(i, may_wait, part.growth.max(plan.growth_min), &part.slots, &part.names, out);
+        let with_unsharded = plan.needs.all_databases.then(|| [&part.slots[..], &[UNSHARDED_SLOT]].concat());
+        let slots = with_unsharded.as_ref().unwrap_or(&part.slots);
+        self.send_hold(i, may_wait, part.growth.max(plan.growth_min), slots, &part.names, out);
     }
 
     /// Asks for `names`, or for the whole `slots` if there are none.

@@ -13,15 +13,19 @@ mod bodies;
 mod calls;
 mod commands;
 mod context;
+mod databases;
 mod exec;
 mod exhausted;
 mod guests;
 mod moves;
 mod runs;
 mod script;
+mod sort;
+mod writes;
 
 pub(super) use exhausted::{time_limit_us, took_too_long};
 
+use super::plan::Needs;
 use bodies::Bodies;
 use context::Context;
 use core::pin::Pin;
@@ -63,6 +67,8 @@ pub(super) enum Stop {
     Again,
     /// The next attempt must hold these slots from its start.
     NeedsSlots(Vec<Slot>),
+    /// The next attempt must have this from its start.
+    Needs(Needs),
     /// The writes add at least these logical bytes to these partitions, which is more than their holds have announced.
     NeedsRoom(Vec<(PartitionId, u64)>),
     /// Going ahead without replies may have given another result than waiting for each. The next attempt must go at this pace.
@@ -175,6 +181,7 @@ pub(super) struct Start {
     pub(super) holds: Vec<Granted>,
     pub(super) seed: u64,
     pub(super) strategy: Strategy,
+    pub(super) needs: Needs,
 }
 
 /// Where the function leaves its request, and finds the answers.
@@ -182,6 +189,8 @@ pub(super) struct Start {
 struct Exchange {
     request: Option<Request>,
     answers: Option<Vec<Vec<u8>>>,
+    /// The memory of the execution while it waits.
+    bytes: usize,
 }
 
 type Function = Pin<Box<dyn Future<Output = Result<Outcome, Stop>> + Send>>;
@@ -197,6 +206,11 @@ impl Execution {
     pub(super) fn new(start: Start) -> Self {
         let exchange = Arc::<Mutex<Exchange>>::default();
         Self { function: Mutex::new(Box::pin(execute(start, Arc::clone(&exchange)))), exchange }
+    }
+
+    /// The memory that the execution had at its last request.
+    pub(super) fn bytes(&self) -> usize {
+        self.exchange.lock().bytes
     }
 
     /// Goes on with the answers to the last request. It must not be called once the execution has ended.
@@ -226,5 +240,5 @@ async fn execute(start: Start, exchange: Arc<Mutex<Exchange>>) -> Result<Outcome
     };
     let mut reply = result.inspect_err(|stop| exhausted::remember(&context, script, stop))?;
     carried::wrap(&context.published, &mut reply, 0);
-    Ok(Outcome { reply, writes: context.take_writes() })
+    Ok(Outcome { reply, writes: context.take_writes()? })
 }

@@ -6,7 +6,7 @@
 mod batch;
 mod keys;
 
-pub(super) use keys::{is_about_all_keys, key_slots, slot_of_pattern};
+pub(super) use keys::{is_about_all_keys, key_slots, needs_all_databases, slot_of_pattern, sorts_over_slots};
 
 use super::interactive::Strategy;
 use crate::route;
@@ -14,7 +14,7 @@ use batch::{Parts, Source};
 use keys::may_grow;
 use ringfort_resp::internal::{DISCARDED, ErrorClass, discard_cause};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_ring::{PartitionCount, PartitionId, Slot};
+use ringfort_ring::{PartitionCount, PartitionId, SLOTS, Slot};
 use ringfort_session::{ClientCommand, OwnedCommand, QueuedCommands};
 use ringfort_wire::distributed::{WriteSource, Writes};
 use ringfort_wire::frame::put_bytes;
@@ -38,6 +38,18 @@ const INTERACTIVE_GROWTH_FACTOR: u64 = 4;
 /// Logical bytes that each hold of an interactive transaction announces, besides its share of the arguments.
 const HOLD_GROWTH_BYTES: u64 = 256;
 
+/// Most bytes of a batch without scripts that is kept whole, so that it can become interactive if its replies are large.
+const KEPT_BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// What an interactive transaction needs from the start of an attempt, besides slots and memory.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Needs {
+    /// Its holds have all slots, and the unsharded databases too.
+    pub(super) all_databases: bool,
+    /// Each write that uses a copied key yields new copies, so that the commit needs only the last one of each key.
+    pub(super) copy_on_write: bool,
+}
+
 /// A transaction, divided among its partitions.
 #[derive(Debug)]
 pub(super) struct Plan {
@@ -50,7 +62,7 @@ pub(super) struct Plan {
     /// How many attempts were given up because they kept a hold above an unanswered one. After the first, attempts take their
     /// planned holds one by one.
     pub(super) out_of_order_attempts: u8,
-    /// The client's command; `None` for a batch without scripts, which never becomes interactive.
+    /// The client's command; `None` for a large batch without scripts, which never becomes interactive.
     command: Option<Arc<OwnedCommand>>,
     is_interactive: bool,
     pub(super) strategy: Strategy,
@@ -58,6 +70,7 @@ pub(super) struct Plan {
     pub(super) growth_min: u64,
     /// The slots that the present attempt has needed besides those of `parts`.
     met_slots: Vec<Slot>,
+    pub(super) needs: Needs,
 }
 
 /// What one partition does for a transaction.
@@ -90,9 +103,11 @@ impl Plan {
             is_interactive: command.spec.command != Command::Exec,
             growth_min: 0,
             met_slots: Vec::new(),
+            needs: Needs::default(),
         };
         let has_scripts = if plan.is_interactive {
             plan.met_slots.extend(key_slots(command));
+            plan.require(Needs { all_databases: needs_all_databases(command), ..plan.needs });
             false
         } else {
             plan.divide(command, map.feature_level >= level::internal::KEY_HOLDS)
@@ -101,7 +116,8 @@ impl Plan {
         // The session sends the scripts of a single slot to their partition first, so these scripts have roamed.
         plan.is_interactive |=
             has_scripts && plan.parts.iter().map(|part| part.slots.len()).sum::<usize>() <= 1;
-        plan.command = (plan.is_interactive || has_scripts).then(|| Arc::new(OwnedCommand::copy(command)));
+        let is_kept = plan.is_interactive || has_scripts || command.args.body_bytes() <= KEPT_BATCH_BYTES_MAX;
+        plan.command = is_kept.then(|| Arc::new(OwnedCommand::copy(command)));
         if plan.is_interactive {
             plan.make_interactive();
         }
@@ -146,6 +162,15 @@ impl Plan {
     /// Notes slots that the present attempt needs. Later attempts take them in order with the others, and so may wait for them.
     pub(super) fn meet(&mut self, slots: impl IntoIterator<Item = Slot>) {
         self.met_slots.extend(slots);
+    }
+
+    /// Adds to what later attempts need.
+    pub(super) fn require(&mut self, needs: Needs) {
+        if needs.all_databases && !self.needs.all_databases {
+            self.meet((0..SLOTS).map(Slot));
+        }
+        self.needs.all_databases |= needs.all_databases;
+        self.needs.copy_on_write |= needs.copy_on_write;
     }
 
     /// Adds the slots that the last attempt has [met](Self::meet) to the parts.

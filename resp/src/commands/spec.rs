@@ -343,6 +343,7 @@ impl CommandSpec {
             Command::PutBack => Command::LPush,
             Command::SlotCount | Command::SlotKeys => Command::Cluster,
             Command::Renew | Command::Announce => Command::Exec,
+            Command::SortElements | Command::SortStore => Command::Sort,
             Command::Keyspace => Command::Info,
             Command::Follow => Command::Ringfort,
             Command::FunctionKeep | Command::FunctionStats => Command::Function,

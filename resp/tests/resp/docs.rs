@@ -95,7 +95,7 @@ const PARTLY: &[(&str, &str)] = &[
         "as EVAL; a library's variables keep nothing between calls, because they are not replicated; see [functions](../use/scripts.md#functions)",
     ),
     ("fcall_ro", "as FCALL"),
-    ("flushall", "not atomic across partitions"),
+    ("flushall", "atomic across partitions only inside MULTI or a script"),
     ("flushdb", "as FLUSHALL"),
     ("function|kill", "as SCRIPT KILL"),
     (
@@ -202,13 +202,13 @@ const PARTLY: &[(&str, &str)] = &[
     ("sort", "as SORT_RO, and counted as SORT_RO without STORE"),
     (
         "sort_ro",
-        "patterns of BY and GET need the key's hash tag before their `*`, because only the key's slot is at hand; ALPHA compares bytes, because replicas may have different locales",
+        "on a cluster port, patterns of BY and GET need the key's hash tag before their `*`; ALPHA compares bytes, because replicas may have different locales",
     ),
     (
         "srandmember",
         "a negative count is limited to -1048576, because the elements are drawn before the reply is written",
     ),
-    ("swapdb", "through a proxy only; not atomic across partitions"),
+    ("swapdb", "through a proxy only; atomic as FLUSHALL"),
     ("touch", "not atomic across partitions"),
     ("unlink", "not atomic across partitions"),
     (

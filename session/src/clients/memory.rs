@@ -100,7 +100,7 @@ impl ClientMemory<'_> {
 ///
 /// If all clients collected at once, memory could fill with incomplete replies, none of which can be sent.
 #[derive(Debug)]
-pub struct ReplyPermit(Arc<Clients>);
+pub struct ReplyPermit(Arc<Clients>, PermitUse);
 
 /// What a worker wants a [`ReplyPermit`] for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,11 +109,21 @@ pub enum PermitUse {
     Read,
     /// A transaction over several slots.
     Transaction,
+    /// A transaction that holds more than any single reply. A process has one at a time.
+    LargeTransaction,
+}
+
+impl PermitUse {
+    /// How many of the largest replies the holder may collect.
+    fn replies(self) -> usize {
+        if self == Self::LargeTransaction { 4 } else { 1 }
+    }
 }
 
 #[derive(Debug, Default)]
 struct Permits {
     granted: usize,
+    has_large: bool,
     /// Each worker and use that waits, with the time at which it last asked, µs. Without this queue, a worker that returns
     /// a permit would always take it again itself.
     waiting: Vec<((usize, PermitUse), u64)>,
@@ -125,22 +135,27 @@ impl ReplyPermit {
     pub fn acquire(worker: &WorkerClients, purpose: PermitUse, now_us: u64) -> Option<Self> {
         let (memory, caller) = (ClientMemory(worker.all()), (worker.number(), purpose));
         let permits_max = if memory.delays_large_replies(now_us) { 0 } else { memory.free_replies().max(1) };
-        let Permits { granted, waiting } = &mut *worker.all().memory.permits.lock();
+        let Permits { granted, has_large, waiting } = &mut *worker.all().memory.permits.lock();
         waiting.retain(|(other, asked_us)| *other == caller || now_us < asked_us + PLACE_KEPT_US);
         let place = waiting.iter().position(|(other, _)| *other == caller).unwrap_or(waiting.len());
         waiting.retain(|(other, _)| *other != caller);
-        if *granted + place >= permits_max {
+        let is_large = purpose == PermitUse::LargeTransaction;
+        let is_behind = || *has_large || waiting[..place].iter().any(|((_, other), _)| *other == purpose);
+        if *granted + place >= permits_max || is_large && is_behind() {
             waiting.insert(place, (caller, now_us));
             return None;
         }
-        *granted += 1;
-        Some(Self(Arc::clone(worker.all())))
+        *granted += purpose.replies();
+        *has_large |= is_large;
+        Some(Self(Arc::clone(worker.all()), purpose))
     }
 }
 
 impl Drop for ReplyPermit {
     fn drop(&mut self) {
-        self.0.memory.permits.lock().granted -= 1;
+        let mut permits = self.0.memory.permits.lock();
+        permits.granted -= self.1.replies();
+        permits.has_large &= self.1 != PermitUse::LargeTransaction;
     }
 }
 

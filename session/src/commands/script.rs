@@ -182,7 +182,10 @@ impl Session {
         let line = self.connection.monitor_line(spec, args);
         let args = if line.is_some() { monitoring::mark(spec, args, host) } else { args };
         let args = roaming::mark(spec, args, host);
-        let script = (args.may_roam && slots != Slots::Many).then(|| script_use(spec, args, host));
+        // In an unsharded database only FLUSHALL and SWAPDB roam, so a script is trusted until it has called one.
+        let is_unsharded = ringfort_ring::UNSHARDED_DATABASES.contains(&args.database);
+        let script =
+            ((args.may_roam || is_unsharded) && slots != Slots::Many).then(|| script_use(spec, args, host));
         let rights = self.connection.rights.as_deref();
         let tags = &self.connection.tags;
         let (job, is_awaited) = match self.prepare(spec, body_slots(slots, args, tags), args, host) {
@@ -196,7 +199,13 @@ impl Session {
                     }
                 };
                 let may_roam = |script| {
-                    let reach = || reach_of(spec, args.get(1), traits, host);
+                    let reach = || {
+                        if is_unsharded {
+                            Reach::default()
+                        } else {
+                            reach_of(spec, args.get(1), traits, host)
+                        }
+                    };
                     self.connection.clients.scripts().pipelining.must_await(script, reach)
                 };
                 // A script without KEYS may still touch a key, and must then be sent again to that key's partition.

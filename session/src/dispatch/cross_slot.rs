@@ -50,7 +50,7 @@ pub(crate) fn of_databases(first: u8, second: u8) -> String {
 }
 
 /// Builds the error for a command inside MULTI that every partition would have to execute. Where a transaction
-/// `can_be_distributed`, that is only FLUSHALL, FLUSHDB or SWAPDB.
+/// `can_be_distributed`, that is only FLUSHALL, FLUSHDB or SWAPDB at feature level 7.
 #[cold]
 pub(crate) fn of_all_slots(spec: &CommandSpec, can_be_distributed: bool) -> String {
     let why = match can_be_distributed {

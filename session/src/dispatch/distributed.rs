@@ -5,13 +5,30 @@
 
 use crate::dispatch::Dispatch;
 use crate::{Args, ClientCommand, Host, Mode, Session, Slots};
+use ringfort_resp::internal::sort_leaves_slot;
 use ringfort_resp::{Command, CommandSpec};
+use ringfort_ring::unsharded_slot;
 use ringfort_wire::level;
 
 /// Whether the host can execute a transaction over several slots.
 pub(crate) fn can_distribute(host: &dyn Host) -> bool {
-    host.my_node().is_none()
-        && host.map().is_some_and(|map| map.feature_level >= level::internal::DISTRIBUTED)
+    is_proxy_at(host, level::internal::DISTRIBUTED)
+}
+
+/// Whether the host can execute FLUSHDB, FLUSHALL and SWAPDB inside a transaction.
+pub(crate) fn can_distribute_flushes(host: &dyn Host) -> bool {
+    is_proxy_at(host, level::internal::FLUSHES_IN_TRANSACTIONS)
+}
+
+/// Whether a command is a SORT whose patterns the host must follow into other slots.
+pub(crate) fn sorts_over_slots(spec: &CommandSpec, args: Args<'_>, host: &dyn Host) -> bool {
+    sort_leaves_slot(spec.command, args.rest(), |key| super::implied_tags(host).slot_of(key))
+        && unsharded_slot(args.database).is_none()
+        && is_proxy_at(host, level::internal::SORT_PATTERNS)
+}
+
+fn is_proxy_at(host: &dyn Host, level: u16) -> bool {
+    host.my_node().is_none() && host.map().is_some_and(|map| map.feature_level >= level)
 }
 
 /// Whether a blocking command needs its keys together, so that the hub cannot claim them one by one.

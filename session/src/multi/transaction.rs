@@ -136,16 +136,16 @@ impl Transaction {
         Ok(())
     }
 
-    /// Adds KEYS, SCAN, DBSIZE or RANDOMKEY of a sharded database. The transaction must be one that
+    /// Adds a command such as KEYS, FLUSHALL or SORT, which may need any slot. The transaction must be one that
     /// [can be distributed](Self::can_be_distributed).
     pub(crate) fn push_for_all_slots(
         &mut self,
         spec: &'static CommandSpec,
         protocol: Protocol,
         args: Args<'_>,
+        tags: &ImpliedTags,
     ) -> Result<(), String> {
-        // The command has no key, so any rule for slots will do.
-        self.push(spec, Slots::None, protocol, args, ImpliedTags::NONE)?;
+        self.push(spec, Slots::None, protocol, args, tags)?;
         self.is_distributed = true;
         Ok(())
     }

@@ -69,6 +69,7 @@ impl Reach {
         let Some(spec) = commands::lookup(name) else { return Self::default() };
         match spec.command {
             Command::Keys | Command::Scan | Command::DbSize | Command::RandomKey => Self::LEAVES_SLOT,
+            Command::FlushDb | Command::FlushAll | Command::SwapDb => Self::LEAVES_SLOT,
             Command::Info | Command::PubSub => Self::LEAVES_SLOT,
             Command::Publish | Command::SPublish if before.wants_value() => Self::LEAVES_SLOT,
             Command::Publish | Command::SPublish => Self::PUBLISHES,

@@ -42,7 +42,7 @@ use super::{MALFORMED, OpContext, Outcome, PartitionMachine};
 use queues::{FIRST_HOLD, Hold, Operation};
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_ring::Slot;
-use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Decision, Step, StepAnswer, Writes};
+use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Decision, Step, StepAnswer, UNSHARDED_SLOT, Writes};
 use ringfort_wire::entry::Op;
 use ringfort_wire::internal::{HELD_KEYS_MAX, HoldName};
 use ringfort_wire::level;
@@ -118,7 +118,12 @@ impl PartitionMachine {
             }
             _ => return None,
         };
-        let is_own = names.first()?.slot() >= self.slots.0 && names.last()?.slot() <= self.slots.1;
+        // Only a hold of all slots may have the unsharded databases too.
+        let has_unsharded = self.level >= level::internal::FLUSHES_IN_TRANSACTIONS
+            && matches!(step, Step::Hold { slots, .. } if slots.last() == Some(&UNSHARDED_SLOT))
+            && names.len() > (self.slots.0..=self.slots.1).len();
+        let sharded = &names[..names.len() - usize::from(has_unsharded)];
+        let is_own = sharded.first()?.slot() >= self.slots.0 && sharded.last()?.slot() <= self.slots.1;
         // A proxy may learn of a new level before this partition, whose snapshots cannot store keys until then.
         let has_key_holds = self.level >= level::internal::KEY_HOLDS;
         (is_own && HoldName::are_normalized(&names))

@@ -566,7 +566,7 @@ impl Scripts {
     ) -> Result<Run, StartError> {
         let (script, keys, arguments) = invocation.split()?;
         script_context.confine(invocation.database, keys, keyspace.store())?;
-        // Below this level a run cannot be undone. An unsharded database is in no distributed transaction.
+        // Below this level a run cannot be undone. In an unsharded database only FLUSHALL and SWAPDB need more.
         script_context.may_roam = invocation.may_roam
             && script_context.level >= level::internal::UNDO
             && unsharded_slot(invocation.database).is_none();

@@ -54,7 +54,7 @@ impl Limit {
             Self::Overdraft | Self::Reservation => "the setting maxmemory",
             Self::Slot => "one slot",
             Self::Writes => "48 MiB of writes",
-            Self::Draft => "64 MiB of changed values in one partition",
+            Self::Draft => "256 MiB of changed values in one partition",
             Self::Messages => "8 MiB of messages",
             Self::Replies => "48 MiB of replies, of which 24 MiB may be messages",
         };

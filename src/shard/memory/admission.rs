@@ -146,6 +146,12 @@ impl Group {
         Ok(self.behind_quota(settings, capacity, bytes, &fitting, batch))
     }
 
+    /// Whether one of the partition's nodes is so far above its budget that no more data may move there from other nodes.
+    pub(in crate::shard) fn is_past_overdraft(&self) -> bool {
+        self.budget().is_some()
+            && self.projected_bytes().cast_signed() - OVERDRAFT_BYTES.cast_signed() > self.capacity().bytes
+    }
+
     /// Whether `policy` lets no key of the partition be evicted.
     fn has_no_victims(&self, policy: Policy) -> bool {
         !policy.evicts() || policy.is_volatile() && self.store().is_none_or(|store| store.expires_len() == 0)

@@ -127,6 +127,11 @@ impl Group {
                 self.is_batch_done(waiting.after_batch) && !ports.delays_tries(waiting.origin)
             };
             let Some(position) = self.transactions.tries.waiting.iter().position(is_ready) else { return };
+            if self.transactions.tries.waiting[position].options.moves_between_nodes
+                && self.is_past_overdraft()
+            {
+                self.transactions.tries.waiting[position].options.moves_between_nodes = false;
+            }
             let (tries, Machine::Partition(machine)) = (&mut self.transactions.tries, &mut self.machine)
             else {
                 return;

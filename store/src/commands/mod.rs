@@ -196,6 +196,7 @@ fn begin(
         Command::LockAcquire => Err(CommandError::NestedAcquire),
         Command::LockRenew => lock::renew(store, now_ms, args, reply).map(|()| None),
         Command::LockRelease => lock::release(store, now_ms, args, reply).map(|()| None),
+        Command::SortStore => generic::sort::sort_store(store, args, reply),
         Command::Put => guests::put(store, args, reply),
         Command::Restore => generic::dump::restore(store, now_ms, args, reply),
         _ => Err(CommandError::NotServed),
@@ -282,6 +283,7 @@ pub(crate) fn read(
         Command::SortRo => generic::sort::sort_ro(reader, args, reply),
         Command::LockInfo => lock::info(reader, args, reply),
         Command::LockFence => lock::fence(reader, args, reply),
+        Command::SortElements => generic::sort::sort_elements(reader, args, reply),
         Command::Export => guests::export(reader, args, reply),
         Command::Dump => generic::dump::dump(reader, args, reply),
         Command::HScan | Command::SScan | Command::ZScan => {

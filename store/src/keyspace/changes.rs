@@ -330,7 +330,7 @@ impl Event {
             Command::GeoRadius | Command::GeoRadiusByMember => Self::GeoRadiusStore,
             Command::SetBit | Command::BitField => Self::SetBit,
             Command::PfAdd | Command::PfMerge => Self::PfAdd,
-            Command::Sort => Self::SortStore,
+            Command::Sort | Command::SortStore => Self::SortStore,
             Command::Restore => Self::Restore,
             _ => Self::Set,
         }

@@ -18,6 +18,7 @@
 mod databases;
 mod draft;
 mod log;
+mod marks;
 mod save;
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,8 @@ pub(crate) struct Undo {
     log: Log,
     /// `None` until a database is flushed or swapped.
     moved: Option<Box<MovedDatabases>>,
+    /// The flushes and swaps that a [draft](Store::draft_install_marks) has made before the first entry.
+    marked: Option<Box<MovedDatabases>>,
     /// What [`Store::undo_bytes`] returns.
     bytes: usize,
     /// What [`Store::undo_held_bytes`] returns.
@@ -104,6 +107,7 @@ impl Store {
     #[inline]
     pub fn undo_commit(&mut self) {
         assert!(self.undo.is_recording(), "only a log that records can be committed");
+        debug_assert!(self.undo.marked.is_none(), "a run on a draft is rolled back");
         self.changes.release();
         self.close_undo();
     }
@@ -154,6 +158,8 @@ impl Store {
         // Replicas stop a run at different points, so the steps of its rollback are not the same on all of them.
         self.discard_work_since(work_before);
         if is_done {
+            self.undo.moved = self.undo.marked.take();
+            self.restore_databases();
             self.counters.set_expiry_counts(self.undo.expiry_counts);
             self.database = self.undo.database;
             self.changes.end_rollback();

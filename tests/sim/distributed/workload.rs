@@ -81,14 +81,21 @@ impl Workload {
     /// Draws a request for a proxy. `may_roam` says that the feature level lets scripts leave their slots. Below that level
     /// they would fail halfway, and keep their writes.
     pub(crate) fn draw(&mut self, rng: &mut Rng, may_roam: bool) -> Request {
-        if rng.one_in(150) {
+        if rng.one_in(100) {
             let next = UNCHECKED_DATABASE + 1;
             let command = if rng.one_in(2) {
                 "FLUSHDB".to_owned()
             } else {
                 format!("SWAPDB {UNCHECKED_DATABASE} {next}")
             };
-            return Request::plain(Action::Unchecked(command));
+            if !may_roam || rng.one_in(2) {
+                return Request::plain(Action::Unchecked(command));
+            }
+            // The checked keys are in other databases, and must come through the draft's mark unharmed.
+            let (before, behind) = (self.draw_actions(rng), self.draw_actions(rng));
+            return Request::transaction(
+                before.into_iter().chain([Action::Unchecked(command)]).chain(behind).collect(),
+            );
         }
         if rng.one_in(2) {
             let number = rng.index(LISTS);

@@ -11,7 +11,7 @@ const OK: &str = "+OK\r\n";
 /// Creates the keys of [`EXAMPLES`], and deletes their destination `d`.
 const DATA: &str = "DEL d l1 l2 s1 s2 z1 z2 h1 h2 geo x1 x2; MSET a abcd b bcde; RPUSH l1 2 1; RPUSH l2 3; SADD s1 1 2; \
     SADD s2 2 3; ZADD z1 1 m 2 n; ZADD z2 3 n 4 o; PFADD h1 m; PFADD h2 n; GEOADD geo 1 1 m; XADD x1 1 f v; \
-    XADD x2 2 f v; XGROUP CREATE x1 g 0; XGROUP CREATE x2 g 0";
+    XADD x2 2 f v; XGROUP CREATE x1 g 0; XGROUP CREATE x2 g 0; MSET w1 9 w2 10";
 
 /// An example of each command that can concern several slots.
 const EXAMPLES: &str = "BITOP XOR d a b; BLMOVE l1 l2 LEFT RIGHT 0; BLMPOP 0 2 d l1 LEFT; BLPOP d l1 0; BRPOP d l1 0; \
@@ -22,14 +22,12 @@ const EXAMPLES: &str = "BITOP XOR d a b; BLMOVE l1 l2 LEFT RIGHT 0; BLMPOP 0 2 d
     GEOSEARCHSTORE d geo FROMMEMBER m BYRADIUS 1 km; KEYS l1*; LCS a b; LMOVE l1 d LEFT LEFT; LMPOP 2 d l1 LEFT; \
     MGET a b; MSET a 1 d 2; MSETEX 2 a 1 b 2 XX; MSETNX d 1 a 2; PFCOUNT h1 h2; PFMERGE d h1 h2; RANDOMKEY; \
     RENAME l1 d; RENAMENX s1 d; RPOPLPUSH l1 d; SCAN 0 MATCH l1* COUNT 1000; SDIFF s1 s2; SDIFFSTORE d s1 s2; \
-    SINTER s1 s2; SINTERCARD 2 s1 s2; SINTERSTORE d s1 s2; SMOVE s1 d 1; SORT l1 STORE d; SORT_RO l1; SUNION s1 d; \
+    SINTER s1 s2; SINTERCARD 2 s1 s2; SINTERSTORE d s1 s2; SMOVE s1 d 1; SUNION s1 d; \
     SUNIONSTORE d s1 s2; TOUCH a b; UNLINK a b; WATCH a b; XREAD STREAMS x1 x2 0 0; \
     XREADGROUP GROUP g c STREAMS x1 x2 > >; ZDIFF 2 z1 z2; ZDIFFSTORE d 2 z1 z2; ZINTER 2 z1 z2; \
     ZINTERCARD 2 z1 z2; ZINTERSTORE d 2 z1 z2; ZMPOP 2 d z1 MAX; ZRANGESTORE d z1 0 -1; ZUNION 2 z1 z2; \
-    ZUNIONSTORE d 2 z1 z2";
-
-/// The commands that are refused inside MULTI and scripts; see `docs/use/transactions.md`.
-const EXCEPTIONS: [&str; 3] = ["flushall", "flushdb", "swapdb"];
+    ZUNIONSTORE d 2 z1 z2; FLUSHALL; FLUSHDB; SWAPDB 1 2; SORT l1 BY w* GET w* GET l* STORE d; \
+    SORT_RO s1 BY w* ALPHA DESC GET # GET w*";
 
 fn may_span_slots(spec: &CommandSpec) -> bool {
     let has_several =
@@ -51,6 +49,8 @@ fn every_command_takes_keys_of_any_slots_alone_in_multi_and_in_a_script() {
         Cluster::start(Options { nodes: 1, replicas: 1, has_slow_requests: true, ..Options::default() });
     let [mut sharded, mut unsharded] = [(); 2].map(|()| cluster.client());
     assert_eq!(unsharded.call("SELECT 16"), OK);
+    // From now on a pipeline waits behind this script.
+    assert_eq!(unsharded.call("EVAL return(redis.call(unpack(ARGV))) 0 FLUSHALL"), OK);
     let library = b"#!lua name=any\nredis.register_function{function_name='common', flags={'no-writes'}, \
         callback=function(keys) return redis.call('lcs', unpack(keys)) end}";
     sharded.send(&encode(&[b"FUNCTION", b"LOAD", library])).expect("it is open");
@@ -59,7 +59,7 @@ fn every_command_takes_keys_of_any_slots_alone_in_multi_and_in_a_script() {
     let examples = EXAMPLES.replace(" SHA ", &format!(" {} ", sha.lines().last().expect("a SHA1")));
 
     let rows = commands::all().iter().flat_map(|spec| core::iter::once(spec).chain(spec.subcommands));
-    for spec in rows.filter(|spec| may_span_slots(spec) && !EXCEPTIONS.contains(&spec.name)) {
+    for spec in rows.filter(|spec| may_span_slots(spec)) {
         let is_example = |line: &&str| {
             line.split_whitespace().next().is_some_and(|name| name.eq_ignore_ascii_case(spec.name))
         };

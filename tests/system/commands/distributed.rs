@@ -18,6 +18,9 @@ fn a_distributed_transaction_behaves_as_in_one_redis() {
     keys_expire(&cluster);
     a_limit_leaves_nothing(&cluster);
     a_nodes_port_refuses_it(&cluster);
+    super::flushes::others_learn_of_a_flush(&cluster);
+    super::flushes::an_unsharded_database_can_flush_all(&cluster);
+    a_deleted_copy_has_its_events(&cluster);
     cluster.wait_until_digests_are_equal();
 }
 
@@ -121,15 +124,36 @@ fn a_limit_leaves_nothing(cluster: &Cluster) {
     let reply = client.exec(&format!("SET {a} 1; SET {b} 1; SETRANGE {b} 40000000 v; SET {c} 1"));
     assert!(reply.starts_with("-EXECABORT ") && reply.contains("Nothing was changed"), "{reply}");
     assert_eq!(client.exec(&format!("EXISTS {a} {b} {c}")), "*1\r\n:0\r\n");
-    for line in ["FLUSHALL", "FLUSHDB", "SWAPDB 0 1"] {
-        assert_eq!([client.call("MULTI"), client.call(&format!("MSET {a} 1 {b} 1"))], [OK, "+QUEUED\r\n"]);
-        let replies = [client.call(line), client.call("EXEC")];
-        assert!(
-            replies[0].starts_with("-CROSSSLOT ") && replies[1].starts_with("-EXECABORT "),
-            "{replies:?}"
-        );
-    }
-    assert_eq!(client.call(&format!("EXISTS {a}")), ":0\r\n");
+}
+
+fn a_deleted_copy_has_its_events(cluster: &Cluster) {
+    let ([a, b, c], [mut client, mut subscriber]) =
+        (keys(cluster, "copy"), [(); 2].map(|()| cluster.client()));
+    assert_eq!(client.call("CONFIG SET notify-keyspace-events KA"), OK);
+    subscriber.call(&format!("SUBSCRIBE __keyspace@0__:{b}"));
+    let lines = format!("SADD {a} 1; SUNIONSTORE {b} {a}; EXPIRE {b} 9; SORT {b} GET w* STORE {b}; DEL {b}");
+    assert_eq!(client.exec(&lines), format!("*5\r\n{}", ":1\r\n".repeat(5)));
+    assert_eq!(heard(&mut subscriber, 4), ["del", "expire", "sortstore", "sunionstore"]);
+    // A write in the copy's own slot needs its value.
+    client.exec(&format!("COPY {a} {c}; COPY {c} {{{c}}}kept; DEL {c}"));
+    assert_eq!(client.call(&format!("SMEMBERS {{{c}}}kept")), "*1\r\n$1\r\n1\r\n");
+}
+
+pub(crate) fn a_transaction_may_read_and_copy_more_than_it_can_commit() {
+    let cluster =
+        Cluster::start(Options { nodes: 1, replicas: 1, has_slow_requests: true, ..Options::default() });
+    let ([a, b, _], mut client) = (keys(&cluster, "large"), cluster.client());
+    assert_eq!(client.call("CONFIG SET script-time-limit 300000"), OK);
+    client.call(&format!("SETRANGE {a} {} v", 10 << 20));
+    let five = |lines: String| ["1", "2", "3", "4", "5"].map(|n| lines.replace('#', n)).join(";");
+    let reply = client.exec(&five(format!("GET {a}; INCR {b}")));
+    assert!(reply.len() > 50 << 20 && reply.ends_with("v\r\n:5\r\n"), "{reply:.200}");
+    let copies = five(format!("COPY {a} {{{b}}}#"));
+    let refusal = client.exec(&copies);
+    assert!(refusal.contains("one hash tag") && refusal.ends_with("48 MiB of writes.\r\n"), "{refusal}");
+    let reply = client.exec(&format!("{copies}; {}", five(format!("APPEND {{{b}}}# v; DEL {{{b}}}#"))));
+    assert!(reply.starts_with("*15\r\n:1\r\n"), "{reply}");
+    assert_eq!(client.call("DBSIZE"), ":2\r\n");
 }
 
 /// The keys share a partition, so the node does lead both.
@@ -151,9 +175,12 @@ fn a_full_node_refuses_a_distributed_transaction_everywhere() {
     let ([a, b, c], mut client) = (keys(&cluster, "key"), cluster.client());
     assert_eq!(client.call("CONFIG SET maxmemory-policy noeviction"), OK);
     assert_eq!(client.call(&format!("SET {a} 1")), OK);
+    assert_eq!(client.call(&format!("SETRANGE {b} 99999 v")), ":100000\r\n");
     wait_for(&mut client, &format!("APPEND {b} {}", "v".repeat(4096)), "-OOM ");
     let refused = client.exec(&format!("DEL {a}; APPEND {b} v; SET {c} 1"));
     assert!(refused.contains("OOM ") && refused.starts_with('-'), "{refused}");
+    assert_eq!(client.call(&format!("RENAME {b} {c}")), OK);
+    assert_eq!(client.exec(&format!("RENAMENX {c} {b}")), "*1\r\n:1\r\n");
     // What needs no memory is executed, and makes room.
     assert_eq!(client.exec(&format!("GET {a}; GET {c}; DEL {b}")), "*3\r\n$1\r\n1\r\n$-1\r\n:1\r\n");
     wait_for(&mut client, &format!("SET {b} 1"), OK);

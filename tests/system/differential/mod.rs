@@ -63,7 +63,7 @@ const EXPLAINED: &[(&str, &str)] = &[
     ("object encoding of a short string", "Redis 8 counts the key towards `embstr`: the value is lengthened"),
     ("object refcount of a small integer", "Redis 7.4 shares its object, Redis 8 does not"),
     ("object refcount in a transaction", "Redis counts the queued SET as a reference. Not sent"),
-    ("hello, config set, flushdb and swapdb in a transaction", "refused while queueing. Not sent"),
+    ("hello and config set in a transaction", "refused while queueing. Not sent"),
     ("move, copy, swapdb, select", "refused across the border of an unsharded database. Not sent across it"),
     ("copy with DB 01", "a node refuses the other database, Redis Cluster the leading zero"),
     (
@@ -97,7 +97,6 @@ const EXPLAINED: &[(&str, &str)] = &[
         "may find the script if that spans slots. Not sent",
     ),
     ("a script that leaves its slot in a pipeline", "may answer TRYAGAIN. Nothing is sent before its reply"),
-    ("sort with patterns", "a sharded database needs the key's hash tag in them. Sent only so"),
     (
         "mset and msetnx with half a pair",
         "refused before the slots are looked at, Redis Cluster looks at these first",

@@ -79,6 +79,19 @@ const SCRIPTS_WITH_KEYS: &[&str] = &[
     "EVAL for\t_,k\tin\tipairs(redis.call('keys',ARGV[1]))do\tredis.call('del',k)end\treturn(redis.call('keys',ARGV[1])) 0 @*",
 ];
 
+/// Flushes and swaps for a transaction, some of them in scripts.
+const FLUSHES: &[&str] = &[
+    "FLUSHDB",
+    "FLUSHDB NOW",
+    "FLUSHALL ASYNC",
+    "SWAPDB # #",
+    "SWAPDB # #",
+    "SWAPDB # x",
+    "EVAL redis.call('set',KEYS[1],1)redis.call('swapdb',ARGV[1],ARGV[2])return(redis.call('type',KEYS[1])) 1 @ # #",
+    "EVAL redis.call('set',KEYS[1],1)redis.call('flushdb')redis.call('incr',ARGV[1])error('halfway') 1 @ @",
+    "EVAL_RO return(redis.pcall('flushall')) 0",
+];
+
 /// Connection commands, and errors that do not abort the transaction.
 const HARMLESS: &[&str] = &[
     "PING",
@@ -165,6 +178,17 @@ pub(crate) fn scripts_over_slots(link: &mut Link) -> Vec<Words> {
     let mut script = Script { generator: &mut link.generator, protocol, target, tag, all: Vec::new() };
     let last = if script.generator.random(10) == 0 { SCRIPTS_WITH_KEYS } else { SCRIPTS_OVER_SLOTS };
     for lines in [WRITES, SCRIPTS_OVER_SLOTS, READS, last, READS] {
+        script.line(lines);
+    }
+    script.all
+}
+
+/// Builds a transaction with [flushes and swaps](FLUSHES) between its writes and reads, and one more behind it.
+pub(crate) fn flushes(link: &mut Link) -> Vec<Words> {
+    let (protocol, target) = (link.protocol, link.target);
+    let mut script = Script { generator: &mut link.generator, protocol, target, tag: "", all: Vec::new() };
+    let round = [WRITES, WRITES, FLUSHES, READS, WRITES];
+    for lines in [&[&["MULTI"][..]][..], &round, &round, &[&["EXEC"]], &round, &[&["SELECT 0"]]].concat() {
         script.line(lines);
     }
     script.all

@@ -35,6 +35,7 @@ pub(crate) fn compare(link: &mut Link, others: Others) -> Result<Vec<Counted>, D
 pub(crate) fn compare_whole_database(link: &mut Link, tags: &[String]) -> Result<Vec<Counted>, Disturbed> {
     let sort = link.generator.sort_commands(true);
     let mut counted = vec![link.compare(&sort, None)?];
+    counted.push(link.compare(&[vec![words("MULTI")], sort, vec![words("EXEC")]].concat(), None)?);
     if link.generator.random(4) != 0 {
         return Ok(counted);
     }
@@ -46,11 +47,13 @@ pub(crate) fn compare_whole_database(link: &mut Link, tags: &[String]) -> Result
     counted.push(link.compare(&[scan], None)?);
     let mut all: Vec<Words> =
         vec![vec![b"RENAME".into(), old, new], vec![b"DEL".into(), link.generator.key()]];
-    // FLUSHDB is refused here, and one SCAN need not reach all partitions.
+    // One SCAN need not reach all partitions.
     all.extend(link.generator.keyspace_step().into_iter().take_while(|words| words[0] != b"SCAN"));
     counted.push(match link.generator.random(2) {
         0 => link.compare(&[vec![words("MULTI")], all, vec![words("EXEC")]].concat(), None)?,
         _ => scripts::compare_in_script(link, &all, "unused", None)?,
     });
+    let flushes = transactions::flushes(link);
+    counted.push(link.compare(&flushes, None)?);
     Ok(counted)
 }

@@ -10,7 +10,18 @@
 //! | `Put` | key, change | OK |
 //!
 //! `Export` and `WithGuests` change nothing. A *change* has the key's new record or its deletion, and the events to report.
-//! Only the store looks into records and changes.
+//! The store defines their formats.
 
 /// Most bytes of the records of one command's guests, and of its changes.
 pub const GUESTS_BYTES_MAX: usize = 32 << 20;
+
+/// A change with the events of `change` that stores an empty string; `None` if `change` deletes its key or is malformed.
+/// It can take the place of a change whose value nothing reads.
+#[doc(hidden)]
+pub fn without_value(change: &[u8]) -> Option<Vec<u8>> {
+    /// The kind (1), the length of the key (2) and the length of the value (4).
+    const EMPTY_STRING: [u8; 7] = [0; 7];
+    let (&[_, _, _, _, count @ ..], rest) = change.split_first_chunk::<8>()?;
+    let (events, record) = rest.split_at_checked(u32::from_le_bytes(count) as usize)?;
+    (!record.is_empty()).then(|| [&[0; 4], &count, events, &EMPTY_STRING].concat())
+}

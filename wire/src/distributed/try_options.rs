@@ -4,6 +4,8 @@ use crate::frame::{Reader, WireError};
 
 const KEEPS_WRITES: u8 = 1;
 const IS_ADMITTED: u8 = 2;
+const MOVES_WITHIN_NODES: u8 = 16;
+const MOVES_BETWEEN_NODES: u8 = 32;
 
 /// The options of a `Try`: number (4), hold (1), draft (4), flags (1).
 ///
@@ -25,6 +27,13 @@ pub struct TryOptions {
     pub keeps_writes: bool,
     /// Whether the commands are executed although memory is full, as those of a script that has already written are.
     pub is_admitted: bool,
+    /// Whether the commands are one half of a move between holds that are on the same nodes. No node grows or shrinks by
+    /// such a move, so neither half counts as growth.
+    #[doc(hidden)]
+    pub moves_within_nodes: bool,
+    /// Whether the commands are one half of any other move. A full node takes the data as an overdraft.
+    #[doc(hidden)]
+    pub moves_between_nodes: bool,
 }
 
 impl TryOptions {
@@ -49,11 +58,20 @@ impl TryOptions {
         out.extend_from_slice(&self.number.to_le_bytes());
         out.push(self.hold);
         out.extend_from_slice(&self.draft.to_le_bytes());
-        out.push((u8::from(self.keeps_writes) * KEEPS_WRITES) | (u8::from(self.is_admitted) * IS_ADMITTED));
+        let moves = (u8::from(self.moves_within_nodes) * MOVES_WITHIN_NODES)
+            | (u8::from(self.moves_between_nodes) * MOVES_BETWEEN_NODES);
+        out.push(
+            moves | (u8::from(self.keeps_writes) * KEEPS_WRITES) | (u8::from(self.is_admitted) * IS_ADMITTED),
+        );
     }
 
     pub(super) fn decode(r: &mut Reader<'_>) -> Result<Self, WireError> {
         let (options, flags) = (Self::new(r.u32()?, r.u8()?, r.u32()?), r.u8()?);
+        let options = Self {
+            moves_within_nodes: flags & MOVES_WITHIN_NODES != 0,
+            moves_between_nodes: flags & MOVES_BETWEEN_NODES != 0,
+            ..options
+        };
         Ok(options.keeping_writes(flags & KEEPS_WRITES != 0).admitted(flags & IS_ADMITTED != 0))
     }
 }

@@ -36,6 +36,11 @@ impl Attempt {
         None
     }
 
+    /// What the execution has collected before its last request, in bytes.
+    pub(in crate::transaction) fn execution_bytes(&self) -> usize {
+        self.execution.as_ref().map_or(0, Execution::bytes)
+    }
+
     fn start_execution(&self, environment: &Environment, plan: &Plan) -> Option<Execution> {
         let holds = plan.parts.iter().zip(&self.parts);
         let holds = holds.map(|(planned, part)| Granted {
@@ -50,6 +55,7 @@ impl Attempt {
             holds: holds.collect(),
             seed: self.seed,
             strategy: plan.strategy.clone(),
+            needs: plan.needs,
         }))
     }
 
@@ -143,6 +149,7 @@ fn end_of(stop: Stop, plan: &mut Plan) -> End {
         Stop::WatchedKeyChanged => return End::NotExecuted(plan.nil()),
         Stop::WorkerFull => return End::AwaitsMemory,
         Stop::NeedsSlots(slots) => plan.meet(slots),
+        Stop::Needs(needs) => plan.require(needs),
         Stop::NeedsRoom(needs) => plan.needs_room(&needs),
         Stop::NeedsPace(pace) => plan.strategy.pace = pace,
         Stop::Again => {}

@@ -3,10 +3,10 @@
 //! A command whose work is small next to its values has a plan, which moves no value. All others use [guests].
 
 use super::context::{Call, Context, Effect, HoldId, too_many_writes};
-use super::{Stop, all_keys, guests, moves};
+use super::{Stop, all_keys, databases, guests, moves, sort};
 use crate::gather::{Gather, Join};
 use crate::route;
-use crate::transaction::plan::{is_about_all_keys, key_slots};
+use crate::transaction::plan::{is_about_all_keys, key_slots, needs_all_databases};
 use core::ops::Range;
 use ringfort_resp::{Command, ReplyWriter, Scope, reply};
 use ringfort_ring::PartitionId;
@@ -19,19 +19,34 @@ const OPTIONS_BYTES_MAX: usize = 1024;
 
 /// The hold in which a command can be tried as it is; `None` if it needs more than that.
 pub(super) fn only_hold(context: &Context, command: &ClientCommand<'_>) -> Option<HoldId> {
+    if needs_all_databases(command) {
+        return databases::only_hold(context, command);
+    }
     let mut holds = key_slots(command).map(|slot| context.hold_of(slot));
     let first = holds.next()?;
-    first.filter(|_| !command.spec.command.is_script() && holds.all(|hold| hold == first))
+    let is_plain = |hold: &HoldId| {
+        !sort::is_over_slots(context, command) && !context.writes.must_copy(hold.partition, command)
+    };
+    first.filter(|_| !command.spec.command.is_script() && holds.all(|hold| hold == first)).filter(is_plain)
 }
 
 /// Executes a command whose arity is right, and returns its reply.
 pub(super) async fn execute(context: &mut Context, command: &ClientCommand<'_>) -> Result<Vec<u8>, Stop> {
+    if needs_all_databases(command) || databases::is_flush_or_swap(command.spec.command) {
+        return databases::execute(context, command).await;
+    }
     if is_about_all_keys(command) {
         return all_keys::execute(context, command).await;
     }
     let holds = context.hold(&key_slots(command).collect::<Vec<_>>()).await?;
+    if sort::is_over_slots(context, command) {
+        return sort::execute(context, command, &holds).await;
+    }
     if holds.iter().all(|hold| *hold == holds[0]) {
         let hold = holds.first().map_or_else(|| context.any_hold(), |hold| Ok(*hold))?;
+        if context.writes.must_copy(hold.partition, command) {
+            return guests::execute(context, command, &holds).await;
+        }
         return context.call(hold, route::encode_whole(command, Vec::new())).await;
     }
     let (spec, args) = (command.spec, command.args);

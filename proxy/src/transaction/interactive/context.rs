@@ -6,9 +6,10 @@
 //! - All keys of a tried command lie in one hold.
 
 use super::exhausted::{DURATION_DIVISOR, time_limit_us, took_too_long};
+use super::writes::KeptWrites;
 use super::{Exchange, Granted, Request, Shared, Start, Stop, Strategy};
-use crate::transaction::attempt::REPLIES_BYTES_MAX;
-use crate::transaction::plan::resolve_writes;
+use crate::transaction::attempt::{REPLIES_BYTES_MAX, exceeds_one_answer};
+use crate::transaction::plan::{Needs, resolve_writes};
 use core::sync::atomic::Ordering::Relaxed;
 use core::task::Poll;
 use parking_lot::Mutex;
@@ -21,7 +22,8 @@ use ringfort_wire::distributed::{StepAnswer, TryOptions, WRITES_BYTES_MAX, Write
 use ringfort_wire::frame::put_bytes;
 use ringfort_wire::monitored::LIST_BYTES_MAX;
 use ringfort_wire::request::CommandBody;
-use ringfort_wire::{ClusterMap, settings};
+use ringfort_wire::transaction::Commands;
+use ringfort_wire::{ClusterMap, level, settings};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -36,7 +38,7 @@ const SMALL_BYTES: usize = 512 << 10;
 /// Names one hold of the attempt: its partition, and its place among that partition's holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct HoldId {
-    partition: PartitionId,
+    pub(super) partition: PartitionId,
     index: usize,
 }
 
@@ -66,6 +68,21 @@ struct Batch {
     commands: Vec<u8>,
     /// The index of each command among the caller's.
     positions: Vec<usize>,
+    /// The commands of the same hold that wait for a later `Try`.
+    rest: Option<Box<Batch>>,
+}
+
+impl Batch {
+    /// Leaves the second half of the commands to a later `Try`.
+    fn halve(mut self) -> Self {
+        let positions = self.positions.split_off(self.positions.len() / 2);
+        let mut later = Commands(&self.commands);
+        later.by_ref().take(self.positions.len()).for_each(drop);
+        let first_bytes = self.commands.len() - later.0.len();
+        let commands = self.commands.split_off(first_bytes);
+        self.rest = Some(Box::new(Self { commands, positions, rest: self.rest.take(), ..Self::default() }));
+        self
+    }
 }
 
 /// The state of one execution.
@@ -100,15 +117,20 @@ pub(super) struct Context {
     /// `None` if the attempt holds nothing.
     home: Option<PartitionId>,
     last_try: u32,
-    writes: BTreeMap<PartitionId, Vec<u8>>,
-    writes_bytes: usize,
+    pub(super) writes: KeptWrites,
+    /// What the attempt has had from its start.
+    pub(super) needs: Needs,
+    /// What the present command has collected from earlier requests, in bytes.
+    pub(super) command_bytes: usize,
+    /// Set while the halves of a [move](Self::move_all) are tried: whether their holds are on the same nodes.
+    moves_within_nodes: Option<bool>,
     /// What this execution has added to [`Shared::bytes`].
     counted_bytes: usize,
 }
 
 impl Context {
     pub(super) fn new(start: Start, exchange: Arc<Mutex<Exchange>>) -> Self {
-        let Start { shared, map, command, holds, seed, strategy } = start;
+        let Start { shared, map, command, holds, seed, strategy, needs } = start;
         let setting = |name| map.setting_integer(name).cast_unsigned();
         let (units, bytes) = (setting(settings::SCRIPT_UNITS), setting(settings::SCRIPT_BYTES));
         let first_hold =
@@ -131,8 +153,10 @@ impl Context {
             home: holds.first().map(|hold| hold.partition),
             holds: holds.into_iter().map(first_hold).collect(),
             last_try: 0,
-            writes: BTreeMap::new(),
-            writes_bytes: 0,
+            writes: KeptWrites::new(needs.copy_on_write),
+            needs,
+            command_bytes: 0,
+            moves_within_nodes: None,
             counted_bytes: 0,
             shared,
             map,
@@ -141,18 +165,21 @@ impl Context {
 
     /// Suspends the execution until `request` is answered.
     pub(super) async fn request(&mut self, request: Request) -> Result<Vec<Vec<u8>>, Stop> {
-        *self.exchange.lock() = Exchange { request: Some(request), answers: None };
+        *self.exchange.lock() = Exchange { request: Some(request), answers: None, bytes: self.bytes() };
         let take = || self.exchange.lock().answers.take().map_or(Poll::Pending, Poll::Ready);
         let answers = core::future::poll_fn(|_| take()).await;
         self.count_bytes(answers.iter().map(Vec::len).sum())?;
         Ok(answers)
     }
 
+    fn bytes(&self) -> usize {
+        self.writes.bytes() + self.command_bytes + self.script_bytes + self.reply_bytes + self.published.len()
+    }
+
     /// Reports the execution's memory to its worker. A short command can make a transaction fetch or write many megabytes,
     /// so the size of the clients' input is no bound on it.
     fn count_bytes(&mut self, answers_bytes: usize) -> Result<(), Stop> {
-        let bytes =
-            answers_bytes + self.writes_bytes + self.script_bytes + self.reply_bytes + self.published.len();
+        let bytes = answers_bytes + self.bytes();
         let before = core::mem::replace(&mut self.counted_bytes, bytes);
         let others = self.shared.bytes.fetch_add(bytes.wrapping_sub(before), Relaxed) - before;
         if bytes > SMALL_BYTES && others > WORKER_BYTES_MAX { Err(Stop::WorkerFull) } else { Ok(()) }
@@ -278,6 +305,19 @@ impl Context {
             .map_or(Ok(()), |error| Err(Stop::Refused(error)))
     }
 
+    /// Like [`Self::write_all`], for writes that add to one hold what they remove from another.
+    pub(super) async fn move_all(&mut self, calls: Vec<Call>) -> Result<(), Stop> {
+        if let [(one, _), (other, _)] = calls[..]
+            && self.map.feature_level >= level::internal::MOVES_WHEN_FULL
+        {
+            self.moves_within_nodes =
+                Some(super::moves::share_nodes(&self.map, [one.partition, other.partition]));
+        }
+        let result = self.write_all(calls).await;
+        self.moves_within_nodes = None;
+        result
+    }
+
     async fn try_batches(
         &mut self,
         mut batches: BTreeMap<HoldId, Batch>,
@@ -288,6 +328,7 @@ impl Context {
             return Err(too_many_writes());
         }
         let mut replies_bytes = 0;
+        let command_bytes = self.command_bytes;
         while !batches.is_empty() {
             // A partition gets one `Try` of an attempt at a time.
             let mut last = None;
@@ -313,6 +354,12 @@ impl Context {
                                 &resolve_writes(writes, &batch.commands).ok_or_else(Stop::malformed)?,
                             )?;
                         }
+                        batches.extend(batch.rest.map(|rest| (id, *rest)));
+                    }
+                    Some(StepAnswer::Error(error))
+                        if batch.positions.len() > 1 && exceeds_one_answer(error) =>
+                    {
+                        batches.insert(id, batch.halve());
                     }
                     // Look at the other partitions too, or each that needs room would cost an attempt of its own.
                     Some(StepAnswer::NeedsRoom(bytes)) => needs.push((id.partition, bytes)),
@@ -324,11 +371,13 @@ impl Context {
             if !needs.is_empty() {
                 return Err(Stop::NeedsRoom(needs));
             }
-            if replies_bytes > REPLIES_BYTES_MAX {
+            if self.reply_bytes + replies_bytes > REPLIES_BYTES_MAX {
                 return Err(too_many_replies());
             }
-            self.count_bytes(replies_bytes)?;
+            self.command_bytes = command_bytes + replies_bytes;
+            self.count_bytes(0)?;
         }
+        self.command_bytes = command_bytes;
         // A `Run` checks no limit, so the budget must bound the work of all `Try` steps together.
         if self.work > self.limits.units {
             return Err(Stop::at_limit(
@@ -343,7 +392,9 @@ impl Context {
         let (hold, args) = (&self.holds[&id.partition][id.index], [&batch.watched_keys, &batch.commands]);
         let mut exec = Vec::with_capacity(batch.watched_keys.len() + batch.commands.len() + 16);
         CommandBody::encode(&mut exec, Command::Exec as u16, self.protocol, args.iter());
-        let options = TryOptions::new(self.last_try, hold.number, hold.draft);
+        let mut options = TryOptions::new(self.last_try, hold.number, hold.draft);
+        options.moves_within_nodes = self.moves_within_nodes == Some(true);
+        options.moves_between_nodes = self.moves_within_nodes == Some(false);
         (id.partition, options.keeping_writes(effect == Effect::Keep).admitted(self.is_admitted), exec)
     }
 
@@ -361,16 +412,11 @@ impl Context {
     }
 
     fn add_writes(&mut self, partition: PartitionId, writes: &[u8]) -> Result<(), Stop> {
-        self.writes_bytes += writes.len();
-        if self.writes_bytes > WRITES_BYTES_MAX {
-            return Err(too_many_writes());
-        }
-        self.writes.entry(partition).or_default().extend_from_slice(writes);
-        Ok(())
+        self.writes.add(partition, writes)
     }
 
-    pub(super) fn take_writes(&mut self) -> BTreeMap<PartitionId, Vec<u8>> {
-        core::mem::take(&mut self.writes)
+    pub(super) fn take_writes(&mut self) -> Result<BTreeMap<PartitionId, Vec<u8>>, Stop> {
+        core::mem::take(&mut self.writes).finish()
     }
 
     /// Encodes a command in `database`, with the protocol of the next `Try`.
@@ -389,12 +435,15 @@ impl Drop for Context {
 }
 
 pub(super) fn too_many_writes() -> Stop {
-    Stop::at_limit("ERR the transaction writes too much; split it into several", "48 MiB of writes")
+    Stop::at_limit(
+        "ERR the transaction writes too much; split it into several, give its keys one hash tag, or use database 16",
+        "48 MiB of writes",
+    )
 }
 
 pub(super) fn too_many_replies() -> Stop {
     Stop::at_limit(
         "ERR the replies of the transaction are too large; ask for less at once",
-        "48 MiB of replies",
+        "256 MiB of replies",
     )
 }

@@ -79,15 +79,15 @@ async fn compare_watched_keys(context: &mut Context, encoded: &[u8]) -> Result<(
     while let Ok(watched_key) = WatchedKey::decode(&mut reader) {
         let mut encoded = Vec::new();
         watched_key.encode(&mut encoded);
-        watched_keys
-            .push((context.hold_of(context.slot_of(watched_key.key)).ok_or_else(Stop::malformed)?, encoded));
+        let slot = context.map.implied_tags().slot_in(watched_key.database, watched_key.key);
+        watched_keys.push((context.hold_of(slot).ok_or_else(Stop::malformed)?, encoded));
     }
     context.compare(watched_keys).await
 }
 
 async fn execute_batch(context: &mut Context, batch: Vec<Call>, out: &mut Vec<u8>) -> Result<(), Stop> {
     let replies = context.call_all(batch, Effect::Keep).await?;
-    replies.iter().try_for_each(|reply| append(context, reply, out))
+    replies.into_iter().try_for_each(|reply| append(context, &reply, out))
 }
 
 fn append(context: &mut Context, reply: &[u8], out: &mut Vec<u8>) -> Result<(), Stop> {

@@ -29,7 +29,8 @@ pub(super) async fn execute(
         command.spec.keys_among(args.len(), |i| args.get(i)).map(|i| (database_of(command, i), args.get(i)));
     let mut keys: Keys<'_> = keys.zip(holds.iter().copied()).collect();
     // The patterns of SORT name further keys in the slot of its source.
-    let host = if command.spec.command == Command::Sort { holds[0] } else { largest(context, &keys).await? };
+    let is_first = command.spec.command == Command::Sort || holds.iter().all(|hold| *hold == holds[0]);
+    let host = if is_first { holds[0] } else { largest(context, &keys).await? };
     keys.retain(|_, hold| *hold != host);
     let with_guests = export(context, command, &keys).await?;
     let answer = context.call(host, with_guests).await?;
@@ -41,7 +42,10 @@ pub(super) async fn execute(
     // RENAME works while memory is full, and `Put` does not.
     let was_admitted = context.is_admitted;
     context.is_admitted |= !command.spec.may_need_memory();
-    context.write_all(changes).await?;
+    match command.spec.command {
+        Command::Rename | Command::RenameNx => context.move_all(changes).await?,
+        _ => context.write_all(changes).await?,
+    }
     context.is_admitted = was_admitted;
     Ok(reply)
 }

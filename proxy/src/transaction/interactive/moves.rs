@@ -7,7 +7,10 @@ use super::commands::{bulk, is_nil};
 use super::context::{Context, Effect, HoldId};
 use ringfort_resp::commands::is_option;
 use ringfort_resp::{Command, timeout};
+use ringfort_ring::PartitionId;
 use ringfort_session::ClientCommand;
+use ringfort_wire::ClusterMap;
+use std::collections::BTreeSet;
 
 const ZERO: &[u8] = b":0\r\n";
 
@@ -64,7 +67,7 @@ pub(super) async fn move_element(
         (destination_hold, context.encode(push, database, &[destination, text])),
         (source_hold, context.encode(pop, database, &[source])),
     ];
-    context.write_all(writes).await?;
+    context.move_all(writes).await?;
     Ok(element)
 }
 
@@ -97,8 +100,17 @@ pub(super) async fn move_member(
         ];
         // SMOVE works while memory is full, and SADD does not.
         let was_admitted = core::mem::replace(&mut context.is_admitted, true);
-        context.write_all(writes).await?;
+        context.move_all(writes).await?;
         context.is_admitted = was_admitted;
     }
     Ok(is_member)
+}
+
+/// Whether two partitions have their replicas on the same nodes, so that a move between them makes no node grow.
+pub(super) fn share_nodes(map: &ClusterMap, partitions: [PartitionId; 2]) -> bool {
+    let [one, other] = partitions.map(|partition| {
+        let group = map.groups.get(usize::from(partition.0))?;
+        Some(group.seats.iter().chain(&group.leaving).map(|seat| &seat.node).collect::<BTreeSet<_>>())
+    });
+    one.is_some() && one == other
 }

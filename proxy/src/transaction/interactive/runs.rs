@@ -185,6 +185,7 @@ impl Runs {
         run.is_writing = spec.is_write;
         let has_other_keys = slots == Slots::None
             || is_about_all_keys(&command)
+            || context.needs.copy_on_write && spec.is_write
             || matches!(spec.command, Command::Sort | Command::SortRo);
         if self.states.len() > 1 && (has_other_keys || !self.keeps_order(i, &command)) {
             return Err(IN_TURN);

@@ -331,10 +331,11 @@ impl ScriptHost {
     }
 }
 
-/// Whether a script may call a command that goes to partitions. It may not empty or swap databases.
+/// Whether a script may call a command that goes to partitions.
 fn is_for_scripts(spec: &CommandSpec) -> bool {
     matches!(spec.scope, Scope::Slot | Scope::Split)
         || matches!(spec.command, Command::Keys | Command::Scan | Command::DbSize | Command::RandomKey)
+        || super::databases::is_flush_or_swap(spec.command)
 }
 
 impl Host for ScriptHost {

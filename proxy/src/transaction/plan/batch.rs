@@ -1,6 +1,8 @@
 //! Divides the commands of an EXEC among its partitions, and joins their replies.
 
-use super::{Part, Plan, is_about_all_keys, key_slots, slot_of_pattern};
+use super::{
+    Needs, Part, Plan, is_about_all_keys, key_slots, needs_all_databases, slot_of_pattern, sorts_over_slots,
+};
 use crate::gather::{Gather, Join};
 use crate::route::{self, Route};
 use ringfort_resp::{ReplyWriter, reply};
@@ -26,7 +28,7 @@ impl Plan {
         let (mut parts, partitions) = (Parts::default(), self.partition_count);
         let mut watched_keys = Reader::new(exec.args.get(1), "watched keys");
         while let Ok(watched_key) = WatchedKey::decode(&mut watched_keys) {
-            let slot = exec.implied_tags().slot_of(watched_key.key);
+            let slot = exec.implied_tags().slot_in(watched_key.database, watched_key.key);
             let part = parts.of(partitions.of(slot));
             part.add_key(slot, watched_key.key);
             watched_key.encode(&mut part.watched_keys);
@@ -43,6 +45,8 @@ impl Plan {
                 self.met_slots.extend(slot);
             }
             self.is_interactive |= is_script && command.slots == Slots::Many;
+            self.require(Needs { all_databases: needs_all_databases(&command), ..self.needs });
+            self.is_interactive |= self.needs.all_databases || sorts_over_slots(&command);
             if !self.is_interactive {
                 let source = parts.add(&command, encoded, exec, partitions);
                 self.is_interactive = source.is_none();

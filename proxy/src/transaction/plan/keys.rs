@@ -1,7 +1,8 @@
 //! What a command's arguments tell about the slots and the memory that it needs.
 
+use ringfort_resp::internal::sort_leaves_slot;
 use ringfort_resp::{Command, ScanArgs, Scope};
-use ringfort_ring::Slot;
+use ringfort_ring::{Slot, unsharded_slot};
 use ringfort_session::ClientCommand;
 
 /// Whether a command may add to the memory of a partition.
@@ -10,9 +11,19 @@ pub(super) fn may_grow(command: &ClientCommand<'_>) -> bool {
         || matches!(command.spec.command, Command::Eval | Command::EvalSha | Command::FCall)
 }
 
-/// Whether a command that a transaction may contain is KEYS, SCAN, DBSIZE or RANDOMKEY.
+/// Whether a command that a transaction may contain is KEYS, SCAN, DBSIZE, RANDOMKEY, a flush or SWAPDB.
 pub(in crate::transaction) fn is_about_all_keys(command: &ClientCommand<'_>) -> bool {
     matches!(command.spec.scope, Scope::AllPartitions | Scope::Cursor)
+}
+
+/// Whether a command needs the unsharded databases, which a transaction holds only together with all slots.
+pub(in crate::transaction) fn needs_all_databases(command: &ClientCommand<'_>) -> bool {
+    command.spec.command == Command::FlushAll || unsharded_slot(command.database()).is_some()
+}
+
+/// Whether a command of a sharded database is a SORT whose patterns may name keys of other slots.
+pub(in crate::transaction) fn sorts_over_slots(command: &ClientCommand<'_>) -> bool {
+    sort_leaves_slot(command.spec.command, command.args.rest(), |key| command.implied_tags().slot_of(key))
 }
 
 /// The slot of all keys that the pattern of KEYS or SCAN can match; `None` if they may be in any.

@@ -146,16 +146,16 @@ fn a_transaction_for_which_nothing_is_evicted_pauses_without_holds_and_then_fail
 
 #[test]
 fn replies_and_writes_are_bounded_over_all_partitions() {
-    let (large, mut large_writes) = (vec![b'x'; 25 << 20], Vec::new());
-    Write::new(0, None, WriteSource::Command(&large)).encode(&mut large_writes);
+    let (large, mut large_writes) = (vec![0; 129 << 20], Vec::new());
+    Write::new(0, None, WriteSource::Command(&large[..25 << 20])).encode(&mut large_writes);
     for (reply, writes, limit) in
-        [(&large[..], &[][..], "replies"), (b"*1\r\n:1\r\n", &large_writes, "writes")]
+        [(&large[..], &[][..], "256 MiB of replies"), (b"*1\r\n:1\r\n", &large_writes, "48 MiB of writes")]
     {
         let mut bench = Bench::trying(PAIR, &[1, 2]);
         let output =
             bench.answer_all(Try, &[1, 2], StepAnswer::Tried { reply, writes: Writes::new(writes), work: 0 });
         assert!(output.starts_with("Release 1, Release 2, -EXECABORT"), "{output}");
-        assert!(output.ends_with(&format!("48 MiB of {limit}.")), "{output}");
+        assert!(output.ends_with(&format!("{limit}.")), "{output}");
     }
 }
 

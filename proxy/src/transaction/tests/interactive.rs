@@ -123,10 +123,10 @@ fn a_pop_takes_two_rounds_however_many_keys_are_missing() {
 fn the_replies_of_all_holds_of_a_partition_count_together() {
     let (mut bench, _) = Bench::running("redis.call('mget', KEYS[1], ARGV[1])", "@3b");
     bench.answer(Command::Hold, 3, GRANTED);
-    let reply = [&b"*1\r\n*1\r\n$26214400\r\n"[..], &vec![0; 25 << 20], b"\r\n"].concat();
+    let reply = [&b"*1\r\n*1\r\n$135266304\r\n"[..], &vec![0; 129 << 20], b"\r\n"].concat();
     let tried = StepAnswer::Tried { reply: &reply, writes: Writes::new(&[]), work: 0 };
     assert_eq!(bench.answer(Command::Try, 3, tried), "Try 3");
-    assert!(bench.answer(Command::Try, 3, tried).ends_with("the limit is 48 MiB of replies."));
+    assert!(bench.answer(Command::Try, 3, tried).ends_with("the limit is 256 MiB of replies."));
 }
 
 #[test]

@@ -27,7 +27,7 @@ mod transactions;
 
 use super::spec::row;
 use super::{Command, CommandSpec, Scope, padded};
-use crate::level::internal::{DISTRIBUTED, IMPORTS, LONG_HOLDS, SCRIPT_TIME};
+use crate::level::internal::{DISTRIBUTED, IMPORTS, LONG_HOLDS, SCRIPT_TIME, SORT_PATTERNS};
 use crate::level::{SCRIPTS, TRANSACTIONS};
 
 const GROUPS: &[&[CommandSpec]] = &[
@@ -54,7 +54,7 @@ const GROUPS: &[&[CommandSpec]] = &[
 
 /// Internal commands, which a partition executes on behalf of a session or its leader. `lookup` does not find them, so
 /// clients cannot call them.
-pub(super) static INTERNAL: [CommandSpec; 27] = [
+pub(super) static INTERNAL: [CommandSpec; 29] = [
     row(Command::PutBack, "lpush", -4, Scope::Slot).flags(&["write"]).level(SCRIPTS),
     row(Command::SlotCount, "cluster|countkeysinslot", 3, Scope::Slot).flags(&["stale"]),
     row(Command::SlotKeys, "cluster|getkeysinslot", 4, Scope::Slot).flags(&["stale"]),
@@ -81,6 +81,11 @@ pub(super) static INTERNAL: [CommandSpec; 27] = [
     row(Command::Announce, "exec", 1, Scope::Slot).level(LONG_HOLDS),
     row(Command::Export, "exec", 2, Scope::Slot).key(&[&["RO", "access"]]).level(DISTRIBUTED),
     row(Command::WithGuests, "exec", -2, Scope::Slot).level(DISTRIBUTED),
+    row(Command::SortElements, "sort", -4, Scope::Slot).key(&[&["RO", "access"]]).level(SORT_PATTERNS),
+    row(Command::SortStore, "sort", 3, Scope::Slot)
+        .flags(&["write", "denyoom"])
+        .key(&[&["OW", "update"]])
+        .level(SORT_PATTERNS),
     row(Command::Put, "exec", 3, Scope::Slot)
         .flags(&["write", "denyoom"])
         .key(&[&["OW", "update"]])

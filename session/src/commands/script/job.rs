@@ -72,7 +72,9 @@ impl Request {
 
     /// Copies a script that the host has encoded; `None` if `body` is no such script.
     pub(super) fn decode(spec: &'static CommandSpec, body: &[u8]) -> Option<Self> {
-        let body = CommandBody::decode(body).ok().filter(CommandBody::may_roam)?;
+        let body = CommandBody::decode(body).ok().filter(|body| {
+            body.may_roam() || ringfort_ring::UNSHARDED_DATABASES.contains(&body.database())
+        })?;
         let args = body.args().ok().filter(|args| args.len() >= 2)?;
         let (database, protocol) = (body.database(), Some(body.protocol));
         let mut script =

@@ -67,6 +67,8 @@ pub(crate) fn mark<'a>(spec: &CommandSpec, args: Args<'a>, host: &dyn Host) -> A
 /// An implied tag does not count as a tag here. The script was not written for one slot, and roams if a job id has braces.
 #[inline]
 pub(super) fn script_use(args: Args<'_>, version: u64) -> ScriptUse {
+    // That a script roams in a sharded database says nothing about its runs in an unsharded one.
+    let version = if unsharded_slot(args.database).is_some() { !version } else { version };
     ScriptUse::new(args.get(1), version, first_key(args).is_some_and(|key| key.contains(&b'{')))
 }
 

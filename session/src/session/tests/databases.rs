@@ -75,9 +75,8 @@ fn a_transaction_uses_one_unsharded_database_or_none() {
             "{commands}: {output}"
         );
     }
-    let (slots, output) =
-        run("SELECT 16;MULTI;FLUSHALL;EXEC;CLUSTER COUNTKEYSINSLOT 0;CLUSTER GETKEYSINSLOT 0 1");
-    assert!(slots.is_empty() && output.contains("outside of MULTI\r\n-EXECABORT"), "{output}");
+    let (slots, output) = run("SELECT 16;CLUSTER COUNTKEYSINSLOT 0;CLUSTER GETKEYSINSLOT 0 1");
+    assert!(slots.is_empty(), "{output}");
     assert_eq!(output.matches("use DBSIZE or SCAN").count(), 2, "{output}");
 }
 

@@ -66,10 +66,13 @@ fn a_watch_that_failed_lets_no_transaction_through() {
 }
 
 #[test]
-fn a_write_to_all_slots_is_refused_with_its_cure() {
+fn a_write_to_all_slots_is_queued_from_its_level_on() {
+    let mut old = newest();
+    old.map.as_mut().unwrap().feature_level = level::BOUNDS;
     let or_database = "; or use database 16, which keeps all its keys in one slot";
     for (command, ending) in [("FLUSHDB", or_database), ("FLUSHALL", ""), ("SWAPDB 0 1", "")] {
-        let (_, output) = run(&format!("MULTI;{command};EXEC"), &[]);
+        assert_eq!(run(&format!("MULTI;{command};EXEC"), &["*1\r\n+OK\r\n"]).0, ["exec! 0"]);
+        let (output, _) = talk(Mode::Proxy, &old, format!("MULTI\r\n{command}\r\nEXEC\r\n").as_bytes(), 100);
         let end = format!("send it outside of MULTI{ending}\r\n{ABORTED}");
         assert!(output.contains("-CROSSSLOT ") && output.ends_with(&end), "{output}");
     }

@@ -11,6 +11,7 @@ use crate::shard::machine::out_of_memory::{
 };
 use crate::shard::memory::{growth_of_command, rough_growth};
 use ringfort_store::{MemoryLimit, Policy, Store};
+use ringfort_wire::distributed::TryOptions;
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
 
 /// The most growth that one member counts with. The sum over all members then cannot overflow.
@@ -118,7 +119,12 @@ impl PartitionMachine {
     ///
     /// Once committed, the writes cannot be refused. So a transaction that adds much more than the leader has admitted starts
     /// again and announces more, until the quota no longer follows its announcement.
-    pub(in crate::shard::machine) fn try_limit(&self, claim: &Claim, announced: u64) -> TryLimit {
+    pub(in crate::shard::machine) fn try_limit(
+        &self,
+        claim: &Claim,
+        announced: u64,
+        options: TryOptions,
+    ) -> TryLimit {
         let (quota, bytes) = (claim.limit(&self.store).quota_bytes, self.store.logical_bytes());
         let last = |bytes_max| TryLimit {
             run: GrowthLimit { bytes_max, is_reservation: false },
@@ -127,6 +133,10 @@ impl PartitionMachine {
         let most = quota.max(bytes).saturating_add(OVERDRAFT_BYTES);
         match quota {
             0 => last(u64::MAX),
+            // A move adds one key or element at most. Between nodes, the leader has checked the overdraft.
+            _ if options.moves_within_nodes || options.moves_between_nodes && claim.full_node.is_some() => {
+                last(u64::MAX)
+            }
             _ if claim.full_node.is_some() => last(bytes + FULL_GROWTH_BYTES),
             _ if announced >= most - bytes => last(most),
             _ => {

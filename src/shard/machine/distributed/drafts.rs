@@ -9,8 +9,8 @@ use ringfort_wire::distributed::AttemptId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Most [bytes](Draft::bytes) of one draft. It has room for the 48 MiB that a transaction may write.
-pub(in crate::shard::machine) const DRAFT_BYTES_MAX: u64 = 64 << 20;
+/// Most [bytes](Draft::bytes) of one draft. It has room for all that a transaction may copy.
+pub(in crate::shard::machine) const DRAFT_BYTES_MAX: u64 = 256 << 20;
 /// Most bytes of all drafts of a worker.
 pub(in crate::shard::machine) const WORKER_DRAFT_BYTES_MAX: u64 = 256 << 20;
 

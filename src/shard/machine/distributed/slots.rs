@@ -2,17 +2,16 @@
 
 use crate::shard::machine::parse;
 use ringfort_resp::Command;
+use ringfort_ring::UNSHARDED_DATABASES;
 use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{SLOTS, UNSHARDED_DATABASES};
 use ringfort_wire::frame::Reader;
 use ringfort_wire::internal::{HoldName, needs_whole_slots};
 use ringfort_wire::script::named_slot;
 use ringfort_wire::transaction::{Commands, WatchedKey};
 use smallvec::SmallVec;
 
-/// The queue of a partition's unsharded databases. No transaction holds it, so their commands wait only for a FLUSHALL that
-/// is itself waiting.
-const UNSHARDED: u16 = SLOTS;
+/// The queue of a partition's unsharded databases. A transaction holds it only together with all slots.
+pub(super) const UNSHARDED: u16 = ringfort_wire::distributed::UNSHARDED_SLOT.0;
 
 /// The names of one command. Those of most commands need no allocation.
 pub(super) type CommandNames = SmallVec<[HoldName; 4]>;

@@ -2,6 +2,7 @@
 //! restored from a snapshot after it. They must give the same answers and have the same digest.
 
 mod drafts;
+mod flushes;
 mod following;
 mod guests;
 mod holds;

@@ -5,7 +5,7 @@
 //! come, and executes it once all members up to there have left.
 
 use super::queues::{Dismissal, Due, Operation};
-use super::slots::{CommandNames, name_of, names_of, slots_among, whole_slots};
+use super::slots::{CommandNames, UNSHARDED, name_of, names_of, slots_among, whole_slots};
 use super::{LongClaim, OpId, Sender};
 use crate::shard::backpressure::may_return_data;
 use crate::shard::backup::is_backup_request;
@@ -270,8 +270,14 @@ impl PartitionMachine {
     /// The log time since which a transaction holds a key or its whole slot; `None` if none does.
     #[inline]
     pub(in crate::shard) fn held_since_ms(&self, name: Name<'_>) -> Option<u64> {
-        let may_be_held = !self.queues.is_empty() && !UNSHARDED_DATABASES.contains(&name.database);
-        may_be_held.then(|| self.queues.held_since_ms(name_of(name.key, self.store.implied_tags())))?
+        let held = || {
+            if UNSHARDED_DATABASES.contains(&name.database) {
+                HoldName::of_slot(UNSHARDED)
+            } else {
+                name_of(name.key, self.store.implied_tags())
+            }
+        };
+        (!self.queues.is_empty()).then(|| self.queues.held_since_ms(held()))?
     }
 
     /// Executes a read at `now_ms`, which may be before log time; see [`ReadTurn::At`].

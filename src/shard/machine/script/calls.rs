@@ -6,6 +6,7 @@ use super::super::{COPYING_COMMANDS, OUT_OF_MEMORY, next_seed};
 use super::effects::Effects;
 use super::roaming::{roam, sees_other_slots};
 use super::{FirstSlot, Grant, ScriptContext};
+use ringfort_resp::internal::sort_leaves_slot;
 use ringfort_resp::scan::{CursorFormat, check_cursor};
 use ringfort_resp::{Command, CommandSpec, Cursor, Protocol, ReplyWriter, ScanArgs, Scope, parse_i64, reply};
 use ringfort_ring::internal::ImpliedTags;
@@ -317,6 +318,15 @@ impl Slice<'_, '_> {
             (_, Command::Object) if self.keyspace.read_context().is_none() && is_usage(args[0]) => {
                 return Err(NO_USAGE);
             }
+            (_, Command::Sort | Command::SortRo)
+                if calls.script_context.may_roam
+                    && calls.script_context.level >= level::internal::SORT_PATTERNS
+                    && sort_leaves_slot(command, args.iter().copied(), |key| {
+                        store.implied_tags().slot_in(calls.client.database, key)
+                    }) =>
+            {
+                return Ok(Some(roam()));
+            }
             (Scope::Slot | Scope::Split, _) => {}
             (_, Command::Keys | Command::Scan | Command::DbSize | Command::RandomKey)
                 if calls.script_context.may_roam
@@ -328,6 +338,13 @@ impl Slice<'_, '_> {
                 calls.script_context.slot.filter(|slot| *slot < SLOTS).ok_or(NO_PARTITION)?;
             }
             (_, Command::RandomKey | Command::FlushDb) if calls.is_unsharded() => {}
+            // A script of an unsharded database is not marked, but always comes from a proxy.
+            (_, Command::FlushDb | Command::FlushAll | Command::SwapDb)
+                if (calls.script_context.may_roam || calls.is_unsharded())
+                    && calls.script_context.level >= level::internal::FLUSHES_IN_TRANSACTIONS =>
+            {
+                return Ok(Some(roam()));
+            }
             (_, Command::FlushAll) if calls.is_unsharded() => return Err(NO_FLUSHALL),
             _ => return Err(NOT_ALLOWED),
         }

@@ -14,7 +14,7 @@
 //! - A draft has the writes of exactly the kept `Try` steps up to its number. One that cannot take all writes of a `Try` is
 //!   dropped, so that later steps are `Lost`.
 
-use super::install::Install;
+use super::install::{Install, can_be_drafted};
 use super::run::Run;
 use super::tried_writes::under_hold;
 use super::{DISCARDED, fetch};
@@ -26,6 +26,9 @@ use crate::shard::machine::{MALFORMED, PartitionMachine, SLICES_PER_TURN, parse}
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_store::{ApplyContext, DraftCursor, MemoryLimit, Store};
 use ringfort_wire::distributed::{AttemptId, StepAnswer, TryOptions, Writes};
+
+/// Bytes by which a draft may exceed its limit while it is captured.
+const CAPTURE_MARGIN_BYTES: u64 = 64 << 20;
 
 const DRAFT_TOO_LARGE: &[u8] = b"ERR the transaction changes too much for one over several slots";
 const NO_ROOM_FOR_DRAFT: &[u8] =
@@ -159,12 +162,15 @@ impl PartitionMachine {
         };
         // A draft's number must rise with each change, or a copy of this `Try` would change the draft again.
         let is_numbered = !options.keeps_writes || options.number > options.draft;
-        let Some((body, Command::Exec, args)) = parse(exec).filter(|_| is_numbered) else {
+        let is_valid = |args: &[&[u8]]| {
+            is_numbered && (!options.keeps_writes || args.last().is_some_and(|all| can_be_drafted(all)))
+        };
+        let Some((body, Command::Exec, args)) = parse(exec).filter(|(.., args)| is_valid(args)) else {
             ReplyWriter::new(answer, Protocol::Resp2).error(MALFORMED);
             return None;
         };
         let (hold, granted, claim) = (grant.id, grant.conditions, grant.claim.clone());
-        let limit = self.try_limit(&claim, grant.announced);
+        let limit = self.try_limit(&claim, grant.announced, options);
         // One of several `Try` steps gives no room back, because the next one may need what the hold has announced.
         let claim_min = if options.number == 0 { 0 } else { claim.growth };
         let growth = Growth {
@@ -195,7 +201,7 @@ impl PartitionMachine {
         };
         run.make_dry();
         run.locations = fetch(&self.store, args[1]).into_iter();
-        let phase = Phase::Installing(Install::Named(0));
+        let phase = Phase::Installing(Install::Marks);
         Some((
             DryRun { hold, options, granted, steps, phase, run, growth, protocol, out, install_work: 0 },
             args[1],
@@ -260,8 +266,8 @@ impl DryRun {
                     let kept = draft.get_or_insert_default();
                     let is_done = store.draft_capture(&mut kept.keys, cursor, steps);
                     *work += store.work().wrapping_sub(work_before) as u64;
-                    // The keys that are not captured yet can free no more than the draft had before.
-                    if !is_done && kept.keys.copied_bytes() <= 2 * DRAFT_BYTES_MAX {
+                    // The keys that are not captured yet may still make the draft smaller.
+                    if !is_done && kept.keys.copied_bytes() <= DRAFT_BYTES_MAX + CAPTURE_MARGIN_BYTES {
                         return None;
                     }
                     (kept.number, kept.growth, kept.charge) = (self.options.number, self.growth.bytes, None);
@@ -303,8 +309,9 @@ impl DryRun {
     /// Returns the phase that follows the last command, or the `abort` of one.
     fn end_commands(&mut self, store: &Store, abort: Option<Box<Abort>>) -> Phase {
         let (writes, work) = (self.run.end_dry(), self.run.work + self.install_work);
-        let growth =
-            self.growth.bytes + store.logical_bytes().wrapping_sub(self.growth.start_bytes).cast_signed();
+        let added = store.logical_bytes().wrapping_sub(self.growth.start_bytes).cast_signed();
+        // The source of a move must not count either, or its hold could fill the memory that the destination has taken.
+        let growth = self.growth.bytes + if self.options.moves_within_nodes { 0 } else { added };
         let answer = match abort {
             Some(abort) if abort.limit != Limit::Reservation => abort.reply(DISCARDED),
             None if at_least_zero(growth) <= self.growth.bytes_max => {

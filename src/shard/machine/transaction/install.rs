@@ -8,6 +8,8 @@ use ringfort_wire::transaction::Commands;
 /// The part of a draft that is still to be installed.
 #[derive(Debug)]
 pub(super) enum Install {
+    /// The flushes and swaps, and then the keys.
+    Marks,
     /// The keys of the commands from this offset on.
     Named(usize),
     All(DraftCursor),
@@ -19,6 +21,11 @@ impl Install {
         let work_before = store.work();
         loop {
             let offset = match self {
+                Self::Marks => {
+                    store.draft_install_marks(draft);
+                    *self = Self::Named(0);
+                    continue;
+                }
                 Self::Named(offset) => offset,
                 Self::All(cursor) => return store.draft_install_all(draft, cursor, steps),
             };
@@ -35,9 +42,25 @@ impl Install {
     }
 }
 
-/// Whether a command looks at all keys of its database.
+/// Whether a draft can record what `commands` do. A flush or a swap must have its `Try` to itself.
+pub(super) fn can_be_drafted(commands: &[u8]) -> bool {
+    let marked =
+        [Command::FlushDb, Command::FlushAll, Command::SwapDb].map(|name| (name as u16).to_le_bytes());
+    Commands(commands).nth(1).is_none()
+        || !Commands(commands).any(|command| marked.iter().any(|number| command.starts_with(number)))
+}
+
+/// Whether a command looks at all keys of its database. A flush does so to find how much memory it frees.
 fn is_over_all_keys(command: Command) -> bool {
-    matches!(command, Command::Keys | Command::Scan | Command::DbSize | Command::RandomKey)
+    matches!(
+        command,
+        Command::Keys
+            | Command::Scan
+            | Command::DbSize
+            | Command::RandomKey
+            | Command::FlushDb
+            | Command::FlushAll
+    )
 }
 
 /// Installs the keys that an encoded command names. Returns `false` instead if it may touch others too.

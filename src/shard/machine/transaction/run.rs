@@ -9,6 +9,7 @@ use super::{DISCARDED, FETCHED_COMMANDS, apply_one, read_one};
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_script::{Exceeded, Limits};
 use ringfort_store::{ApplyContext, KeyLocation, REPLY_BYTES_MAX, ReadContext, Store, Task};
+use ringfort_wire::distributed::REPLIES_TOO_LARGE;
 use ringfort_wire::transaction::Commands;
 use ringfort_wire::{carried, level};
 
@@ -20,7 +21,6 @@ const REPLY_BYTES_PER_STEP: usize = 64;
 const TRIED_FRAMING_BYTES: usize = 13;
 
 const OVER_BUDGET: &[u8] = b"ERR the transaction exceeded its budget";
-const REPLIES_TOO_LARGE: &[u8] = b"ERR the replies of the transaction are too large; ask for less at once";
 /// The reply below [`level::internal::UNDO`], where the transaction cannot be undone.
 const REPLIES_LOST: &str =
     "ERR the transaction was executed, but its replies are too large; ask for less at once";

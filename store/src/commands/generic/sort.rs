@@ -2,11 +2,13 @@
 //!
 //! Strings are compared bytewise, ignoring the locale, because replicas must agree. As in Redis Cluster since 7.4, a BY
 //! or GET pattern needs a hash tag before its `*` that keeps its keys in the slot of the sorted key. An unsharded
-//! database has only one slot, so any pattern is allowed there.
+//! database has only one slot, so any pattern is allowed there. A proxy follows other [patterns](Pattern) itself.
 
 use core::{cmp::Ordering, ops::Range};
 
 use ringfort_rdb::Texts;
+pub(crate) use ringfort_resp::internal::SortPattern as Pattern;
+use ringfort_resp::reply::{self, Item, Scalar};
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{Slot, unsharded_slot};
@@ -14,7 +16,7 @@ use ringfort_ring::{Slot, unsharded_slot};
 use crate::{
     KEY_BYTES_MAX, MADE_BYTES_MAX, Store,
     commands::{
-        Done, c_str,
+        Done,
         collection::write_optional,
         is_option,
         list::{End, parse},
@@ -24,7 +26,7 @@ use crate::{
     task::{BYTES_PER_STEP, Call, Inputs, PARSED_BYTES_PER_STEP, Pace, SEARCH, Started},
     types::{
         Collection as _, ListMut,
-        element::{Digits, Element},
+        element::{Digits, Element, Malformed},
         score,
         value::Value,
     },
@@ -42,22 +44,12 @@ pub(crate) struct Query<'a> {
     pub(crate) gets: Vec<Pattern<'a>>,
     /// The BY pattern, which gives each element's sort key.
     by: Pattern<'a>,
+    /// The strings of the BY pattern, if a proxy has fetched them.
+    fetched: Option<&'a [u8]>,
     /// The offset and count of LIMIT.
     limit: Option<(i64, i64)>,
     is_descending: bool,
     is_alpha: bool,
-}
-
-/// A BY or GET pattern, which maps an element to a string.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Pattern<'a> {
-    /// The element itself.
-    #[default]
-    Own,
-    /// No string, because the pattern has no `*`. With BY, this turns sorting off.
-    Nothing,
-    /// The string at the key `before + element + behind`, or the given field of the hash at that key.
-    Key { before: &'a [u8], behind: &'a [u8], field: Option<&'a [u8]> },
 }
 
 /// The slots that the keys of a BY or GET pattern may have.
@@ -69,56 +61,73 @@ enum PatternSlots {
     Any,
 }
 
-impl<'a> Pattern<'a> {
-    /// Parses `before*behind->field`. Its keys must be in `slots`. `name` is the option's
-    /// name, for the error.
-    fn parse(text: &'a [u8], slots: PatternSlots, name: &'static str) -> Result<Self, CommandError> {
-        let Some(star) = c_str(text).iter().position(|byte| *byte == b'*') else { return Ok(Self::Nothing) };
-        let (before, rest) = (&text[..star], &text[star + 1..]);
-        // The hash tag must be complete before the `*`. Otherwise the element could change the slot, also
-        // behind the prefix of an implied tag.
-        let mut tag = before.iter().skip_while(|byte| **byte != b'{').skip(1);
-        let has_tag = tag.position(|byte| *byte == b'}').is_some_and(|len| len != 0);
-        if let PatternSlots::Only(slot) = slots
-            && (!has_tag || ImpliedTags::NONE.slot_of(before) != slot)
-        {
-            return Err(CommandError::PatternSlot(name));
-        }
-        Ok(match c_str(rest).windows(3).position(|part| part.starts_with(b"->")) {
-            Some(arrow) => Self::Key { before, behind: &rest[..arrow], field: Some(&rest[arrow + 2..]) },
-            None => Self::Key { before, behind: rest, field: None },
-        })
+/// Checks that a pattern's keys are in `slots`. `name` is the option's name, for the error.
+fn confined<'a>(
+    pattern: Pattern<'a>,
+    slots: PatternSlots,
+    name: &'static str,
+) -> Result<Pattern<'a>, CommandError> {
+    let PatternSlots::Only(slot) = slots else { return Ok(pattern) };
+    match pattern.leaves_slot(|before| ImpliedTags::NONE.slot_of(before) == slot) {
+        true => Err(CommandError::PatternSlot(name)),
+        false => Ok(pattern),
     }
+}
 
-    /// Looks up the pattern's string for an element and passes it to `take`. Returns the result and the steps spent.
-    fn follow<T>(
-        self,
-        element: Element<'_>,
-        inputs: Inputs<'_>,
-        take: impl FnOnce(Option<Element<'_>>) -> T,
-    ) -> (T, usize) {
-        let take = |found: Option<Element<'_>>, steps: usize| {
-            (take(found), steps + found.map_or(0, |found| found.encoded_len()) / BYTES_PER_STEP)
-        };
-        match self {
-            Self::Own => take(Some(element), 1),
-            Self::Key { before, behind, field } if before.len() + behind.len() <= KEY_BYTES_MAX => inputs
-                .look(|reader| {
-                    let key = [before, element.text(&mut Digits::default()), behind].concat();
-                    let mut steps = SEARCH;
-                    let found = reader.get_unnamed(&key).and_then(|record| match field {
-                        Some(field) => {
-                            let hash = record.hash().ok()?.at(inputs.now_ms);
-                            steps += hash.search_steps();
-                            hash.get(Element::new(field))
-                        }
-                        None => record.string().ok().map(Element::new),
-                    });
-                    take(found, steps + (key.len() + field.map_or(0, <[u8]>::len)) / BYTES_PER_STEP)
-                }),
-            Self::Key { .. } | Self::Nothing => take(None, 1),
-        }
+/// Looks up the pattern's string for an element and passes it to `take`. Returns the result and the steps spent.
+fn follow<T>(
+    pattern: Pattern<'_>,
+    element: Element<'_>,
+    inputs: Inputs<'_>,
+    take: impl FnOnce(Option<Element<'_>>) -> T,
+) -> (T, usize) {
+    let take = |found: Option<Element<'_>>, steps: usize| {
+        (take(found), steps + found.map_or(0, |found| found.encoded_len()) / BYTES_PER_STEP)
+    };
+    match pattern {
+        Pattern::Own => take(Some(element), 1),
+        Pattern::Key { before, behind, field } if before.len() + behind.len() <= KEY_BYTES_MAX => inputs
+            .look(|reader| {
+                let key = [before, element.text(&mut Digits::default()), behind].concat();
+                let mut steps = SEARCH;
+                let found = reader.get_unnamed(&key).and_then(|record| match field {
+                    Some(field) => {
+                        let hash = record.hash().ok()?.at(inputs.now_ms);
+                        steps += hash.search_steps();
+                        hash.get(Element::new(field))
+                    }
+                    None => record.string().ok().map(Element::new),
+                });
+                take(found, steps + (key.len() + field.map_or(0, <[u8]>::len)) / BYTES_PER_STEP)
+            }),
+        Pattern::Key { .. } | Pattern::Nothing => take(None, 1),
     }
+}
+
+/// Takes the first of the strings that a proxy has fetched for a [pattern](Pattern); `None` if its key has none.
+fn take_fetched<'a>(strings: &mut &'a [u8]) -> Result<Option<&'a [u8]>, Malformed> {
+    let (text, len) = match reply::item(strings, 0) {
+        Ok(Some((Item::Scalar(Scalar::Bulk(text)), len))) => (Some(text), len),
+        Ok(Some((Item::Scalar(Scalar::Null), len))) => (None, len),
+        _ => return Err(Malformed),
+    };
+    *strings = &strings[len..];
+    Ok(text)
+}
+
+/// Like [`follow`], but takes the next of the `fetched` strings if there are such.
+fn weigh<T>(
+    by: Pattern<'_>,
+    fetched: &mut Option<&[u8]>,
+    element: Element<'_>,
+    inputs: Inputs<'_>,
+    take: impl FnOnce(Option<Element<'_>>) -> T,
+) -> Result<(T, usize), Malformed> {
+    let (Pattern::Key { .. }, Some(strings)) = (by, fetched) else {
+        return Ok(follow(by, element, inputs, take));
+    };
+    let text = take_fetched(strings)?;
+    Ok((take(text.map(Element::new)), 1 + text.map_or(0, <[u8]>::len) / BYTES_PER_STEP))
 }
 
 impl<'a> Query<'a> {
@@ -151,16 +160,11 @@ impl<'a> Query<'a> {
                     (query.target, options) = (Some(*target), rest);
                 }
                 [text, rest @ ..] if is_option(option, "by") => {
-                    let by = Pattern::parse(text, slots, "BY")?;
-                    // As in Redis, a later BY does not override one that turned sorting off.
-                    (query.by, options) = (if query.by == Pattern::Nothing { query.by } else { by }, rest);
+                    query.by = query.by.then_by(confined(Pattern::of_by(text), slots, "BY")?);
+                    options = rest;
                 }
                 [text, rest @ ..] if is_option(option, "get") => {
-                    query.gets.push(if c_str(text) == b"#" {
-                        Pattern::Own
-                    } else {
-                        Pattern::parse(text, slots, "GET")?
-                    });
+                    query.gets.push(confined(Pattern::of_get(text), slots, "GET")?);
                     options = rest;
                 }
                 _ => return Err(CommandError::Syntax),
@@ -208,10 +212,11 @@ impl<'a> Query<'a> {
         } else {
             // Sort by number, then by the element's bytes. With ALPHA all numbers are 0, so only the bytes count.
             let by = if self.is_alpha { Pattern::Nothing } else { self.by };
+            let mut fetched = self.fetched;
             for element in elements {
                 let parse = |found: Element<'_>| (number(found), found.encoded_len() / PARSED_BYTES_PER_STEP);
                 let ((number, parse_steps), steps) =
-                    by.follow(element, inputs, |found| found.map_or((Some(0.0), 0), parse));
+                    weigh(by, &mut fetched, element, inputs, |found| found.map_or((Some(0.0), 0), parse))?;
                 pace.spend(steps + parse_steps).await;
                 items.push((number.ok_or(CommandError::SortScore)?, element));
             }
@@ -232,9 +237,11 @@ impl<'a> Query<'a> {
         pace: &mut Pace,
     ) -> Result<(Texts, usize), CommandError> {
         let (mut texts, mut bytes) = (Texts::default(), 0);
+        let mut fetched = self.fetched;
         for element in elements {
             let copy = |found: Element<'_>| [b"+", found.text(&mut Digits::default())].concat();
-            let (text, steps) = self.by.follow(element, inputs, |found| found.map(copy).unwrap_or_default());
+            let (text, steps) =
+                weigh(self.by, &mut fetched, element, inputs, |found| found.map(copy).unwrap_or_default())?;
             bytes += text.len();
             if MADE_BYTES_MAX < bytes {
                 return Err(CommandError::SortTooLarge);
@@ -293,15 +300,48 @@ pub(crate) fn sort(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_
     }
 }
 
+/// `SortElements key [options] name strings`: the elements that SORT selects, given the strings of its BY pattern.
+pub(crate) fn sort_elements(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+    reader.walk(&[parse_with_fetched(args)?.key], args, reply, async |inputs, call| {
+        let query = Query { gets: vec![Pattern::Own], ..parse_with_fetched(call.args)? };
+        write_query(&query, inputs, call).await
+    })
+}
+
+fn parse_with_fetched<'a>(args: &[&'a [u8]]) -> Result<Query<'a>, CommandError> {
+    let [args @ .., name, strings] = args else { return Err(CommandError::Arity("sort")) };
+    let command = if is_option(name, "sort") { Command::Sort } else { Command::SortRo };
+    Ok(Query { fetched: Some(strings), ..Query::parse(command, args, PatternSlots::Any)? })
+}
+
+/// `SortStore destination strings`: stores the result of a SORT as its option STORE does.
+pub(crate) fn sort_store(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
+    let [target, strings] = args else { return Err(CommandError::Arity("sort")) };
+    store.compute_into(target, &[], &[strings], reply, async |_, call| {
+        let (mut list, mut strings) = (ListMut::building(), call.args[0]);
+        while !strings.is_empty() {
+            let text = take_fetched(&mut strings)?.unwrap_or_default();
+            End::Right.push(&mut list, text);
+            call.pace.spend(APPEND + text.len() / BYTES_PER_STEP).await;
+        }
+        call.reply.integer(list.as_list().len() as i64);
+        Ok(list.built())
+    })
+}
+
 async fn write_sorted(inputs: Inputs<'_>, call: &mut Call<'_>) -> Done {
     let query = Query::parse(Command::Sort, call.args, PatternSlots::Any)?;
+    write_query(&query, inputs, call).await
+}
+
+async fn write_query(query: &Query<'_>, inputs: Inputs<'_>, call: &mut Call<'_>) -> Done {
     let len = query.numbers(inputs.first().size().0).len() * query.gets.len();
     call.pace.expect(len).await;
     call.reserve(len);
     call.reply.array(len);
     for element in query.elements(inputs, &mut call.pace).await? {
         for get in &query.gets {
-            let ((), steps) = get.follow(element, inputs, |found| write_optional(found, &mut call.reply));
+            let ((), steps) = follow(*get, element, inputs, |found| write_optional(found, &mut call.reply));
             call.check_reply_len().map_err(|_| CommandError::ItemsTooLong)?;
             call.pace.spend(steps).await;
         }
@@ -315,7 +355,7 @@ async fn list_of_sorted(inputs: Inputs<'_>, call: &mut Call<'_>) -> Result<ListM
     let bytes_max = MADE_BYTES_MAX.max(inputs.first().size().1);
     for element in query.elements(inputs, &mut call.pace).await? {
         for get in &query.gets {
-            let ((), steps) = get.follow(element, inputs, |found| {
+            let ((), steps) = follow(*get, element, inputs, |found| {
                 End::Right.push(&mut list, found.unwrap_or(Element::Text(b"")).text(&mut Digits::default()));
             });
             if bytes_max < list.as_list().bytes_len() {

@@ -53,7 +53,8 @@ impl Store {
 
     /// Disposes of a flushed database that a snapshot had under the number `origin`, and no longer needs.
     pub(crate) fn release_frozen(&mut self, origin: u8, database: Box<Database>) {
-        let mut all = self.undo.moved.iter_mut().flat_map(|moved| &mut moved.flushed);
+        let mut all =
+            self.undo.moved.iter_mut().chain(&mut self.undo.marked).flat_map(|moved| &mut moved.flushed);
         match all.find(|flushed| flushed.origin == Some(origin)) {
             Some(flushed) => (flushed.database, flushed.origin) = (Some(database), None),
             None => self.garbage.push_tables(database.tables),
@@ -107,6 +108,11 @@ impl MovedDatabases {
     pub(super) fn home_of(&self, number: u8) -> Option<u8> {
         let home = self.homes[usize::from(number)];
         self.flushed.iter().all(|flushed| flushed.home != home).then_some(home)
+    }
+
+    /// Whether a database has left its home.
+    pub(super) fn is_swapped(&self, number: u8) -> bool {
+        self.homes[usize::from(number)] != number
     }
 
     /// Hands the flushed databases to `garbage`, after a commit.

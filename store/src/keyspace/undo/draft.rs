@@ -6,14 +6,16 @@
 //!
 //! # Invariants
 //! - An installed key is exactly what was captured: its encoding, its stamp and its expiries.
-//! - A run must install a drafted key before it touches that key, and must neither flush nor swap a database.
+//! - A run must install a drafted key before it touches that key, and the [marks](super::marks) before any key.
+//! - A run that flushes or swaps a database has no other command.
 
 use core::ops::Bound;
 use std::collections::{BTreeMap, btree_map};
 
 use super::log::{Old, Position};
+use super::marks::Marks;
 use crate::{
-    Name, Store,
+    DATABASES, Name, Store,
     keyspace::{KeyPlace, reclaim::Reclaim},
     record::{Content, Kind, Record},
     task::{SEARCH, WRITE},
@@ -25,6 +27,8 @@ const KEY_OVERHEAD_BYTES: u64 = 128;
 /// Pieces of garbage that are freed for each large collection that is installed. Installing, capturing and rolling back
 /// each discard a version of it, which no command would otherwise make up for.
 const RECLAIM_PER_LARGE: usize = 16;
+/// Rounds of freeing garbage that suffice for the tables of a database with a few keys.
+const RECLAIM_ROUNDS_PER_DATABASE: usize = 4;
 /// A discarded draft of up to this many bytes is freed at once.
 const FREED_AT_ONCE_BYTES: u64 = 16 << 10;
 /// Bytes of a discarded draft that count as one piece of garbage.
@@ -34,8 +38,16 @@ const BYTES_PER_PIECE: u64 = 2 << 10;
 /// [`Store::draft_discard`].
 #[derive(Debug, Default)]
 pub struct Draft {
-    /// For each key, its versions in the databases in which it has changed.
-    keys: BTreeMap<Box<[u8]>, Vec<Drafted>>,
+    /// By the numbers that the databases have after the draft's swaps.
+    databases: BTreeMap<u8, DraftedKeys>,
+    /// `None` until a database is flushed or swapped.
+    marks: Option<Box<Marks>>,
+}
+
+/// The changed keys of one database, since its last flush.
+#[derive(Debug, Default)]
+struct DraftedKeys {
+    keys: BTreeMap<Box<[u8]>, Drafted>,
     copied_bytes: u64,
     /// The sum over all [`Drafted::large_growth`].
     large_growth: i64,
@@ -44,6 +56,7 @@ pub struct Draft {
 /// How far [`Store::draft_install_all`] or [`Store::draft_capture`] has got. The default is the start.
 #[derive(Debug, Default)]
 pub struct DraftCursor {
+    database: u8,
     installed: Option<Box<[u8]>>,
     captured: Option<Position>,
 }
@@ -51,7 +64,6 @@ pub struct DraftCursor {
 /// One key in one database.
 #[derive(Debug)]
 struct Drafted {
-    database: u8,
     value: Value,
     expires_at_ms: Option<u64>,
     /// The logical bytes of the key's large collection in the draft, less those of its large collection in the store.
@@ -68,31 +80,29 @@ enum Value {
 
 /// A long draft that is no longer needed, and is freed incrementally.
 #[derive(Debug)]
-pub(crate) struct DiscardedDraft(btree_map::IntoIter<Box<[u8]>, Vec<Drafted>>);
+pub(crate) struct DiscardedDraft(btree_map::IntoIter<Box<[u8]>, Drafted>);
 
 impl Draft {
     /// An estimate of the draft's own memory: the [copied bytes](Draft::copied_bytes), and what the large collections have
     /// grown in sum. Nodes that merely replace nodes of the store do not count, as in [`Store::undo_bytes`].
     pub fn bytes(&self) -> u64 {
-        self.copied_bytes + self.large_growth.max(0).cast_unsigned()
+        let large_growth: i64 = self.databases.values().map(|drafted| drafted.large_growth).sum();
+        self.copied_bytes() + large_growth.max(0).cast_unsigned()
     }
 
     /// The bytes of the draft's keys, strings and compact collections.
     pub fn copied_bytes(&self) -> u64 {
-        self.copied_bytes
+        self.databases.values().map(|drafted| drafted.copied_bytes).sum()
     }
+}
 
+impl DraftedKeys {
     /// Adds a version of `key`, and returns the one that it replaces.
     fn insert(&mut self, key: &[u8], new: Drafted) -> Option<Drafted> {
         self.copied_bytes += new.copied_bytes(key);
         self.large_growth += new.large_growth;
-        let Some(versions) = self.keys.get_mut(key) else {
-            self.keys.insert(key.into(), vec![new]);
-            return None;
-        };
-        let same = versions.iter().position(|old| old.database == new.database);
-        versions.push(new);
-        let old = versions.swap_remove(same?);
+        let Some(drafted) = self.keys.get_mut(key) else { return self.keys.insert(key.into(), new) };
+        let old = core::mem::replace(drafted, new);
         self.copied_bytes -= old.copied_bytes(key);
         self.large_growth -= old.large_growth;
         Some(old)
@@ -100,14 +110,28 @@ impl Draft {
 }
 
 impl Store {
+    /// Repeats the draft's flushes and swaps. The undo log must just have been opened, and must be rolled back.
+    #[doc(hidden)]
+    pub fn draft_install_marks(&mut self, draft: &Draft) {
+        if let Some(marks) = &draft.marks {
+            marks.install(self);
+            // Each rollback leaves the tables behind that its run has allocated for a flushed database.
+            for _ in 0..RECLAIM_ROUNDS_PER_DATABASE * (1 + draft.databases.len()) {
+                self.garbage.step(RECLAIM_PER_LARGE);
+            }
+        }
+    }
+
     /// Gives `key` its drafted state, in every database in which it has one. Does nothing if the key is installed already.
     ///
     /// # Panics
     /// If the undo log does not record.
     pub fn draft_install(&mut self, draft: &Draft, key: &[u8]) {
         self.count_work(SEARCH);
-        if let Some(versions) = draft.keys.get(key) {
-            self.install_versions(key, versions);
+        for (&database, DraftedKeys { keys, .. }) in &draft.databases {
+            if let Some(drafted) = keys.get(key) {
+                self.install_once(Name { key, database }, drafted);
+            }
         }
     }
 
@@ -117,13 +141,17 @@ impl Store {
     /// If the undo log does not record.
     #[must_use]
     pub fn draft_install_all(&mut self, draft: &Draft, cursor: &mut DraftCursor, steps: usize) -> bool {
-        let (work_before, installed) = (self.work(), cursor.installed.take());
-        let from = installed.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        for (key, versions) in draft.keys.range::<[u8], _>((from, Bound::Unbounded)) {
-            self.install_versions(key, versions);
-            if self.work().wrapping_sub(work_before) >= steps {
-                cursor.installed = Some(key.clone());
-                return false;
+        let work_before = self.work();
+        for (&database, DraftedKeys { keys, .. }) in draft.databases.range(cursor.database..) {
+            let installed = cursor.installed.take();
+            let from = installed.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+            for (key, drafted) in keys.range::<[u8], _>((from, Bound::Unbounded)) {
+                self.install_once(Name { key, database }, drafted);
+                if self.work().wrapping_sub(work_before) >= steps {
+                    cursor.database = database;
+                    cursor.installed = Some(key.clone());
+                    return false;
+                }
             }
         }
         true
@@ -133,6 +161,14 @@ impl Store {
     /// once the draft has all of them. Until then the draft is of no use, and the store must not change.
     #[must_use]
     pub fn draft_capture(&mut self, draft: &mut Draft, cursor: &mut DraftCursor, steps: usize) -> bool {
+        if let Some(moved) = &self.undo.moved {
+            draft.marks.get_or_insert_default().add(moved);
+            let mut databases = core::mem::take(&mut draft.databases);
+            let kept = |number| Some((number, databases.remove(&moved.home_of(number)?)?));
+            draft.databases = (0..DATABASES).filter_map(kept).collect();
+            self.draft_discard(Draft { databases, marks: None });
+            return true;
+        }
         let work_before = self.work();
         while let Some(position) = self.undo.log.after(cursor.captured) {
             if self.work().wrapping_sub(work_before) >= steps {
@@ -143,10 +179,11 @@ impl Store {
             self.count_key(key);
             // A patched string has several entries, and is copied once.
             if self.undo.log.last_of(entry.place, key) == Some(position) {
-                let new = Drafted::of(entry.place, self.find(entry.place, key), &entry.old);
+                let new = Drafted::of(self.find(entry.place, key), &entry.old);
                 self.count_work(SEARCH + WRITE);
                 self.count_bytes(new.copied_bytes(key) as usize);
-                if let Some(Drafted { value: Value::Large(large), .. }) = draft.insert(key, new) {
+                let keys = draft.databases.entry(entry.place.database).or_default();
+                if let Some(Drafted { value: Value::Large(large), .. }) = keys.insert(key, new) {
                     self.garbage.push_large(large.body);
                 }
             }
@@ -156,26 +193,26 @@ impl Store {
 
     /// Frees a draft, incrementally if that could take long.
     pub fn draft_discard(&mut self, draft: Draft) {
-        let discarded = DiscardedDraft(draft.keys.into_iter());
-        if draft.copied_bytes <= FREED_AT_ONCE_BYTES {
-            discarded.free(&mut self.garbage);
-        } else {
-            self.garbage.push_draft(discarded);
+        for drafted in draft.databases.into_values() {
+            let discarded = DiscardedDraft(drafted.keys.into_iter());
+            if drafted.copied_bytes <= FREED_AT_ONCE_BYTES {
+                discarded.free(&mut self.garbage);
+            } else {
+                self.garbage.push_draft(discarded);
+            }
         }
     }
 
-    fn install_versions(&mut self, key: &[u8], versions: &[Drafted]) {
+    fn install_once(&mut self, name @ Name { key, .. }: Name<'_>, drafted: &Drafted) {
         assert!(self.undo.is_recording(), "a draft is installed only under the undo log");
         // The names of new keys have counted in the runs that created them.
         let undo_bytes = self.undo.bytes;
         self.changes.mute();
-        for drafted in versions {
-            self.count_key(key);
-            if let Ok(place) = self.locate(Name { key, database: drafted.database })
-                && self.undo.log.last_of(place, key).is_none()
-            {
-                self.install(place, key, drafted);
-            }
+        self.count_key(key);
+        if let Ok(place) = self.locate(name)
+            && self.undo.log.last_of(place, key).is_none()
+        {
+            self.install(place, key, drafted);
         }
         self.changes.unmute();
         self.undo.bytes = undo_bytes;
@@ -200,7 +237,7 @@ impl Store {
 
 impl Drafted {
     /// The version of a key that was `old` when the undo log was opened, and now has `record`.
-    fn of(place: KeyPlace, record: Option<Record<'_>>, old: &Old) -> Self {
+    fn of(record: Option<Record<'_>>, old: &Old) -> Self {
         let large = record.and_then(Record::large);
         let value = match (record, large) {
             (None, _) => Value::Deleted,
@@ -209,7 +246,6 @@ impl Drafted {
         };
         let old_bytes = if let Old::Large(old) = old { old.logical_bytes() } else { 0 };
         Self {
-            database: place.database,
             value,
             expires_at_ms: record.and_then(Record::expires_at_ms),
             large_growth: large.map_or(0, Large::logical_bytes).wrapping_sub(old_bytes).cast_signed(),
@@ -227,20 +263,18 @@ impl DiscardedDraft {
     pub(crate) fn free_step(&mut self, max: usize, garbage: &mut LargeGarbage) -> bool {
         let mut left = (max as u64).saturating_mul(BYTES_PER_PIECE);
         while left != 0
-            && let Some((key, versions)) = self.0.next()
+            && let Some((key, drafted)) = self.0.next()
         {
-            for drafted in versions {
-                left = left.saturating_sub(drafted.copied_bytes(&key));
-                if let Value::Large(large) = drafted.value {
-                    garbage.push(large.body);
-                }
+            left = left.saturating_sub(drafted.copied_bytes(&key));
+            if let Value::Large(large) = drafted.value {
+                garbage.push(large.body);
             }
         }
         self.0.len() != 0
     }
 
     fn free(self, garbage: &mut Reclaim) {
-        for drafted in self.0.flat_map(|(_, versions)| versions) {
+        for (_, drafted) in self.0 {
             if let Value::Large(large) = drafted.value {
                 garbage.push_large(large.body);
             }

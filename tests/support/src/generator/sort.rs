@@ -27,7 +27,9 @@ impl Generator {
         let mut commands = vec![line(format!("DEL {key}")), fill];
         let (name, target) = (self.one_of(&["SORT", "SORT", "SORT_RO"]), self.collection("list"));
         let mut words = vec![self.cased(name), key.clone().into()];
-        let prefix = if self.is_unsharded || key.contains('{') { key.clone() } else { format!("{{{key}}}") };
+        // Only a proxy can follow patterns into other slots, and a generator that is alone may be talking to a single store.
+        let is_plain = self.is_unsharded || key.contains('{') || !self.is_alone && self.random(4) != 0;
+        let prefix = if is_plain { key.clone() } else { format!("{{{key}}}") };
         let pattern =
             |of: &mut Self| format!("{prefix}{}", of.one_of(&["s*", "s*", "h*->f", "h*->", "h*", "s*->f"]));
         // Redis 7.0 refuses to sort numbers while `errno` still holds a range error from an earlier number, on any

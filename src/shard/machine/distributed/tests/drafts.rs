@@ -223,14 +223,35 @@ fn an_admitted_try_passes_full_memory_but_not_the_limit_on_growth() {
 }
 
 #[test]
+fn a_move_passes_full_memory_and_makes_no_room_for_other_writes() {
+    let mut p = Partition::new();
+    p.write("SETRANGE f 199999 x");
+    p.set_limit(MemoryLimit { quota_bytes: 1, policy: Policy::NoEviction, ..MemoryLimit::default() });
+    p.send(&hold(1, "f b"));
+    let mut options =
+        [(1, 0), (2, 1), (3, 1), (4, 3)].map(|(number, draft)| keeping(number, draft).admitted(true));
+    options[0].moves_within_nodes = true;
+    options[2].moves_within_nodes = true;
+    options[3].moves_between_nodes = true;
+    assert_eq!(try_with(&mut p, options[0], &["DEL f"]), "*1|:1");
+    assert!(try_with(&mut p, options[1], &["SETRANGE b 199999 x"]).contains("OOM"));
+    assert_eq!(try_with(&mut p, options[2], &["SETRANGE b 199999 x"]), "*1|:200000");
+    assert_eq!(p.leader.queues().growth(), 0);
+    assert_eq!(try_with(&mut p, options[3], &["SETRANGE f 199999 x"]), "*1|:200000");
+    assert!(p.leader.queues().growth() > 200_000, "what comes from other nodes counts");
+}
+
+#[test]
 fn a_draft_beyond_its_limit_is_dropped() {
     let mut p = Partition::new();
     let mut series = Series::begin(&mut p, 1, "b");
     let mut add = |n| {
-        series.keep_encoded(&mut p, 0, &queued(&[format!("SETRANGE {{b}}{n} {} x", DRAFT_BYTES_MAX / 3)]))
+        series.keep_encoded(&mut p, 0, &queued(&[format!("SETRANGE {{b}}{n} {} x", DRAFT_BYTES_MAX / 9)]))
     };
-    assert!(add(1).starts_with("*1|:") && add(2).starts_with("*1|:"));
-    assert!(add(3).ends_with("Nothing was changed; the limit is 64 MiB of changed values in one partition."));
+    assert!((1..9).all(|n| add(n).starts_with("*1|:")));
+    assert!(
+        add(9).ends_with("Nothing was changed; the limit is 256 MiB of changed values in one partition.")
+    );
     assert_eq!(series.keep(&mut p, &["EXISTS {b}1"]), "Lost");
     assert!(p.drafts.charge(WORKER_DRAFT_BYTES_MAX).is_some());
 }
