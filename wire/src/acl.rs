@@ -10,6 +10,7 @@
 mod change;
 mod commands;
 mod denial;
+mod newer;
 mod password;
 mod pattern;
 mod rights;

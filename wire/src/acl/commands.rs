@@ -1,10 +1,11 @@
 //! Rules about commands, and the set of commands that a list of them allows.
 
+use super::newer;
 use super::selector::SYNTAX;
 use crate::frame::{Reader, WireError, put_bytes};
 use core::ops::Range;
 use ringfort_resp::commands::{self, acl_categories};
-use ringfort_resp::{Command, CommandSpec};
+use ringfort_resp::{Command, CommandSpec, level};
 use std::sync::LazyLock;
 
 const UNKNOWN: &str = "Unknown command or category name in ACL";
@@ -29,12 +30,17 @@ pub(super) enum CommandRule<'a> {
     FirstArgument(Command, &'a str),
     /// A command of Redis that Ringfort refuses for everybody. ACL files name many of these.
     Unsupported,
+    /// A command or category that only [newer servers](newer) have.
+    Newer,
 }
 
 impl<'a> CommandRule<'a> {
     /// Parses a rule in lower case, whose first byte is its sign.
     pub(super) fn parse(rule: &'a str) -> Result<Self, &'static str> {
         let (sign, name) = rule.split_at_checked(1).ok_or(SYNTAX)?;
+        if commands::find(name.as_bytes()).is_none() && newer::contains(name) {
+            return Ok(Self::Newer);
+        }
         if let Some(category) = name.strip_prefix('@') {
             return acl_categories()
                 .iter()
@@ -56,6 +62,17 @@ impl<'a> CommandRule<'a> {
             Some(spec) if spec.subcommands.is_empty() => Ok(Self::FirstArgument(spec.command, argument)),
             Some(_) => Err(UNKNOWN),
         }
+    }
+
+    /// Whether every process of a cluster at this feature level knows the name in the rule.
+    pub(super) fn is_known_at(&self, level: u16) -> bool {
+        let needed = match self {
+            Self::Category(_) | Self::Unsupported => level::FIRST,
+            Self::Row(spec) => spec.feature_level,
+            Self::FirstArgument(command, _) => command.spec().feature_level,
+            Self::Newer => level::internal::NEWER_ACL_NAMES,
+        };
+        needed <= level.max(level::internal::USERS)
     }
 }
 
@@ -85,7 +102,7 @@ impl CommandSet {
                     first_arguments.push((command, argument));
                     continue;
                 }
-                Ok(CommandRule::Unsupported) | Err(_) => continue,
+                Ok(CommandRule::Unsupported | CommandRule::Newer) | Err(_) => continue,
             };
             for spec in named {
                 is_allowed[rows_of(spec)].fill(rule.starts_with('+'));

@@ -167,3 +167,15 @@ fn every_command_has_its_own_bit() {
     assert!(commands::all().iter().all(|spec| (spec.command as usize) < 32 * 64));
     assert!(commands::acl_categories().len() <= 32);
 }
+
+#[test]
+fn names_of_newer_servers_are_kept_and_grant_nothing() {
+    let rules =
+        "+arcount +@array -@json +json.get +vsim +commandlog|get +cluster|slot-stats +client|capa +arget|k";
+    let user = User::from_line(rules).unwrap();
+    assert_eq!(user.root().command_rules(), format!("-@all {rules}"));
+    assert_eq!(rights(rules), rights("-@all"));
+    for rule in ["+arcont", "+ar", "-@arrays", "+json.gett", "+commandlog|got", "+client|capo", "+@json|x"] {
+        assert!(User::from_line(rule).unwrap_err().to_string().contains("Unknown command"), "{rule}");
+    }
+}

@@ -1,11 +1,13 @@
 //! A user: the rules that concern its passwords and its list of selectors, and its line in the cluster map.
 
+use super::commands::CommandRule;
 use super::selector::{SYNTAX, Selector};
 use super::{LINE_BYTES_MAX, NAME_BYTES_MAX, PasswordHash, Rights, is_separator};
 use core::fmt;
 
 const BAD_HASH: &str =
     "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters";
+const LEVEL_TOO_LOW: &str = "The feature level of the cluster lacks this name; run `ringfort upgrade`";
 const NO_SUCH_PASSWORD: &str = "The password you are trying to remove from the user does not exist";
 
 /// A user without its name. The default value is a new user, which is off and may do nothing.
@@ -127,6 +129,15 @@ impl User {
     pub fn restrictions(&self, name: &str) -> Option<Rights> {
         let selectors = || core::iter::once(&self.root).chain(&self.selectors);
         (!selectors().any(Selector::allows_everything)).then(|| Rights::new(name, selectors()))
+    }
+
+    /// Refuses a user whose line some processes of a cluster at this feature level could not read. They would lock it out.
+    pub(super) fn check_level(self, level: u16) -> Result<Self, RuleError> {
+        let mut rules = core::iter::once(&self.root).chain(&self.selectors).flat_map(|it| &it.commands);
+        match rules.find(|rule| CommandRule::parse(rule).is_ok_and(|rule| !rule.is_known_at(level))) {
+            Some(rule) => Err(RuleError::Rule { rule: rule.clone(), why: LEVEL_TOO_LOW }),
+            None => Ok(self),
+        }
     }
 
     fn apply(&mut self, rule: &str) -> Result<(), &'static str> {
