@@ -275,6 +275,10 @@ pub enum Command {
     // Internal: the parts of a SORT whose patterns name keys of other slots; see `internal::SortPattern`.
     SortElements = 290,
     SortStore = 291,
+    XDelEx = 295,
+    XAckDel = 296,
+    XNack = 297,
+    IncrEx = 298,
     // Commands from 1000 on are answered by the client's session, and never enter a log.
     Ping = 1000,
     Echo = 1001,

@@ -432,9 +432,9 @@ pub(super) mod tests {
             XGROUP CREATE k g 0 -> xgroup CREATE k g 0
             FUNCTION LOAD code -> function load replace code
             FLUSHDB ASYNC -> Flush(Some(0))
-            XDELEX k ACKED IDS 1 1-1 -> Unsupported("XDELEX 'k'")
-            XDELEX k IDS 1 1-1 DELREF -> Unsupported("XDELEX 'k'")
-            XDELEX k KEEPREF KEEPREF KEEPREF -> Unsupported("XDELEX 'k'")
+            XDELEX k ACKED IDS 1 1-1 -> xdelex k ACKED IDS 1 1-1
+            XDELEX k IDS 1 1-1 DELREF -> xdelex k IDS 1 1-1 DELREF
+            XDELEX k KEEPREF KEEPREF KEEPREF -> xdelex k KEEPREF KEEPREF KEEPREF
             JSON.SET k . 1 -> Unsupported("JSON.SET 'k'")
             EVAL code 1 k -> Unsupported("EVAL 'code'")
             BLPOP k 0 -> Unsupported("BLPOP 'k'")

@@ -91,7 +91,7 @@ impl Write {
             "geoadd" => plain(after_flags(), 3),
             "hsetex" => counted("fields", 2),
             "hpexpireat" | "hpersist" | "hgetdel" => counted("fields", 1),
-            "xdelex" => counted("ids", 1),
+            "xdelex" | "xackdel" | "xnack" => counted("ids", 1),
             _ => None,
         }
     }

@@ -215,7 +215,7 @@ pub(crate) enum CommandError {
     /// The timeout of a blocking command is invalid.
     #[error("{}", .0.text())]
     Timeout(TimeoutError),
-    /// An error of DELEX, MSETEX or a condition of SET.
+    /// An error of DELEX, INCREX, MSETEX or a condition of SET.
     #[error(transparent)]
     String(#[from] StringError),
     /// Invalid arguments of a bitmap command.

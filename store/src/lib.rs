@@ -80,6 +80,7 @@ pub use types::lock::LockTokens;
 pub mod internal {
     pub use crate::export::Export;
     pub use crate::reply_size::returnable_bytes;
+    pub use crate::types::stream::claimable_len;
 }
 pub use types::stream::{GroupState, StreamId};
 

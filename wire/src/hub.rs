@@ -15,6 +15,8 @@
 
 mod codec;
 
+pub(crate) mod claim;
+
 use crate::frame::{self, Kind, Reader, WireError};
 use crate::leads::LeaderTerm;
 use codec::{Field, messages};

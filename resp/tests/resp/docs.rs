@@ -306,8 +306,9 @@ Many notes share a reason:
 
 const TAIL: &str = "
 SET also takes IFEQ, IFNE, IFDEQ and IFDNE, as DELEX does.
+Further options are KEEPREF, DELREF and ACKED in XADD and XTRIM, XREADGROUP CLAIM, `AGGREGATE COUNT`, and BITOP DIFF, DIFF1, ANDOR and ONE.
 
-See also the [details of expiring fields, DUMP and RESTORE](../internals/details/commands.md).
+See also the [details of expiring fields, streams, DUMP and RESTORE](../internals/details/commands.md).
 ";
 
 fn redis_commands() -> BTreeMap<&'static str, Vec<&'static str>> {

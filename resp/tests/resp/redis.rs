@@ -29,6 +29,7 @@ const OWN: &[&str] = &[
     "hpttl",
     "hsetex",
     "httl",
+    "increx",
     "lock.acquire",
     "lock.fence",
     "lock.info",
@@ -36,10 +37,24 @@ const OWN: &[&str] = &[
     "lock.renew",
     "msetex",
     "waitaof",
+    "xackdel",
+    "xdelex",
+    "xnack",
 ];
 
 /// Rows whose COMMAND DOCS differ, because they list options of later versions.
-const OTHER_ARGUMENTS: &[&str] = &["client|kill", "hscan", "set"];
+const OTHER_ARGUMENTS: &[&str] = &[
+    "client|kill",
+    "hscan",
+    "set",
+    "xadd",
+    "xreadgroup",
+    "xtrim",
+    "zinter",
+    "zinterstore",
+    "zunion",
+    "zunionstore",
+];
 
 /// Rows with the tips of Redis 7.2, which corrected how cluster clients route them.
 const NEWER_TIPS: &[&str] =

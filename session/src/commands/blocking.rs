@@ -13,7 +13,9 @@ use ringfort_resp::{Command, CommandSpec, Protocol, parse_i64, timeout};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::acl::{Denial, Rights};
 use ringfort_wire::hub::{FREE_LOCK, LEVEL, WaitKind};
+use ringfort_wire::internal::encode_group_wait;
 use ringfort_wire::request::CommandBody;
+use std::borrow::Cow;
 
 /// Most keys of a blocking command.
 const WAIT_KEYS_MAX: usize = 4096;
@@ -29,8 +31,11 @@ pub(crate) enum Goal {
     Lock,
     Move,
     Read,
-    /// XREADGROUP. Holds the index of the group's name among the arguments.
-    ReadGroup(usize),
+    /// XREADGROUP. `name_at` is the index of the group's name among the arguments.
+    ReadGroup {
+        name_at: usize,
+        claim_idle_ms: Option<u64>,
+    },
     /// WAIT for `wanted` followers. `sure` of them hold every committed write anyway.
     Followers {
         wanted: u16,
@@ -93,13 +98,13 @@ impl Wait {
             Goal::Pop(Command::ZAdd) => WaitKind::SortedSet,
             Goal::Pop(_) | Goal::Move | Goal::Lock => WaitKind::List,
             Goal::Read => WaitKind::Stream,
-            Goal::ReadGroup(_) => WaitKind::Group,
+            Goal::ReadGroup { .. } => WaitKind::Group,
             Goal::Followers { .. } | Goal::Disks(_) => WaitKind::Followers,
         }
     }
 
     pub(crate) fn is_of_streams(&self) -> bool {
-        matches!(self.goal, Goal::Read | Goal::ReadGroup(_))
+        matches!(self.goal, Goal::Read | Goal::ReadGroup { .. })
     }
 
     pub(crate) fn key(&self, i: usize) -> &[u8] {
@@ -109,18 +114,26 @@ impl Wait {
     /// Returns the consumer group, or the owner that waits for a lock.
     pub(crate) fn group(&self) -> &[u8] {
         match self.goal {
-            Goal::ReadGroup(at) => &self.args[at],
+            Goal::ReadGroup { name_at, .. } => &self.args[name_at],
             Goal::Lock => &self.args[1],
             _ => &[],
         }
     }
 
     /// Returns the ID after which stream `i` is read, or the mark of a wait for a lock.
-    pub(crate) fn after(&self, i: usize) -> &[u8] {
+    fn after(&self, i: usize) -> &[u8] {
         match self.goal {
-            Goal::Read | Goal::ReadGroup(_) => &self.args[self.keys.end + i],
+            Goal::Read | Goal::ReadGroup { .. } => &self.args[self.keys.end + i],
             Goal::Lock => FREE_LOCK,
             _ => &[],
+        }
+    }
+
+    /// Returns the `after` of the wait entry for key `i`.
+    pub(crate) fn entry_after(&self, i: usize) -> Cow<'_, [u8]> {
+        match self.goal {
+            Goal::ReadGroup { claim_idle_ms, .. } => encode_group_wait(self.after(i), claim_idle_ms).into(),
+            _ => self.after(i).into(),
         }
     }
 
@@ -330,7 +343,8 @@ fn push_at(end: &[u8]) -> Option<Command> {
 }
 
 fn shape_of_streams(has_group: bool, args: &[&[u8]], now_ms: u64) -> Option<Shape> {
-    let (mut at, mut goal, mut timeout) = (0, (!has_group).then_some(Goal::Read), Timeout::AtOnce);
+    let (mut at, mut timeout) = (0, Timeout::AtOnce);
+    let (mut name_at, mut claim_idle_ms) = (None, None);
     loop {
         at += match &args[at..] {
             [name, ms, ..] if is(name, "block") => {
@@ -340,12 +354,18 @@ fn shape_of_streams(has_group: bool, args: &[&[u8]], now_ms: u64) -> Option<Shap
             }
             [name, count, ..] if is(name, "count") && parse_i64(count).is_some() => 2,
             [name, _, _, ..] if is(name, "group") && has_group => {
-                goal = Some(Goal::ReadGroup(at + 1));
+                name_at = Some(at + 1);
                 3
+            }
+            [name, ms, ..] if is(name, "claim") && has_group => {
+                claim_idle_ms = Some(parse_i64(ms)?.try_into().ok()?);
+                2
             }
             [name, ..] if is(name, "noack") && has_group => 1,
             [name, rest @ ..] if is(name, "streams") && !rest.is_empty() && rest.len().is_multiple_of(2) => {
-                return Some((goal?, at + 1..at + 1 + rest.len() / 2, timeout));
+                let goal =
+                    if has_group { Goal::ReadGroup { name_at: name_at?, claim_idle_ms } } else { Goal::Read };
+                return Some((goal, at + 1..at + 1 + rest.len() / 2, timeout));
             }
             _ => return None,
         };

@@ -302,7 +302,7 @@ impl Hub {
                 database: wait.database,
                 key: wait.key(i),
                 group: wait.group(),
-                after: wait.after(i),
+                after: &wait.entry_after(i),
             };
             self.links.send(link, &if entry.is_entered { HubRequest::Pass { partition, id } } else { enter });
             (entry.is_entered, entry.passes) = (true, false);

@@ -62,7 +62,7 @@ pub(super) const COPYING_COMMANDS: [Command; 14] = [
 
 /// The other commands that can store much more than their own size. `Commit` and `Run` are here because their size misleads
 /// too: their hold has already been counted.
-const EXPANDING: [Command; 11] = [
+const EXPANDING: [Command; 12] = [
     Command::Exec,
     Command::Hold,
     Command::Commit,
@@ -74,6 +74,7 @@ const EXPANDING: [Command; 11] = [
     Command::PfAdd,
     Command::PfMerge,
     Command::IncrByFloat,
+    Command::IncrEx,
 ];
 
 /// For each command number, whether it is in one of the three lists above.

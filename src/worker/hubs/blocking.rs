@@ -6,7 +6,8 @@
 //! ```
 //!
 //! The first answer to an `Enter` is a linearizable read: a deposed leader must not say that a key is empty, or what
-//! `$` stands for. A queue is checked only when its key or its waiters have changed.
+//! `$` stands for. A queue is checked only when its key or its waiters have changed. The exception is a queue of
+//! XREADGROUP CLAIM, which is polled.
 
 mod ack_waiters;
 mod condition;
@@ -32,6 +33,10 @@ const OFFER_US: u64 = 100_000;
 /// Time for which a new leader holds offers back, µs, so that the waiters of all hubs can re-enter and keep their
 /// order.
 const GATHER_US: u64 = 20_000;
+/// Least time between two polls, µs.
+const POLL_US: u64 = 10_000;
+/// Time between two polls for each polled queue, µs. Polling thus takes about 2 % of a worker at most.
+const POLL_US_PER_QUEUE: u64 = 200;
 
 /// Event classes that can give a key something to pop.
 const FILLING: u16 = EventClass::Generic as u16
@@ -99,6 +104,8 @@ struct KeyIndex {
     by_database: [BTreeMap<Rc<[u8]>, BlockedKey>; DATABASES as usize],
     /// Keys whose queues must be checked, in the order in which they changed.
     ready: Vec<(u8, Rc<[u8]>)>,
+    /// Keys whose queues the next poll must check. Each check adds its key again, while that has a polled queue.
+    polled: BTreeSet<(u8, Rc<[u8]>)>,
 }
 
 impl KeyIndex {
@@ -119,6 +126,19 @@ impl KeyIndex {
                 at
             });
         &mut blocked_key.queues[at].1
+    }
+
+    /// Marks the polled keys as ready, and returns the number of their queues.
+    fn poll(&mut self) -> usize {
+        let mut queues = 0;
+        for (database, key) in take(&mut self.polled) {
+            let Some(blocked_key) = self.by_database[usize::from(database)].get_mut(&key) else { continue };
+            queues += blocked_key.queues.len();
+            if !replace(&mut blocked_key.is_ready, true) {
+                self.ready.push((database, key));
+            }
+        }
+        queues
     }
 
     fn mark_ready(&mut self, change: &Change) {
@@ -315,6 +335,9 @@ impl BlockedKeys {
                     .for_each(|position| send(position.hub_key, entered(position.id, false)));
             }
         }
+        if blocked_key.queues.iter().any(|(condition, _)| condition.is_polled()) {
+            self.keys.polled.insert((name.database, name.key.into()));
+        }
         if blocked_key.queues.is_empty() {
             keys.remove(name.key);
         }
@@ -327,6 +350,7 @@ pub(super) struct Blocking {
     by_partition: BTreeMap<u16, BlockedKeys>,
     /// Partitions that the next turn must serve.
     due: BTreeSet<u16>,
+    next_poll_us: u64,
 }
 
 impl Blocking {
@@ -355,6 +379,19 @@ impl Blocking {
             blocked.bytes.remove(&hub_key);
             self.due.insert(*partition);
         }
+    }
+
+    /// Makes the polled queues due, if their time has come.
+    fn poll(&mut self, now_us: u64) {
+        if now_us < self.next_poll_us {
+            return;
+        }
+        let mut queues = 0;
+        for blocked in self.by_partition.values_mut().filter(|blocked| !blocked.keys.polled.is_empty()) {
+            queues += blocked.keys.poll() as u64;
+            self.due.insert(blocked.partition);
+        }
+        self.next_poll_us = now_us + POLL_US.max(queues * POLL_US_PER_QUEUE);
     }
 
     fn change(&mut self, partition: u16, change: impl FnOnce(&mut BlockedKeys)) {
@@ -445,7 +482,8 @@ impl HubService {
         now: Now,
         ports: &mut PortTable,
     ) {
-        let Self { blocking: Blocking { by_partition, due }, hubs, .. } = self;
+        self.blocking.poll(now.boot_us);
+        let Self { blocking: Blocking { by_partition, due, .. }, hubs, .. } = self;
         let mut send = |hub_key, event: HubEvent<'_>| {
             if let Some(route) = hubs.attached.get(hub_key).map(|attached| attached.route) {
                 hubs.put(route, ports, |out| event.encode(out));

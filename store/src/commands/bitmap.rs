@@ -172,11 +172,11 @@ pub(super) fn bitpos(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
     })
 }
 
-/// `BITOP AND|OR|XOR|NOT destination key [key ...]`: the length of the result. The destination loses its expiry, and is
-/// deleted if the result is empty.
+/// `BITOP AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE destination key [key ...]`: the length of the result. The destination
+/// loses its expiry, and is deleted if the result is empty.
 pub(super) fn bitop(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let [name, target, keys @ ..] = args else { return Err(CommandError::Arity("bitop")) };
-    let operation = Operation::parse(name, keys.len())?;
+    let operation = Operation::parse(name, keys.len(), store.level)?;
     let (place, target) = (store.place_for_write(target)?, target.to_vec());
     store.touch(place, &target, now_ms);
     let join = async move |inputs: Inputs<'_>, call: &mut Call<'_>| operation.join(inputs, call).await;
@@ -195,16 +195,33 @@ enum Operation {
     Or,
     Xor,
     Not,
+    /// The bits of the first source that no other has.
+    Diff,
+    /// The bits of the other sources that the first lacks.
+    Diff1,
+    /// The bits of the first source that another has too.
+    AndOr,
+    /// The bits that exactly one source has.
+    One,
 }
 
 impl Operation {
-    fn parse(name: &[u8], keys_len: usize) -> Result<Self, CommandError> {
+    fn parse(name: &[u8], keys_len: usize, level: u16) -> Result<Self, CommandError> {
+        let of_several = |operation, name: &str| {
+            let error = || format!("ERR BITOP {name} must be called with at least two source keys.");
+            if keys_len > 1 { Ok(operation) } else { Err(CommandError::Quoting(error().into_bytes().into())) }
+        };
         match name {
             name if is_option(name, "and") => Ok(Self::And),
             name if is_option(name, "or") => Ok(Self::Or),
             name if is_option(name, "xor") => Ok(Self::Xor),
             name if is_option(name, "not") && keys_len == 1 => Ok(Self::Not),
             name if is_option(name, "not") => Err(BitError::SeveralNegated.into()),
+            _ if level < level::internal::REDIS_8_COMMANDS => Err(CommandError::Syntax),
+            name if is_option(name, "diff") => of_several(Self::Diff, "DIFF"),
+            name if is_option(name, "diff1") => of_several(Self::Diff1, "DIFF1"),
+            name if is_option(name, "andor") => of_several(Self::AndOr, "ANDOR"),
+            name if is_option(name, "one") => Ok(Self::One),
             _ => Err(CommandError::Syntax),
         }
     }
@@ -218,26 +235,42 @@ impl Operation {
         }
         let [shortest, longest] = [lens.iter().min(), lens.iter().max()].map(|len| len.copied().unwrap_or(0));
         call.pace.expect(lens.iter().sum::<usize>() / BYTES_PER_STEP).await;
-        // The result starts as zeroes, so AND copies its first source in with OR. Past the shortest source it stays
-        // zero.
-        let (mut joined, mut operation) = (vec![0; longest], if self == Self::And { Self::Or } else { self });
+        // Past the shortest source, the result of AND stays zero.
+        let mut joined = vec![0; longest];
+        let mut seen =
+            vec![0; if matches!(self, Self::Diff1 | Self::AndOr | Self::One) { longest } else { 0 }];
+        let mut is_first = true;
         for (key, len) in call.args.iter().zip(lens) {
             for piece in pieces(0..if self == Self::And { shortest } else { len }, PIECE_BYTES) {
                 inputs.string(key, |value| {
                     let source = value.and_then(|value| value.get(piece.clone())).unwrap_or_default();
-                    operation.apply(&mut joined[piece.clone()], source);
+                    let seen = seen.get_mut(piece.clone()).unwrap_or_default();
+                    self.apply(&mut joined[piece.clone()], seen, source, is_first);
                 })?;
                 call.pace.spend(SEARCH + piece.len() / BYTES_PER_STEP).await;
             }
-            operation = self;
+            is_first = false;
         }
         call.reply.integer(longest as i64);
         Ok(joined)
     }
 
-    fn apply(self, target: &mut [u8], source: &[u8]) {
+    /// Adds a piece of one source to the result. `seen` keeps the first source for DIFF1 and ANDOR, and the union of the
+    /// sources so far for ONE.
+    fn apply(self, target: &mut [u8], seen: &mut [u8], source: &[u8], is_first: bool) {
         let pairs = target.iter_mut().zip(source);
         match self {
+            Self::And | Self::Diff if is_first => pairs.for_each(|(to, from)| *to = *from),
+            Self::Diff1 | Self::AndOr if is_first => {
+                seen.iter_mut().zip(source).for_each(|(to, from)| *to = *from)
+            }
+            Self::Diff => pairs.for_each(|(to, from)| *to &= !from),
+            Self::Diff1 => pairs.zip(seen).for_each(|((to, from), first)| *to |= from & !*first),
+            Self::AndOr => pairs.zip(seen).for_each(|((to, from), first)| *to |= from & *first),
+            Self::One => pairs.zip(seen).for_each(|((to, from), seen)| {
+                *to = (*to & !from) | (from & !*seen);
+                *seen |= from;
+            }),
             Self::And => pairs.for_each(|(to, from)| *to &= from),
             Self::Or => pairs.for_each(|(to, from)| *to |= from),
             Self::Xor => pairs.for_each(|(to, from)| *to ^= from),
@@ -435,5 +468,20 @@ mod tests {
         let mut restorer = Store::restorer(slot, slot);
         restorer.push(&bytes).unwrap();
         assert_eq!(restorer.finish().unwrap().digest(), digest);
+    }
+
+    #[test]
+    fn the_operations_of_redis_8_pad_short_sources() {
+        Session::new().script(
+            "MSET a o b 3A c 5 -> +OK
+             BITOP DIFF d a b c -> :2
+             GET d -> $2|H\0
+             BITOP DIFF1 d a b c -> :2
+             GET d -> $2|\x10A
+             BITOP ANDOR d a b c -> :2
+             GET d -> $2|'\0
+             BITOP ONE d a b c -> :2
+             GET d -> $2|HA",
+        );
     }
 }

@@ -68,6 +68,11 @@ fn has_corrections(reader: &Reader<'_>) -> bool {
     !reader.is_logged() || reader.store().level >= level::internal::COMMAND_CORRECTIONS
 }
 
+/// Whether a read accepts the options of Redis 8. A read outside the log always does, as in [`has_corrections`].
+fn has_redis_8_options(reader: &Reader<'_>) -> bool {
+    !reader.is_logged() || reader.store().level >= level::internal::REDIS_8_COMMANDS
+}
+
 /// Executes a command that may change the keyspace.
 pub(crate) fn write(
     store: &mut Store,
@@ -165,6 +170,7 @@ fn begin(
             zset::algebra::write(store, command, args, reply)
         }
         Command::DelEx => string::comparison::delex(store, now_ms, args, reply).map(|()| None),
+        Command::IncrEx => string::bounded::increx(store, now_ms, args, reply).map(|()| None),
         Command::MSetEx => string::set::msetex(store, now_ms, args, reply).map(|()| None),
         Command::BLPop
         | Command::BRPop
@@ -186,6 +192,9 @@ fn begin(
         Command::XAdd
         | Command::XTrim
         | Command::XDel
+        | Command::XDelEx
+        | Command::XAckDel
+        | Command::XNack
         | Command::XSetId
         | Command::XGroup
         | Command::XReadGroup

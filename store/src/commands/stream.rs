@@ -3,15 +3,19 @@
 
 mod add;
 mod claim;
+mod delete;
 mod error;
 mod group;
 mod growth;
+mod idle;
 mod ids;
 mod info;
 mod payload;
 mod pending;
 mod range;
 mod read;
+mod references;
+mod release;
 mod replies;
 #[cfg(test)]
 mod tests;
@@ -34,10 +38,13 @@ pub(super) fn write(
     reply: &mut ReplyWriter<'_>,
 ) -> Started {
     match command {
-        Command::XAdd => add::xadd(store, args, reply).map(|()| None),
-        Command::XTrim => add::xtrim(store, args, reply).map(|()| None),
+        Command::XAdd => add::xadd(store, args, reply),
+        Command::XTrim => add::xtrim(store, args, reply),
         Command::XSetId => add::xsetid(store, args, reply).map(|()| None),
         Command::XDel => add::xdel(store, args, reply),
+        Command::XDelEx => delete::xdelex(store, args, reply),
+        Command::XAckDel => delete::xackdel(store, args, reply),
+        Command::XNack => release::xnack(store, args, reply),
         Command::XGroup => group::xgroup(store, args, reply),
         Command::XReadGroup => read::xreadgroup(store, args, reply),
         Command::XAck => pending::xack(store, args, reply),

@@ -1,5 +1,6 @@
 //! GET, MGET, MSET, MSETNX, INCR, INCRBY, DECR, DECRBY, APPEND.
 
+pub(super) mod bounded;
 pub(super) mod comparison;
 pub(super) mod float;
 pub(super) mod lcs;
@@ -8,6 +9,7 @@ pub(super) mod set;
 
 use ringfort_resp::{I64_DIGITS_MAX, ReplyWriter, format_i64};
 
+use self::bounded::Operand;
 use super::Done;
 use crate::{
     REPLY_BYTES_MAX, Store, VALUE_BYTES_MAX,
@@ -17,7 +19,7 @@ use crate::{
     record::{Content, Record},
 };
 
-/// An error of DELEX, MSETEX or a condition of SET.
+/// An error of DELEX, INCREX, MSETEX or a condition of SET.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum StringError {
     #[error("ERR must be exactly 16 hexadecimal characters")]
@@ -30,6 +32,22 @@ pub(crate) enum StringError {
     KeyCount,
     #[error("ERR wrong number of key-value pairs")]
     MissingPairs,
+    #[error("ERR {0} is not an integer or out of range")]
+    NotInteger(Operand),
+    #[error("ERR {0} is not a valid float")]
+    NotFloat(Operand),
+    #[error("ERR BYFLOAT increment cannot be Infinity")]
+    InfiniteIncrement,
+    #[error("ERR value cannot be Infinity")]
+    InfiniteValue,
+    #[error("ERR LBOUND can't be greater than UBOUND")]
+    CrossedBounds,
+    #[error("ERR ENX flag requires an expiration")]
+    EnxWithoutExpiry,
+    #[error("ERR applied increment would overflow")]
+    AppliedOverflow,
+    #[error("ERR applied increment would be Infinity")]
+    AppliedInfinite,
 }
 
 /// `GET key`.

@@ -125,6 +125,9 @@ impl Estimator<'_> {
                 Command::XAdd
                 | Command::XTrim
                 | Command::XDel
+                | Command::XDelEx
+                | Command::XAckDel
+                | Command::XNack
                 | Command::XSetId
                 | Command::XGroup
                 | Command::XReadGroup
@@ -166,6 +169,10 @@ impl Estimator<'_> {
                 let old = self.record_of(key).and_then(|record| record.string().ok());
                 let len = sum_len_max(old.unwrap_or_default(), by) as u64;
                 pair(key, &|old| old.max(len))
+            }
+            (Command::IncrEx, [key, options @ ..]) => {
+                let is_float = options.iter().any(|word| ringfort_resp::commands::is_option(word, "byfloat"));
+                pair(key, &|old| old.max(if is_float { FLOAT_BYTES_MAX as u64 } else { NUMBER_BYTES_MAX }))
             }
             (Command::Incr | Command::IncrBy | Command::Decr | Command::DecrBy, [key, ..]) => {
                 pair(key, &|old| old.max(NUMBER_BYTES_MAX))

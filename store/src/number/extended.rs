@@ -77,6 +77,18 @@ pub(crate) fn conversion_steps(text: &[u8]) -> usize {
 }
 
 impl Extended {
+    pub(crate) const MAX: Self = Self { is_negative: false, significand: u64::MAX, exponent: EXPONENT_MAX };
+
+    pub(crate) fn negated(self) -> Self {
+        Self { is_negative: !self.is_negative, ..self }
+    }
+
+    /// An integer that has the number's sign, and that orders numbers by their values.
+    pub(crate) fn rank(self) -> i128 {
+        let magnitude = i128::from(self.exponent - EXPONENT_MIN) << BITS | i128::from(self.significand);
+        if self.is_negative { -magnitude } else { magnitude }
+    }
+
     /// The number nearest to `significand * 2^exponent`; `None` on overflow.
     ///
     /// If the exact number has further bits, the caller sets the last bit when any of them is set (a sticky bit). That

@@ -4,7 +4,7 @@
 /// Maximum length of one encoded number.
 const BYTES_MAX: usize = 10;
 /// Maximum count of numbers that are encoded together.
-const NUMBERS_MAX: usize = 4;
+const NUMBERS_MAX: usize = 5;
 
 /// A buffer of up to [`NUMBERS_MAX`] encoded numbers.
 pub(crate) struct Varints {

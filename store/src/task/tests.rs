@@ -30,6 +30,9 @@ const WRITES: &str = "SADD s ...; SADD new ...; SREM s ...; SPOP s 900; SPOP s 9
     SORT l DESC STORE l; SORT s BY {s}* GET # GET {s}* STORE to; SORT z; BITOP XOR s bits {s}1; PFADD a ...; PFMERGE ...; \
     GEOSEARCHSTORE s z FROMMEMBER 1 BYBOX 1 1 km STOREDIST; XDEL x ...; XACK x g ...; \
     XREADGROUP GROUP g b STREAMS x x > 0; XCLAIM x g b 0 ... FORCE; XAUTOCLAIM x g b 0 -; XGROUP DESTROY x g; \
+    XREADGROUP GROUP g b CLAIM 0 STREAMS x x > >; XTRIM x MAXLEN 5 DELREF; XTRIM x MINID 9000 ACKED; \
+    XADD x DELREF MAXLEN 5 * f v; XDELEX x DELREF IDS 2000 ...; XACKDEL x g ACKED IDS 2000 ...; \
+    XNACK x g FAIL IDS 2000 ... FORCE; BITOP ONE s bits {s}1 bits; \
     XGROUP DELCONSUMER x g a";
 
 fn numbers(each: impl Fn(usize) -> String) -> String {

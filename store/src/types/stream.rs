@@ -8,7 +8,7 @@ mod groups;
 mod image;
 mod queries;
 
-pub use queries::GroupState;
+pub use queries::{GroupState, claimable_len};
 pub use ringfort_rdb::StreamId;
 
 pub(crate) use entry::{ENTRY_BYTES_MAX, Entry};
@@ -87,6 +87,23 @@ impl Stream {
     /// incrementally.
     pub(crate) fn remove_first(&mut self, n: u64) -> Option<Body> {
         self.entries.remove_first(n).map(|entries| Self { entries, ..Self::default() }.into_body())
+    }
+
+    /// Deletes an entry as XDEL does, and returns whether it existed.
+    pub(crate) fn delete(&mut self, id: StreamId) -> bool {
+        let is_deleted = self.entries.remove_id(id);
+        if is_deleted {
+            self.max_deleted_id = self.max_deleted_id.max(id);
+        }
+        is_deleted
+    }
+
+    /// An upper bound on the pending entries that XREADGROUP CLAIM would take. It is 0 after a CLAIM that took none.
+    pub(crate) fn claimable_len(&self, group: &Group, idle_ms: u64, now_ms: u64) -> usize {
+        match group.has_time_index {
+            true => self.groups.idle_len(group, idle_ms, now_ms),
+            false => self.groups.pending_len(group, None),
+        }
     }
 
     /// The ID of the first entry; 0-0 if there is none.

@@ -16,7 +16,7 @@ const COMMANDS_LEN: u64 = 30_000;
 const NOT_SENT: [&str; 2] = ["delifeq", "restore"];
 
 /// Write commands that WATCH does not notice, because they leave a stream's entries unchanged.
-const NOT_SEEN: [&str; 5] = ["xack", "xautoclaim", "xclaim", "xreadgroup", "xsetid"];
+const NOT_SEEN: [&str; 6] = ["xack", "xautoclaim", "xclaim", "xnack", "xreadgroup", "xsetid"];
 
 /// A command, and the key that is watched while it runs.
 struct Case {

@@ -244,6 +244,19 @@ impl Generator {
         self.spoil(words);
     }
 
+    fn increx_options(&mut self, words: &mut Words) {
+        let by = self.one_of(&["BYINT", "BYFLOAT"]);
+        for (option, odds) in [("LBOUND", 4), (by, 1), ("UBOUND", 3), ("SATURATE", 2), ("ENX", 6), (by, 50)] {
+            if self.random(odds) == 0 && self.random(10) != 0 {
+                words.push(self.cased(option));
+                if !matches!(option, "SATURATE" | "ENX") {
+                    words.push(if by == "BYINT" { self.number() } else { self.float() });
+                }
+            }
+        }
+        self.getex_options(words);
+    }
+
     fn getex_options(&mut self, words: &mut Words) {
         for _ in 0..self.one_of(&[0, 1, 1, 1, 1, 2]) {
             let option = self.one_of(&[
@@ -548,6 +561,7 @@ impl Generator {
             0 if self.is_alone => self.one_of(&["FLUSHALL", "FLUSHDB"]),
             1..=8 if self.is_alone => "DBSIZE",
             9..=40 if *VERSION >= (8, 4) => self.one_of(&["DELEX", "DIGEST", "MSETEX", "SET IF"]),
+            41..=80 if *VERSION >= (8, 8) => "INCREX",
             _ => name,
         };
         let mut words = vec![self.cased(name.trim_end_matches(" IF"))];
@@ -555,6 +569,10 @@ impl Generator {
             "DELEX" => {
                 words.push(self.key());
                 self.condition(&mut words);
+            }
+            "INCREX" => {
+                words.push(self.key());
+                self.increx_options(&mut words);
             }
             "SET IF" => {
                 words.extend([self.key(), self.value()]);

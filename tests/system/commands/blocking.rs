@@ -63,6 +63,26 @@ fn waiters_keep_their_order_through_a_hand_over_and_a_kill() {
         assert_eq!(client.call(line), last_entry, "{line}");
     }
 
+    // CLAIM also waits for an entry to be released or to become idle, here in streams of two slots.
+    for line in [
+        "XGROUP CREATE rates g 0 MKSTREAM",
+        "XGROUP CREATE prices g 0",
+        "XREADGROUP GROUP g a STREAMS prices >",
+    ] {
+        client.call(line);
+    }
+    let claim = |idle_ms| format!("XREADGROUP GROUP g b BLOCK 0 CLAIM {idle_ms} STREAMS rates prices > >");
+    let mut consumer = block(cluster.client(), &claim(3_600_000), &mut client, 1);
+    assert_eq!(
+        ["XDEL prices 1", "XNACK prices g FAIL IDS 2 1 2"].map(|line| client.call(line)),
+        [":1\r\n", ":2\r\n"]
+    );
+    for (deliveries, reply) in (1..).zip([consumer.reply(), client.call(&claim(200)), client.call(&claim(0))])
+    {
+        assert!(reply.starts_with("*1\r\n*2\r\n$6\r\nprices\r\n*1\r\n*4\r\n$3\r\n2-0\r\n"), "{reply}");
+        assert!(reply.ends_with(&format!(":{deliveries}\r\n")), "{reply}");
+    }
+
     // A blocked consumer gets an error when its group or stream disappears.
     for (end, error) in
         [("XGROUP DESTROY s g", "-NOGROUP"), ("FLUSHALL", "-NOGROUP"), ("SET s v", "-WRONGTYPE")]

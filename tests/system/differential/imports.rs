@@ -154,6 +154,7 @@ fn write(
             ],
             _ => generator.step(),
         };
+        all.retain(|words| !may_miss_replicas(words));
         if kind == Kind::Unsharded {
             all.retain(|words| !crosses_databases(words));
         }
@@ -175,6 +176,11 @@ fn write(
             .ok()?;
     }
     Some(())
+}
+
+/// Redis 8.8 does not replicate an XDELEX that deletes no entry, although DELREF may have removed pending IDs.
+fn may_miss_replicas(words: &Words) -> bool {
+    words[0].eq_ignore_ascii_case(b"xdelex") && words.iter().any(|word| word.eq_ignore_ascii_case(b"delref"))
 }
 
 /// Whether a command may reach another database, which an unsharded one cannot do.

@@ -52,6 +52,7 @@ const EXPLAINED: &[(&str, &str)] = &[
         "Valkey's; redis-server 7.0.15 has no such command. Checked against its documentation by the store's tests",
     ),
     ("set IFEQ and the like, delex, digest, msetex", "sent only to Redis 8.4 or newer"),
+    ("increx, xackdel, xdelex, xnack, options of Redis 8", "sent only to Redis 8.8 or newer"),
     ("ttl pttl expiretime pexpiretime", "two clocks: the time left may differ by a few seconds"),
     ("expiretime", "beyond the last half second of 64-bit milliseconds Redis overflows"),
     (

@@ -95,7 +95,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         )
         .arguments(
             "numkeys:integer key#0* weight:integer=WEIGHTS?* \
-             aggregate:oneof=AGGREGATE?(sum=SUM min=MIN max=MAX) withscores=WITHSCORES?",
+             aggregate:oneof=AGGREGATE?(sum=SUM min=MIN max=MAX count=COUNT@8.8.0) withscores=WITHSCORES?",
         ),
     row(Command::ZInterCard, "zintercard", -3, Scope::Slot)
         .flags(&["readonly", "movablekeys"])
@@ -130,7 +130,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         )
         .arguments(
             "destination#0 numkeys:integer key#1* weight:integer=WEIGHTS?* \
-             aggregate:oneof=AGGREGATE?(sum=SUM min=MIN max=MAX)",
+             aggregate:oneof=AGGREGATE?(sum=SUM min=MIN max=MAX count=COUNT@8.8.0)",
         ),
     row(Command::ZLexCount, "zlexcount", 4, Scope::Slot)
         .flags(&["readonly", "fast"])
@@ -429,7 +429,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         )
         .arguments(
             "numkeys:integer key#0* weight:integer=WEIGHTS?* \
-             aggregate:oneof=AGGREGATE?(sum=SUM min=MIN max=MAX) withscores=WITHSCORES?",
+             aggregate:oneof=AGGREGATE?(sum=SUM min=MIN max=MAX count=COUNT@8.8.0) withscores=WITHSCORES?",
         ),
     row(Command::ZUnionStore, "zunionstore", -4, Scope::Slot)
         .flags(&["write", "denyoom", "movablekeys"])
@@ -447,6 +447,6 @@ pub(super) const ROWS: &[CommandSpec] = &[
         )
         .arguments(
             "destination#0 numkeys:integer key#1* weight:integer=WEIGHTS?* \
-             aggregate:oneof=AGGREGATE?(sum=SUM min=MIN max=MAX)",
+             aggregate:oneof=AGGREGATE?(sum=SUM min=MIN max=MAX count=COUNT@8.8.0)",
         ),
 ];

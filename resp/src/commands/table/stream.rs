@@ -3,6 +3,7 @@
 use super::{Command, CommandSpec, Scope, row};
 use crate::commands::keyword::Keyword;
 use crate::level::SCRIPTS;
+use crate::level::internal::REDIS_8_COMMANDS;
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::XAck, "xack", -4, Scope::Slot)
@@ -20,6 +21,17 @@ pub(super) const ROWS: &[CommandSpec] = &[
         )
         .complexity("O(1) for each message ID processed.")
         .arguments("key#0 group:string id:string*"),
+    row(Command::XAckDel, "xackdel", -6, Scope::Slot)
+        .flags(&["write", "fast"])
+        .acl(&["stream"])
+        .key(&[&["RW", "update", "delete"]])
+        .level(REDIS_8_COMMANDS)
+        .about("stream", "8.2.0", "Acknowledge pending entries of a group, and delete them from the stream")
+        .complexity("O(log N) for each ID, and with DELREF or ACKED for each group")
+        .arguments(
+            "key#0 group:string condition:oneof?(keepref=KEEPREF delref=DELREF acked=ACKED) \
+             ids:block=IDS(numids:integer id:string*)",
+        ),
     row(Command::XAdd, "xadd", -5, Scope::Slot)
         .flags(&["write", "denyoom", "fast"])
         .acl(&["stream"])
@@ -42,6 +54,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         ])
         .arguments(
             "key#0 nomkstream=NOMKSTREAM@6.2.0? \
+             condition:oneof@8.2.0?(keepref=KEEPREF delref=DELREF acked=ACKED) \
              trim:block?(strategy:oneof(maxlen=MAXLEN minid=MINID@6.2.0) \
              operator:oneof?(equal== approximately=~) threshold:string \
              count:integer=LIMIT@6.2.0?) id_or_auto:oneof(auto_id=* id:string) \
@@ -107,6 +120,21 @@ pub(super) const ROWS: &[CommandSpec] = &[
              stream size.",
         )
         .arguments("key#0 id:string*"),
+    row(Command::XDelEx, "xdelex", -5, Scope::Slot)
+        .flags(&["write", "fast"])
+        .acl(&["stream"])
+        .key(&[&["RW", "delete"]])
+        .level(REDIS_8_COMMANDS)
+        .about(
+            "stream",
+            "8.2.0",
+            "Delete entries, with a choice of what happens to those that groups still need",
+        )
+        .complexity("O(log N) for each ID, and with DELREF or ACKED for each group")
+        .arguments(
+            "key#0 condition:oneof?(keepref=KEEPREF delref=DELREF acked=ACKED) \
+             ids:block=IDS(numids:integer id:string*)",
+        ),
     row(Command::XGroup, "xgroup", -2, Scope::Slot)
         .level(SCRIPTS)
         .about("stream", "5.0.0", "A container for consumer groups commands")
@@ -224,6 +252,17 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .about("stream", "5.0.0", "Return the number of entries in a stream")
         .complexity("O(1)")
         .arguments("key#0"),
+    row(Command::XNack, "xnack", -7, Scope::Slot)
+        .flags(&["write", "fast"])
+        .acl(&["stream"])
+        .key(&[&["RW", "update"]])
+        .level(REDIS_8_COMMANDS)
+        .about("stream", "8.8.0", "Release pending entries, so that any consumer can claim them at once")
+        .complexity("O(log N) for each ID")
+        .arguments(
+            "key#0 group:string mode:oneof(silent=SILENT fail=FAIL fatal=FATAL) \
+             ids:block=IDS(numids:integer id:string*) count:integer=RETRYCOUNT? force=FORCE?",
+        ),
     row(Command::XPending, "xpending", -3, Scope::Slot)
         .flags(&["readonly"])
         .acl(&["stream"])
@@ -308,7 +347,8 @@ pub(super) const ROWS: &[CommandSpec] = &[
         )
         .arguments(
             "group_consumer:block=GROUP(group:string consumer:string) \
-             count:integer=COUNT? milliseconds:integer=BLOCK? noack=NOACK? \
+             count:integer=COUNT? milliseconds:integer=BLOCK? \
+             min-idle-time:integer=CLAIM@8.4.0? noack=NOACK? \
              streams:block=STREAMS(key#0* id:string*)",
         ),
     row(Command::XRevRange, "xrevrange", -4, Scope::Slot)
@@ -358,6 +398,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .arguments(
             "key#0 trim:block(strategy:oneof(maxlen=MAXLEN minid=MINID@6.2.0) \
              operator:oneof?(equal== approximately=~) threshold:string \
-             count:integer=LIMIT@6.2.0?)",
+             count:integer=LIMIT@6.2.0? \
+             condition:oneof@8.2.0?(keepref=KEEPREF delref=DELREF acked=ACKED))",
         ),
 ];

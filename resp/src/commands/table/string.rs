@@ -1,7 +1,7 @@
 //! The rows of the string commands.
 
 use super::{Command, CommandSpec, Scope, row};
-use crate::level::internal::STRING_CONDITIONS;
+use crate::level::internal::{REDIS_8_COMMANDS, STRING_CONDITIONS};
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::Append, "append", 3, Scope::Slot)
@@ -123,6 +123,20 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .about("string", "2.6.0", "Increment the float value of a key by the given amount")
         .complexity("O(1)")
         .arguments("key#0 increment:double"),
+    row(Command::IncrEx, "increx", -2, Scope::Slot)
+        .flags(&["write", "denyoom", "fast"])
+        .acl(&["string"])
+        .key(&[&["RW", "access", "update"]])
+        .level(REDIS_8_COMMANDS)
+        .about("string", "8.8.0", "Increment the number in a key within bounds, and set its expiry")
+        .complexity("O(1)")
+        .arguments(
+            "key#0 increment:oneof?(float:double=BYFLOAT integer:integer=BYINT) \
+             saturate=SATURATE? lowerbound:string=LBOUND? upperbound:string=UBOUND? \
+             expiration:oneof?(seconds:integer=EX milliseconds:integer=PX \
+             unix-time-seconds:unix-time=EXAT unix-time-milliseconds:unix-time=PXAT \
+             persist=PERSIST) enx=ENX?",
+        ),
     row(Command::Lcs, "lcs", -3, Scope::Slot)
         .flags(&["readonly"])
         .acl(&["string"])

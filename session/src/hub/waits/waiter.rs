@@ -126,7 +126,7 @@ impl Waiter {
                 // and skip entries.
                 self.wait.fix_after(position, after);
                 // XREADGROUP creates its consumer also where there is nothing to read.
-                let is_tried = is_offered || matches!(self.wait.goal, Goal::ReadGroup(_));
+                let is_tried = is_offered || matches!(self.wait.goal, Goal::ReadGroup { .. });
                 entry.offer =
                     is_tried.then_some(if is_faulty && is_of_streams { Offer::Fault } else { Offer::Found });
             }
@@ -184,7 +184,7 @@ impl Waiter {
 
     /// Handles the reply to the claim of these keys.
     pub(super) fn claimed(&mut self, keys: Range<usize>, answer: Vec<u8>, now_us: u64) {
-        let is_of_group = matches!(self.wait.goal, Goal::ReadGroup(_));
+        let is_of_group = matches!(self.wait.goal, Goal::ReadGroup { .. });
         let waits_for_leader = !is_of_group && self.wait.timeout != Timeout::AtOnce;
         match reply::item(&answer, 0).ok().flatten() {
             // Another client was faster. Keep waiting.

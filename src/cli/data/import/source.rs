@@ -31,7 +31,7 @@ const SHORT_LIMITS: Limits = Limits::for_data(Duration::from_secs(3)).waiting_wh
 /// Most primaries of a source. Each takes a dozen threads and connections.
 const PRIMARIES_MAX: usize = 256;
 /// Writes that Ringfort lacks, but that a primary sends as other commands, or whose usual form is rewritten.
-pub(super) const REWRITTEN: [&str; 6] = ["increx", "migrate", "pfdebug", "xcfgset", "xdelex", "xidmprecord"];
+pub(super) const REWRITTEN: [&str; 4] = ["migrate", "pfdebug", "xcfgset", "xidmprecord"];
 
 /// The flags for a `rediss://` URL.
 #[derive(Debug, Clone, Default, clap::Args)]

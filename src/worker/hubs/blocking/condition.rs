@@ -1,7 +1,9 @@
 //! The condition that a blocked client waits for, and how many clients a key can satisfy.
 
+use ringfort_store::internal::claimable_len;
 use ringfort_store::{GroupState, Name, Poppable, Store, StreamId, parse_stream_id};
 use ringfort_wire::hub::{FREE_LOCK, WaitKind};
+use ringfort_wire::internal::decode_group_wait;
 use std::rc::Rc;
 
 const FOR_ALL: usize = usize::MAX;
@@ -18,7 +20,8 @@ pub(super) enum WaitCondition {
     /// then.
     LastEntry,
     EntriesAfter(StreamId),
-    Group(Rc<[u8]>),
+    /// XREADGROUP, with the idle time in ms from which it claims pending entries.
+    Group(Rc<[u8]>, Option<u64>),
     /// The stream ID is malformed. The client gets the error when its hub runs the command.
     InvalidId,
     /// WAIT: counts the followers that have the log up to this index.
@@ -37,8 +40,12 @@ impl WaitCondition {
             WaitKind::Stream if word == b"$" => Self::NewEntries,
             WaitKind::Stream if word == b"+" => Self::LastEntry,
             WaitKind::Stream => parse_stream_id(after).map_or(Self::InvalidId, Self::EntriesAfter),
-            WaitKind::Group if word == b">" || parse_stream_id(after).is_some() => Self::Group(group.into()),
-            WaitKind::Group => Self::InvalidId,
+            WaitKind::Group => match decode_group_wait(after) {
+                (id, idle_ms) if word == b">" || parse_stream_id(id).is_some() => {
+                    Self::Group(group.into(), idle_ms)
+                }
+                _ => Self::InvalidId,
+            },
         }
     }
 
@@ -47,12 +54,17 @@ impl WaitCondition {
     }
 
     pub(super) fn group(&self) -> Option<&[u8]> {
-        if let Self::Group(name) = self { Some(name) } else { None }
+        if let Self::Group(name, _) = self { Some(name) } else { None }
     }
 
     /// Whether the removal of the key can end the wait.
     pub(super) fn is_met_by_removal(&self) -> bool {
-        matches!(self, Self::Group(_) | Self::Lock)
+        matches!(self, Self::Group(..) | Self::Lock)
+    }
+
+    /// Whether the condition can come true without an event: pending entries become idle with time, and by XNACK.
+    pub(super) fn is_polled(&self) -> bool {
+        matches!(self, Self::Group(_, Some(_)))
     }
 
     /// The stream ID after which the client reads, as a command argument. Empty for other conditions.
@@ -64,7 +76,7 @@ impl WaitCondition {
     pub(super) fn is_faulty(&self, store: &Store, name: Name<'_>, now_ms: u64) -> bool {
         match (self, store.poppable(name, now_ms)) {
             (Self::InvalidId, _) => true,
-            (Self::Group(group), _) => store.group_state(name, group, now_ms) == GroupState::Gone,
+            (Self::Group(group, _), _) => store.group_state(name, group, now_ms) == GroupState::Gone,
             (_, Poppable::Nothing)
             | (Self::List, Poppable::List(_))
             | (Self::SortedSet, Poppable::SortedSet(_)) => false,
@@ -79,11 +91,14 @@ impl WaitCondition {
             (Self::List, Poppable::List(len)) | (Self::SortedSet, Poppable::SortedSet(len)) => len,
             (Self::EntriesAfter(id), _) if store.stream_len_after(name, *id, now_ms) != 0 => FOR_ALL,
             (Self::LastEntry, _) if store.stream_len_after(name, StreamId::MIN, now_ms) != 0 => FOR_ALL,
-            (Self::Group(group), _) => match store.group_state(name, group, now_ms) {
-                GroupState::Gone => FOR_ALL,
-                GroupState::CaughtUp => 0,
-                GroupState::Behind(len) => len as usize,
-            },
+            (Self::Group(group, idle_ms), _) => {
+                let idle = idle_ms.map_or(0, |idle_ms| claimable_len(store, name, group, idle_ms, now_ms));
+                match store.group_state(name, group, now_ms) {
+                    GroupState::Gone => FOR_ALL,
+                    GroupState::CaughtUp => idle,
+                    GroupState::Behind(len) => idle + len as usize,
+                }
+            }
             (Self::InvalidId, _) => FOR_ALL,
             (Self::Lock, _) => store.is_lock_free(name, now_ms).into(),
             _ => 0,

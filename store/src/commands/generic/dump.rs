@@ -326,7 +326,7 @@ async fn decode(parts: Parts<'_>, inputs: Inputs<'_>, call: &mut Call<'_>) -> Re
     let has_timed = level::SCRIPTS <= inputs.look(|reader| reader.store().level);
     if let Some(pieces) = parts.stream().filter(|_| has_timed) {
         parts.verify(checksum(parts.summed(), &mut call.pace).await)?;
-        let stream = stream::deserialize(pieces, call).await?;
+        let stream = stream::deserialize(pieces, inputs.look(|reader| reader.store().level), call).await?;
         call.reply.ok();
         return Ok(Restored::Stream(stream));
     }

@@ -1,18 +1,19 @@
 //! XADD, XTRIM, XDEL and XSETID, which change a stream's entries or its ID counters.
 
-use ringfort_resp::{Command, ReplyWriter};
+use ringfort_resp::{Command, ReplyWriter, level};
 
 use super::{
     StreamError,
     ids::{self, Wanted},
     or_all,
+    references::{Policy, References},
     replies::write_id,
 };
 use crate::{
     Event, Store,
     commands::{Done, c_str, is_option, list::parse},
     error::CommandError,
-    task::{CHANGE, SEARCH, SPLIT, Started},
+    task::{BYTES_PER_STEP, CHANGE, Pace, SEARCH, SPLIT, Started},
     types::{
         large::Body,
         stream::{Entry, Stream, StreamId},
@@ -35,13 +36,14 @@ struct Options {
     bound: Option<Bound>,
     is_approximate: bool,
     limit: Option<u64>,
+    policy: Option<Policy>,
     needs_stream: bool,
     id: Option<Wanted>,
 }
 
 impl Options {
     /// Parses the options and removes them from `args`. For XADD, this ends with the entry's ID.
-    fn take(command: Command, args: &mut &[&[u8]]) -> Result<Self, CommandError> {
+    fn take(command: Command, args: &mut &[&[u8]], level: u16) -> Result<Self, CommandError> {
         let (mut options, is_add) = (Self::default(), command == Command::XAdd);
         while options.id.is_none()
             && let Some(&word) = args.split_off_first()
@@ -54,6 +56,12 @@ impl Options {
                 [limit, rest @ ..] if is_option(word, "limit") => {
                     options.limit = Some(parse(limit)?.try_into().map_err(|_| StreamError::NegativeLimit)?);
                     *args = rest;
+                }
+                _ if level >= level::internal::REDIS_8_COMMANDS
+                    && options.policy.is_none()
+                    && let Some(policy) = Policy::parse(word) =>
+                {
+                    options.policy = Some(policy)
                 }
                 _ if !is_add => return Err(CommandError::Syntax),
                 _ if is_option(word, "nomkstream") => options.needs_stream = true,
@@ -86,8 +94,8 @@ impl Options {
         Ok(())
     }
 
-    /// Trims a stream. Returns the number of entries removed, and any part that must be freed incrementally.
-    fn trim(&self, stream: &mut Stream) -> (u64, Option<Body>) {
+    /// The number of entries that trimming removes, unless ACKED keeps some.
+    fn excess(&self, stream: &Stream) -> u64 {
         let mut excess = match self.bound {
             None => 0,
             Some(Bound::MaxLen(len)) => stream.len().saturating_sub(len),
@@ -96,11 +104,52 @@ impl Options {
         // Redis's `~` removes only whole nodes. Imitate that with a logical block length, because our leaves differ
         // between replicas.
         if self.is_approximate {
-            excess = excess.min(or_all(self.limit.unwrap_or(DEFAULT_LIMIT)) as u64);
-            if excess < stream.len() {
-                excess -= excess % stream.block_len();
-            }
+            let limit = or_all(self.limit.unwrap_or(DEFAULT_LIMIT)) as u64;
+            let in_blocks = |len: u64| if len < stream.len() { len - len % stream.block_len() } else { len };
+            excess = match self.policy.unwrap_or_default() {
+                Policy::KeepRef => in_blocks(excess.min(limit)),
+                // With these, Redis also removes a part of a node, if the whole node is within the limit.
+                Policy::DelRef | Policy::Acked => excess.min(in_blocks(limit)),
+            };
         }
+        excess
+    }
+
+    /// Estimates the steps of [`Options::trim_each`], also after one more entry. Returns `None` if no group has a say, so
+    /// that [`Options::trim`] will do.
+    fn trim_each_steps(&self, stream: &Stream) -> Option<usize> {
+        let policy = self.policy.filter(|policy| *policy != Policy::KeepRef && stream.groups.all().0 != 0)?;
+        let excess = match self.bound? {
+            Bound::MaxLen(len) => (stream.len() + 1).saturating_sub(len),
+            Bound::MinId(id) => stream.entries.rank(id) + 1,
+        };
+        let kept = if policy == Policy::Acked && excess != 0 { stream.groups.pending_total() } else { 0 };
+        Some(policy.steps(&stream.groups, excess as usize + kept))
+    }
+
+    /// Trims a stream entry by entry, as DELREF and ACKED need. Returns the number of entries removed.
+    async fn trim_each(&self, stream: &mut Stream, pace: &mut Pace) -> u64 {
+        let references = References::new(self.policy.unwrap_or_default(), &stream.groups, pace).await;
+        let (excess, mut trimmed, mut kept) = (self.excess(stream), 0, 0);
+        while trimmed < excess {
+            let Some(id) = stream.entries.entries_at(kept).next().map(|entry| entry.id) else { break };
+            if id > references.deletable_max || matches!(self.bound, Some(Bound::MinId(min)) if id >= min) {
+                break;
+            }
+            if references.prepare_deletion(&mut stream.groups, id, pace).await {
+                stream.entries.remove_id(id);
+                trimmed += 1;
+            } else {
+                kept += 1;
+            }
+            pace.spend(SEARCH + CHANGE).await;
+        }
+        trimmed
+    }
+
+    /// Trims a stream. Returns the number of entries removed, and any part that must be freed incrementally.
+    fn trim(&self, stream: &mut Stream) -> (u64, Option<Body>) {
+        let excess = self.excess(stream);
         (excess, if excess == 0 { None } else { stream.remove_first(excess) })
     }
 }
@@ -111,11 +160,11 @@ fn trim_steps(trimmed: u64) -> usize {
     (trimmed as usize * CHANGE).min(SPLIT)
 }
 
-/// `XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] id field value [field value ...]`: the new
-/// entry's ID.
-pub(super) fn xadd(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+/// `XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [MAXLEN | MINID [= | ~] threshold [LIMIT count]]
+/// id field value [field value ...]`: the new entry's ID.
+pub(super) fn xadd(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let Some(key) = args.split_off_first() else { return Err(CommandError::Arity("xadd")) };
-    let options = Options::take(Command::XAdd, &mut args)?;
+    let options = Options::take(Command::XAdd, &mut args, store.level)?;
     let wanted = match options.id.filter(|_| !args.is_empty() && args.len().is_multiple_of(2)) {
         None => return Err(CommandError::Arity("xadd")),
         Some(Wanted::Exactly(StreamId::MIN)) => return Err(StreamError::IdZero.into()),
@@ -126,10 +175,13 @@ pub(super) fn xadd(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWrite
     let stream = at.map(|at| store.record(place, at).value()).unwrap_or_default().stream()?;
     if stream.is_none() && options.needs_stream {
         reply.null();
-        return Ok(());
+        return Ok(None);
     }
     // A generated ID uses the log time, so every replica generates the same one.
     let id = wanted.after(stream.map_or(StreamId::MIN, |stream| stream.last_id), now_ms)?;
+    if let Some(cost) = stream.and_then(|stream| options.trim_each_steps(stream)) {
+        return add_and_trim_each(store, key, (id, args), options, cost, reply);
+    }
     let mut memory = core::mem::take(&mut store.memory);
     let entry = Entry::new(id, args.iter().copied(), &mut memory).ok_or(StreamError::EntryTooLarge)?;
     let add = |stream: &mut Stream| {
@@ -154,15 +206,46 @@ pub(super) fn xadd(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWrite
     }
     store.keep_memory(memory);
     write_id(id, reply);
-    Ok(())
+    Ok(None)
 }
 
-/// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]`: the number of entries removed.
-pub(super) fn xtrim(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
+/// Executes an XADD whose trimming may take several turns. The entry appears only once that is done.
+#[cold]
+fn add_and_trim_each(
+    store: &mut Store,
+    key: &[u8],
+    (id, texts): (StreamId, &[&[u8]]),
+    options: Options,
+    cost: usize,
+    reply: &mut ReplyWriter<'_>,
+) -> Started {
+    let mut memory = Vec::new();
+    Entry::new(id, texts.iter().copied(), &mut memory).ok_or(StreamError::EntryTooLarge)?;
+    // The key is edited twice, because adding and trimming have an event each.
+    store.edit_streams_in_turns(&[key, key], texts, reply, cost, async move |stream, call| {
+        if stream.last_id == id {
+            return (options.trim_each(stream, &mut call.pace).await != 0).then_some(Event::XTrim);
+        }
+        stream.push(&Entry::new(id, call.args.iter().copied(), &mut memory)?);
+        write_id(id, &mut call.reply);
+        call.pace.spend(CHANGE + call.args.len() + 3 * memory.len() / BYTES_PER_STEP).await;
+        Some(Event::XAdd)
+    })
+}
+
+/// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]`: the number of entries removed.
+pub(super) fn xtrim(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let key = args.split_off_first().ok_or(CommandError::Arity("xtrim"))?;
-    let options = Options::take(Command::XTrim, &mut args)?;
+    let options = Options::take(Command::XTrim, &mut args, store.level)?;
     let (mut trimmed, mut garbage) = (0, None);
-    if store.touch_stream(key)?.is_some() {
+    if let Some(stream) = store.touch_stream(key)? {
+        if let Some(cost) = options.trim_each_steps(stream) {
+            return store.edit_streams_in_turns(&[key], &[], reply, cost, async move |stream, call| {
+                let trimmed = options.trim_each(stream, &mut call.pace).await;
+                call.reply.integer(trimmed as i64);
+                (trimmed != 0).then_some(Event::XTrim)
+            });
+        }
         store.edit_stream(key, |stream| {
             (trimmed, garbage) = options.trim(stream);
             (trimmed != 0).then_some(Event::XTrim)
@@ -171,7 +254,7 @@ pub(super) fn xtrim(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWrit
     garbage.into_iter().for_each(|part| store.garbage.push_large(part));
     store.count_work(trim_steps(trimmed));
     reply.integer(trimmed as i64);
-    Ok(())
+    Ok(None)
 }
 
 /// `XDEL key id [id ...]`: the number of entries removed.
@@ -186,11 +269,8 @@ pub(super) fn xdel(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_
     store.edit_streams_in_turns(&[key], &[], reply, ids.len() * CHANGE, async move |stream, call| {
         let mut deleted = 0;
         for &id in &ids {
-            let is_deleted = stream.entries.remove_id(id);
-            if is_deleted {
-                stream.max_deleted_id = stream.max_deleted_id.max(id);
-                deleted += 1;
-            }
+            let is_deleted = stream.delete(id);
+            deleted += i64::from(is_deleted);
             call.pace.spend(if is_deleted { CHANGE } else { SEARCH / 2 }).await;
         }
         call.reply.integer(deleted);

@@ -196,7 +196,8 @@ pub(super) fn xclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<
         cost,
         check,
         async move |stream, call| {
-            let (mut visit, mut len) = (Visit::begin(stream, *call.args.first_chunk()?, now_ms)?, 0);
+            let (mut visit, mut len) =
+                (Visit::begin(stream, *call.args.first_chunk()?, now_ms, terms.level)?, 0);
             visit.group.last_id = visit.group.last_id.max(terms.last_id);
             for &id in &*ids {
                 len += usize::from(terms.claim(stream, &mut visit, id, 0, call).await == Outcome::Claimed);
@@ -229,7 +230,7 @@ pub(super) fn xautoclaim(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWri
     let looks = stream.groups.pending_from(&group, None, start).0.min(count * EXAMINED_PER_COUNT);
     let cost = looks * CLAIM + looks.min(count) * entry_steps(stream);
     store.edit_streams_in_turns(&[key], &[name, consumer], reply, cost, async move |stream, call| {
-        let mut visit = Visit::begin(stream, *call.args.first_chunk()?, now_ms)?;
+        let mut visit = Visit::begin(stream, *call.args.first_chunk()?, now_ms, terms.level)?;
         let first =
             |stream: &Stream, from| stream.groups.pending_from(&group, None, from).1.next().map(|it| it.id);
         let (mut next, mut len, mut deleted) = (first(stream, start), 0, Vec::new());

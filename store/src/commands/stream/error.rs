@@ -82,6 +82,26 @@ pub(crate) enum StreamError {
     NoStream,
     #[error("ERR COUNT must be > 0")]
     ClaimCount,
+    #[error("ERR The CLAIM option is only supported by XREADGROUP. You called XREAD instead.")]
+    ClaimInRead,
+    #[error("ERR min-idle-time is not an integer or out of range")]
+    IdleNotInteger,
+    #[error("ERR min-idle-time must be a positive integer")]
+    IdleNegative,
+    #[error("ERR Number of IDs must be a positive integer")]
+    DeleteCount,
+    #[error("ERR The `numids` parameter must match the number of arguments")]
+    DeleteTooFewIds,
+    #[error("ERR mode must be SILENT, FAIL, or FATAL")]
+    ReleaseMode,
+    #[error("ERR numids must be a positive integer")]
+    ReleaseCount,
+    #[error("ERR number of IDs doesn't match numids")]
+    ReleaseTooFewIds,
+    #[error("ERR syntax error, expected IDS keyword")]
+    ReleaseWithoutIds,
+    #[error("ERR Invalid RETRYCOUNT value, must be >= 0")]
+    NegativeRetryCount,
     #[error("BUSYGROUP Consumer Group name already exists")]
     BusyGroup,
 }

@@ -23,16 +23,18 @@ pub(super) struct Visit<'a> {
     names: [&'a [u8]; 2],
     pub(super) group: Group,
     pub(super) consumer: Consumer,
+    /// The feature level of the command.
+    pub(super) level: u16,
 }
 
 impl<'a> Visit<'a> {
     /// Looks up the group and the consumer by name, and creates the consumer if needed. Returns `None` if the group is
     /// missing.
-    pub(super) fn begin(stream: &mut Stream, names: [&'a [u8]; 2], now_ms: u64) -> Option<Self> {
+    pub(super) fn begin(stream: &mut Stream, names: [&'a [u8]; 2], now_ms: u64, level: u16) -> Option<Self> {
         let groups = &mut stream.groups;
         let group = groups.group(names[0])?;
         let consumer = groups.consumer(&group, names[1]).unwrap_or_else(|| groups.new_consumer(now_ms));
-        Some(Self { names, group, consumer: Consumer { seen_ms: now_ms, ..consumer } })
+        Some(Self { names, group, consumer: Consumer { seen_ms: now_ms, ..consumer }, level })
     }
 
     pub(super) fn now_ms(&self) -> u64 {
@@ -41,11 +43,23 @@ impl<'a> Visit<'a> {
 
     /// Assigns an entry to this consumer in the pending entries list, and marks the consumer as active.
     pub(super) fn take(&mut self, groups: &mut Groups, id: StreamId, delivered_ms: u64, deliveries: u64) {
+        self.record_delivery(groups, id, delivered_ms, deliveries);
+        self.consumer.active_ms = Some(self.now_ms());
+    }
+
+    /// Like [`Visit::take`], but the consumer does not count as active.
+    pub(super) fn record_delivery(
+        &self,
+        groups: &mut Groups,
+        id: StreamId,
+        delivered_ms: u64,
+        deliveries: u64,
+    ) {
+        let serial = groups.next_serial(self.level);
         groups.put_pending(
             &self.group,
-            &Pending { id, consumer: self.consumer.number, delivered_ms, deliveries },
+            &Pending::new(id, self.consumer.number, delivered_ms, deliveries, serial),
         );
-        self.consumer.active_ms = Some(self.now_ms());
     }
 
     /// Stores the group and the consumer. Returns the keyspace event to report if the consumer is new.
@@ -193,11 +207,11 @@ fn destroy(store: &mut Store, key: &[u8], name: &[u8], reply: &mut ReplyWriter<'
 }
 
 fn create_consumer(store: &mut Store, key: &[u8], names: [&[u8]; 2], reply: &mut ReplyWriter<'_>) -> Done {
-    let now_ms = store.usage.log_time_ms;
+    let (now_ms, level) = (store.usage.log_time_ms, store.level);
     let (groups, group) = find(store, key, names[0])?;
     let is_new = groups.consumer(&group, names[1]).is_none();
     if is_new {
-        store.edit_stream(key, |stream| Visit::begin(stream, names, now_ms)?.end(stream))?;
+        store.edit_stream(key, |stream| Visit::begin(stream, names, now_ms, level)?.end(stream))?;
     }
     reply.integer(is_new.into());
     Ok(())

@@ -28,25 +28,39 @@ pub(crate) fn growth_max(store: &Store, database: u8, command: Command, args: &[
         true => 0,
         false => LOGICAL_OVERHEAD_BYTES + key.len() as u64 + COLLECTION_BYTES_MAX + LOGICAL_STREAM_BYTES,
     };
+    // Any of the words may be an ID that becomes pending, or that returns to the time index.
+    let assigned_bytes = |key: &[u8], group: &[u8], words: &[&[u8]]| {
+        let is_forced = words.iter().any(|word| is_option(word, "force"));
+        let is_indexed = find(key).and_then(|it| it.groups.group(group)).is_some_and(|it| it.has_time_index);
+        words.len() as u64
+            * (u64::from(is_forced) * PENDING_BYTES + u64::from(is_indexed) * LOGICAL_ROW_BYTES)
+    };
     match (command, args) {
         (Command::XAdd, [key, texts @ ..]) => stream_bytes(key) + entry_bytes(texts.iter().copied()),
         (Command::XGroup, [word, key, name, ..]) if is_option(word, "create") => {
             stream_bytes(key) + row_bytes(name)
         }
         (Command::XGroup, [word, _, _, name]) if is_option(word, "createconsumer") => 2 * row_bytes(name),
-        (Command::XClaim | Command::XAutoClaim, [_, _, name, rest @ ..]) => {
-            let is_forced = rest.iter().any(|word| is_option(word, "force"));
-            2 * row_bytes(name) + if is_forced { rest.len() as u64 * PENDING_BYTES } else { 0 }
+        (Command::XClaim | Command::XAutoClaim, [key, group, name, rest @ ..]) => {
+            2 * row_bytes(name) + assigned_bytes(key, group, rest)
         }
+        (Command::XNack, [key, group, rest @ ..]) => assigned_bytes(key, group, rest),
         (Command::XReadGroup, _) => {
-            let Ok(query @ Query { names: Some([group, name]), .. }) = Query::parse(command, args, 0) else {
+            let Ok(query @ Query { names: Some([group, name]), .. }) = Query::parse(command, args, 0, true)
+            else {
                 return 0;
             };
             let bytes = |stream: &Stream, id: &[u8]| {
                 let group = stream.groups.group(group)?;
                 let is_history = ids::exact(id).is_ok_and(|id| id.successor().is_some());
                 let len = if query.is_noack || is_history { 0 } else { stream.len_after(group.last_id) };
-                Some(2 * row_bytes(name) + len.min(query.count as u64) * PENDING_BYTES)
+                let len = len.min(query.count as u64);
+                let indexed = match query.claim_idle_ms {
+                    _ if group.has_time_index => len,
+                    Some(_) => len + stream.groups.pending_len(&group, None) as u64,
+                    None => 0,
+                };
+                Some(2 * row_bytes(name) + len * PENDING_BYTES + indexed * LOGICAL_ROW_BYTES)
             };
             let (keys, ids) = query.keys_and_ids();
             keys.iter().zip(ids).filter_map(|(key, id)| bytes(find(key)?, id)).sum()

@@ -52,6 +52,11 @@ pub(super) fn all_exact(texts: &[&[u8]]) -> Result<Vec<StreamId>, StreamError> {
     texts.iter().map(|text| exact(text)).collect()
 }
 
+/// Parses the number that follows IDS. Returns `None` unless it is positive.
+pub(super) fn count(text: &[u8]) -> Option<usize> {
+    parse_i64(text)?.try_into().ok().filter(|count| *count != 0)
+}
+
 /// Parses an ID, `-` or `+`. `seq` is used if the ID has no sequence number.
 pub(super) fn bound(text: &[u8], seq: u64) -> Result<StreamId, StreamError> {
     match c_str(text) {

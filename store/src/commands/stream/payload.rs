@@ -78,7 +78,7 @@ pub(in crate::commands) async fn serialize(
         spend(encoding, &out, 4 * SEARCH, pace)?.await;
         serialize_group(&stream.groups, &group, encoding, &mut out, pace).await?;
         if has_released {
-            serialize_owned(&stream.groups, &group, &Consumer::NOBODY, encoding, &mut out, pace).await?;
+            serialize_released(&stream.groups, &group, encoding, &mut out, pace).await?;
         }
     }
     if has_released {
@@ -141,6 +141,34 @@ async fn serialize_owned(
     Ok(())
 }
 
+/// Writes the IDs of a group's released entries, in the order of their release.
+async fn serialize_released(
+    groups: &Groups,
+    group: &Group,
+    encoding: Encoding,
+    out: &mut Vec<u8>,
+    pace: &mut Pace,
+) -> Done {
+    let (len, released) = groups.pending_from(group, Some(&Consumer::NOBODY), StreamId::MIN);
+    write::len(len as u64, out);
+    let (start, mut order) = (out.len(), Vec::with_capacity(len));
+    for pending in released {
+        order.push((pending.serial, pending.id));
+        out.extend_from_slice(&pending.id.to_be_bytes());
+        spend(encoding, out, SEARCH, pace)?.await;
+    }
+    // Feature levels without serial numbers never get here, and so are charged as before.
+    if !order.is_sorted() {
+        pace.sort(&mut order, 0, Ord::cmp).await;
+        out.truncate(start);
+        for (_, id) in order {
+            out.extend_from_slice(&id.to_be_bytes());
+            pace.spend(1).await;
+        }
+    }
+    Ok(())
+}
+
 fn spend(encoding: Encoding, out: &[u8], steps: usize, pace: &mut Pace) -> Result<Pause, CommandError> {
     encoding.check_len(out).map(|()| pace.spend(steps))
 }
@@ -151,9 +179,10 @@ fn spend(encoding: Encoding, out: &[u8], steps: usize, pace: &mut Pace) -> Resul
 /// The payload is damaged or too large, or breaks an invariant of streams.
 pub(in crate::commands) async fn deserialize(
     pieces: StreamPieces<'_>,
+    level: u16,
     call: &mut Call<'_>,
 ) -> Result<Stream, CommandError> {
-    let mut builder = Builder::default();
+    let mut builder = Builder { level, ..Builder::default() };
     if let Err(error) = builder.add_all(pieces, &mut call.pace).await {
         // The partial stream may be large, so free it incrementally instead of dropping it here.
         call.garbage.push(builder.stream.into_body());
@@ -166,6 +195,8 @@ pub(in crate::commands) async fn deserialize(
 #[derive(Default)]
 struct Builder {
     stream: Stream,
+    /// The feature level of the command.
+    level: u16,
     /// The group to which the next pieces belong.
     group: Option<Group>,
     /// Number of the consumer to which the next owned IDs belong.
@@ -187,7 +218,8 @@ impl Builder {
                     }
                 }
                 Piece::Owned(id) if pieces.is_at_released() => {
-                    self.assign(id, Consumer::NOBODY.number).ok_or(INCONSISTENT)?;
+                    let serial = self.stream.groups.next_serial(self.level);
+                    self.assign(id, Consumer::NOBODY.number, serial).ok_or(INCONSISTENT)?;
                 }
                 other => self.add(other).ok_or(INCONSISTENT)?,
             }
@@ -216,7 +248,7 @@ impl Builder {
             }
             Piece::Pending(StreamPending { id, delivered_ms, deliveries, .. }) => {
                 // The owner is not known until the group's consumers list their entries.
-                let pending = Pending { id, consumer: Consumer::NOBODY.number, delivered_ms, deliveries };
+                let pending = Pending::new(id, Consumer::NOBODY.number, delivered_ms, deliveries, 0);
                 check(groups.put_pending(&self.group?, &pending).is_none())?;
                 self.unowned += 1;
             }
@@ -228,16 +260,19 @@ impl Builder {
                 )?;
                 self.consumer = consumer.number;
             }
-            Piece::Owned(id) => self.assign(id, self.consumer)?,
+            Piece::Owned(id) => self.assign(id, self.consumer, 0)?,
         }
         Some(())
     }
 
     /// Gives a pending entry its owner. Returns `None` if the entry is unknown or has an owner already.
-    fn assign(&mut self, id: StreamId, consumer: u64) -> Option<()> {
+    fn assign(&mut self, id: StreamId, consumer: u64, serial: u64) -> Option<()> {
         let (groups, group) = (&mut self.stream.groups, self.group?);
         let pending = groups.pending(&group, id).filter(Pending::is_released)?;
-        groups.put_pending(&group, &Pending { consumer, ..pending });
+        groups.put_pending(
+            &group,
+            &Pending::new(id, consumer, pending.delivered_ms, pending.deliveries, serial),
+        );
         self.unowned = self.unowned.checked_sub(1)?;
         Some(())
     }

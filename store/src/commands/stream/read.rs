@@ -8,17 +8,17 @@ use super::{
     StreamError,
     error::quoting,
     group::{Visit, count_delivery},
-    ids, or_all, parse_clamped,
+    idle, ids, or_all, parse_clamped,
     replies::{entry_steps, write_id},
 };
 use crate::{
     Store, VALUE_BYTES_MAX,
-    commands::{Done, c_str, has_corrections, is_option},
+    commands::{Done, c_str, has_corrections, has_redis_8_options, is_option},
     error::CommandError,
     keyspace::Reader,
     number::parse_i64,
     task::{BYTES_PER_STEP, CHANGE, Call, SEARCH, Started},
-    types::stream::{Pending, Stream, StreamId},
+    types::stream::{Stream, StreamId},
 };
 
 /// Steps to add an entry to the pending entries list.
@@ -38,6 +38,8 @@ pub(super) struct Query<'a> {
     /// The group name and the consumer name, if GROUP was given.
     pub(super) names: Option<[&'a [u8]; 2]>,
     pub(super) is_noack: bool,
+    /// The idle time from which CLAIM takes pending entries.
+    pub(super) claim_idle_ms: Option<u64>,
     /// The arguments after STREAMS: the keys, followed by one ID per key.
     pub(super) streams: &'a [&'a [u8]],
 }
@@ -47,6 +49,7 @@ impl<'a> Query<'a> {
         command: Command,
         mut args: &'a [&'a [u8]],
         now_ms: u64,
+        knows_claim: bool,
     ) -> Result<Self, CommandError> {
         let (mut query, has_group) =
             (Self { count: usize::MAX, ..Self::default() }, command == Command::XReadGroup);
@@ -62,6 +65,12 @@ impl<'a> Query<'a> {
                 [name, group, consumer, rest @ ..] if is_option(name, "group") => {
                     query.names = Some([group, consumer]);
                     has_group.then_some(rest).ok_or(StreamError::GroupInRead)?
+                }
+                [name, idle, rest @ ..] if knows_claim && is_option(name, "claim") => {
+                    let idle = has_group.then_some(idle).ok_or(StreamError::ClaimInRead)?;
+                    let idle_ms = parse_i64(idle).ok_or(StreamError::IdleNotInteger)?;
+                    query.claim_idle_ms = Some(idle_ms.try_into().map_err(|_| StreamError::IdleNegative)?);
+                    rest
                 }
                 [name, rest @ ..] if is_option(name, "noack") => {
                     query.is_noack = true;
@@ -97,7 +106,7 @@ fn check_timeout(text: &[u8], now_ms: u64) -> Result<(), StreamError> {
 
 /// `XREAD [COUNT count] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]`. The ID `+` asks for the last entry.
 pub(super) fn xread(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
-    let query = Query::parse(Command::XRead, args, reader.now_ms())?;
+    let query = Query::parse(Command::XRead, args, reader.now_ms(), has_redis_8_options(reader))?;
     let (count, knows_last_entry) = (query.count, has_corrections(reader));
     reader.walk(query.keys_and_ids().0, query.streams, reply, async move |inputs, call| {
         let ((keys, ids), mut served) = (call.args.split_at(inputs.values.len()), 0);
@@ -133,16 +142,17 @@ pub(super) fn xread(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWr
     })
 }
 
-/// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...]`.
+/// `XREADGROUP GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK]
+/// STREAMS key [key ...] id [id ...]`.
 pub(super) fn xreadgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Started {
     let (now_ms, level) = (store.usage.log_time_ms, store.level);
-    let query = Query::parse(Command::XReadGroup, args, now_ms)?;
-    let Query { count, is_noack, .. } = query;
+    let query = Query::parse(Command::XReadGroup, args, now_ms, level >= level::internal::REDIS_8_COMMANDS)?;
+    let Query { count, is_noack, claim_idle_ms, .. } = query;
     let (names, (keys, ids)) = (query.names.ok_or(StreamError::MissingGroup)?, query.keys_and_ids());
     // Validate every stream and estimate the cost before delivering anything, because the edit below cannot fail.
     let (mut histories, mut cost, mut longest) = (Vec::with_capacity(keys.len()), 0_usize, 0);
     for (key, id) in keys.iter().zip(ids) {
-        let (history, steps) = check(store, key, names[0], id, count)?;
+        let (history, steps) = check(store, key, names[0], id, &query)?;
         histories.push(history);
         // If a key is named twice, the entries just delivered are pending too, so a history may be as long as any
         // earlier read.
@@ -153,10 +163,18 @@ pub(super) fn xreadgroup(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWri
     let (mut next, mut served) = (0, 0);
     store.edit_streams_in_turns(keys, &[&names, keys].concat(), reply, cost, async move |stream, call| {
         let (&names, keys) = call.args.split_first_chunk()?;
-        let (mut visit, start) = (Visit::begin(stream, names, now_ms)?, call.reply.len());
+        let (mut visit, start) = (Visit::begin(stream, names, now_ms, level)?, call.reply.len());
         let len = match histories[next] {
-            None => deliver_new(stream, &mut visit, count, is_noack, call).await,
-            Some(from) => deliver_again(stream, &visit, from, count, level, call).await,
+            None => {
+                let claimed = match claim_idle_ms {
+                    Some(idle_ms) => idle::claim(stream, &mut visit, idle_ms, count, call).await,
+                    None => 0,
+                };
+                let has_history = claim_idle_ms.is_some();
+                let new = deliver_new(stream, &mut visit, count - claimed, is_noack, has_history, call).await;
+                Some(claimed + new.unwrap_or(0)).filter(|len| *len != 0)
+            }
+            Some(from) => deliver_again(stream, &visit, from, count, call).await,
         };
         if let Some(len) = len {
             call.write_at(start, |reply| write_stream_head(keys[next], len, reply));
@@ -179,8 +197,9 @@ fn check(
     key: &[u8],
     name: &[u8],
     id: &[u8],
-    count: usize,
+    &Query { count, claim_idle_ms, .. }: &Query<'_>,
 ) -> Result<(Option<StreamId>, usize), CommandError> {
+    let now_ms = store.usage.log_time_ms;
     let knows_last_entry = store.level >= level::internal::COMMAND_CORRECTIONS;
     let Some((stream, group)) = store.touch_stream(key)?.and_then(|it| Some((it, it.groups.group(name)?)))
     else {
@@ -199,7 +218,8 @@ fn check(
         None => stream.len_after(group.last_id) as usize,
         Some(from) => stream.groups.pending_from(&group, None, from).0,
     };
-    Ok((history, CHANGE + len.min(count) * (DELIVERY + entry_steps(stream))))
+    let claim_steps = claim_idle_ms.map_or(0, |idle_ms| idle::steps(stream, &group, idle_ms, count, now_ms));
+    Ok((history, CHANGE + claim_steps + len.min(count) * (DELIVERY + entry_steps(stream))))
 }
 
 /// Delivers entries that the group has not read yet. Returns their number, or `None` if none was delivered.
@@ -208,6 +228,7 @@ async fn deliver_new(
     visit: &mut Visit<'_>,
     count: usize,
     is_noack: bool,
+    has_history: bool,
     call: &mut Call<'_>,
 ) -> Option<usize> {
     let (from, mut len) = (visit.group.last_id.successor().filter(|from| *from <= stream.last_id)?, 0);
@@ -221,7 +242,10 @@ async fn deliver_new(
             visit.take(&mut stream.groups, entry.id, visit.now_ms(), 1);
             call.pace.spend(DELIVERY).await;
         }
-        call.write_entry(&entry).await;
+        match has_history {
+            true => call.write_entry_with_history(&entry, 0, 0).await,
+            false => call.write_entry(&entry).await,
+        }
         len += 1;
     }
     (len != 0).then_some(len)
@@ -234,7 +258,6 @@ async fn deliver_again(
     visit: &Visit<'_>,
     from: StreamId,
     count: usize,
-    level: u16,
     call: &mut Call<'_>,
 ) -> Option<usize> {
     let (mut from, mut len) = (Some(from), 0);
@@ -247,8 +270,8 @@ async fn deliver_again(
         }
         let Some(pending) = next else { break };
         if let Some(entry) = entry {
-            let (delivered_ms, deliveries) = (visit.now_ms(), count_delivery(pending.deliveries, level));
-            stream.groups.put_pending(&visit.group, &Pending { delivered_ms, deliveries, ..pending });
+            let deliveries = count_delivery(pending.deliveries, visit.level);
+            visit.record_delivery(&mut stream.groups, pending.id, visit.now_ms(), deliveries);
             call.write_entry(&entry).await;
         } else {
             // The entry was deleted while pending. As in Redis, reply with its ID and nil.

@@ -49,8 +49,27 @@ impl Call<'_> {
     /// Writes an entry and counts the work. The caller awaits the returned pause.
     #[inline]
     pub(super) fn write_entry(&mut self, entry: &Entry<'_>) -> Pause {
-        let (len, fields) = entry.fields();
         self.reply.array(2);
+        self.write_id_and_fields(entry)
+    }
+
+    /// Writes an entry as XREADGROUP CLAIM does: with its idle time, and the number of its earlier deliveries.
+    pub(super) fn write_entry_with_history(
+        &mut self,
+        entry: &Entry<'_>,
+        idle_ms: u64,
+        deliveries: u64,
+    ) -> Pause {
+        self.reply.array(4);
+        let pause = self.write_id_and_fields(entry);
+        self.reply.integer(idle_ms as i64);
+        self.reply.integer(deliveries as i64);
+        pause
+    }
+
+    #[inline]
+    fn write_id_and_fields(&mut self, entry: &Entry<'_>) -> Pause {
+        let (len, fields) = entry.fields();
         write_id(entry.id, &mut self.reply);
         self.reply.array(2 * len);
         for (name, value) in fields {

@@ -153,6 +153,14 @@ fn events_have_the_names_of_redis() {
         ("XGROUP DESTROY t g", "xgroup-destroy"),
         ("XDEL t 2", "xdel"),
         ("XSETID t 9", "xsetid"),
+        ("XADD t 10 f v", "xadd"),
+        ("XGROUP CREATE t g 0", "xgroup-create"),
+        ("XADD t DELREF MAXLEN 1 11 f v", "xadd xtrim"),
+        ("XADD t ACKED MAXLEN 1 12 f v", "xadd"),
+        ("XNACK t g FAIL IDS 2 11 12 FORCE", ""),
+        ("XACKDEL t g ACKED IDS 1 11", ""),
+        ("XACKDEL t g IDS 1 12", "xdel"),
+        ("XDELEX t IDS 1 11", "xdel"),
     ] {
         session.run(line);
         let names: Vec<_> = session.store.take_changes().iter().map(|change| change.event.name()).collect();
@@ -387,4 +395,68 @@ fn deleted_entries_of_a_payload_count_as_work() {
     assert_ne!(session.store.growth_max(Command::Restore, &args), 0, "the estimate does not get to the end");
     assert_eq!(session.run_args(Command::Restore, &args), b"-ERR Bad data format\r\n");
     assert!(payload.len() / 10 < session.store.take_spent());
+}
+
+#[test]
+fn deletions_respect_the_references_of_all_groups() {
+    let mut session = filled(6, b"v");
+    session.run("XGROUP CREATE t h 0");
+    session.run("XREADGROUP GROUP g a STREAMS t >");
+    session.run("XREADGROUP GROUP h a COUNT 4 STREAMS t >");
+    session.script(
+        "XACKDEL t g ACKED IDS 5 2 2 3 4 5 -> *5|:2|:-1|:2|:2|:2
+         XACKDEL t h ACKED IDS 1 2 -> *1|:1
+         XACK t h 3 4 -> :2
+         XTRIM t MINID 4 ACKED -> :1
+         XTRIM t MAXLEN ~ 0 ACKED -> :1
+         XDELEX t ACKED IDS 3 1 2 5 -> *3|:2|:-1|:2
+         XDELEX t IDS 1 6 -> *1|:1
+         XTRIM t MAXLEN 1 DELREF -> :1
+         XPENDING t h -> *4|:0|$-1|$-1|*-1
+         XACK t g 1 6 -> :1",
+    );
+}
+
+#[test]
+fn claim_takes_released_then_idle_then_new_entries() {
+    let mut session = filled(6, b"v");
+    session.run("XREADGROUP GROUP g a COUNT 5 STREAMS t >");
+    session.script("XNACK t g FAIL IDS 2 5 4 -> :2\nXNACK t g SILENT IDS 1 3 -> :1\nXDEL t 5 -> :1");
+    let dumped = session.run_args(Command::Dump, &[b"t"]);
+    let payload = ringfort_resp::reply::parse(&dumped).unwrap().unwrap().0;
+    assert_eq!(
+        session.run_args(Command::Restore, &[b"t", b"0", payload.as_bytes().unwrap(), b"REPLACE"]),
+        b"+OK\r\n"
+    );
+    session.run("XCLAIM t g a 0 1");
+    session.now_ms += 50;
+    let entries = [(4, START_MS + 50, 1), (3, START_MS + 50, 0), (2, 50, 1), (1, 50, 2), (6, 0, 0)]
+        .map(|(ms, idle_ms, deliveries)| format!("|*4|$3|{ms}-0|*2|$1|f|$1|v|:{idle_ms}|:{deliveries}"));
+    assert_eq!(
+        session.run("XREADGROUP GROUP g b CLAIM 50 STREAMS t >"),
+        format!("*1|*2|$1|t|*5{}", entries.concat())
+    );
+
+    // The deleted entry stays pending, but wakes no blocked consumer.
+    let claimable = |ms| crate::internal::claimable_len(&session.store, "t".into(), b"g", 50, START_MS + ms);
+    assert_eq!([99, 100].map(claimable), [0, 5]);
+    assert!(session.run("XPENDING t g").starts_with("*4|:6|"));
+}
+
+#[test]
+fn the_level_before_knows_no_option_of_redis_8() {
+    let mut session = filled(1, b"v");
+    session.store.set_level(level::internal::REDIS_8_COMMANDS - 1);
+    session.script(
+        "XTRIM t MAXLEN 0 ACKED -> -ERR syntax error
+         XADD t KEEPREF * f v -> -ERR Invalid stream ID specified as stream command argument
+         XREADGROUP GROUP g a CLAIM 0 STREAMS t > -> -ERR syntax error
+         XREAD CLAIM 0 STREAMS t 0 -> -ERR syntax error
+         BITOP ONE {t}a {t}b -> -ERR syntax error
+         ZUNION 1 {t}a AGGREGATE COUNT -> -ERR syntax error
+         ZINTERSTORE {t}a 1 {t}a AGGREGATE COUNT -> -ERR syntax error",
+    );
+    session.run("XREADGROUP GROUP g a STREAMS t >");
+    let groups = &session.store.stream_at("t".into(), 0).unwrap().groups;
+    assert_eq!(groups.pending(&groups.group(b"g").unwrap(), id(1)).unwrap().serial, 0);
 }

@@ -215,16 +215,16 @@ impl Condition {
 
 /// The form of an expiry option: seconds or milliseconds, relative or absolute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Unit {
+pub(super) enum Unit {
     Ex,
     Px,
     ExAt,
     PxAt,
 }
 
-/// What GETEX does to the expiry.
+/// What GETEX or INCREX does to the expiry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ExpiryChange<'a> {
+pub(super) enum ExpiryChange<'a> {
     Keep,
     Persist,
     Set(Unit, &'a [u8]),
@@ -310,13 +310,18 @@ fn parse_getex_options<'a>(args: &[&'a [u8]]) -> Result<ExpiryChange<'a>, Comman
 }
 
 impl Unit {
-    fn parse(arg: &[u8]) -> Option<Self> {
+    pub(super) fn parse(arg: &[u8]) -> Option<Self> {
         let forms = [("ex", Self::Ex), ("px", Self::Px), ("exat", Self::ExAt), ("pxat", Self::PxAt)];
         forms.into_iter().find(|(name, _)| is_option(arg, name)).map(|(_, unit)| unit)
     }
 
     /// Converts the option's argument to Unix milliseconds. `name` is the command's name, for the error.
-    fn expires_at_ms(self, number: &[u8], now_ms: u64, name: &'static str) -> Result<u64, CommandError> {
+    pub(super) fn expires_at_ms(
+        self,
+        number: &[u8],
+        now_ms: u64,
+        name: &'static str,
+    ) -> Result<u64, CommandError> {
         let invalid = CommandError::ExpireTime(name);
         let number = parse_i64(number).ok_or(CommandError::NotInteger)?;
         if number <= 0 {

@@ -3,7 +3,7 @@
 //!
 //! Members are collected in hash order, which large collections of both types provide, and then sorted by score.
 
-use ringfort_resp::{Command, ReplyWriter};
+use ringfort_resp::{Command, ReplyWriter, level};
 
 use super::write_ranked;
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
     commands::{
         Done,
         collection::{REPLY_ELEMENT_BYTES_MIN, Shape, check_reply_len},
-        is_option,
+        has_redis_8_options, is_option,
     },
     error::CommandError,
     keyspace::Reader,
@@ -38,13 +38,20 @@ enum Aggregate {
     Sum,
     Min,
     Max,
+    /// The sum of the weights of the inputs that have the member.
+    Count,
 }
 
 impl Aggregate {
+    /// What a score of an input with this weight contributes.
+    fn weighted(self, score: f64, weight: f64) -> f64 {
+        if matches!(self, Self::Count) { weight } else { score * weight }
+    }
+
     /// Combines two scores. As in Redis, a sum that is NaN becomes 0.
     fn of(self, a: f64, b: f64) -> f64 {
         match self {
-            Self::Sum => number_or_0(a + b),
+            Self::Sum | Self::Count => number_or_0(a + b),
             Self::Min if b < a => b,
             Self::Max if a < b => b,
             Self::Min | Self::Max => a,
@@ -123,7 +130,12 @@ fn split<'a, 'b>(command: Command, args: Args<'a, 'b>) -> Result<(Args<'a, 'b>, 
 }
 
 impl Options {
-    fn parse(command: Command, keys_len: usize, mut args: &[&[u8]]) -> Result<Self, CommandError> {
+    fn parse(
+        command: Command,
+        keys_len: usize,
+        mut args: &[&[u8]],
+        knows_count: bool,
+    ) -> Result<Self, CommandError> {
         let operation = match command {
             Command::ZUnion | Command::ZUnionStore => Operation::Union,
             Command::ZDiff | Command::ZDiffStore => Operation::Difference,
@@ -154,6 +166,7 @@ impl Options {
                         name if is_option(name, "sum") => Aggregate::Sum,
                         name if is_option(name, "min") => Aggregate::Min,
                         name if is_option(name, "max") => Aggregate::Max,
+                        name if knows_count && is_option(name, "count") => Aggregate::Count,
                         _ => return Err(CommandError::Syntax),
                     };
                     args = rest;
@@ -183,9 +196,14 @@ struct Join<'a> {
 
 impl<'a> Join<'a> {
     /// Opens the inputs and parses the options. As in Redis, a key of the wrong type is reported before a bad option.
-    fn new(command: Command, inputs: Inputs<'a>, options: &[&[u8]]) -> Result<Self, CommandError> {
+    fn new(
+        command: Command,
+        inputs: Inputs<'a>,
+        options: &[&[u8]],
+        knows_count: bool,
+    ) -> Result<Self, CommandError> {
         let sources = inputs.values.iter().map(|value| Source::of(*value)).collect::<Result<Vec<_>, _>>()?;
-        let options = Options::parse(command, sources.len(), options)?;
+        let options = Options::parse(command, sources.len(), options, knows_count)?;
         let mut sources: Vec<_> = sources.into_iter().zip(options.weights.iter().copied()).collect();
         if options.operation != Operation::Difference {
             // Smallest first, as in Redis, because the order in which scores are added affects the last digits of the
@@ -218,7 +236,8 @@ impl<'a> Join<'a> {
         let (mut entries, mut folded_len) = (Vec::with_capacity(expected), 0);
         for (n, (source, weight)) in self.sources.iter().enumerate() {
             for (member, score) in source.iter() {
-                entries.push(Entry::new(member, number_or_0(weight * score)));
+                entries
+                    .push(Entry::new(member, number_or_0(self.options.aggregate.weighted(score, *weight))));
                 pace.spend_on(2, member).await;
             }
             if n + 1 == self.sources.len() || (n != 0 && 2 * folded_len < entries.len()) {
@@ -253,12 +272,14 @@ impl<'a> Join<'a> {
         let Options { operation, aggregate, limit, .. } = self.options;
         let mut count = 0;
         'members: for (member, score) in first.iter() {
-            let mut score = number_or_0(score * weight);
+            let mut score = number_or_0(aggregate.weighted(score, *weight));
             pace.spend_on(2, member).await;
             for (other, weight) in others {
                 pace.spend_on(other.search_steps(), member).await;
                 match (operation, other.get(member)) {
-                    (Operation::Intersection, Some(found)) => score = aggregate.of(score, found * weight),
+                    (Operation::Intersection, Some(found)) => {
+                        score = aggregate.of(score, aggregate.weighted(found, *weight))
+                    }
                     (Operation::Difference, None) => {}
                     _ => continue 'members,
                 }
@@ -273,7 +294,7 @@ impl<'a> Join<'a> {
     }
 }
 
-/// `ZUNION numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]`, `ZINTER` with the same
+/// `ZUNION numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX | COUNT] [WITHSCORES]`, `ZINTER` with the same
 /// arguments, `ZDIFF numkeys key [key ...] [WITHSCORES]`, `ZINTERCARD numkeys key [key ...] [LIMIT limit]`.
 pub(crate) fn read(
     reader: &mut Reader<'_>,
@@ -282,8 +303,9 @@ pub(crate) fn read(
     reply: &mut ReplyWriter<'_>,
 ) -> Done {
     let (keys, options) = split(command, args)?;
+    let knows_count = has_redis_8_options(reader);
     reader.walk(keys, options, reply, async move |inputs, call| {
-        let join = Join::new(command, inputs, call.args)?;
+        let join = Join::new(command, inputs, call.args, knows_count)?;
         if command == Command::ZInterCard {
             call.reply.integer(join.for_each_common(&mut call.pace, |_, _| {}).await as i64);
             return Ok(());
@@ -309,8 +331,10 @@ pub(crate) fn write(
 ) -> Started {
     let [target, args @ ..] = args else { return Err(CommandError::Arity(command.spec().name)) };
     let (keys, options) = split(command, args)?;
+    let knows_count = store.level >= level::internal::REDIS_8_COMMANDS;
     store.compute_into(target, keys, options, reply, async move |inputs, call| {
-        let (entries, bytes) = Join::new(command, inputs, call.args)?.entries(&mut call.pace).await;
+        let (entries, bytes) =
+            Join::new(command, inputs, call.args, knows_count)?.entries(&mut call.pace).await;
         call.reply.integer(entries.len() as i64);
         Ok(SortedSetMut::of(entries, bytes, inputs.thresholds(), &mut call.pace).await)
     })
@@ -381,6 +405,16 @@ mod tests {
              ZUNIONSTORE to 1 a WITHSCORES -> -ERR syntax error
              ZINTERCARD 1 a LIMIT -1 -> -ERR LIMIT can't be negative
              ZINTERCARD 1 a WITHSCORES -> -ERR syntax error",
+        );
+    }
+
+    #[test]
+    fn count_adds_weights_and_ignores_scores() {
+        Session::new().script(
+            "ZADD z 7 a 0 b -> :2
+             SADD s a -> :1
+             ZUNION 2 z s WEIGHTS 2 3 AGGREGATE COUNT WITHSCORES -> *4|$1|b|$1|2|$1|a|$1|5
+             ZINTER 2 z s AGGREGATE COUNT WITHSCORES -> *2|$1|a|$1|2",
         );
     }
 }

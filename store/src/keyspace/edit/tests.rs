@@ -290,6 +290,8 @@ fn stream_lines() -> impl Strategy<Value = Op> {
     const LINES: &str = "XADD @ MAXLEN ~ # * other ?,XADD @ * f ? g #,XTRIM @ MAXLEN ~ #,XTRIM @ MINID 1-#,XDEL @ 1-# 1-1# 1-2,\
         XSETID @ 2-# ENTRIESADDED 9#,XREADGROUP GROUP g c# COUNT # STREAMS @ >,XREADGROUP GROUP g c STREAMS @ @ > 0,\
         XACK @ g 1-# 1-1,XCLAIM @ g c# 3 1-# 1-3 FORCE,XAUTOCLAIM @ g ? 0 1-# COUNT 9,XGROUP SETID @ g 1-#,\
+        XREADGROUP GROUP g c# COUNT # CLAIM # STREAMS @ >,XNACK @ g SILENT IDS 2 1-# 1-1 FORCE,XTRIM @ MAXLEN # ACKED,\
+        XACKDEL @ g ACKED IDS 2 1-# 1-2,XDELEX @ DELREF IDS 1 1-#,XADD @ DELREF MAXLEN ~ # * f ?,\
         XGROUP CREATE @ ? $ MKSTREAM,XGROUP DELCONSUMER @ g c,XGROUP DESTROY @ g,XPENDING @ g - + #,XINFO STREAM @ FULL";
     let line = (prop::sample::select(LINES.split(',').collect::<Vec<_>>()), 0..20_usize);
     let (added, bytes) = (prop::sample::select(vec![0, 0, 3, 30]), prop::sample::select(vec![1, 300, 3000]));

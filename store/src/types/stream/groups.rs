@@ -6,17 +6,22 @@
 //!
 //! | key | value |
 //! | --- | --- |
-//! | [`GROUP`], name | number, last delivered ID, entries read + 1 (0: unknown) |
+//! | [`GROUP`], name | number, last delivered ID, entries read + 1 (0: unknown); then 1 if it has a [time index](by_time) |
 //! | [`CONSUMER`], group, name | number, time seen, time active + 1 (0: never) |
-//! | [`PENDING`], group, ID | consumer, time of the last delivery, deliveries |
+//! | [`PENDING`], group, ID | consumer, time of the last delivery, deliveries; then, unless 0, twice its serial number plus 1 if it is known to be deleted |
 //! | [`NAME`], group, consumer | name |
 //! | [`OWNED`], group, consumer, ID | nothing |
 //! | [`RELEASED`], group, 0, ID | nothing |
+//! | [`BY_TIME`], group, time, serial number, ID | nothing |
 //!
-//! The last three kinds of rows are indexes derived from the others, and are not in snapshots.
+//! The last four kinds of rows are indexes derived from the others, and are not in snapshots.
+
+mod by_time;
 
 use core::ops::Range;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+
+use ringfort_resp::level;
 
 use super::StreamId;
 use crate::{
@@ -30,8 +35,10 @@ const PENDING: u64 = 2;
 const NAME: u64 = 3;
 const OWNED: u64 = 4;
 const RELEASED: u64 = 5;
+const BY_TIME: u64 = 6;
 
-/// Logical size of a row, not counting a name in it, in bytes. A consumer and a pending entry have two rows each.
+/// Logical size of a row, not counting a name in it, in bytes. A consumer and a pending entry have two rows each, and a
+/// time index adds one for each pending entry.
 pub(crate) const LOGICAL_ROW_BYTES: u64 = 32;
 
 const WELL_FORMED: &str = "a row was written here, or checked";
@@ -44,7 +51,7 @@ const WELL_FORMED: &str = "a row was written here, or checked";
 #[derive(Debug, Default)]
 pub(crate) struct Groups {
     rows: Tree<ByKey>,
-    /// The last number that was assigned to a group or consumer.
+    /// The last number that was assigned to a group, a consumer or a delivery.
     pub(super) last_number: u64,
     /// Total bytes of the names in all rows.
     names_bytes: u64,
@@ -58,6 +65,8 @@ pub(crate) struct Group {
     pub(crate) last_id: StreamId,
     /// Number of entries that the group has read; `None` if unknown.
     pub(crate) entries_read: Option<u64>,
+    /// Whether the pending entries are also indexed [by time](by_time).
+    pub(crate) has_time_index: bool,
 }
 
 /// A consumer. Times are log times.
@@ -79,6 +88,10 @@ pub(crate) struct Pending {
     pub(crate) consumer: u64,
     pub(crate) delivered_ms: u64,
     pub(crate) deliveries: u64,
+    /// Orders the deliveries of one millisecond, and all releases. 0 if the order is unknown.
+    pub(crate) serial: u64,
+    /// Whether XREADGROUP CLAIM has found the entry deleted, and has taken it out of the time index.
+    is_deleted: bool,
 }
 
 impl Groups {
@@ -111,14 +124,14 @@ impl Groups {
     /// Adds a group. The name must not be in use.
     pub(crate) fn add_group(&mut self, name: &[u8], last_id: StreamId, entries_read: Option<u64>) -> Group {
         self.last_number += 1;
-        let group = Group { number: self.last_number, last_id, entries_read };
+        let group = Group { number: self.last_number, last_id, entries_read, has_time_index: false };
         self.put_group(name, &group);
         group
     }
 
     pub(crate) fn put_group(&mut self, name: &[u8], group: &Group) {
-        let value =
-            Varints::new(&[group.number, group.last_id.ms, group.last_id.seq, plus_one(group.entries_read)]);
+        let numbers = [group.number, group.last_id.ms, group.last_id.seq, plus_one(group.entries_read)];
+        let value = with_optional(&numbers, group.has_time_index.into());
         if self.rows.swap(&key(&[GROUP], name), Some(value.as_bytes()), |_| ()).is_none() {
             self.names_bytes += name.len() as u64;
         }
@@ -214,6 +227,20 @@ impl Groups {
         self.pending_from(group, consumer, StreamId::MIN).0
     }
 
+    /// Number of pending entries of all groups.
+    pub(crate) fn pending_total(&self) -> usize {
+        self.under(&[PENDING], &[]).0
+    }
+
+    /// Returns the [serial number](Pending::serial) for a delivery or a release by a command of feature level `level`.
+    pub(crate) fn next_serial(&mut self, level: u16) -> u64 {
+        if level < level::internal::REDIS_8_COMMANDS {
+            return 0;
+        }
+        self.last_number += 1;
+        self.last_number
+    }
+
     /// The lowest and highest pending ID of a group; `None` if nothing is pending.
     pub(crate) fn pending_ends(&self, group: &Group) -> Option<[StreamId; 2]> {
         let span = Some(self.span(&[PENDING, group.number], &[])).filter(|span| !span.is_empty())?;
@@ -232,7 +259,7 @@ impl Groups {
     }
 
     fn swap_pending(&mut self, group: &Group, id: StreamId, new: Option<&Pending>) -> Option<Pending> {
-        let value = new.map(|new| Varints::new(&[new.consumer, new.delivered_ms, new.deliveries]));
+        let value = new.map(Pending::encode);
         let (value, tail) = (value.as_ref().map(Varints::as_bytes), id.to_be_bytes());
         let old = self
             .rows
@@ -245,6 +272,9 @@ impl Groups {
         }
         if let Some(consumer) = to.filter(|_| from != to) {
             self.rows.swap(&key(&owned(group, consumer), &tail), Some(&[]), |_| ());
+        }
+        if group.has_time_index {
+            self.update_time_index(group, old.as_ref(), new);
         }
         old
     }
@@ -268,16 +298,20 @@ impl Groups {
         self.rows.rows_at(n).take_while(|(key, _)| u64::from(key[0]) < NAME)
     }
 
-    /// Adds the next row of a snapshot, and its index rows; `None` if it breaks an invariant. `numbers` collects the
-    /// numbers of the groups so far.
-    pub(super) fn restore(&mut self, (mut tail, value): Row<'_>, numbers: &mut BTreeSet<u64>) -> Option<()> {
+    /// Adds the next row of a snapshot, and its index rows; `None` if it breaks an invariant. `groups` collects the
+    /// groups so far, by number.
+    pub(super) fn restore(
+        &mut self,
+        (mut tail, value): Row<'_>,
+        groups: &mut BTreeMap<u64, Group>,
+    ) -> Option<()> {
         let (tag, given) = (varint::take(&mut tail)?, 1..=self.last_number);
         if tag == GROUP {
             let group = Group::read(value).filter(|group| given.contains(&group.number))?;
-            return numbers.insert(group.number).then(|| self.put_group(tail, &group));
+            return groups.insert(group.number, group).is_none().then(|| self.put_group(tail, &group));
         }
-        let number = varint::take(&mut tail).filter(|number| numbers.contains(number))?;
-        let group = Group { number, last_id: StreamId::MIN, entries_read: None };
+        let number = varint::take(&mut tail)?;
+        let group = *groups.get(&number)?;
         let has = |consumer| self.rows.value_of(&key(&[NAME, number, consumer], &[])).is_some();
         let is_new = match tag {
             CONSUMER => {
@@ -288,7 +322,7 @@ impl Groups {
             PENDING => {
                 let pending =
                     Pending::read(id_of(tail)?, value).filter(|it| it.is_released() || has(it.consumer))?;
-                self.put_pending(&group, &pending).is_none()
+                pending.serial <= self.last_number && self.put_pending(&group, &pending).is_none()
             }
             _ => false,
         };
@@ -298,10 +332,10 @@ impl Groups {
     pub(super) fn check_invariants(&self) {
         self.rows.check_invariants();
         // Rebuild from the snapshot rows. That validates all references, and must reproduce the index rows.
-        let (mut again, mut numbers) =
-            (Self { last_number: self.last_number, ..Self::default() }, BTreeSet::new());
+        let (mut again, mut groups) =
+            (Self { last_number: self.last_number, ..Self::default() }, BTreeMap::new());
         assert!(
-            self.stored_at(0).all(|row| again.restore(row, &mut numbers).is_some()),
+            self.stored_at(0).all(|row| again.restore(row, &mut groups).is_some()),
             "what a row names is there"
         );
         assert!(
@@ -314,13 +348,14 @@ impl Groups {
 
 impl Group {
     fn read(value: &[u8]) -> Option<Self> {
-        let [number, ms, seq, read] = numbers_of(value)?;
-        Some(Self { number, last_id: StreamId { ms, seq }, entries_read: read.checked_sub(1) })
+        let ([number, ms, seq, read], indexed) = numbers_and_optional(value)?;
+        let (last_id, entries_read) = (StreamId { ms, seq }, read.checked_sub(1));
+        (indexed <= 1).then_some(Self { number, last_id, entries_read, has_time_index: indexed == 1 })
     }
 }
 
 impl Consumer {
-    /// The owner of the pending entries that XNACK of Redis 8.8 has released. Only RESTORE brings such entries.
+    /// The owner of the pending entries that XNACK has released.
     pub(crate) const NOBODY: Self = Self { number: 0, seen_ms: 0, active_ms: None };
 
     fn read(value: &[u8]) -> Option<Self> {
@@ -330,6 +365,10 @@ impl Consumer {
 }
 
 impl Pending {
+    pub(crate) fn new(id: StreamId, consumer: u64, delivered_ms: u64, deliveries: u64, serial: u64) -> Self {
+        Self { id, consumer, delivered_ms, deliveries, serial, is_deleted: false }
+    }
+
     /// Whether the entry belongs to [nobody](Consumer::NOBODY).
     pub(crate) fn is_released(&self) -> bool {
         self.consumer == Consumer::NOBODY.number
@@ -342,8 +381,13 @@ impl Pending {
     }
 
     fn read(id: StreamId, value: &[u8]) -> Option<Self> {
-        let [consumer, delivered_ms, deliveries] = numbers_of(value)?;
-        Some(Self { id, consumer, delivered_ms, deliveries })
+        let ([consumer, delivered_ms, deliveries], last) = numbers_and_optional(value)?;
+        Some(Self { id, consumer, delivered_ms, deliveries, serial: last >> 1, is_deleted: last & 1 == 1 })
+    }
+
+    fn encode(&self) -> Varints {
+        let last = self.serial << 1 | u64::from(self.is_deleted);
+        with_optional(&[self.consumer, self.delivered_ms, self.deliveries], last)
     }
 }
 
@@ -358,6 +402,22 @@ fn key(numbers: &[u64], tail: &[u8]) -> Vec<u8> {
 
 fn numbers_of<const N: usize>(mut value: &[u8]) -> Option<[u64; N]> {
     varint::take_many(&mut value).filter(|_| value.is_empty())
+}
+
+/// Encodes `numbers`, and then `optional` unless it is 0. It is always 0 at the feature levels whose rows lack it.
+fn with_optional(numbers: &[u64], optional: u64) -> Varints {
+    let mut value = Varints::new(numbers);
+    if optional != 0 {
+        value.push(optional);
+    }
+    value
+}
+
+/// Decodes what [`with_optional`] wrote.
+fn numbers_and_optional<const N: usize>(mut value: &[u8]) -> Option<([u64; N], u64)> {
+    let numbers = varint::take_many(&mut value)?;
+    let [optional] = if value.is_empty() { [0] } else { numbers_of(value).filter(|last| *last != [0])? };
+    Some((numbers, optional))
 }
 
 fn id_of(bytes: &[u8]) -> Option<StreamId> {

@@ -7,9 +7,9 @@
 //! | n | an [entry](super::entry), whose base is the one before it |
 //! | the rest | a [row](super::groups), by key: length of the key, length of the value, key, value |
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
-use super::{Entry, Stream, StreamId};
+use super::{Entry, Group, Stream, StreamId};
 use crate::{
     record::varint::{self, Varints},
     types::element::Malformed,
@@ -67,7 +67,7 @@ pub(crate) struct ImageReader {
     names: Vec<u8>,
     /// The key of the previous row, for checking the order.
     key: Vec<u8>,
-    group_numbers: BTreeSet<u64>,
+    groups: BTreeMap<u64, Group>,
 }
 
 impl ImageReader {
@@ -121,6 +121,6 @@ impl ImageReader {
         let [key_len, value_len] = varint::take_many(bytes)?;
         let key = bytes.split_off(..key_len as usize).filter(|key| *self.key < **key)?;
         key.clone_into(&mut self.key);
-        self.stream.groups.restore((key, bytes.split_off(..value_len as usize)?), &mut self.group_numbers)
+        self.stream.groups.restore((key, bytes.split_off(..value_len as usize)?), &mut self.groups)
     }
 }

@@ -41,3 +41,9 @@ impl Store {
         self.record_of(name).filter(|record| !record.is_expired(now_ms))?.value().stream().ok()?
     }
 }
+
+/// An upper bound on the pending entries that `XREADGROUP CLAIM idle_ms` would take. O(log n).
+pub fn claimable_len(store: &Store, name: Name<'_>, group: &[u8], idle_ms: u64, now_ms: u64) -> usize {
+    let len = |stream: &Stream| Some(stream.claimable_len(&stream.groups.group(group)?, idle_ms, now_ms));
+    store.stream_at(name, now_ms).and_then(len).unwrap_or(0)
+}

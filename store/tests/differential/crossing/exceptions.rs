@@ -45,9 +45,12 @@ pub(super) fn may_differ(words: &Words, [a, b]: [&Fixture; 2]) -> bool {
     match &words[0][..] {
         // These depend on the server's clock, and in Redis on the history of a value.
         b"OBJECT" => words[1] != b"ENCODING" || a.encoding.starts_with('*') || *VERSION < (7, 2),
+        b"BITOP" => *VERSION < (8, 2) && matches!(&words[1][..], b"DIFF" | b"DIFF1" | b"ANDOR" | b"ONE"),
         b"XREAD" => has_word(words, "+") && *VERSION < (7, 4),
         // Redis measures a key that has expired until another command meets it.
         b"MEMORY" => a.has_expired && a.kind == Kind::Absent,
+        // After a stream whose history is read, Redis ignores CLAIM for the later streams too.
+        b"XREADGROUP" if has_word(words, "CLAIM") => words.ends_with(&[b"0".to_vec(), b">".to_vec()]),
         // Since 7.2, these create a consumer even if it gets nothing.
         b"XREADGROUP" | b"XCLAIM" | b"XAUTOCLAIM" if *VERSION < (7, 2) => {
             let has_alice = |key: &Fixture| key.kind != Kind::Stream || !key.content.contains("empty");

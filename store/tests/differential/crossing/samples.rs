@@ -40,7 +40,7 @@ const SAMPLES: &[(&str, &str, &str)] = &[
     ("restore", "serialized-value", "PAYLOAD"),
     ("*", "IFEQ IFNE", "two|10|HUGE"),
     ("*", "IFDEQ IFDNE", "DIGESTED|0000000000000000"),
-    ("bitop", "operation", "AND|OR|XOR|NOT"),
+    ("bitop", "operation", "AND|OR|XOR|NOT|DIFF|DIFF1|ANDOR|ONE"),
     ("setbit", "value", "1|0"),
     ("bitmap", "bit", "1|0"),
     ("bitmap", "encoding", "u8|i5|i64"),
@@ -51,6 +51,9 @@ const SAMPLES: &[(&str, &str, &str)] = &[
     ("setrange", "offset", "0|1|200"),
     ("lcs", "MINMATCHLEN", "2"),
     ("incrbyfloat hincrbyfloat", "increment", "0.5|-10"),
+    ("increx", "BYINT", "5|-20"),
+    ("increx", "BYFLOAT", "0.5"),
+    ("increx", "LBOUND UBOUND", "3|12"),
     ("string", "value", "two|10|''|LONG"),
     // Ranges.
     ("zrange zrangestore", "start min", ANY_RANGES),

@@ -121,7 +121,7 @@ impl Context<'_> {
     fn sequence(&self, arguments: &[Argument<'_>]) -> Vec<Vec<Variant>> {
         let (mut all, mut arguments) = (Vec::new(), arguments.iter().copied());
         while let Some(argument) = arguments.next() {
-            all.push(if matches!(argument.text("name"), "numkeys" | "numfields") {
+            all.push(if matches!(argument.text("name"), "numkeys" | "numfields" | "numids") {
                 let counted = self.forms(arguments.next().expect("a count precedes what it counts"));
                 counted.into_iter().map(|form| form.clone().after(&form.repeats.to_string())).collect()
             } else {

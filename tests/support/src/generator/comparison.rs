@@ -236,7 +236,7 @@ fn shape(reply: &[u8]) -> (u8, usize) {
 /// Returns the content of a DUMP payload, in an order that does not depend on which side wrote it.
 fn content(payload: &[u8]) -> BTreeSet<String> {
     use ringfort_rdb::Value;
-    match ringfort_rdb::restore(payload, usize::MAX).expect("a payload") {
+    match ringfort_rdb::payload::restore_extended(payload, usize::MAX).expect("a payload") {
         Value::Set(set) => set.iter().map(|member| format!("{member:?}")).collect(),
         Value::Hash(hash) => {
             hash.iter().map(|(field, value, at)| format!("{field:?} {value:?} {}", at.is_some())).collect()

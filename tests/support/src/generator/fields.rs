@@ -52,6 +52,7 @@ pub fn is_of_this_run(name: &str) -> bool {
         // No Redis has the commands on locks.
         && !name.starts_with("lock.")
         && (*VERSION >= (8, 4) || !matches!(name, "delex" | "digest" | "msetex"))
+&& (*VERSION >= (8, 8) || !matches!(name, "increx" | "xackdel" | "xdelex" | "xnack"))
 }
 
 impl Generator {

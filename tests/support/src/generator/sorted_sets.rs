@@ -260,7 +260,8 @@ impl Generator {
                     words.extend((0..len).map(|_| self.score()));
                 }
                 if has_weights && self.random(3) == 0 {
-                    let aggregate = self.one_of(&["SUM", "MIN", "MAX", "MIN", "MAX", "AVG"]);
+                    let newest = if *super::VERSION >= (8, 8) { "COUNT" } else { "MIN" };
+                    let aggregate = self.one_of(&["SUM", "MIN", "MAX", newest, "MAX", "AVG"]);
                     words.extend([self.cased("AGGREGATE"), self.cased(aggregate)]);
                 }
                 if name == "ZINTERCARD" && self.random(3) == 0 {

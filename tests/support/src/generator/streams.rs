@@ -55,6 +55,23 @@ const LINES: &[&str] = &[
     "XINFO CONSUMERS key group",
 ];
 
+/// Templates that need Redis 8.8.
+const REDIS_8_LINES: &[&str] = &[
+    "XADD key policy MINID id * fields",
+    "XADD key MAXLEN len DELREF new fields",
+    "XTRIM key MINID id policy",
+    // With another length, Redis may stop at the end of one of its nodes.
+    "XTRIM key ACKED MAXLEN 0",
+    "XDELEX key ? policy ! IDS 3 id id id",
+    "XDELEX key IDS few id id ? policy",
+    "XACKDEL key group ? policy ! IDS 3 id id id",
+    "XNACK key group mode IDS 3 id id id ? RETRYCOUNT count ? FORCE",
+    "XNACK key group mode ? FORCE ! IDS few id id",
+    "XREADGROUP GROUP group consumer CLAIM idle ? COUNT count ? NOACK ! STREAMS key >",
+    "XREADGROUP GROUP group consumer ? COUNT count ! CLAIM idle STREAMS key other > >",
+    "XREADGROUP CLAIM idle GROUP group consumer STREAMS key after",
+];
+
 /// Templates of commands that accept keys of any type.
 const COMMON_LINES: &[&str] = &[
     "TYPE key",
@@ -112,7 +129,11 @@ impl Generator {
             self.stream_opening().iter().map(|line| self.stream_line(line, &scene)).collect();
         for _ in 0..5 {
             scene.consumer = self.one_of(&["ann", "bob", "77", ""]);
-            let lines = if self.random(20) == 0 { COMMON_LINES } else { LINES };
+            let lines = match self.random(20) {
+                0 => COMMON_LINES,
+                1..8 if *VERSION >= (8, 8) => REDIS_8_LINES,
+                _ => LINES,
+            };
             let line = self.one_of(lines);
             if line.contains(" * ") {
                 all.push(self.stream_line("XADD key first a 1", &scene));
@@ -182,6 +203,8 @@ impl Generator {
             ("group", _) => scene.group.into(),
             ("consumer", _) => scene.consumer.into(),
             ("idle", _) => self.one_of(&["0", "0", "0", "0", "-5", "1000000000", "1000000000", "x"]).into(),
+            ("policy", _) => self.one_of(&["KEEPREF", "DELREF", "delref", "ACKED", "acked"]).into(),
+            ("mode", 1..) => self.one_of(&["SILENT", "FAIL", "fail", "FATAL"]).into(),
             ("timeout", _) => self.one_of(&["-1", "0.5", ""]).into(),
             ("first", _) => FUTURE_MS.to_string(),
             // XREAD takes `+` since Redis 7.4.
@@ -213,7 +236,7 @@ pub(super) fn is_equal(name: &[u8], ours: &Value, theirs: &Value) -> bool {
             !((7, 2)..(8, 0)).contains(&*VERSION)
                 && [ours, theirs].iter().all(|error| format!("{error:?}").contains("Unbalanced"))
         }
-        (b"xpending", ..) => are_alike(b"pending", ours, theirs),
+        (b"xpending" | b"xreadgroup", ..) => are_alike(b"pending", ours, theirs),
         (b"xinfo", ..) => are_alike(b"", ours, theirs),
         _ => false,
     }
@@ -233,6 +256,9 @@ fn are_alike(field: &[u8], ours: &Value, theirs: &Value) -> bool {
             Value::Integer(a @ 0..),
             Value::Integer(b @ 0..),
         ) => a.abs_diff(*b) <= SLACK_MS,
+        (_, Value::Map(a), Value::Map(b)) => {
+            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| a.0 == b.0 && are_alike(field, &a.1, &b.1))
+        }
         (_, Value::Array(a), Value::Array(b)) => {
             // A pending entry ends with a time and a count.
             let is_pending = field == b"pending" && matches!(a[..], [Value::Bulk(_), .., Value::Integer(_)]);
@@ -246,7 +272,9 @@ fn are_alike(field: &[u8], ours: &Value, theirs: &Value) -> bool {
 /// Returns the name-value pairs of a reply that describes a stream, a group or a consumer.
 fn fields(value: &Value) -> Option<Vec<(&[u8], &Value)>> {
     let pairs: Vec<_> = match value {
-        Value::Map(pairs) => pairs.iter().map(|(name, value)| (name, value)).collect(),
+        Value::Map(pairs) if matches!(pairs.first()?.0.as_bytes()?, b"name" | b"length") => {
+            pairs.iter().map(|(name, value)| (name, value)).collect()
+        }
         Value::Array(all) if matches!(all.first()?.as_bytes()?, b"name" | b"length") => {
             all.iter().zip(&all[1..]).step_by(2).collect()
         }

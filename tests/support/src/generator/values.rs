@@ -58,7 +58,11 @@ impl Generator {
                 command.extend(range.into_iter().take(self.random(5) as usize));
             }
             "BITOP" => {
-                command.insert(1, self.one_of(&["AND", "or", "Xor", "NOT", "NOR"]).into());
+                let names = ["AND", "or", "Xor", "NOT", "NOR", "DIFF", "diff1", "AndOr", "ONE"];
+                command.insert(
+                    1,
+                    self.one_of(if *super::VERSION >= (8, 2) { &names[..] } else { &names[..5] }).into(),
+                );
                 command.extend((0..self.one_of(&[1, 1, 2, 3])).map(|_| self.key()));
             }
             _ => command.extend(words(&self.bit_fields(name == "BITFIELD"))),
