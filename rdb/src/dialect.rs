@@ -11,7 +11,7 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    /// The newest RDB version that can be read, that of Redis 8.8. As in Redis, newer data is rejected.
+    /// The newest RDB version that is known, that of Redis 8.8.
     pub(crate) const REDIS_VERSION_MAX: u16 = 14;
     /// The RDB version of Valkey 9.0 and 9.1. It is far above Redis's, so the two cannot be confused.
     pub(crate) const VALKEY_VERSION: u16 = 80;

@@ -1,7 +1,12 @@
 //! What Ringfort's other crates need, and other programs are not offered.
 
 pub use crate::packed::Backlen;
-use crate::{StreamEntries, payload::Parts};
+use crate::{Dialect, StreamEntries, payload::Parts};
+
+/// Whether all records of this RDB version are known.
+pub fn is_known_version(version: u16) -> bool {
+    Dialect::of_version(version).is_some()
+}
 
 /// Sets whether a payload may have [short](Backlen::Short) backlens, as it may by default.
 pub fn take_short_backlens(parts: &mut Parts<'_>, takes: bool) {

@@ -82,7 +82,8 @@ impl FileReader {
         }
     }
 
-    /// Creates a reader that also accepts streams with [released](crate::StreamPending::is_released) entries.
+    /// Creates a reader that also accepts streams with [released](crate::StreamPending::is_released) entries, and files of
+    /// unknown versions up to their first unknown record. New versions add kinds of records, and keep the old ones.
     pub fn extended(limits: FileLimits) -> Self {
         Self { is_extended: true, ..Self::new(limits) }
     }
@@ -237,7 +238,10 @@ impl FileReader {
         // End the reader in case one of the checks below fails.
         self.has_ended = true;
         let version: u16 = version.ok_or(FileError::NoRdbFile)?;
-        let dialect = Dialect::of_version(version).filter(|_| version != 0);
+        let named = if header.starts_with(b"VALKEY") { Dialect::Valkey } else { Dialect::Redis };
+        let dialect = Dialect::of_version(version)
+            .or_else(|| self.is_extended.then_some(named))
+            .filter(|_| version != 0);
         self.dialect = Some(dialect.ok_or(FileError::Version(version))?);
         (self.has_ended, self.version) = (false, version);
         self.crc = crc64(0, header);

@@ -17,6 +17,7 @@ mod functions;
 mod input;
 mod leaders;
 mod records;
+mod released;
 mod replace;
 mod rights;
 mod size;

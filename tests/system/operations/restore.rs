@@ -112,7 +112,12 @@ fn a_refused_file_changes_nothing() {
         (&good[..good.len() - 20], "--replace -", "cut off"),
         (&flipped, "--replace -", "its checksum is wrong"),
         (&[&good[..], b"*1\r\n$5\r\nMULTI\r\n"].concat(), "--replace", "append-only file"),
-        (b"REDIS0015\xff", "--replace", "RDB version 15, which is newer"),
+        (b"REDIS0015\0\x01a\x01b\x1e", "--replace", "RDB version 15, which is newer"),
+        (
+            b"VALKEY081\0\x01a\x01b\x17",
+            "--replace --skip-unsupported",
+            "at byte 14 a record of the unknown type 23",
+        ),
         (b"\x1f\x8b\x08", "--replace -", "compressed with gzip"),
         (b"", "--replace -", "empty"),
         (&with_array, "--replace", r"key 'a\u{1b}[' of database 0 holds an array"),
@@ -142,6 +147,30 @@ fn a_refused_file_changes_nothing() {
     );
     cluster.wait_until_the_map_has_spread();
     assert_eq!(["EXISTS old", "FCALL seven 0"].map(|line| client.call(line)), [":0\r\n", ":7\r\n"]);
+}
+
+#[test]
+fn newer_versions_and_released_entries_are_loaded() {
+    let cluster = one_node();
+    let mut client = cluster.client();
+    for (header, version) in [("REDIS0015", 15), ("REDIS0017", 17), ("VALKEY081", 81)] {
+        let file = saved(&cluster, &File(header.into()).string("k", header).end());
+        let output = command(&cluster, "--replace").arg(file).output().expect("it runs");
+        let warning = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && warning.contains(&format!("RDB version {version}")), "{warning}");
+        assert_eq!(client.call("GET k"), format!("$9\r\n{header}\r\n"));
+    }
+
+    for line in ["XADD s 1 f v", "XGROUP CREATE s g 0", "XREADGROUP GROUP g released STREAMS s >"] {
+        client.call(line);
+    }
+    assert_eq!(client.call("XNACK s g FATAL IDS 1 1"), ":1\r\n");
+    let mut state = || ["XPENDING s g - + 9", "XINFO GROUPS s"].map(|line| client.call(line));
+    let before = state();
+    let mut backup = Command::new(Process::binary());
+    let file = backup.args(["backup", "-", "--config"]).arg(cluster.config_path()).output().expect("it runs");
+    restore(&cluster, &file.stdout, "--replace").unwrap();
+    assert_eq!(state(), before);
 }
 
 #[test]

@@ -25,7 +25,7 @@ const PIECE_BYTES: usize = 512 << 10;
 const PIECE_ARGS: usize = 8192;
 
 /// More than the bytes of a pending entry, and of a group or consumer without its name, in a payload.
-const PENDING_BYTES: usize = 50;
+pub(super) const PENDING_BYTES: usize = 50;
 const HEAD_BYTES: usize = 64;
 
 /// Commands that are sent at once, and again after a failure.

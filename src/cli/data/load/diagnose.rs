@@ -34,6 +34,8 @@ const AOF_CURE: &str = "start the server on it, and then either import from it w
 /// How to get data that only its own server can read.
 const SCAN_CURE: &str =
     "copy the keys from the running server with `ringfort import --scan redis://HOST:PORT`";
+const NEWER_CURE: &str =
+    "load it with a newer Ringfort, or copy the keys with a tool that sends ordinary commands";
 
 /// Reads the first bytes of a file, as many as [`check_head`] needs.
 pub(super) fn read_head(file: &mut impl Read) -> std::io::Result<Vec<u8>> {
@@ -126,16 +128,27 @@ pub(super) fn cut_off(len: u64) -> anyhow::Error {
     )
 }
 
-/// Explains an error of the reader.
-pub(super) fn of_error(error: &FileError) -> anyhow::Error {
-    let damaged =
-        |how: String| format!("the file is damaged ({how}): copy or download it again, or use an older one");
+/// Says that a file's version is unknown, if it is.
+pub(super) fn unknown_version(version: u16) -> Option<String> {
+    (!ringfort_rdb::internal::is_known_version(version)).then(|| {
+        format!("the file has RDB version {version}, which is newer than those of Redis 8.8 (14) and Valkey 9.1 (80)")
+    })
+}
+
+/// Explains an error of the reader in a file of this RDB version.
+pub(super) fn of_error(error: &FileError, version: u16) -> anyhow::Error {
+    let newer = unknown_version(version);
+    let damaged = |how: String| match newer.as_ref().filter(|_| *error != FileError::Checksum) {
+        Some(newer) => {
+            format!("{newer}, and is damaged or has a new encoding ({how}): copy it again, {NEWER_CURE}")
+        }
+        None => format!("the file is damaged ({how}): copy or download it again, or use an older one"),
+    };
     anyhow::anyhow!(match error {
-        FileError::NoRdbFile | FileError::Version(0) => damaged("its header has no version".to_owned()),
-        FileError::Version(version) => format!(
-            "the file has RDB version {version}, which is newer than those of Redis 8.8 (14) and Valkey 9.1 (80): load it \
-             with a newer Ringfort, or copy the keys with a tool that sends ordinary commands"
-        ),
+        FileError::NoRdbFile | FileError::Version(_) => damaged("its header has no version".to_owned()),
+        FileError::Record { at, error: ReadError::Unsupported(code) } if let Some(newer) = &newer => {
+            format!("{newer}, and at byte {at} a record of the unknown type {code}: {NEWER_CURE}")
+        }
         FileError::Record { at, error: ReadError::Unsupported(6) } => format!(
             "at byte {at} the file has a module's value in the format of Redis 4.0's release candidates, which cannot be \
              skipped: {SCAN_CURE}"

@@ -5,8 +5,8 @@ use std::io::{ErrorKind, Read};
 use ringfort_rdb::{FileError, FileLimits, FileReader, KeyRecord, ReadError, Record};
 use ringfort_ring::slot_of;
 
-use super::diagnose;
 use super::filter::{Destination, Filter, Slots, describe};
+use super::{diagnose, released};
 use crate::cli::terminal::progress::Progress;
 use crate::config::reason;
 
@@ -92,8 +92,11 @@ fn take_records(
             Ok(Some(Record::Key(record))) if !filter.includes(record.database) => {}
             Ok(Some(Record::Key(record))) if is_partial_copy(reader, &record.key) => {}
             Ok(Some(Record::Key(record))) if !slots.serves(&record.key) => take(Item::Misplaced)?,
-            Ok(Some(Record::Key(record))) => take(match filter.route(&record)? {
-                Destination::Database(database) => Item::Key(database, &record),
+            Ok(Some(Record::Key(mut record))) => take(match filter.route(&record)? {
+                Destination::Database(database) => {
+                    released::restore(&mut record.value);
+                    Item::Key(database, &record)
+                }
                 Destination::Expired => Item::Expired,
                 Destination::Unsupported(what) => Item::Unsupported(what),
             })?,
@@ -105,7 +108,7 @@ fn take_records(
                     (FileError::Key { key, error: ReadError::TooLarge }, None) => {
                         (key, format!("unpacks to over {} GiB", VALUE_BYTES_MAX >> 30))
                     }
-                    _ => return Err(diagnose::of_error(&error)),
+                    _ => return Err(diagnose::of_error(&error, reader.version())),
                 };
                 if filter.includes(reader.database()) {
                     take(Item::Unsupported(describe(reader.database(), why.0, &why.1)))?;

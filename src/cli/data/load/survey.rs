@@ -177,6 +177,9 @@ impl Survey {
     fn end_file(&mut self, reader: &FileReader, has_tail: bool, progress: &Progress) {
         self.file_bytes += reader.position();
         self.version = reader.version();
+        if let Some(newer) = super::diagnose::unknown_version(self.version) {
+            self.warn(&format!("{newer}; all of its records are of known types"), progress);
+        }
         if !reader.has_checksum() {
             self.warn("the file has no checksum, so damage inside its strings cannot be noticed", progress);
         }
