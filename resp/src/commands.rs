@@ -265,6 +265,8 @@ pub enum Command {
     Export = 258,
     WithGuests = 259,
     Put = 260,
+    // Internal: removes what a transaction has found expired at its moment.
+    ExpireDue = 283,
     LockAcquire = 261,
     LockRenew = 262,
     LockRelease = 263,

@@ -20,7 +20,7 @@
 //! | 5 | 0.2.0 | MULTI, EXEC and WATCH; SELECT, MOVE, SWAPDB and COPY to another database; ports of workers in the map ([`TRANSACTIONS`]) |
 //! | 6 | 0.2.0 | scripts and functions; blocking commands, pub/sub and tracking; streams, bitmaps, HyperLogLog, geo, expiring fields ([`SCRIPTS`]) |
 //! | 7 | 0.3.0 | kept replies are bounded in bytes; scripts are charged for the work that they do; memory budgets of nodes; databases 16 to 31; snapshots in ranges; exact WATCH; writes that a leader accepts before their commit; one partition for PUBLISH; DELEX, DIGEST, MSETEX, `XREAD +` and all conditions of SET; negative cursors are refused; transactions over any keys; locks; databases that follow an import; users and their rights; encrypted links; five replicas; changes of durability; the times of slow commands ([`BOUNDS`]) |
-//! | 8 | 0.4.0 | RESTORE reads both widths of a listpack entry's trailing length; imports claim their databases, answer probes and record or refuse their cut-over; a cluster can be recovered without a majority of its meta group; the key `leaders`; flushes, swaps and any patterns of SORT in transactions; holds by key; implied tags; holds are renewed; XDELEX, XACKDEL, XNACK, INCREX and the options of Redis 8; users' rules that name commands of newer servers |
+//! | 8 | 0.4.0 | RESTORE reads both widths of a listpack entry's trailing length; imports claim their databases, answer probes and record or refuse their cut-over; a cluster can be recovered without a majority of its meta group; the key `leaders`; flushes, swaps and any patterns of SORT in transactions; holds by key; implied tags; holds are renewed; XDELEX, XACKDEL, XNACK, INCREX and the options of Redis 8; users' rules that name commands of newer servers; a transaction judges expiry at one moment |
 //!
 //! To change replicated behaviour, add a row and a constant, and raise [`NEWEST`]. The changed code must check the
 //! level that it is given, and keep the old behaviour for lower levels.
@@ -165,6 +165,9 @@ pub mod internal {
 
     /// From this level on, a user's rules may name the commands and categories that only newer servers have.
     pub const NEWER_ACL_NAMES: u16 = 8;
+
+    /// From this level on, a transaction over several slots judges expiry at the time of its latest grant.
+    pub const ONE_MOMENT: u16 = 8;
 
     /// From this level on, imports claim their databases, answer probes and record their cut-over.
     pub const IMPORT_CLAIMS: u16 = 8;

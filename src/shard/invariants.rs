@@ -37,7 +37,7 @@
 //! | `lowest_tier_leads`, `transfers_end` | our own: `docs/internals/leaders.md` |
 //! | `renewed_holds_live` | our own: `docs/internals/long-holds.md` |
 //! | [`one_place`] | what Redis promises of LMOVE, SMOVE and RENAME |
-//! | [`run_as_tried`], [`unchanged_elsewhere`], [`ascending_waits`], [`nothing_returns`] | our own: `docs/internals/distributed-transactions.md` |
+//! | [`run_as_tried`], [`unchanged_elsewhere`], [`ascending_waits`], [`nothing_returns`], `one_moment` | our own: `docs/internals/distributed-transactions.md` |
 
 mod acceptance;
 mod backups;
@@ -68,8 +68,7 @@ pub(crate) use succession::separate_successor;
 /// Invariants for the simulator that are not offered to other programs.
 #[doc(hidden)]
 pub mod internal {
-    pub use super::distributed::held_digest;
-    pub use super::distributed::renewed_holds_live;
+    pub use super::distributed::{held_digest, one_moment, renewed_holds_live};
     pub use super::leaders::{lowest_tier_leads, transfers_end};
 }
 

@@ -16,6 +16,7 @@ mod in_place;
 pub(crate) mod largest;
 pub(crate) mod location;
 pub(crate) mod lookups;
+pub(crate) mod moment;
 pub(crate) mod poppable;
 mod prefetch;
 mod reader;
@@ -95,6 +96,8 @@ pub struct Store {
     pub(crate) garbage: Reclaim,
     pub(crate) changes: Changes,
     undo: Undo,
+    /// Set only while the commands of a transaction's `Try` execute.
+    moment: Option<Box<moment::Moment>>,
     pub(crate) tokens: LockTokens,
     /// The limit that has refused an applied command since [`Store::take_refusal`] was last called.
     pub(crate) refusal: Cell<Option<Limit>>,
@@ -176,6 +179,7 @@ impl Store {
             garbage: Reclaim::default(),
             changes: Changes::default(),
             undo: Undo::default(),
+            moment: None,
             tokens: LockTokens::default(),
             refusal: Cell::new(None),
             memory: Vec::new(),

@@ -79,6 +79,7 @@ pub use types::lock::LockTokens;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::export::Export;
+    pub use crate::keyspace::moment::{Moment, named_keys, remove_due};
     pub use crate::reply_size::returnable_bytes;
     pub use crate::types::stream::claimable_len;
 }

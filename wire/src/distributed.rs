@@ -8,7 +8,7 @@
 //! | --- | --- | --- |
 //! | `Hold` | a write of a session | attempt (16), number (1), home (2), may wait (1), known fence (8), growth (8), slots (2 each) |
 //! | `HoldKeys` | a `Hold` | the same, with 2 added to "may wait", and names (6 each) in place of the slots |
-//! | `Try` | a read | attempt (16), seed (8), [`TryOptions`] (10), an EXEC |
+//! | `Try` | a read | attempt (16), seed (8), [`TryOptions`] (10 or 18), an EXEC |
 //! | `Commit` | a write without a session | attempt (16), index (8), length (4) and [writes](Write) of the home, [`Decision`] |
 //! | `Run` | a write without a session | attempt (16), [writes](Write) |
 //! | `Release` | a write without a session | attempt (16), number (1) |
@@ -21,6 +21,7 @@
 mod answer;
 pub mod guests;
 pub(crate) mod long_holds;
+pub(crate) mod moment;
 pub(crate) mod names;
 mod try_options;
 mod writes;

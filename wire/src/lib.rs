@@ -70,6 +70,10 @@ pub mod internal {
     pub use crate::distributed::long_holds::{
         Announcement, ExecutionState, HoldReport, SCRIPT_TIME_LIMIT, UNKILLABLE_BUSY, WAITING_REQUESTS_MAX,
     };
+    pub use crate::distributed::moment::{
+        grant_time, moment_of, put_first_expiry, put_grant_time, put_removal, split_first_expiry,
+        split_removals, with_moment,
+    };
     pub use crate::distributed::names::{HELD_KEYS_MAX, HoldName, needs_whole_slots};
     pub use crate::frame::kind::{FrameKind, LinkFrame, next_frame, put_frame};
     pub use crate::hub::claim::{decode_group_wait, encode_group_wait};

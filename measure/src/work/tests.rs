@@ -8,13 +8,14 @@ use std::collections::BTreeSet;
 
 /// Whether a command needs a case. A container command is covered by its subcommands. Commands that run other commands
 /// or manage scripts, and the steps of distributed transactions, are executed by the partition, not by the store.
-/// The commands of guests are charged only in a leader's `Try`, so no replicated result depends on their charge.
+/// `ExpireDue` and the commands of guests are charged only in a leader's `Try`, so no replicated result depends on their charge.
 fn reaches_store(spec: &CommandSpec) -> bool {
     let command = spec.command;
     spec.scope != Scope::Connection
         && spec.subcommands.is_empty()
         && !command.is_script()
         && !matches!(command, Command::Renew | Command::Announce)
+        && command != Command::ExpireDue
         && !command.is_about_scripts()
         && !matches!(command, Command::Exec | Command::Watch | Command::PutBack | Command::Follow)
         && !(Command::Hold..=Command::Put).contains(&command)

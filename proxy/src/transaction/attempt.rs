@@ -12,10 +12,12 @@
 //! - Once `Commit` is sent, only the answer "aborted" allows a release, a new attempt or an error that says "not executed".
 
 mod execution;
+mod moment;
 
 use super::interactive::Execution;
 use super::plan::Plan;
 use super::{Environment, Output, error_reply};
+use moment::AttemptMoment;
 use ringfort_resp::internal::{ErrorClass, discard_cause};
 use ringfort_ring::{PartitionId, Slot};
 use ringfort_wire::distributed::{
@@ -141,6 +143,7 @@ pub(super) struct Attempt {
     needs_room: bool,
     /// The log index at which the home has granted its hold.
     home_index: u64,
+    moment: AttemptMoment,
     replies_bytes: usize,
     writes_bytes: usize,
     /// The transaction's reply, once it is known.
@@ -176,6 +179,7 @@ impl Attempt {
             busy_rounds: 0,
             needs_room: false,
             home_index: 0,
+            moment: AttemptMoment::default(),
             replies_bytes: 0,
             writes_bytes: 0,
             reply: Vec::new(),
@@ -284,6 +288,7 @@ impl Attempt {
         let (i, answer) = (self.position(partition)?, bytes.and_then(StepAnswer::decode));
         debug_assert_eq!(self.parts[i].state, State::Asked, "a step is answered once");
         self.answered_us = environment.now_us;
+        self.moment.observe(bytes.unwrap_or_default());
         let answered = match self.phase {
             Phase::Holding => self.hold_answered(i, answer),
             // A busy part stays `Asked`, so that an earlier hold in its partition is released.
@@ -384,6 +389,10 @@ impl Attempt {
             Phase::Holding if plan.interactive_command().is_none() => {
                 self.begin_phase(Phase::Trying, 0..self.parts.len(), plan, out)
             }
+            Phase::HoldingFurther if self.moment.has_passed_an_expiry() => {
+                moment::count_expired_attempt(plan);
+                return Some(End::Again);
+            }
             Phase::Holding | Phase::HoldingFurther | Phase::Executing => {
                 let answers = self.take_answers();
                 return self.resume(answers, environment, plan, out);
@@ -474,7 +483,7 @@ impl Attempt {
         match self.phase {
             Phase::Holding | Phase::HoldingFurther | Phase::Trying | Phase::Executing => {
                 let (seed, exec) = (self.seed.wrapping_add(i as u64), &plan.exec_of(&plan.parts[i]));
-                send(Step::Try { id, seed, options: TryOptions::default(), exec });
+                send(Step::Try { id, seed, options: self.moment.stamp(TryOptions::default()), exec });
             }
             Phase::Committing => {
                 let mut decision = Vec::with_capacity(self.writes_bytes + 8 * self.parts.len());

@@ -62,6 +62,8 @@ pub(super) struct Plan {
     /// How many attempts were given up because they kept a hold above an unanswered one. After the first, attempts take their
     /// planned holds one by one.
     pub(super) out_of_order_attempts: u8,
+    /// How many attempts were given up because a key that they had found alive was due by a later grant.
+    pub(super) expired_attempts: u8,
     /// The client's command; `None` for a large batch without scripts, which never becomes interactive.
     command: Option<Arc<OwnedCommand>>,
     is_interactive: bool,
@@ -98,6 +100,7 @@ impl Plan {
             parts: Vec::new(),
             sources: Vec::new(),
             out_of_order_attempts: 0,
+            expired_attempts: 0,
             command: None,
             strategy: Strategy::default(),
             is_interactive: command.spec.command != Command::Exec,

@@ -8,6 +8,7 @@ mod groups;
 mod holds;
 mod interactive;
 mod long_holds;
+mod moment;
 mod plans;
 mod waiting;
 

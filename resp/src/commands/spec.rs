@@ -345,6 +345,7 @@ impl CommandSpec {
             Command::Renew | Command::Announce => Command::Exec,
             Command::SortElements | Command::SortStore => Command::Sort,
             Command::Keyspace => Command::Info,
+            Command::ExpireDue => Command::Exec,
             Command::Follow => Command::Ringfort,
             Command::FunctionKeep | Command::FunctionStats => Command::Function,
             command if command.is_about_scripts() => Command::Script,

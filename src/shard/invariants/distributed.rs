@@ -147,6 +147,19 @@ pub fn nothing_returns(was_gone: bool, is_there: bool) -> CheckResult {
     require("an expired key does not return", !(was_gone && is_there), || "it is there again".to_owned())
 }
 
+/// A transaction judges expiry at one moment. Pass the latest expiry among the keys that it has found expired, and the
+/// earliest among those that it has found alive.
+///
+/// # Errors
+/// No moment lies between the two.
+pub fn one_moment(last_gone_ms: u64, first_alive_ms: u64) -> CheckResult {
+    require("a transaction sees one moment", last_gone_ms < first_alive_ms, || {
+        format!(
+            "a key that expires at {first_alive_ms} is alive, and one that expires at {last_gone_ms} is gone"
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::tests::refuses;
@@ -192,6 +205,11 @@ mod tests {
     fn ascending_waits_refuses_a_wait_beside_or_below_a_hold() {
         let waits_in = |p| ascending_waits(PartitionId(5), Some(PartitionId(p)));
         refuses(waits_in(6), &[waits_in(5), waits_in(4)]);
+    }
+
+    #[test]
+    fn one_moment_refuses_a_key_that_outlives_a_later_one() {
+        refuses(one_moment(5, 6), &[one_moment(5, 5), one_moment(6, 5)]);
     }
 
     #[test]

@@ -145,7 +145,7 @@ impl PartitionMachine {
             None => {
                 hold.grant(self.conditions());
                 self.join(op, id, names, Operation::Hold(hold));
-                StepAnswer::Granted(self.index).encode(reply);
+                self.answer_grant(reply);
             }
             // A stuck slot is refused at once, so that the transaction does not wait elsewhere first.
             Some(name) if !may_wait && !self.queues.is_stuck(&names, self.log_time_ms) => {

@@ -2,6 +2,7 @@
 //! Each LOCK.FENCE among its commands is checked before the first command too, and answers OK when its turn comes.
 
 mod dry_run;
+mod expiry;
 mod install;
 mod run;
 mod tried_writes;

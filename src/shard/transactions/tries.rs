@@ -9,6 +9,7 @@ use crate::shard::raft::TICK_MS;
 use crate::shard::reads::{BYTES_PER_STEP, ExecutedReads};
 use crate::shard::{Group, Machine, Origin, Ports};
 use ringfort_wire::distributed::{AttemptId, Step, StepAnswer, TryOptions};
+use ringfort_wire::internal::split_removals;
 use ringfort_wire::request::Status;
 use std::collections::VecDeque;
 
@@ -30,9 +31,10 @@ pub(super) struct Tries {
 
 impl Tries {
     /// The error that takes the place of a `Try`'s answer, if its writes are refused. Its proxy then releases the holds.
+    /// A transaction that only reads is not refused for the expired keys that it removes.
     fn refusal_of(&self, answer: &[u8]) -> Option<&'static [u8]> {
         self.write_refusal.filter(|_| {
-            matches!(StepAnswer::decode(answer), Some(StepAnswer::Tried { writes, .. }) if !writes.as_bytes().is_empty())
+            matches!(StepAnswer::decode(answer), Some(StepAnswer::Tried { writes, .. }) if !split_removals(writes).1.is_empty())
         })
     }
 }

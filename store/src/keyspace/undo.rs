@@ -25,6 +25,7 @@ mod tests;
 
 use super::{Store, lookups::ExpiryCounts};
 use crate::{
+    Name,
     record::{Content, overwrite, set_expiry},
     task::LOOKUP,
 };
@@ -82,6 +83,11 @@ impl Store {
     #[inline]
     pub fn is_undo_open(&self) -> bool {
         self.undo.phase != Phase::Closed
+    }
+
+    /// Whether a key was changed or installed since [`Store::undo_begin`].
+    pub(super) fn is_in_undo_log(&self, name: Name<'_>) -> bool {
+        self.locate(name).is_ok_and(|place| self.undo.log.last_of(place, name.key).is_some())
     }
 
     /// The bytes that the undo log holds beyond what the partition had: the names of new keys, the patches of long

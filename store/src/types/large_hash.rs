@@ -124,6 +124,11 @@ impl LargeHash {
         self.timed.as_ref().map(|timed| timed.first_ms)
     }
 
+    /// The earliest expiry of a field that is not due.
+    pub(crate) fn first_expiry_after(&self, now_ms: u64) -> Option<u64> {
+        self.by_time(self.lasting.sum().len, now_ms).next()?.2
+    }
+
     /// Number and bytes of the entries, including due ones.
     #[inline]
     pub(crate) fn sum(&self) -> Sum {

@@ -1,6 +1,7 @@
 //! Checks the replies to the workload's requests: each as it arrives, and all of them at the end of the run.
 
 use super::Tags;
+use super::moments::Expiries;
 use super::moves::{Elements, NO_SUCH_KEY, View};
 use super::request::{ACCOUNTS, Action, List, Request, Role};
 use crate::client::classify_reply;
@@ -88,6 +89,7 @@ pub(crate) struct History {
     /// The length that each connection's last answered command has left each list with.
     lengths: BTreeMap<(u64, List), usize>,
     expiring: BTreeMap<usize, Expiring>,
+    expiries: Expiries,
     /// The values of conditional appends in scripts with an unknown outcome.
     conditional: BTreeSet<u64>,
     pub(crate) elements: Elements,
@@ -123,7 +125,11 @@ impl History {
             steps.push(Step::Read { key: list.name(tags), values: numbers(read)? });
         }
         let mut view = View::new(sent.invoked, self.clock);
-        for (action, reply) in executed(&sent.request, &replies)? {
+        let executed = executed(&sent.request, &replies)?;
+        self.expiries
+            .check(&executed, sent.invoked, self.clock)
+            .map_err(|violation| violation.to_string())?;
+        for (action, reply) in executed {
             self.check_reply(sent, action, reply)?;
             match action {
                 Action::Append { list, value, .. } => {
@@ -181,9 +187,13 @@ impl History {
                 }
                 laws::nothing_returns(known.gone.is_some_and(|gone| gone < sent.invoked), is_there)
             }
-            Action::Add { .. } | Action::Stamp(_) | Action::Audit | Action::Pool(_) | Action::Script(_) => {
-                Ok(())
-            }
+            Action::CreateTimed { .. }
+            | Action::Expiry(_)
+            | Action::Add { .. }
+            | Action::Stamp(_)
+            | Action::Audit
+            | Action::Pool(_)
+            | Action::Script(_) => Ok(()),
         };
         law.map_err(|violation| violation.to_string())
     }

@@ -1,12 +1,13 @@
 //! The workload of distributed transactions, and its checks. `world/distributed.rs` drives its clients.
 //!
-//! Transactions, [scripts](script) and plain commands work on five kinds of keys, in slots that the other workloads use too:
+//! Transactions, [scripts](script) and plain commands work on six kinds of keys, in slots that the other workloads use too:
 //!
 //! | keys | check |
 //! | --- | --- |
 //! | lists of unique numbers | the history is strictly serializable ([`ringfort_loadgen::serial`]); `client_order` |
 //! | a bank: accounts, and stamps that are only set together | every audit finds a sum of 0, and equal stamps |
 //! | keys that are set once, and expire unless someone prolongs them | `nothing_returns` |
+//! | sets of keys that [expire one after another](moments), under skewed clocks | `one_moment`, `nothing_returns` |
 //! | elements that [move](moves) between slots | `one_place` |
 //! | values that depend on time and chance | `run_as_tried`, and equal replicas |
 //!
@@ -14,6 +15,7 @@
 
 pub(crate) mod history;
 pub(crate) mod logs;
+mod moments;
 pub(crate) mod moves;
 pub(crate) mod request;
 pub(crate) mod script;

@@ -62,6 +62,13 @@ pub(crate) enum Action {
         key: usize,
         life_ms: u64,
     },
+    /// Creates a key of a [set](super::moments).
+    CreateTimed {
+        key: usize,
+        life_ms: u64,
+    },
+    /// Asks for the expiry of such a key.
+    Expiry(usize),
     /// A command whose reply is not checked, in [`UNCHECKED_DATABASE`].
     Unchecked(String),
     Pool(PoolAction),
@@ -104,6 +111,8 @@ impl Action {
             Self::Create { key, life_ms } => format!("SET {} v PX {life_ms}", tags.name("expiring", *key)),
             Self::Exists(key) => format!("EXISTS {}", tags.name("expiring", *key)),
             Self::Prolong { key, life_ms } => format!("PEXPIRE {} {life_ms}", tags.name("expiring", *key)),
+            Self::CreateTimed { key, life_ms } => format!("SET {} v PX {life_ms}", tags.name("timed", *key)),
+            Self::Expiry(key) => format!("PEXPIRETIME {}", tags.name("timed", *key)),
             Self::Unchecked(command) => command.clone(),
             Self::Pool(action) => action.command(tags),
             Self::Script(script) => script.command(tags),

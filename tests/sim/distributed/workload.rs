@@ -3,7 +3,7 @@
 use super::moves::Pools;
 use super::request::{Action, List, Request, UNCHECKED_DATABASE};
 use super::script::Script;
-use super::{TAGS, Tags};
+use super::{TAGS, Tags, moments};
 use crate::options::Options;
 use ringfort_testing::Rng;
 
@@ -60,6 +60,8 @@ pub(crate) struct Workload {
     /// The number of expiring keys so far in each slot.
     expiring: [usize; TAGS],
     pools: Pools,
+    /// The number of requests so far for [`moments`]; `None` if eviction or an older level would break their law.
+    timed: Option<usize>,
     /// The number of scripts so far that may roam.
     scripts: u64,
 }
@@ -74,6 +76,7 @@ impl Workload {
             appends: [0; LISTS],
             expiring: [0; TAGS],
             pools: Pools::default(),
+            timed: (!is_small && !options.is_upgrading).then_some(0),
             scripts: 0,
         }
     }
@@ -103,6 +106,10 @@ impl Workload {
         }
         let actions = match rng.one_in(3) && may_roam && !self.is_small {
             true => self.pools.draw(rng).into_iter().map(Action::Pool).collect(),
+            false if let Some(request) = self.timed.filter(|_| rng.one_in(4)) => {
+                self.timed = Some(request + 1);
+                moments::draw(rng, request)
+            }
             false => self.draw_actions(rng),
         };
         match (rng.below(6), &actions[..]) {

@@ -16,6 +16,7 @@ fn a_distributed_transaction_behaves_as_in_one_redis() {
     blocked_clients_see_its_result(&cluster);
     caches_are_invalidated(&cluster);
     keys_expire(&cluster);
+    a_script_sees_one_moment(&cluster);
     a_limit_leaves_nothing(&cluster);
     a_nodes_port_refuses_it(&cluster);
     super::flushes::others_learn_of_a_flush(&cluster);
@@ -117,6 +118,20 @@ fn keys_expire(cluster: &Cluster) {
     assert_eq!(expires_at, Some(&*client.call(&format!("PEXPIRETIME {c}"))), "{reply}");
     assert_eq!(heard(&mut subscriber, 2), sorted([&a, &b]));
     assert_eq!(client.exec(&format!("INCR {b}; TTL {b}; EXISTS {a} {c}")), "*3\r\n:1\r\n:-1\r\n:1\r\n");
+}
+
+/// A pointer expires just before the data that it names, so a script that finds the pointer must find the data.
+fn a_script_sees_one_moment(cluster: &Cluster) {
+    // The reads in between take further holds, during which both keys expire.
+    const SCRIPT: &str = "local name = redis.call('get', KEYS[1]) if not name then return 0 end \
+        for i = 1, 20 do assert(not redis.call('get', 'option:' .. i)) end return redis.call('get', name)";
+    let ([pointer, data, _], mut client) = (keys(cluster, "moment"), cluster.client());
+    for _ in 0..4 {
+        let at = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() + 100;
+        client.exec(&format!("SET {pointer} {data} PXAT {at}; SET {data} here PXAT {}", at + 1));
+        let mut replies = std::iter::repeat_with(|| client.call_words(&["EVAL", SCRIPT, "1", &pointer]));
+        assert_eq!(replies.find(|reply| reply != b"$4\r\nhere\r\n").unwrap(), b":0\r\n");
+    }
 }
 
 fn a_limit_leaves_nothing(cluster: &Cluster) {

@@ -1,4 +1,5 @@
 //! What a partition answers to a [step](super::Step): a letter and its fields, or an error in RESP.
+//! `moment.rs` adds times to `Granted` and `Tried`, and has the letter `M`.
 
 use super::Writes;
 use crate::frame::Reader;
@@ -84,7 +85,7 @@ impl<'a> StepAnswer<'a> {
 
     /// Decodes an answer; `None` if it is malformed.
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
-        let (letter, fields) = bytes.split_first()?;
+        let (letter, fields) = super::moment::split_first_expiry(bytes).1.split_first()?;
         let mut r = Reader::new(fields, "answer to a step");
         Some(match letter {
             b'G' => Self::Granted(r.u64().ok()?),

@@ -4,10 +4,11 @@ use crate::frame::{Reader, WireError};
 
 const KEEPS_WRITES: u8 = 1;
 const IS_ADMITTED: u8 = 2;
+const HAS_MOMENT: u8 = 4;
 const MOVES_WITHIN_NODES: u8 = 16;
 const MOVES_BETWEEN_NODES: u8 = 32;
 
-/// The options of a `Try`: number (4), hold (1), draft (4), flags (1).
+/// The options of a `Try`: number (4), hold (1), draft (4), flags (1), and the transaction's moment (8) if a flag says so.
 ///
 /// A transaction whose commands depend on earlier replies sends several `Try` steps for one hold. The leader keeps the keys
 /// that they have changed in the hold's *draft*. The default describes the only `Try` of an attempt's only hold.
@@ -34,6 +35,8 @@ pub struct TryOptions {
     /// Whether the commands are one half of any other move. A full node takes the data as an overdraft.
     #[doc(hidden)]
     pub moves_between_nodes: bool,
+    /// The time of the attempt's latest grant, in milliseconds since 1970.
+    pub(super) moment_ms: Option<u64>,
 }
 
 impl TryOptions {
@@ -61,8 +64,12 @@ impl TryOptions {
         let moves = (u8::from(self.moves_within_nodes) * MOVES_WITHIN_NODES)
             | (u8::from(self.moves_between_nodes) * MOVES_BETWEEN_NODES);
         out.push(
-            moves | (u8::from(self.keeps_writes) * KEEPS_WRITES) | (u8::from(self.is_admitted) * IS_ADMITTED),
+            moves
+                | (u8::from(self.keeps_writes) * KEEPS_WRITES)
+                | (u8::from(self.is_admitted) * IS_ADMITTED)
+                | (u8::from(self.moment_ms.is_some()) * HAS_MOMENT),
         );
+        out.extend(self.moment_ms.into_iter().flat_map(u64::to_le_bytes));
     }
 
     pub(super) fn decode(r: &mut Reader<'_>) -> Result<Self, WireError> {
@@ -70,6 +77,7 @@ impl TryOptions {
         let options = Self {
             moves_within_nodes: flags & MOVES_WITHIN_NODES != 0,
             moves_between_nodes: flags & MOVES_BETWEEN_NODES != 0,
+            moment_ms: (flags & HAS_MOMENT != 0).then(|| r.u64()).transpose()?,
             ..options
         };
         Ok(options.keeping_writes(flags & KEEPS_WRITES != 0).admitted(flags & IS_ADMITTED != 0))

@@ -70,6 +70,7 @@ impl Attempt {
                     self.unanswered += 1;
                     self.requested.push(i);
                     let seed = self.seed.wrapping_add(u64::from(options.number) << 16 | i as u64);
+                    let options = self.moment.stamp(options);
                     out.send(attempt, partition, &Step::Try { id, seed, options, exec: &exec });
                 }
             }

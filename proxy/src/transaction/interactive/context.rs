@@ -20,6 +20,7 @@ use ringfort_session::random::Random;
 use ringfort_session::script_client;
 use ringfort_wire::distributed::{StepAnswer, TryOptions, WRITES_BYTES_MAX, Write, WriteSource};
 use ringfort_wire::frame::put_bytes;
+use ringfort_wire::internal::split_removals;
 use ringfort_wire::monitored::LIST_BYTES_MAX;
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
@@ -353,6 +354,9 @@ impl Context {
                                 id,
                                 &resolve_writes(writes, &batch.commands).ok_or_else(Stop::malformed)?,
                             )?;
+                        } else if let (removals @ [_, ..], _) = split_removals(writes) {
+                            // The replies rest on these removals. The draft needs none: a later `Try` makes them again.
+                            self.add_writes(id.partition, removals)?;
                         }
                         batches.extend(batch.rest.map(|rest| (id, *rest)));
                     }

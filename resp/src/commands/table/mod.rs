@@ -27,7 +27,7 @@ mod transactions;
 
 use super::spec::row;
 use super::{Command, CommandSpec, Scope, padded};
-use crate::level::internal::{DISTRIBUTED, IMPORTS, LONG_HOLDS, SCRIPT_TIME, SORT_PATTERNS};
+use crate::level::internal::{DISTRIBUTED, IMPORTS, LONG_HOLDS, ONE_MOMENT, SCRIPT_TIME, SORT_PATTERNS};
 use crate::level::{SCRIPTS, TRANSACTIONS};
 
 const GROUPS: &[&[CommandSpec]] = &[
@@ -54,7 +54,7 @@ const GROUPS: &[&[CommandSpec]] = &[
 
 /// Internal commands, which a partition executes on behalf of a session or its leader. `lookup` does not find them, so
 /// clients cannot call them.
-pub(super) static INTERNAL: [CommandSpec; 29] = [
+pub(super) static INTERNAL: [CommandSpec; 30] = [
     row(Command::PutBack, "lpush", -4, Scope::Slot).flags(&["write"]).level(SCRIPTS),
     row(Command::SlotCount, "cluster|countkeysinslot", 3, Scope::Slot).flags(&["stale"]),
     row(Command::SlotKeys, "cluster|getkeysinslot", 4, Scope::Slot).flags(&["stale"]),
@@ -79,6 +79,10 @@ pub(super) static INTERNAL: [CommandSpec; 29] = [
     row(Command::KeepAlive, "exec", 1, Scope::Slot).level(DISTRIBUTED),
     row(Command::Renew, "exec", 1, Scope::Slot).flags(&["write"]).level(LONG_HOLDS),
     row(Command::Announce, "exec", 1, Scope::Slot).level(LONG_HOLDS),
+    row(Command::ExpireDue, "exec", 3, Scope::Slot)
+        .flags(&["write"])
+        .key(&[&["RW", "delete"]])
+        .level(ONE_MOMENT),
     row(Command::Export, "exec", 2, Scope::Slot).key(&[&["RO", "access"]]).level(DISTRIBUTED),
     row(Command::WithGuests, "exec", -2, Scope::Slot).level(DISTRIBUTED),
     row(Command::SortElements, "sort", -4, Scope::Slot).key(&[&["RO", "access"]]).level(SORT_PATTERNS),

@@ -9,6 +9,7 @@ mod holds;
 mod keys;
 mod locks;
 mod long_holds;
+mod moment;
 mod random;
 mod reads;
 mod steps;

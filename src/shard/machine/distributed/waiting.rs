@@ -213,7 +213,7 @@ impl PartitionMachine {
         let sender = member.sender;
         let Operation::Write(command) = &member.operation else {
             self.queues.grant(id, self.conditions());
-            StepAnswer::Granted(self.index).encode(reply);
+            self.answer_grant(reply);
             self.answer_late(id, sender, reply, answers);
             return Ok(());
         };

@@ -13,6 +13,7 @@ use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{SLOTS, UNSHARDED_DATABASES};
 use ringfort_script::{Answered, Exceeded, Host, LogLevel};
 use ringfort_session::script_client::{NOT_ALLOWED, STEPS_PER_UNIT, ScriptClient, TOO_MANY_MESSAGES};
+use ringfort_store::internal::Moment;
 use ringfort_store::{ApplyContext, ExpiredKey, Name, ReadContext, Store, Task};
 use ringfort_wire::level;
 use ringfort_wire::monitored::ListBuilder;
@@ -359,6 +360,10 @@ impl Slice<'_, '_> {
                 None if calls.may_adopt(slot, store) => calls.script_context.slot = Some(slot),
                 None => return Ok(Some(Wait::Elsewhere(slot))),
             }
+        }
+        // A `Try` removes due keys before its first command. The proxy names this one in a `Try` of its own.
+        if calls.effects.is_some() && Moment::finds_due(store, calls.client.database, command, args) {
+            return Ok(Some(roam()));
         }
         // Charge the previous command's growth now, since a long command is unfinished when it returns.
         let grown =

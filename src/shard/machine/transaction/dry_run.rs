@@ -3,17 +3,19 @@
 //! The proxy needs the replies before it commits, and must know that no limit will stop the writes. Only the leader does
 //! this, outside the log, on its own store: the undo log brings the store back to the state that all replicas share.
 //!
-//! Nothing changes a held slot, so a `Try` needs no lease. It has four phases, each of which can take several turns:
+//! Nothing changes a held slot, so a `Try` needs no lease. It has five phases, each of which can take several turns:
 //!
 //! 1. [Install](super::install) the keys that earlier `Try` steps have left in the hold's draft.
-//! 2. Execute the commands.
-//! 3. Capture the changed keys in the draft, if the `Try` keeps its writes.
-//! 4. Roll back.
+//! 2. Remove the named keys that have [expired](super::expiry) by the transaction's moment.
+//! 3. Execute the commands.
+//! 4. Capture the changed keys in the draft, if the `Try` keeps its writes.
+//! 5. Roll back.
 //!
 //! # Invariants
 //! - A draft has the writes of exactly the kept `Try` steps up to its number. One that cannot take all writes of a `Try` is
 //!   dropped, so that later steps are `Lost`.
 
+use super::expiry::TryExpiry;
 use super::install::{Install, can_be_drafted};
 use super::run::Run;
 use super::tried_writes::under_hold;
@@ -24,8 +26,9 @@ use crate::shard::machine::script::Keyspace;
 use crate::shard::machine::undo::{Abort, Limit};
 use crate::shard::machine::{MALFORMED, PartitionMachine, SLICES_PER_TURN, parse};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_store::{ApplyContext, DraftCursor, MemoryLimit, Store};
-use ringfort_wire::distributed::{AttemptId, StepAnswer, TryOptions, Writes};
+use ringfort_store::{ApplyContext, DraftCursor, MemoryLimit, REPLY_BYTES_MAX, Store};
+use ringfort_wire::distributed::{AttemptId, REPLIES_TOO_LARGE, StepAnswer, TryOptions, Writes};
+use ringfort_wire::internal::put_first_expiry;
 
 /// Bytes by which a draft may exceed its limit while it is captured.
 const CAPTURE_MARGIN_BYTES: u64 = 64 << 20;
@@ -67,6 +70,7 @@ struct DryRun {
     steps: usize,
     phase: Phase,
     run: Run,
+    expiry: TryExpiry,
     growth: Growth,
     protocol: Protocol,
     /// The replies so far.
@@ -77,6 +81,7 @@ struct DryRun {
 
 enum Phase {
     Installing(Install),
+    Expiring,
     Executing,
     Capturing { cursor: DraftCursor, writes: Vec<u8>, work: u64 },
     RollingBack { answer: Vec<u8> },
@@ -115,7 +120,7 @@ impl PartitionMachine {
         else {
             // As long as its growth is unknown, the hold counts with what it may add.
             if dry_run.growth.is_reservation
-                && matches!(dry_run.phase, Phase::Installing(_) | Phase::Executing)
+                && matches!(dry_run.phase, Phase::Installing(_) | Phase::Expiring | Phase::Executing)
             {
                 self.queues.set_growth(dry_run.hold, dry_run.growth.bytes_max);
             }
@@ -199,11 +204,28 @@ impl PartitionMachine {
                 .encode(answer);
             return None;
         };
+        let expiry = TryExpiry::new(&self.store, options, granted);
+        if expiry.changes_watched_key(&self.store, args[0]) {
+            StepAnswer::WatchedKeyChanged.encode(answer);
+            return None;
+        }
         run.make_dry();
         run.locations = fetch(&self.store, args[1]).into_iter();
         let phase = Phase::Installing(Install::Marks);
         Some((
-            DryRun { hold, options, granted, steps, phase, run, growth, protocol, out, install_work: 0 },
+            DryRun {
+                hold,
+                options,
+                granted,
+                steps,
+                phase,
+                run,
+                expiry,
+                growth,
+                protocol,
+                out,
+                install_work: 0,
+            },
             args[1],
         ))
     }
@@ -253,11 +275,18 @@ impl DryRun {
                         .as_ref()
                         .is_none_or(|draft| install.resume(store, &draft.keys, commands, steps));
                     self.install_work += store.work().wrapping_sub(work_before) as u64;
+                    is_done.then_some(Phase::Expiring)?
+                }
+                Phase::Expiring => {
+                    let is_done = self.expiry.remove_named(store, commands, steps);
                     is_done.then(|| self.begin_commands(store, commands))?
                 }
                 Phase::Executing => {
                     let reply = &mut ReplyWriter::new(&mut self.out, self.protocol);
-                    match self.run.resume_task(store, None, commands, reply) {
+                    match self
+                        .expiry
+                        .during(store, |store| self.run.resume_task(store, None, commands, reply))
+                    {
                         Ok(false) => return None,
                         ended => self.end_commands(store, ended.err()),
                     }
@@ -272,7 +301,7 @@ impl DryRun {
                     }
                     (kept.number, kept.growth, kept.charge) = (self.options.number, self.growth.bytes, None);
                     let answer = match charge(kept, account) {
-                        Ok(()) => tried(&self.out, writes, *work),
+                        Ok(()) => tried(&self.out, writes, *work, &self.expiry),
                         Err(error) => {
                             draft.take().into_iter().for_each(|draft| store.draft_discard(draft.keys));
                             self.growth.bytes = 0;
@@ -300,7 +329,9 @@ impl DryRun {
         let bytes_max = store.logical_bytes().saturating_add(stopped_at.saturating_add_signed(-bytes));
         self.run.limit_growth(GrowthLimit { bytes_max, is_reservation });
         let reply = &mut ReplyWriter::new(&mut self.out, self.protocol);
-        match self.run.run_first_slices(&mut Keyspace::Logged(store), commands, reply) {
+        let execute =
+            |store: &mut Store| self.run.run_first_slices(&mut Keyspace::Logged(store), commands, reply);
+        match self.expiry.during(store, execute) {
             Ok(false) => Phase::Executing,
             ended => self.end_commands(store, ended.err()),
         }
@@ -314,13 +345,16 @@ impl DryRun {
         let growth = self.growth.bytes + if self.options.moves_within_nodes { 0 } else { added };
         let answer = match abort {
             Some(abort) if abort.limit != Limit::Reservation => abort.reply(DISCARDED),
+            None if self.out.len() + writes.len() + self.expiry.removals_bytes() > REPLY_BYTES_MAX => {
+                Abort::new(Limit::Replies, REPLIES_TOO_LARGE).reply(DISCARDED)
+            }
             None if at_least_zero(growth) <= self.growth.bytes_max => {
                 self.growth.bytes = growth;
-                let writes = under_hold(writes, self.options.hold);
+                let writes = under_hold(self.expiry.with_removals(store, writes), self.options.hold);
                 if self.options.keeps_writes && !writes.is_empty() {
                     return Phase::Capturing { cursor: DraftCursor::default(), writes, work };
                 }
-                tried(&self.out, &writes, work)
+                tried(&self.out, &writes, work, &self.expiry)
             }
             _ => StepAnswer::NeedsRoom(at_least_zero(growth)).to_vec(),
         };
@@ -340,8 +374,13 @@ fn charge(draft: &mut HoldDraft, account: &DraftAccount) -> Result<(), Vec<u8>> 
     Ok(())
 }
 
-fn tried(reply: &[u8], writes: &[u8], work: u64) -> Vec<u8> {
-    StepAnswer::Tried { reply, writes: Writes::new(writes), work }.to_vec()
+fn tried(reply: &[u8], writes: &[u8], work: u64, expiry: &TryExpiry) -> Vec<u8> {
+    let mut answer = Vec::new();
+    if let Some(expiry_ms) = expiry.first_expiry_ms() {
+        put_first_expiry(&mut answer, expiry_ms);
+    }
+    StepAnswer::Tried { reply, writes: Writes::new(writes), work }.encode(&mut answer);
+    answer
 }
 
 fn at_least_zero(growth: i64) -> u64 {

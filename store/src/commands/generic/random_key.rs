@@ -67,12 +67,11 @@ fn share(reader: &Reader<'_>, seed: &[u8], reply: &mut ReplyWriter<'_>) -> Done 
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (state >> 33) as usize
     };
-    let (database, len, now_ms) =
-        (reader.store().databases().get(reader.database), reader.keys_len(), reader.now_ms());
+    let (database, len) = (reader.store().databases().get(reader.database), reader.keys_len());
     reader.store().count_work(SEGMENT_STEPS / 4);
     let found = (0..RANDOM_TRIES).find_map(|_| {
         let record = database?.random_near(random().checked_rem(len)?, &mut random)?;
-        (!record.is_expired(now_ms)).then(|| record.key())
+        (!record.is_expired(reader.time_of_unnamed(record))).then(|| record.key())
     });
     reply.array(2);
     reply.integer(if found.is_some() { len as i64 } else { 0 });

@@ -108,7 +108,7 @@ fn batch<'a>(
                 return Ok((Cursor::new(slot, shared.start), keys));
             }
             end = Some(shared.end);
-            if filter.takes(*record, reader.now_ms(), steps) {
+            if filter.takes(*record, reader, steps) {
                 bytes += record.key().len();
                 keys.push(record.key());
             }
@@ -199,7 +199,7 @@ pub(crate) fn keys(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
                             break;
                         }
                         last = Some(position);
-                        if filter.takes(record, reader.now_ms(), &mut steps) {
+                        if filter.takes(record, reader, &mut steps) {
                             call.reply.bulk(record.key());
                             count += 1;
                         }
@@ -277,8 +277,8 @@ impl<'a> Filter<'a> {
     }
 
     /// Whether a key is live and passes the filters. Adds the work of matching it to `steps`.
-    fn takes(&self, record: Record<'_>, now_ms: u64, steps: &mut usize) -> bool {
-        !record.is_expired(now_ms)
+    fn takes(&self, record: Record<'_>, reader: &Reader<'_>, steps: &mut usize) -> bool {
+        !record.is_expired(reader.now_ms())
             && self
                 .type_name
                 .is_none_or(|name| name.eq_ignore_ascii_case(record.kind().type_name().as_bytes()))
@@ -288,6 +288,8 @@ impl<'a> Filter<'a> {
                 *steps += progress.comparisons() / PARSED_BYTES_PER_STEP;
                 is_match == Some(true)
             })
+            // This comes last, because a transaction may remove only the keys that it has asked for.
+            && !record.is_expired(reader.time_of_unnamed(record))
     }
 }
 

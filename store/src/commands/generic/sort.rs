@@ -90,9 +90,11 @@ fn follow<T>(
             .look(|reader| {
                 let key = [before, element.text(&mut Digits::default()), behind].concat();
                 let mut steps = SEARCH;
-                let found = reader.get_unnamed(&key).and_then(|record| match field {
+                let found = reader.get_unnamed(&key).map(|record| (record, reader.time_of_unnamed(record)));
+                let found = found.and_then(|(record, now_ms)| match field {
+                    _ if record.is_expired(now_ms) => None,
                     Some(field) => {
-                        let hash = record.hash().ok()?.at(inputs.now_ms);
+                        let hash = record.hash().ok()?.at(now_ms);
                         steps += hash.search_steps();
                         hash.get(Element::new(field))
                     }
