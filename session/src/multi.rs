@@ -209,6 +209,9 @@ impl Session {
         self.record_queued();
         self.record_watched();
         let ticket = self.expect(multi.spec(), start);
+        if multi.returns_data {
+            self.replies.expect_data();
+        }
         let restricted = match self.connection.rights.as_deref().filter(|_| !multi.is_aborted) {
             Some(rights) => self.connection.restrict(&mut multi, rights).map_err(|why| aborted(&why)),
             None => Ok(()),

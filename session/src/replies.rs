@@ -158,6 +158,11 @@ fn last_buffer<'a>(waiting: &'a mut VecDeque<Waiting>, spares: &mut Vec<Vec<u8>>
     }
 }
 
+#[inline]
+pub(crate) fn is_set_with_get(spec: &CommandSpec, args: Args<'_>) -> bool {
+    spec.command == Command::Set && (3..args.len()).any(|i| args.get(i).eq_ignore_ascii_case(b"get"))
+}
+
 impl ReplyQueue {
     /// Whether another command may be handed to the host: the outstanding replies, each at the estimated size, must fit
     /// in [`EXPECTED_BYTES_MAX`]. One command is always allowed.
@@ -216,7 +221,8 @@ impl ReplyQueue {
     /// Reserves the next ticket for a reply that arrives later.
     #[inline(always)]
     pub(crate) fn expect_one(&mut self, asked: CommandInfo) -> Ticket {
-        if asked.spec.command.may_return_data() {
+        // For an EXEC, that depends on its commands.
+        if asked.spec.command.may_return_data() && asked.spec.command != Command::Exec {
             self.expect_data();
         }
         self.waiting.push_back(Waiting { asked: Some(asked), reply: None });
@@ -226,7 +232,7 @@ impl ReplyQueue {
     /// Notices a SET with the option GET, the only write whose name does not show that it returns data.
     #[inline]
     pub(crate) fn check_set_options(&mut self, spec: &CommandSpec, args: Args<'_>) {
-        if spec.command == Command::Set && (3..args.len()).any(|i| args.get(i).eq_ignore_ascii_case(b"get")) {
+        if is_set_with_get(spec, args) {
             self.expect_data();
         }
     }
@@ -234,7 +240,7 @@ impl ReplyQueue {
     /// Raises the estimate, so that [`Self::has_room`] admits at most [`RETURNING_WRITES_MAX`] writes that return data,
     /// however small the earlier replies were.
     #[inline]
-    fn expect_data(&mut self) {
+    pub(crate) fn expect_data(&mut self) {
         self.large_reply_bytes = self.large_reply_bytes.max(EXPECTED_BYTES_MAX / RETURNING_WRITES_MAX);
     }
 

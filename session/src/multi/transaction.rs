@@ -4,6 +4,7 @@ use super::evaluated::Evaluated;
 use super::watched::Watched;
 use crate::dispatch::cross_slot;
 use crate::dispatch::distributed::can_distribute;
+use crate::replies::is_set_with_get;
 use crate::{Args, Host, Slots};
 use core::ops::Range;
 use ringfort_resp::{Command, CommandSpec, Protocol};
@@ -65,6 +66,8 @@ pub(crate) struct Transaction {
     pub(crate) is_aborted: bool,
     /// Whether some steps are answered by the session rather than the partition.
     pub(crate) is_mixed: bool,
+    /// Whether a reply may contain stored data, and so be large.
+    pub(crate) returns_data: bool,
     is_write: bool,
     evaluated: Evaluated,
 }
@@ -87,6 +90,7 @@ impl Transaction {
             held_bytes: 0,
             is_aborted: false,
             is_mixed: false,
+            returns_data: false,
             is_write: false,
             evaluated: Evaluated::default(),
         }
@@ -131,6 +135,7 @@ impl Transaction {
         put_command(&mut self.bytes, |out| args.encode(spec, protocol, out));
         self.steps.push((spec, Step::Partition));
         self.is_write |= spec.is_write;
+        self.returns_data |= !spec.is_write || spec.command.may_return_data() || is_set_with_get(spec, args);
         self.has_monitored_scripts |= args.is_monitored;
         self.may_roam |= args.may_roam;
         Ok(())
