@@ -8,9 +8,14 @@ use ringfort_testing::Rng;
 
 /// Executes the calls in ARGV, and returns their replies. Each call is a database, a number of words, and the words. If the
 /// number is negative, the call is skipped unless the previous one has found or left a list of even length.
-const TEXT: &str = "local r,i,d={},1,'0' while ARGV[i] do local n,p=ARGV[i+1]+0,r[#r] local last=i+1+math.abs(n) \
+///
+/// An RPUSH behind the first call ignores its reply and asks for the length instead, so that a proxy defers it.
+const TEXT: &str = "local function call(is_later,name,...) if is_later and name=='RPUSH' then \
+    local len=redis.pcall('LLEN',(...)) redis.pcall(name,...) local new=redis.pcall('LLEN',(...)) \
+    if new~=len then return new end end return redis.pcall(name,...) end \
+    local r,i,d={},1,'0' while ARGV[i] do local n,p=ARGV[i+1]+0,r[#r] local last=i+1+math.abs(n) \
     if d~=ARGV[i] then d=ARGV[i] redis.call('SELECT',d) end \
-    r[#r+1]=(n>0 or (tonumber(p) or #p)%2==0) and redis.pcall(unpack(ARGV,i+2,last)) i=last+1 end return r";
+    r[#r+1]=(n>0 or (tonumber(p) or #p)%2==0) and call(i>1,unpack(ARGV,i+2,last)) i=last+1 end return r";
 
 /// One `redis.call`.
 #[derive(Debug, Clone, PartialEq, Eq)]
