@@ -9,6 +9,7 @@ mod holds;
 mod interactive;
 mod long_holds;
 mod moment;
+mod joined;
 mod plans;
 mod waiting;
 
