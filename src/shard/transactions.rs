@@ -38,6 +38,8 @@ pub(super) struct Transactions {
     finisher: Finisher,
     /// `Some` while a backup keeps this leader from committing.
     pub(super) pause: Option<CommitPause>,
+    /// The bytes of the group's queue of writes, if it had only steps that end holds after its last addition; otherwise 0.
+    pub(super) queued_step_bytes: usize,
     /// What this replica has counted as a leader.
     pub(super) counts: PartitionStats,
 }

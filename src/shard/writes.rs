@@ -71,9 +71,11 @@ impl Group {
             ports.reply(s.origin, Status::Refused(busy));
             return;
         }
-        // An empty queue accepts a write of any size; otherwise an oversized one could never succeed.
+        // An empty queue accepts a write of any size; otherwise an oversized one could never succeed. Those steps do not
+        // count here, because each refusal makes attempts release their holds, just ahead of the write's next copy.
+        let has_only_steps = self.queue_bytes == 0 || self.queue_bytes == self.transactions.queued_step_bytes;
         if self.queue_bytes + s.body.len() > self.limits.queue_bytes
-            && self.queue_bytes > if ends_hold { 2 * self.limits.queue_bytes } else { 0 }
+            && if ends_hold { self.queue_bytes > 2 * self.limits.queue_bytes } else { !has_only_steps }
         {
             ports.reply(s.origin, Status::Busy);
             return;
@@ -82,6 +84,7 @@ impl Group {
             s.origin,
             &Op { kind, database: 0, session: s.session, seq: s.seq, acked: s.acked, body: s.body },
         );
+        self.transactions.queued_step_bytes = if ends_hold && has_only_steps { self.queue_bytes } else { 0 };
         if ends_hold {
             self.note_overtaking_step();
         } else if CommandBody::is_acceptable(s.body) {

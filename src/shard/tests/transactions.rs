@@ -199,6 +199,19 @@ fn a_step_that_ends_a_hold_passes_a_full_queue() {
 }
 
 #[test]
+fn a_step_that_ends_a_hold_keeps_no_oversized_write_out() {
+    let mut trio = Trio::with_a_hold();
+    (trio.holds_writes, trio.groups[0].limits.queue_bytes) = (true, 100);
+    let oversized = command(&format!("SET b {}", "x".repeat(200)));
+    trio.log(1, 1, &release(1, ALL_HOLDS));
+    trio.log(1, 2, &oversized);
+    trio.log(1, 3, &oversized);
+    trio.holds_writes = false;
+    trio.settle();
+    assert_eq!([1, 2, 3].map(|id| trio.answers(id)), [["K"], ["+OK"], ["Busy"]]);
+}
+
+#[test]
 fn nobody_sees_what_a_long_try_has_written() {
     let mut trio = Trio::with_a_hold();
     trio.begin_long_try();
