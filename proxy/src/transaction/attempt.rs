@@ -33,6 +33,11 @@ pub(super) const REPLIES_BYTES_MAX: usize = 256 << 20;
 /// wide transaction one round trip for each of its partitions.
 pub(super) const BUSY_ROUNDS_MAX: u8 = 9;
 
+/// Bytes of writes from which a commit may keep slow nodes silent for seconds.
+const LARGE_COMMIT_BYTES: usize = 1 << 20;
+/// How long the steps of such a commit are sent again after the first has timed out, in µs.
+const LARGE_COMMIT_US: u64 = 30_000_000;
+
 const REPLIES_TOO_LARGE: &str = "EXECABORT Transaction discarded because of: ERR the replies of the transaction are too large; \
     ask for less at once. Nothing was changed; the limit is 256 MiB of replies.";
 const WRITES_TOO_LARGE: &str = "EXECABORT Transaction discarded because of: ERR the transaction writes too much; split it \
@@ -129,6 +134,8 @@ pub(super) struct Attempt {
     execution: Option<Execution>,
     /// When the execution began.
     executing_since_us: Option<u64>,
+    /// When a step of a large commit first got no answer.
+    timed_out_us: Option<u64>,
     /// The slots of the last further hold, if it may wait.
     further_slots: Vec<Slot>,
     /// The indexes of the parts that the execution's last request has gone to.
@@ -172,6 +179,7 @@ impl Attempt {
             further: BTreeMap::new(),
             execution: None,
             executing_since_us: None,
+            timed_out_us: None,
             further_slots: Vec::new(),
             requested: Vec::new(),
             is_out_of_order: false,
@@ -255,6 +263,10 @@ impl Attempt {
         matches!(self.phase, Phase::Committing | Phase::Running)
     }
 
+    pub(super) fn has_sent_large_commit(&self) -> bool {
+        self.has_sent_commit() && self.writes_bytes >= LARGE_COMMIT_BYTES
+    }
+
     /// Whether a `Commit` or `Run` must be [sent again](Self::send_refused).
     pub(super) fn is_refused(&self) -> bool {
         self.parts.iter().any(|part| part.state == State::Refused)
@@ -289,6 +301,13 @@ impl Attempt {
         debug_assert_eq!(self.parts[i].state, State::Asked, "a step is answered once");
         self.answered_us = environment.now_us;
         self.moment.observe(bytes.unwrap_or_default());
+        if bytes.is_none()
+            && self.has_sent_large_commit()
+            && environment.now_us < *self.timed_out_us.get_or_insert(environment.now_us) + LARGE_COMMIT_US
+        {
+            self.send_step(i, plan, out);
+            return None;
+        }
         let answered = match self.phase {
             Phase::Holding => self.hold_answered(i, answer),
             // A busy part stays `Asked`, so that an earlier hold in its partition is released.

@@ -110,7 +110,8 @@ impl Coordinator {
         let mut renewed = BTreeMap::<_, Vec<_>>::new();
         for (_, attempt) in self.old_attempts() {
             let is_slow = attempt.started_us() + KEEP_ALIVE_US <= self.environment.now_us;
-            if is_slow && !attempt.is_refused() && attempt.home().is_some_and(&is_reachable) {
+            let may_finish = attempt.has_sent_large_commit() || attempt.home().is_some_and(&is_reachable);
+            if is_slow && may_finish && !attempt.is_refused() {
                 attempt
                     .partitions_with_holds()
                     .for_each(|p| renewed.entry(p).or_default().push(attempt.id()));

@@ -3,6 +3,10 @@
 use super::{Next, Origin, Upstream};
 use ringfort_session::link::{Failure, LANE_SILENCE_US};
 
+/// A node may be silent for one more µs for so many bytes of steps in flight. Sending a large `Commit` again would only make
+/// a slow node slower.
+const STEP_BYTES_PER_US: usize = 4;
+
 impl Upstream {
     /// Checks for silent nodes and expired deadlines. Returns each failed call with its partition.
     pub(crate) fn sweep(&mut self) -> Vec<(u16, Origin, Failure)> {
@@ -38,11 +42,12 @@ impl Upstream {
     /// alive. The same applies to a lane that is waiting for credit, which a silent node would never return.
     fn is_silent(&self, p: u16) -> bool {
         let partition = &self.partitions[usize::from(p)];
-        let is_long_ago = |since_us: u64| since_us + LANE_SILENCE_US <= self.now_us;
         let link = partition.leader.and_then(|node| {
             let links = &self.nodes.get(node)?.links;
             links.get(usize::from(p) % links.len())
         });
+        let extra_us = link.map_or(0, |link| link.used_by_urgent.bytes / STEP_BYTES_PER_US) as u64;
+        let is_long_ago = |since_us: u64| since_us + LANE_SILENCE_US + extra_us <= self.now_us;
         let is_link_silent = link.is_none_or(|link| is_long_ago(link.silent_since_us));
         match partition.lane.silent_since_us() {
             Some(since_us) => {

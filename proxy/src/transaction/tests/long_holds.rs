@@ -98,3 +98,16 @@ fn a_stopped_script_frees_its_slots_long_before_its_client_can_repeat_it() {
     assert!(bench.wait(ANNOUNCE_US).contains("in vain"));
     assert!(bench.coordinator.is_idle());
 }
+
+#[test]
+fn a_large_commit_is_sent_again_for_a_while_before_its_outcome_is_unknown() {
+    let (mut bench, _) = Bench::running("return redis.call('set', KEYS[1], ARGV[1])", &"v".repeat(1 << 20));
+    while bench.coordinator.has_paused() {
+        bench.resume_paused();
+    }
+    bench.tried(3, "*1 +OK", &[0]);
+    bench.resume_paused();
+    assert_eq!(bench.answer(Command::Commit, 3, None), "Commit 3");
+    bench.now_us = 30_000_000;
+    assert!(bench.answer(Command::Commit, 3, None).starts_with("-ERR outcome unknown"));
+}
