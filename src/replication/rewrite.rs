@@ -270,6 +270,7 @@ fn simplify(mut args: Args, now_ms: u64) -> Args {
             if args[2] != b"0" && !args[4..].iter().any(|option| is(option, "absttl")) {
                 args[2] = absolute(&args[2], 1, now_ms);
             }
+            declare_known_version(&mut args[3]);
             args.extend(words(&[b"absttl", b"replace"]));
         }
         (b"xadd" | b"xtrim", 3..) => drop_stream_options(&mut args),
@@ -282,6 +283,19 @@ fn simplify(mut args: Args, now_ms: u64) -> Args {
     }
     limit_field_expiry(&mut args);
     args
+}
+
+/// Gives the payload of a newer server the newest known version of its dialect, so that only an unknown type is refused, as in
+/// a file. The source has verified the checksum.
+fn declare_known_version(payload: &mut Vec<u8>) {
+    const REDIS: u16 = 14;
+    const VALKEY: u16 = 80;
+    let Some((value, &[low, high, ..])) = payload.split_last_chunk::<10>() else { return };
+    let (len, version) = (value.len(), u16::from_le_bytes([low, high]));
+    if !ringfort_rdb::internal::is_known_version(version) {
+        payload.truncate(len);
+        ringfort_rdb::write::seal(if version < VALKEY { REDIS } else { VALKEY }, payload);
+    }
 }
 
 /// Lowers the time of a simplified command on hash fields to [`FIELD_EXPIRY_MS_MAX`].
@@ -392,6 +406,16 @@ pub(super) mod tests {
                 String::from_utf8(args.join(&b' ')).unwrap()
             }
             other => format!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn the_payload_of_a_newer_server_is_restored() {
+        for version in [11, 15, 81] {
+            let mut payload = b"\x00\x01v".to_vec();
+            ringfort_rdb::write::seal(version, &mut payload);
+            declare_known_version(&mut payload);
+            assert!(ringfort_rdb::payload::restore_extended(&payload, 100).is_ok(), "{version}");
         }
     }
 
