@@ -75,6 +75,10 @@ impl Coordinator {
                     plan.make_interactive();
                 }
             }
+            for slot in members.iter_mut().filter_map(|member| member.awaited.take()) {
+                let exec = || plan.exec_with_keys_of(map.partitions.of(slot));
+                self.observer.slot_busy(slot, map.implied_tags(), now_us, exec);
+            }
             self.begin_planned(client, &command, plan);
         }
         self.groups.count_memory(&self.clients);

@@ -31,6 +31,8 @@ pub(super) struct Member {
     pub(super) protocol: Protocol,
     /// The slots of the declared keys, in any order, and some repeatedly.
     pub(super) slots: Vec<Slot>,
+    /// A slot for which the transaction has waited in its worker.
+    pub(super) awaited: Option<Slot>,
     /// The number of commands, which is 1 for anything but an EXEC.
     pub(super) commands: usize,
     pub(super) bytes: usize,
@@ -48,6 +50,7 @@ impl Member {
             kind: Kind::Batch,
             protocol: command.protocol,
             slots: Vec::new(),
+            awaited: None,
             commands: 0,
             bytes: command.args.body_bytes(),
             is_exec: command.spec.command == Command::Exec,

@@ -179,14 +179,16 @@ impl Queue {
                 while let Some(member) = own.pop_front_if(|member| {
                     self.in_use.parts < PARTS_MAX
                         && group.admits(member)
-                        && !taken.contains_any(&member.slots)
+                        && taken.first_of(&member.slots).is_none()
                         && !needs_suspect(member)
                 }) {
                     group.push(member);
                 }
                 // Later transactions must not keep taking the slots of one that stays behind.
                 if own.len() == before {
-                    taken.insert(&own[0].slots);
+                    let waiter = &mut own[0];
+                    waiter.awaited = waiter.awaited.or_else(|| taken.first_of(&waiter.slots));
+                    taken.insert(&waiter.slots);
                 }
                 own.len() == before
             });

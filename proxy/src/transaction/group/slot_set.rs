@@ -20,7 +20,8 @@ impl SlotSet {
         slots.iter().for_each(|Slot(slot)| self.0[usize::from(slot / 64)] &= !(1 << (slot % 64)));
     }
 
-    pub(super) fn contains_any(&self, slots: &[Slot]) -> bool {
-        slots.iter().any(|Slot(slot)| self.0[usize::from(slot / 64)] & 1 << (slot % 64) != 0)
+    /// The first of `slots` that is in the set.
+    pub(super) fn first_of(&self, slots: &[Slot]) -> Option<Slot> {
+        slots.iter().copied().find(|Slot(slot)| self.0[usize::from(slot / 64)] & 1 << (slot % 64) != 0)
     }
 }
