@@ -7,9 +7,9 @@ mod ending;
 mod groups;
 mod holds;
 mod interactive;
+mod joined;
 mod long_holds;
 mod moment;
-mod joined;
 mod plans;
 mod waiting;
 

@@ -95,7 +95,7 @@ const PARTLY: &[(&str, &str)] = &[
         "as EVAL; a library's variables keep nothing between calls, because they are not replicated; see [functions](../use/scripts.md#functions)",
     ),
     ("fcall_ro", "as FCALL"),
-    ("flushall", "atomic across partitions only inside MULTI or a script"),
+    ("flushall", "not atomic across partitions"),
     ("flushdb", "as FLUSHALL"),
     ("function|kill", "as SCRIPT KILL"),
     (
@@ -208,7 +208,7 @@ const PARTLY: &[(&str, &str)] = &[
         "srandmember",
         "a negative count is limited to -1048576, because the elements are drawn before the reply is written",
     ),
-    ("swapdb", "through a proxy only; atomic as FLUSHALL"),
+    ("swapdb", "through a proxy only; not atomic across partitions"),
     ("touch", "not atomic across partitions"),
     ("unlink", "not atomic across partitions"),
     (

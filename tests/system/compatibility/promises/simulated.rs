@@ -119,7 +119,9 @@ fn full_map(config: &Config) -> ClusterMap {
     map.meta.clone_from(first);
     ringfort_wire::internal::change_cluster_id(&mut map, 2);
     map.record_access_change(1);
-    map.set_implied_tags(ringfort_ring::internal::ImpliedTags::new(["jobs:"]).expect("a valid prefix"));
+    // Only the second prefix is in partition 0, which has a leader.
+    let tags = ringfort_ring::internal::ImpliedTags::new(["jobs:", "jobs0:"]);
+    map.set_implied_tags(tags.expect("valid prefixes"));
     map.change_leader_preference(|preference| {
         preference.name = "n0".to_owned();
         preference.transferred.insert(1);
