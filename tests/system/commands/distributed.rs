@@ -127,10 +127,10 @@ fn a_script_sees_one_moment(cluster: &Cluster) {
         for i = 1, 20 do assert(not redis.call('get', 'option:' .. i)) end return redis.call('get', name)";
     let ([pointer, data, _], mut client) = (keys(cluster, "moment"), cluster.client());
     for _ in 0..4 {
-        let at = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() + 100;
+        let at = std::time::UNIX_EPOCH.elapsed().expect("a time after 1970").as_millis() + 100;
         client.exec(&format!("SET {pointer} {data} PXAT {at}; SET {data} here PXAT {}", at + 1));
         let mut replies = std::iter::repeat_with(|| client.call_words(&["EVAL", SCRIPT, "1", &pointer]));
-        assert_eq!(replies.find(|reply| reply != b"$4\r\nhere\r\n").unwrap(), b":0\r\n");
+        assert_eq!(replies.find(|reply| reply != b"$4\r\nhere\r\n").expect("the pointer expires"), b":0\r\n");
     }
 }
 

@@ -68,10 +68,11 @@ impl Pair {
 
 /// Starts a Redis Cluster of two primaries, which serve the keys `b` and `a`, and connects to each.
 fn two_primaries() -> ([Redis; 2], [Client; 2]) {
-    let servers = [(); 2]
-        .map(|()| Redis::start(&["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0"]).unwrap());
+    let servers = [(); 2].map(|()| {
+        Redis::start(&["--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0"]).expect("a Redis")
+    });
     let mut clients = servers.each_ref().map(|server| Client::connect(server.address));
-    let bus = clients[0].call("CONFIG GET cluster-port").lines().last().unwrap().to_owned();
+    let bus = clients[0].call("CONFIG GET cluster-port").lines().last().expect("its value").to_owned();
     for (client, slots) in clients.iter_mut().zip(["0 8000", "8001 16383"]) {
         client.call(&format!("CLUSTER ADDSLOTSRANGE {slots}"));
         client.call(&format!("CLUSTER MEET 127.0.0.1 {} {bus}", servers[0].address.port()));

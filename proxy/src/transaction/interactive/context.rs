@@ -70,7 +70,7 @@ struct Batch {
     /// The index of each command among the caller's.
     positions: Vec<usize>,
     /// The commands of the same hold that wait for a later `Try`.
-    rest: Option<Box<Batch>>,
+    rest: Option<Box<Self>>,
 }
 
 impl Batch {

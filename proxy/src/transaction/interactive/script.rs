@@ -269,10 +269,10 @@ impl Run {
     }
 
     /// Returns the result of a script that is done, unless a limit has ended it.
-    pub(super) fn end(mut self: Box<Self>) -> Result<Ended, Stop> {
+    pub(super) fn end(mut self) -> Result<Ended, Stop> {
         check_limits(&self.engine, &self.reply)?;
         self.host.monitored.iter().for_each(|list| list.append_to(&mut self.reply));
-        let Self { engine, host, reply, .. } = *self;
+        let Self { engine, host, reply, .. } = self;
         Pool::local(|pool| pool.give_back(engine));
         Ok(Ended { reply, published: host.client.published })
     }
