@@ -440,8 +440,8 @@ impl<'a> Live<'a> {
             0 if self.is_promoted.load(SeqCst) => anyhow::anyhow!("{error:#}"),
             0 => anyhow::anyhow!("{error:#}; no key was changed"),
             databases => anyhow::anyhow!(
-                "{error:#}\nclients cannot write to {}: import again with --replace, or keep the incomplete data by \
-                 `ringfort promote --force`",
+                "{error:#}\nclients cannot write to {}: import again with --replace, which deletes all keys there first, \
+                 or keep the incomplete data by `ringfort promote --force`",
                 databases_named(databases)
             ),
         }
