@@ -22,6 +22,8 @@ class Goals(NamedTuple):
     long_share: float = 0
     # The rate in database 16, divided by the rate with a tag.
     database_ratio: float = 0
+    # The rate with default key names, divided by the rate with a tag.
+    default_ratio: float = 0
 
 
 def compare(name: str, command: list[str], goals: Goals, rounds: int, waiting: int) -> bool:
@@ -38,6 +40,7 @@ def compare(name: str, command: list[str], goals: Goals, rounds: int, waiting: i
         (f"jobs/s with {waiting:,} waiting", long, 0, 0),
         ("share of the rate that is kept", [a / b for a, b in zip(long, untagged, strict=True)], 2, goals.long_share),
         ("jobs/s with a tag", tagged, 0, 0),
+        ("no tag beside a tag", [a / b for a, b in zip(untagged, tagged, strict=True)], 2, goals.default_ratio),
         ("jobs/s in database 16", unsharded, 0, 0),
         ("database 16 beside a tag", [a / b for a, b in zip(unsharded, tagged, strict=True)], 2, goals.database_ratio),
     ]
