@@ -177,6 +177,8 @@ fn a_leader_that_was_stopped_answers_nothing_stale() {
     let mut cluster = Cluster::start(Options::default());
     let age = Duration::from_secs(1);
     for _ in 0..2 {
+        // Otherwise the leadership may return before the first read.
+        cluster.wait_for_preferred_leaders();
         let leader = cluster.leader_of("k");
         let follower = follower_of(&cluster, "k");
         let writer = Writer::start(cluster.proxy_address);
