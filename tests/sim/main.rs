@@ -455,7 +455,8 @@ fn text(seed: u64) -> String {
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    for seed in [2, options::MEMORY_SEEDS] {
+    // Seed 2 is slow to trace. The next test has another seed with distributed transactions.
+    for seed in [if ringfort_testing::is_long_run() { 2 } else { 3 }, options::MEMORY_SEEDS] {
         let (first, second) = (text(seed), text(seed));
         assert!(first.lines().count() > 10_000, "SEED={seed}: this is no trace");
         assert_same(seed, &first, &second);
