@@ -184,7 +184,7 @@ const PARTLY: &[(&str, &str)] = &[
     ("script|debug", "only NO, because a paused script would stop its partition"),
     (
         "script|kill",
-        "kills read-only scripts and those over several slots; a writing script of one slot runs on all replicas, and stops at its budget",
+        "kills read-only scripts and those over several slots; a writing script of one slot stops only at its budget, because all replicas run it",
     ),
     (
         "script|load",
