@@ -259,13 +259,16 @@ pub enum Command {
     Resolve = 255,
     Forget = 256,
     KeepAlive = 257,
+    #[doc(hidden)]
     Renew = 286,
+    #[doc(hidden)]
     Announce = 287,
     // Internal: move keys between the partitions of a transaction; see `ringfort_wire::distributed::guests`.
     Export = 258,
     WithGuests = 259,
     Put = 260,
     // Internal: removes what a transaction has found expired at its moment.
+    #[doc(hidden)]
     ExpireDue = 283,
     LockAcquire = 261,
     LockRenew = 262,
@@ -275,7 +278,9 @@ pub enum Command {
     // Internal: sets the databases that follow an import; see `ringfort_wire::following`.
     Follow = 275,
     // Internal: the parts of a SORT whose patterns name keys of other slots; see `internal::SortPattern`.
+    #[doc(hidden)]
     SortElements = 290,
+    #[doc(hidden)]
     SortStore = 291,
     XDelEx = 295,
     XAckDel = 296,

@@ -177,6 +177,7 @@ pub enum Step<'a> {
         ids: Vec<AttemptId>,
     },
     /// Restarts the time after which the granted holds of some attempts are stuck.
+    #[doc(hidden)]
     Renew {
         /// The attempts.
         ids: Vec<AttemptId>,

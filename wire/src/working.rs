@@ -36,6 +36,7 @@ pub enum Working {
     /// The requests that were just answered took long.
     Timing(Timing),
     /// Like [`Working::Overdue`], for a script that cannot be killed.
+    #[doc(hidden)]
     Unkillable(PartitionId),
 }
 
