@@ -44,7 +44,7 @@ const KEPT_BATCH_BYTES_MAX: usize = 1 << 20;
 /// What an interactive transaction needs from the start of an attempt, besides slots and memory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Needs {
-    /// Its holds have all slots, and the unsharded databases too.
+    /// The attempt's holds have all slots, and the unsharded databases too.
     pub(super) all_databases: bool,
     /// Each write that uses a copied key yields new copies, so that the commit needs only the last one of each key.
     pub(super) copy_on_write: bool,

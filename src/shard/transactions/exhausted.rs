@@ -1,6 +1,6 @@
 //! Remembers that a script has held slots for long, and then met a limit.
 //!
-//! Its client may send it again at once, through any proxy, with another text or other keys. So scripts are recognized by
+//! A client may repeat such a script at once, through any proxy, with another text or other keys. So scripts are recognized by
 //! what they hold, and for a while get only a small part of the time. A change of the limits ends that.
 
 use ringfort_wire::internal::Announcement;

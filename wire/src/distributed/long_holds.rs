@@ -31,13 +31,13 @@ const REPORT_MARK: [u8; 16] = [u8::MAX; 16];
 /// Whether an announced transaction goes on, or how it has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExecutionState {
-    /// Its client has no reply yet.
+    /// The transaction's client has no reply yet.
     Running = 0,
-    /// It has ended in neither of the two ways below.
+    /// The transaction has ended in neither of the two ways below.
     Ended = 1,
-    /// It has ended on the answer [`Announcement::KILL`], and has changed nothing.
+    /// The transaction has ended on the answer [`Announcement::KILL`], and has changed nothing.
     Killed = 2,
-    /// It has met a limit, and has changed nothing.
+    /// The transaction has met a limit, and has changed nothing.
     Exhausted = 3,
 }
 

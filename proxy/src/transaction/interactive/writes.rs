@@ -128,7 +128,7 @@ impl KeptWrites {
                 let swapped = [(other, self.unread.remove(&one)), (one, self.unread.remove(&other))];
                 self.unread.extend(swapped.into_iter().filter_map(|(place, copies)| Some((place, copies?))));
             }
-            // Its patterns may name any key.
+            // The patterns of SORT may name any key.
             (Command::Sort, _) if args.iter().any(|arg| arg.contains(&b'*')) => {
                 self.keep_values(partition, None)
             }

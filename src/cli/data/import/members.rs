@@ -26,7 +26,7 @@ const REPLICATION_POLL: Duration = Duration::from_millis(2);
 /// A server that belongs to the source.
 pub(super) struct Member<'a> {
     pub(super) server: Server<'a>,
-    /// Its latest answer to INFO ALL.
+    /// The server's latest answer to INFO ALL.
     pub(super) info: Info,
 }
 
