@@ -179,6 +179,21 @@ fn write_groups(groups: &[GroupStatus], totals: &Totals, out: &mut Exposition) {
         out.single(name, *kind, help, partitions().map(value).sum::<u64>());
     }
     for (name, help, count) in [
+        (
+            "ringfort_keyspace_hits_total",
+            "Keys that were found by the reads that this node answered.",
+            totals.events.hits,
+        ),
+        (
+            "ringfort_keyspace_misses_total",
+            "Keys that were not found by the reads that this node answered.",
+            totals.events.misses,
+        ),
+        (
+            "ringfort_expired_keys_total",
+            "Expired keys that this node deleted as a leader.",
+            totals.events.expired,
+        ),
         ("ringfort_evicted_keys_total", "Keys that this node evicted as a leader.", totals.events.evicted),
         (
             "ringfort_elections_won_total",

@@ -155,6 +155,8 @@ impl<D: Disk> WorkerCore<D> {
         }
         totals.led_bytes_max = totals.led_bytes_max.max(led_bytes.iter().map(|(_, bytes)| bytes).sum());
         self.announcements.past.led_bytes_max = totals.led_bytes_max;
+        // A replica's counts fall when it undoes a run of several turns, and Prometheus would take that for a restart.
+        totals.events = totals.events.zip(self.announcements.report.stats.events, u64::max);
         self.shared.publish_totals(self.options.worker, totals);
         self.announcements.finisher_log.follow(&totals.transactions, self.ticks * TICK_MS);
         let resident_bytes = self.shared.usage.lock().rss_bytes.next_multiple_of(RESIDENT_STEP_BYTES);

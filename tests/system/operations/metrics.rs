@@ -110,12 +110,15 @@ fn value(families: &BTreeMap<String, Family>, series: &str) -> f64 {
 #[test]
 fn metrics_are_well_formed_documented_and_true() {
     let cluster = Cluster::start(Options::default());
+    cluster.wait_for_preferred_leaders();
     let mut client = cluster.client();
     for i in 0..50 {
         client.call(&format!("SET k{i} v"));
         client.call(&format!("GET k{i}"));
     }
-    client.call("INCR k0");
+    for line in ["INCR k0", "MGET none nothing", "PSETEX brief 1 v"] {
+        client.call(line);
+    }
     let of = |address| {
         let (status, text) = ask(address, "GET /metrics").expect("an answer");
         assert_eq!(status, 200, "{text}");
@@ -144,6 +147,13 @@ fn metrics_are_well_formed_documented_and_true() {
                 "keys {keys}, in replicas {replicas}, leaders {leaders}, commits {commits}, reads {reads}"
             ))
         }
+    });
+    cluster.node_client(0).call("CONFIG RESETSTAT");
+    eventually("each event once, although there are three replicas", START, || {
+        let nodes: Vec<_> = cluster.addresses.iter().map(|node| of(node.metrics)).collect();
+        let sums = ["keyspace_hits", "keyspace_misses", "expired_keys", "evicted_keys"]
+            .map(|name| nodes.iter().map(|node| value(node, &format!("ringfort_{name}_total"))).sum::<f64>());
+        if sums == [50.0, 2.0, 1.0, 0.0] { Ok(()) } else { Err(format!("{sums:?}")) }
     });
     assert!(value(&nodes[0], "ringfort_resident_memory_bytes") > 1e6);
     assert!(value(&nodes[0], "ringfort_log_sync_duration_seconds_count") > 0.0);

@@ -88,6 +88,18 @@ fn an_event_is_counted_once_in_the_cluster_and_outlives_its_replica() {
 }
 
 #[test]
+fn a_published_count_stays_when_a_replica_takes_it_back() {
+    let mut cluster = Cluster::serving();
+    let leader = cluster.leader();
+    cluster.call(leader, "GET k");
+    let node = &mut cluster.nodes[leader];
+    node.publish();
+    node.groups.get(group().0).unwrap().store().unwrap().set_lookups(ringfort_store::Lookups::default());
+    node.publish();
+    assert_eq!(node.shared.totals(None).events.misses, 1);
+}
+
+#[test]
 fn a_node_without_a_replica_redirects_to_the_leader_that_announced_itself() {
     let mut cluster = Cluster::serving();
     let preferred = cluster.leader();
