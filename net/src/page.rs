@@ -35,13 +35,19 @@ pub trait Process {
 
 /// Records the history of `clients` for as long as it is polled.
 pub async fn record_history(clients: Arc<Clients>) -> Infallible {
-    const INTERVAL_US: u64 = HISTORY_INTERVAL_S * 1_000_000;
     loop {
-        // The intervals of all processes end together, so that the page can add them up. The margin keeps a timer that
-        // fires early by the wall clock from ending an interval twice.
-        let now_us = wall_us();
-        let end_us = (now_us + INTERVAL_US / 10).next_multiple_of(INTERVAL_US);
-        tokio::time::sleep(Duration::from_micros(end_us - now_us)).await;
-        clients.record_history(end_us / 1_000_000);
+        clients.record_history(end_of_interval().await);
     }
+}
+
+/// Waits for the end of the history's current interval, and returns it in seconds since 1970.
+#[doc(hidden)]
+pub async fn end_of_interval() -> u64 {
+    const INTERVAL_US: u64 = HISTORY_INTERVAL_S * 1_000_000;
+    // The intervals of all processes end together, so that the page can add them up. The margin keeps a timer that
+    // fires early by the wall clock from ending an interval twice.
+    let now_us = wall_us();
+    let end_us = (now_us + INTERVAL_US / 10).next_multiple_of(INTERVAL_US);
+    tokio::time::sleep(Duration::from_micros(end_us - now_us)).await;
+    end_us / 1_000_000
 }

@@ -161,13 +161,15 @@ impl Stats {
         }
         traffic.proxy_requests += self.proxy_requests.get();
         traffic.bytes += self.bytes_in.get() + self.bytes_out.get();
-        // A redirection is part of the cluster protocol, and no failure.
+    }
+
+    /// Adds this worker's errors to `counts`, by their first word.
+    pub(crate) fn add_errors_to(&self, counts: &mut BTreeMap<String, u64>) {
         let errors = self.errors.lock();
-        traffic.errors += errors
-            .iter()
-            .filter(|(word, _)| *word != "MOVED" && *word != "ASK")
-            .map(|(_, count)| count)
-            .sum::<u64>();
+        // A redirection is part of the cluster protocol, and no failure.
+        for (word, count) in errors.iter().filter(|(word, _)| *word != "MOVED" && *word != "ASK") {
+            *counts.entry(word.clone()).or_default() += count;
+        }
     }
 
     /// Counts bytes received from clients.
@@ -186,7 +188,6 @@ impl Stats {
 pub(crate) struct Traffic {
     pub(crate) commands: u64,
     pub(crate) proxy_requests: u64,
-    pub(crate) errors: u64,
     /// Bytes from and to clients.
     pub(crate) bytes: u64,
     /// The times of the commands on data that do not block.

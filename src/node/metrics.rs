@@ -1,5 +1,7 @@
 //! The endpoints of the node's metrics port: `/metrics`, `/health`, `/health/live` and `/health/settled`.
 
+use super::key_history::KeyHistory;
+use parking_lot::Mutex;
 use super::settle::{LOADING, Unsettled};
 use crate::clock::{Clock as _, SystemClock};
 use crate::shard::GroupStatus;
@@ -26,6 +28,7 @@ pub(super) struct Metrics {
     pub(super) tls: Option<Arc<Tls>>,
     /// The peer secret, with which the page asks the other nodes.
     pub(super) secret: Option<PeerSecret>,
+    pub(super) key_history: Mutex<KeyHistory>,
     pub(super) started_us: u64,
     pub(super) unsettled: Unsettled,
 }

@@ -7,6 +7,7 @@ mod admissions;
 mod ballast;
 mod control;
 mod folder;
+mod key_history;
 mod leaders;
 mod lifecycle;
 mod listeners;

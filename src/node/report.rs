@@ -5,7 +5,7 @@ use crate::clock::{Clock as _, SystemClock};
 use crate::worker::shared::View;
 use ringfort_net::directory::Directory;
 use ringfort_net::http::{Request, Response};
-use ringfort_net::page::{Page, Process};
+use ringfort_net::page::{Page, Process, end_of_interval};
 use ringfort_session::clients::Clients;
 use ringfort_session::{Host as _, RingfortQuery};
 use ringfort_wire::frame::put_bytes;
@@ -22,15 +22,26 @@ impl Metrics {
         }
     }
 
+    /// Records the histories of the cluster port and of the keys, for as long as it is polled.
+    pub(super) async fn record_history(self: Arc<Self>) {
+        loop {
+            let end_s = end_of_interval().await;
+            self.shared.clients.record_history(end_s);
+            self.key_history.lock().push(end_s, self.shared.totals(None).events);
+        }
+    }
+
     /// Appends the answer to a [`FrameKind::PageReport`] on a control link.
     pub(super) fn put_report(&self, out: &mut Vec<u8>) {
         let (view, now_ms) = (View::new(Arc::clone(&self.shared)), SystemClock.now().wall_ms);
         let ports = [Some(&self.shared.clients), self.proxy.get()].into_iter().flatten();
         let ports: Vec<String> = ports.map(|clients| clients.activity_json(now_ms)).collect();
         let largest = view.largest_keys().unwrap_or_else(|| "null".to_owned());
+        let keys = self.key_history.lock().json();
+        let activity = format!(r#"{{"ports":[{}],"largest":{largest},"key_history":{keys}}}"#, ports.join(","));
         put_frame(out, FrameKind::PageReport, |out| {
             put_bytes(out, view.ringfort(RingfortQuery::Node).unwrap_or_default().as_bytes());
-            put_bytes(out, format!(r#"{{"ports":[{}],"largest":{largest}}}"#, ports.join(",")).as_bytes());
+            put_bytes(out, activity.as_bytes());
         });
     }
 }

@@ -5,35 +5,44 @@ use super::slow_log::SlowEntry;
 use core::fmt::Write as _;
 use serde_json::{Value, json};
 
-/// Number of slow commands, and of hot keys, that the page gets from each port.
+/// Number of newest and of slowest commands, of hot keys and of kinds of error that the page gets from each port.
 const SHOWN: usize = 10;
 /// The page gets a slow command's name and its first argument, which is usually the key. It never shows a value.
 const SHOWN_WORDS: usize = 2;
 
 impl Clients {
-    /// Returns a JSON object with the `history`, the `slow` commands and the `hot` keys of these clients, and keeps sampling
-    /// keys. `now_ms` is the time since 1970.
+    /// Returns a JSON object with the `history`, the `errors`, the `slow` commands and the `hot` keys of these clients, and
+    /// keeps sampling keys. `now_ms` is the time since 1970.
     pub fn activity_json(&self, now_ms: u64) -> String {
         let hot = self.watch_hot_keys(now_ms, SHOWN).into_iter();
         let hot: Value =
             hot.map(|(key, per_s)| json!({ "key": printable(&key), "per_s": per_s.round() })).collect();
+        let slow = self.slow_log.lock().newest_and_slowest(SHOWN, now_ms / 1000);
+        let slow = slow_json(&slow, SHOWN_WORDS);
+        let errors = self.history.lock().errors_by_kind();
+        let errors: Value = errors.iter().take(SHOWN).map(|errors| json!(errors)).collect();
         // Write the history straight to text: as a `Value`, each interval would be an allocation.
         let history = serde_json::to_string(&self.history.lock().intervals).expect("it has only numbers");
-        format!(r#"{{"history":{history},"slow":{},"hot":{hot}}}"#, self.slow_log_json(SHOWN, SHOWN_WORDS))
+        format!(r#"{{"history":{history},"errors":{errors},"slow":{slow},"hot":{hot}}}"#)
     }
 
-    /// Returns the newest `count` entries of the slow log, each with at most `words` of its command.
-    pub(crate) fn slow_log_json(&self, count: usize, words: usize) -> Value {
+    /// Returns the newest `count` entries of the slow log.
+    pub(crate) fn slow_log_json(&self, count: usize) -> Value {
         let entries = self.slow_log.lock().newest(count);
-        let json = |entry: &SlowEntry| {
-            json!({
-                "id": entry.id, "unix_s": entry.unix_s, "us": entry.us, "client": entry.addr, "name": entry.name,
-                "command": entry.args.iter().take(words).map(|arg| printable(arg)).collect::<Vec<_>>(),
-                "waits": entry.trace.as_ref().map(|trace| trace.waits(entry)),
-            })
-        };
-        entries.iter().map(json).collect()
+        slow_json(&entries, usize::MAX)
     }
+}
+
+/// Describes slow commands, each with at most `words` of its command.
+fn slow_json(entries: &[SlowEntry], words: usize) -> Value {
+    let json = |entry: &SlowEntry| {
+        json!({
+            "id": entry.id, "unix_s": entry.unix_s, "us": entry.us, "client": entry.addr, "name": entry.name,
+            "command": entry.args.iter().take(words).map(|arg| printable(arg)).collect::<Vec<_>>(),
+            "waits": entry.trace.as_ref().map(|trace| trace.waits(entry)),
+        })
+    };
+    entries.iter().map(json).collect()
 }
 
 /// Turns bytes that a client has chosen into text. Backslashes, characters that do not print, and bytes that are not UTF-8

@@ -61,7 +61,7 @@ pub(crate) fn execute_with_waits(
         3 => count_of(args.get(2))?,
         _ => return Err(wrong_arity_error(spec.name)),
     };
-    out.bulk(clients.slow_log_json(count, usize::MAX).to_string().as_bytes());
+    out.bulk(clients.slow_log_json(count).to_string().as_bytes());
     Ok(())
 }
 

@@ -79,12 +79,12 @@ impl Viewer {
         self.rights.is_some()
     }
 
-    /// Whether the viewer may run a subcommand that needs no arguments.
-    pub fn may_run(&self, command: Command, subcommand: &str) -> bool {
+    /// Whether the viewer may run `command` with one argument, which may be a subcommand.
+    pub fn may_run(&self, command: Command, argument: &str) -> bool {
         let Some(rights) = &self.rights else { return true };
-        let words = [command.spec().name.as_bytes(), subcommand.as_bytes()];
-        let spec = command.spec().subcommand(words[1]);
-        spec.is_some_and(|spec| rights.judge(spec, words.len(), &|i| words[i], &mut 0).is_ok())
+        let words = [command.spec().name.as_bytes(), argument.as_bytes()];
+        let spec = command.spec().subcommand(words[1]).unwrap_or(command.spec());
+        rights.judge(spec, words.len(), &|i| words[i], &mut 0).is_ok()
     }
 
     /// Whether the viewer may read the key that a report shows as `shown`: escaped, and cut if it is long.

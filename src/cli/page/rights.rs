@@ -5,6 +5,7 @@
 //! | `slow` | RINGFORT SLOWLOG or SLOWLOG GET |
 //! | `hot` | HOTKEYS GET |
 //! | `largest` | RINGFORT BIGKEYS |
+//! | `errors` | INFO |
 //! | the name of a key in any of them | the right to read that key |
 //!
 //! The process that serves the page does this, so that viewers can share a report, and the nodes need not know the viewer.
@@ -20,6 +21,7 @@ struct Denied {
     slow: bool,
     hot: bool,
     largest: bool,
+    errors: bool,
 }
 
 /// Returns the part of `report` that `viewer` may see.
@@ -34,6 +36,7 @@ pub(super) fn restrict(report: String, mut viewer: Viewer) -> anyhow::Result<Str
         slow: !viewer.may_run(Command::Ringfort, "slowlog") && !viewer.may_run(Command::SlowLog, "get"),
         hot: !viewer.may_run(Command::HotKeys, "get"),
         largest: !viewer.may_run(Command::Ringfort, "bigkeys"),
+        errors: !viewer.may_run(Command::Info, "errorstats"),
     };
     let mut report: Value = serde_json::from_str(&report)?;
     for node in array(&mut report, "/nodes").into_iter().flatten() {
@@ -50,6 +53,10 @@ pub(super) fn restrict(report: String, mut viewer: Viewer) -> anyhow::Result<Str
 }
 
 fn restrict_port(port: &mut Value, denied: &Denied, viewer: &mut Viewer) {
+    // A script chooses the first word of its errors, so that may be data.
+    if let Some(errors) = array(port, "/errors").filter(|_| denied.errors) {
+        errors.clear();
+    }
     if let Some(keys) = array(port, "/hot") {
         keys.retain(|entry| !denied.hot && may_read(viewer, &entry["key"]));
     }

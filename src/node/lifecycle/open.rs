@@ -12,7 +12,7 @@ use crate::node::{
 use crate::worker::shared::{Links, Shared};
 use anyhow::Context as _;
 use ringfort_net::http;
-use ringfort_net::page::{self, Page};
+use ringfort_net::page::Page;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -63,6 +63,7 @@ pub(super) async fn open(options: NodeOptions, page: Option<Page>) -> anyhow::Re
         unsettled: Arc::clone(&unsettled),
         shared: Arc::clone(&shared),
         proxy: OnceLock::new(),
+        key_history: parking_lot::Mutex::default(),
         tls: tls.clone(),
         secret: secret.clone(),
         started_us: SystemClock.now().boot_us,
@@ -95,7 +96,7 @@ pub(super) async fn open(options: NodeOptions, page: Option<Page>) -> anyhow::Re
     spawn_local(Rc::clone(&control).serve(peer_listener));
     spawn_local(keep_ballast(Rc::clone(&control)));
     spawn_local(sample_process_usage(Arc::clone(&shared)));
-    spawn_local(page::record_history(Arc::clone(&shared.clients)));
+    spawn_local(Arc::clone(&control.metrics).record_history());
     Ok((Node { control, config: node, tls }, ClientPorts { plain: listeners, tls: tls_listeners }))
 }
 

@@ -52,10 +52,21 @@ fn every_process_shows_the_cluster_to_those_who_may_see_it() {
         report(of_proxy, "the largest key", |report| report["nodes"].to_string().contains("<b>large"));
     assert_eq!(first["cluster"]["tokens"].as_array().map(Vec::len), Some(3 * 64));
 
+    client.call("LLEN <b>large");
     client.send("GET hot\r\n".repeat(2000).as_bytes()).unwrap();
     (0..2000).for_each(|_| drop(client.reply()));
     report(of_proxy, "the hot key and the history", |report| {
-        report["proxy"]["hot"][0]["key"] == "hot" && report["proxy"]["history"][0][1].as_u64() > Some(0)
+        let sum = |history: &Value, column: usize| -> u64 {
+            history.as_array().into_iter().flatten().filter_map(|interval| interval[column].as_u64()).sum()
+        };
+        let proxy = &report["proxy"];
+        let (commands, connections) = (sum(&proxy["history"], 1), sum(&proxy["history"], 6));
+        let misses: u64 = (0..3_usize).map(|node| sum(&report["nodes"][node]["key_history"], 2)).sum();
+        proxy["hot"][0]["key"] == "hot"
+            && proxy["errors"].to_string().contains("WRONGTYPE")
+            && commands > 0
+            && connections > 0
+            && misses > 0
     });
 
     cluster.kill(1);
@@ -86,6 +97,8 @@ fn every_process_shows_the_cluster_to_those_who_may_see_it() {
         assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{path} {headers}: {response}");
         assert_eq!(response.contains("WWW-Authenticate: Basic"), status == 401);
     }
+    let shows_errors = [LOGIN, VIEWER].map(|user| get(of_proxy, "/page.json", user).contains("WRONGTYPE"));
+    assert_eq!(shows_errors, [true, false]);
 }
 
 /// Changes a user, and waits until every port has the change.
@@ -180,6 +193,7 @@ fn a_viewer_sees_only_what_its_commands_and_key_patterns_allow() {
             let has_both = ["own:key", "foreign:key"].iter().all(|key| parts_with(&whole, key) == [true; 5]);
             if is_same_report && has_both { Ok(seen) } else { Err(whole.to_string()) }
         });
+        assert_eq!(seen["denied"]["errors"], !rules.contains("+@all"), "{rules}");
         assert!(!seen.to_string().contains("foreign"), "{rules}: {seen}");
         assert_eq!(parts_with(&seen, "own:key"), expected, "{rules}: {seen}");
     }
