@@ -55,9 +55,17 @@ impl Searches {
         }
         let mut all = LargestKeys::default();
         state.results.iter().for_each(|(_, found)| all.add(found));
-        let key = |key: &SizedKey| json!({ "key": printable(&key.name), "database": key.database, "type": key.kind, "bytes": key.bytes });
-        json!({ "is_searching": is_searching, "keys": all.keys().iter().map(key).collect::<Vec<_>>() })
+        json!({ "is_searching": is_searching, "keys": all.keys().iter().map(key_json).collect::<Vec<_>>() })
     }
+}
+
+fn key_json(key: &SizedKey) -> Value {
+    let name = printable(&key.name);
+    let mut json = json!({ "key": name, "database": key.database, "type": key.kind, "bytes": key.bytes });
+    if key.omitted_name_bytes != 0 {
+        json["omitted_name_bytes"] = key.omitted_name_bytes.into();
+    }
+    json
 }
 
 #[cfg(test)]

@@ -14,6 +14,8 @@ const NAME_BYTES_MAX: usize = 128;
 pub struct SizedKey {
     /// The first 128 bytes of the key's name.
     pub name: Vec<u8>,
+    /// Number of bytes of the key's name that follow those in `name`.
+    pub omitted_name_bytes: usize,
     /// The number of the key's database.
     pub database: u8,
     /// The name that TYPE replies with.
@@ -82,6 +84,7 @@ impl Store {
                 let (name, bytes) = (record.key(), record.logical_bytes());
                 largest.offer(bytes, || SizedKey {
                     name: name[..name.len().min(NAME_BYTES_MAX)].to_vec(),
+                    omitted_name_bytes: name.len().saturating_sub(NAME_BYTES_MAX),
                     database,
                     kind: record.kind().type_name(),
                     bytes,
@@ -102,6 +105,18 @@ mod tests {
 
     use super::*;
     use crate::commands::testing::apply;
+
+    #[test]
+    fn a_cut_name_says_how_much_is_missing() {
+        let mut store = Store::new(0, ringfort_ring::SLOTS - 1);
+        for len in [200, 128] {
+            apply(&mut store, Command::Set, &[&vec![b'k'; len], b"v"]);
+        }
+        let mut largest = LargestKeys::default();
+        assert!(store.find_largest(&mut SizeCursor::default(), &mut 1_000_000, &mut largest));
+        let names = largest.keys().iter().map(|key| (key.name.len(), key.omitted_name_bytes));
+        assert!(names.eq([(128, 72), (128, 0)]));
+    }
 
     #[test]
     fn the_largest_keys_are_found_once_while_their_slot_shrinks() {
