@@ -21,6 +21,9 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+/// The environment variable in which `ringfort up` tells its children the folder of their logs. It is empty if there is none.
+pub(super) const LOG_DIR_VARIABLE: &str = "RINGFORT_UP_LOG_DIR";
+
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// Serves the page only with credentials. A browser asks for none at `/` while `default` may see a part of the page.
@@ -64,6 +67,8 @@ struct Server {
     program: &'static str,
     /// The config file, as a word of the shell.
     config: String,
+    /// The folder in which `ringfort up` keeps the logs, as a word of the shell; `None` if they go to its stderr.
+    log_dir: Option<String>,
 }
 
 /// Creates the page of a node, or of a proxy if `node` is `None`. `file` is the path of `config`.
@@ -73,6 +78,9 @@ pub(super) fn new(config: &Config, file: &Path, node: Option<&NodeId>, is_under_
         launcher: if is_under_up { "up" } else { launcher() },
         program: super::terminal::program::typed(),
         config: super::terminal::program::word(file),
+        log_dir: std::env::var_os(LOG_DIR_VARIABLE)
+            .filter(|folder| !folder.is_empty())
+            .map(|folder| super::terminal::program::word(Path::new(&folder))),
     };
     let hosts =
         config.nodes.iter().map(|node| &node.hosts).chain(config.proxy.as_ref().map(|proxy| &proxy.hosts));

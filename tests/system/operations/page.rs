@@ -215,7 +215,9 @@ fn up_goes_on_without_a_page_whose_port_is_taken() {
     drop(other);
     let mut up = cluster.start_up(&data);
     up.wait_until_it_says(&format!("http://{address}/"));
-    assert_eq!(report(address, "a report", |_| true)["cluster"]["server"]["launcher"], "up");
+    let server = report(address, "a report", |_| true)["cluster"]["server"].take();
+    assert_eq!(server["launcher"], "up");
+    assert_eq!(server.get("log_dir"), Some(&Value::Null), "without a terminal, there are no log files");
     up.stop();
 }
 

@@ -33,15 +33,11 @@ function tools({ server, status }) {
 
 /** @param {Cluster} cluster @returns {Step[]} */
 function revival({ server }, node) {
-  const { launcher, program, config } = server;
+  const { launcher, program, config, log_dir } = server;
   const [host] = hostAndPort(node.client);
   if (launcher === "up") {
-    return [
-      [
-        `“ringfort up” starts a dead node again by itself. If ${node.id} stays down, read why there, or in its log:`,
-        `tail ${config.replace(/up\.toml('?)$/, `${node.id}.log$1`)}`,
-      ],
-    ];
+    const advice = `“ringfort up” starts a dead node again by itself. If ${node.id} stays down, read why`;
+    return [log_dir ? [`${advice} in its log:`, `tail ${log_dir}/${node.id}.log`] : [`${advice} in the standard error of “ringfort up”.`]];
   }
   if (launcher === "kubernetes") return [["Kubernetes starts it again. If it stays down, find its pod:", "kubectl get pods -o wide"]];
   const start =
@@ -146,7 +142,7 @@ export function health({ status }, verdict) {
 
 /** @param {Problem} problem */
 export function problem({ tone, title, details = [], steps }) {
-  const step = ([text, command], index) => [html("p", index > 0 ? "note" : "", text), html("code", "command", command)];
+  const step = ([text, command], index) => [html("p", index > 0 ? "note" : "", text), command && html("code", "command", command)];
   return html(
     "div",
     `problem ${tone}`,

@@ -10,7 +10,7 @@ import * as tables from "./tables.js";
 
 /**
  * @typedef {object} Cluster `Report` in report.rs.
- * @property {{node: string | null, launcher: string, program: string, config: string}} server
+ * @property {{node: string | null, launcher: string, program: string, config: string, log_dir: string | null}} server
  * @property {number} refresh_ms
  * @property {any} status What `ringfort status --json` prints.
  * @property {[string, string[]][]} notes
