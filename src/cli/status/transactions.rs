@@ -50,12 +50,12 @@ impl Transactions {
         let now = [
             ("held slots", self.held_slots),
             ("waiting writes", self.waiting_writes),
-            ("decisions kept", self.decisions),
+            ("commits awaiting cleanup", self.decisions),
         ];
         let so_far = [
             ("commits", self.commits),
-            ("aborts by finishers", self.finisher_aborts),
-            ("deliveries by finishers", self.finisher_deliveries),
+            ("aborted for a silent proxy", self.finisher_aborts),
+            ("completed for a silent proxy", self.finisher_deliveries),
         ];
         let is_unused = now.iter().chain(&so_far).all(|(_, figure)| *figure == 0);
         if is_unused { Vec::new() } else { vec![figures(now), figures(so_far)] }
@@ -105,8 +105,8 @@ mod tests {
         assert!(sum(json!([{}])).sentences().is_empty());
         let busy = sum(json!([{"held_slots": 2, "commits": 1000}, {"held_slots": 1, "finisher_aborts": 4}]));
         let expected = [
-            "held slots 3, waiting writes 0, decisions kept 0",
-            "commits 1,000, aborts by finishers 4, deliveries by finishers 0",
+            "held slots 3, waiting writes 0, commits awaiting cleanup 0",
+            "commits 1,000, aborted for a silent proxy 4, completed for a silent proxy 0",
         ];
         assert_eq!(busy.sentences(), expected);
         assert!(busy.problems().is_empty());
