@@ -28,6 +28,7 @@ pub mod current_map;
 pub mod directory;
 pub mod faults;
 pub mod http;
+mod leader_contact;
 pub mod link;
 pub mod logging;
 pub mod meta;
@@ -49,5 +50,6 @@ pub use ringfort_resolver::{
 /// Items for the other crates of Ringfort. They are not offered to other programs.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::leader_contact::LeaderContact;
     pub use crate::link::outgoing::{LinkHandler, OutgoingLink};
 }

@@ -14,6 +14,7 @@ mod client;
 mod control;
 mod link;
 mod listen;
+mod readiness;
 mod worker;
 
 pub use listen::listen_among;
@@ -31,6 +32,7 @@ use core::time::Duration;
 use listen::serve_each;
 use ringfort_net::directory::Directory;
 use ringfort_net::http::{self, Request, Response};
+use ringfort_net::internal::LeaderContact;
 use ringfort_net::page::{self, Page};
 use ringfort_net::stream::ClientSocket;
 use ringfort_net::system::{now, random, wall_us};
@@ -143,6 +145,8 @@ struct Shared {
     map_wanted: Notify,
     /// Always empty: a proxy knows the nodes only by their addresses in the map.
     directory: Directory,
+    /// Kept up to date only if there is a metrics port.
+    contact: LeaderContact,
 }
 
 impl page::Process for Shared {
@@ -255,6 +259,7 @@ async fn serve_metrics(
     };
     tokio::select! {
         () = serve_each(listeners, |listener| http::serve_with(listener, handler)) => {}
+        never = readiness::watch_leaders(shared) => match never {},
         // An error means that the proxy was dropped.
         _ = stopped.wait_for(|stop| *stop) => {}
     }
@@ -267,15 +272,16 @@ fn answer_http(shared: &Shared, path: &str) -> Option<Response> {
             let mut out = Exposition::default();
             metrics::write_process("proxy", shared.now_us() / 1_000_000, epoch, &mut out);
             tls::write_metrics(shared.options.tls.as_ref().map(|options| &*options.tls), &mut out);
+            shared.contact.write_metrics(&mut out);
             metrics::write_clients(&[("proxy", &shared.clients)], &mut out);
             Some(Response { status: 200, content_type: metrics::CONTENT_TYPE, body: out.finish() })
         }
-        "/health" | "/health/settled" if epoch == 0 => {
+        "/health" | "/health/proxy" | "/health/settled" if epoch == 0 => {
             let lookup = ringfort_net::resolver().problems().into_iter().next();
             let why = lookup.map_or_else(String::new, |problem| format!("; {}", problem.text));
             Some(http::health("loading", Some(&format!("no node has given the cluster map yet{why}"))))
         }
-        "/health" | "/health/settled" => Some(http::health("up", None)),
+        "/health" | "/health/proxy" | "/health/settled" => Some(http::health("up", shared.contact.problem())),
         "/health/live" => Some(http::health(if epoch == 0 { "loading" } else { "up" }, None)),
         _ => None,
     }

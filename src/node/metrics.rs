@@ -1,4 +1,4 @@
-//! The endpoints of the node's metrics port: `/metrics`, `/health`, `/health/live` and `/health/settled`.
+//! The endpoints of the node's metrics port: `/metrics` and the health checks.
 
 use super::key_history::KeyHistory;
 use parking_lot::Mutex;
@@ -9,6 +9,7 @@ use crate::worker::shared::{NodeState, Shared};
 use crate::worker::status::{Durations, WorkerStatus};
 use crate::worker::totals::Totals;
 use ringfort_net::http::{Response, health};
+use ringfort_net::internal::LeaderContact;
 use ringfort_net::tls::{self, Tls};
 use ringfort_session::clients::Clients;
 use ringfort_session::metrics::{CONTENT_TYPE, Exposition, Kind, write_clients, write_process};
@@ -31,6 +32,7 @@ pub(super) struct Metrics {
     pub(super) key_history: Mutex<KeyHistory>,
     pub(super) started_us: u64,
     pub(super) unsettled: Unsettled,
+    pub(super) contact: LeaderContact,
 }
 
 impl Metrics {
@@ -40,6 +42,7 @@ impl Metrics {
         match path {
             "/metrics" => Some(Response { status: 200, content_type: CONTENT_TYPE, body: self.text() }),
             "/health" => Some(health(state, self.not_ready().as_deref())),
+            "/health/proxy" => Some(health(state, self.proxy_not_ready().as_deref())),
             "/health/settled" => Some(health(state, self.not_settled().as_deref())),
             "/health/live" => Some(health(state, self.not_live().as_deref())),
             _ => None,
@@ -57,16 +60,27 @@ impl Metrics {
                     return Some(format!("{replaying} of its {} groups replay their logs", groups.len()));
                 }
                 let orphans = groups.iter().filter(|group| group.leader.is_none()).count();
-                (orphans != 0).then(|| format!("{orphans} of its {} groups have no leader", groups.len()))
+                (orphans != 0)
+                    .then(|| format!("{orphans} of its {} groups have no leader", groups.len()))
+                    .or_else(|| self.cut_off())
             }
         }
+    }
+
+    /// Returns why the node's proxy should get no clients, or `None` if it is ready. It needs no local replica.
+    pub(super) fn proxy_not_ready(&self) -> Option<String> {
+        if self.shared.state() == NodeState::Up { self.cut_off() } else { self.not_ready() }
+    }
+
+    fn cut_off(&self) -> Option<String> {
+        self.contact.problem().map(str::to_owned)
     }
 
     /// Returns why a rolling restart should not proceed to the next node yet, or `None` if it may.
     fn not_settled(&self) -> Option<String> {
         match self.shared.state() {
             NodeState::Leaving => self.not_ready(),
-            NodeState::Loading | NodeState::Up => self.unsettled.lock().clone(),
+            NodeState::Loading | NodeState::Up => self.cut_off().or_else(|| self.unsettled.lock().clone()),
         }
     }
 
@@ -89,6 +103,7 @@ impl Metrics {
         tls::write_metrics(self.tls.as_deref(), &mut out);
         let is_serving = u8::from(self.not_ready().is_none());
         out.single("ringfort_serving", Kind::Gauge, "1 when /health is 200, else 0.", is_serving);
+        self.contact.write_metrics(&mut out);
         let mut ports = vec![("node", &*shared.clients)];
         ports.extend(self.proxy.get().map(|clients| ("proxy", &**clients)));
         write_clients(&ports, &mut out);

@@ -13,6 +13,7 @@ mod lifecycle;
 mod listeners;
 mod metrics;
 pub(crate) mod presence;
+mod readiness;
 mod report;
 mod sentinel;
 mod settle;

@@ -1,4 +1,4 @@
-//! Detects when every replica on this node has caught up once since the start, for `/health/settled`.
+//! Detects when every replica on this node has caught up once since it started or was cut off, for `/health/settled`.
 //!
 //! A follower cannot see that it lags, because heartbeats carry no index beyond its own log. So this module asks the
 //! leaders where their logs end. A voter that has applied that index one round later is in sync.

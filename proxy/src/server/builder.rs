@@ -5,6 +5,7 @@ use super::{
     Front, NewWorker, ProxyOptions, Running, ServerError, Shared, accept_and_fetch, accept_tls, serve_metrics,
 };
 use ringfort_net::directory::Directory;
+use ringfort_net::internal::LeaderContact;
 use ringfort_net::page::Page;
 use ringfort_net::system::{now, random, runtime};
 use ringfort_session::clients::Clients;
@@ -120,6 +121,7 @@ impl ProxyBuilder {
             maps: watch::Sender::new(None),
             map_wanted: Notify::new(),
             directory: Directory::default(),
+            contact: LeaderContact::default(),
             options,
         });
         shared.clients.set_advertised(front.face);

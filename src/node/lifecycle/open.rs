@@ -12,6 +12,7 @@ use crate::node::{
 use crate::worker::shared::{Links, Shared};
 use anyhow::Context as _;
 use ringfort_net::http;
+use ringfort_net::internal::LeaderContact;
 use ringfort_net::page::Page;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -64,6 +65,7 @@ pub(super) async fn open(options: NodeOptions, page: Option<Page>) -> anyhow::Re
         shared: Arc::clone(&shared),
         proxy: OnceLock::new(),
         key_history: parking_lot::Mutex::default(),
+        contact: LeaderContact::default(),
         tls: tls.clone(),
         secret: secret.clone(),
         started_us: SystemClock.now().boot_us,

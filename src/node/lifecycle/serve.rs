@@ -35,7 +35,7 @@ pub(super) async fn serve(
 ) -> anyhow::Result<Services> {
     let control = &node.control;
     spawn_local(Rc::clone(control).report_addresses());
-    spawn_local(Rc::clone(control).settle());
+    spawn_local(Rc::clone(control).watch_readiness());
     spawn_local(Rc::clone(control).report_worker_ports());
     spawn_local(Rc::clone(control).report_sentinel());
     let services = Services {
