@@ -39,6 +39,7 @@ use ringfort_net::system::{now, random, wall_us};
 use ringfort_net::tls::{self, Tls};
 use ringfort_session::advertised::Advertised;
 use ringfort_session::clients::{Clients, ConnectionPermit};
+use ringfort_session::internal::SentinelRole;
 use ringfort_session::metrics::{self, Exposition};
 use ringfort_wire::{ClusterMap, PeerSecret};
 use std::io;
@@ -359,8 +360,11 @@ async fn accept_tls(
     }
 }
 
-/// Hands a connection to a worker, or rejects it if the connection limit is reached.
+/// Hands a connection to a worker, or rejects it if the connection limit is reached or the node is cut off.
 fn admit(shared: &Shared, worker: &mpsc::Sender<Accepted>, socket: ClientSocket) {
+    if SentinelRole::of(&shared.clients) == SentinelRole::CutOff {
+        return socket.turn_away(b"-CLUSTERDOWN this node reaches no leader: ask Sentinel for another\r\n");
+    }
     match shared.clients.accept_socket(&socket, shared.options.client_connections_max as u64) {
         // If the worker's queue is full, the connection is dropped.
         Some(permit) => drop(worker.try_send((socket, permit))),

@@ -14,6 +14,7 @@ pub(crate) mod memory;
 mod pause;
 mod pushes;
 mod record;
+pub(crate) mod role;
 mod slow_log;
 mod top_keys;
 mod waits;
@@ -71,6 +72,7 @@ pub(crate) const HELD_STEP: usize = 16 << 10;
 pub struct Clients {
     workers: Box<[Worker]>,
     advertised: OnceLock<Advertised>,
+    role: Mutex<role::SentinelRole>,
     /// The record of each connection, by CLIENT ID.
     records: Mutex<BTreeMap<u64, Arc<Record>>>,
     /// Open connections.
@@ -217,6 +219,7 @@ impl Clients {
             workers: (0..workers).map(|_| Worker::default()).collect(),
             records: Mutex::default(),
             advertised: OnceLock::new(),
+            role: Mutex::default(),
             open: AtomicU64::new(0),
             accepted: AtomicU64::new(0),
             turned_away: AtomicU64::new(0),

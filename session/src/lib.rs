@@ -85,6 +85,7 @@ pub use session::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::clients::memory::{ClientMemory, HeldBytes, PermitUse, ReplyPermit, SMALL_REPLY_BYTES};
+    pub use crate::clients::role::SentinelRole;
     pub use crate::compat::process_commands::{FAULTS_NOT_ENABLED, ProcessCommands};
     pub use crate::replies::room::{ReplyRoom, TOO_MANY_LARGE};
     pub use crate::script_client::permissions::ScriptPermissions;

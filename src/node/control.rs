@@ -242,6 +242,10 @@ impl Control {
                 .encode(&mut out),
                 FrameKind::Leads => self.shared.leaders.own_leads().encode(&mut out),
                 FrameKind::PageReport => self.metrics.put_report(&mut out),
+                FrameKind::ProxyReady => {
+                    let is_ready = self.metrics.proxy_not_ready().is_none();
+                    put_frame(&mut out, FrameKind::ProxyReady, |o| o.push(is_ready.into()));
+                }
                 FrameKind::MapGet => {
                     let mut r = frame::Reader::new(&body, "question for the map");
                     let (epoch, wait_ms) = (r.u64()?, r.u32()?.min(MAP_WAIT_MS_MAX));

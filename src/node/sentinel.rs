@@ -5,25 +5,31 @@
 //! every proxy serves every key.
 //!
 //! This file is the shell. [`addresses`] keeps the nodes' addresses in the cluster map, [`masters`] chooses among
-//! them, and [`connection`] answers a client.
+//! them, [`peers`] finds out which are ready, and [`connection`] answers a client, with the [`replies`] of SENTINEL.
 
 mod addresses;
 mod connection;
 mod masters;
+mod peers;
+mod replies;
 
 use super::control::Control;
 use super::waiting::{accept, unless_blocked};
 use super::{CLIENTS_MAX, bind};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::NodeConfig;
-use crate::worker::shared::{NodeState, Shared};
+use crate::worker::shared::NodeState;
 use connection::{Connection, Step};
 use masters::{Masters, View};
+use peers::Peers;
 use ringfort_net::stream::{ClientSocket, ClientStream};
 use ringfort_net::tls::Tls;
+use ringfort_session::internal::SentinelRole;
 use ringfort_session::open_files;
+use ringfort_wire::level::internal::SENTINEL_REPLICAS;
 use std::cell::RefCell;
 use std::io;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,27 +41,33 @@ use tokio::task::{JoinSet, spawn_local};
 const POLL: Duration = Duration::from_millis(50);
 /// Pause between two attempts to report this node's addresses.
 const REPORT_PAUSE: Duration = Duration::from_millis(500);
+/// Pause after a port could not be opened again.
+const BIND_PAUSE: Duration = Duration::from_secs(1);
 
 type Views = watch::Receiver<Rc<View>>;
 
-/// Opens the node's Sentinel ports, if it has any, and serves them for as long as the node runs.
-///
-/// While the node loads its data, the ports name no master, so that a client goes on to its next Sentinel.
+/// Serves the node's Sentinel ports, if it has any, for as long as the node runs.
 ///
 /// # Errors
 /// A port cannot be bound.
 pub(super) async fn start(
     node: &NodeConfig,
     tls: Option<&Arc<Tls>>,
-    shared: &Arc<Shared>,
+    control: &Rc<Control>,
 ) -> anyhow::Result<()> {
     let Some(address) = node.keys().sentinel else { return Ok(()) };
     let (sender, views) = watch::channel(Rc::default());
-    spawn_local(serve(bind(address, "sentinel").await?, None, views.clone()));
-    if let Some((address, tls)) = node.keys().tls_sentinel.zip(tls) {
-        spawn_local(serve(bind(address, "tls_sentinel").await?, Some(Arc::clone(tls)), views));
+    let encrypted = node
+        .keys()
+        .tls_sentinel
+        .zip(tls)
+        .map(|(address, tls)| (address, "tls_sentinel", Some(Arc::clone(tls))));
+    for (address, key, tls) in std::iter::once((address, "sentinel", None)).chain(encrypted) {
+        // The port opens later, but a conflict must show before the node joins a cluster.
+        drop(bind(address, key).await?);
+        spawn_local(serve_while_masters_are_known(address, key, tls, views.clone()));
     }
-    spawn_local(follow_leaders(Arc::clone(shared), sender));
+    spawn_local(follow_leaders(Rc::clone(control), sender));
     Ok(())
 }
 
@@ -75,24 +87,62 @@ impl Control {
     }
 }
 
-/// Publishes a new view whenever the answers change.
-async fn follow_leaders(shared: Arc<Shared>, views: watch::Sender<Rc<View>>) {
+/// Publishes a new view whenever the answers change, and gives the node's proxy the role that they imply.
+async fn follow_leaders(control: Rc<Control>, views: watch::Sender<Rc<View>>) {
+    let (shared, metrics) = (&control.shared, &control.metrics);
     let mut masters = Masters::new(shared.node.clone());
+    let mut peers = Peers::default();
     loop {
-        if let Some(map) = shared.map().filter(|_| shared.state() != NodeState::Loading) {
-            let view = masters.update(
-                &map,
-                |partition| shared.leaders.of(partition, &map),
-                SystemClock.now().boot_us,
-            );
-            if **views.borrow() != *view {
-                views.send_replace(Rc::new(view.clone()));
-            }
-        }
         tokio::time::sleep(POLL).await;
+        let Some(map) = shared.map().filter(|_| shared.state() != NodeState::Loading) else { continue };
+        let view = masters.update(
+            &map,
+            |partition| shared.leaders.of(partition, &map),
+            |node| {
+                if *node == shared.node { metrics.proxy_not_ready().is_none() } else { peers.is_ready(node) }
+            },
+            SystemClock.now().boot_us,
+        );
+        if map.feature_level >= SENTINEL_REPLICAS {
+            peers.follow(&view.others, &control);
+        }
+        if let Some(clients) = metrics.proxy.get() {
+            // Repeating this also closes a connection that was on its way to a worker the last time.
+            let role = if metrics.contact.is_cut_off() { SentinelRole::CutOff } else { view.own_role() };
+            role.assign(clients);
+        }
+        if **views.borrow() != *view {
+            views.send_replace(Rc::new(view.clone()));
+        }
     }
 }
 
+/// Keeps a port closed while the node loads or knows no leader. Only a refused connection makes every client ask its next
+/// Sentinel: some take a null or an error as final.
+async fn serve_while_masters_are_known(
+    address: SocketAddr,
+    key: &'static str,
+    tls: Option<Arc<Tls>>,
+    mut views: Views,
+) {
+    while views.wait_for(|view| view.has_masters()).await.is_ok() {
+        match bind(address, key).await {
+            Ok(listener) => {
+                let served = serve(listener, tls.clone(), views.clone());
+                tokio::select! {
+                    () = served => {}
+                    _ = views.wait_for(|view| !view.has_masters()) => {}
+                }
+            }
+            Err(error) => {
+                tracing::warn!(error = format!("{error:#}"), "the Sentinel port stays closed");
+                tokio::time::sleep(BIND_PAUSE).await;
+            }
+        }
+    }
+}
+
+/// Dropping this future closes the port and all its connections.
 async fn serve(listener: TcpListener, tls: Option<Arc<Tls>>, views: Views) {
     let clients = RefCell::new(JoinSet::new());
     let admit = |socket: ClientSocket, _| {

@@ -1,5 +1,6 @@
 //! TIME, LASTSAVE, LOLWUT, ROLE, WAIT and WAITAOF: commands about the server as a whole.
 
+use crate::clients::role::SentinelRole;
 use crate::connection::{Connection, Outcome, integer, text};
 use crate::{Args, Host};
 use ringfort_resp::{Command, CommandSpec, ReplyWriter};
@@ -23,12 +24,7 @@ pub(crate) fn execute(
         }
         // Every acknowledged write is already in the log, so the last save is now.
         Command::LastSave => out.integer((wall_us / 1_000_000).cast_signed()),
-        Command::Role => {
-            out.array(3);
-            out.bulk(b"master");
-            out.integer(0);
-            out.empty_array();
-        }
+        Command::Role => SentinelRole::of(connection.clients.all()).write(out),
         Command::Wait => {
             integer(args.get(1)).ok_or("ERR value is not an integer or out of range")?;
             timeout(args.get(2))?;

@@ -77,7 +77,6 @@ pub(super) async fn open(options: NodeOptions, page: Option<Page>) -> anyhow::Re
             Arc::clone(&metrics).respond(request, page.clone())
         }));
     }
-    sentinel::start(&node, tls.as_ref(), &shared).await?;
 
     let control = Rc::new(Control {
         config,
@@ -94,6 +93,7 @@ pub(super) async fn open(options: NodeOptions, page: Option<Page>) -> anyhow::Re
         metrics,
         inboxes: RefCell::new(Vec::new()),
     });
+    sentinel::start(&node, tls.as_ref(), &control).await?;
     // Serve the peer port before joining: nodes that form a cluster must answer each other's probes.
     spawn_local(Rc::clone(&control).serve(peer_listener));
     spawn_local(keep_ballast(Rc::clone(&control)));

@@ -4,6 +4,7 @@
 
 use super::addresses::HostPort;
 use super::masters::View;
+use super::replies::{Replies, VERSION};
 use bytes::{Buf as _, BytesMut};
 use ringfort_resp::{CommandDecoder, Glob, Limits, Protocol, ReplyWriter, Status};
 use std::collections::BTreeSet;
@@ -15,10 +16,6 @@ const SENTINEL_COMMAND_BYTES_MAX: usize = 4 << 10;
 const SENTINEL_SUBSCRIPTIONS_MAX: usize = 32;
 /// Maximum length of a channel or pattern. No event has a longer name.
 const CHANNEL_BYTES_MAX: usize = 64;
-/// The version of Redis whose Sentinel the replies follow.
-const VERSION: &str = "7.4.0";
-
-const NO_MASTER: &str = "ERR No such master with that name";
 
 /// What the shell does after [`Connection::next`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,28 +70,50 @@ impl Connection {
     /// Moves on to a newer view, and writes the events that lead there.
     pub(super) fn follow(&mut self, view: Rc<View>, out: &mut Vec<u8>) {
         let old = std::mem::replace(&mut self.view, view);
+        if Rc::ptr_eq(&old, &self.view) || !self.view.has_masters() {
+            return;
+        }
         for (name, new) in &self.view.masters {
             let Some(old) = old.masters.get(name) else { continue };
             let (from, to) = (old.addresses.proxy(self.is_tls), new.addresses.proxy(self.is_tls));
             let Some((from, to)) = from.zip(to) else { continue };
-            // Even a planned switch is announced as `+sdown` too, since node-redis does not listen to `+switch-master`.
-            if !old.is_down && (new.is_down || from != to) {
-                self.publish("+sdown", &instance(name, from), out);
-            }
             if from != to {
+                // Even a planned switch is announced as `+sdown` too, since node-redis does not listen to `+switch-master`.
+                self.publish("+sdown", &instance(name, from), out);
                 self.publish(
                     "+switch-master",
                     &format!("{name} {} {} {} {}", from.0, from.1, to.0, to.1),
                     out,
                 );
-            } else if old.is_down && !new.is_down {
-                self.publish("-sdown", &instance(name, to), out);
+            }
+        }
+        self.publish_replicas(Replies { view: &old, is_tls: self.is_tls }, out);
+    }
+
+    /// Writes an event for each replica that is new, has failed or is back.
+    fn publish_replicas(&self, old: Replies<'_>, out: &mut Vec<u8>) {
+        for replica in self.replies().replicas() {
+            let was_down = old.replicas().find(|it| it.address == replica.address).map(|it| it.is_down);
+            let channel = match (was_down, replica.is_down) {
+                (None, false) => "+slave",
+                (Some(false), true) => "+sdown",
+                (Some(true), false) => "-sdown",
+                _ => continue,
+            };
+            let (host, port) = replica.address;
+            for (name, master) in self.replies().masters() {
+                let message = format!("slave {host}:{port} {host} {port} @ {name} {} {}", master.0, master.1);
+                self.publish(channel, &message, out);
             }
         }
     }
 
     /// Answers the next command, if the input holds one.
     pub(super) fn next(&mut self, out: &mut Vec<u8>) -> Step {
+        // The port is about to close, and must not name an outdated master meanwhile.
+        if !self.view.has_masters() {
+            return Step::Close;
+        }
         match self.decoder.decode(&self.input) {
             Ok(Status::Incomplete) => Step::NeedsInput,
             Ok(Status::Complete { consumed }) => {
@@ -116,7 +135,9 @@ impl Connection {
         let mut reply = ReplyWriter::new(out, self.protocol);
         let is = |arg: &[u8], word: &str| arg.eq_ignore_ascii_case(word.as_bytes());
         match (name, args) {
-            (b"sentinel", [what, args @ ..]) => self.sentinel(&what.to_ascii_lowercase(), args, &mut reply),
+            (b"sentinel", [what, args @ ..]) => {
+                self.replies().sentinel(&what.to_ascii_lowercase(), args, &mut reply)
+            }
             (b"subscribe", [_, ..]) => self.subscribe(Kind::Channel, args, out),
             (b"psubscribe", [_, ..]) => self.subscribe(Kind::Pattern, args, out),
             (b"unsubscribe", _) => self.unsubscribe(Kind::Channel, args, &mut reply),
@@ -132,13 +153,8 @@ impl Connection {
             // Some clients send the data's password to their Sentinels too.
             (b"auth", [_] | [_, _]) => reply.ok(),
             (b"client", [what, _, ..]) if is(what, "setname") || is(what, "setinfo") => reply.ok(),
-            (b"role", []) => {
-                reply.array(2);
-                reply.bulk(b"sentinel");
-                reply.array(self.masters().count());
-                self.masters().for_each(|(name, _)| reply.bulk(name.as_bytes()));
-            }
-            (b"info", _) => reply.verbatim(b"txt", self.info().as_bytes()),
+            (b"role", []) => self.replies().role(&mut reply),
+            (b"info", _) => reply.verbatim(b"txt", self.replies().info().as_bytes()),
             (b"quit", _) => {
                 reply.ok();
                 return Step::Close;
@@ -151,79 +167,8 @@ impl Connection {
         Step::Answered
     }
 
-    fn sentinel(&self, what: &[u8], args: &[Vec<u8>], reply: &mut ReplyWriter<'_>) {
-        let master =
-            args.first().and_then(|wanted| self.masters().find(|(name, _)| name.as_bytes() == wanted));
-        match (what, args.len(), master) {
-            (b"masters", 0, _) => {
-                reply.array(self.masters().count());
-                self.masters().for_each(|(name, address)| self.describe_master(name, address, reply));
-            }
-            (b"get-master-addr-by-name", 1, Some((_, (host, port)))) => {
-                reply.array(2);
-                reply.bulk(host.as_bytes());
-                reply.bulk(port.as_bytes());
-            }
-            (b"get-master-addr-by-name", 1, None) => reply.null_array(),
-            (b"master", 1, Some((name, address))) => self.describe_master(name, address, reply),
-            (b"sentinels", 1, Some(_)) => {
-                reply.array(self.others().count());
-                for (id, (ip, port)) in self.others() {
-                    describe(
-                        &[("name", id), ("ip", ip), ("port", port), ("runid", id), ("flags", "sentinel")],
-                        reply,
-                    );
-                }
-            }
-            (b"replicas" | b"slaves", 1, Some(_)) => reply.empty_array(),
-            // An error, unlike the flag `s_down`, makes every client ask its next Sentinel.
-            (b"master" | b"sentinels" | b"replicas" | b"slaves", 1, None) => reply.error(NO_MASTER),
-            _ => reply.error(
-                "ERR unknown subcommand or wrong number of arguments: Ringfort answers SENTINEL MASTERS, and \
-                 GET-MASTER-ADDR-BY-NAME, MASTER, SENTINELS and REPLICAS with a name",
-            ),
-        }
-    }
-
-    /// The names that have a master now, each with its proxy's address.
-    fn masters(&self) -> impl Iterator<Item = (&str, HostPort<'_>)> {
-        let up = self.view.masters.iter().filter(|(_, master)| !master.is_down);
-        up.filter_map(|(name, master)| Some((name.as_str(), master.addresses.proxy(self.is_tls)?)))
-    }
-
-    /// The other nodes, each with its Sentinel address.
-    fn others(&self) -> impl Iterator<Item = (&str, HostPort<'_>)> {
-        self.view.others.iter().filter_map(|(id, node)| Some((id.0.as_str(), node.sentinel(self.is_tls)?)))
-    }
-
-    fn describe_master(&self, name: &str, (ip, port): HostPort<'_>, reply: &mut ReplyWriter<'_>) {
-        let others = self.others().count().to_string();
-        let fields = [
-            ("name", name),
-            ("ip", ip),
-            ("port", port),
-            ("runid", ""),
-            ("flags", "master"),
-            ("role-reported", "master"),
-            ("config-epoch", "0"),
-            ("num-slaves", "0"),
-            ("num-other-sentinels", &others),
-            ("quorum", "1"),
-        ];
-        describe(&fields, reply);
-    }
-
-    fn info(&self) -> String {
-        let (count, sentinels) = (self.masters().count(), 1 + self.others().count());
-        let mut text = format!(
-            "# Server\r\nredis_version:{VERSION}\r\nredis_mode:sentinel\r\n\r\n# Sentinel\r\nsentinel_masters:{count}\r\n"
-        );
-        for (n, (name, (host, port))) in self.masters().enumerate() {
-            text += &format!(
-                "master{n}:name={name},status=ok,address={host}:{port},slaves=0,sentinels={sentinels}\r\n"
-            );
-        }
-        text
+    fn replies(&self) -> Replies<'_> {
+        Replies { view: &self.view, is_tls: self.is_tls }
     }
 
     fn hello(&mut self, version: Option<&[u8]>, out: &mut Vec<u8>) {
@@ -319,14 +264,6 @@ fn instance(name: &str, (host, port): HostPort<'_>) -> String {
     format!("master {name} {host} {port}")
 }
 
-fn describe(fields: &[(&str, &str)], reply: &mut ReplyWriter<'_>) {
-    reply.map(fields.len());
-    for (field, value) in fields {
-        reply.bulk(field.as_bytes());
-        reply.bulk(value.as_bytes());
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::addresses::tests::{id, map_with};
@@ -339,9 +276,9 @@ mod tests {
         map.name = "mymaster".to_owned();
         leaders.map(|n| {
             let leader = Some(id(n)).filter(|_| n != 0);
-            masters.update(&map, |_| leader.as_ref(), now_us);
+            masters.update(&map, |_| leader.as_ref(), |_| true, now_us);
             now_us += 1_000_000;
-            Rc::new(masters.update(&map, |_| leader.as_ref(), now_us).clone())
+            Rc::new(masters.update(&map, |_| leader.as_ref(), |_| true, now_us).clone())
         })
     }
 
@@ -372,30 +309,35 @@ mod tests {
             ("SENTINEL get-master-addr-by-name mymaster", "*2 h2 3"),
             ("SENTINEL get-master-addr-by-name other", "*-1"),
             ("SENTINEL MASTER other", "-ERR No such master"),
-            ("SENTINEL MASTER mymaster", "*20 name mymaster ip h2 port 3 runid  flags master"),
+            ("SENTINEL MASTER mymaster", "*22 name mymaster ip h2 port 3 runid  flags master"),
             ("SENTINEL SENTINELS mymaster", "*1 *10 name n2 ip h2 port 4"),
-            ("SENTINEL REPLICAS mymaster", "*0"),
-            ("SENTINEL FAILOVER mymaster", "-ERR unknown subcommand"),
+            ("SENTINEL REPLICAS mymaster", "*1 *24 name h1:3 ip h1 port 3 runid n1 flags slave "),
+            ("SENTINEL get-primary-addr-by-name mymaster", "*2 h2 3"),
+            ("SENTINEL CKQUORUM mymaster", "+OK 2 usable Sentinels."),
+            ("SENTINEL CKQUORUM other", "-ERR No such master"),
+            ("SENTINEL MYID", "n1"),
+            ("SENTINEL CONFIG GET *", "*0"),
+            ("SENTINEL CONFIG SET a b", "-ERR a Sentinel port of Ringfort changes nothing"),
+            ("SENTINEL FAILOVER mymaster", "-ERR a Sentinel port of Ringfort changes nothing"),
+            ("SENTINEL MASTER", "-ERR unknown subcommand"),
             ("GET key", "-ERR unknown command"),
             ("\r\nROLE", "*2 sentinel *1 mymaster"),
             ("AUTH anything", "+OK"),
             ("HELLO 4", "-NOPROTO"),
             ("HELLO 3 AUTH default anything", "%6 server redis"),
-            ("SENTINEL MASTERS", "*1 %10 name mymaster ip h2"),
+            ("SENTINEL MASTERS", "*1 %11 name mymaster ip h2"),
         ] {
             let reply = call(&mut connection, line);
             assert!(reply.starts_with(expected), "{line}: {reply}");
         }
-        assert_eq!(
-            call(&mut Connection::new(view, true), "SENTINEL MASTERS"),
-            "*0",
-            "no plain address for TLS"
-        );
+        let mut encrypted = Connection::new(view, true);
+        assert_eq!(call(&mut encrypted, "SENTINEL MASTERS"), "*0", "no plain address for TLS");
+        assert!(call(&mut encrypted, "SENTINEL get-master-addr-by-name mymaster").contains("tls_proxy"));
     }
 
     #[test]
     fn subscribers_learn_of_a_switch_even_if_they_come_just_after_it() {
-        let [first, switched, down, up] = views([1, 2, 0, 2]);
+        let [first, switched] = views([1, 2]);
         let mut connection = Connection::new(first, false);
         assert_eq!(call(&mut connection, "SUBSCRIBE +switch-master"), "*3 subscribe +switch-master :1");
         assert_eq!(call(&mut connection, "PING"), "*2 pong ");
@@ -404,15 +346,35 @@ mod tests {
             call(&mut connection, "PSUBSCRIBE ?sdown"),
             "*3 psubscribe ?sdown :2 *4 pmessage ?sdown +sdown master mymaster h1 3"
         );
-        assert_eq!(follow(&mut connection, down), "*4 pmessage ?sdown +sdown master mymaster h2 3");
         assert_eq!(call(&mut connection, "UNSUBSCRIBE"), "*3 unsubscribe +switch-master :1");
-        assert_eq!(call(&mut connection, "SENTINEL MASTERS"), "*0");
-        assert_eq!(follow(&mut connection, up), "*4 pmessage ?sdown -sdown master mymaster h2 3");
+    }
+
+    #[test]
+    fn a_replica_that_fails_is_flagged_and_announced() {
+        let [up] = views([1]);
+        let down = Rc::new(View { down: [id(2)].into(), ..View::clone(&up) });
+        let mut connection = Connection::new(Rc::clone(&up), false);
+        call(&mut connection, "SUBSCRIBE +sdown -sdown");
+        assert_eq!(follow(&mut connection, down), "*3 message +sdown slave h2:3 h2 3 @ mymaster h1 3");
+        assert!(call(&mut connection, "SENTINEL SLAVES mymaster").contains("flags s_down,slave,"));
+        assert!(call(&mut connection, "SENTINEL CKQUORUM mymaster").starts_with("+OK 1 usable"));
+        assert_eq!(follow(&mut connection, up), "*3 message -sdown slave h2:3 h2 3 @ mymaster h1 3");
+    }
+
+    #[test]
+    fn a_node_without_leaders_closes_instead_of_denying_the_name() {
+        let [starting, _, cut_off] = views([0, 1, 0]);
+        for view in [starting, cut_off] {
+            let mut connection = Connection::new(view, false);
+            assert_eq!(call(&mut connection, "SENTINEL get-master-addr-by-name mymaster"), "");
+            assert_eq!(connection.next(&mut Vec::new()), Step::Close);
+        }
     }
 
     #[test]
     fn input_and_subscriptions_are_bounded() {
-        let mut connection = Connection::new(Rc::default(), false);
+        let [view] = views([1]);
+        let mut connection = Connection::new(view, false);
         let names: Vec<String> = (0..SENTINEL_SUBSCRIPTIONS_MAX).map(|n| n.to_string()).collect();
         assert!(call(&mut connection, &format!("SUBSCRIBE {}", "x".repeat(65))).starts_with("-ERR"));
         assert!(call(&mut connection, &format!("SUBSCRIBE {}", names.join(" "))).ends_with(":32"));

@@ -1,14 +1,19 @@
-//! Chooses the master of each name. Does no I/O.
+//! Chooses the master of each name, and the replicas. Does no I/O.
 //!
 //! The master is the leader of the partition of the name's slot. If that leader has no Sentinel port, or the partition
 //! stays without a leader, the next partition decides. Nodes that know the same leaders thus give the same answer,
 //! which matters: a client learns of its master's failure only from the other nodes.
+//!
+//! The replicas are the nodes that are master of no name. Clients compare what they are told with ROLE, and a proxy has
+//! one role for all names.
 
 use super::addresses::{self, Addresses, Table};
 use ringfort_ring::{NodeId, PartitionId, slot_of};
+use ringfort_session::internal::SentinelRole;
 use ringfort_wire::ClusterMap;
+use ringfort_wire::level::internal::SENTINEL_REPLICAS;
 use ringfort_wire::settings::SENTINEL_NAMES;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a master stays while its partition has no leader. An election takes less, so clients move only once.
 const ELECTION_US: u64 = 1_000_000;
@@ -24,14 +29,38 @@ pub(super) struct View {
     pub(super) masters: BTreeMap<String, Master>,
     /// The other nodes that have a Sentinel port.
     pub(super) others: Table,
+    /// The nodes that are master of no name, which may include this one.
+    pub(super) replicas: Table,
+    /// The nodes whose proxies are not ready.
+    pub(super) down: BTreeSet<NodeId>,
+    /// This node's id.
+    pub(super) own_id: String,
+}
+
+impl View {
+    /// Whether every name has a master.
+    pub(super) fn has_masters(&self) -> bool {
+        !self.masters.is_empty() && self.masters.values().all(|master| !master.is_down)
+    }
+
+    /// The role in which this node's proxy is named.
+    pub(super) fn own_role(&self) -> SentinelRole {
+        if self.replicas.keys().any(|node| node.0 == self.own_id)
+            && let Some((host, port)) = self.masters.values().find_map(|master| master.addresses.proxy(false))
+            && let Ok(port) = port.parse()
+        {
+            return SentinelRole::ReplicaOf(host.to_owned(), port);
+        }
+        SentinelRole::Master
+    }
 }
 
 /// The node whose proxy is named.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Master {
     pub(super) addresses: Addresses,
-    /// Whether this is only the last known master, because no leader is known now. It is then named to nobody.
-    pub(super) is_down: bool,
+    /// Whether this is only the last known master, because no leader is known now.
+    is_down: bool,
     /// The previous master, shortly after a switch. A client that asks just before the switch and subscribes just after
     /// it would otherwise wait for a silent proxy forever.
     pub(super) former: Option<Addresses>,
@@ -52,23 +81,28 @@ pub(super) struct Masters {
 
 impl Masters {
     pub(super) fn new(own: NodeId) -> Self {
-        Self { own, epoch: 0, table: Table::new(), names: BTreeMap::new(), view: View::default() }
+        let view = View { own_id: own.0.clone(), ..View::default() };
+        Self { own, epoch: 0, table: Table::new(), names: BTreeMap::new(), view }
     }
 
-    /// Chooses the masters again, and returns the resulting view.
-    #[expect(clippy::disallowed_methods, reason = "the name of a master is no key")]
+    /// Chooses the masters again, and returns the resulting view. `is_ready` says whether a node's proxy is known to serve.
     pub(super) fn update<'a>(
         &mut self,
         map: &ClusterMap,
         leader_of: impl Fn(PartitionId) -> Option<&'a NodeId>,
+        is_ready: impl Fn(&NodeId) -> bool,
         now_us: u64,
     ) -> &View {
         if self.epoch != map.epoch {
             self.follow_map(map);
         }
         let count = map.partitions.get();
+        // If no leader has a Sentinel port, any other node will do that reaches one.
+        let has_leader = map.partitions.iter().any(|partition| leader_of(partition).is_some());
+        let fallback =
+            self.table.iter().find(|(node, _)| has_leader && is_ready(node)).map(|(_, addresses)| addresses);
         for (name, leaderless_us) in &mut self.names {
-            let first = map.partitions.of(slot_of(name.as_bytes())).0;
+            let first = partition_of(name, map).0;
             // Leaders without a Sentinel port are left out. `None` stands for a partition without a leader.
             let mut candidates = (0..count)
                 .filter_map(|step| match leader_of(PartitionId((first + step) % count)) {
@@ -78,10 +112,12 @@ impl Masters {
                 .peekable();
             if candidates.peek() != Some(&None) {
                 *leaderless_us = None;
-            } else if now_us < *leaderless_us.get_or_insert(now_us) + ELECTION_US {
+            } else if now_us < *leaderless_us.get_or_insert(now_us) + ELECTION_US
+                && self.view.masters.contains_key(name)
+            {
                 continue;
             }
-            match (candidates.flatten().next(), self.view.masters.get_mut(name)) {
+            match (candidates.flatten().next().or(fallback), self.view.masters.get_mut(name)) {
                 (chosen, Some(master)) => master.follow(chosen, now_us),
                 (Some(chosen), None) => {
                     let master = Master {
@@ -95,6 +131,12 @@ impl Masters {
                 (None, None) => {}
             }
         }
+        if map.feature_level >= SENTINEL_REPLICAS {
+            let View { masters, replicas, down, .. } = &mut self.view;
+            replicas.clone_from(&self.table);
+            replicas.retain(|_, addresses| masters.values().all(|master| master.addresses != *addresses));
+            *down = self.table.keys().filter(|node| !is_ready(node)).cloned().collect();
+        }
         &self.view
     }
 
@@ -102,14 +144,23 @@ impl Masters {
         (self.epoch, self.table) = (map.epoch, addresses::table(map));
         self.view.others.clone_from(&self.table);
         self.view.others.remove(&self.own);
-        let names = map
-            .setting(SENTINEL_NAMES)
-            .split_whitespace()
-            .take(SENTINEL_NAMES_MAX)
-            .chain([map.name.as_str()]);
+        let names = listed_names(map).chain([map.name.as_str()]);
         self.names = names.map(|name| (name.to_owned(), self.names.get(name).copied().flatten())).collect();
         self.view.masters.retain(|name, _| self.names.contains_key(name));
     }
+}
+
+fn listed_names(map: &ClusterMap) -> impl Iterator<Item = &str> {
+    map.setting(SENTINEL_NAMES).split_whitespace().take(SENTINEL_NAMES_MAX)
+}
+
+/// The partition whose leader is the master of `name`.
+#[expect(clippy::disallowed_methods, reason = "the name of a master is no key")]
+fn partition_of(name: &str, map: &ClusterMap) -> PartitionId {
+    // The cluster's own name shares the first name's master, or it would cost every cluster a replica.
+    let is_alias = map.feature_level >= SENTINEL_REPLICAS && listed_names(map).all(|listed| listed != name);
+    let hashed = listed_names(map).next().filter(|_| is_alias).unwrap_or(name);
+    map.partitions.of(slot_of(hashed.as_bytes()))
 }
 
 impl Master {
@@ -142,7 +193,7 @@ mod tests {
             ([0, 1, 2, 3].map(id), map.partitions.of(ringfort_testing::slot_of(b"mymaster")));
         let leader_of =
             |p| Some(if p == partition { home } else { rest }).filter(|n| *n != 0).map(|n| &ids[n]);
-        let master = masters.update(map, leader_of, now_ms * 1000).masters.get("mymaster")?;
+        let master = masters.update(map, leader_of, |_| true, now_ms * 1000).masters.get("mymaster")?;
         Some(master.addresses.proxy(false)?.0.to_owned()).filter(|_| !master.is_down)
     }
 
@@ -171,6 +222,29 @@ mod tests {
     #[test]
     fn a_leader_without_a_sentinel_port_is_passed_over() {
         assert_eq!(host(&mut Masters::new(id(1)), &map_with(2), [3, 2], 0).as_deref(), Some("h2"));
+        assert_eq!(host(&mut Masters::new(id(2)), &map_with(2), [3, 3], 0).as_deref(), Some("h1"));
+    }
+
+    #[test]
+    fn a_new_name_waits_for_no_election() {
+        assert_eq!(host(&mut Masters::new(id(1)), &map_with(3), [0, 2], 0).as_deref(), Some("h2"));
+    }
+
+    #[test]
+    fn a_node_is_a_replica_exactly_if_its_role_says_so() {
+        let replica = SentinelRole::ReplicaOf("h2".to_owned(), 3);
+        for (level, names, replicas, role) in [
+            (SENTINEL_REPLICAS, "mymaster", vec![id(1), id(3)], replica),
+            (SENTINEL_REPLICAS, "mymaster web jobs", vec![id(3)], SentinelRole::Master),
+            (SENTINEL_REPLICAS - 1, "mymaster", vec![], SentinelRole::Master),
+        ] {
+            let (mut masters, mut map) = (Masters::new(id(1)), map_with(3));
+            map.feature_level = level;
+            map.settings.insert(SENTINEL_NAMES.to_owned(), names.to_owned());
+            host(&mut masters, &map, [2, 1], 0);
+            assert_eq!(masters.view.own_role(), role);
+            assert_eq!(masters.view.replicas.into_keys().collect::<Vec<_>>(), replicas);
+        }
     }
 
     #[test]

@@ -1,10 +1,79 @@
 //! The nodes' Sentinel ports. `tests/clients/sentinel` tries them with client libraries.
 
+use super::metrics::ask;
+use crate::failures::faults::cut_between;
 use crate::support::client::Client;
-use crate::support::cluster::{Cluster, HAND_OVER, Options};
+use crate::support::cluster::{Cluster, HAND_OVER, Options, free_ports};
 use crate::support::wait::eventually;
 use std::fs;
 use std::net::SocketAddr;
+
+fn call(address: SocketAddr, line: &str) -> Result<String, String> {
+    Client::try_connect(address)
+        .and_then(|mut client| client.try_call(line))
+        .map_err(|error| error.to_string())
+}
+
+#[track_caller]
+fn wait_for_reply(address: SocketAddr, line: &str, part: &str) {
+    eventually(part, HAND_OVER, || {
+        call(address, line).and_then(|reply| if reply.contains(part) { Ok(()) } else { Err(reply) })
+    });
+}
+
+#[track_caller]
+fn wait_for_health(address: SocketAddr, path: &str, expected: u16) {
+    eventually(path, HAND_OVER, || match ask(address, &format!("GET {path}"))? {
+        (status, _) if status == expected => Ok(()),
+        (_, body) => Err(body),
+    });
+}
+
+#[test]
+fn a_process_that_is_cut_off_is_unready_and_sends_sentinels_clients_away() {
+    let mut cluster = Cluster::prepare(Options::default());
+    let sentinels = free_ports(3);
+    let mut text = cluster.config_text();
+    for (n, sentinel) in (1..).zip(&sentinels) {
+        let id = format!("id = \"n{n}\"\n");
+        text = text.replace(&id, &format!("{id}sentinel = \"{sentinel}\"\n"));
+    }
+    fs::write(cluster.config_path(), text).expect("the config file is written");
+    (0..3).for_each(|n| cluster.start_node_with(n, &["--faults"]));
+    cluster.start_all();
+    cluster.wait_for_preferred_leaders();
+    let master = cluster.leader_of("mymaster");
+    let others = [(master + 1) % 3, (master + 2) % 3];
+    let (cut_off, other) = (cluster.addresses[master], cluster.addresses[others[0]]);
+    wait_for_reply(other.proxy, "ROLE", "slave");
+    wait_for_reply(sentinels[others[0]], "SENTINEL CKQUORUM mymaster", "OK 3 usable");
+    wait_for_health(cut_off.metrics, "/health/settled", 200);
+    let (mut idle, mut kept) = (Client::connect(cut_off.proxy), Client::connect(other.proxy));
+    assert_eq!(idle.call("PING"), "+PONG\r\n");
+
+    others.iter().for_each(|&n| cut_between(&cluster, master, n));
+    // The separate proxy now reaches only the node that leads nothing.
+    for n in others {
+        assert!(cluster.node_client(n).call("RINGFORT FAULT CUT proxy 60000").starts_with('$'));
+    }
+    for metrics in [cut_off.metrics, cluster.proxy_metrics] {
+        for path in ["/health", "/health/proxy", "/health/settled"] {
+            wait_for_health(metrics, path, 503);
+        }
+        wait_for_health(metrics, "/health/live", 200);
+    }
+    assert_eq!(idle.rest_until_eof(), "");
+    assert!(Client::connect(cut_off.proxy).reply().starts_with("-CLUSTERDOWN"));
+    assert!(Client::try_connect(sentinels[master]).is_err());
+    wait_for_reply(sentinels[others[0]], "SENTINEL REPLICAS mymaster", "s_down,slave");
+    assert_eq!(kept.call("PING"), "+PONG\r\n");
+
+    (0..3).for_each(|n| assert!(cluster.node_client(n).call("RINGFORT FAULT HEAL").starts_with('$')));
+    wait_for_health(cut_off.metrics, "/health/settled", 200);
+    wait_for_health(cluster.proxy_metrics, "/health", 200);
+    wait_for_reply(sentinels[master], "SENTINEL CKQUORUM mymaster", "OK 3 usable");
+    wait_for_reply(cut_off.proxy, "SET key value", "+OK");
+}
 
 #[test]
 fn all_nodes_name_the_same_living_proxy() {
@@ -24,9 +93,8 @@ fn all_nodes_name_the_same_living_proxy() {
     let wait_until_named = |cluster: &Cluster, master: usize, asked: &[usize]| {
         let proxy = cluster.addresses[master].proxy;
         for &n in asked {
-            let mut client = Client::connect(sentinels[n]);
             eventually("the leader's proxy", HAND_OVER, || {
-                let reply = client.call("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster");
+                let reply = call(sentinels[n], "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster")?;
                 let words: Vec<&str> = reply.lines().skip(2).step_by(2).collect();
                 if words.join(":") == proxy.to_string() { Ok(()) } else { Err(reply) }
             });

@@ -103,6 +103,8 @@ frame_kinds! {
     ProbeAck = 41,
     /// Where the logs of a node's groups end, or the request for that.
     LogEnds = 45,
+    /// Whether a node's proxy is ready, as one byte that is 1 or 0, or the empty request for that.
+    ProxyReady = 46,
 }
 
 /// A frame at the start of a link's input.
