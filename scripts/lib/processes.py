@@ -48,10 +48,10 @@ class Cluster:
             lines += [f"{key} = {address(4 * number + i)}" for i, key in enumerate(["client", "peer", "proxy", "metrics"])]
         self.config.write_text("\n".join(lines) + "\n")
 
-    def start(self, name: str, prefix: Sequence[str] = (), workers: int = 1) -> None:
+    def start(self, name: str, prefix: Sequence[str] = (), workers: int = 1, flags: Sequence[str] = ()) -> None:
         """Starts a node or the proxy, through the command `prefix`, and waits until it listens."""
         role = ["proxy"] if name == "proxy" else ["node", "--id", name, "--data-dir", str(self.folder / name)]
-        command = [*prefix, str(self.binary), *role, "--config", str(self.config), "--workers", str(workers)]
+        command = [*prefix, str(self.binary), *role, "--config", str(self.config), "--workers", str(workers), *flags]
         with open(self.folder / f"{name}.log", "ab") as log:
             self.processes[name] = subprocess.Popen(command, stdout=log, stderr=log)
         self.wait_until(f"{name} listens", lambda: bool(self.connect(name).call("PING")))
