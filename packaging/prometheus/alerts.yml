@@ -31,6 +31,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} runs but does not serve. Its /health says why."
 
+      - alert: RingfortCutOff
+        expr: ringfort_cut_off == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reaches no leader. Check its network, and see `ringfort status`."
+
       - alert: RingfortReplicaLagging
         expr: ringfort_follower_lag_entries > 1000
         for: 10m
@@ -57,6 +64,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} is so slow that other nodes lead. Check it, or replace the node."
+
+      - alert: RingfortOutOfMemory
+        expr: ringfort_out_of_memory == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is full, and writes get OOM or soon will. Raise maxmemory, or delete keys."
 
       # A cache that evicts is meant to be full.
       - alert: RingfortMemoryNearlyFull

@@ -71,6 +71,21 @@ tests:
         eval_time: 30m
         exp_samples: [{labels: '{cluster="c", instance="bad"}', value: 1}]
 
+  - name: a process that is cut off or out of memory, for long and for a moment
+    interval: 1m
+    input_series:
+      - {series: 'ringfort_cut_off{cluster="c", instance="bad"}', values: 0 1 1}
+      - {series: 'ringfort_cut_off{cluster="c", instance="good"}', values: 1 0 1}
+      - {series: 'ringfort_out_of_memory{cluster="c", instance="bad"}', values: 0 1 1}
+      - {series: 'ringfort_out_of_memory{cluster="c", instance="good"}', values: 1 0 1}
+    promql_expr_test:
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortCutOff", alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{labels: '{cluster="c", instance="bad"}', value: 1}]
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortOutOfMemory", alertstate="firing"})
+        eval_time: 2m
+        exp_samples: [{labels: '{cluster="c", instance="bad"}', value: 1}]
+
   - name: a full node, one without a limit, and a cache that evicts
     interval: 1m
     input_series:

@@ -110,7 +110,7 @@ pub fn run(cli: Cli) -> ExitCode {
         Command::Up(args) => done(up::run(args)),
         Command::Node(args) => done(node::run(args)),
         Command::Proxy(args) => done(proxy::run(args)),
-        Command::Status(args) => done(status::run(args)),
+        Command::Status(args) => status::run(args),
         Command::Check(check) => Ok(check.run()),
         Command::Bench(bench) => Ok(bench.run()),
         Command::Plan(args) => plan::run(args),

@@ -9,14 +9,17 @@ mod memory;
 mod merge;
 pub(super) mod recovery;
 mod transactions;
+mod unreachable;
 mod view;
 
 use std::io::{IsTerminal as _, Write as _};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use super::access::find::{self, Target, in_parallel, query_node, try_each_address};
 use super::terminal::output::{ColorChoice, Style, WIDTH_UNLIMITED, cut, out, terminal_size};
 use crate::clock::{Clock as _, SystemClock};
+use health::Health;
 pub(super) use health::durability_sentence;
 pub(super) use merge::{ClusterMap, Moves, NodeState, NodeStatus, PartitionStatus, Status};
 use merge::{check_id, merge};
@@ -50,23 +53,32 @@ pub(super) struct Args {
     /// Print JSON; with --watch, one line per refresh
     #[arg(long)]
     json: bool,
+    /// Exit with 0 if the health is ok, 3 if degraded, 4 if down, and 1 if it cannot be learned
+    #[arg(long, conflicts_with = "watch")]
+    exit_code: bool,
     /// When to use colours
     #[arg(long, value_enum, value_name = "WHEN", default_value = "auto", hide_possible_values = true)]
     color: ColorChoice,
 }
 
-pub(super) fn run(args: Args) -> anyhow::Result<()> {
+pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     if args.watch {
-        return watch(args);
+        return watch(args).map(|()| ExitCode::SUCCESS);
     }
-    let status = fetch_status(&args.target)?;
+    let status = fetch_checked(&args.target)?;
     if args.json {
         out(&serde_json::to_string_pretty(&status)?);
     } else {
         let (width, _) = terminal_size().unwrap_or((WIDTH_UNLIMITED, 0));
         out(&view::render(&status, Style::of_stdout(args.color), width));
     }
-    Ok(())
+    Ok(if args.exit_code { status.health.exit_code().into() } else { ExitCode::SUCCESS })
+}
+
+fn fetch_checked(target: &Target) -> anyhow::Result<Status> {
+    let status = fetch_status(target)?;
+    unreachable::check_hidden_nodes(target, &status)?;
+    Ok(status)
 }
 
 /// Fetches the newest map and queries all its nodes.
@@ -80,17 +92,21 @@ pub(super) fn fetch_status(target: &Target) -> anyhow::Result<Status> {
 /// Queries the nodes of `map` and merges their replies. A node that does not answer is reported as down.
 ///
 /// # Errors
-/// The map is inconsistent.
+/// The map is inconsistent, or a missing leader may be on a node that this process has no access to.
 pub(super) fn fetch_status_of(map: &ClusterMap) -> anyhow::Result<Status> {
     let answers = in_parallel(&map.nodes, |node| {
         // A host name may still resolve to an address that now belongs to another node.
         try_each_address(node.address(), |mut client| check_id(node, query_node(&mut client)?))
     });
+    let obstacle = unreachable::obstacle(map, &answers, ringfort_loadgen::tls::installed().is_some());
     let mut status = merge(map, answers)?;
+    if let Some(error) = obstacle.filter(|_| status.health == Health::Down) {
+        return Err(error);
+    }
     let own = ringfort_net::resolver().problems().into_iter().map(|problem| (problem.host, problem.text));
     if let Some(problem) = lookups::of_this_machine(map, &status.nodes, own.collect()) {
         status.problems.push(problem);
-        (status.health, _) = health::summarize(&status.partitions, true);
+        status.health = Health::of(&status.partitions, &status.problems);
     }
     status.at_ms = SystemClock.now().wall_ms;
     Ok(status)
@@ -126,7 +142,7 @@ fn watch(args: Args) -> anyhow::Result<()> {
             // Each refresh shows what a new `ringfort status` would, also after a recovery has changed the cluster's id.
             find::forget();
             let target = args.target.clone();
-            let status = tokio::task::spawn_blocking(move || fetch_status(&target)).await?;
+            let status = tokio::task::spawn_blocking(move || fetch_checked(&target)).await?;
             if !show(&args, status, std::mem::replace(&mut is_first, false))? {
                 return Ok(());
             }

@@ -128,6 +128,12 @@ impl Metrics {
             "The moment that the cluster's last complete backup shows, in Unix time; 0 if there has been none.",
             shared.map().map_or(0, |map| map.last_backup_s()),
         );
+        out.single(
+            "ringfort_out_of_memory",
+            Kind::Gauge,
+            "1 when the node is full and cannot evict, else 0.",
+            u8::from(shared.is_out_of_memory()),
+        );
         write_workers(&shared.worker_statuses(), &mut out);
         out.family(
             "ringfort_snapshot_bytes_total",

@@ -8,6 +8,7 @@ mod exchange;
 mod hubs;
 mod largest_keys;
 mod leaders;
+mod out_of_memory;
 mod ports;
 mod replies;
 pub mod shared;

@@ -695,6 +695,7 @@ impl View {
         if let Some(map) = &self.map {
             json["cluster_id"] = format!("{:032x}", map.cluster_id).into();
         }
+        json["is_out_of_memory"] = self.shared.is_out_of_memory().into();
         for problem in ringfort_net::resolver().problems() {
             json["lookup_problems"][problem.host] = problem.text.into();
         }

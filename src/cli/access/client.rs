@@ -54,6 +54,8 @@ pub(in crate::cli) enum AccessDenied {
     Protected,
     #[error("the port speaks TLS: add --tls, or --cacert FILE")]
     NeedsTls,
+    #[error("it has no TLS port: give each node a `tls_client`, or leave out the TLS flags")]
+    NoTlsPort,
 }
 
 /// The server has answered BUSY or LOADING for longer than [`Limits::waiting_while_busy`] allows.
@@ -181,7 +183,17 @@ impl Client {
         self.uses_cluster_login = true;
         let first = || FIRST_PASSWORD.get().map(|password| (DEFAULT_USER.to_owned(), password.clone()));
         if let Some((user, password)) = login().or_else(first) {
-            self.call(&ringfort_session::tool_login(&user, &password))?;
+            let reply = self.try_call(&ringfort_session::tool_login(&user, &password))?;
+            if let Err(mut text) = reply {
+                // A node without a map can check no password, but tells anybody which nodes it waits for.
+                if matches!(ErrorClass::of_text(&text), ErrorClass::Loading)
+                    && let Err(awaited) = self.try_call(&["RINGFORT", "MAP"])?
+                    && explain_denial(&awaited).is_none()
+                {
+                    text = awaited;
+                }
+                return Err(self.explain(&text));
+            }
         }
         Ok(self)
     }
@@ -191,10 +203,14 @@ impl Client {
     /// # Errors
     /// The connection broke, or the reply is late, too long, malformed or an error reply.
     pub(in crate::cli) fn call(&mut self, args: &[impl AsRef<[u8]>]) -> anyhow::Result<Value> {
-        self.try_call(args)?.map_err(|text| match explain_denial(&text) {
+        self.try_call(args)?.map_err(|text| self.explain(&text))
+    }
+
+    fn explain(&self, error_reply: &str) -> anyhow::Error {
+        match explain_denial(error_reply) {
             Some(denial) if self.uses_cluster_login => denial,
-            _ => anyhow::anyhow!("it answers: {}", escape(&text)),
-        })
+            _ => anyhow::anyhow!("it answers: {}", escape(error_reply)),
+        }
     }
 
     /// Like [`Client::call`], but returns the text of an error reply as it is.

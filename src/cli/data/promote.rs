@@ -153,6 +153,16 @@ fn advice_for_dead(import: &Import) -> String {
     )
 }
 
+/// Names the imports that have failed and left databases behind, for `ringfort status`. One that was killed could not
+/// record that in the map.
+pub(in crate::cli) fn problems(following: &Following) -> impl Iterator<Item = String> {
+    following
+        .imports()
+        .iter()
+        .filter(|import| import.is_replaced && import.databases != 0)
+        .map(advice_for_dead)
+}
+
 /// Describes the following `databases` and how to end that state, for `ringfort status`. Empty if there are none.
 pub(in crate::cli) fn sentences(databases: &[u8]) -> Vec<String> {
     if databases.is_empty() {
@@ -160,7 +170,7 @@ pub(in crate::cli) fn sentences(databases: &[u8]) -> Vec<String> {
     }
     let named = databases_named(set_of(databases));
     vec![
-        format!("{named}: following an import, so clients' writes get READONLY"),
+        format!("{named}: following an import or left by one, so clients' writes get READONLY"),
         "`ringfort promote` cuts over; add --force if the import has died".to_owned(),
     ]
 }

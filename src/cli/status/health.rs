@@ -21,31 +21,52 @@ pub(in crate::cli) enum Health {
     Down,
 }
 
-/// Returns the cluster's health and a one-sentence summary of its partitions.
-pub(super) fn summarize(partitions: &[PartitionStatus], has_problems: bool) -> (Health, String) {
+impl Health {
+    pub(super) fn of(partitions: &[PartitionStatus], problems: &[String]) -> Self {
+        if partitions.iter().any(|partition| partition.leader.is_none()) {
+            Self::Down
+        } else if problems.is_empty() {
+            Self::Ok
+        } else {
+            Self::Degraded
+        }
+    }
+
+    /// The code of `status --exit-code`. As for every subcommand, 1 is an error and 2 a wrong command line.
+    pub(super) fn exit_code(self) -> u8 {
+        match self {
+            Self::Ok => 0,
+            Self::Degraded => 3,
+            Self::Down => 4,
+        }
+    }
+}
+
+/// Returns a one-sentence summary of partitions that should have `seats` replicas each.
+pub(super) fn summarize(partitions: &[PartitionStatus], seats: usize) -> String {
     let count = partitions.len();
-    let seats = partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0);
     let leaderless = partitions.iter().filter(|partition| partition.leader.is_none()).count();
     let under_replicated = partitions.iter().filter(|it| it.leader.is_some() && it.in_sync < seats).count();
     let lacking = format!(
         "{under_replicated} {} than {seats} of {seats} replicas",
         if under_replicated == 1 { "has fewer" } else { "have fewer" }
     );
-    let health = match (leaderless, has_problems) {
-        (0, false) => Health::Ok,
-        (0, true) => Health::Degraded,
-        _ => Health::Down,
-    };
     let led = match leaderless {
         0 => format!("all {count} partitions have a leader"),
         _ => format!("{leaderless} of {count} partitions have no leader"),
     };
-    let summary = match (leaderless, under_replicated) {
+    match (leaderless, under_replicated) {
         (0, 0) => format!("{led} and {seats} of {seats} replicas"),
         (_, 0) => led,
         _ => format!("{led}, {lacking}"),
-    };
-    (health, summary)
+    }
+}
+
+/// Names the nodes that are full and cannot evict, if there are any.
+pub(super) fn out_of_memory<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> Option<String> {
+    let names: Vec<&str> = nodes.map(|id| id.0.as_str()).collect();
+    (!names.is_empty())
+        .then(|| format!("the memory of {} is full: writes get OOM, or soon will", names.join(", ")))
 }
 
 fn lacks_replica(partition: &PartitionStatus) -> bool {

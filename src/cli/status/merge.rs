@@ -79,7 +79,7 @@ pub(super) struct MapNode {
     pub(super) id: NodeId,
     pub(super) client: String,
     #[serde(default)]
-    tls_client: Option<String>,
+    pub(super) tls_client: Option<String>,
     pub(super) peer: String,
     pub(super) zone: String,
     #[serde(default)]
@@ -119,6 +119,9 @@ pub(super) struct NodeAnswer {
     /// The node's memory budget; 0 if there is no limit. An older node does not report it.
     #[serde(default)]
     budget_bytes: u64,
+    /// Whether the node is full and cannot evict. An older node does not report it.
+    #[serde(default)]
+    is_out_of_memory: Option<bool>,
     /// Whether the node's disk is so full that it refuses writes. An older node does not report it.
     #[serde(default)]
     is_disk_full: bool,
@@ -142,6 +145,16 @@ pub(super) struct NodeAnswer {
     groups: Vec<Group>,
 }
 
+impl NodeAnswer {
+    fn is_out_of_memory(&self) -> bool {
+        let partitions = || self.groups.iter().filter(|group| group.partition.is_some());
+        self.is_out_of_memory.unwrap_or_else(|| {
+            budget::is_full(partitions().map(|group| group.bytes).sum(), self.budget_bytes)
+                && partitions().all(|group| group.policy == "noeviction")
+        })
+    }
+}
+
 fn first_version() -> String {
     "0.1.0".to_owned()
 }
@@ -162,6 +175,9 @@ struct Group {
     /// The partition's equal share of `maxmemory`; 0 if there is no limit.
     #[serde(default)]
     quota: u64,
+    /// The partition's `maxmemory-policy`.
+    #[serde(default)]
+    policy: String,
     /// The progress of the other replicas, while this one leads.
     followers: Vec<Follower>,
     /// Replicas that do not vote yet.
@@ -454,7 +470,11 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     let mut problems = health::problems(&nodes, &partitions, meta_leader.is_some());
     let replicas = partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0);
     problems.extend(health::absences(&nodes, replicas, &awaited, map.moving.down_after_s));
+    problems.extend(health::out_of_memory(
+        up.iter().filter(|answer| answer.is_out_of_memory()).map(|answer| &answer.id),
+    ));
     problems.extend(health::regrowing(&map.groups));
+    problems.extend(crate::cli::data::promote::problems(&map.meta.following));
     problems.extend(recovery::problems(&waiting));
     problems.extend(up.iter().filter_map(|answer| {
         let replaying = answer.groups.iter().filter(|group| group.is_replaying);
@@ -471,7 +491,9 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     problems.extend(transactions.problems());
     problems
         .extend(up.iter().filter_map(|answer| lookups::of_node(map, &answer.id, &answer.lookup_problems)));
-    let (health, summary) = health::summarize(&partitions, !problems.is_empty());
+    let health = Health::of(&partitions, &problems);
+    // Partitions that have restarted on their survivors have fewer seats than they should.
+    let summary = health::summarize(&partitions, replicas.max(map.replicas.into()));
     let database = |leader: &Leader<'_>| {
         let (size, partition) = leader.group.database.zip(leader.group.partition)?;
         Some(DatabaseStatus { size, partition, leader: leader.node.clone() })
@@ -667,6 +689,28 @@ pub(super) mod tests {
         };
         for (is_full, is_slow) in [(false, false), (true, false), (false, true), (true, true)] {
             assert_eq!(reported(is_full, is_slow), (is_full, is_slow));
+        }
+    }
+
+    #[test]
+    fn the_summary_counts_the_replicas_that_a_recovery_has_yet_to_add() {
+        let groups: Vec<_> = (0..16).map(|partition| (Some(partition), "leader", 1, 0)).collect();
+        let mut map = map();
+        map.replicas = 3;
+        map.placement.iter_mut().for_each(|seats| seats.replicas.truncate(1));
+        let status = merge(&map, vec![Ok(answer("n1", &groups)), Err(anyhow::anyhow!("lost"))]).unwrap();
+        assert_eq!(status.summary, "all 16 partitions have a leader, 16 have fewer than 3 of 3 replicas");
+    }
+
+    #[test]
+    fn a_failed_import_is_a_problem() {
+        for has_failed in [false, true] {
+            let (mut map, answers) = two_nodes_one_down();
+            let import =
+                json!({"id": 1, "databases": 8, "is_promotion_requested": false, "is_replaced": has_failed});
+            map.meta.following = serde_json::from_value(json!({"version": 1, "imports": [import]})).unwrap();
+            let problems = merge(&map, answers).unwrap().problems.join("\n");
+            assert_eq!(problems.contains("the import into database 3 has failed"), has_failed);
         }
     }
 

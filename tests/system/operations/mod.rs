@@ -11,5 +11,6 @@ pub(crate) mod operator;
 mod page;
 mod restore;
 mod sentinel;
+mod status;
 mod transactions;
 mod two_clusters;

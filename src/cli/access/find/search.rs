@@ -57,7 +57,7 @@ pub(super) fn map_at<T: DeserializeOwned>(at: &str) -> anyhow::Result<T> {
             Err(error.context(format!("the process at {at} has changed")))
         }
         Err(error) if !error.is::<AccessDenied>() => {
-            anyhow::bail!("{at} does not answer: {error:#}; {IS_IT_RUNNING}")
+            anyhow::bail!("{at} does not answer: {error:#}; {}", advice(at))
         }
         outcome => outcome,
     }
@@ -219,7 +219,19 @@ fn explain(file: &str, failures: &[(Process, anyhow::Error)]) -> anyhow::Error {
     let listening = failures.iter().find(|(_, error)| error.to_string() != "connection refused");
     let why =
         listening.map(|(process, error)| format!(" ({}: {error:#})", process.address)).unwrap_or_default();
-    anyhow::anyhow!("no node of {file} answers{why}; {IS_IT_RUNNING}")
+    // A proxy, or another cluster, may well listen while this cluster is stopped.
+    let node = listening.filter(|(process, error)| !process.is_proxy && !error.is::<OtherCluster>());
+    let advice = node.map_or(IS_IT_RUNNING, |(process, _)| advice(&process.address));
+    anyhow::anyhow!("no node of {file} answers{why}; {advice}")
+}
+
+/// Says what to check about an address that has given no map. Starting a cluster does not help if something listens there.
+fn advice(at: &str) -> &'static str {
+    if resolve(at).unwrap_or_default().into_iter().any(|address| Client::open(at, address, None).is_ok()) {
+        "a process listens there: is this a node's `client` port or a proxy, and is it ready?"
+    } else {
+        IS_IT_RUNNING
+    }
 }
 
 fn lacks_right(error: &anyhow::Error) -> bool {

@@ -55,6 +55,7 @@ function remedy(cluster, text) {
   const remedies = [
     [/^no leader: /, "Start the nodes that are down. Only if their data is lost for good, see what can be recovered:", ringfort("recover")],
     [/^the meta group has no leader/, "Start the nodes that are down, and watch the leader return:", watch],
+    [/^the memory of /, "Delete keys, or raise the limit if the machines have the memory:", redis("config set maxmemory BYTES")],
     [/^the disk of .* is full/, "Free disk space on that machine. To see what is full:", "df -h"],
     [/^the disk of (\S+) is slow/, "Until the disk is mended, keep the node from leading:", ringfort(`drain ${text.split(" ")[3]}`)],
     [/^script .*SCRIPT KILL/, "End the script through a proxy, or on its leader:", "redis-cli script kill"],
@@ -91,11 +92,6 @@ export function problemsOf(cluster) {
     const tone = /^no leader: |^stuck slot /.test(text) ? "danger" : "warning";
     problems.push({ tone, title: sentence(text), steps: remedy(cluster, text) });
   }
-  const full = status.nodes.filter((node) => node.is_memory_full && !cluster.evicts).map((node) => node.id);
-  if (full.length > 0) {
-    const steps = [["Delete keys, or raise the limit if the machines have the memory:", redis("config set maxmemory BYTES")]];
-    problems.push({ tone: "warning", title: `The memory of ${listed(full)} is full`, details: ["Writes that add data get OOM."], steps });
-  }
   if (status.open_addresses) {
     const details = [`Anybody who reaches ${listed(status.open_addresses)} can read and delete all data.`];
     problems.push({ tone: "warning", title: "There is no password", details, steps: [["Set one:", redis("config set requirepass PASSWORD")]] });
@@ -128,7 +124,7 @@ export function verdictOf({ status, moves }, problems) {
   let meaning = "Every key can still be read and written.";
   if (atRisk > 0) meaning += ` But one more failure can stop ${some(atRisk)}.`;
   else if (short.length > 0) meaning += ` A replica is missing for ${some(short.length)}.`;
-  if (problems.some((problem) => /memory of|disk of .* full|^Stuck|^Script/.test(problem.title))) meaning = sentence(status.summary);
+  if (problems.some((problem) => /memory of|disk of .* full|^Stuck|^Script|^The import/.test(problem.title))) meaning = sentence(status.summary);
   const title = down.length > 0 ? dead : `${counted(problems.length, "thing")} ${problems.length === 1 ? "needs" : "need"} attention`;
   return { tone: problems.some((problem) => problem.tone === "danger") ? "danger" : "warning", title, meaning };
 }

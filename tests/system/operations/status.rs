@@ -1,0 +1,52 @@
+//! The verdict of `ringfort status`, and what it says if it cannot reach one.
+
+use super::metrics::ask;
+use crate::support::cluster::{Cluster, Options, START};
+use crate::support::process::Process;
+use crate::support::wait::eventually;
+use std::net::SocketAddr;
+use std::process::Command;
+
+/// Waits until `status --exit-code` ends with `code` and prints `part`.
+#[track_caller]
+fn wait_for_status(at: SocketAddr, login: &[(&str, &str)], code: i32, part: &str) {
+    eventually(part, START, || {
+        let mut command = Command::new(Process::binary());
+        command.args(["status", "--exit-code", "--at", &at.to_string()]).envs(login.iter().copied());
+        let output = command.output().expect("the binary runs");
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if output.status.code() == Some(code) && text.contains(part) { Ok(()) } else { Err(text) }
+    });
+}
+
+#[test]
+fn the_exit_code_says_what_clients_experience() {
+    let mut cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let (proxy, node) = (cluster.proxy_address, cluster.addresses[0]);
+    let mut client = cluster.client();
+    wait_for_status(proxy, &[], 0, "all 16 partitions have a leader");
+    wait_for_status(node.peer, &[], 1, "is this a node's `client` port");
+    assert_eq!(client.call("ACL SETUSER viewer on >secret +ringfort|map"), "+OK\r\n");
+    let login = [("RINGFORT_USER", "viewer"), ("RINGFORT_PASSWORD", "secret")];
+    wait_for_status(proxy, &login, 1, "cannot ask node n1: the user lacks a right");
+
+    assert!(client.call("SETRANGE large 3000000 x").starts_with(':'));
+    for policy in ["noeviction", "volatile-lru"] {
+        assert_eq!(client.call(&format!("CONFIG SET maxmemory 2mb maxmemory-policy {policy}")), "+OK\r\n");
+        wait_for_status(proxy, &[], 3, "the memory of n1 is full");
+    }
+    assert!(ask(node.metrics, "GET /metrics").unwrap().1.contains("\nringfort_out_of_memory 1\n"));
+    assert_eq!(ask(cluster.proxy_metrics, "GET /health").unwrap().0, 200);
+    assert_eq!(client.call("CONFIG SET maxmemory-policy allkeys-lru"), "+OK\r\n");
+    wait_for_status(proxy, &[], 0, "all 16 partitions have a leader");
+
+    cluster.kill(0);
+    wait_for_status(proxy, &[], 4, "16 of 16 partitions have no leader");
+}
+
+#[test]
+fn a_password_does_not_hide_the_node_that_a_new_cluster_waits_for() {
+    let mut cluster = Cluster::prepare(Options::default());
+    cluster.start_node(0);
+    wait_for_status(cluster.addresses[0].client, &[("RINGFORT_PASSWORD", "secret")], 1, "n2");
+}
