@@ -11,7 +11,7 @@ import { bytes, counted, html, listed, sentence, sum } from "./dom.js";
 const UNDER_REPLICATED = /^\d+ of \d+ replicas: /;
 
 /** The nodes that should have a partition's data and lack it. One that is still copying it does not count. */
-export function lacking(partition, moves) {
+function lacking(partition, moves) {
   const joining = moves.find((move) => move.partition === partition.id)?.joining ?? [];
   return partition.lagging.filter((node) => !joining.includes(node));
 }

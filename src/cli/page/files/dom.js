@@ -26,7 +26,10 @@ export function svg(tag, attributes, ...children) {
 export function show(id, ...children) {
   const shown = document.getElementById(id);
   const next = fill(shown.cloneNode(false), {}, children);
-  if (!next.isEqualNode(shown)) shown.replaceChildren(...next.childNodes);
+  if (next.isEqualNode(shown)) return;
+  const focused = document.activeElement?.id;
+  shown.replaceChildren(...next.childNodes);
+  if (focused) document.getElementById(focused)?.focus({ preventScroll: true });
 }
 
 /** A heading, and a line that explains it. @param {string} title @param {...Child} note */

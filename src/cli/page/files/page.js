@@ -18,14 +18,17 @@ import * as tables from "./tables.js";
  * @property {[number, number][]} tokens
  * @property {{partition: number, joining: string[], planned: string[], leaving: string[]}[]} moves
  */
-/** @typedef {{name: string, history: number[][], slow: any[], hot: {key: string, per_s: number}[]}} Port The clients of one port. */
-/** @typedef {{slow: boolean, hot: boolean, largest: boolean}} Denied `Denied` in rights.rs. */
-/** @typedef {{cluster: Cluster, nodes: ({ports: Port[], largest: any} | null)[], proxy: Port | null, denied?: Denied}} Report */
+/** @typedef {{name: string, history: number[][], errors?: any[], slow: any[], hot: {key: string, per_s: number}[]}} Port The clients of one port. */
+/** @typedef {{slow: boolean, hot: boolean, largest: boolean, errors: boolean}} Denied `Denied` in rights.rs. */
+/** @typedef {{cluster: Cluster, nodes: ({ports: Port[], largest: any, key_history?: number[][]} | null)[], proxy: Port | null, denied?: Denied}} Report */
 
 /** Pause after a failed request, ms. */
 const RETRY_MS = 2000;
 /** The server ends a request after 5 s, unless its process is paused. */
 const TIMEOUT_MS = 6000;
+
+/** The id of the node that the ring shows alone. @type {string | null} */
+let chosen = null;
 
 /** @param {Report} report */
 function draw({ cluster, nodes, proxy, denied }) {
@@ -40,13 +43,19 @@ function draw({ cluster, nodes, proxy, denied }) {
   show("top", html("span", "", html("span", "muted", "Ringfort cluster "), html("b", "", status.name)), html("span", "note", from));
   show("health", health(cluster, verdict));
   show("problems", problems.map(problem));
-  show("plots", plots(cluster, ports));
-  show("ring", ring(cluster));
+  show("plots", plots(cluster, ports, nodes));
+  show("ring", ring(cluster, chosen));
+  document.getElementById("ring").onclick = ({ target }) => {
+    const id = target.closest("button")?.value ?? null;
+    chosen = id === chosen ? null : id;
+    show("ring", ring(cluster, chosen));
+  };
   show("placement", placement(cluster));
   show("moves", tables.moves(cluster));
   show("nodes", tables.nodes(cluster));
   const needs = (title, command) => heading(title, `This needs a user who may run ${command}; /login asks for one.`);
-  show("slow", denied?.slow ? needs("Slow commands", "SLOWLOG GET") : tables.slow(ports));
+  show("errors", denied?.errors ? needs("Errors", "INFO") : tables.errors(ports));
+  show("slow", denied?.slow ? needs("Slow commands", "SLOWLOG GET") : tables.slow(ports, status.at_ms / 1000));
   show("hot", denied?.hot ? needs("Hot keys", "HOTKEYS GET") : tables.hot(ports));
   show("largest", denied?.largest ? needs("Largest keys", "RINGFORT BIGKEYS") : tables.largest(nodes));
   show("notes", tables.notes(cluster));

@@ -1,4 +1,4 @@
-// The tables: moves, nodes, slow commands, hot keys and the largest keys.
+// The tables: moves, nodes, errors, slow commands, hot keys and the largest keys.
 
 import { bar, bytes, clock, counted, duration, grouped, heading, html, listed, sum } from "./dom.js";
 
@@ -7,12 +7,14 @@ import { bar, bytes, clock, counted, duration, grouped, heading, html, listed, s
 
 /** Most rows of a table that ranks. */
 const ROWS = 8;
+/** Age up to which a command is ranked among the slowest, s. */
+const SLOWEST_S = 3600;
 
 const WAITS = {
-  lane_us: "in the proxy's lane",
-  link_us: "on the link",
+  lane_us: "in the proxy",
+  link_us: "between proxy and node",
   queue_us: "in the leader's queue",
-  commit_us: "for the commit",
+  commit_us: "for the replicas",
   execution_us: "in execution",
 };
 
@@ -79,20 +81,42 @@ function waits({ waits, us }) {
 }
 
 /** @param {Port[]} ports */
-export function slow(ports) {
+export function errors(ports) {
+  // A node of version 0.3.0 reports no kinds.
+  const all = ports.flatMap((port) => (port.errors ?? []).map((errors) => ({ ...errors, port: port.name })));
+  const rowOf = (kind) => {
+    const same = all.filter((errors) => errors.kind === kind);
+    const of = (name) => same.map((errors) => errors[name]);
+    return { kind, count: sum(of("count")), last: Math.max(...of("last_s")), ports: of("port") };
+  };
+  const rows = [...new Set(all.map(({ kind }) => kind))].map(rowOf).sort((a, b) => b.last - a.last || b.count - a.count);
+  const columns = [
+    ["Last seen", "muted", (row) => clock(row.last)],
+    ["Kind", "", (row) => html("code", "", row.kind)],
+    ["Sent by", "wide muted", (row) => listed(row.ports)],
+    ["Replies", "number", (row) => grouped(row.count)],
+  ];
+  return rows.length > 0 && [heading("Errors", "Those of the last hour, by their first word."), table(columns, rows.slice(0, ROWS))];
+}
+
+/** @param {Port[]} ports @param {number} now seconds since 1970 */
+export function slow(ports, now) {
   const entries = ports.flatMap((port) => port.slow.map((entry) => ({ ...entry, port: port.name })));
   const columns = [
     ["Time", "wide muted", (entry) => clock(entry.unix_s)],
-    ["Command", "", (entry) => html("code", "", entry.command.join(" "))],
+    ["Command", "", (entry) => [html("code", "", entry.command.join(" ")), html("div", "note client", `from ${entry.name} ${entry.client}`)]],
     ["Sent to", "wide muted", (entry) => entry.port],
     ["Took", "number", (entry) => duration(entry.us)],
     ["Waited", "", waits],
   ];
-  entries.sort((a, b) => b.unix_s - a.unix_s || b.us - a.us);
   // A stall delays many equal commands, which would crowd out the others.
-  const isFirst = (entry, at) => entries.findIndex((other) => other.command.join() === entry.command.join()) === at;
-  const newest = entries.slice(0, 10 * ROWS).filter(isFirst).slice(0, ROWS);
-  return [heading("Slow commands", newest.length > 0 ? "The newest in the slow logs, without repeats." : "The slow logs are empty."), table(columns, newest)];
+  const isFirst = (entry, at, all) => all.findIndex((other) => other.command.join() === entry.command.join()) === at;
+  const distinct = (ranked) => ranked.slice(0, 10 * ROWS).filter(isFirst);
+  const slowest = distinct(entries.filter((entry) => now - entry.unix_s < SLOWEST_S).sort((a, b) => b.us - a.us)).slice(0, ROWS / 2);
+  const newest = distinct(entries.sort((a, b) => b.unix_s - a.unix_s || b.us - a.us));
+  const rows = [...new Set([...slowest, ...newest])].slice(0, ROWS);
+  const note = rows.length > 0 ? "The slowest of the last hour, and then the newest." : "The slow logs are empty.";
+  return [heading("Slow commands", note), table(columns, rows)];
 }
 
 /** @param {Port[]} ports */
@@ -111,10 +135,11 @@ export function hot(ports) {
 /** @param {import("./page.js").Report["nodes"]} reports */
 export function largest(reports) {
   const searches = reports.filter(Boolean).map((report) => report.largest);
+  const name = ({ key, omitted_name_bytes }) => (omitted_name_bytes ? `${key}... (${omitted_name_bytes} more bytes)` : key);
   // After a change of leader, two nodes may have found one key.
-  const keys = [...new Map(searches.flatMap((search) => search.keys).map((key) => [`${key.database} ${key.key}`, key])).values()];
+  const keys = [...new Map(searches.flatMap((search) => search.keys).map((key) => [`${key.database} ${name(key)}`, key])).values()];
   const columns = [
-    ["Key", "", (key) => [html("code", "", key.key), key.database > 0 && html("span", "muted", ` in database ${key.database}`)]],
+    ["Key", "", (key) => [html("code", "", name(key)), key.database > 0 && html("span", "muted", ` in database ${key.database}`)]],
     ["Type", "muted", (key) => key.type],
     ["Size", "number", (key) => bytes(key.bytes)],
   ];
