@@ -3,6 +3,32 @@
 groups:
   - name: ringfort
     rules:
+      # With service discovery, a pod that is gone has no series at all, not even `up`. These three rules notice that.
+      - alert: RingfortClusterMissing
+        expr: >
+          (group by (cluster) (last_over_time(up{job=~"ringfort.*"}[1d])) unless group by (cluster) (up{job=~"ringfort.*"}))
+          or on () absent(up{job=~"ringfort.*"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Prometheus finds no process of {{ or $labels.cluster "Ringfort" }}. Check the pods and the scrape config.'
+
+      - alert: RingfortNodeMissing
+        expr: max by (cluster) (ringfort_cluster_nodes) - count by (cluster) (ringfort_serving) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Prometheus has no metrics of {{ $value }} of the nodes of {{ $labels.cluster }}. See `ringfort status`, and the scrape config."
+
+      - alert: RingfortProxiesMissing
+        expr: >
+          group by (cluster) (last_over_time(ringfort_build_info{role="proxy"}[1d]))
+          unless group by (cluster) (ringfort_build_info{role="proxy"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "All separate proxies of {{ $labels.cluster }} are gone. Start one, or silence this for a day if that is intended."
+
       - alert: RingfortProcessDown
         expr: up{job=~"ringfort.*"} == 0
         for: 2m
@@ -110,6 +136,18 @@ groups:
         annotations:
           summary: "Writes that {{ $labels.instance }} acknowledged may be lost. `CONFIG SET acknowledge majority` prevents that."
 
+      # A node that dies cannot count what its own clients have lost. The metrics do not tell that from a planned stop.
+      - alert: RingfortWritesUnconfirmed
+        expr: >
+          sum by (cluster, instance) (increase(ringfort_leader_acknowledged_writes_total[15m])) > 0
+          and on (cluster, instance) (
+            last_over_time(ringfort_serving[15m]) unless (ringfort_serving and resets(ringfort_uptime_seconds[15m]) == 0)
+          )
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} went away after acknowledging writes as a leader. Unless it stopped as planned, the last may be lost."
+
       - alert: RingfortCertificateExpiring
         expr: (ringfort_tls_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
         labels: {severity: warning}
@@ -121,3 +159,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The last backup of {{ $labels.cluster }} is over 26 hours old. Run `ringfort backup`, and check its timer."
+
+      # Remove this rule if your clusters need no backup.
+      - alert: RingfortBackupMissing
+        expr: >
+          max by (cluster) (ringfort_last_backup_timestamp_seconds) == 0
+          and on (cluster) last_over_time(ringfort_last_backup_timestamp_seconds[1d] offset 26h)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }} is over 26 hours old, and has never had a backup. Run `ringfort backup`, and check its timer."

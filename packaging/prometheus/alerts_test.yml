@@ -2,6 +2,73 @@
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
+  - name: a cluster whose pods are all gone, and one whose pod is replaced
+    interval: 1m
+    input_series:
+      - {series: 'up{cluster="c", instance="bad", job="ringfort"}', values: 1 1 stale}
+      - {series: 'up{cluster="d", instance="old", job="ringfort"}', values: 1 1 stale}
+      - {series: 'up{cluster="d", instance="good", job="ringfort"}', values: _x3 1x60}
+    promql_expr_test:
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortClusterMissing", alertstate="firing"})
+        eval_time: 1h
+        exp_samples: [{labels: '{cluster="c"}', value: 1}]
+
+  - name: no target was ever found
+    interval: 1m
+    input_series:
+      - {series: 'up{cluster="c", instance="other", job="postgres"}', values: 1x5}
+    promql_expr_test:
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortClusterMissing", alertstate="firing"})
+        eval_time: 4m
+        exp_samples: [{labels: '{}', value: 1}]
+
+  - name: a member without a pod, and a node that has left
+    interval: 1m
+    input_series:
+      - {series: 'ringfort_cluster_nodes{cluster="c", instance="bad"}', values: 2x9}
+      - {series: 'ringfort_serving{cluster="c", instance="bad"}', values: 1x9}
+      - {series: 'ringfort_serving{cluster="c", instance="gone"}', values: 1 1 stale}
+      - {series: 'ringfort_cluster_nodes{cluster="d", instance="good"}', values: 2 1x8}
+      - {series: 'ringfort_serving{cluster="d", instance="good"}', values: 1x9}
+      - {series: 'ringfort_serving{cluster="d", instance="gone"}', values: 1 1 stale}
+    promql_expr_test:
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortNodeMissing", alertstate="firing"})
+        eval_time: 9m
+        exp_samples: [{labels: '{cluster="c"}', value: 1}]
+
+  - name: the last proxy is gone, or one of two
+    interval: 1m
+    input_series:
+      - {series: 'ringfort_build_info{cluster="c", instance="bad", role="proxy"}', values: 1 stale}
+      - {series: 'ringfort_build_info{cluster="d", instance="gone", role="proxy"}', values: 1 stale}
+      - {series: 'ringfort_build_info{cluster="d", instance="good", role="proxy"}', values: 1x5}
+    promql_expr_test:
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortProxiesMissing", alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{labels: '{cluster="c"}', value: 1}]
+
+  - name: processes that end after writes under acknowledge leader
+    interval: 1m
+    input_series:
+      - {series: 'ringfort_leader_acknowledged_writes_total{cluster="c", instance="dead", port="proxy"}', values: 0+9x3 stale}
+      - {series: 'ringfort_uptime_seconds{cluster="c", instance="dead"}', values: 60+60x3 stale}
+      - {series: 'ringfort_serving{cluster="c", instance="dead"}', values: 1x3 stale}
+      - {series: 'ringfort_leader_acknowledged_writes_total{cluster="c", instance="restarted", port="proxy"}', values: 0+9x3 0x5}
+      - {series: 'ringfort_uptime_seconds{cluster="c", instance="restarted"}', values: 60+60x3 1+60x5}
+      - {series: 'ringfort_serving{cluster="c", instance="restarted"}', values: 1x9}
+      - {series: 'ringfort_leader_acknowledged_writes_total{cluster="c", instance="good", port="proxy"}', values: 0+9x9}
+      - {series: 'ringfort_uptime_seconds{cluster="c", instance="good"}', values: 1+60x9}
+      - {series: 'ringfort_serving{cluster="c", instance="good"}', values: 1x9}
+      - {series: 'ringfort_leader_acknowledged_writes_total{cluster="c", instance="majority", port="proxy"}', values: 0x9}
+      - {series: 'ringfort_uptime_seconds{cluster="c", instance="majority"}', values: 60+60x3 1+60x5}
+      - {series: 'ringfort_serving{cluster="c", instance="majority"}', values: 1x9}
+      - {series: 'ringfort_leader_acknowledged_writes_total{cluster="c", instance="proxy", port="proxy"}', values: 0+9x3 stale}
+      - {series: 'ringfort_uptime_seconds{cluster="c", instance="proxy"}', values: 60+60x3 stale}
+    promql_expr_test:
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortWritesUnconfirmed", alertstate="firing"})
+        eval_time: 9m
+        exp_samples: [{labels: '{cluster="c", instance="dead"}', value: 1}, {labels: '{cluster="c", instance="restarted"}', value: 1}]
+
   - name: a process that restarts, and one that stays down
     interval: 1m
     input_series:
@@ -162,3 +229,9 @@ tests:
       - expr: count by (cluster, instance) (ALERTS{alertname="RingfortBackupOld", alertstate="firing"})
         eval_time: 27h
         exp_samples: [{labels: '{cluster="c"}', value: 1}]
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortBackupMissing", alertstate="firing"})
+        eval_time: 25h
+        exp_samples: []
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortBackupMissing", alertstate="firing"})
+        eval_time: 27h
+        exp_samples: [{labels: '{cluster="d"}', value: 1}]

@@ -104,6 +104,8 @@ impl Metrics {
         let is_serving = u8::from(self.not_ready().is_none());
         out.single("ringfort_serving", Kind::Gauge, "1 when /health is 200, else 0.", is_serving);
         self.contact.write_metrics(&mut out);
+        let members = shared.map().map_or(0, |map| map.nodes.len());
+        out.single("ringfort_cluster_nodes", Kind::Gauge, "Nodes in the cluster map.", members);
         let mut ports = vec![("node", &*shared.clients)];
         ports.extend(self.proxy.get().map(|clients| ("proxy", &**clients)));
         write_clients(&ports, &mut out);
