@@ -48,13 +48,17 @@ class Pod:
             os.chown(folder, 0, group)
             folder.chmod(0o2775)
             return folder
+        folder = self.folder / f"{self.namespace}-{volume['name']}"
+        if "emptyDir" in volume:
+            folder.mkdir()
+            folder.chmod(0o777)
+            return folder
         source = volume.get("secret") or volume["configMap"]
         if "secret" in volume:
             files = {key: base64.b64decode(data) for key, data in self.api.call("GET", f"secrets/{source['secretName']}")["data"].items()}
         else:
             files = {key: data.encode() for key, data in self.api.call("GET", f"configmaps/{source['name']}")["data"].items()}
         # As in Kubernetes, each file is a link into a hidden folder, and belongs to root and the pod's group.
-        folder = self.folder / f"{self.namespace}-{volume['name']}"
         (folder / "..data").mkdir(parents=True)
         for key, data in files.items():
             (folder / key).symlink_to(f"..data/{key}")

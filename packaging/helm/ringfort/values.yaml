@@ -16,9 +16,14 @@ cluster:
   # implied_tags: []
   replicas: 3
   durability: fsync
-  # These two are read at the first start only. Later, use CONFIG SET.
+  # These two are read at the first start only. Later, use `settings`.
   maxmemory: 1gb
   maxmemory_policy: noeviction
+
+# The config file's [settings], by the names of CONFIG SET. For example: {maxmemory: 2gb, notify-keyspace-events: Ex}
+# Each upgrade and rollback sets those listed, without asking, even if a lower maxmemory evicts. Others are left alone.
+# Keep it empty while a pod of version 0.3.0 runs, which would refuse the section when it restarts.
+settings: {}
 
 nodes:
   # Number of nodes. It is not used if there are zones.
@@ -46,6 +51,8 @@ proxies:
   # With 0, applications use the nodes' own proxies, through Sentinel.
   count: 2
   workers: 1
+  # With false, all proxies, also those of the nodes, refuse CLUSTER as a standalone Redis does. Pods read it when they start.
+  cluster: true
   resources:
     requests: {cpu: 1, memory: 512Mi}
   annotations: {}
@@ -63,11 +70,23 @@ backup:
   # Name of a PersistentVolumeClaim of yours. With one, a CronJob writes a file for each day of the week there.
   claimName: ""
   schedule: "0 3 * * *"
+  # A Job that has not ended by then fails, because it would block all later ones.
+  activeDeadlineSeconds: 21600
   # A backup needs up to twice the memory of the largest partition.
   resources: {}
 
 # Whether a hook runs `ringfort apply` before each upgrade and rollback.
 applyHook: true
+applyResources:
+  requests: {cpu: 100m, memory: 128Mi}
+  limits: {cpu: 500m, memory: 256Mi}
+
+# The volume at /var/tmp of every pod. `import`, and `restore` from a pipe, keep a copy of the whole file there.
+# Default: {emptyDir: {}}
+temporaryVolume: {}
+
+# Whether the processes listen on IPv6 as well as on IPv4. Set it if pods have IPv6 addresses.
+ipv6: false
 
 logFormat: text
 logLevel: info

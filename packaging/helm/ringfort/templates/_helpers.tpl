@@ -19,6 +19,11 @@ app.kubernetes.io/component: {{ last . }}
 app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
 {{- end }}
 
+{{/* Takes a pod's annotations. Without this one, the cluster autoscaler removes no machine on which a pod has an emptyDir. */}}
+{{- define "ringfort.annotations" -}}
+{{ mergeOverwrite (dict "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" "temporary") (. | default dict) | toJson }}
+{{- end }}
+
 {{/* The StatefulSets as JSON: for each name, its zone and its number of nodes. */}}
 {{- define "ringfort.sets" -}}
 {{- $name := include "ringfort.name" . }}
@@ -43,6 +48,7 @@ app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
 
 {{/* The config file of all processes. */}}
 {{- define "ringfort.config" -}}
+{{- $any := .Values.ipv6 | default false | ternary "[::]" "0.0.0.0" }}
 {{- $name := include "ringfort.name" . -}}
 [cluster]
 name = {{ quote $name }}
@@ -62,6 +68,16 @@ implied_tags = ["bull:", "bq:", "rq:", "arq:", "dramatiq", "unacked"]
 {{- range $key, $value := .Values.cluster }}
 {{ $key }} = {{ toJson $value }}
 {{- end }}
+{{- with .Values.settings }}
+
+[settings]
+{{- /* Helm reads numbers as floats, and would print a million as 1e+06 without toJson. A null removes a setting. */}}
+{{- range $key, $value := . }}
+{{- if not (kindIs "invalid" $value) }}
+{{ $key }} = {{ toJson $value }}
+{{- end }}
+{{- end }}
+{{- end }}
 {{- if .Values.tls.secretName }}
 
 [tls]
@@ -70,10 +86,17 @@ key_file = "/run/ringfort-tls/tls.key"
 {{- end }}
 
 [proxy]
-listen = "0.0.0.0:6379"
-metrics = "0.0.0.0:7380"
+listen = "{{ $any }}:6379"
+metrics = "{{ $any }}:7380"
+{{- /* YAML reads an unquoted `no` as false, and --set as text. After --reuse-values the key may be missing. */}}
+{{- $cluster := dig "cluster" true .Values.proxies | toString }}
+{{- if has $cluster (list "false" "no") }}
+cluster = "no"
+{{- else if not (has $cluster (list "true" "yes")) }}
+{{- fail (printf "proxies.cluster is %s, but must be true or false" $cluster) }}
+{{- end }}
 {{- if .Values.tls.secretName }}
-tls_listen = "0.0.0.0:6380"
+tls_listen = "{{ $any }}:6380"
 {{- end }}
 {{- range $set, $nodes := include "ringfort.sets" . | fromJson }}
 {{- range $ordinal := until (int $nodes.count) }}
@@ -82,7 +105,7 @@ tls_listen = "0.0.0.0:6380"
 [[node]]
 id = "{{ $set }}-{{ $ordinal }}"
 zone = {{ quote $nodes.zone }}
-bind = "0.0.0.0"
+bind = "{{ trimAll "[]" $any }}"
 client = "{{ $host }}:7000"
 peer = "{{ $host }}:7100"
 proxy = "{{ $host }}:7200"
@@ -114,6 +137,8 @@ securityContext:
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 volumes:
+  - name: temporary
+    {{- $root.Values.temporaryVolume | default (dict "emptyDir" dict) | toYaml | nindent 4 }}
   - name: config
     configMap: {name: {{ last . | quote }}}
   - name: secret
@@ -139,6 +164,7 @@ env:
   - name: RINGFORT_PASSWORD
     valueFrom: {secretKeyRef: {name: {{ include "ringfort.secret" . | quote }}, key: password}}
 volumeMounts:
+  - {name: temporary, mountPath: /var/tmp}
   - {name: config, mountPath: /etc/ringfort, readOnly: true}
   - {name: secret, mountPath: /run/ringfort, readOnly: true}
   {{- if .Values.tls.secretName }}

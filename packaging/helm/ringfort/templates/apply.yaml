@@ -47,7 +47,7 @@ data:
     exec ringfort apply $file ${left:+--reuse-ids} "$@"
 {{- range $event := list "upgrade" "rollback" }}
 ---
-# Changes the members before any pod changes. If the cluster refuses, the {{ $event }} fails and every pod stays.
+# Changes the members and the settings before any pod changes. If the cluster refuses, the {{ $event }} fails and every pod stays.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -74,10 +74,12 @@ spec:
         - name: remove
           {{- include "ringfort.container" $ | nindent 10 }}
           command: [sh, /etc/ringfort/apply.sh, {{ $event }}, --yes, --without-new-nodes]
+          resources: {{ $.Values.applyResources | default dict | toJson }}
       containers:
         # Does not wait: the pods of new nodes start only after the hook.
         - name: add
           {{- include "ringfort.container" $ | nindent 10 }}
           command: [sh, /etc/ringfort/apply.sh, {{ $event }}, --no-wait]
+          resources: {{ $.Values.applyResources | default dict | toJson }}
 {{- end }}
 {{- end }}

@@ -11,6 +11,7 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 2
+      activeDeadlineSeconds: {{ .Values.backup.activeDeadlineSeconds | default 21600 | int }}
       template:
         metadata:
           labels: {{- include "ringfort.labels" (list . "backup") | nindent 12 }}

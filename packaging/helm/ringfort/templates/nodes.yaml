@@ -60,7 +60,7 @@ spec:
       labels:
         {{- include "ringfort.labels" (list $ "node") | nindent 8 }}
         ringfort/set: {{ quote $set }}
-      annotations: {{ toJson $.Values.nodes.annotations }}
+      annotations: {{ include "ringfort.annotations" $.Values.nodes.annotations }}
     spec:
       {{- include "ringfort.pod" (list $ $name) | nindent 6 }}
       {{- $machines := deepCopy $.Values.nodes.nodeSelector }}

@@ -37,7 +37,7 @@ spec:
   template:
     metadata:
       labels: {{- include "ringfort.labels" (list . "proxy") | nindent 8 }}
-      annotations: {{ toJson .Values.proxies.annotations }}
+      annotations: {{ include "ringfort.annotations" .Values.proxies.annotations }}
     spec:
       {{- include "ringfort.pod" (list . $name) | nindent 6 }}
       nodeSelector: {{ toJson .Values.proxies.nodeSelector }}
