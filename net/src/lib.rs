@@ -52,4 +52,9 @@ pub use ringfort_resolver::{
 pub mod internal {
     pub use crate::leader_contact::LeaderContact;
     pub use crate::link::outgoing::{LinkHandler, OutgoingLink};
+
+    /// Sends the log to `file` instead of stderr. Call it before the log is started.
+    pub fn log_to_file(file: std::fs::File) {
+        crate::logging::set_file(file);
+    }
 }

@@ -6,9 +6,11 @@
 //! A JSON line is one object with `timestamp`, `level`, `target` (the module), `message`, and the fields of the event.
 
 use parking_lot::Mutex;
+use std::fs::File;
 use std::io::IsTerminal as _;
 use std::sync::OnceLock;
 use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
@@ -61,16 +63,27 @@ struct Log {
 
 static LOG: OnceLock<Log> = OnceLock::new();
 
+static FILE: OnceLock<File> = OnceLock::new();
+
+/// Sends the log to `file` instead of stderr. Call it before [`start`].
+pub(crate) fn set_file(file: File) {
+    FILE.get_or_init(|| file);
+}
+
 /// Starts the log of this process. Only the first call counts.
 ///
 /// # Errors
 /// `levels` is invalid. The message explains the syntax.
 pub fn start(format: Format, levels: &str) -> Result<(), String> {
     let (filter, handle) = reload::Layer::new(targets(levels)?);
-    let is_coloured =
-        std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
+    let is_coloured = FILE.get().is_none()
+        && std::io::stderr().is_terminal()
+        && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
+    let writer = FILE
+        .get()
+        .map_or_else(|| BoxMakeWriter::new(std::io::stderr), |file| BoxMakeWriter::new(move || file));
     // Turn off internal errors: reporting a failed write panics if stderr is gone, as after `kill -9` of the parent.
-    let lines = fmt::layer().with_writer(std::io::stderr).with_ansi(is_coloured).log_internal_errors(false);
+    let lines = fmt::layer().with_writer(writer).with_ansi(is_coloured).log_internal_errors(false);
     let lines = match format {
         Format::Text => lines.boxed(),
         Format::Json => {

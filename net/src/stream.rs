@@ -118,9 +118,13 @@ impl ClientStream {
     /// The socket cannot be registered, or the client is gone.
     pub fn new(socket: ClientSocket) -> io::Result<Self> {
         let tcp = TcpStream::from_std(socket.tcp)?;
-        tcp.set_nodelay(true)?;
-        let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE);
-        socket2::SockRef::from(&tcp).set_tcp_keepalive(&keepalive)?;
+        let options = socket2::SockRef::from(&tcp);
+        match tcp.set_nodelay(true) {
+            Ok(()) => options.set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(KEEPALIVE))?,
+            // The descriptor may be that of a Unix socket, which needs neither option.
+            Err(_) if options.local_addr()?.is_unix() => {}
+            Err(error) => return Err(error),
+        }
         Ok(Self { tcp, tls: socket.tls.map(|tls| Box::new(RefCell::new(*tls))) })
     }
 
@@ -131,7 +135,9 @@ impl ClientStream {
             .with_time(WAITER_KEEPALIVE)
             .with_interval(WAITER_KEEPALIVE / 3)
             .with_retries(3);
-        socket2::SockRef::from(&self.tcp).set_tcp_keepalive(&keepalive)
+        let options = socket2::SockRef::from(&self.tcp);
+        // The client of a Unix socket cannot vanish silently.
+        if options.local_addr()?.is_unix() { Ok(()) } else { options.set_tcp_keepalive(&keepalive) }
     }
 
     /// Whether the connection uses TLS.

@@ -12,6 +12,7 @@
 mod builder;
 mod client;
 mod control;
+mod handover;
 mod link;
 mod listen;
 mod readiness;
@@ -24,6 +25,7 @@ pub use worker::{NewWorker, ProxyWorker};
 #[doc(hidden)]
 pub mod internal {
     pub use super::builder::ProxyBuilder;
+    pub use super::handover::Handover;
 }
 
 use builder::ProxyBuilder;
@@ -181,6 +183,8 @@ pub struct Running {
     shared: Arc<Shared>,
     stop: watch::Sender<bool>,
     threads: Vec<JoinHandle<()>>,
+    /// The queue of accepted sockets of each worker. There is at least one.
+    workers: Vec<mpsc::Sender<Accepted>>,
 }
 
 impl Running {

@@ -9,6 +9,7 @@ use ringfort_net::internal::LeaderContact;
 use ringfort_net::page::Page;
 use ringfort_net::system::{now, random, runtime};
 use ringfort_session::clients::Clients;
+use ringfort_wire::ClusterMap;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use tokio::sync::{Notify, mpsc, watch};
@@ -24,12 +25,14 @@ pub struct ProxyBuilder {
     page: Option<Page>,
     /// The registry of clients; `None` for one that shares nothing with another port.
     clients: Option<Arc<Clients>>,
+    /// The first map of a proxy that opens no port for clients.
+    first_map: Option<Arc<ClusterMap>>,
 }
 
 impl ProxyBuilder {
     /// Describes a proxy that has only these options.
     pub fn new(options: ProxyOptions) -> Self {
-        Self { options, front: Front::default(), page: None, clients: None }
+        Self { options, front: Front::default(), page: None, clients: None, first_map: None }
     }
 
     /// Sets the further addresses and the advertised address.
@@ -45,6 +48,12 @@ impl ProxyBuilder {
     /// Puts the proxy's clients and those of a `node` under one limit for their memory.
     pub fn share_memory_limit(self, node: &Clients) -> Self {
         Self { clients: Some(node.of_other_port(self.options.workers.max(1))), ..self }
+    }
+
+    /// Leaves it to the caller to accept clients, who pass through a [`Handover`](super::handover::Handover). They are served
+    /// by `map` from the start.
+    pub fn without_listeners(self, map: Arc<ClusterMap>) -> Self {
+        Self { first_map: Some(map), ..self }
     }
 
     /// Starts the proxy, and blocks until a signal has stopped it, as [`run`](super::run) describes.
@@ -100,12 +109,15 @@ impl ProxyBuilder {
     /// # Errors
     /// The proxy cannot start; see [`ServerError`].
     pub fn start_hosted(self) -> Result<(Running, Vec<NewWorker>), ServerError> {
-        let Self { options, front, page, clients } = self;
+        let Self { options, front, page, clients, first_map } = self;
         if options.seeds.is_empty() {
             return Err(ServerError::NoSeeds);
         }
         // Bind every port before starting a thread, so that a failure leaves nothing running.
-        let (listeners, addr) = listen(options.listen, &front.more_listen)?;
+        let (listeners, addr) = match first_map {
+            Some(_) => (Vec::new(), options.listen),
+            None => listen(options.listen, &front.more_listen)?,
+        };
         let tls = options
             .tls
             .clone()
@@ -118,15 +130,20 @@ impl ProxyBuilder {
             started: now(),
             run_id: format!("{:016x}{:016x}{:08x}", random(), random(), random() >> 32),
             clients: clients.unwrap_or_else(|| Clients::new(options.workers.max(1))),
-            maps: watch::Sender::new(None),
+            maps: watch::Sender::new(first_map.clone()),
             map_wanted: Notify::new(),
             directory: Directory::default(),
             contact: LeaderContact::default(),
             options,
         });
+        // A client may be accepted before a worker has seen the map, and `maxclients` must hold for it.
+        if let Some(map) = &first_map {
+            shared.clients.follow(map);
+        }
         shared.clients.set_advertised(front.face);
         let (stop, stopped) = watch::channel(false);
-        let mut running = Running { shared: Arc::clone(&shared), stop, threads: Vec::new() };
+        let mut running =
+            Running { shared: Arc::clone(&shared), stop, threads: Vec::new(), workers: Vec::new() };
         let (mut workers, mut new_workers) = (Vec::new(), Vec::new());
         for number in 0..shared.options.workers.max(1) as u16 {
             let (sender, sockets) = mpsc::channel(HANDOVER_MAX);
@@ -138,6 +155,7 @@ impl ProxyBuilder {
                 stopped: stopped.clone(),
             });
         }
+        running.workers.clone_from(&workers);
         if let Some((tls, (listeners, _))) = tls {
             let (shared, workers, stopped) = (Arc::clone(&shared), workers.clone(), stopped.clone());
             let runtime = runtime().map_err(ServerError::Start)?;

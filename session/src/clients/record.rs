@@ -24,15 +24,26 @@ impl Address {
     /// Reads the addresses of a socket. One that the system no longer knows is left empty.
     pub fn of(socket: &impl std::os::fd::AsFd) -> Self {
         let socket = socket2::SockRef::from(socket);
+        // As in Redis, both ends of a Unix socket are shown as its path with the port 0.
+        let local = socket.local_addr();
+        if let Some(path) = local.as_ref().ok().and_then(socket2::SockAddr::as_pathname) {
+            let name = format!("{}:0", path.display());
+            return Self { peer: name.clone(), local: name, fd: socket.as_raw_fd() };
+        }
         let text = |addr: std::io::Result<socket2::SockAddr>| {
             addr.ok().and_then(|addr| addr.as_socket()).map_or_else(String::new, |addr| addr.to_string())
         };
-        Self { peer: text(socket.peer_addr()), local: text(socket.local_addr()), fd: socket.as_raw_fd() }
+        Self { peer: text(socket.peer_addr()), local: text(local), fd: socket.as_raw_fd() }
     }
 
     /// Whether the client is on this machine.
     pub(crate) fn is_loopback(&self) -> bool {
-        self.peer.parse().is_ok_and(|peer: core::net::SocketAddr| peer.ip().to_canonical().is_loopback())
+        let is_unix_socket = self.local.ends_with(":0") && self.peer == self.local;
+        is_unix_socket
+            || self
+                .peer
+                .parse()
+                .is_ok_and(|peer: core::net::SocketAddr| peer.ip().to_canonical().is_loopback())
     }
 }
 
