@@ -23,6 +23,7 @@ use crate::acknowledge::AcceptedWrites;
 use crate::advertised::Advertised;
 use crate::data_stats::Shown;
 use crate::script_cache::{ScriptCache, ScriptUse};
+use crate::standalone::Standalone;
 use crate::stats::{Snapshot, Stats};
 use crate::transaction_stats::TransactionCounts;
 use crate::{open_files, protected_mode};
@@ -72,6 +73,7 @@ pub(crate) const HELD_STEP: usize = 16 << 10;
 pub struct Clients {
     workers: Box<[Worker]>,
     advertised: OnceLock<Advertised>,
+    pub(crate) standalone: OnceLock<Standalone>,
     role: Mutex<role::SentinelRole>,
     /// The record of each connection, by CLIENT ID.
     records: Mutex<BTreeMap<u64, Arc<Record>>>,
@@ -195,6 +197,12 @@ impl Clients {
         self.advertised.get_or_init(|| advertised);
     }
 
+    /// Lets the clients of this port stop the process. Call it before the first client connects.
+    #[doc(hidden)]
+    pub fn set_standalone(&self, standalone: Standalone) {
+        self.standalone.get_or_init(|| standalone);
+    }
+
     pub(crate) fn advertised(&self) -> &Advertised {
         self.advertised.get_or_init(Advertised::default)
     }
@@ -219,6 +227,7 @@ impl Clients {
             workers: (0..workers).map(|_| Worker::default()).collect(),
             records: Mutex::default(),
             advertised: OnceLock::new(),
+            standalone: OnceLock::new(),
             role: Mutex::default(),
             open: AtomicU64::new(0),
             accepted: AtomicU64::new(0),

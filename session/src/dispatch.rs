@@ -8,6 +8,7 @@ pub(crate) mod monitoring;
 pub(crate) mod paused;
 pub(crate) mod series;
 
+use crate::clients::Clients;
 use crate::commands::{acl, backup, cluster, config, function, import, info, partition, script, transfer};
 use crate::connection::{Connection, NO_UNSHARDED_DATABASES, integer};
 use crate::session::NO_MAP;
@@ -50,6 +51,8 @@ pub(crate) enum Dispatch {
     Http,
     /// Protected mode refuses this client.
     Denied,
+    /// The SHUTDOWN of a standalone server, from a client that may send it.
+    Shutdown,
 }
 
 impl Dispatch {
@@ -61,7 +64,12 @@ impl Dispatch {
             | Self::Reply(spec, _)
             | Self::Connection(spec)
             | Self::Transaction(spec) => Some(spec),
-            Self::CrossSlot(_) | Self::Fails(..) | Self::Error(..) | Self::Http | Self::Denied => None,
+            Self::CrossSlot(_)
+            | Self::Fails(..)
+            | Self::Error(..)
+            | Self::Http
+            | Self::Denied
+            | Self::Shutdown => None,
         }
     }
 
@@ -84,6 +92,9 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
     }
     let name = args.get(0);
     let Some(spec) = connection.look_up(name) else {
+        if let Some(dispatch) = connection.classify_shutdown(args, host) {
+            return dispatch;
+        }
         return match HTTP_WORDS.iter().any(|word| word.eq_ignore_ascii_case(name)) {
             true => Dispatch::Http,
             false => Dispatch::Error(None, unknown_command_error(name, args.rest())),
@@ -141,7 +152,12 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
         if spec.command == Command::Cluster && connection.clients.all().advertised().refuses_cluster {
             return Dispatch::Fails(spec, "ERR This instance has cluster support disabled".to_owned());
         }
-        return classify_connection_command(mode, spec, args, host);
+        if connection.clients.all().standalone.get().is_some()
+            && matches!(spec.name, "config|rewrite" | "acl|save")
+        {
+            return Dispatch::Fails(spec, crate::standalone::NO_REWRITE.to_owned());
+        }
+        return classify_connection_command(mode, spec, args, host, connection.clients.all());
     }
     // Everything from here on goes to a partition, and so needs the cluster map.
     if host.map().is_none() {
@@ -220,6 +236,7 @@ fn classify_connection_command(
     spec: &'static CommandSpec,
     args: Args<'_>,
     host: &dyn Host,
+    clients: &Clients,
 ) -> Dispatch {
     if spec.command == Command::Script {
         return script::classify_script(spec, args, host);
@@ -231,7 +248,7 @@ fn classify_connection_command(
         return acl::classify(spec, args, host);
     }
     if spec.command == Command::Config {
-        return match config::change(spec, args, host) {
+        return match config::change(spec, args, host, clients) {
             Ok(Some(write)) => Dispatch::MetaRequest(spec, write),
             Ok(None) => Dispatch::Connection(spec),
             Err(error) => Dispatch::Error(Some(spec), error),

@@ -36,6 +36,7 @@
 //! - [`clients`], [`open_files`]: the list of connections, and their limits.
 //! - [`stats`], [`data_stats`], [`transaction_stats`], [`metrics`]: what INFO and Prometheus show.
 //! - [`advertised`], [`protected_mode`]: the address that a proxy reports, and who is served without a password.
+//! - `standalone`: SHUTDOWN, for `ringfort up --single`.
 //! - [`viewers`]: who may see the page.
 //! - [`functions`]: checking a library before FUNCTION LOAD stores it.
 //!
@@ -65,6 +66,7 @@ pub mod script_cache;
 pub mod script_client;
 mod session;
 pub mod slab;
+mod standalone;
 pub mod stats;
 pub mod transaction_stats;
 pub mod viewers;
@@ -86,10 +88,12 @@ pub use session::{
 pub mod internal {
     pub use crate::clients::memory::{ClientMemory, HeldBytes, PermitUse, ReplyPermit, SMALL_REPLY_BYTES};
     pub use crate::clients::role::SentinelRole;
+    pub use crate::commands::info::REDIS_VERSION;
     pub use crate::compat::process_commands::{FAULTS_NOT_ENABLED, ProcessCommands};
     pub use crate::replies::room::{ReplyRoom, TOO_MANY_LARGE};
     pub use crate::script_client::permissions::ScriptPermissions;
     pub use crate::session::pending_reads::oldest_read;
+    pub use crate::standalone::Standalone;
 }
 
 #[cfg(test)]

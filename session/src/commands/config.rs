@@ -22,7 +22,7 @@ pub(crate) fn execute(
     out: &mut ReplyWriter<'_>,
 ) -> Outcome {
     match spec.short_name() {
-        "get" => get(args, host, out),
+        "get" => get(args, host, clients, out),
         "resetstat" => {
             clients.reset_stats();
             let port = host.facts().tcp_port;
@@ -36,19 +36,22 @@ pub(crate) fn execute(
     Ok(())
 }
 
-fn get(args: Args<'_>, host: &dyn Host, out: &mut ReplyWriter<'_>) {
+fn get(args: Args<'_>, host: &dyn Host, clients: &Clients, out: &mut ReplyWriter<'_>) {
     let patterns: Vec<Glob> = args.iter().skip(2).map(Glob::nocase).collect();
     let is_asked = |setting: &&Setting| patterns.iter().any(|p| p.is_match(setting.name.as_bytes()));
     let found: Vec<&Setting> = settings::ALL.iter().filter(is_asked).collect();
     out.map(found.len());
     for setting in found {
         out.bulk(setting.name.as_bytes());
-        out.bulk(shown(setting, host).as_bytes());
+        out.bulk(shown(setting, host, clients).as_bytes());
     }
 }
 
 /// The value of a setting on this port.
-fn shown(setting: &Setting, host: &dyn Host) -> String {
+fn shown(setting: &Setting, host: &dyn Host, clients: &Clients) -> String {
+    if let Some(value) = clients.standalone.get().and_then(|standalone| standalone.shown.get(setting.name)) {
+        return value.clone();
+    }
     let yes_or_no = |is_on: bool| if is_on { "yes" } else { "no" }.to_owned();
     match setting.name {
         "port" => host.facts().tcp_port.to_string(),
@@ -69,12 +72,14 @@ pub(crate) fn change(
     spec: &'static CommandSpec,
     args: Args<'_>,
     host: &dyn Host,
+    clients: &Clients,
 ) -> Result<Option<MetaChange>, String> {
     if spec.short_name() != "set" {
         return Ok(None);
     }
-    let pairs =
-        settings::parse_changes(&args.iter().skip(2).collect::<Vec<_>>(), |setting| shown(setting, host))?;
+    let pairs = settings::parse_changes(&args.iter().skip(2).collect::<Vec<_>>(), |setting| {
+        shown(setting, host, clients)
+    })?;
     if pairs.is_empty() {
         return Ok(None);
     }

@@ -12,13 +12,16 @@ use ringfort_wire::request::DATABASES;
 use ringfort_wire::worker_stats::KeyEvents;
 use ringfort_wire::{budget, settings};
 
+/// The version of Redis that a cluster reports at the newest feature level.
+pub const REDIS_VERSION: &str = "7.4.0";
+
 /// The version of Redis whose behaviour clients may expect.
 pub(crate) fn redis_version(host: &dyn Host) -> &'static str {
     // redis-py enables client-side caching only for version 7.4 or later.
     if host.map().is_some_and(|map| map.feature_level < ringfort_wire::level::SCRIPTS) {
         "7.2.4"
     } else {
-        "7.4.0"
+        REDIS_VERSION
     }
 }
 

@@ -193,7 +193,8 @@ impl Session {
         let must_wait = match self.open_series() {
             Some(series) => !self.joins(series, &dispatch, start, host),
             None => {
-                self.replies.unanswered() != 0 && (changes_functions || is_distributed)
+                self.replies.unanswered() != 0
+                    && (changes_functions || is_distributed || matches!(dispatch, Dispatch::Shutdown))
                     || self.waits_for_order(&dispatch, start)
             }
         };
@@ -293,6 +294,14 @@ impl Session {
                 self.defer_tracking(spec, start, host)
             }
             Dispatch::Connection(spec) => self.execute(spec, start, host),
+            Dispatch::Shutdown if self.multi.is_some() => {
+                self.reject(None, "ERR Command not allowed inside a transaction");
+            }
+            Dispatch::Shutdown => {
+                self.start = self.input.len();
+                self.is_starved = true;
+                self.shut_down();
+            }
             Dispatch::Denied => self.close_with(auth::DENIED),
             Dispatch::Http => {
                 self.connection.warn_of_http();
