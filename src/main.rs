@@ -4,7 +4,6 @@ use std::env;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, ExitCode};
 
-use clap::Parser as _;
 use ringfort::cli::{Cli, run};
 use rustix::process::{Resource, getrlimit};
 
@@ -22,7 +21,7 @@ const SMALL_ADDRESS_SPACE_BYTES: u64 = 4 << 30;
 fn main() -> ExitCode {
     fit_small_address_space();
     ringfort_script::abort_on_other_panics();
-    run(Cli::parse())
+    run(Cli::of_process())
 }
 
 /// Starts this program again without the allocator's arenas, if `ulimit -v` is low.

@@ -47,6 +47,14 @@ pub struct Cli {
     command: Command,
 }
 
+impl Cli {
+    /// Parses the arguments of this process, which may be those of `redis-server`. Exits if they are wrong.
+    #[doc(hidden)]
+    pub fn of_process() -> Self {
+        Self::parse_from(up::single::for_clap(std::env::args_os().collect()))
+    }
+}
+
 /// Colours of the help text, used on a terminal unless NO_COLOR is set.
 const STYLES: Styles = Styles::styled()
     .header(AnsiColor::Green.on_default().bold())

@@ -16,7 +16,7 @@ mod ports;
 mod prepare;
 mod ready;
 mod relay;
-mod single;
+pub(super) mod single;
 
 use std::ffi::OsString;
 use std::num::NonZeroU16;
@@ -63,6 +63,7 @@ Examples:
   ringfort up --port 16379                the same on other ports
   ringfort up --config my.toml --data-dir /tmp/demo
   ringfort up --single --port 0           one process without copies, for tests
+  ringfort up --single redis.conf --maxmemory 256mb --dir data
   redis-cli -p 6379 set greeting hello    in another terminal")]
 pub(super) struct Args {
     /// The file that describes the cluster [default: configs/local.toml, or a built-in copy of it]
@@ -74,10 +75,13 @@ pub(super) struct Args {
     /// Port of the proxy; all other ports in the file move by the same offset
     #[arg(long, value_name = "N")]
     port: Option<u16>,
-    /// Run one process with one replica, whose data is deleted when it stops: for an application's tests. With --port 0
-    /// it takes a free port. It prints its address once it serves
+    /// Run one process with one replica, in place of redis-server: it takes a redis.conf and flags such as --requirepass,
+    /// --bind and --unixsocket. Its data is deleted when it stops, unless --dir, --save or --appendonly keeps it. With
+    /// --port 0 it takes a free port. It prints its address once it serves
     #[arg(long, conflicts_with_all = ["config", "data_dir", "faults", "log_to"], required_if_eq("port", "0"))]
     single: bool,
+    #[command(flatten)]
+    single_args: single::Args,
     /// Let `ringfort check --nemesis` simulate broken links and full disks; for tests only
     #[arg(long)]
     faults: bool,
@@ -117,7 +121,7 @@ struct Plan {
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {
     if args.single {
-        return single::run(args.port, &args.log);
+        return single::run(&args.single_args, args.port, &args.log);
     }
     let port = args.port.map(NonZeroU16::try_from).transpose().context("--port 0 needs --single")?;
     let (config, file, stamp) = prepare::config(args.config, args.data_dir.as_deref())?;

@@ -3,6 +3,7 @@
 mod join;
 mod open;
 mod serve;
+pub(super) mod standalone;
 mod stop;
 mod workers;
 
@@ -32,7 +33,7 @@ struct ClientPorts {
 }
 
 pub(super) async fn run_node(options: NodeOptions, page: Option<Page>) -> anyhow::Result<()> {
-    let (node, ports) = open::open(options, page).await?;
+    let (node, ports) = open::open(options, page, None).await?;
     let mut signals = StopSignals::new()?;
     let Some((mut workers, access_confirmed)) = join::join(&node, &ports, &mut signals).await? else {
         return Ok(());

@@ -24,6 +24,7 @@ mod waiting;
 use crate::config::Config;
 use anyhow::Context as _;
 pub(crate) use folder::{StoppedFolder, delete_data, kept_map, owner, read_map};
+pub(crate) use lifecycle::standalone::{StandaloneOptions, run_standalone};
 use ringfort_net::page::Page;
 use ringfort_net::tls::Tls;
 use ringfort_ring::NodeId;

@@ -164,6 +164,10 @@ impl Users {
             .collect()
     }
 
+    pub(in crate::cli) fn into_map(self) -> BTreeMap<String, User> {
+        self.0
+    }
+
     /// Whether `default` is among the users, and needs no password.
     fn is_open(&self) -> bool {
         self.0.get(DEFAULT_USER).is_some_and(|user| user.accepts(None))

@@ -1,92 +1,172 @@
-//! `ringfort up --single` runs one node with its proxy in this process, on a temporary folder.
+//! `ringfort up --single` runs one node with its proxy in this process, as a stand-in for `redis-server`.
+//!
+//! [`arguments`] sets Redis's arguments apart from Ringfort's. [`directives`] reads them and the files that they name, and
+//! [`options`] decides what each means here. The process then takes its [`folder`], opens its sockets ([`listen`]) and runs
+//! the node, perhaps as a [`daemon`].
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::os::unix::fs::DirBuilderExt as _;
-use std::path::PathBuf;
-use std::time::Duration;
+mod arguments;
+mod daemon;
+mod directives;
+mod folder;
+mod listen;
+mod options;
+mod unsupported;
 
-use anyhow::Context as _;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::{Path, PathBuf};
+
 use ringfort_ring::NodeId;
-use rustix::process::{Signal, getpid, kill_process};
-use tokio::signal::unix::{SignalKind, signal};
 
-use super::{prepare, ready};
 use crate::cli::process;
 use crate::cli::terminal::output::{err, out};
 use crate::config::Config;
-use crate::node::{self, NodeOptions};
+use crate::files::PathContext as _;
+use crate::node::{self, NodeOptions, StandaloneOptions};
+pub(in crate::cli) use arguments::for_clap;
+use directives::Directive;
+use folder::DataFolder;
+use listen::Listeners;
+use options::{Defaults, Options};
 
-/// The port for clients unless one is given.
-const DEFAULT_PORT: u16 = 6379;
-/// Time between two readiness probes. A test suite may wait for a start before each of its tests.
-const POLL: Duration = Duration::from_millis(2);
+/// The arguments of `up` that only `--single` takes.
+#[derive(Debug, clap::Args)]
+#[group(id = "single_args")]
+pub(super) struct Args {
+    /// The program was started under the name redis-server
+    #[arg(long, hide = true, requires = "single")]
+    as_redis_server: bool,
+    /// This process is the daemon, and reads its directives from stdin
+    #[arg(long, hide = true, requires = "single")]
+    as_daemon: bool,
+    /// The arguments of redis-server
+    #[arg(last = true, hide = true, requires = "single")]
+    redis: Vec<OsString>,
+}
 
-/// Serves on `port` of 127.0.0.1, or on a free port if that is 0, until SIGTERM, SIGINT or SIGHUP.
-pub(super) fn run(port: Option<u16>, log: &process::LogArgs) -> anyhow::Result<()> {
-    let [proxy, client, peer] = addresses(port.unwrap_or(DEFAULT_PORT))?;
-    let implied_tags = crate::config::implied_tags::shipped_line();
-    let text = format!(
-        "[cluster]\nname = \"single\"\npartitions = 16\nreplicas = 1\n{implied_tags}\n[log]\nlevel = \"warn\"\n\
-         [[node]]\nid = \"n1\"\nproxy = \"{proxy}\"\nclient = \"{client}\"\npeer = \"{peer}\"\n"
-    );
-    let config = Config::parse(&text, "the config of --single")?;
+/// Serves until a signal or SHUTDOWN.
+pub(super) fn run(args: &Args, port: Option<u16>, log: &process::LogArgs) -> anyhow::Result<()> {
+    if args.redis.first().is_some_and(|first| first == "-v" || first == "--version") {
+        // Fixtures take the first number for the version of Redis.
+        let redis = ringfort_session::internal::REDIS_VERSION;
+        out(&format!("Redis server v={redis} (Ringfort {})", env!("CARGO_PKG_VERSION")));
+        return Ok(());
+    }
+    let defaults = if args.as_redis_server { Defaults::Redis } else { Defaults::Single };
+    if args.as_daemon {
+        return daemon::run(|directives, on_ready| serve(Options::new(directives, defaults)?, log, on_ready));
+    }
+    let mut directives = directives::read(&args.redis)?;
+    directives.extend(port.map(|port| Directive::flag("port", vec![port.to_string()])));
+    let options = Options::new(&directives, defaults)?;
+    for note in options.notes.iter().chain(&folder::check(&options)?) {
+        err(&format!("note: {note}"));
+    }
+    if options.is_daemon {
+        return daemon::start(&directives, defaults, log, open_log(&options)?);
+    }
+    serve(options, log, &|| {})
+}
+
+fn serve(options: Options, log: &process::LogArgs, on_ready: &dyn Fn()) -> anyhow::Result<()> {
+    let log_file = open_log(&options)?;
+    if let Some(file) = &log_file {
+        ringfort_net::internal::log_to_file(file.try_clone()?);
+    }
+    // Take the folder first, so that a server which is refused leaves the pid file of the running one alone.
+    let folder = DataFolder::open(&options)?;
+    // As in Redis. This also keeps the path of a Unix socket short, which has about 100 bytes at most.
+    std::env::set_current_dir(options.dir()).at("enter", options.dir())?;
+    let Listeners { sockets, address, socket_file } = Listeners::open(&options)?;
+    let config = node_config(options.log_level)?;
     log.start(&config.log)?;
     process::raise_open_files();
-    let folder = TemporaryFolder::new()?;
-    if let Some(problem) = prepare::low_space_warning(&folder.0) {
-        err(&format!("warning: {}", problem.replace("--data-dir", "TMPDIR")));
-    }
-    announce_and_watch(proxy).context("cannot start a thread")?;
-    let (id, data_dir) = (NodeId("n1".to_owned()), folder.0.clone());
-    node::run(NodeOptions { config, id, data_dir, workers: 1, tls: None, rebuild: false })
-}
-
-/// Returns the address with `port`, and two more with free ports.
-fn addresses(port: u16) -> anyhow::Result<[SocketAddr; 3]> {
-    let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-    let first = bind(port).with_context(|| {
-        format!("cannot listen on 127.0.0.1:{port}: name another port with --port, or take a free one with --port 0")
-    })?;
-    // All three are open at once, so that they differ.
-    let (second, third) = (bind(0)?, bind(0)?);
-    Ok([first.local_addr()?, second.local_addr()?, third.local_addr()?])
-}
-
-/// Starts a thread that prints the address once every partition answers, and then turns SIGHUP into a planned stop. A
-/// node ignores SIGHUP, and would outlive its terminal.
-fn announce_and_watch(proxy: SocketAddr) -> std::io::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let mut hang_up = runtime.block_on(async { signal(SignalKind::hangup()) })?;
-    let work = move || {
-        while ready::probe(proxy).is_err() {
-            process::pause(POLL);
+    let pid_file = options.pid_file.as_deref().and_then(write_pid);
+    let shown = shown_settings(&options, &folder);
+    let place = address.map_or_else(|| shown["unixsocket"].clone(), |address| address.to_string());
+    let is_redis = options.defaults == Defaults::Redis;
+    let announce = || {
+        // Fixtures wait for these words of Redis, on stdout or in the log.
+        let line = format!("Ready to accept connections on {place}");
+        if let Some(mut file) = log_file {
+            let _ = writeln!(file, "{line}");
         }
-        out(&format!("cluster \"single\" is ready on {proxy}"));
-        runtime.block_on(hang_up.recv());
-        let _ = kill_process(getpid(), Signal::TERM);
+        out(&if is_redis { line } else { format!("cluster \"single\" is ready on {place}") });
+        on_ready();
     };
-    std::thread::Builder::new().name("announce".to_owned()).spawn(work).map(drop)
+    let standalone = StandaloneOptions {
+        listeners: sockets,
+        address,
+        settings: options.settings,
+        users: options.users,
+        fsync: options.syncs_always,
+        keeps_data: folder.is_kept(),
+        shown,
+        // A server that ignores SIGHUP would outlive its terminal, as Redis does.
+        stops_on_hang_up: !is_redis && !options.is_daemon,
+    };
+    let id = NodeId("n1".to_owned());
+    let node =
+        NodeOptions { config, id, data_dir: folder.path.clone(), workers: 1, tls: None, rebuild: false };
+    node::run_standalone(node, standalone, announce, || drop((pid_file, socket_file)))
 }
 
-/// A new folder in the system's temporary folder, which is deleted with its content on drop.
-struct TemporaryFolder(PathBuf);
+/// Describes a cluster of one node, on two free ports.
+fn node_config(log_level: &str) -> anyhow::Result<Config> {
+    let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
+    // Both are open at once, so that they differ.
+    let (client, peer) = (bind()?, bind()?);
+    let (client, peer) = (client.local_addr()?, peer.local_addr()?);
+    let implied_tags = crate::config::implied_tags::shipped_line();
+    let text = format!(
+        "[cluster]\nname = \"single\"\npartitions = 16\nreplicas = 1\n{implied_tags}\n[log]\nlevel = \"{log_level}\"\n\
+         [[node]]\nid = \"n1\"\nclient = \"{client}\"\npeer = \"{peer}\"\n"
+    );
+    Ok(Config::parse(&text, "the config of --single")?)
+}
 
-impl TemporaryFolder {
-    fn new() -> anyhow::Result<Self> {
-        let random =
-            getrandom::u64().map_err(|error| anyhow::anyhow!("the system gives no random bytes: {error}"))?;
-        let path = std::env::temp_dir().join(format!("ringfort-single-{random:016x}"));
-        // Not recursive, so that a folder or link which is there already is refused, and never deleted.
-        let made = std::fs::DirBuilder::new().mode(0o700).create(&path);
-        made.with_context(|| format!("cannot make the folder {}: set TMPDIR", path.display()))?;
-        Ok(Self(path))
+/// The values of the fixed settings that this server obeys, for CONFIG GET.
+fn shown_settings(options: &Options, folder: &DataFolder) -> BTreeMap<&'static str, String> {
+    let path = |path: Option<&Path>| path.map(|path| path.display().to_string()).unwrap_or_default();
+    let yes_or_no = |is_on: bool| if is_on { "yes" } else { "no" }.to_owned();
+    BTreeMap::from([
+        ("aclfile", path(options.acl_file.as_deref())),
+        ("appendonly", yes_or_no(folder.is_kept())),
+        ("bind", options.bind.join(" ")),
+        ("daemonize", yes_or_no(options.is_daemon)),
+        ("dbfilename", options.db_file_name.clone()),
+        ("dir", path(std::env::current_dir().ok().as_deref())),
+        ("logfile", path(options.log_file.as_deref())),
+        ("unixsocket", path(options.unix_socket.as_deref())),
+    ])
+}
+
+fn open_log(options: &Options) -> std::io::Result<Option<File>> {
+    let path = options.log_file.as_ref().map(|path| options.dir().join(path));
+    path.map(|path| File::options().create(true).append(true).open(&path).at("open the logfile", &path))
+        .transpose()
+}
+
+/// Writes the pid file. As in Redis, a failure is no reason to stop: its stock config names a file that only root may write.
+fn write_pid(path: &Path) -> Option<RemovedOnDrop> {
+    if let Err(error) = fs::write(path, format!("{}\n", std::process::id())).at("write the pidfile", path) {
+        tracing::warn!("{error}");
+        return None;
     }
+    // Some configs name /dev/null.
+    path.is_file().then(|| RemovedOnDrop(path.to_owned()))
 }
 
-impl Drop for TemporaryFolder {
+/// A file that exists only while the server runs.
+struct RemovedOnDrop(PathBuf);
+
+impl Drop for RemovedOnDrop {
     fn drop(&mut self) {
-        if let Err(error) = std::fs::remove_dir_all(&self.0) {
-            err(&format!("warning: cannot delete {}: {error}", self.0.display()));
+        if let Err(error) = crate::files::remove_if_present(&self.0) {
+            tracing::warn!("{error}");
         }
     }
 }

@@ -14,6 +14,7 @@ use anyhow::Context as _;
 use ringfort_net::http;
 use ringfort_net::internal::LeaderContact;
 use ringfort_net::page::Page;
+use ringfort_wire::PeerSecret;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -24,13 +25,18 @@ use tokio::task::spawn_local;
 /// How often the process's resource usage is sampled.
 const USAGE_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) async fn open(options: NodeOptions, page: Option<Page>) -> anyhow::Result<(Node, ClientPorts)> {
+/// `default_secret` is the peer secret unless the config names one.
+pub(super) async fn open(
+    options: NodeOptions,
+    page: Option<Page>,
+    default_secret: Option<PeerSecret>,
+) -> anyhow::Result<(Node, ClientPorts)> {
     let NodeOptions { config, id, data_dir, workers, tls, rebuild } = options;
     // Ignore SIGHUP from the start, since `systemctl reload` may come at any time. The handler outlives the stream.
     drop(tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup())?);
     config.nodes.iter().for_each(|node| ringfort_net::resolver().prefetch(&node.advertised_peer()));
     let node = config.node(&id).with_context(|| format!("no node '{id}' in the config file"))?.looked_up()?;
-    let secret = config.load_peer_secret()?;
+    let secret = config.load_peer_secret()?.or(default_secret);
     config.cluster.io.choose();
     config.exposure().declare();
     if let Some(warning) = config.maxmemory_warning() {

@@ -1,8 +1,9 @@
 //! Passes clients to the workers, starts the node's proxy, and waits for a reason to stop.
 
 use super::stop::StopSignals;
-use super::workers::{Workers, end_error};
+use super::workers::{Ended, Workers, end_error};
 use super::{ClientPorts, Node};
+use crate::node::control::Control;
 use crate::node::listeners;
 use crate::worker::core::ReplayFailed;
 use crate::worker::shared::NodeState;
@@ -17,6 +18,7 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_local;
 
 /// The threads that accept clients. They end when this is dropped.
+#[derive(Default)]
 pub(super) struct Services {
     pub(super) proxy: Option<Running>,
     _tls_thread: Option<oneshot::Sender<Infallible>>,
@@ -50,20 +52,23 @@ pub(super) async fn serve(
     tokio::select! {
         never = serve => match never {},
         given_up = control.follow_successors() => Err(given_up.into()),
-        end = workers.ended.recv() => {
-            // A worker failure may be a failed sync, so forget the boot. A failed replay is the exception: the disk has
-            // lost nothing, and the next start would needlessly quarantine every replica.
-            if !matches!(&end, Some((_, Err(error))) if error.is::<ReplayFailed>()) {
-                control.folder.forget_boot();
-            }
-            Err(end_error(end))
-        }
+        end = workers.ended.recv() => Err(worker_failure(control, end)),
         () = signals.requested() => Ok(services),
     }
 }
 
+/// Records that a worker has ended unasked, and returns the error with which the node stops.
+pub(super) fn worker_failure(control: &Control, end: Option<Ended>) -> anyhow::Error {
+    // A worker failure may be a failed sync, so forget the boot. A failed replay is the exception: the disk has
+    // lost nothing, and the next start would needlessly quarantine every replica.
+    if !matches!(&end, Some((_, Err(error))) if error.is::<ReplayFailed>()) {
+        control.folder.forget_boot();
+    }
+    end_error(end)
+}
+
 /// Starts accepting on all client ports. Returns what keeps the TLS thread running, if there is one.
-fn accept_clients(
+pub(super) fn accept_clients(
     node: &Node,
     ports: ClientPorts,
     inboxes: &[Arc<Inbox>],
@@ -104,7 +109,7 @@ fn start_proxy(node: &Node, inboxes: &[Arc<Inbox>]) -> anyhow::Result<Option<Run
     Ok(Some(proxy))
 }
 
-fn report_ready(Node { control, config, .. }: &Node) {
+pub(super) fn report_ready(Node { control, config, .. }: &Node) {
     control.shared.set_state(NodeState::Up);
     let workers = control.shared.workers;
     let replaying = control.shared.leaders.replaying().len();

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use tokio::sync::mpsc;
 
 /// A worker's index and the result that its thread ended with.
-type Ended = (u16, anyhow::Result<()>);
+pub(super) type Ended = (u16, anyhow::Result<()>);
 
 /// The running worker threads.
 pub(super) struct Workers {

@@ -35,6 +35,7 @@ fn a_setting_holds_for_every_process_and_is_kept() {
     // The process that accepted a CONFIG SET shows the new value at once.
     for (n, address) in everywhere.iter().enumerate() {
         let mut client = Client::connect(*address);
+        assert!(client.call("SHUTDOWN NOSAVE").starts_with("-ERR SHUTDOWN is not supported"));
         let value = 100 + n;
         assert_eq!(client.call(&format!("CONFIG SET timeout {value} slowlog-max-len {value}")), "+OK\r\n");
         let mut other = Client::connect(*address);

@@ -1,0 +1,60 @@
+//! `daemonize yes`: runs the server in a second process, without a terminal.
+//!
+//! The first process passes the directives on stdin, since its own files may be pipes. It ends once the daemon serves, or with
+//! the daemon's error.
+
+use std::fs::File;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, bail};
+
+use super::directives::Directive;
+use super::options::Defaults;
+use crate::cli::process::LogArgs;
+use crate::cli::terminal::output::out;
+
+/// The line by which the daemon reports that it serves. Without it, all that the daemon has printed is an error.
+const READY: &str = "+ready";
+
+/// Starts the daemon, and waits until it serves.
+pub(super) fn start(
+    directives: &[Directive],
+    defaults: Defaults,
+    log: &LogArgs,
+    log_file: Option<File>,
+) -> anyhow::Result<()> {
+    let mut daemon = Command::new(std::env::current_exe()?)
+        .arg0(std::env::args_os().next().unwrap_or_default())
+        .args(["up", "--single", "--as-daemon"])
+        .args((defaults == Defaults::Redis).then_some("--as-redis-server"))
+        .args(log.arguments())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(log_file.map_or_else(Stdio::null, Stdio::from))
+        .spawn()
+        .context("cannot start the daemon")?;
+    daemon.stdin.take().expect("stdin is a pipe").write_all(&serde_json::to_vec(directives)?)?;
+    let mut lines = Vec::new();
+    for line in BufReader::new(daemon.stdout.take().expect("stdout is a pipe")).lines() {
+        let line = line?;
+        if line == READY {
+            out(&lines.join("\n"));
+            return Ok(());
+        }
+        lines.push(line);
+    }
+    lines.push(format!("the daemon has ended with {}", daemon.wait()?));
+    bail!("{}", lines.join("\n"))
+}
+
+/// Runs `serve` as the daemon. It gets the directives, and a function to call once it serves.
+pub(super) fn run(serve: impl FnOnce(&[Directive], &dyn Fn()) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    rustix::process::setsid().context("cannot leave the terminal")?;
+    let directives: Vec<Directive> = serde_json::from_reader(std::io::stdin().lock())?;
+    let report = |line: &str| {
+        out(line);
+    };
+    serve(&directives, &|| report(READY)).inspect_err(|error| report(&format!("{error:#}")))
+}

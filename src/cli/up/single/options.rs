@@ -1,0 +1,307 @@
+//! Decides what the directives of `redis-server` mean for a single server. A later one overrides an earlier one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+use ringfort_wire::acl::{DEFAULT_USER, User, check_name};
+use ringfort_wire::settings::{self, Kind, MAXMEMORY, PROTECTED_MODE, REQUIREPASS, Setting};
+
+use super::directives::{self, Directive};
+use super::unsupported;
+use crate::cli::admin::users::Users;
+
+const DEFAULT_PORT: u16 = 6379;
+/// Most addresses of `bind`, as in Redis.
+const BIND_MAX: usize = 16;
+
+/// Whose defaults apply.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Defaults {
+    /// Those of `up --single`: loopback, and the memory limit of a cluster.
+    #[default]
+    Single,
+    /// Those of `redis-server`: all interfaces in protected mode, and no memory limit.
+    Redis,
+}
+
+/// The checked options. Paths are relative to [`Options::dir`].
+#[derive(Debug, Default)]
+pub(super) struct Options {
+    pub(super) defaults: Defaults,
+    /// The TCP port; 0 for a free one, and `None` for none.
+    pub(super) port: Option<u16>,
+    pub(super) bind: Vec<String>,
+    pub(super) unix_socket: Option<PathBuf>,
+    /// The permissions of the Unix socket; 0 leaves them to the umask.
+    pub(super) unix_socket_mode: u32,
+    pub(super) dir: Option<PathBuf>,
+    /// Whether `save` has any save point; `None` if it is not given.
+    pub(super) saves: Option<bool>,
+    appends: bool,
+    pub(super) syncs_always: bool,
+    pub(super) db_file_name: String,
+    pub(super) append_file_name: String,
+    pub(super) append_dir_name: String,
+    pub(super) is_daemon: bool,
+    pub(super) pid_file: Option<PathBuf>,
+    pub(super) log_file: Option<PathBuf>,
+    pub(super) log_level: &'static str,
+    pub(super) acl_file: Option<PathBuf>,
+    pub(super) users: BTreeMap<String, User>,
+    /// The value of every setting that can be changed.
+    pub(super) settings: BTreeMap<String, String>,
+    /// What the user must be told.
+    pub(super) notes: Vec<String>,
+    ignored: BTreeSet<String>,
+}
+
+impl Options {
+    /// Checks the directives, and reads the ACL file.
+    ///
+    /// # Errors
+    /// Each directive that is wrong or refused, with its place.
+    pub(super) fn new(directives: &[Directive], defaults: Defaults) -> anyhow::Result<Self> {
+        let bind = if defaults == Defaults::Redis { "* -::*" } else { "127.0.0.1" };
+        let mut options = Self {
+            defaults,
+            port: Some(DEFAULT_PORT),
+            bind: bind.split(' ').map(str::to_owned).collect(),
+            db_file_name: "dump.rdb".to_owned(),
+            append_file_name: "appendonly.aof".to_owned(),
+            append_dir_name: "appendonlydir".to_owned(),
+            log_level: "warn",
+            ..Self::default()
+        };
+        let problem =
+            |it: &Directive| options.take(it).err().map(|error| format!("{}: {error:#}", it.label()));
+        let problems: Vec<String> = directives.iter().filter_map(problem).collect();
+        ensure!(problems.is_empty(), "{}", problems.join("\n"));
+        // Beside a socket, port 0 is how Redis is kept off the network.
+        if options.bind.is_empty() || options.port == Some(0) && options.unix_socket.is_some() {
+            options.port = None;
+        }
+        ensure!(
+            options.port.is_some() || options.unix_socket.is_some(),
+            "there is neither a port nor a unixsocket"
+        );
+        options.finish_users()?;
+        options.add_default_settings();
+        if !options.ignored.is_empty() {
+            let names: Vec<&str> = options.ignored.iter().map(String::as_str).collect();
+            options.notes.push(format!("these options have no effect in Ringfort: {}", names.join(", ")));
+        }
+        Ok(options)
+    }
+
+    /// The server's working directory.
+    pub(super) fn dir(&self) -> &Path {
+        self.dir.as_deref().unwrap_or_else(|| Path::new("."))
+    }
+
+    /// Whether the data is to outlive the process.
+    pub(super) fn asks_for_persistence(&self) -> bool {
+        self.appends || self.saves.unwrap_or_else(|| self.dir.is_some())
+    }
+
+    fn take(&mut self, directive: &Directive) -> anyhow::Result<()> {
+        let path = || directive.value().map(|value| (!value.is_empty()).then(|| PathBuf::from(value)));
+        let yes_or_no = || choose(directive, &[("yes", true), ("no", false)]);
+        match directive.name.as_str() {
+            "port" => {
+                let port =
+                    directive.value()?.parse::<u16>().ok().context("write a number from 0 to 65535")?;
+                let takes_free_port = directive.is_flag() && self.defaults == Defaults::Single;
+                self.port = (port != 0 || takes_free_port).then_some(port);
+            }
+            "bind" => {
+                self.bind = directive.words().into_iter().map(str::to_owned).collect();
+                let has_comment = self.bind.iter().any(|word| word.starts_with('#'));
+                let is_valid = !directive.values.is_empty() && self.bind.len() <= BIND_MAX && !has_comment;
+                ensure!(is_valid, "write 1 to {BIND_MAX} addresses, and nothing else");
+            }
+            "unixsocket" => self.unix_socket = path()?,
+            "unixsocketperm" => {
+                let mode = u32::from_str_radix(directive.value()?, 8).ok().filter(|mode| *mode <= 0o777);
+                self.unix_socket_mode = mode.context("write an octal mode, such as 700")?;
+            }
+            "dir" => self.dir.get_or_insert_default().push(path()?.context("the value is empty")?),
+            "save" => {
+                let words = directive.words();
+                let is_valid =
+                    words.len().is_multiple_of(2) && words.iter().all(|it| it.parse::<u64>().is_ok());
+                ensure!(is_valid, "write pairs of seconds and changes, or \"\"");
+                self.saves = Some(!words.is_empty());
+            }
+            "appendonly" => self.appends = yes_or_no()?,
+            "appendfsync" => {
+                self.syncs_always =
+                    choose(directive, &[("always", true), ("everysec", false), ("no", false)])?;
+            }
+            "dbfilename" => self.db_file_name = file_name(directive)?,
+            "appendfilename" => self.append_file_name = file_name(directive)?,
+            "appenddirname" => self.append_dir_name = file_name(directive)?,
+            "daemonize" => self.is_daemon = yes_or_no()?,
+            "pidfile" => self.pid_file = path()?,
+            "logfile" => self.log_file = path()?,
+            "loglevel" => {
+                let levels = [
+                    ("debug", "debug"),
+                    ("verbose", "info"),
+                    ("notice", "warn"),
+                    ("warning", "warn"),
+                    ("nothing", "off"),
+                ];
+                self.log_level = choose(directive, &levels)?;
+            }
+            "aclfile" => self.acl_file = path()?,
+            "user" => self.add_user(directive)?,
+            settings::CLIENT_OUTPUT_BUFFER_LIMIT => self.set_output_limits(directive)?,
+            name => match settings::find(name.as_bytes()).filter(|setting| setting.fixed.is_none()) {
+                Some(setting) if setting.kind == Kind::Percentiles || name == settings::SENTINEL_NAMES => {
+                    self.set(setting, &directive.words().join(" "))?;
+                }
+                Some(setting) => self.set(setting, directive.value()?)?,
+                None => self.ignored.extend(unsupported::check(directive)?.then(|| name.to_owned())),
+            },
+        }
+        Ok(())
+    }
+
+    fn set(&mut self, setting: &Setting, value: &str) -> anyhow::Result<()> {
+        let value = setting.parse(value.as_bytes()).map_err(anyhow::Error::msg)?;
+        self.settings.insert(setting.kept_as.to_owned(), value);
+        Ok(())
+    }
+
+    /// Takes the limits of subscribers. Every stock config also names the two classes that are fixed here.
+    fn set_output_limits(&mut self, directive: &Directive) -> anyhow::Result<()> {
+        let setting = settings::find(directive.name.as_bytes()).context("no such option")?;
+        for group in directive.words().chunks(4) {
+            let class = group[0].to_ascii_lowercase();
+            if group.len() == 4 && matches!(class.as_str(), "normal" | "replica" | "slave") {
+                self.ignored.insert(format!("{} {class}", setting.name));
+            } else {
+                self.set(setting, &group.join(" "))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add_user(&mut self, directive: &Directive) -> anyhow::Result<()> {
+        let words = match directive.values.as_slice() {
+            [_] => directive.words(),
+            values => values.iter().map(String::as_str).collect(),
+        };
+        let [name, rules @ ..] = words.as_slice() else { bail!("the name is missing") };
+        let name = check_name(name.as_bytes()).map_err(anyhow::Error::msg)?;
+        let user = User::default().with_rules(rules.iter().copied())?;
+        ensure!(self.users.insert(name.to_owned(), user).is_none(), "the user '{name}' is there twice");
+        Ok(())
+    }
+
+    /// Reads the ACL file, and decides between `requirepass` and the rules of `default`.
+    fn finish_users(&mut self) -> anyhow::Result<()> {
+        if let Some(path) = &self.acl_file {
+            ensure!(self.users.is_empty(), "name the users either by `user` or in the aclfile, not in both");
+            let path = self.dir().join(path);
+            let name = path.display().to_string();
+            let text = String::from_utf8(directives::read_file(&path)?).with_context(|| name.clone())?;
+            self.users = Users::parse(&text, &name)?.into_map();
+        }
+        // Redis silently drops `requirepass` here, even if that leaves the server open.
+        if let Some(default) = self.users.get(DEFAULT_USER)
+            && let Some(password) = self.settings.remove(REQUIREPASS).filter(|password| !password.is_empty())
+        {
+            ensure!(
+                !default.accepts(None),
+                "requirepass contradicts `user default` with nopass: remove one of them"
+            );
+            if !default.accepts(Some(&ringfort_wire::acl::PasswordHash::of(password.as_bytes()))) {
+                self.notes.push("as in Redis, `user default` overrides requirepass".to_owned());
+            }
+        }
+        Ok(())
+    }
+
+    fn add_default_settings(&mut self) {
+        let is_redis = self.defaults == Defaults::Redis;
+        for setting in settings::ALL.iter().filter(|setting| setting.fixed.is_none()) {
+            let default = match setting.name {
+                MAXMEMORY if !is_redis => "1073741824",
+                PROTECTED_MODE if is_redis || self.bind != ["127.0.0.1"] => "yes",
+                _ => setting.value(None),
+            };
+            self.settings.entry(setting.kept_as.to_owned()).or_insert_with(|| default.to_owned());
+        }
+    }
+}
+
+fn choose<T: Copy>(directive: &Directive, choices: &[(&str, T)]) -> anyhow::Result<T> {
+    let value = directive.value()?;
+    let chosen = choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(value)).map(|(_, choice)| *choice);
+    chosen.with_context(|| {
+        format!("write {}", choices.iter().map(|(word, _)| *word).collect::<Vec<_>>().join(" or "))
+    })
+}
+
+fn file_name(directive: &Directive) -> anyhow::Result<String> {
+    let name = directive.value()?;
+    ensure!(!name.contains('/'), "write a name, not a path");
+    Ok(name.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str, defaults: Defaults) -> anyhow::Result<Options> {
+        Options::new(&directives::read(&line.split(' ').map(Into::into).collect::<Vec<_>>())?, defaults)
+    }
+
+    #[test]
+    fn every_setting_is_a_flag() {
+        for setting in settings::ALL.iter().filter(|setting| setting.fixed.is_none()) {
+            let flag = Directive::flag(setting.name, vec![setting.default.to_owned()]);
+            assert_eq!(
+                Options::new(&[flag], Defaults::Single).unwrap().settings[setting.kept_as],
+                setting.default
+            );
+        }
+    }
+
+    #[test]
+    fn what_protects_access_is_never_ignored() {
+        for (line, error) in [
+            ("--requirepas x", "did you mean requirepass?"),
+            ("--requirepass", "the value is missing"),
+            ("--requirepass --appendonly yes", "it takes one value"),
+            ("--hz 10 requirepass x", "it takes one value"),
+            ("--requirepass x --user default on nopass", "contradicts"),
+            ("--rename-command flushall x", "not supported"),
+            ("--tls-port 1", "not supported"),
+            ("--unixsocketgroup x", "not supported"),
+            ("--aclfile /no/such.acl", "cannot read"),
+            ("--port 0", "neither a port nor a unixsocket"),
+        ] {
+            let refusal = format!("{:#}", parse(line, Defaults::Redis).unwrap_err());
+            assert!(refusal.contains(error), "{line}: {refusal}");
+        }
+        assert_eq!(parse("--port 0 --unixsocket s", Defaults::Single).unwrap().port, None);
+        assert_eq!(parse("--bind 0.0.0.0", Defaults::Single).unwrap().settings[PROTECTED_MODE], "yes");
+        assert_eq!(parse("--port 1", Defaults::Redis).unwrap().settings[PROTECTED_MODE], "yes");
+    }
+
+    #[test]
+    fn the_data_is_kept_if_any_option_asks_for_that() {
+        for (line, is_kept) in [
+            ("--appendonly no", false),
+            ("--dir d --appendonly no", true),
+            ("--dir d --save", false),
+            ("--save --appendonly yes", true),
+            ("--save --save 60 1", true),
+        ] {
+            assert_eq!(parse(line, Defaults::Single).unwrap().asks_for_persistence(), is_kept, "{line}");
+        }
+    }
+}

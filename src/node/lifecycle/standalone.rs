@@ -1,0 +1,258 @@
+//! The run of the only node of `ringfort up --single`.
+//!
+//! Its sockets listen from the start, but no connection is accepted until the data is loaded and the users and settings are in
+//! force. Clients wait in the sockets' backlogs meanwhile, so whoever can connect is also served.
+
+use super::serve::{self, Services};
+use super::stop::{self, StopSignals};
+use super::workers::Workers;
+use super::{ClientPorts, Node, join, open};
+use crate::node::control::Control;
+use crate::node::{ACCEPT_PAUSE, NodeOptions};
+use crate::worker::shell::Inbox;
+use anyhow::Context as _;
+use ringfort_net::stream::ClientSocket;
+use ringfort_proxy::server::internal::{Handover, ProxyBuilder};
+use ringfort_proxy::server::{ProxyOptions, Running};
+use ringfort_resp::internal::ErrorClass;
+use ringfort_session::internal::Standalone;
+use ringfort_wire::acl::{Change, DEFAULT_USER, OPEN_LINE, Request, User};
+use ringfort_wire::internal::MetaChange;
+use ringfort_wire::map::DurabilityStep;
+use ringfort_wire::{ClusterMap, PeerSecret};
+use socket2::Socket;
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::{TcpListener, UnixListener};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Notify;
+use tokio::task::{JoinSet, LocalSet, spawn_local};
+
+/// Time between two checks during the start. A test suite may wait for a start before each of its tests.
+const POLL: Duration = Duration::from_millis(1);
+
+/// How a standalone server differs from a node of a cluster.
+pub(crate) struct StandaloneOptions {
+    /// The listening sockets for clients, of TCP or the Unix domain.
+    pub(crate) listeners: Vec<Socket>,
+    /// The first TCP address among them.
+    pub(crate) address: Option<SocketAddr>,
+    /// The value of every setting that can be changed.
+    pub(crate) settings: BTreeMap<String, String>,
+    /// All users. If `default` is missing, it may do everything, and its password is `requirepass`.
+    pub(crate) users: BTreeMap<String, User>,
+    pub(crate) fsync: bool,
+    pub(crate) keeps_data: bool,
+    /// See [`Standalone::shown`].
+    pub(crate) shown: BTreeMap<&'static str, String>,
+    pub(crate) stops_on_hang_up: bool,
+}
+
+/// Runs the node until a signal or SHUTDOWN stops it. Calls `on_ready` just before it accepts clients, and `on_stop` just
+/// before it closes its listeners.
+///
+/// # Errors
+/// The node could not start, or had to stop.
+pub(crate) fn run_standalone(
+    node: NodeOptions,
+    mut options: StandaloneOptions,
+    on_ready: impl FnOnce(),
+    on_stop: impl FnOnce(),
+) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    LocalSet::new().block_on(&runtime, async {
+        let mut signals = StopSignals::new()?;
+        let mut hang_up = signal(SignalKind::hangup())?;
+        let stops_on_hang_up = options.stops_on_hang_up;
+        // The peer port asks for no password, so close it to other processes by a secret that none of them knows.
+        let secret = PeerSecret::new(format!("{:032x}", crate::node::random()?).as_bytes())
+            .map_err(anyhow::Error::msg)?;
+        let (node, ports) = open::open(node, None, Some(secret)).await?;
+        let no_ports = ClientPorts { plain: Vec::new(), tls: Vec::new() };
+        let Some((mut workers, access_confirmed)) = join::join(&node, &no_ports, &mut signals).await? else {
+            return Ok(());
+        };
+        let Workers { inboxes, ended } = &mut workers;
+        let mut services = Services::default();
+        let mut acceptors = JoinSet::new();
+        let serve = async {
+            access_confirmed.await;
+            load(&node).await?;
+            configure(&node.control, &options).await?;
+            let shutdown = Arc::new(Notify::new());
+            let (proxy, handover) = start_proxy(&node, inboxes, &options, Arc::clone(&shutdown))?;
+            services.proxy = Some(proxy);
+            // Tools need the cluster port. Without a TCP port, it would bypass the permissions of the Unix socket.
+            if options.address.is_some() {
+                serve::accept_clients(&node, ports, inboxes)?;
+            } else {
+                drop(ports);
+            }
+            for listener in options.listeners.drain(..) {
+                acceptors.spawn_local(accept(Listener::new(listener)?, handover.clone()));
+            }
+            serve::report_ready(&node);
+            on_ready();
+            shutdown.notified().await;
+            anyhow::Ok(())
+        };
+        let outcome = tokio::select! {
+            outcome = serve => outcome,
+            end = ended.recv() => return Err(serve::worker_failure(&node.control, end)),
+            () = signals.requested() => Ok(()),
+            _ = hang_up.recv(), if stops_on_hang_up => Ok(()),
+        };
+        on_stop();
+        acceptors.shutdown().await;
+        outcome.and(stop::stop(&node.control, services, workers, &mut signals).await)
+    })
+}
+
+/// Waits until every partition serves, and the map is current.
+async fn load(Node { control, config, .. }: &Node) -> anyhow::Result<()> {
+    // Each start takes other free ports for the node itself.
+    spawn_local(Rc::clone(control).report_addresses());
+    spawn_local(Rc::clone(control).watch_readiness());
+    let leaders = &control.shared.leaders;
+    let is_led =
+        |map: &ClusterMap| map.partitions.iter().all(|partition| leaders.of(partition, map).is_some());
+    wait_for(control, |map| is_led(map) && leaders.replaying().is_empty()).await;
+    // After a crash, the stored map may lack changes that the log has. The empty change fetches them. It also waits for
+    // the meta group, which a client's first CONFIG SET needs.
+    change(control, MetaChange::Users(Change::default())).await?;
+    let has_addresses = |map: &ClusterMap| {
+        map.node(&control.node).is_some_and(|own| {
+            own.peer == config.advertised_peer() && own.client == config.advertised_client()
+        })
+    };
+    wait_for(control, has_addresses).await;
+    Ok(())
+}
+
+/// Replaces the users, the settings and the durability of an earlier run by those of `options`.
+async fn configure(control: &Control, options: &StandaloneOptions) -> anyhow::Result<()> {
+    // The users come first, because a change of `default` clears `requirepass`.
+    for request in user_requests(&*current_map(control)?, &options.users) {
+        let edits = request.to_change(&*current_map(control)?).map_err(anyhow::Error::msg)?;
+        change(control, MetaChange::Users(edits)).await?;
+    }
+    let map = current_map(control)?;
+    let mut settings = options.settings.clone();
+    settings.retain(|name, value| map.setting(name) != value.as_str());
+    if !settings.is_empty() {
+        change(control, MetaChange::Set(settings)).await?;
+    }
+    let map = current_map(control)?;
+    if map.wants_fsync() != options.fsync {
+        let step = DurabilityStep::Request { fsync: options.fsync, planned_epoch: map.planned_epoch };
+        change(control, MetaChange::Durability(step)).await?;
+    }
+    wait_for(control, |map| map.fsync == options.fsync).await;
+    Ok(())
+}
+
+/// Lists the requests that turn the users of `map` into `wanted`.
+fn user_requests(map: &ClusterMap, wanted: &BTreeMap<String, User>) -> Vec<Request> {
+    let mut lines = BTreeMap::from([(DEFAULT_USER, OPEN_LINE.to_owned())]);
+    lines.extend(wanted.iter().map(|(name, user)| (name.as_str(), user.to_string())));
+    let others = map.user_names().into_iter().filter(|name| !lines.contains_key(name));
+    let mut requests: Vec<_> = others.map(|name| Request::Delete([name.to_owned()].into())).collect();
+    for (name, line) in lines {
+        // A `requirepass` of an earlier run must go together with the line: clearing it later would open `default`.
+        let has_requirepass =
+            name == DEFAULT_USER && !map.setting(ringfort_wire::settings::REQUIREPASS).is_empty();
+        if has_requirepass || map.user_line(name).as_deref() != Some(line.as_str()) {
+            let rules = ["reset"].into_iter().chain(line.split(' ')).map(str::to_owned);
+            requests.push(Request::Set(name.to_owned(), rules.collect()));
+        }
+    }
+    requests
+}
+
+fn current_map(control: &Control) -> anyhow::Result<Arc<ClusterMap>> {
+    control.shared.map().context("the node has no cluster map")
+}
+
+async fn change(control: &Control, change: MetaChange) -> anyhow::Result<()> {
+    let map = current_map(control)?;
+    while let Err(error) = control.change_map(&map, &change).await {
+        // A new meta group refuses changes until it has committed its first map, which may be after the partitions serve.
+        let is_early = ErrorClass::of_text(&error) == ErrorClass::Loading;
+        anyhow::ensure!(is_early, "cannot apply the users and settings: {error}");
+        tokio::time::sleep(POLL).await;
+    }
+    Ok(())
+}
+
+async fn wait_for(control: &Control, is_done: impl Fn(&ClusterMap) -> bool) {
+    while !control.shared.map().is_some_and(|map| is_done(&map)) {
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+fn start_proxy(
+    Node { control, config, .. }: &Node,
+    inboxes: &[Arc<Inbox>],
+    options: &StandaloneOptions,
+    shutdown: Arc<Notify>,
+) -> anyhow::Result<(Running, Handover)> {
+    let address = options.address.unwrap_or_else(|| SocketAddr::new(config.client.ip(), 0));
+    let proxy_options = ProxyOptions {
+        secret: control.secret.clone(),
+        ..ProxyOptions::new(address, vec![config.advertised_peer()])
+    };
+    let (proxy, workers) = ProxyBuilder::new(proxy_options)
+        .share_memory_limit(&control.shared.clients)
+        .without_listeners(current_map(control)?)
+        .start_hosted()?;
+    proxy.clients().set_standalone(Standalone {
+        request_stop: Box::new(move || shutdown.notify_one()),
+        keeps_data: options.keeps_data,
+        shown: options.shown.clone(),
+    });
+    inboxes.iter().zip(workers).for_each(|(inbox, worker)| inbox.start_proxy(worker));
+    control.metrics.proxy.get_or_init(|| Arc::clone(proxy.clients()));
+    let handover = Handover::to(&proxy);
+    Ok((proxy, handover))
+}
+
+async fn accept(listener: Listener, handover: Handover) {
+    loop {
+        match listener.accept().await {
+            // A worker only reads and writes the descriptor, which is the same for TCP and the Unix domain.
+            Ok(socket) => handover.admit(ClientSocket::plain(socket.into())).await,
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a client");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}
+
+enum Listener {
+    Tcp(TcpListener),
+    Unix(UnixListener),
+}
+
+impl Listener {
+    fn new(socket: Socket) -> io::Result<Self> {
+        socket.set_nonblocking(true)?;
+        if socket.local_addr()?.is_unix() {
+            UnixListener::from_std(OwnedFd::from(socket).into()).map(Self::Unix)
+        } else {
+            TcpListener::from_std(socket.into()).map(Self::Tcp)
+        }
+    }
+
+    async fn accept(&self) -> io::Result<OwnedFd> {
+        match self {
+            Self::Tcp(listener) => listener.accept().await?.0.into_std().map(OwnedFd::from),
+            Self::Unix(listener) => listener.accept().await?.0.into_std().map(OwnedFd::from),
+        }
+    }
+}
