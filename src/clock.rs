@@ -7,7 +7,7 @@ use rustix::time::{ClockId, Timespec, clock_gettime};
 /// One reading of both clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Now {
-    /// Microseconds since the machine booted (`CLOCK_BOOTTIME`), for timers and leases. It never goes back and includes
+    /// Microseconds since the machine booted, for timers and leases. It never goes back and includes
     /// time in suspend, so a lease cannot outlive a suspend of the machine.
     pub boot_us: u64,
     /// Milliseconds since 1970 (`CLOCK_REALTIME`), which may jump in either direction. Used only for expiry times, for
@@ -28,7 +28,7 @@ pub struct SystemClock;
 impl Clock for SystemClock {
     fn now(&self) -> Now {
         Now {
-            boot_us: scaled(clock_gettime(ClockId::Boottime), 1_000_000),
+            boot_us: scaled(crate::platform::time_since_boot(), 1_000_000),
             wall_ms: scaled(clock_gettime(ClockId::Realtime), 1_000),
         }
     }
@@ -62,6 +62,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn both_clocks_have_their_units() {
         let uptime = std::fs::read_to_string("/proc/uptime").expect("linux has /proc/uptime");
         let uptime_s: f64 = uptime.split(' ').next().unwrap().parse().unwrap();

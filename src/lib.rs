@@ -21,6 +21,7 @@ mod files;
 pub mod log;
 pub mod meta;
 pub mod node;
+mod platform;
 pub mod replication;
 pub mod shard;
 pub mod worker;

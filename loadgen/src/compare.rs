@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use crate::load::stats::{Counts, Latency, Point};
 use crate::load::{self, LoadError, Summary};
+use crate::platform;
 use crate::routes::Routes;
 
 /// Maximum number of rounds. Each keeps a histogram of a quarter of a megabyte.
@@ -265,24 +266,7 @@ impl Spread {
 
 /// Total user and system time of the processes so far. The resolution is one kernel tick (10 ms).
 fn cpu_time(pids: &[u32]) -> Result<Duration, LoadError> {
-    let mut ticks = 0;
-    for &pid in pids {
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"));
-        let stat = stat.map_err(|source| LoadError::Process { pid, source })?;
-        ticks += cpu_ticks(&stat).ok_or_else(|| LoadError::Process {
-            pid,
-            source: io::Error::other("cannot parse its stat file in /proc"),
-        })?;
-    }
-    Ok(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
-}
-
-/// Sums utime and stime, fields 14 and 15 of `/proc/PID/stat`. Parsing starts after the process name, field 2, which
-/// may contain spaces and parentheses.
-fn cpu_ticks(stat: &str) -> Option<u64> {
-    let mut fields = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(11);
-    let mut next = || fields.next()?.parse::<u64>().ok();
-    Some(next()? + next()?)
+    pids.iter().map(|&pid| platform::cpu_time(pid).map_err(|source| LoadError::Process { pid, source })).sum()
 }
 
 #[cfg(test)]
@@ -298,10 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn cpu_time_is_read_whatever_the_name() {
-        let stat = "7 (a) b) S 1 7 7 0 -1 4194304 1 2 3 4 120 30 5 6 20 0 9 0 1";
-        assert_eq!(cpu_ticks(stat), Some(150));
-        assert_eq!(cpu_ticks("7 (a) S 1"), None);
+    fn cpu_time_needs_a_running_process() {
         assert!(cpu_time(&[std::process::id()]).is_ok());
         assert!(matches!(cpu_time(&[u32::MAX]), Err(LoadError::Process { .. })));
     }

@@ -22,6 +22,7 @@ pub mod encode;
 pub mod linear;
 pub mod load;
 pub mod nemesis;
+mod platform;
 pub mod reply;
 pub mod report;
 pub mod rng;

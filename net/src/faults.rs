@@ -9,6 +9,7 @@
 //! Every fault has an end time, enforced by a dedicated thread, so a test that dies leaves nothing broken. Without
 //! `--faults`, the only cost is one check of a static.
 
+use crate::platform::{can_cut, cut, each_socket};
 use crate::system::now;
 use core::fmt::Write as _;
 use core::net::SocketAddr;
@@ -16,11 +17,9 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use core::time::Duration;
 use parking_lot::{Condvar, Mutex};
 use ringfort_session::internal::FAULTS_NOT_ENABLED;
-use rustix::process::{PidfdFlags, PidfdGetfdFlags, getpid, pidfd_getfd, pidfd_open};
-use socket2::{SockFilter, SockRef};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::sync::OnceLock;
 use std::time::Instant;
 use tokio::net::{TcpSocket, TcpStream};
@@ -209,6 +208,9 @@ pub fn command(args: &[&[u8]]) -> Result<String, String> {
             let slow = (time(longer)?, until(millis)?);
             faults.change(&mut state, |state| state.disk_slow = Some(slow));
         }
+        [word, ..] if is(word, "cut") && !can_cut() => {
+            return Err("ERR RINGFORT FAULT CUT needs the socket filters of Linux".to_owned());
+        }
         [word, name, millis] if is(word, "cut") => {
             let name = String::from_utf8_lossy(name).into_owned();
             if name != PROXY && !state.nodes.values().any(|node| *node == name) {
@@ -274,34 +276,4 @@ fn cut_open_sockets(state: &State) -> io::Result<()> {
             let _ = cut(socket, state.is_cut(name));
         }
     })
-}
-
-/// Calls `act` with every connected socket of this process and the address of its other end.
-fn each_socket(mut act: impl FnMut(&OwnedFd, SocketAddr)) -> io::Result<()> {
-    let me = pidfd_open(getpid(), PidfdFlags::empty())?;
-    for entry in std::fs::read_dir("/proc/self/fd")? {
-        let Some(number) = entry?.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
-        // The descriptor may be closed by now, or may not be a socket.
-        let Ok(file) = pidfd_getfd(&me, number, PidfdGetfdFlags::empty()) else { continue };
-        let address = SockRef::from(&file).peer_addr().ok().and_then(|address| address.as_socket());
-        if let Some(address) = address {
-            act(&file, address);
-        }
-    }
-    Ok(())
-}
-
-/// Attaches or removes a filter that makes the kernel drop every packet arriving at a socket.
-fn cut(socket: &impl AsFd, is_cut: bool) -> io::Result<()> {
-    /// `BPF_RET | BPF_K` of 0 bytes.
-    const NOTHING: SockFilter = SockFilter::new(0x06, 0, 0, 0);
-    let socket = SockRef::from(socket);
-    if is_cut {
-        return socket.attach_filter(&[NOTHING]);
-    }
-    match socket.detach_filter() {
-        // The socket had no filter.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
-    }
 }

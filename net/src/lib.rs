@@ -36,6 +36,7 @@ pub mod meta_request;
 pub mod pace;
 pub mod page;
 pub mod peer;
+mod platform;
 pub mod process;
 pub mod sockets;
 pub mod stream;
@@ -52,6 +53,7 @@ pub use ringfort_resolver::{
 pub mod internal {
     pub use crate::leader_contact::LeaderContact;
     pub use crate::link::outgoing::{LinkHandler, OutgoingLink};
+    pub use crate::platform::{limit_unacknowledged, sysctl};
 
     /// Sends the log to `file` instead of stderr. Call it before the log is started.
     pub fn log_to_file(file: std::fs::File) {

@@ -24,6 +24,7 @@ mod error_class;
 pub mod glob;
 pub mod level;
 pub mod lock;
+mod platform;
 pub mod reply;
 pub mod scan;
 mod sort;
@@ -43,5 +44,6 @@ pub mod internal {
     pub use crate::error_class::{
         DISCARDED, ErrorClass, NOTHING_CHANGED, Rejection, discard_cause, parse_moved, parse_redirect,
     };
+    pub use crate::platform::is_portable;
     pub use crate::sort::{SortOption, SortPattern, sort_leaves_slot, sort_options};
 }

@@ -59,6 +59,7 @@ pub mod meta_requests;
 pub mod metrics;
 mod multi;
 pub mod open_files;
+mod platform;
 pub mod protected_mode;
 pub mod random;
 mod replies;
@@ -90,6 +91,7 @@ pub mod internal {
     pub use crate::clients::role::SentinelRole;
     pub use crate::commands::info::REDIS_VERSION;
     pub use crate::compat::process_commands::{FAULTS_NOT_ENABLED, ProcessCommands};
+    pub use crate::platform::process_usage;
     pub use crate::replies::room::{ReplyRoom, TOO_MANY_LARGE};
     pub use crate::script_client::permissions::ScriptPermissions;
     pub use crate::session::pending_reads::oldest_read;

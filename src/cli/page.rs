@@ -90,7 +90,7 @@ pub(super) fn new(config: &Config, file: &Path, node: Option<&NodeId>, is_under_
 }
 
 fn launcher() -> &'static str {
-    let cgroup = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let cgroup = crate::platform::cgroups();
     if ["/ringfort-node@", "/ringfort-proxy.service"].iter().any(|unit| cgroup.contains(unit)) {
         "systemd"
     } else if std::env::var_os("KUBERNETES_SERVICE_HOST").is_some() {

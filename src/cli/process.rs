@@ -13,6 +13,7 @@ use ringfort_session::open_files;
 use rustix::process::{Resource, Rlimit, Signal, getpid, getrlimit, kill_process, setrlimit};
 
 use crate::config::{Config, LogConfig};
+use crate::platform;
 
 /// Environment variable that sets the log levels.
 const LOG_VARIABLE: &str = "RINGFORT_LOG";
@@ -86,8 +87,9 @@ impl LogArgs {
 /// descriptor.
 pub(super) fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
-    if limit.current != limit.maximum {
-        let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
+    let wanted = platform::open_files_max(limit.maximum);
+    if limit.current != wanted {
+        let raised = Rlimit { current: wanted, maximum: limit.maximum };
         if let Err(error) = setrlimit(Resource::Nofile, raised) {
             tracing::warn!(%error, "cannot raise the limit of open files");
         }
@@ -114,10 +116,9 @@ pub(super) fn enable_faults(config: &Config) -> anyhow::Result<()> {
     faults::enable(nodes).context("cannot start a thread")
 }
 
-/// Sets the process name by which `ps` and the load generator's nemesis find this process. A child of `up` is started
-/// from `/proc/self/exe` and would otherwise be called `exe`.
+/// Sets the process name by which `ps` and the load generator's nemesis find this process.
 pub(super) fn take_name() {
-    if let Err(error) = rustix::thread::set_name(c"ringfort") {
+    if let Err(error) = platform::set_process_name(c"ringfort") {
         tracing::debug!(%error, "the process keeps its name");
     }
 }

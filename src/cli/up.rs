@@ -41,10 +41,6 @@ use logs::LogTo;
 use ringfort_ring::NodeId;
 use ringfort_wire::level;
 
-/// Path of the running executable, valid even if its file was replaced. All children therefore run the same version,
-/// even during a build.
-const OWN_EXECUTABLE: &str = "/proc/self/exe";
-
 /// Prefix of the supervisor's own output lines.
 const LABEL: &str = "[up] ";
 
@@ -300,7 +296,7 @@ fn proxy_spec(plan: &Plan) -> ChildSpec {
 fn spec(plan: &Plan, label: &str, args: Vec<OsString>) -> ChildSpec {
     ChildSpec {
         label: label.to_owned(),
-        program: OWN_EXECUTABLE.into(),
+        program: crate::platform::own_executable(&plan.program).into(),
         arg0: plan.program.clone(),
         args,
         log_dir: plan.has_log_files.then(|| plan.data_dir.clone()),

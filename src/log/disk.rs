@@ -8,7 +8,6 @@ use crate::failpoint::{note, note_sync, note_write};
 use crate::files::{self, PathContext as _};
 use crossbeam::channel::{self, Sender};
 use ringfort_net::faults;
-use rustix::fs::FallocateFlags;
 use std::fmt;
 use std::fs;
 use std::io;
@@ -329,7 +328,7 @@ impl DiskFile for FsFile {
 
     fn reserve(&self, offset: u64, bytes: u64) {
         // Ignore errors: not every file system supports preallocation.
-        let _ = rustix::fs::fallocate(&self.file, FallocateFlags::KEEP_SIZE, offset, bytes);
+        let _ = crate::platform::preallocate(&self.file, offset, bytes);
     }
 
     fn sync(&self) -> io::Result<()> {

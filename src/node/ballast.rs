@@ -32,7 +32,7 @@ fn try_adjust(lock: &File) -> io::Result<()> {
             BALLAST_BYTES >> 20
         );
     } else if !is_allocated && free >= DISK_FREE_MIN + 2 * BALLAST_BYTES {
-        rustix::fs::fallocate(lock, rustix::fs::FallocateFlags::KEEP_SIZE, 0, BALLAST_BYTES)?;
+        crate::platform::preallocate(lock, 0, BALLAST_BYTES)?;
     }
     Ok(())
 }

@@ -34,8 +34,6 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-/// The file in which Linux exposes the machine's boot id. Some containers hide it.
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// Suffix of the boot file after a planned stop.
 const CLEAN: &str = " clean";
 /// Bytes of log entries to copy at a time when the logs are redistributed among workers.
@@ -405,15 +403,13 @@ fn copy_snapshots(from: &Path, to: &Path, group: u16) -> anyhow::Result<()> {
 
 /// Returns the machine's current boot id, or `None` if the system does not expose it.
 pub(super) fn boot_id() -> Option<String> {
-    let id = fs::read_to_string(BOOT_ID).unwrap_or_default().trim().to_owned();
-    if id.is_empty() {
+    let id = crate::platform::boot_id();
+    if id.is_none() {
         tracing::warn!(
-            file = BOOT_ID,
             "the machine's boot id cannot be read: an unplanned end of this process will count as a stop of the machine"
         );
-        return None;
     }
-    Some(id)
+    id
 }
 
 /// Replaces a file atomically and durably: writes a temporary file, syncs it, renames it, and syncs the folder.

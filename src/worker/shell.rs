@@ -4,7 +4,6 @@
 //! reads the clients that are ready. No send is awaited: bytes that a socket does not accept stay in a bounded buffer,
 //! and a task sends them when there is room.
 
-mod alarm;
 mod clients;
 mod hub;
 mod inbox;
@@ -24,7 +23,7 @@ use super::shared::Shared;
 use crate::clock::{Clock as _, Now, SystemClock};
 use crate::failpoint::{self, Point};
 use crate::log::{FsDisk, LogError};
-use alarm::Alarm;
+use crate::platform::Alarm;
 use links::Connection;
 use ringfort_net::internal::OutgoingLink;
 use ringfort_net::pace::BulkPace;
@@ -211,7 +210,7 @@ impl Shell {
             let core = self.core.borrow();
             let next_us = core.next_tick_us();
             // Re-arm the alarm if the deadline has moved or passed, and use the occasion to open missing links.
-            if next_us != alarm_us || alarm_us <= now.boot_us {
+            if next_us != alarm_us || alarm_us <= now.boot_us || alarm.is_spent() {
                 alarm.set(next_us, cx)?;
                 alarm_us = next_us;
                 self.follow_peers();

@@ -43,6 +43,8 @@ mod export;
 mod guests;
 mod keyspace;
 mod number;
+#[cfg(not(miri))]
+mod platform;
 mod prefetch;
 mod record;
 mod reply_size;

@@ -83,7 +83,7 @@ pub enum LoadError {
     Process {
         /// The process ID.
         pid: u32,
-        /// The error from reading `/proc`.
+        /// The error from asking the system.
         #[source]
         source: std::io::Error,
     },

@@ -5,28 +5,22 @@
 //! ("coordinated omission", Tene 2013). Here, request k of a thread is due at `start + k / rate`, and goes to client k
 //! modulo the number of clients. The requests of a burst are all due with its first one, and go to the same client.
 //!
-//! A kernel timer wakes the sender, because the runtime's timers have a resolution of only a millisecond. The sender
+//! On Linux, a kernel timer wakes the sender, because the runtime's timers have a resolution of only a millisecond. The sender
 //! then sends everything that is due. While a connection is down, its requests queue up and their latency keeps
 //! growing.
 
 use std::cell::RefCell;
 use std::io;
-use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-use rustix::time::{
-    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
-};
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
 
 use super::in_flight::InFlight;
 use super::node_binding::NodeBinding;
 use super::stats::SharedCounts;
 use super::workload::Generator;
 use crate::conn::{self, Stream};
+use crate::platform::Timer;
 
 /// Minimum sleep of the sender at high rates. Several requests are then sent together, at most this late.
 const TICK: Duration = Duration::from_micros(50);
@@ -261,31 +255,19 @@ async fn take_replies(
     }
 }
 
-/// A high-resolution kernel timer (timerfd) that is polled together with the sockets.
+/// Makes the sender sleep until its next request is due.
 struct Pacer {
-    timer: AsyncFd<OwnedFd>,
+    timer: Timer,
     sleep_min: Duration,
 }
 
 impl Pacer {
     fn new(rate: f64) -> io::Result<Self> {
-        let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
-        let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
-        #[expect(
-            deprecated,
-            reason = "unsound for types that lie about their descriptor, which OwnedFd does not; what replaces it is an unsafe fn"
-        )]
-        let timer = AsyncFd::new(timer)?;
-        // Never sleep for 0, which would disarm the timer.
-        let sleep_min = if rate * TICK.as_secs_f64() > 1.0 { TICK } else { Duration::from_nanos(1) };
-        Ok(Self { timer, sleep_min })
+        let sleep_min = if rate * TICK.as_secs_f64() > 1.0 { TICK } else { Duration::ZERO };
+        Ok(Self { timer: Timer::new()?, sleep_min })
     }
 
     async fn sleep(&self, time: Duration) -> io::Result<()> {
-        let time = Timespec::try_from(time.max(self.sleep_min)).map_err(io::Error::other)?;
-        let once = Itimerspec { it_interval: Timespec::default(), it_value: time };
-        timerfd_settime(&self.timer, TimerfdTimerFlags::empty(), &once)?;
-        let read = |timer: &OwnedFd| Ok(rustix::io::read(timer, &mut [0; 8])?);
-        self.timer.async_io(Interest::READABLE, read).await.map(drop)
+        self.timer.sleep(time.max(self.sleep_min)).await
     }
 }

@@ -14,7 +14,7 @@ use crate::encode;
 
 /// Timeout of one request to a node or proxy.
 const CALL_MAX: Duration = Duration::from_secs(2);
-/// The name of a Ringfort process in `/proc/PID/comm`.
+/// The name of a Ringfort process.
 const PROGRAM: &str = "ringfort";
 /// The fields of a node's INFO that are 0 when no transaction has left anything behind.
 const LEFTOVER_FIELDS: [&str; 3] =
@@ -275,8 +275,7 @@ pub(super) async fn process_id(address: &str) -> io::Result<i32> {
     let id = text.lines().find_map(|line| line.strip_prefix("process_id:")?.trim().parse().ok());
     let id: i32 = id.ok_or_else(|| io::Error::other(format!("{address} does not report its process ID")))?;
     // The ID will be sent signals. If the server is remote, it may belong to an unrelated local process.
-    let name = std::fs::read_to_string(format!("/proc/{id}/comm")).unwrap_or_default();
-    if name.trim_end() == PROGRAM {
+    if crate::platform::process_name(id).is_ok_and(|name| name == PROGRAM) {
         Ok(id)
     } else {
         Err(io::Error::other(format!(

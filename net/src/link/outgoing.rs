@@ -157,6 +157,7 @@ impl OutgoingLink {
                         io::Error::other("the cluster's feature level has risen above the node's")
                     }
                     error = connection.serve() => error,
+                    error = crate::platform::peer_unreachable(stream.tcp()) => error,
                 };
                 self.stream.take();
                 // Leftover output may start in the middle of a frame, so it must not go out on the next connection.

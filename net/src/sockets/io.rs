@@ -41,7 +41,7 @@ impl Io {
 pub(super) fn open() -> Option<Uring> {
     static SAID: Once = Once::new();
     let io = Io::in_use();
-    match (io == Io::Uring).then(Uring::new).transpose() {
+    match (io == Io::Uring).then(crate::platform::new_uring).transpose() {
         Ok(uring) => {
             SAID.call_once(|| tracing::info!("serving clients with {}", io.as_str()));
             uring

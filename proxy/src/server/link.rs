@@ -3,7 +3,7 @@
 use super::worker::Worker;
 use crate::{LinkId, WantedLink};
 use core::time::Duration;
-use ringfort_net::internal::{LinkHandler, OutgoingLink};
+use ringfort_net::internal::{LinkHandler, OutgoingLink, limit_unacknowledged};
 use ringfort_net::link::{Link, PlainLimits, connect_within};
 use ringfort_net::peer::{self, invalid};
 use ringfort_wire::FEATURE_LEVEL;
@@ -95,9 +95,8 @@ async fn connect(worker: &Worker, wanted: &WantedLink) -> io::Result<(Link, Hell
     let check = |ack: &HelloAck| peer::expect_node(ack, &wanted.node);
     let (stream, ack) = connect_within(CONNECT_TIMEOUT, &wanted.peer, &hello, secret, level, check).await?;
     peer::expect_level(&ack, level)?;
-    let socket = socket2::SockRef::from(stream.tcp());
-    socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))?;
-    socket.set_recv_buffer_size(REPLY_BUFFER_BYTES)?;
+    limit_unacknowledged(stream.tcp(), UNACKNOWLEDGED_MAX)?;
+    socket2::SockRef::from(stream.tcp()).set_recv_buffer_size(REPLY_BUFFER_BYTES)?;
     Ok((stream, ack))
 }
 

@@ -323,17 +323,9 @@ impl Clients {
     }
 
     fn moment(&self, us: u64) -> Moment {
-        Moment { us, traffic: self.traffic(), cpu_ms: cpu_ms().unwrap_or_default() }
+        let usage = crate::platform::process_usage();
+        Moment { us, traffic: self.traffic(), cpu_ms: [usage.cpu_user_ms, usage.cpu_system_ms] }
     }
-}
-
-/// Returns this process's CPU time in user and in system mode, ms; `None` if the system does not report it.
-fn cpu_ms() -> Option<[u64; 2]> {
-    let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-    // The times are fields 14 and 15, in ticks of 10 ms. Field 2, the name in parentheses, may contain spaces.
-    let mut times =
-        stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(11).map(|ticks| ticks.parse::<u64>());
-    Some([times.next()?.ok()? * 10, times.next()?.ok()? * 10])
 }
 
 #[cfg(test)]

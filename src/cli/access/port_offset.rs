@@ -6,6 +6,8 @@ use std::num::NonZeroU16;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use rustix::io::Errno;
+use rustix::process::{Pid, test_kill_process};
 
 use crate::cli::default_data_dir;
 use crate::config::{Config, reason};
@@ -48,7 +50,9 @@ impl PortOffset {
         let read = || {
             let bytes = std::fs::read(default_data_dir(&config.cluster.name).join(RECORD_FILE)).ok()?;
             let record: Record = serde_json::from_slice(&bytes).ok()?;
-            let is_running = Path::new("/proc").join(record.pid.to_string()).exists();
+            let pid = Pid::from_raw(record.pid.try_into().ok()?)?;
+            // The process of another user is running too, although it may not be signalled.
+            let is_running = test_kill_process(pid) != Err(Errno::SRCH);
             (is_running && record.file == file.canonicalize().ok()?).then_some(record.offset)
         };
         read().unwrap_or_default()

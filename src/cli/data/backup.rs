@@ -29,7 +29,6 @@ use pins::Pins;
 use writer::{Head, Server, Writer, Written};
 
 /// Nice value at which partitions are rebuilt. On a busy CPU the tool then gets half of a node's share.
-#[cfg(target_os = "linux")]
 const NICE: i32 = 3;
 
 /// Write the whole cluster as one RDB file, while clients go on.
@@ -153,9 +152,5 @@ fn acl_file(cluster: &Cluster, progress: &Progress) -> anyhow::Result<Option<Str
 
 /// Lets the nodes on this machine, if any, run first. The threads that renew the pins keep their priority.
 fn lower_priority() {
-    // A failure only leaves the priority as it is.
-    #[cfg(target_os = "linux")]
-    if rustix::process::getpriority_process(Some(rustix::thread::gettid())).is_ok_and(|nice| nice < NICE) {
-        let _ = rustix::process::setpriority_process(Some(rustix::thread::gettid()), NICE);
-    }
+    crate::platform::lower_thread_priority(NICE);
 }

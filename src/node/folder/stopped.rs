@@ -1,14 +1,14 @@
 //! Opens the data folder of a stopped node for reading. Nothing in it is created, repaired or removed.
 
 use super::layout::{self, BOOT_FILE, LOCK_FILE, MAP_FILE, NODE_FILE};
-use super::{BOOT_ID, CLEAN, read_identity, read_map};
+use super::{CLEAN, read_identity, read_map};
 use crate::files::{self, PathContext as _};
 use crate::log::{LastStop, ReadOnlyDisk};
 use crate::shard::skip::Skip;
 use anyhow::Context as _;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::path::Path;
 
@@ -42,7 +42,7 @@ impl StoppedFolder {
             .with_context(|| format!("{shown} has no {MAP_FILE}: its node has not joined a cluster"))?;
         let boot = files::read_if_present(&path.join(BOOT_FILE))?.unwrap_or_default();
         let is_stop_planned = boot.ends_with(CLEAN.as_bytes());
-        let is_same_boot = !boot.is_empty() && fs::read(BOOT_ID).is_ok_and(|id| id.trim_ascii() == boot);
+        let is_same_boot = crate::platform::boot_id().is_some_and(|id| id.as_bytes() == boot);
         let logs = layout::generation_path(path, identity.generation);
         Ok(Self {
             node: identity.node,

@@ -5,7 +5,7 @@ use super::refusals::Refusals;
 use super::{LARGE_READ_BYTES, READ_BYTES, Shell};
 use crate::clock::{Clock as _, SystemClock};
 use crate::failpoint::{self, Point};
-use ringfort_net::internal::{LinkHandler, OutgoingLink};
+use ringfort_net::internal::{LinkHandler, OutgoingLink, limit_unacknowledged};
 use ringfort_net::link::Link;
 use ringfort_net::{meta_request, peer, stream};
 use ringfort_ring::NodeId;
@@ -67,7 +67,7 @@ impl Shell {
     ) -> io::Result<(Link, HelloAck)> {
         let (stream, ack) = self.connect(node, channel, to_worker).await?;
         // If this fails, a dead link only takes longer to be noticed.
-        let _ = socket2::SockRef::from(stream.tcp()).set_tcp_user_timeout(Some(PEER_TIMEOUT));
+        let _ = limit_unacknowledged(stream.tcp(), PEER_TIMEOUT);
         Ok((stream, ack))
     }
 

@@ -640,14 +640,14 @@ impl Chunk {
         Self { start: start.unwrap_or_else(|| std::alloc::handle_alloc_error(Self::LAYOUT)) }
     }
 
-    /// Returns the memory of `count` pages, which make up whole pages of the kernel. They read as zero afterwards.
+    /// Returns the memory of `count` pages, which make up whole pages of the kernel. They may read as zero afterwards.
     fn release_pages(&mut self, first: usize, count: usize) {
         assert!(first + count <= CHUNK_PAGES, "the pages lie in their chunk");
         let start = self.start.as_ptr().wrapping_add(first * PAGE_BYTES);
         // SAFETY: the pages belong to this chunk, and `&mut self` excludes other access. The call is only a hint, so
         // its failure does not matter.
         let _ = unsafe {
-            rustix::mm::madvise(start.cast(), count * PAGE_BYTES, rustix::mm::Advice::LinuxDontNeed)
+            rustix::mm::madvise(start.cast(), count * PAGE_BYTES, crate::platform::unused_pages_advice())
         };
     }
 }

@@ -2,15 +2,15 @@
 
 use std::fs::{self, File};
 use std::io::{self, IsTerminal as _, Write};
-use std::os::fd::{AsFd as _, AsRawFd as _};
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use ringfort_rdb::payload::Checksum;
 use ringfort_rdb::write::file::END;
-use rustix::fs::{AtFlags, CWD, OFlags};
 
 use crate::config::reason;
+use crate::platform;
 
 /// Bytes after which the file is synced. One sync of gigabytes at the end would hold up the logs of nodes on the same
 /// disk.
@@ -85,7 +85,7 @@ impl RdbFile {
         }
         if let Some(paths) = &mut self.paths {
             if !paths.is_named {
-                rustix::fs::linkat(CWD, path_of(&self.file), CWD, &paths.temporary, AtFlags::SYMLINK_FOLLOW)?;
+                platform::link_unnamed(&self.file, &paths.temporary)?;
                 paths.is_named = true;
             }
             fs::rename(&paths.temporary, &paths.target)?;
@@ -135,18 +135,11 @@ fn open(path: &Path) -> io::Result<(File, Option<Paths>)> {
     let temporary = folder_of(&target).join(format!(".ringfort-backup-{number:016x}"));
     let mut options = File::options();
     options.write(true).mode(0o600);
-    let nameless =
-        options.clone().custom_flags(OFlags::TMPFILE.bits().cast_signed()).open(folder_of(&target));
-    let (file, is_named) = match nameless {
-        Ok(file) if path_of(&file).exists() => (file, false),
-        _ => (options.create_new(true).open(&temporary)?, true),
+    let (file, is_named) = match platform::create_unnamed(folder_of(&target), &options) {
+        Some(file) => (file, false),
+        None => (options.create_new(true).open(&temporary)?, true),
     };
     Ok((file, Some(Paths { target, temporary, is_named })))
-}
-
-/// The path by which an open file can be given a name.
-fn path_of(file: &File) -> PathBuf {
-    format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
 pub(super) fn folder_of(path: &Path) -> &Path {
