@@ -13,6 +13,7 @@ use ringfort_resp::reply::{Value, frame_len, parse};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
+use crate::login::Login;
 use crate::reply::{self, Reply};
 use crate::tls::{self, Connector};
 
@@ -69,7 +70,7 @@ async fn open_at(address: &str, resolved: SocketAddr, tls: Option<&Connector>) -
             .await
             .map_err(|_| io::Error::other("it does not answer the handshake: is this a TLS port?"))??,
     };
-    if let Some((user, password)) = login() {
+    if let Some(Login { user, password, .. }) = Login::current() {
         authenticate(&mut stream, &user, &password).await?;
     }
     Ok(stream)

@@ -21,6 +21,7 @@ pub mod conn;
 pub mod encode;
 pub mod linear;
 pub mod load;
+mod login;
 pub mod nemesis;
 mod platform;
 pub mod reply;
@@ -29,5 +30,16 @@ pub mod rng;
 pub mod routes;
 pub mod serial;
 mod server;
+mod target;
 pub mod terminal;
 pub mod tls;
+mod url;
+
+/// Items for the other crates of Ringfort. They are not offered to other programs.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::cli::embedded::{ConfigTarget, Tool};
+    pub use crate::login::Login;
+    pub use crate::target::{TargetError, install_targets};
+    pub use crate::url::{Url, UrlError};
+}

@@ -27,7 +27,7 @@ static INSTALLED: OnceLock<Connector> = OnceLock::new();
 pub struct Flags {
     /// Connect by TLS; the flags below imply it [env: RINGFORT_TLS=yes]
     #[arg(long, help_heading = "TLS")]
-    tls: bool,
+    pub(crate) tls: bool,
     /// PEM file with the authorities to trust, instead of the system's [env: RINGFORT_CACERT]
     #[arg(long, value_name = "FILE", help_heading = "TLS")]
     cacert: Option<PathBuf>,

@@ -1,11 +1,10 @@
 //! `ringfort check-config` validates a config file.
 
-use std::path::PathBuf;
-
 use ringfort_session::protected_mode;
 
 use crate::config::{Config, ConfigError, LogConfig, Place};
 
+use super::access::config_path::ConfigPath;
 use super::process;
 use super::terminal::output::out;
 
@@ -16,9 +15,8 @@ use super::terminal::output::out;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  ringfort check-config configs/production.toml")]
 pub(super) struct Args {
-    /// The file to check
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
+    #[command(flatten)]
+    file: ConfigPath,
 }
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {

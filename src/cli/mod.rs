@@ -9,6 +9,7 @@ mod apply;
 mod check_config;
 mod completions;
 mod data;
+mod loadgen;
 mod man;
 mod node;
 mod page;
@@ -119,8 +120,8 @@ pub fn run(cli: Cli) -> ExitCode {
         Command::Node(args) => done(node::run(args)),
         Command::Proxy(args) => done(proxy::run(args)),
         Command::Status(args) => status::run(args),
-        Command::Check(check) => Ok(check.run()),
-        Command::Bench(bench) => Ok(bench.run()),
+        Command::Check(check) => Ok(loadgen::run(check.into())),
+        Command::Bench(bench) => Ok(loadgen::run(bench.into())),
         Command::Plan(args) => plan::run(args),
         Command::Apply(args) => done(apply::run(args)),
         Command::Abort(args) => done(apply::abort(args)),

@@ -12,7 +12,8 @@ use super::bank::Layout;
 use super::client::{BACK_OFF, exchange};
 use super::history::Kind;
 use super::{CheckError, FIRST_CONNECT_MAX, Options};
-use crate::conn::{Conn, PASSWORD};
+use crate::conn::Conn;
+use crate::login::Login;
 use crate::reply::Reply;
 
 /// Timeout of one connection attempt.
@@ -32,13 +33,13 @@ pub(super) async fn check_auth(targets: &[String]) -> Result<(), CheckError> {
     let deadline = Instant::now() + FIRST_CONNECT_MAX;
     for target in targets {
         let (text, remedy) = match error_reply(target, &[b"ECHO", b"rfcheck"], deadline).await {
-            Ok(Some(text)) if ErrorClass::of_text(&text) == ErrorClass::NoAuth => (text, "set"),
+            Ok(Some(text)) if ErrorClass::of_text(&text) == ErrorClass::NoAuth => (text, Login::advice()),
             Err(error) if ErrorClass::of(error.to_string().as_bytes()) == Some(ErrorClass::WrongPass) => {
-                (error.to_string(), "correct")
+                (error.to_string(), Login::explain_refusal())
             }
             _ => continue,
         };
-        let advice = format!("{}: {remedy} {PASSWORD}", text.trim_matches(['-', '.']));
+        let advice = format!("{}: {remedy}", text.trim_matches(['-', '.']));
         let source = io::Error::new(io::ErrorKind::PermissionDenied, advice);
         return Err(CheckError::Connect { target: target.clone(), source });
     }

@@ -4,11 +4,11 @@ use std::fmt::Write as _;
 
 use ringfort_resp::internal::ErrorClass;
 
-use crate::conn::PASSWORD;
 use crate::load::Options;
 use crate::load::stats::Counts;
 use crate::load::workload::{Commands, ELEMENTS};
 use crate::load::ycsb::Form;
+use crate::login::Login;
 use crate::server;
 use crate::terminal::escape;
 
@@ -47,7 +47,7 @@ pub(super) fn after_run(program: &str, options: &Options, counts: &Counts) -> Ve
 pub(super) fn of_error(error: &str, is_cluster: bool) -> Option<String> {
     match ErrorClass::of_text(error.trim_start_matches('-')) {
         ErrorClass::NoAuth => Some(set_password()),
-        ErrorClass::WrongPass => Some(format!("the password in {PASSWORD} is wrong")),
+        ErrorClass::WrongPass => Some(Login::explain_refusal()),
         ErrorClass::Moved if !is_cluster => {
             Some("the target is a node of a cluster: use --cluster, or the address of a proxy".to_owned())
         }
@@ -56,7 +56,7 @@ pub(super) fn of_error(error: &str, is_cluster: bool) -> Option<String> {
 }
 
 pub(super) fn set_password() -> String {
-    format!("the server requires a password: set {PASSWORD}")
+    format!("the server requires a password: {}", Login::advice())
 }
 
 /// Returns the commands that write what the workload reads: one for each type.

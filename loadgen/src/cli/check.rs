@@ -37,9 +37,9 @@ Examples:
   ringfort-loadgen check --target 127.0.0.1:6379 --duration 10m --rate 5000 --nemesis kill,pause,partition,disk-full"
 )]
 pub(super) struct Args {
-    /// Server address, or several separated by commas; clients fail over to the next one
-    #[arg(long, value_name = "ADDR", required = true, value_delimiter = ',', value_parser = super::address)]
-    target: Vec<String>,
+    /// HOST:PORT or URL of the server, or several separated by commas; clients fail over to the next one
+    #[arg(long, visible_alias = "at", value_name = "ADDR", required = true, value_delimiter = ',', value_parser = super::address)]
+    pub(super) target: Vec<String>,
     /// Number of clients, each with its own connection
     #[arg(long, default_value_t = 16)]
     clients: u16,
@@ -63,7 +63,7 @@ pub(super) struct Args {
     timeout: Duration,
     /// Treat the target as a cluster node: fetch CLUSTER SLOTS, send each key to its node, and follow MOVED
     #[arg(long)]
-    cluster: bool,
+    pub(super) cluster: bool,
     /// Also run MULTI, EXEC and WATCH: transfers between accounts, whose sum must not change, and appends to lists, which
     /// must be strictly serializable. Keys lie in any slots if the server allows it. Exits with 1 unless each kind of
     /// transaction was committed

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use crate::compare::{self, Comparison, Figures, Options, Spread, Target};
 use crate::load::LoadError;
 use crate::load::timeline::Origin;
+use crate::target::{TargetError, install_targets};
 use crate::{load, report, server};
 
 use super::advice;
@@ -23,7 +24,7 @@ Examples:
   ringfort-loadgen compare --a ringfort=127.0.0.1:7001 --b redis=127.0.0.1:6379 --cluster --rounds 7 --duration 5s \\
       --mix set --pipeline 64 --pids ringfort=4711,4712,4713 --pids redis=4720")]
 pub(super) struct Args {
-    /// The first target, as [NAME=]HOST:PORT
+    /// The first target, as [NAME=]HOST:PORT or [NAME=]URL
     #[arg(long, value_name = "TARGET", value_parser = target)]
     a: Named,
     /// The baseline target, by which the others are divided
@@ -100,6 +101,11 @@ pub(super) fn main(program: &str, args: Args) -> ExitCode {
 }
 
 impl Args {
+    pub(super) fn install_targets(&mut self) -> Result<(), TargetError> {
+        let all = [&mut self.a, &mut self.b].into_iter().chain(&mut self.also);
+        install_targets(all.map(|named| &mut named.address).collect(), &self.load.clients.tls)
+    }
+
     fn into_options(self) -> Result<Options, String> {
         let Self { a, b, also, rounds, pids, load, .. } = self;
         let named = |named: Named, name: &str| Target {
@@ -186,7 +192,7 @@ fn column(
 
 /// Parses `NAME=host:port` or `host:port`.
 fn target(text: &str) -> Result<Named, String> {
-    let Some((name, address)) = text.split_once('=') else {
+    let Some((name, address)) = text.split_once('=').filter(|(name, _)| !name.contains("://")) else {
         return Ok(Named { name: None, address: super::address(text)? });
     };
     let is_sign = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);

@@ -72,7 +72,7 @@ pub(super) struct Load {
     burst: u32,
     /// Treat the target as a cluster node: each client connects to one node and uses only that node's keys
     #[arg(long)]
-    cluster: bool,
+    pub(super) cluster: bool,
     /// Commands and their weights: get, set, incr, append, mget, mset, del, hset, hget, hgetall, sadd, srem, sismember,
     /// smembers, lpush, lpop, lrange, zadd, zrange. Ranges read the first 100 elements. incr uses the keys counter:N,
     /// append uses append:N, and collections use hash:N, set:N, list:N and zset:N
@@ -115,14 +115,14 @@ Examples:
   ringfort-loadgen fill --target 127.0.0.1:6379 --type hash --keys 100000 --elements 20
   ringfort-loadgen fill --target 127.0.0.1:6379 --workload ycsb-a --records hash")]
 pub(super) struct FillArgs {
-    /// Address of the server
-    #[arg(long, value_name = "ADDR", value_parser = super::address)]
-    target: String,
+    /// Address of the server, as HOST:PORT or a Redis URL
+    #[arg(long, visible_alias = "at", value_name = "ADDR", required = true, value_parser = super::address)]
+    pub(super) target: Option<String>,
     #[command(flatten)]
     pub(super) clients: Clients,
     /// Treat the target as a cluster node, and write each key to the node that serves it
     #[arg(long)]
-    cluster: bool,
+    pub(super) cluster: bool,
     /// Data type to write for the commands of 'run --mix': string, hash, set, list or zset
     #[arg(long = "type", value_name = "TYPE", default_value = "string", conflicts_with = "workload")]
     kind: Kind,
@@ -158,9 +158,9 @@ Examples:
   ringfort-loadgen run --target 127.0.0.1:6379 --mix hget=90,hset=10 --keys 100000 --elements 20
   ringfort-loadgen run --target 127.0.0.1:7001 --cluster --pipeline 16")]
 pub(super) struct RunArgs {
-    /// Address of the server
-    #[arg(long, value_name = "ADDR", value_parser = super::address)]
-    target: String,
+    /// Address of the server, as HOST:PORT or a Redis URL
+    #[arg(long, visible_alias = "at", value_name = "ADDR", required = true, value_parser = super::address)]
+    pub(super) target: Option<String>,
     #[command(flatten)]
     pub(super) load: Load,
     /// Write the summary and the timeline to FILE as JSON
@@ -170,7 +170,7 @@ pub(super) struct RunArgs {
 
 pub(super) fn fill(args: FillArgs) -> ExitCode {
     let Clients { records: form, elements, .. } = args.clients;
-    let mut options = args.clients.into_options(args.target);
+    let mut options = args.clients.into_options(args.target.unwrap_or_default());
     options.is_cluster = args.cluster;
     let verb = match args.kind {
         Kind::String => Verb::Set,
@@ -202,7 +202,7 @@ pub(super) fn fill(args: FillArgs) -> ExitCode {
 
 pub(super) fn run(program: &str, args: RunArgs) -> ExitCode {
     let (timeline, html) = (args.load.timeline.clone(), args.load.html.clone());
-    let options = args.load.into_options(args.target);
+    let options = args.load.into_options(args.target.unwrap_or_default());
     // Ask for the version first, because the server may not survive the run.
     let html = html.map(|path| (path, report::Context::now().with_version_of(&options.target)));
     let summary = match load::run(&options) {

@@ -3,7 +3,7 @@
 mod advice;
 mod check;
 mod compare;
-mod embedded;
+pub(crate) mod embedded;
 mod load;
 mod manual;
 
@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 
+use crate::target::{TargetError, install_targets, is_url};
 use crate::terminal::escape_json;
-use crate::tls;
 
 /// Benchmark and check a server that speaks the Redis protocol.
 #[derive(Debug, Parser)]
@@ -52,8 +52,8 @@ pub fn main() -> ExitCode {
 
 impl Command {
     /// `program` is what the user typed before the subcommand, for advice that names another one.
-    fn run(self, program: &str) -> ExitCode {
-        if let Some(Err(error)) = self.tls().map(tls::Flags::install) {
+    fn run(mut self, program: &str) -> ExitCode {
+        if let Err(error) = self.install_targets() {
             let _ = writeln!(io::stderr(), "ringfort-loadgen: {error}");
             return ExitCode::from(2);
         }
@@ -67,13 +67,13 @@ impl Command {
         }
     }
 
-    fn tls(&self) -> Option<&tls::Flags> {
+    fn install_targets(&mut self) -> Result<(), TargetError> {
         match self {
-            Self::Fill(args) => Some(&args.clients.tls),
-            Self::Run(args) => Some(&args.load.clients.tls),
-            Self::Compare(args) => Some(&args.load.clients.tls),
-            Self::Check(args) => Some(&args.tls),
-            Self::Completions(_) | Self::Man(_) => None,
+            Self::Fill(args) => install_targets(args.target.iter_mut().collect(), &args.clients.tls),
+            Self::Run(args) => install_targets(args.target.iter_mut().collect(), &args.load.clients.tls),
+            Self::Compare(args) => args.install_targets(),
+            Self::Check(args) => install_targets(args.target.iter_mut().collect(), &args.tls),
+            Self::Completions(_) | Self::Man(_) => Ok(()),
         }
     }
 }
@@ -93,11 +93,12 @@ fn duration(text: &str) -> Result<Duration, String> {
     Duration::try_from_secs_f64(number * scale).map_err(|error| error.to_string())
 }
 
-/// Checks that `text` has the form `host:port`.
+/// Checks that `text` has the form `host:port`. A URL is checked later, because clap would print its password.
 fn address(text: &str) -> Result<String, String> {
     match text.rsplit_once(':') {
+        _ if is_url(text) => Ok(text.to_owned()),
         Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(text.to_owned()),
-        _ => Err("expected host:port, such as 127.0.0.1:6379".to_owned()),
+        _ => Err("expected host:port, such as 127.0.0.1:6379, or a redis:// URL".to_owned()),
     }
 }
 

@@ -181,7 +181,7 @@ fn a_missing_password_ends_the_check_with_one_error() {
         Options { targets: vec![open.clone(), locked.clone()], ..options(open) },
     ] {
         let error = check::run(&options).expect_err("nothing can be checked").to_string();
-        let why = "NOAUTH Authentication required: set RINGFORT_PASSWORD";
+        let why = "NOAUTH Authentication required: set RINGFORT_PASSWORD, and RINGFORT_USER for a user other than default";
         assert_eq!(error, format!("cannot connect to {locked}: {why}"));
     }
 }

@@ -5,17 +5,16 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::SocketAddr;
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ringfort_loadgen::conn::{PASSWORD, USER, login};
+use ringfort_loadgen::conn::{PASSWORD, USER};
+use ringfort_loadgen::internal::Login;
 use ringfort_loadgen::terminal::escape;
 use ringfort_loadgen::tls::Connector;
 use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::{FrameScanner, Value, parse};
 use ringfort_resp::write_command;
-use ringfort_wire::acl::DEFAULT_USER;
 
 use super::find::resolve;
 use super::transport::Transport;
@@ -29,23 +28,13 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(200);
 const BUFFERED_BYTES_MAX: usize = 16 << 10;
 const OTHER_PROTOCOL: &str = "it does not speak Redis's protocol";
 
-/// The password of `default` for a process whose environment has no login.
-static FIRST_PASSWORD: OnceLock<String> = OnceLock::new();
-
-/// Lets `ringfort up` authenticate with the content of `password_file`.
-pub(in crate::cli) fn use_first_password(password: String) {
-    FIRST_PASSWORD.get_or_init(|| password);
-}
-
 /// The server is running but denies access.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 pub(in crate::cli) enum AccessDenied {
-    #[error("a password is required: set {PASSWORD}")]
+    #[error("a password is required: {}", Login::advice())]
     NoPassword,
-    #[error("the password in {PASSWORD} is wrong")]
+    #[error("{}", Login::explain_refusal())]
     WrongPassword,
-    #[error("the user in {USER} does not exist or is off, or the password in {PASSWORD} is wrong")]
-    WrongLogin,
     #[error("the user lacks a right that this command needs, which ACL LOG names: set {USER} to another")]
     NotPermitted,
     #[error(
@@ -129,7 +118,7 @@ pub(in crate::cli) struct Client {
 }
 
 impl Client {
-    /// Connects without TLS, and authenticates if the environment has a [`login`].
+    /// Connects without TLS, and authenticates if the process has a [`Login`].
     ///
     /// # Errors
     /// Nothing listens at `address`, the connection times out, or access is denied.
@@ -175,14 +164,13 @@ impl Client {
         Ok(Self { stream, limits, uses_cluster_login: false, input: Vec::new(), taken: 0 })
     }
 
-    /// Authenticates to the cluster, if the environment has a [`login`].
+    /// Authenticates to the cluster, if the process has a [`Login`].
     ///
     /// # Errors
     /// The connection broke, or access is denied.
     pub(in crate::cli) fn log_in(mut self) -> anyhow::Result<Self> {
         self.uses_cluster_login = true;
-        let first = || FIRST_PASSWORD.get().map(|password| (DEFAULT_USER.to_owned(), password.clone()));
-        if let Some((user, password)) = login().or_else(first) {
+        if let Some(Login { user, password, .. }) = Login::current() {
             let reply = self.try_call(&ringfort_session::tool_login(&user, &password))?;
             if let Err(mut text) = reply {
                 // A node without a map can check no password, but tells anybody which nodes it waits for.
@@ -377,7 +365,6 @@ impl Client {
 fn explain_denial(reply: &str) -> Option<anyhow::Error> {
     Some(match ErrorClass::of_text(reply) {
         ErrorClass::NoAuth => AccessDenied::NoPassword.into(),
-        ErrorClass::WrongPass if std::env::var_os(USER).is_some() => AccessDenied::WrongLogin.into(),
         ErrorClass::WrongPass => AccessDenied::WrongPassword.into(),
         ErrorClass::NoPerm => not_permitted(reply),
         ErrorClass::Denied => AccessDenied::Protected.into(),

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 
 use anyhow::Context as _;
+use ringfort_loadgen::internal::{Login, install_targets};
 use ringfort_loadgen::terminal::escape;
 use ringfort_loadgen::tls;
 use ringfort_net::{LOOKUP_WAIT_MAX, SLOW_LOOKUP, resolver};
@@ -22,6 +23,7 @@ use serde::de::DeserializeOwned;
 use crate::config::{Config, LOCAL_TOML};
 
 use super::client::{AccessDenied, Client};
+use super::config_path::ConfigPath;
 use super::port_offset::PortOffset;
 use crate::cli::terminal::output;
 use crate::cli::{BUILT_IN_CONFIG, config_path};
@@ -39,8 +41,8 @@ pub(in crate::cli) struct Target {
     /// The file that describes the cluster [default: configs/local.toml, else data/demo/local.toml]
     #[arg(long, value_name = "FILE", conflicts_with = "at")]
     pub(in crate::cli) config: Option<PathBuf>,
-    /// Client address of any node, or of a proxy
-    #[arg(long, value_name = "HOST:PORT")]
+    /// Client address of any node or proxy, or its redis:// or rediss:// URL
+    #[arg(long, visible_alias = "target", value_name = "HOST:PORT")]
     pub(in crate::cli) at: Option<String>,
     #[command(flatten)]
     pub(in crate::cli) tls: tls::Flags,
@@ -49,11 +51,10 @@ pub(in crate::cli) struct Target {
 /// The arguments of `plan` and `apply`: the desired configuration, and where to find the cluster.
 #[derive(Debug, Clone, clap::Args)]
 pub(in crate::cli) struct Proposal {
-    /// The config file that describes the desired cluster
-    #[arg(value_name = "FILE")]
-    pub(in crate::cli) file: PathBuf,
-    /// Client address of any node or proxy [default: all addresses in the file]
-    #[arg(long, value_name = "HOST:PORT")]
+    #[command(flatten)]
+    pub(in crate::cli) file: ConfigPath,
+    /// Client address or URL of any node or proxy [default: all addresses in the file]
+    #[arg(long, visible_alias = "target", value_name = "HOST:PORT")]
     pub(in crate::cli) at: Option<String>,
     /// Offset the file's ports as `up --port N` does [default: the offset of the `up` that runs this file in
     /// data/CLUSTER]
@@ -75,25 +76,36 @@ impl Proposal {
     /// # Errors
     /// The file is unreadable or invalid.
     pub(in crate::cli) fn config(&self) -> anyhow::Result<Config> {
-        self.tls.install()?;
-        load(&self.file, self.port)
+        self.target().address()?;
+        load(&self.file, self.port).inspect(offer_password)
     }
 
     /// Returns where to find the cluster: at `--at` if given, otherwise at the file's addresses.
     pub(in crate::cli) fn target(&self) -> Target {
-        let config = self.at.is_none().then(|| self.file.clone());
+        let config = self.at.is_none().then(|| self.file.to_path_buf());
         Target { config, at: self.at.clone(), tls: self.tls.clone() }
     }
 }
 
 impl Target {
+    /// Returns the `HOST:PORT` of `--at`, and installs the login and the TLS settings. Messages must show this, and never
+    /// the flag's text, which may have a password.
+    ///
+    /// # Errors
+    /// The URL or a file of the TLS flags is invalid.
+    pub(in crate::cli) fn address(&self) -> anyhow::Result<Option<String>> {
+        let mut at = self.at.clone();
+        install_targets(at.iter_mut().collect(), &self.tls)?;
+        Ok(at)
+    }
+
     /// Loads the config file. Returns it with its name for messages.
     ///
     /// # Errors
     /// The file is unreadable or invalid.
     pub(in crate::cli) fn file(&self) -> anyhow::Result<(Config, String)> {
         self.tls.install()?;
-        config_file(self.config.clone())
+        config_file(self.config.clone()).inspect(|(config, _)| offer_password(config))
     }
 
     /// Finds the cluster, and returns its map with the greatest `order`, usually the epoch.
@@ -104,8 +116,7 @@ impl Target {
         &self,
         order: impl Fn(&T) -> K,
     ) -> anyhow::Result<T> {
-        if let Some(at) = &self.at {
-            self.tls.install()?;
+        if let Some(at) = &self.address()? {
             return search::map_at(at);
         }
         let (config, file) = self.file()?;
@@ -118,8 +129,7 @@ impl Target {
     /// # Errors
     /// The arguments are invalid, or the file's node addresses lead to another cluster.
     pub(in crate::cli) fn connect_all(&self) -> anyhow::Result<search::Connections> {
-        if let Some(at) = &self.at {
-            self.tls.install()?;
+        if let Some(at) = &self.address()? {
             return search::connection_at(at);
         }
         let (config, file) = self.file()?;
@@ -141,6 +151,18 @@ pub(in crate::cli) fn config_file(named: Option<PathBuf>) -> anyhow::Result<(Con
 /// Returns the address at which this process reaches a node: with TLS its `tls_client`, otherwise its `client`.
 pub(in crate::cli) fn address_of(node: &MapNode) -> &str {
     node.address(tls::installed().is_some())
+}
+
+/// Lets a subcommand that was given no login use the config's `password_file`. Often only the nodes can read that, so a
+/// failure is no error.
+fn offer_password(config: &Config) {
+    // Opening a pipe would wait for a writer.
+    if Login::current().is_none()
+        && config.password_file().is_some_and(Path::is_file)
+        && let Ok(Some(password)) = config.load_password()
+    {
+        Login::use_password_file(password);
+    }
 }
 
 /// Loads a config file and offsets its ports by `port` or, without one, like the `up` that is running the file.

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ringfort_loadgen::conn::login;
+use ringfort_loadgen::internal::Login;
 use ringfort_loadgen::terminal::escape;
 use ringfort_resp::{Value, commands};
 use ringfort_wire::acl::{DEFAULT_USER, OPEN_LINE, USERS_BYTES_MAX, USERS_MAX, User, check_name};
@@ -196,9 +196,10 @@ impl Plan {
     /// # Errors
     /// No process answers, access is denied, or nobody could change the users afterwards.
     pub(in crate::cli) fn new(target: &Target, mut wanted: Users, source: Source) -> anyhow::Result<Self> {
-        let own = login().map_or_else(|| DEFAULT_USER.to_owned(), |(user, _)| user);
+        let connections = target.connect_all()?;
+        let own = Login::current().map_or_else(|| DEFAULT_USER.to_owned(), |login| login.user);
         let mut failure = anyhow::anyhow!("the cluster has no address");
-        for (Process { address, .. }, client) in target.connect_all()? {
+        for (Process { address, .. }, client) in connections {
             match client.and_then(|mut client| Ok((current_list(&mut client, &own)?, client))) {
                 Ok((list, client)) => {
                     let current = Users::parse(&lines_of(&list)?.join("\n"), "ACL LIST")?;

@@ -39,7 +39,6 @@ pub(in crate::cli) use hold::PAUSE_S;
 pub(in crate::cli) use refusal::Refusal;
 pub(in crate::cli) use registry::{Registry, has_claims};
 use source::Source;
-use url::Url;
 
 /// Bring the data of an RDB file, or of a running Redis or Valkey, into the cluster.
 ///
@@ -95,7 +94,7 @@ pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
     };
     args.load.consent = args.load.consent.reading(Path::new(named));
     let progress = Progress::new(args.progress, Stdout::Text);
-    let Some(url) = Url::parse(named)? else {
+    let Some(url) = url::parse(named)? else {
         anyhow::ensure!(!args.scan, "--scan needs the URL of a running server");
         return match args.check {
             true => load::check_file(Path::new(named), &args.load, &progress),

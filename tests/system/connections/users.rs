@@ -224,6 +224,8 @@ fn users_come_from_a_file_or_a_backup_and_no_password_is_stored() {
         tool(&cluster, ("ops", "wrong"), "status").1.contains("the user in RINGFORT_USER does not exist")
     );
 
+    check_ways_to_log_in(&cluster);
+
     // Concurrent changes of one user, through different processes, all take effect.
     std::thread::scope(|scope| {
         for (n, address) in [cluster.proxy_address, cluster.addresses[0].client].into_iter().enumerate() {
@@ -253,6 +255,37 @@ fn users_come_from_a_file_or_a_backup_and_no_password_is_stored() {
     let after = log_in(cluster.addresses[0].proxy, "ops sesame-2").value("ACL LIST");
     assert_eq!(after, before);
     assert!(is_stored(&folder, b"+set") && !is_stored(&folder, b"sesame"), "in data, logs or the backup");
+}
+
+/// Runs tools without a login in their environment. `default` has the password of `password_file`, and `ops` exists.
+fn check_ways_to_log_in(cluster: &Cluster) {
+    let says = |line: &str, code, text: &str| {
+        let line = line.replace("HOST", &cluster.addresses[0].proxy.to_string());
+        let args = line.split(' ').map(|word| word.replace("FILE", &cluster.config_path().to_string_lossy()));
+        let output =
+            Command::new(env!("CARGO_BIN_EXE_ringfort")).args(args).output().expect("the binary runs");
+        let said = String::from_utf8([output.stderr, output.stdout].concat()).expect("text");
+        assert!(
+            output.status.code() == Some(code) && said.contains(text) && !said.contains("sesame"),
+            "{line}: {said}"
+        );
+    };
+    says("status --config FILE", 0, "n1");
+    says("check-config --config FILE", 0, "ok");
+    says("status --target redis://ops:sesame%2d2@HOST/0", 0, "n1");
+    says("plan --config FILE --at redis://:sesame-1@HOST", 0, "");
+    for target in ["--config FILE", "--at redis://ops:sesame-2@HOST"] {
+        says(&format!("bench {target} --mix get --clients 1 --duration 50ms"), 0, "");
+    }
+    says("status --at HOST", 1, "RINGFORT_USER");
+    says("status --at redis://ops:sesame@HOST", 1, "the user of the URL");
+    says("status --at redis://ops:sesame-2@HOST/1", 1, "names a database");
+    says("check --at redis:/ops:sesame-2@HOST", 2, "no valid scheme");
+
+    let node = &mut log_in(cluster.addresses[0].client, "ops sesame-2");
+    change(node, "ACL SETUSER default off");
+    says("plan FILE --at HOST", 1, "password_file is not accepted: set RINGFORT_PASSWORD, and RINGFORT_USER");
+    change(node, "ACL SETUSER default on");
 }
 
 /// Starts and ends with the users `default` (password `sesame-1`, as in `password_file`), `ops` and `app`.

@@ -192,9 +192,15 @@ fn a_missing_password_is_named() {
     let (at, plan) = (format!("status --at {}:27001", home.host), format!("plan {FILE}"));
     for args in ["status", &at, &plan, "log-level", "drain n1", "upgrade", "abort"] {
         let mut command = home.ringfort(args);
-        assert_eq!(ends(&mut command, 1), "error: a password is required: set RINGFORT_PASSWORD\n");
+        assert_eq!(
+            ends(&mut command, 1),
+            "error: a password is required: set RINGFORT_PASSWORD, and RINGFORT_USER for a user other than default\n"
+        );
         command.env("RINGFORT_PASSWORD", "barley");
-        assert_eq!(ends(&mut command, 1), "error: the password in RINGFORT_PASSWORD is wrong\n");
+        assert_eq!(
+            ends(&mut command, 1),
+            "error: the password in RINGFORT_PASSWORD is wrong; if the user default is off, set RINGFORT_USER\n"
+        );
     }
     ends(home.ringfort("status").env("RINGFORT_PASSWORD", "sesame"), 0);
     up.stop();

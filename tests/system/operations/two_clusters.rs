@@ -10,9 +10,12 @@ use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
 
 /// A command line for each subcommand that looks for a cluster. `FILE` is the config file.
-const LINES: [&str; 17] = [
+const LINES: [&str; 20] = [
     "status --config FILE",
-    "plan FILE",
+    "bench --config FILE --cluster --mix set --keys 9 --clients 1 --duration 50ms",
+    "bench fill --config FILE --keys 9 --clients 1",
+    "check --config FILE --keep --clients 1 --rate 200 --duration 100ms",
+    "plan --config FILE",
     "apply FILE",
     "abort --config FILE",
     "transfer 0 n1 --config FILE",
@@ -30,9 +33,8 @@ const LINES: [&str; 17] = [
     "users --reset-default --config FILE",
 ];
 
-/// The subcommands that start processes, take one server's address, or need no cluster.
-const WITHOUT_SEARCH: [&str; 8] =
-    ["up", "node", "proxy", "check", "bench", "check-config", "completions", "man"];
+/// The subcommands that start processes or need no cluster.
+const WITHOUT_SEARCH: [&str; 6] = ["up", "node", "proxy", "check-config", "completions", "man"];
 
 /// The config file that is used without `--config`.
 const FILE: &str = "configs/local.toml";

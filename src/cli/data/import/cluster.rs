@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
+use ringfort_loadgen::internal::Login;
 use ringfort_proxy::server::{self, ProxyOptions, Running};
 use ringfort_resp::internal::ErrorClass;
 use ringfort_wire::ClusterMap;
@@ -232,7 +233,7 @@ fn send(connection: &mut Client, action: &[&str]) -> anyhow::Result<()> {
 
 fn open(proxy: SocketAddr, id: u32) -> anyhow::Result<Client> {
     let mut connection = Client::open_host(&proxy.to_string(), None, Limits::for_data(2 * DEADLINE))?;
-    if let Some((user, password)) = ringfort_loadgen::conn::login() {
+    if let Some(Login { user, password, .. }) = Login::current() {
         connection.call(&ringfort_session::tool_login(&user, &password))?;
     }
     connection.call(&["RINGFORT", "IMPORT", "WRITES", &id.to_string()])?;

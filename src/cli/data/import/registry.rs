@@ -38,8 +38,8 @@ impl Registry {
             cluster.feature_level >= level::internal::IMPORTS,
             "the cluster's feature level has no live imports"
         );
-        let addresses = match &target.at {
-            Some(at) => vec![at.clone()],
+        let addresses = match target.address()? {
+            Some(at) => vec![at],
             None => cluster.nodes.iter().map(|node| address_of(node).to_owned()).collect(),
         };
         Ok(Self { addresses, client: None })

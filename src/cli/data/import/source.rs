@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use ringfort_loadgen::internal::Url;
 use ringfort_loadgen::terminal::escape;
 use ringfort_loadgen::tls::{self, Connector};
 use ringfort_resp::internal::ErrorClass;
@@ -15,7 +16,6 @@ use ringfort_resp::reply::Value;
 use ringfort_ring::SLOTS;
 
 use super::inspect::{self, Info, refusal};
-use super::url::Url;
 use crate::cli::access::client::{Busy, Client, Limits};
 use crate::cli::data::load::{Input, Slots};
 use crate::cli::terminal::progress::{Progress, Total};
