@@ -1,6 +1,7 @@
 //! `ringfort users` makes the cluster's users equal to those of an ACL file. `ringfort restore --users` does the same with
 //! those of a backup.
 
+mod invisible;
 mod reset;
 
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ use ringfort_wire::acl::{DEFAULT_USER, OPEN_LINE, USERS_BYTES_MAX, USERS_MAX, Us
 use crate::cli::access::client::{AccessDenied, Client};
 use crate::cli::access::find::{IS_IT_RUNNING, Process, Target};
 use crate::cli::terminal::confirm::Consent;
-use crate::cli::terminal::output::out;
+use crate::cli::terminal::output::{err, out};
 use crate::config::{FILE_BYTES_MAX, reason};
 
 /// The auxiliary field of a backup that holds its users, as the text of an ACL file.
@@ -91,7 +92,14 @@ struct Edit {
 
 pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
     let Some(file) = args.file.filter(|_| !args.reset_default) else { return reset::run(&args.target) };
-    let wanted = Users::parse(&read(&file)?, &file.display().to_string())?;
+    let text = read(&file)?;
+    let wanted = Users::parse(&text, &file.display().to_string())?;
+    // After a password or a pattern such a character is valid, but swallows the next rule.
+    for (number, line) in (1..).zip(text.lines()) {
+        if let Some(found) = invisible::describe(line) {
+            err(&format!("warning: {}:{number}: {found}", file.display()));
+        }
+    }
     let plan = Plan::new(&args.target, wanted, Source::File { prunes: args.prune })?;
     for line in plan.difference() {
         out(&line);
@@ -142,7 +150,11 @@ impl Users {
     pub(in crate::cli) fn parse(text: &str, file: &str) -> anyhow::Result<Self> {
         let (mut users, mut problems) = (Self::default(), Vec::new());
         for (number, line) in (1..).zip(text.lines()) {
-            problems.extend(users.add(line).err().map(|why| format!("{file}:{number}: {}", escape(&why))));
+            if let Err(why) = users.add(line) {
+                let why =
+                    invisible::describe(line).map_or(why, |found| format!("the line is not valid; {found}"));
+                problems.push(format!("{file}:{number}: {}", escape(&why)));
+            }
         }
         anyhow::ensure!(problems.is_empty(), "{}", problems.join("\n"));
         let bytes: usize = users.0.iter().map(|(name, user)| name.len() + user.to_string().len()).sum();
