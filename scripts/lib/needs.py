@@ -39,9 +39,15 @@ def kubernetes() -> dict[str, str]:
     return {"KUBERNETES_BIN": str(installed("KUBERNETES_BIN", "kubernetes-1.34", "helm", packages))}
 
 
+def macos_rust() -> dict[str, str]:
+    packages = ["rust=1.96.0", "rust-std-aarch64-apple-darwin=1.96.0"]
+    return {"MACOS_RUST_BIN": str(installed("MACOS_RUST_BIN", "macos-rust-1.96", "cargo", packages))}
+
+
 NEEDS: dict[str, Callable[[], dict[str, str]]] = {
     "binaries": lambda: {"RINGFORT_BIN": str(build_release())},
     "redis-8": lambda: server("REDIS_8_BIN", "redis", "8.8"),
     "valkey-9": lambda: server("VALKEY_9_BIN", "valkey", "9.1"),
     "kubernetes": kubernetes,
+    "macos-rust": macos_rust,
 }
