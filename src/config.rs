@@ -17,6 +17,7 @@ mod proxies;
 mod read;
 mod secret;
 pub(crate) mod secret_file;
+pub(crate) mod settings;
 mod size;
 mod tls;
 mod warnings;
@@ -249,7 +250,7 @@ impl Config {
 
     /// Returns a fingerprint of the settings that all nodes must agree on before they form a cluster.
     ///
-    /// It covers `[cluster]` except `io`, `protected_mode` and the paths of secrets, and each node's id, weight, zone and
+    /// It covers `[settings]`, `[cluster]` except `io`, `protected_mode` and the paths of secrets, and each node's id, weight, zone and
     /// client, peer, proxy and TLS addresses. It ignores comments, order, the file name, the stand-alone proxy,
     /// logging, certificates, metrics addresses and worker ports.
     pub fn hash(&self) -> u64 {
@@ -276,6 +277,9 @@ impl Config {
         }
         for (prefix, _) in self.implied_tags().iter() {
             put(&mut bytes, &format!("implied tag {prefix}"));
+        }
+        for (name, value) in self.settings() {
+            put(&mut bytes, &format!("setting {name} {value}"));
         }
         let mut nodes: Vec<&NodeConfig> = self.nodes.iter().collect();
         nodes.sort_by(|a, b| a.id.cmp(&b.id));

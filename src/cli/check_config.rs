@@ -36,7 +36,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     }
     out(&format!("{}: ok: {}", args.file.display(), summary(&config)));
     let open = protected_mode::warning(&config.exposure().addresses)
-        .filter(|_| !config.cluster.protected_mode && config.password_file().is_none());
+        .filter(|_| !config.is_protected() && config.password_file().is_none());
     let warnings = [("protected_mode", open), ("maxmemory", config.maxmemory_warning())];
     let placed = warnings.into_iter().filter_map(|(key, text)| Some((Place::Cluster(key), text?)));
     for line in ConfigError::at(&args.file, placed).lines() {

@@ -3,6 +3,7 @@
 //! Programs may build a [`Config`] or a [`NodeConfig`] field by field, so neither can grow. Only [`Hosts`](super::Hosts)
 //! has private fields, so each node's `hosts` carries a [`ConfigExtension`]. Only this file knows that.
 
+use super::settings::SettingValues;
 use super::{Config, NodeConfig};
 use ringfort_ring::internal::ImpliedTags;
 use std::net::SocketAddr;
@@ -26,6 +27,8 @@ pub(crate) struct ClusterKeys {
     pub(super) leaders: String,
     /// See [`Config::implied_tags`]. `None` if the file lacks the key.
     pub(crate) implied_tags: Option<ImpliedTags>,
+    /// See [`Config::settings`].
+    pub(crate) settings: SettingValues,
 }
 
 /// Further keys of `[[node]]`.
@@ -39,8 +42,12 @@ pub(crate) struct NodeKeys {
 
 impl ClusterKeys {
     /// The values for a file that has none of the keys.
-    pub(super) const DEFAULT: &Self =
-        &Self { password_file: None, leaders: String::new(), implied_tags: None };
+    pub(super) const DEFAULT: &Self = &Self {
+        password_file: None,
+        leaders: String::new(),
+        implied_tags: None,
+        settings: SettingValues::new(),
+    };
 }
 
 impl Config {

@@ -38,6 +38,16 @@ impl ConfigError {
     }
 }
 
+/// Whether the file at `path` has `key` in `[cluster]`.
+pub(super) fn is_in_cluster(path: &Path, key: &str) -> bool {
+    // A second reading of a named pipe would block.
+    let text = if path.is_file() { read_text(path).unwrap_or_default() } else { String::new() };
+    let Ok(root) = DeTable::parse(&text) else { return false };
+    let section = root.get_ref().iter().find(|(name, _)| name.get_ref() == "cluster");
+    let table = section.and_then(|(_, section)| section.get_ref().as_table());
+    table.is_some_and(|table| table.iter().any(|(name, _)| name.get_ref() == key))
+}
+
 fn line(text: &str, place: &Place) -> Option<usize> {
     let root = DeTable::parse(text).ok()?;
     let find = |table: &DeTable<'_>, name: &str| {
@@ -48,6 +58,11 @@ fn line(text: &str, place: &Place) -> Option<usize> {
     match place {
         Place::File => None,
         Place::Cluster(key) => {
+            // A key of `[settings]` overrides the one of `[cluster]`.
+            let settings = section("settings").and_then(|(_, value)| value.get_ref().as_table());
+            if let Some(line) = settings.and_then(|table| find(table, &key.replace('_', "-"))) {
+                return Some(line);
+            }
             let (name, value) = section("cluster")?;
             let key = value.get_ref().as_table().and_then(|table| find(table, key));
             key.or_else(|| Some(line_of(text, name.span().start)))

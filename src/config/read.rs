@@ -18,19 +18,20 @@ use toml::de::{DeTable, DeValue};
 use super::extension::{ClusterKeys, NodeKeys};
 use super::{
     ClusterConfig, Config, Durability, FileKey, Hosts, LogConfig, NAME_BYTES_MAX, NODES_MAX, NodeConfig,
-    ProxyConfig, TlsConfig, WEIGHT_MAX, ZONE_BYTES_MAX, mistakes,
+    ProxyConfig, TlsConfig, WEIGHT_MAX, ZONE_BYTES_MAX, mistakes, settings,
 };
 
 const TOP: &str = "the file";
 const CLUSTER: &str = "[cluster]";
+const SETTINGS: &str = "[settings]";
 const TLS: &str = "[tls]";
 const PROXY: &str = "[proxy]";
 const LOG: &str = "[log]";
 const NODE: &str = "[[node]]";
 
-/// Every section with its valid keys.
+/// Every section with its valid keys, except `[settings]`, whose keys are the names of the settings.
 pub const KEYS: [(&str, &[&str]); 6] = [
-    (TOP, &["cluster", "tls", "proxy", "log", "node"]),
+    (TOP, &["cluster", "settings", "tls", "proxy", "log", "node"]),
     (
         CLUSTER,
         &[
@@ -77,7 +78,7 @@ pub const KEYS: [(&str, &[&str]); 6] = [
 
 const DEFAULT_PARTITIONS: u16 = 64;
 const DEFAULT_REPLICAS: u16 = 3;
-const DEFAULT_MAXMEMORY_BYTES: u64 = 1 << 30;
+pub(super) const DEFAULT_MAXMEMORY_BYTES: u64 = 1 << 30;
 
 /// Maximum number of addresses in one list, as in Redis's `bind`.
 const LISTEN_MAX: usize = 16;
@@ -179,6 +180,9 @@ impl Reader<'_> {
             Some(value) => self.section(CLUSTER, value).and_then(|section| self.cluster(&section)),
             None => self.problem(1, "section [cluster] with the key 'name' is missing".to_owned()),
         };
+        if let Some(section) = root.get("settings").and_then(|value| self.section(SETTINGS, value)) {
+            self.keys.settings = settings::read(section.table, self.text, &mut self.problems);
+        }
         let tls = match root.get("tls") {
             Some(value) => self.section(TLS, value).and_then(|section| self.tls(&section)),
             None => None,
@@ -617,21 +621,32 @@ pub(super) fn line_of(text: &str, offset: usize) -> usize {
 /// Suggests a fix for an unknown key: a similar key in its section, the section that has this key, or the list of valid
 /// keys.
 fn hint(key: &str, section: &str, known: &[&str]) -> String {
-    let near = known
-        .iter()
-        .map(|candidate| (strsim::damerau_levenshtein(key, candidate), candidate))
-        .filter(|(distance, candidate)| {
-            *distance <= candidate.len().div_ceil(3).max(2) && *distance < candidate.len()
-        })
-        .min();
-    if let Some((_, candidate)) = near {
+    if let Some(hint) = settings::hint(key) {
+        return hint.to_owned();
+    }
+    if let Some(candidate) = nearest(key, known) {
         return format!("did you mean '{candidate}'?");
     }
     let elsewhere = KEYS.iter().find(|(name, keys)| *name != section && *name != TOP && keys.contains(&key));
-    match elsewhere {
-        Some((name, _)) => format!("it belongs in {name}"),
-        None => format!("keys: {}", known.join(", ")),
+    let fixed =
+        settings::find(key).and_then(|setting| setting.fixed).filter(|_| [TOP, CLUSTER].contains(&section));
+    match (elsewhere, fixed) {
+        (Some((name, _)), _) => format!("it belongs in {name}"),
+        (None, Some(why)) => format!("this setting of Redis is fixed: {why}"),
+        (None, None) => format!("keys: {}", known.join(", ")),
     }
+}
+
+/// The known key of which `key` is probably a misspelling.
+pub(super) fn nearest<'a>(key: &str, known: &[&'a str]) -> Option<&'a str> {
+    known
+        .iter()
+        .map(|candidate| (strsim::damerau_levenshtein(key, candidate), *candidate))
+        .filter(|(distance, candidate)| {
+            *distance <= candidate.len().div_ceil(3).max(2) && *distance < candidate.len()
+        })
+        .min()
+        .map(|(_, candidate)| candidate)
 }
 
 /// Whether two listeners conflict. Different machines may each use the same local address, such as 127.0.0.1.
@@ -817,7 +832,7 @@ fn log_format(value: &DeValue<'_>) -> Result<Format, String> {
 }
 
 /// Parses a size: a number of bytes, or text with a unit.
-fn memory(value: &DeValue<'_>) -> Result<u64, String> {
+pub(super) fn memory(value: &DeValue<'_>) -> Result<u64, String> {
     if matches!(value, DeValue::Integer(_)) {
         return integer(value);
     }
@@ -876,7 +891,7 @@ fn string(value: &DeValue<'_>) -> Result<String, String> {
     }
 }
 
-fn kind(value: &DeValue<'_>) -> &'static str {
+pub(super) fn kind(value: &DeValue<'_>) -> &'static str {
     match value {
         DeValue::String(_) => "text",
         DeValue::Integer(_) => "a whole number",

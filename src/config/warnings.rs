@@ -3,6 +3,7 @@
 use super::Config;
 use ringfort_net::tls::AuthClients;
 use ringfort_session::protected_mode::Exposure;
+use ringfort_wire::settings::MAXMEMORY;
 
 /// A `maxmemory` below this size probably lacks its unit. Redis warns at the same size.
 const MAXMEMORY_LIKELY_MIN: u64 = 1 << 20;
@@ -24,13 +25,17 @@ impl Config {
             .filter(|(_, (key, at))| is_for_anybody(*key) && !at.ip().to_canonical().is_loopback());
         Exposure {
             addresses: reachable.map(|(hosts, (key, at))| hosts.written(key, at)).collect(),
-            is_protected: self.cluster.protected_mode,
+            is_protected: self.is_protected(),
         }
     }
 
     /// Returns a warning if `maxmemory` seems to lack its unit.
     pub fn maxmemory_warning(&self) -> Option<String> {
-        let bytes = self.cluster.maxmemory_bytes;
+        let bytes = self
+            .settings()
+            .get(MAXMEMORY)
+            .and_then(|bytes| bytes.parse().ok())
+            .unwrap_or(self.cluster.maxmemory_bytes);
         (1..MAXMEMORY_LIKELY_MIN).contains(&bytes).then(|| {
             format!("maxmemory is only {bytes} bytes for the whole cluster: did you mean \"{bytes}mb\"?")
         })

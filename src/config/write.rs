@@ -24,6 +24,11 @@ impl Config {
         if let Some(tags) = &self.keys().implied_tags {
             text.line(&format!("implied_tags = {}", serde_json::json!(tags)));
         }
+        // Older versions reject even an empty section.
+        if !self.settings().is_empty() {
+            text.section("[settings]");
+            self.settings().iter().for_each(|(name, value)| text.string(name, value));
+        }
         if let Some(tls) = tls {
             text.tls(tls);
         }

@@ -17,7 +17,6 @@ use ringfort_ring::{NodeSpec, PlaceError, place};
 use ringfort_wire::hello::ProbeAck;
 use ringfort_wire::level::internal::{IMPLIED_TAGS, LEADERS};
 use ringfort_wire::map::{ClusterMap, MapGroup, MapNode, MapSeat};
-use ringfort_wire::settings::{MAXMEMORY, MAXMEMORY_POLICY};
 
 /// The start of the error of `RINGFORT MAP` on a node that has found no cluster. The reason follows after a colon.
 pub(crate) const NOT_FORMED: &str = "the cluster has not formed yet";
@@ -83,7 +82,7 @@ pub fn step(
     match (differing, &silent[..]) {
         (Some((id, _)), _) => {
             return Ok(Step::Wait(format!(
-                "node {id} was started with another config: give every node the same [cluster] and [[node]] blocks"
+                "node {id} was started with another config: give every node the same [cluster] and [[node]] blocks, and the same [settings]"
             )));
         }
         (None, [id]) => return Ok(Step::Wait(format!("node {id} does not answer yet"))),
@@ -96,6 +95,7 @@ pub fn step(
     let stores = answers.iter().filter_map(|(id, a)| Some((id.clone(), a.as_ref()?.store_id)));
     let stores: Vec<_> = stores.chain([(own.id.clone(), own.store_id)]).collect();
     let mut map = first_map(config, own.cluster_id, &stores)?;
+    map.settings = config.first_settings(own.level);
     if own.level < LEADERS {
         super::leaders::prefer(&mut map, "");
     }
@@ -179,11 +179,7 @@ pub fn first_map(
         groups,
         next_replica,
         feature_level: ringfort_wire::FEATURE_LEVEL,
-        settings: [
-            (MAXMEMORY.to_owned(), config.cluster.maxmemory_bytes.to_string()),
-            (MAXMEMORY_POLICY.to_owned(), config.cluster.maxmemory_policy.name().to_owned()),
-        ]
-        .into(),
+        settings: config.first_settings(ringfort_wire::FEATURE_LEVEL),
         moving: config.cluster.moving,
         former_nodes: Default::default(),
         planned_epoch: 1,

@@ -1,0 +1,245 @@
+//! The section `[settings]`, which holds the settings of CONFIG SET under Redis's names.
+//!
+//! A new cluster forms with them. Later only `ringfort apply`, or saving the file under `ringfort up`, sets them.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use ringfort_store::Policy;
+use ringfort_wire::settings::{
+    self, CLIENT_OUTPUT_BUFFER_LIMIT, Kind, MAXMEMORY, MAXMEMORY_POLICY, PROTECTED_MODE, REQUIREPASS, Setting,
+};
+use toml::de::{DeTable, DeValue};
+
+use super::read::{DEFAULT_MAXMEMORY_BYTES, Problem, kind, line_of, memory, nearest, printable};
+use super::{Config, place};
+
+const NO_PASSWORDS: &str =
+    "the file holds no password: use 'password_file' in [cluster], or `ringfort users`";
+
+/// Values by the names of their settings.
+pub(crate) type SettingValues = BTreeMap<String, String>;
+
+/// The settings that a config file or a backup may have: all that can change, except the password and the older names.
+pub(crate) fn storable() -> impl Iterator<Item = &'static Setting> {
+    settings::ALL.iter().filter(|it| it.fixed.is_none() && it.name == it.kept_as && it.name != REQUIREPASS)
+}
+
+impl Config {
+    /// The section `[settings]`, with names and values as CONFIG GET shows them.
+    pub(crate) fn settings(&self) -> &SettingValues {
+        &self.keys().settings
+    }
+
+    /// The settings with which a cluster forms at feature level `level`.
+    pub(crate) fn first_settings(&self, level: u16) -> SettingValues {
+        let mut values = SettingValues::from([
+            (MAXMEMORY.to_owned(), self.cluster.maxmemory_bytes.to_string()),
+            (MAXMEMORY_POLICY.to_owned(), self.cluster.maxmemory_policy.name().to_owned()),
+        ]);
+        values.extend(self.settings().clone());
+        values.retain(|name, _| find(name).is_some_and(|setting| setting.level <= level));
+        values
+    }
+
+    /// Whether protected mode is on, unless the cluster has that setting.
+    pub(crate) fn is_protected(&self) -> bool {
+        self.settings().get(PROTECTED_MODE).map_or(self.cluster.protected_mode, |value| value == "yes")
+    }
+
+    /// The settings that `file` states by a key of `[cluster]`, and that `[settings]` does not override.
+    pub(crate) fn settings_of_cluster_section(&self, file: &Path) -> SettingValues {
+        let cluster = &self.cluster;
+        let protected = if cluster.protected_mode { "yes" } else { "no" };
+        let all = [
+            (MAXMEMORY, cluster.maxmemory_bytes.to_string(), DEFAULT_MAXMEMORY_BYTES.to_string()),
+            (
+                MAXMEMORY_POLICY,
+                cluster.maxmemory_policy.name().to_owned(),
+                Policy::default().name().to_owned(),
+            ),
+            (PROTECTED_MODE, protected.to_owned(), "no".to_owned()),
+        ];
+        all.into_iter()
+            .filter(|(name, ..)| !self.settings().contains_key(*name))
+            // A config does not remember whether a default was written out.
+            .filter(|(name, value, default)| {
+                value != default || place::is_in_cluster(file, &name.replace('-', "_"))
+            })
+            .map(|(name, value, _)| (name.to_owned(), value))
+            .collect()
+    }
+}
+
+/// Reads the section, and adds its mistakes to `problems`. `text` is the whole file.
+pub(super) fn read(section: &DeTable<'_>, text: &str, problems: &mut Vec<Problem>) -> SettingValues {
+    let mut values = SettingValues::new();
+    for (key, value) in section {
+        if let Err(why) = add(&mut values, key.get_ref(), value.get_ref()) {
+            problems.push(Problem { line: line_of(text, key.span().start), text: why });
+        }
+    }
+    values
+}
+
+/// The hint for an unknown key of another section, if that key names a setting that can change.
+pub(super) fn hint(key: &str) -> Option<&'static str> {
+    let setting = find(key).filter(|setting| setting.fixed.is_none())?;
+    Some(if setting.name == REQUIREPASS { NO_PASSWORDS } else { "it belongs in [settings]" })
+}
+
+/// Finds a setting, also by the spelling of the file's other keys.
+pub(super) fn find(key: &str) -> Option<&'static Setting> {
+    settings::find(key.replace('_', "-").as_bytes())
+}
+
+fn add(values: &mut SettingValues, key: &str, value: &DeValue<'_>) -> Result<(), String> {
+    let setting = find(key).ok_or_else(|| unknown(key))?;
+    let parsed = parse(setting, value).map_err(|why| format!("'{key}' in [settings] {why}"))?;
+    match values.insert(setting.kept_as.to_owned(), parsed) {
+        Some(_) => Err(format!("'{key}' in [settings] is there under another name too: remove one")),
+        None => Ok(()),
+    }
+}
+
+fn unknown(key: &str) -> String {
+    let names: Vec<&str> = storable().map(|setting| setting.name).collect();
+    let section = super::KEYS[1..].iter().find(|(_, keys)| keys.contains(&key));
+    let hint = match (section, nearest(key, &names)) {
+        (Some((section, _)), _) => format!("it belongs in {section}"),
+        (None, Some(name)) => format!("did you mean '{name}'?"),
+        (None, None) => "Ringfort has no such setting".to_owned(),
+    };
+    format!("unknown key '{}' in [settings]; {hint}", printable(key))
+}
+
+/// Returns a value as CONFIG GET shows it. An error continues a sentence that begins with the key.
+fn parse(setting: &Setting, value: &DeValue<'_>) -> Result<String, String> {
+    if setting.name == REQUIREPASS {
+        return Err(format!("is refused, because {NO_PASSWORDS}"));
+    }
+    if let Some(why) = setting.fixed {
+        return Err(format!("cannot be set, so remove it: {why}"));
+    }
+    let text = match (setting.kind, value) {
+        (Kind::Memory, _) => memory(value)?.to_string(),
+        (Kind::Bool, DeValue::Boolean(is_on)) => if *is_on { "yes" } else { "no" }.to_owned(),
+        (Kind::Bool, _) => match text_of(value)?.to_ascii_lowercase().as_str() {
+            "true" | "on" | "1" => "yes".to_owned(),
+            "false" | "off" | "0" => "no".to_owned(),
+            other => other.to_owned(),
+        },
+        (Kind::Text | Kind::Percentiles, DeValue::Array(items)) => {
+            items.iter().map(|item| text_of(item.get_ref())).collect::<Result<Vec<_>, _>>()?.join(" ")
+        }
+        _ => text_of(value)?,
+    };
+    match setting.parse(text.as_bytes()) {
+        Ok(parsed) if parsed.is_empty() && setting.name == CLIENT_OUTPUT_BUFFER_LIMIT => {
+            Err("must name the class pubsub, as in \"pubsub 32mb 8mb 60\"".to_owned())
+        }
+        parsed => parsed.map_err(|why| format!("is '{}': {why}", printable(&text))),
+    }
+}
+
+/// Returns a number in decimal, or a text with one plain space between its words.
+fn text_of(value: &DeValue<'_>) -> Result<String, String> {
+    let text = match value {
+        DeValue::String(text) => text.split_whitespace().collect::<Vec<_>>().join(" "),
+        DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
+            .map_err(|_| "is too large".to_owned())?
+            .to_string(),
+        DeValue::Float(number) => {
+            number.as_str().parse::<f64>().map_err(|_| "is no number".to_owned())?.to_string()
+        }
+        other => return Err(format!("must be a number or text in quotes, not {}", kind(other))),
+    };
+    if text.contains(char::is_control) {
+        Err("has a control character: delete it".to_owned())
+    } else {
+        Ok(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{ConfigError, LOCAL_TOML};
+    use ringfort_wire::{FEATURE_LEVEL, level};
+
+    fn with(lines: &str) -> Result<Config, ConfigError> {
+        Config::parse(&format!("[settings]\n{lines}\n{LOCAL_TOML}"), "x.toml")
+    }
+
+    #[test]
+    fn values_are_read_as_people_write_them() {
+        for (line, name, value) in [
+            ("maxmemory = '1.5 GB'", "maxmemory", "1610612736"),
+            ("maxmemory = 0", "maxmemory", "0"),
+            ("maxmemory_policy = 'AllKeys-LRU'", "maxmemory-policy", "allkeys-lru"),
+            ("MaxClients = 20_000", "maxclients", "20000"),
+            ("timeout = ' 30 '", "timeout", "30"),
+            ("script-units = 1e8", "script-units", "100000000"),
+            ("slowlog-log-slower-than = -1", "slowlog-log-slower-than", "-1"),
+            ("lua-time-limit = 0x10", "busy-reply-threshold", "16"),
+            ("atomic-multikey = true", "atomic-multikey", "yes"),
+            ("latency-tracking = 'False'", "latency-tracking", "no"),
+            (
+                "latency-tracking-info-percentiles = [50, 99.9]",
+                "latency-tracking-info-percentiles",
+                "50 99.9",
+            ),
+            ("sentinel-names = ['a\u{a0}b', 'c\"']", "sentinel-names", "a b c\""),
+            ("notify-keyspace-events = ''", "notify-keyspace-events", ""),
+        ] {
+            let config = with(line).unwrap();
+            assert_eq!(config.settings(), &SettingValues::from([(name.to_owned(), value.to_owned())]));
+            assert_eq!(Config::parse(&config.to_toml(), "written").unwrap(), config);
+        }
+        for setting in storable() {
+            let config = with(&format!("{} = {:?}", setting.name, setting.value(None))).unwrap();
+            assert_eq!(config.settings()[setting.name], setting.value(None));
+        }
+    }
+
+    #[test]
+    fn a_mistake_is_named_with_its_cure() {
+        for (lines, part) in [
+            ("maxclient = 1", "x.toml:2: unknown key 'maxclient' in [settings]; did you mean 'maxclients'?"),
+            ("replicas = 1", "it belongs in [cluster]"),
+            ("requirepass = 'sesame'", "use 'password_file'"),
+            ("appendonly = false", "see 'durability'"),
+            ("maxclients = 0", "between 1 and"),
+            ("timeout = 1.5", "into an integer"),
+            ("timeout = true", "not true or false"),
+            ("maxmemory = ''", "write bytes with"),
+            ("client-output-buffer-limit = 'slave 0 0 0'", "class pubsub"),
+            ("lua-time-limit = 1\nbusy-reply-threshold = 2", "under another name"),
+            ("[log]\nmaxmemory_samples = 1", "in [log]; it belongs in [settings]"),
+            ("[log]\nrequirepass = 'sesame'", "use 'password_file'"),
+        ] {
+            let error = with(lines).unwrap_err().to_string();
+            assert!(error.contains(part) && !error.contains("sesame"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_new_cluster_gets_the_section_before_the_older_keys() {
+        let config = with("maxmemory = 7\natomic-multikey = true\nprotected-mode = false").unwrap();
+        assert_eq!(config.first_settings(FEATURE_LEVEL)["atomic-multikey"], "yes");
+        assert_eq!(Vec::from_iter(config.first_settings(level::FIRST).into_values()), ["7", "noeviction"]);
+        assert!(config.maxmemory_warning().is_some() && !config.exposure().is_protected);
+        let shipped = Config::parse(LOCAL_TOML, "x.toml").unwrap();
+        assert!(with("").unwrap() == shipped && shipped.hash() != config.hash());
+    }
+
+    #[test]
+    fn only_written_keys_of_the_cluster_section_state_a_setting() {
+        let folder = ringfort_testing::TempFolder::new();
+        let text =
+            LOCAL_TOML.replace("\nmaxmemory =", "\n# maxmemory =") + "[settings]\nprotected-mode = true";
+        let path = folder.write("x.toml", &text);
+        let stated = Config::load(&path).unwrap().settings_of_cluster_section(&path);
+        assert_eq!(Vec::from_iter(stated.into_keys()), [MAXMEMORY_POLICY]);
+    }
+}
