@@ -13,6 +13,7 @@ use super::access::find::{Proposal, Target, address_of, connect, query_json};
 use super::access::meta_group::MetaGroup;
 use super::access::poller::Poller;
 use super::plan::{Planned, fetch_cluster};
+use super::settings;
 use super::status::{Moves, durability_sentence};
 use super::terminal::confirm::Consent;
 use super::terminal::output::{ColorChoice, Style, bar, bytes, cut, out, out_in_place, width};
@@ -38,7 +39,8 @@ struct MapProbe {
 ///
 /// Prints the plan, submits it to the cluster and shows the progress until it is done. Clients are served throughout.
 /// You can interrupt the command: the cluster continues by itself, and running the command again shows the progress.
-/// Applying a different file replaces the change in progress; `ringfort abort` reverts it, except for `durability`.
+/// Applying a different file replaces the change in progress; `ringfort abort` reverts it, except for `durability`
+/// and the settings.
 ///
 /// New nodes can be started before or after this command: nothing moves to them until they have joined.
 #[derive(Debug, clap::Args)]
@@ -47,7 +49,7 @@ Examples:
   ringfort apply configs/local.toml
   ringfort apply configs/local.toml --no-wait
   ringfort apply fewer-nodes.toml --at 127.0.0.1:7001 --yes")]
-#[command(mut_arg("yes", |yes| yes.help("Do not ask before copies are deleted, and allow the removal of more than one node")))]
+#[command(mut_arg("yes", |yes| yes.help("Do not ask before copies are deleted or keys evicted, and allow the removal of more than one node")))]
 pub(super) struct Args {
     #[command(flatten)]
     proposal: Proposal,
@@ -119,6 +121,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     if args.no_wait {
         return Ok(());
     }
+    settings::wait_until_spread(&args.proposal.target(), &planned.settings.changes);
     wait(&planned.config, &args.proposal.target(), epoch, !planned.plan.is_empty())?;
     if planned.changes_leaders() {
         wait_for_leaders(&planned.config, &args.proposal.target(), epoch)?;
@@ -147,9 +150,11 @@ pub(super) fn abort(args: AbortArgs) -> anyhow::Result<()> {
     wait(&config, &target, map.planned_epoch, true)
 }
 
-/// Says which copies a plan deletes. `None` if it only adds copies, or moves them between nodes that stay.
+/// Says which copies and keys a plan deletes. `None` if it only adds copies, or moves them between nodes that stay.
 pub(super) fn loss_of(planned: &Planned) -> Option<String> {
-    loss(&planned.map, planned.wanted.replicas, &planned.removed())
+    let copies = loss(&planned.map, planned.wanted.replicas, &planned.removed());
+    let keys = planned.settings.evicts.then(|| "the keys that are evicted to fit maxmemory".to_owned());
+    copies.into_iter().chain(keys).reduce(|copies, keys| format!("{copies}, and {keys}"))
 }
 
 /// Says which copies an abort deletes: those that the change in progress adds.
@@ -179,6 +184,14 @@ fn loss(map: &ClusterMap, replicas: u16, removed: &[&str]) -> Option<String> {
 pub(super) fn propose(planned: &Planned) -> anyhow::Result<Result<u64, String>> {
     let change = MetaChange::Apply(Box::new(planned.plan.request(&planned.map, &planned.wanted)));
     let meta_group = MetaGroup::of(&planned.config, "apply")?;
+    // The settings go first: the plan has judged the moves by the new memory limit.
+    let values = settings::values_of(&planned.settings.changes);
+    if !values.is_empty() {
+        let map = meta_group.write(&planned.map, &MetaChange::Set(values));
+        if map.is_err() || !planned.changes_members {
+            return Ok(map.map(|map| map.planned_epoch));
+        }
+    }
     let map = meta_group.write(&planned.map, &change).and_then(|map| match planned.wanted.fsync {
         fsync if fsync == planned.map.wants_fsync() => Ok(map),
         fsync => {

@@ -2,6 +2,6 @@
 
 pub(super) mod backup;
 pub(super) mod import;
-mod load;
+pub(super) mod load;
 pub(super) mod promote;
 pub(super) mod restore;

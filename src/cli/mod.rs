@@ -16,6 +16,7 @@ mod page;
 mod plan;
 mod process;
 mod proxy;
+mod settings;
 mod status;
 mod terminal;
 mod up;

@@ -1,5 +1,6 @@
 //! `ringfort plan` shows what applying a config file would do, and changes nothing.
 
+mod settings;
 mod view;
 
 use std::path::Path;
@@ -22,6 +23,7 @@ use ringfort_wire::ClusterMap;
 use ringfort_wire::internal::LeaderPreference;
 use ringfort_wire::level::internal::LEADERS;
 use ringfort_wire::settings::MAXMEMORY;
+pub(super) use settings::{SettingsMode, SettingsPlan};
 
 /// Maximum number of attempts to plan while the refusals are transient.
 const ATTEMPTS: usize = 10;
@@ -32,8 +34,8 @@ const CHANGES: u8 = 2;
 
 /// Show what applying a config file would do, without changing anything.
 ///
-/// Compares the file's nodes, their weights, zones and addresses, `replicas`, `leaders`, `durability` and the limits on
-/// moves with the running cluster. Prints what would move where, what that costs, and any warnings.
+/// Compares the file's nodes, their weights, zones and addresses, `replicas`, `leaders`, `durability`, the limits on
+/// moves and the settings with the running cluster. Prints what would move where, what that costs, and any warnings.
 ///
 /// HOLDS counts the partitions of which a node has a replica, and LEADS those that it should lead. PEAK is the data
 /// that the node receives while the replicas that it gives up may still be there. Exits with 0 if there is nothing to
@@ -80,6 +82,9 @@ pub(super) struct Planned {
     pub(super) wanted: Wanted,
     pub(super) leaders: LeaderPreference,
     pub(super) plan: Plan,
+    pub(super) settings: SettingsPlan,
+    /// Whether the plan changes more than settings.
+    pub(super) changes_members: bool,
     /// One sentence for each key of the file that the cluster cannot follow, and that the plan leaves out.
     pub(super) notes: Vec<String>,
     file: String,
@@ -110,7 +115,15 @@ impl Planned {
             if proposal.reuse_ids {
                 map.former_nodes.retain(|id| !wanted.nodes.contains_key(id));
             }
-            match Self::with(config.clone(), wanted, leaders, &file.display().to_string(), (map, status)) {
+            let name = file.display().to_string();
+            // A higher `maxmemory` may need the new nodes, so the settings change in the second step too.
+            let settings = match wanted.nodes.len() == config.nodes.len() {
+                true => SettingsPlan::fetch(&config, &name, &status, SettingsMode::Set),
+                false => Ok(SettingsPlan::default()),
+            };
+            match settings
+                .and_then(|it| Self::with(config.clone(), wanted, leaders, it, &name, (map, status)))
+            {
                 Ok(planned) => return Ok(planned),
                 Err(refusals) if attempt < ATTEMPTS && refusals.iter().all(|refusal| refusal.may_pass) => {
                     attempt += 1;
@@ -127,12 +140,14 @@ impl Planned {
     /// The change is refused.
     pub(super) fn new(
         config: Config,
+        mode: SettingsMode,
         file: &str,
         cluster: (ClusterMap, Status),
     ) -> Result<Self, Vec<Refusal>> {
         let wanted = Wanted::of_config(&config);
         let leaders = config.leaders().to_owned();
-        Self::with(config, wanted, Some(&leaders), file, cluster)
+        let settings = SettingsPlan::fetch(&config, file, &cluster.1, mode)?;
+        Self::with(config, wanted, Some(&leaders), settings, file, cluster)
     }
 
     /// Plans the change to a membership that no file describes. `config` is only used to reach the cluster. Without
@@ -144,6 +159,7 @@ impl Planned {
         config: Config,
         mut wanted: Wanted,
         leaders: Option<&str>,
+        mut settings: SettingsPlan,
         file: &str,
         (mut map, status): (ClusterMap, Status),
     ) -> Result<Self, Vec<Refusal>> {
@@ -153,7 +169,9 @@ impl Planned {
         }
         // `RINGFORT MAP` shows no setting's value, but the warnings about memory budgets need this one.
         map.settings.insert(MAXMEMORY.to_owned(), status.maxmemory_bytes.to_string());
+        map.settings.extend(settings.after.clone());
         let mut notes = Vec::from_iter(config.implied_tags_note(&map));
+        notes.append(&mut settings.notes);
         if wanted.partitions.get() < map.partitions.get() {
             notes.push(fewer_partitions(wanted.partitions, map.partitions));
             wanted.partitions = map.partitions;
@@ -170,8 +188,20 @@ impl Planned {
             Some(name) => LeaderPreference { name: name.to_owned(), ..LeaderPreference::default() },
             None => map.leader_preference().clone(),
         };
-        let plan = plan_change(&map, &wanted, &leaders, &facts(&status))?;
-        Ok(Self { config, map, wanted, leaders, plan, notes, file: file.to_owned() })
+        let mut plan = plan_change(&map, &wanted, &leaders, &facts(&status))?;
+        let changes_members = !plan.is_empty();
+        settings.add_to(&mut plan, &map);
+        Ok(Self {
+            config,
+            map,
+            wanted,
+            leaders,
+            plan,
+            settings,
+            changes_members,
+            notes,
+            file: file.to_owned(),
+        })
     }
 
     /// Prints the plan as text.

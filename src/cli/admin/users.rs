@@ -25,7 +25,7 @@ use crate::config::{FILE_BYTES_MAX, reason};
 pub(in crate::cli) const AUX_NAME: &str = "ringfort-users";
 
 /// How long one change may take. A process gives up on the meta group before that, and says why.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+pub(in crate::cli) const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Give the cluster the users of a Redis ACL file.
 ///
@@ -71,6 +71,7 @@ pub(in crate::cli) struct Plan {
     edits: Vec<Edit>,
     /// Whether the `default` of a backup is left out, because it would open the cluster.
     keeps_default: bool,
+    leaves_open: bool,
 }
 
 /// Where the wanted users come from.
@@ -166,6 +167,14 @@ impl Users {
         Ok(users)
     }
 
+    /// Reads the users of the process that `client` is connected to.
+    ///
+    /// # Errors
+    /// The process does not answer, or the user lacks the right.
+    pub(in crate::cli) fn read(client: &mut Client) -> anyhow::Result<Self> {
+        Self::parse(&lines_of(&client.call(&["ACL", "LIST"])?)?.join("\n"), "ACL LIST")
+    }
+
     /// The names of the users that `others` lack, or have with other rules. A `default` without a password is left out,
     /// since taking it over could open a cluster.
     pub(in crate::cli) fn differing_from(&self, others: &Self) -> Vec<String> {
@@ -181,7 +190,7 @@ impl Users {
     }
 
     /// Whether `default` is among the users, and needs no password.
-    fn is_open(&self) -> bool {
+    pub(in crate::cli) fn is_open(&self) -> bool {
         self.0.get(DEFAULT_USER).is_some_and(|user| user.accepts(None))
     }
 
@@ -225,7 +234,13 @@ impl Plan {
                         "afterwards no user could log in and run ACL SETUSER, so no user was changed: give one of them \
                          `on`, a password and `+acl`"
                     );
-                    return Ok(Self { client, edits: edits(current, wanted, prunes, &own), keeps_default });
+                    let leaves_open = if wanted.0.contains_key(DEFAULT_USER) {
+                        wanted.is_open()
+                    } else {
+                        current.is_open()
+                    };
+                    let edits = edits(current, wanted, prunes, &own);
+                    return Ok(Self { client, edits, keeps_default, leaves_open });
                 }
                 Err(error) if error.is::<AccessDenied>() => return Err(error),
                 Err(error) => {
@@ -234,6 +249,11 @@ impl Plan {
             }
         }
         Err(failure)
+    }
+
+    /// Whether `default` needs no password after the changes.
+    pub(in crate::cli) fn leaves_open(&self) -> bool {
+        self.leaves_open
     }
 
     /// The lines that go and come. No password or hash is shown.

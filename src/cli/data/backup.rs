@@ -20,6 +20,7 @@ use ringfort_wire::level;
 use crate::cli::access::client::AccessDenied;
 use crate::cli::access::find::Target;
 use crate::cli::admin::users;
+use crate::cli::settings::{self, SettingValues};
 use crate::cli::terminal::progress::{self, Progress, Stdout, Total};
 use crate::clock::{Clock as _, SystemClock};
 use cut::Cut;
@@ -33,7 +34,7 @@ const NICE: i32 = 3;
 
 /// Write the whole cluster as one RDB file, while clients go on.
 ///
-/// The file has every key, expiry, database, function and user, but no setting or lock, and of a password only its hash. It
+/// The file has every key, expiry, database, function, user and setting, but no lock, and of a password only its hash. It
 /// holds every write that was acknowledged before the backup began, and never half a transaction. It appears under its name only when it is complete
 /// and synced. Redis 7.0 and later, Valkey and `ringfort restore` open it.
 ///
@@ -89,6 +90,7 @@ fn back_up_cluster(args: &Args, file: RdbFile, progress: &Progress) -> anyhow::R
         has_expiring_fields: cut.probes.iter().any(|probe| probe.has_expiring_fields),
         libraries: libraries(&cluster)?,
         users: acl_file(&cluster, progress)?,
+        settings: fetch_settings(&cluster, progress)?,
     };
     let mut writer = Writer::begin(file, args.server, &head, progress)?;
 
@@ -147,6 +149,19 @@ fn acl_file(cluster: &Cluster, progress: &Progress) -> anyhow::Result<Option<Str
             Ok(None)
         }
         list => list.and_then(|list| users::file_of(&list)).map(Some).context("cannot fetch the users"),
+    }
+}
+
+/// Fetches the settings. `None` if this user may not read them.
+fn fetch_settings(cluster: &Cluster, progress: &Progress) -> anyhow::Result<Option<SettingValues>> {
+    match cluster.ask_any(&settings::GET_ALL) {
+        Err(error) if matches!(error.downcast_ref(), Some(AccessDenied::NotPermitted)) => {
+            progress.warn("the file will have no settings, because this user lacks +config|get");
+            Ok(None)
+        }
+        reply => {
+            reply.and_then(|reply| settings::of_reply(&reply)).map(Some).context("cannot fetch the settings")
+        }
     }
 }
 

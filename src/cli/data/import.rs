@@ -114,13 +114,14 @@ pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
         if !args.scan {
             predict::cut_over(&source, &args).iter().for_each(|warning| progress.warn(warning));
         }
-        differences::report(&source, &args.target, &progress);
+        differences::examine(&source, &args, &progress)?;
         let files =
             if args.scan { scan::copy(&source, &progress) } else { receive::copy(&source, &progress) };
         let files = files?;
         progress.phase("checking", Total::Unknown);
         return load::check_files(files, &args.load, &progress);
     }
+    args.load.of_server = Some(differences::examine(&source, &args, &progress)?);
     if args.scan {
         let loader = Loader::connect(&args.target, &args.load, &progress, Expired::Skip, &[])?;
         loader.announce(&loader.filter()?.databases(&source.databases()?), Scope::Written)?;

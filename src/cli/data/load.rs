@@ -7,7 +7,8 @@
 //! 2. [`Loader::prepare`] installs its functions, and with `--replace` deletes the keys.
 //! 3. [`Loader::load`] reads it again and writes its keys ([`writer`]) to the partitions' leaders ([`leaders`]).
 //!
-//! [`load_file`] does all three. Keys that come from no file go through [`Loader::announce`],
+//! [`load_file`] does all three, and takes over settings and users on request ([`setup`]).
+//! Keys that come from no file go through [`Loader::announce`],
 //! [`Loader::check_announced`], [`Loader::delete_keys`] and [`Loader::writer`].
 
 mod commands;
@@ -20,6 +21,7 @@ mod records;
 mod released;
 mod replace;
 mod rights;
+mod setup;
 mod size;
 mod survey;
 mod writer;
@@ -39,7 +41,7 @@ use serde_json::json;
 
 use super::promote::{databases_named, set_of};
 use crate::cli::access::find::Target;
-use crate::cli::admin::users::{self, Users};
+use crate::cli::settings::values_of;
 use crate::cli::status::fetch_status;
 use crate::cli::terminal::confirm::Consent;
 use crate::cli::terminal::output::{bytes, grouped};
@@ -52,6 +54,9 @@ pub(in crate::cli) use input::{no_room, spool_file};
 use leaders::{Connections, Leaders};
 use records::Item;
 pub(in crate::cli) use records::VALUE_BYTES_MAX as UNPACKED_BYTES_MAX;
+use setup::SetupChanges;
+pub(in crate::cli) use setup::{Setup, list_settings};
+pub(in crate::cli) use size::EVICTION_RATIO;
 use size::Sizes;
 pub(in crate::cli) use survey::Survey;
 pub(in crate::cli) use writer::Writer;
@@ -74,9 +79,15 @@ pub(in crate::cli) struct Options {
     pub(in crate::cli) databases: Vec<Mapping>,
     #[command(flatten)]
     pub(in crate::cli) consent: Consent,
-    /// Whether the users of a backup are loaded too. Only `restore` has that flag.
+    /// Also give the cluster the source's settings; otherwise the differences are only listed
+    #[arg(long, conflicts_with = "check")]
+    pub(in crate::cli) settings: bool,
+    /// Also give the cluster the source's users, with their passwords; other users stay
+    #[arg(long, conflicts_with = "check")]
+    pub(in crate::cli) users: bool,
+    /// What is taken over from a running server, whose files have neither settings nor users.
     #[arg(skip)]
-    pub(in crate::cli) loads_users: bool,
+    pub(in crate::cli) of_server: Option<Setup>,
     /// The only database of the source that is loaded, if the URL of an import names one.
     #[arg(skip)]
     pub(in crate::cli) only: Option<u64>,
@@ -134,6 +145,7 @@ impl Existing {
 pub(in crate::cli) struct Plan {
     pub(in crate::cli) survey: Survey,
     scope: Scope,
+    setup: SetupChanges,
 }
 
 /// Loads the file at `path`, which may be `-` for stdin, and prints the result.
@@ -181,6 +193,7 @@ pub(in crate::cli) fn check_files(
     let mut filter = Filter::new(options, Expired::Skip)?;
     files.iter().try_for_each(|file| survey.add(file, &mut filter, progress))?;
     survey.warn_of_mappings(options, progress);
+    survey.setup.report(progress);
     progress.finish(&survey.report(), survey.json());
     survey.refuse_unsupported(options)
 }
@@ -231,23 +244,15 @@ impl<'a> Loader<'a> {
         let (mut files, progress) = (receive()?, self.progress);
         let unchanged = |error: anyhow::Error| anyhow::anyhow!("{error:#}; nothing was changed");
         let plan = self.check(&mut files, scope).map_err(unchanged)?;
-        let users = self.check_users(&plan).map_err(unchanged)?;
         self.prepare(&plan)?;
+        self.set_up_memory(&plan)?;
         progress.phase("loading", Total::Bytes(plan.survey.file_bytes));
         let keys = files.into_iter().map(|file| self.load(file)).sum::<anyhow::Result<u64>>().map_err(|error| {
         anyhow::anyhow!(
             "{error:#}; the cluster has only a part of the file: load it again with --replace or --merge"
         )
     })?;
-        // The users come last, because they may change the password with which the keys are written.
-        if let Some(users) = users {
-            let users = users::Plan::new(self.target, users, users::Source::Backup)?;
-            for line in users.difference() {
-                progress.say("user", &line, json!({ "line": line }));
-            }
-            let summary = users.apply().context("the keys are loaded, but not all users")?;
-            progress.say("users", &summary, json!({}));
-        }
+        self.finish_setup(&plan)?;
         let (survey, seconds) = (&plan.survey, (SystemClock.now().boot_us - started_us) as f64 / 1e6);
         let mut text = format!(
             "loaded {} from {} in {}",
@@ -285,7 +290,9 @@ impl<'a> Loader<'a> {
         let deleted = if self.options.replace { &existing.counts[..] } else { &[] };
         // Ask only now, since the cluster may have changed while a long file was read.
         let status = fetch_status(self.target)?;
-        let room = size::Room::new(&mut Connections::new(self.leaders.clone()), &status, deleted)?;
+        let setup = self.check_setup(&survey.setup, &status)?;
+        let mut connections = Connections::new(self.leaders.clone());
+        let room = size::Room::new(&mut connections, &status, deleted, &values_of(&setup.settings))?;
         if !room.is_ample(&survey.sizes) && !survey.sizes.is_exact() {
             survey = self.survey(
                 files,
@@ -294,22 +301,14 @@ impl<'a> Loader<'a> {
                 ),
             )?;
         }
-        room.admit(&survey.sizes, self.progress)?;
+        room.admit(&survey.sizes, self.progress).map_err(|error| match self.options.settings {
+            true => anyhow::anyhow!("{error}, and leave out --settings, which sets the source's limit"),
+            false => error,
+        })?;
         if !deleted.is_empty() {
             self.check_rights(&status, &survey.commands, files)?;
         }
-        Ok(Plan { survey, scope })
-    }
-
-    /// Parses the users of a checked backup, if they are to be loaded.
-    fn check_users(&self, plan: &Plan) -> anyhow::Result<Option<Users>> {
-        let file = plan.survey.users.as_deref().context("the file has no users: leave out --users");
-        let users = self.options.loads_users.then(|| Users::parse(file?, "the file's users")).transpose()?;
-        if let Some(users) = &users {
-            // Meet a refusal before any key is changed.
-            users::Plan::new(self.target, users.clone(), users::Source::Backup)?;
-        }
-        Ok(users)
+        Ok(Plan { survey, scope, setup })
     }
 
     fn survey(&self, files: &mut [Input], mut survey: Survey) -> anyhow::Result<Survey> {

@@ -17,6 +17,7 @@ use crate::cli::terminal::progress::{self, Progress, Stdout};
 #[command(after_help = "\
 Examples:
   ringfort restore backup.rdb
+  ringfort restore backup.rdb --settings --users
   ringfort restore --check backup.rdb
   zstd -dc backup.rdb.zst | ringfort restore --replace -
   ringfort restore dump.rdb --database 0:16 --at 127.0.0.1:7001")]
@@ -27,9 +28,6 @@ pub(in crate::cli) struct Args {
     /// Only read the file, and print what it holds; needs no cluster
     #[arg(long)]
     check: bool,
-    /// Also give the cluster the backup's users, with their passwords; other users stay
-    #[arg(long, conflicts_with = "check")]
-    users: bool,
     #[command(flatten)]
     load: load::Options,
     #[command(flatten)]
@@ -39,7 +37,6 @@ pub(in crate::cli) struct Args {
 }
 
 pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
-    args.load.loads_users = args.users;
     args.load.consent = args.load.consent.reading(&args.file);
     let progress = Progress::new(args.progress, Stdout::Text);
     if args.check {

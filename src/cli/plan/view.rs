@@ -1,5 +1,6 @@
 //! Formats a [`Plan`] as text. Does no I/O.
 
+use crate::cli::settings::shown;
 use crate::cli::terminal::output::{Cell, Column, Paint, Style, bytes, cut, fitted_table, grouped, wrap};
 use crate::meta::plan::{Difference, MetaMove, NodeChange, NodePlan, Plan};
 use ringfort_wire::ClusterMap;
@@ -48,6 +49,9 @@ pub(super) fn render(
             style.paint(Paint::Dim, &format!("epoch {}, compared with {file}", plan.epoch))
         ));
         lines.extend(plan.changes.iter().map(|difference| line(difference, style, width)));
+    }
+    let has_moves = !(plan.moves.is_empty() && plan.leaders.is_empty() && plan.meta_moves.is_empty());
+    if has_moves || !plan.changes.iter().all(is_setting) {
         lines.push(String::new());
         lines.push(fitted_table(&COLUMNS, &LEFT_OUT, &plan.nodes, style, width));
         lines.push(String::new());
@@ -67,10 +71,15 @@ pub(super) fn render(
     lines.join("\n")
 }
 
+fn is_setting(difference: &Difference) -> bool {
+    difference.node.is_none() && ringfort_wire::settings::find(difference.key.as_bytes()).is_some()
+}
+
 /// Formats one difference: `+ n4  127.0.0.1:7004`, `- n3  127.0.0.1:7003` or `~ n2  weight 1 -> 2`.
 fn line(difference: &Difference, style: Style, width: usize) -> String {
     let Difference { node, key, from, to } = difference;
-    let whose = node.as_ref().map_or("cluster", |id| id.0.as_str());
+    let kind = if is_setting(difference) { "setting" } else { "cluster" };
+    let whose = node.as_ref().map_or(kind, |id| id.0.as_str());
     let (paint, text) = match (from, to) {
         (None, Some(client)) => (Paint::Green, format!("+ {whose}  {client}")),
         (Some(client), None) => (Paint::Red, format!("- {whose}  {client}")),
@@ -80,12 +89,14 @@ fn line(difference: &Difference, style: Style, width: usize) -> String {
                 value if *key == "move_rate" => {
                     value.parse().map_or_else(|_| value.to_owned(), |rate| format!("{}/s", bytes(rate)))
                 }
-                value => value.to_owned(),
+                value => shown(key, value),
             };
             (Paint::Yellow, format!("~ {whose}  {key} {} -> {}", show(from), show(to)))
         }
     };
-    format!("  {}", style.paint(paint, &cut(&text, width.saturating_sub(2))))
+    // No table repeats the new value of a setting, so its line stays whole.
+    let text = if is_setting(difference) { text } else { cut(&text, width.saturating_sub(2)) };
+    format!("  {}", style.paint(paint, &text))
 }
 
 /// Returns the plan's totals as pairs of label and text.

@@ -22,7 +22,10 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>)
     // Each node has a copy of these keys, which must not make it look changed. The plan compares them with the cluster.
     let mut running = running.clone();
     running.set_leaders(file.leaders());
-    running.change_keys(|keys| keys.implied_tags.clone_from(&file.keys().implied_tags));
+    running.change_keys(|keys| {
+        keys.implied_tags.clone_from(&file.keys().implied_tags);
+        keys.settings.clone_from(file.settings());
+    });
     let mut ignore = |place, text: &str| ignored.push((place, text.to_owned()));
     if running.password_file() != file.password_file() {
         file.change_keys(|keys| keys.password_file.clone_from(&running.keys().password_file));
@@ -32,13 +35,6 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>)
         );
     }
     let (now, new) = (&running.cluster, &mut file.cluster);
-    if (now.maxmemory_bytes, now.maxmemory_policy) != (new.maxmemory_bytes, new.maxmemory_policy) {
-        let key = if now.maxmemory_bytes == new.maxmemory_bytes { "maxmemory_policy" } else { "maxmemory" };
-        ignore(
-            Place::Cluster(key),
-            "the file's maxmemory and maxmemory_policy apply only when a cluster forms; now change them with CONFIG SET",
-        );
-    }
     if now.peer_secret_file != new.peer_secret_file {
         new.peer_secret_file.clone_from(&now.peer_secret_file);
         ignore(
@@ -332,13 +328,7 @@ mod tests {
         let places: Vec<&Place> = ignored.iter().map(|(place, _)| place).collect();
         assert_eq!(
             places,
-            [
-                &Place::Cluster("name"),
-                &Place::Cluster("partitions"),
-                &Place::Cluster("maxmemory"),
-                &Place::File,
-                &Place::Node(id(2), "id")
-            ],
+            [&Place::Cluster("name"), &Place::Cluster("partitions"), &Place::File, &Place::Node(id(2), "id")],
             "{ignored:?}"
         );
         assert_eq!(ignored[0].1, "name is 'other', the cluster's is 'demo': it never changes");

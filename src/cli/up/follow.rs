@@ -28,7 +28,7 @@ use crate::cli::access::find;
 use crate::cli::access::port_offset::PortOffset;
 use crate::cli::admin::upgrade::{self, Upgrade};
 use crate::cli::apply::{self, PLAN_AGAIN};
-use crate::cli::plan::{Planned, fetch_from_all};
+use crate::cli::plan::{Planned, SettingsMode, SettingsPlan, fetch_from_all};
 use crate::cli::status::{NodeState, Status};
 use crate::cli::terminal::confirm::{Consent, announcement};
 use crate::cli::terminal::output::{ColorChoice, Style, width};
@@ -76,6 +76,8 @@ pub(super) struct Reconciler<'a> {
     has_announced_draft: bool,
     /// The feature level at which the last plan left out a key of the file.
     noted_level: Option<u16>,
+    /// `Set` from a save of the file until the cluster has its settings.
+    settings_mode: SettingsMode,
 }
 
 /// The progress of applying the file.
@@ -145,6 +147,7 @@ impl<'a> Reconciler<'a> {
             last_file_error: String::new(),
             has_announced_draft: false,
             noted_level: None,
+            settings_mode: SettingsMode::Note,
         }
     }
 
@@ -207,12 +210,17 @@ impl<'a> Reconciler<'a> {
         self.last_obstacle.clear();
         let (file, ignored) = decide::keep(&self.running, config);
         report_ignored(path, ignored);
-        if file == self.file && matches!(self.state, State::Settled { is_refused: false }) {
+        // CONFIG SET may have changed the cluster, so the settings of an unchanged file are compared again.
+        if file == self.file
+            && file.settings().is_empty()
+            && matches!(self.state, State::Settled { is_refused: false })
+        {
             return;
         }
         report(&format!("{shown} has changed"));
         self.running.cluster.clone_from(&file.cluster);
         self.file = file;
+        self.settings_mode = SettingsMode::Set;
         self.state = State::DUE;
     }
 
@@ -327,7 +335,8 @@ impl<'a> Reconciler<'a> {
         }
         let State::Due { attempts, is_shown, is_first } = self.state else { return };
         let (config, name) = (self.file.clone(), self.file_name());
-        let planned = blocking(move || Ok(Planned::new(config, &name, view))).await;
+        let mode = self.settings_mode;
+        let planned = blocking(move || Ok(Planned::new(config, mode, &name, view))).await;
         let planned = match planned {
             Ok(Ok(planned)) => planned,
             Ok(Err(refusals)) => {
@@ -343,6 +352,7 @@ impl<'a> Reconciler<'a> {
         };
         self.noted_level = (!planned.notes.is_empty()).then_some(planned.map.feature_level);
         if planned.plan.is_empty() {
+            self.settings_mode = SettingsMode::Note;
             planned.notes.iter().for_each(|note| report(note));
             // The map already matches the file, but its moves may be unfinished, for example after a restart of `up`.
             if apply::is_changing(&planned.map) {
@@ -375,6 +385,7 @@ impl<'a> Reconciler<'a> {
         }
         match blocking(move || apply::propose(&planned)).await {
             Ok(Ok(epoch)) => {
+                self.settings_mode = SettingsMode::Note;
                 self.epoch = self.epoch.max(epoch);
                 self.state = State::in_progress(epoch);
             }
@@ -489,7 +500,11 @@ impl<'a> Reconciler<'a> {
         // change before the node stops.
         let submits_first = map.meta.replica_on(&id).is_some() && map.meta.seats.len() < 3;
         let (config, name) = (self.running.clone(), self.file_name());
-        let planned = match blocking(move || Ok(Planned::with(config, wanted, None, &name, view))).await {
+        let planned = match blocking(move || {
+            Ok(Planned::with(config, wanted, None, SettingsPlan::default(), &name, view))
+        })
+        .await
+        {
             Ok(Ok(planned)) => planned,
             Ok(Err(refusals)) => return self.refused(&lines_of(&self.up.file, refusals)),
             Err(error) => return self.refused(&format!("{error:#}")),

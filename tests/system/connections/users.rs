@@ -243,7 +243,7 @@ fn users_come_from_a_file_or_a_backup_and_no_password_is_stored() {
     succeeds(ops, "backup all.rdb");
     change(&mut admin, "ACL DELUSER app");
     change(&mut log_in(cluster.addresses[0].client, "ops sesame-2"), "ACL DELUSER app");
-    assert!(!succeeds(ops, "restore all.rdb").contains("user"));
+    assert!(succeeds(ops, "restore all.rdb").contains("--users takes over from the backup: app"));
     assert!(succeeds(ops, "restore all.rdb --users").contains("users: 1 created, 0 changed, 0 deleted"));
 
     check_lock_out(&cluster);

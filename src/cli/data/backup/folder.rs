@@ -10,9 +10,9 @@ use serde_json::json;
 use super::file::{RdbFile, folder_of};
 use super::writer::{Head, Server, Writer, Written};
 use crate::cli::admin::users;
-use crate::cli::process;
 use crate::cli::terminal::output::grouped;
 use crate::cli::terminal::progress::{Progress, Total};
+use crate::cli::{process, settings};
 use crate::log::{Identity, LastStop, ReadOnlyDisk, Standing};
 use crate::meta::partitions_named;
 use crate::node::StoppedFolder;
@@ -106,6 +106,7 @@ pub(super) fn back_up(
         has_expiring_fields: partitions.has_expiring_fields(&cut).map_err(anyhow::Error::msg)?,
         libraries: map.functions().libraries.iter().map(|library| library.code.to_vec()).collect(),
         users: (map.feature_level >= level::internal::USERS).then(|| acl_file(map)).transpose()?,
+        settings: Some(settings::of_map(map)),
     };
     let mut writer = Writer::begin(file, server, &head, progress)?;
     progress.phase("writing", Total::Keys(partitions.keys()));
@@ -138,16 +139,16 @@ impl<'a> Reader<'a> {
         let logged = self.replica(GroupId::META).and_then(|replica| {
             let Some(replica) = replica else { return Ok(None) };
             if replica.writes_above(replica.commit_index)? != 0 {
-                self.progress.warn("a last change of the cluster map, which holds the functions and users, is not known to be committed: --whole-log applies it");
+                self.progress.warn("a last change of the cluster map, which holds the settings, functions and users, is not known to be committed: --whole-log applies it");
             }
             replica.map()
         });
         match logged {
             Ok(Some(map)) if map.epoch > self.map.epoch => self.map = map,
             Ok(_) => {}
-            Err(why) => {
-                self.progress.warn(&format!("the last changes of functions and users may be missing: {why}"))
-            }
+            Err(why) => self
+                .progress
+                .warn(&format!("the last changes of settings, functions and users may be missing: {why}")),
         }
     }
 

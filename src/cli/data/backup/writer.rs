@@ -13,6 +13,7 @@ use serde_json::json;
 use super::file::RdbFile;
 use crate::cli::admin::users;
 use crate::cli::data::promote;
+use crate::cli::settings::{self, SettingValues};
 use crate::cli::terminal::output::{bytes, grouped};
 use crate::cli::terminal::progress::{self, Progress};
 use crate::clock::{Clock as _, SystemClock};
@@ -39,6 +40,7 @@ pub(super) struct Head<'a> {
     pub(super) libraries: Vec<Vec<u8>>,
     /// The users, as an ACL file.
     pub(super) users: Option<String>,
+    pub(super) settings: Option<SettingValues>,
 }
 
 /// A backup whose head is written.
@@ -143,6 +145,9 @@ impl Head<'_> {
         records::aux("ringfort-ver", env!("CARGO_PKG_VERSION"), &mut out);
         records::aux("ringfort-cluster", &self.map.name, &mut out);
         self.users.iter().for_each(|file| records::aux(users::AUX_NAME, file, &mut out));
+        if let Some(values) = &self.settings {
+            records::aux(settings::AUX_NAME, &json!(values).to_string(), &mut out);
+        }
         self.libraries.iter().for_each(|code| records::library(code, &mut out));
         out
     }

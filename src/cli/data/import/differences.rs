@@ -1,112 +1,107 @@
-//! For `--check`: lists the settings and users of the source that the cluster lacks, since an import copies neither.
+//! Reads the settings and users of the source: to take them over on request, or else to list how the cluster differs.
 
 use anyhow::Context as _;
+use ringfort_loadgen::conn::login;
 use ringfort_loadgen::terminal::escape;
-use ringfort_resp::reply::Value;
 use ringfort_wire::acl::DEFAULT_USER;
-use ringfort_wire::settings::{self, Setting};
+use ringfort_wire::settings::{MAXMEMORY, PROTECTED_MODE, SENTINEL_NAMES};
 use serde_json::json;
 
+use super::Args;
 use super::inspect::refusal;
 use super::source::Source;
-use crate::cli::access::client::Client;
-use crate::cli::access::find::Target;
 use crate::cli::admin::users::{Users, file_of};
+use crate::cli::data::load::{Setup, list_settings};
+use crate::cli::settings::{self, SettingValues};
 use crate::cli::terminal::progress::Progress;
 
-/// The password is shown nowhere and moves with the user `default`. The others depend on where a server runs.
-const NOT_COMPARED: [&str; 3] = [settings::REQUIREPASS, settings::PROTECTED_MODE, settings::SENTINEL_NAMES];
+/// These depend on where a server runs.
+const NOT_COMPARED: [&str; 2] = [PROTECTED_MODE, SENTINEL_NAMES];
 
-/// Compares the source's first primary with the cluster, or with the defaults if no cluster answers.
-pub(super) fn report(source: &Source, target: &Target, progress: &Progress) {
-    let mut cluster = target.connect_all().into_iter().flatten().find_map(|(_, client)| client.ok());
-    let address = &source.primaries[0].address;
-    let settings =
-        source.ask(address, |mut server| report_settings(source, &mut server, cluster.as_mut(), progress));
-    let users =
-        source.ask(address, |mut server| report_users(address, &mut server, cluster.as_mut(), progress));
-    for error in [settings, users].into_iter().filter_map(Result::err) {
-        progress.warn(&format!("{error:#}"));
-    }
-}
-
-fn report_settings(
-    source: &Source,
-    server: &mut Client,
-    cluster: Option<&mut Client>,
-    progress: &Progress,
-) -> anyhow::Result<()> {
-    let all = ["CONFIG", "GET", "*"];
-    let of_source =
-        server.try_call(&all)?.map_err(|error| refusal("compare its settings", "+config|get", &error))?;
-    let of_cluster = cluster.and_then(|cluster| cluster.call(&all).ok());
-    let place = if of_cluster.is_some() { "in the cluster" } else { "by default" };
-    let is_compared =
-        |it: &&Setting| it.fixed.is_none() && it.name == it.kept_as && !NOT_COMPARED.contains(&it.name);
-    for setting in settings::ALL.iter().filter(is_compared) {
-        let name = setting.name;
-        let Some(mut theirs) = value_of(&of_source, name).map(|value| changeable_part(name, value)) else {
-            continue;
-        };
-        // Each primary has its own limit, and Ringfort has one for all data.
-        if let (settings::MAXMEMORY, Ok(bytes)) = (name, theirs.parse::<u64>()) {
-            theirs = bytes.saturating_mul(source.primaries.len() as u64).to_string();
+/// Returns what `args` asks to take over from the source's first primary. Compares the rest with the cluster, or with the
+/// defaults if no cluster answers.
+///
+/// # Errors
+/// The source does not show what is to be taken over.
+pub(super) fn examine(source: &Source, args: &Args, progress: &Progress) -> anyhow::Result<Setup> {
+    let mut cluster = args.target.connect_all().into_iter().flatten().find_map(|(_, client)| client.ok());
+    let mut setup = Setup::default();
+    // An import that reaches no cluster is about to fail, and a comparison with the defaults would mislead.
+    let lists = args.check || cluster.is_some();
+    match settings_of(source) {
+        wanted if args.load.settings => setup.settings = Some(wanted?),
+        _ if !lists => {}
+        Ok(wanted) => {
+            let present = cluster.as_mut().and_then(|cluster| settings::read(cluster).ok());
+            list_settings(&wanted, "at the source", present.as_ref(), progress);
         }
-        let ours =
-            of_cluster.as_ref().and_then(|all| value_of(all, name)).unwrap_or_else(|| setting.value(None));
-        let ours = changeable_part(name, ours);
-        match setting.parse(theirs.as_bytes()) {
-            parsed if parsed == setting.parse(ours.as_bytes()) => {}
-            Ok(_) => {
-                let is_plain =
-                    !theirs.is_empty() && theirs.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
-                let quote = if is_plain { "" } else { "'" };
-                let command = format!("CONFIG SET {name} {quote}{theirs}{quote}");
-                let text = format!(
-                    "{name} is '{theirs}' at the source and '{ours}' {place}: `{command}` takes it over"
-                );
-                progress.say("setting", &text, json!({ "name": name, "command": command }));
+        Err(error) => progress.warn(&format!("{error:#}")),
+    }
+    let present = cluster.as_mut().and_then(|cluster| Users::read(cluster).ok()).unwrap_or_default();
+    match users_of(source) {
+        wanted if args.load.users && args.scan => setup.users = Some(wanted?.0),
+        wanted if args.load.users => {
+            // A live import opens new connections until it ends, so its own login must stay valid.
+            let (file, wanted) = wanted?;
+            let own = login().map_or_else(|| DEFAULT_USER.to_owned(), |(user, _)| user);
+            let others = file.lines().filter(|line| line.split(' ').nth(1) != Some(own.as_str()));
+            setup.users = Some(others.flat_map(|line| [line, "\n"]).collect());
+            let names = wanted.differing_from(&present);
+            if names.contains(&own) {
+                progress.warn(&format!(
+                    "the user {} stays as it is, because the import logs in as it: set RINGFORT_USER to another, or run \
+                     `{}` after the cut-over",
+                    escape(&own),
+                    users_command(source, &names)
+                ));
             }
-            Err(why) => progress
-                .warn(&format!("the source's {name} '{theirs}' cannot be taken over: {}", escape(&why))),
         }
+        _ if !lists => {}
+        Ok((_, wanted)) => list_users(source, &wanted.differing_from(&present), progress),
+        Err(error) => progress.warn(&format!("{error:#}")),
     }
-    Ok(())
+    Ok(setup)
 }
 
-fn report_users(
-    address: &str,
-    server: &mut Client,
-    cluster: Option<&mut Client>,
-    progress: &Progress,
-) -> anyhow::Result<()> {
-    let list = ["ACL", "LIST"];
-    let theirs =
-        server.try_call(&list)?.map_err(|error| refusal("compare its users", "+acl|list", &error))?;
-    let theirs =
-        Users::parse(&file_of(&theirs)?, "ACL LIST").context("its users cannot be taken over as they are")?;
-    let ours = cluster.and_then(|cluster| cluster.call(&list).ok()).map(|list| file_of(&list)).transpose()?;
-    let names = theirs.differing_from(&Users::parse(&ours.unwrap_or_default(), "the cluster's ACL LIST")?);
+fn settings_of(source: &Source) -> anyhow::Result<SettingValues> {
+    let mut values = source.ask(&source.primaries[0].address, |mut server| {
+        let reply = server.try_call(&settings::GET_ALL)?;
+        settings::of_reply(&reply.map_err(|error| refusal("compare its settings", "+config|get", &error))?)
+    })?;
+    values.retain(|name, _| !NOT_COMPARED.contains(&name.as_str()));
+    // Each primary has its own limit, and Ringfort has one for all data.
+    if let Some(limit) = values.get_mut(MAXMEMORY)
+        && let Ok(bytes) = limit.parse::<u64>()
+    {
+        *limit = bytes.saturating_mul(source.primaries.len() as u64).to_string();
+    }
+    Ok(values)
+}
+
+/// The source's users, as an ACL file and parsed.
+fn users_of(source: &Source) -> anyhow::Result<(String, Users)> {
+    source.ask(&source.primaries[0].address, |mut server| {
+        let reply = server.try_call(&["ACL", "LIST"])?;
+        let file = file_of(&reply.map_err(|error| refusal("compare its users", "+acl|list", &error))?)?;
+        let users = Users::parse(&file, "ACL LIST").context("its users cannot be taken over as they are")?;
+        Ok((file, users))
+    })
+}
+
+fn list_users(source: &Source, names: &[String], progress: &Progress) {
     if !names.is_empty() {
-        let has_default = names.iter().any(|name| name == DEFAULT_USER);
-        let filter = if has_default { "" } else { " | grep -v '^user default '" };
-        let command = format!("redis-cli -u redis://{address} ACL LIST{filter} | ringfort users -");
+        let command = users_command(source, names);
         let text = format!(
-            "users that are missing or differ here: {}; `{command}` takes them over",
+            "users that are missing or differ here: {}; --users or `{command}` takes them over",
             escape(&names.join(", "))
         );
         progress.say("users", &text, json!({ "names": names, "command": command }));
     }
-    Ok(())
 }
 
-/// Looks up a setting in a reply to CONFIG GET.
-fn value_of<'a>(pairs: &'a Value, name: &str) -> Option<&'a str> {
-    str::from_utf8(super::inspect::text_of(pairs, name)?).ok()
-}
-
-/// The part of a value that CONFIG SET can change here, fit for printing.
-fn changeable_part(name: &str, value: &str) -> String {
-    let start = value.find("pubsub").filter(|_| name == settings::CLIENT_OUTPUT_BUFFER_LIMIT);
-    escape(&value[start.unwrap_or(0)..])
+/// The shell command that copies the source's users, of whom `names` differ.
+fn users_command(source: &Source, names: &[String]) -> String {
+    let has_default = names.iter().any(|name| name == DEFAULT_USER);
+    let filter = if has_default { "" } else { " | grep -v '^user default '" };
+    format!("redis-cli -u redis://{} ACL LIST{filter} | ringfort users -", source.primaries[0].address)
 }

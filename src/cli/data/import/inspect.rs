@@ -279,7 +279,7 @@ fn is_rejection(error: &str, why: Rejection) -> bool {
 }
 
 /// Looks up a text in a reply of alternating names and values.
-pub(super) fn text_of<'a>(pairs: &'a Value, name: &str) -> Option<&'a [u8]> {
+fn text_of<'a>(pairs: &'a Value, name: &str) -> Option<&'a [u8]> {
     let mut pairs = pairs.elements()?.as_chunks().0.iter();
     pairs.find(|[key, _]| key.as_bytes() == Some(name.as_bytes()))?[1].as_bytes()
 }

@@ -201,8 +201,10 @@ impl<'a> Live<'a> {
             Some(sources) => self.prepare_first(sources, &mut files)?,
             None => reload::prepare(self, &copies, &mut files)?,
         };
+        self.loader.set_up_memory(&plan)?;
         self.progress.phase("loading", Total::Bytes(plan.survey.file_bytes));
         let keys = files.into_iter().map(|file| self.loader.load(file)).sum::<anyhow::Result<u64>>()?;
+        self.loader.finish_setup(&plan)?;
         for ((feed, copy), keys) in copies.into_iter().zip(&plan.survey.keys_by_file) {
             let stream = copy.stream;
             feed.keys.store(*keys, SeqCst);

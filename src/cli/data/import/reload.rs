@@ -41,7 +41,9 @@ pub(super) fn prepare(
 }
 
 fn check(live: &Live<'_>, copies: &[(&Feed<'_>, FullCopy)], files: &mut [Input]) -> anyhow::Result<Plan> {
-    let options = Options { replace: true, ..live.args.load.clone() };
+    // Settings and users are taken over once, so that a new copy undoes no later change.
+    let options =
+        Options { replace: true, settings: false, users: false, of_server: None, ..live.args.load.clone() };
     let loader = live.loader.with_options(&options);
     let plan = loader.check(files, Scope::Written)?;
     let databases: BTreeSet<u8> = databases_in(live.cluster.databases()).collect();

@@ -16,6 +16,7 @@ use ringfort_store::{ApplyContext, MemoryLimit, Store, Thresholds};
 use super::commands::{self, Batch, Sink};
 use super::leaders::Connections;
 use super::quoted;
+use crate::cli::settings::SettingValues;
 use crate::cli::status::Status;
 use crate::cli::terminal::output::bytes;
 use crate::cli::terminal::progress::Progress;
@@ -29,7 +30,7 @@ const COLLECTION_BYTES_MAX: usize = 512;
 const ELEMENT_BYTES_MAX: usize = 48;
 
 /// Eviction starts when less than a node's budget divided by this is free.
-const EVICTION_RATIO: u64 = 32;
+pub(in crate::cli) const EVICTION_RATIO: u64 = 32;
 
 /// The logical bytes that keys add to each partition.
 pub(super) struct Sizes {
@@ -51,6 +52,8 @@ pub(super) struct Room {
     /// 0 if there is no limit.
     maxmemory: u64,
     is_evicting: bool,
+    /// Whether the load changes the limit or the eviction, which also concerns nodes that get no keys.
+    is_limit_new: bool,
     pub(super) thresholds: Thresholds,
     /// Each partition's nodes, and the bytes that it keeps.
     partitions: Vec<(Vec<NodeId>, u64)>,
@@ -156,6 +159,7 @@ impl Sink for Scratch {
 
 impl Room {
     /// Reads the cluster's settings. `deleted` lists the databases and partitions that will be emptied, with their keys.
+    /// `changed` has the settings that the load will change.
     ///
     /// # Errors
     /// The cluster does not answer.
@@ -163,6 +167,7 @@ impl Room {
         connections: &mut Connections,
         status: &Status,
         deleted: &[(u8, PartitionId, u64)],
+        changed: &SettingValues,
     ) -> anyhow::Result<Self> {
         let mut batch = Batch::default();
         batch.push(&[b"CONFIG", b"GET", b"maxmemory*", b"*-max-*"]);
@@ -170,7 +175,8 @@ impl Room {
         let settings = replies.first().and_then(Reply::elements).context("CONFIG GET returned no list")?;
         let text = |name: &str| {
             let pair = settings.as_chunks().0.iter().find(|[key, _]| key.as_bytes() == Some(name.as_bytes()));
-            pair.and_then(|[_, value]| str::from_utf8(value.as_bytes()?).ok())
+            let present = pair.and_then(|[_, value]| str::from_utf8(value.as_bytes()?).ok());
+            changed.get(name).map(String::as_str).or(present)
         };
         let number = |name: &str| {
             let number = text(name).and_then(|text| text.parse::<u64>().ok());
@@ -203,6 +209,7 @@ impl Room {
         Ok(Self {
             maxmemory: number("maxmemory")?,
             is_evicting: text("maxmemory-policy") != Some("noeviction"),
+            is_limit_new: changed.keys().any(|name| name.starts_with("maxmemory")),
             thresholds,
             partitions: partitions.collect(),
         })
@@ -251,7 +258,8 @@ impl Room {
             }
         }
         let used = |load: &Load| (load.kept + load.added) as f64 / load.budget as f64;
-        let limited = loads.into_iter().filter(|(_, load)| load.budget != 0 && load.added != 0);
+        let limited =
+            loads.into_iter().filter(|(_, load)| load.budget != 0 && (load.added != 0 || self.is_limit_new));
         limited.max_by(|(_, one), (_, other)| used(one).total_cmp(&used(other)))
     }
 }
@@ -299,8 +307,13 @@ mod tests {
     fn the_fullest_node_decides() {
         let node = |id: &str| vec![NodeId(id.to_owned())];
         let partitions = vec![(node("a"), 100), (node("b"), 600)];
-        let room =
-            Room { maxmemory: 2000, is_evicting: false, thresholds: Thresholds::default(), partitions };
+        let room = Room {
+            maxmemory: 2000,
+            is_evicting: false,
+            is_limit_new: false,
+            thresholds: Thresholds::default(),
+            partitions,
+        };
         let sizes = |bytes: [u64; 2]| Sizes {
             bytes: bytes.into(),
             ..Sizes::bounded(PartitionCount::new(16).unwrap())

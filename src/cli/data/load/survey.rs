@@ -12,12 +12,15 @@ use serde_json::json;
 use super::records::{self, Item};
 use super::rights::NeededCommands;
 use super::size::Sizes;
-use super::{Filter, Input, Options, counted, quoted};
+use super::{Filter, Input, Options, Setup, counted, quoted};
 use crate::cli::terminal::output::{self, Cell, Style, bytes, grouped};
 use crate::cli::terminal::progress::Progress;
 
 /// Most unsupported values that a load lists. `--check` lists all.
 pub(super) const LISTED_MAX: usize = 20;
+
+/// Most bytes of the settings of a backup, which usually take 1 KiB.
+const SETTINGS_JSON_BYTES_MAX: usize = 64 << 10;
 
 /// The types, by the names that TYPE gives them.
 const TYPES: [&str; 6] = ["string", "list", "set", "zset", "hash", "stream"];
@@ -28,8 +31,8 @@ pub(in crate::cli) struct Survey {
     /// The number of keys to load from each file.
     pub(in crate::cli) keys_by_file: Vec<u64>,
     pub(super) libraries: Vec<Library>,
-    /// The users of a backup, as an ACL file.
-    pub(super) users: Option<String>,
+    /// The settings and users of a backup.
+    pub(super) setup: Setup,
     pub(super) sizes: Sizes,
     pub(super) commands: NeededCommands,
     /// Whether an earlier pass has printed the warnings already.
@@ -64,7 +67,7 @@ impl Survey {
             file_bytes: 0,
             keys_by_file: Vec::new(),
             libraries: Vec::new(),
-            users: None,
+            setup: Setup::default(),
             sizes,
             commands: NeededCommands::default(),
             is_silent: false,
@@ -164,7 +167,14 @@ impl Survey {
             b"ringfort-ver" => self.written_by = Some(format!("Ringfort {}", text())),
             b"ctime" => self.written_s = text().parse().ok(),
             _ if name == crate::cli::admin::users::AUX_NAME.as_bytes() => {
-                self.users = String::from_utf8(value.to_vec()).ok()
+                self.setup.users = String::from_utf8(value.to_vec()).ok()
+            }
+            _ if name == crate::cli::settings::AUX_NAME.as_bytes() => {
+                let json = Some(value).filter(|json| json.len() <= SETTINGS_JSON_BYTES_MAX);
+                self.setup.settings = json.and_then(|json| serde_json::from_slice(json).ok());
+                if self.setup.settings.is_none() {
+                    self.warn("the file's settings cannot be read", progress);
+                }
             }
             b"aof-base" if value == b"1" => self.warn(
                 "this is the base of an append-only file (AOF), which lacks all later writes",

@@ -1,0 +1,219 @@
+//! Lists the settings and users of a backup or a server that differ from the cluster's, and takes them over on request.
+//!
+//! The order matters:
+//!
+//! 1. The settings of memory precede the keys, so that these fit and get their encodings.
+//! 2. The other settings follow the keys, since they could limit the load or publish an event for each key.
+//! 3. The users may change the password with which all that is written.
+//! 4. Protected mode comes last: what it does depends on whether there is a password.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use ringfort_loadgen::terminal::escape;
+use ringfort_wire::FEATURE_LEVEL;
+use ringfort_wire::settings::{MAXMEMORY, PROTECTED_MODE};
+use serde_json::json;
+
+use super::{Loader, Plan};
+use crate::cli::access::client::Client;
+use crate::cli::admin::users::{self, CHANGE_TIMEOUT, Users};
+use crate::cli::process::pause;
+use crate::cli::settings::{self, SettingChange, SettingValues, compare, connect_to_newest};
+use crate::cli::status::{Status, fetch_status};
+use crate::cli::terminal::progress::Progress;
+
+/// Time for the partitions to follow their node's map, which they read every 100 ms.
+const PARTITIONS_DELAY: Duration = Duration::from_millis(300);
+
+/// The settings and users of a backup or a server. Each is `None` if it is not known.
+#[derive(Debug, Clone, Default)]
+pub(in crate::cli) struct Setup {
+    pub(in crate::cli) settings: Option<SettingValues>,
+    /// The users, as an ACL file.
+    pub(in crate::cli) users: Option<String>,
+}
+
+/// What a load changes besides keys and functions.
+#[derive(Default)]
+pub(super) struct SetupChanges {
+    pub(super) settings: Vec<SettingChange>,
+    users: Option<Users>,
+}
+
+impl Setup {
+    /// Lists what a backup has beyond the defaults, for `--check`.
+    pub(super) fn report(&self, progress: &Progress) {
+        if let Some(wanted) = &self.settings {
+            list_settings(wanted, "in the backup", None, progress);
+        }
+        if let Some(Err(error)) =
+            self.users.as_ref().map(|file| list_users(file, &Users::default(), progress))
+        {
+            progress.warn(&format!("{error:#}"));
+        }
+    }
+}
+
+impl Loader<'_> {
+    /// Returns what is to be taken over, and lists the other differences. Changes nothing.
+    ///
+    /// # Errors
+    /// What was asked for is missing, or the cluster would refuse it.
+    pub(super) fn check_setup(&self, of_file: &Setup, status: &Status) -> anyhow::Result<SetupChanges> {
+        let Self { options, progress, .. } = self;
+        let setup = options.of_server.as_ref().unwrap_or(of_file);
+        let mut changes = SetupChanges::default();
+        if options.settings {
+            let wanted = setup.settings.as_ref().context("the file has no settings: leave out --settings")?;
+            let mut client = connect_to_newest(status)?;
+            // This changes nothing, but shows a missing right before any key is deleted.
+            client.call(&["CONFIG", "SET", "save", ""])?;
+            let refusals;
+            (changes.settings, refusals) =
+                compare(wanted, &settings::read(&mut client)?, status.feature_level);
+            refusals.iter().for_each(|refusal| progress.warn(refusal));
+        } else if let Some(wanted) = &setup.settings {
+            match connect_to_newest(status).and_then(|mut client| settings::read(&mut client)) {
+                Ok(present) => list_settings(wanted, "in the backup", Some(&present), progress),
+                Err(error) => progress.warn(&format!("the backup's settings are not compared: {error:#}")),
+            }
+        }
+        if options.users {
+            let file = setup.users.as_deref().context("the file has no users: leave out --users")?;
+            let wanted = Users::parse(file, "the file's users")?;
+            // Meet a refusal before any key is changed.
+            users::Plan::new(self.target, wanted.clone(), users::Source::Backup)?;
+            changes.users = Some(wanted);
+        } else if let Some(file) = setup.users.as_deref().filter(|file| !file.is_empty()) {
+            let present = connect_to_newest(status).and_then(|mut client| Users::read(&mut client));
+            if let Err(error) = present.and_then(|present| list_users(file, &present, progress)) {
+                progress.warn(&format!(
+                    "the backup has users, which --users takes over; they are not compared: {error:#}"
+                ));
+            }
+        }
+        Ok(changes)
+    }
+
+    /// Sets the memory limit, the eviction and the encodings. Call it after the old keys are deleted, since the new limit
+    /// may be too low for them.
+    ///
+    /// # Errors
+    /// The cluster does not confirm the change.
+    pub(in crate::cli) fn set_up_memory(&self, plan: &Plan) -> anyhow::Result<()> {
+        let changes = plan.setup.settings_where(concerns_memory);
+        if !changes.is_empty() {
+            let set = self.connect_for_changes().and_then(|mut client| self.set(&mut client, &changes));
+            set.context("no key is loaded yet")?;
+            pause(PARTITIONS_DELAY);
+        }
+        Ok(())
+    }
+
+    /// Takes over the remaining settings and the users, once the keys are loaded.
+    ///
+    /// # Errors
+    /// The cluster does not confirm a change. The earlier ones stay.
+    pub(in crate::cli) fn finish_setup(&self, plan: &Plan) -> anyhow::Result<()> {
+        self.apply_setup(&plan.setup).context("the keys are loaded, but not all users and settings")
+    }
+
+    fn apply_setup(&self, setup: &SetupChanges) -> anyhow::Result<()> {
+        // Open both connections first: a lower `maxclients` or another password may refuse later ones.
+        let mut client = (!setup.settings.is_empty()).then(|| self.connect_for_changes()).transpose()?;
+        let users = setup
+            .users
+            .clone()
+            .map(|it| users::Plan::new(self.target, it, users::Source::Backup))
+            .transpose()?;
+        if let Some(client) = &mut client {
+            self.set(client, &setup.settings_where(|name| !concerns_memory(name) && name != PROTECTED_MODE))?;
+        }
+        let mut is_open = None;
+        if let Some(users) = users {
+            for line in users.difference() {
+                self.progress.say("user", &line, json!({ "line": line }));
+            }
+            is_open = Some(users.leaves_open());
+            self.progress.say("users", &users.apply()?, json!({}));
+        }
+        let protection = setup.settings_where(|name| name == PROTECTED_MODE);
+        let (Some(mut client), [change]) = (client, &protection[..]) else { return Ok(()) };
+        if change.to == "no"
+            && is_open.unwrap_or_else(|| Users::read(&mut client).ok().is_none_or(|it| it.is_open()))
+        {
+            self.progress.warn(&format!(
+                "protected mode stays on, because `{}` could open this cluster",
+                change.command()
+            ));
+            return Ok(());
+        }
+        self.set(&mut client, &protection)
+    }
+
+    fn connect_for_changes(&self) -> anyhow::Result<Client> {
+        let mut client = connect_to_newest(&fetch_status(self.target)?)?;
+        client.set_timeout(CHANGE_TIMEOUT);
+        Ok(client)
+    }
+
+    fn set(&self, client: &mut Client, changes: &[SettingChange]) -> anyhow::Result<()> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let pairs = changes.iter().flat_map(|change| [change.name, change.to.as_str()]);
+        client.call(&["CONFIG", "SET"].into_iter().chain(pairs).collect::<Vec<_>>()).with_context(|| {
+            let commands: Vec<String> = changes.iter().map(SettingChange::command).collect();
+            format!("the cluster has not confirmed `{}`", commands.join("`, `"))
+        })?;
+        for SettingChange { name, from, to } in changes {
+            let text = format!(
+                "~ setting {name} '{}' -> '{}'",
+                settings::shown(name, from),
+                settings::shown(name, to)
+            );
+            self.progress.say("setting_changed", &text, json!({ "name": name, "from": from, "to": to }));
+        }
+        settings::wait_until_spread(self.target, changes);
+        Ok(())
+    }
+}
+
+impl SetupChanges {
+    fn settings_where(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<SettingChange> {
+        self.settings.iter().filter(|change| is_wanted(change.name)).cloned().collect()
+    }
+}
+
+/// Lists the `wanted` settings that differ from the cluster's, or from the defaults if `present` is `None`.
+pub(in crate::cli) fn list_settings(
+    wanted: &SettingValues,
+    wanted_in: &str,
+    present: Option<&SettingValues>,
+    progress: &Progress,
+) {
+    let (changes, refusals) = compare(wanted, present.unwrap_or(&SettingValues::new()), FEATURE_LEVEL);
+    refusals.iter().for_each(|refusal| progress.warn(refusal));
+    for change in changes {
+        let difference =
+            change.sentence(wanted_in, if present.is_some() { "in the cluster" } else { "by default" });
+        let command = change.command();
+        let text = format!("{difference}: --settings or `{command}` takes it over");
+        progress.say("setting", &text, json!({ "name": change.name, "command": command }));
+    }
+}
+
+fn list_users(file: &str, present: &Users, progress: &Progress) -> anyhow::Result<()> {
+    let names = Users::parse(file, "the file's users")?.differing_from(present);
+    if !names.is_empty() {
+        let text =
+            format!("users that only --users takes over from the backup: {}", escape(&names.join(", ")));
+        progress.say("users", &text, json!({ "names": names }));
+    }
+    Ok(())
+}
+
+fn concerns_memory(name: &str) -> bool {
+    [MAXMEMORY, "hash-max-", "set-max-", "zset-max-"].iter().any(|prefix| name.starts_with(prefix))
+}

@@ -1,0 +1,160 @@
+//! The part of a plan that concerns the settings.
+
+use std::path::Path;
+
+use ringfort_wire::settings::{ACKNOWLEDGE, MAXMEMORY, MAXMEMORY_POLICY};
+use ringfort_wire::{ClusterMap, budget};
+
+use crate::cli::access::client::AccessDenied;
+use crate::cli::data::load::EVICTION_RATIO;
+use crate::cli::settings::{self, SettingChange, SettingValues, compare, shown, values_of};
+use crate::cli::status::Status;
+use crate::cli::terminal::output::bytes;
+use crate::config::{Config, Place};
+use crate::meta::plan::{Difference, NodeChange, Plan, Refusal};
+
+/// What a plan does about a difference in `[settings]`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::cli) enum SettingsMode {
+    Set,
+    /// It only names the difference, since a restart of `ringfort up` must not undo a CONFIG SET.
+    Note,
+}
+
+/// The settings that a plan changes. The default changes none.
+#[derive(Debug, Default)]
+pub(in crate::cli) struct SettingsPlan {
+    pub(in crate::cli) changes: Vec<SettingChange>,
+    /// Whether the changes make the cluster evict keys that it has now.
+    pub(in crate::cli) evicts: bool,
+    /// One sentence for each difference that stays.
+    pub(super) notes: Vec<String>,
+    /// The cluster's settings after the changes; empty if they were not read.
+    pub(super) after: SettingValues,
+}
+
+impl SettingsPlan {
+    /// Reads the cluster's settings, and compares them with `config`, which was loaded from `file`.
+    ///
+    /// # Errors
+    /// There are settings to set, and those of the cluster cannot be read.
+    pub(super) fn fetch(
+        config: &Config,
+        file: &str,
+        status: &Status,
+        mode: SettingsMode,
+    ) -> Result<Self, Vec<Refusal>> {
+        let of_cluster_section = config.settings_of_cluster_section(Path::new(file));
+        if config.settings().is_empty() && of_cluster_section.is_empty() {
+            return Ok(Self::default());
+        }
+        let mut present = match settings::connect_to_newest(status).and_then(|mut it| settings::read(&mut it))
+        {
+            Ok(present) => present,
+            Err(error) => {
+                let text = format!("the settings cannot be compared with the cluster's: {error:#}");
+                if mode == SettingsMode::Note || config.settings().is_empty() {
+                    return Ok(Self { notes: vec![text], ..Self::default() });
+                }
+                return Err(vec![Refusal {
+                    place: Place::File,
+                    text,
+                    may_pass: !error.is::<AccessDenied>(),
+                }]);
+            }
+        };
+        let (mut changes, mut notes) = compare(config.settings(), &present, status.feature_level);
+        if mode == SettingsMode::Note {
+            notes.extend(changes.drain(..).map(|change| {
+                let difference = change.sentence("in [settings]", "in the cluster");
+                format!("{difference}: saving {file} sets it, and so does `ringfort apply`")
+            }));
+        }
+        notes.extend(compare(&of_cluster_section, &present, status.feature_level).0.iter().map(|change| {
+            format!(
+                "{}: that key does not change a running cluster, so move it to [settings], or run `{}`",
+                change.sentence("in [cluster]", "in the running cluster"),
+                change.command()
+            )
+        }));
+        present.extend(values_of(&changes));
+        Ok(Self { changes, evicts: false, notes, after: present })
+    }
+
+    /// Adds the changes and their warnings to `plan`. `map` must have the settings after the changes.
+    pub(super) fn add_to(&mut self, plan: &mut Plan, map: &ClusterMap) {
+        plan.changes.extend(self.changes.iter().map(|change| Difference {
+            node: None,
+            key: change.name,
+            from: Some(change.from.clone()),
+            to: Some(change.to.clone()),
+        }));
+        let change = |name| self.changes.iter().find(|change| change.name == name);
+        let limit = |value: &str| value.parse::<u64>().ok().filter(|bytes| *bytes != 0).unwrap_or(u64::MAX);
+        let is_lower = change(MAXMEMORY).map(|change| limit(&change.to) < limit(&change.from));
+        let is_evicting = map.setting(MAXMEMORY_POLICY) != "noeviction";
+        if (is_lower == Some(true) || is_evicting && change(MAXMEMORY_POLICY).is_some())
+            && let Some(excess) = excess(plan, map, is_evicting)
+        {
+            let effect = if is_evicting { "keys will be evicted" } else { "writes will fail with OOM" };
+            let (limit, policy) = (shown(MAXMEMORY, map.setting(MAXMEMORY)), map.setting(MAXMEMORY_POLICY));
+            plan.warnings.push(format!("{effect} under maxmemory {limit} and {policy}: {excess}"));
+            self.evicts = is_evicting;
+        }
+        if is_lower == Some(false) && plan.nodes.iter().any(|node| node.change == NodeChange::Added) {
+            let text = "the higher maxmemory holds at once: if the present nodes lack the memory for it, add the new \
+                        ones first";
+            plan.warnings.push(text.to_owned());
+        }
+        if change(ACKNOWLEDGE).is_some_and(|change| change.to == "leader") {
+            plan.warnings.push("under acknowledge leader, a failure can lose acknowledged writes".to_owned());
+        }
+    }
+}
+
+/// Names a node that is full under the limit in `map`, before or after the moves.
+fn excess(plan: &Plan, map: &ClusterMap, is_evicting: bool) -> Option<String> {
+    let mut loads = plan.nodes.iter().flat_map(|node| [(&node.id, &node.before), (&node.id, &node.after)]);
+    loads.find_map(|(id, load)| {
+        let budget = budget::of_replicas(map, load.replicas);
+        let kept_free = if is_evicting { budget / EVICTION_RATIO } else { 0 };
+        (budget != 0 && load.bytes > budget - kept_free)
+            .then(|| format!("{id} would hold {} with a budget of {}", bytes(load.bytes), bytes(budget)))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::meta::form::tests::sample_map;
+    use crate::meta::plan::tests::observe;
+    use crate::meta::plan::{Wanted, plan};
+
+    #[test]
+    fn a_plan_warns_before_keys_are_evicted() {
+        // The cluster holds 64,000 bytes.
+        for (before, after, warning) in [
+            (["0", "allkeys-lru"], ["60000", "allkeys-lru"], "keys will be evicted"),
+            (["90000", "allkeys-lru"], ["65000", "allkeys-lru"], "keys will be evicted"),
+            (["60000", "noeviction"], ["60000", "volatile-ttl"], "keys will be evicted"),
+            (["90000", "noeviction"], ["60000", "noeviction"], "writes will fail with OOM"),
+            (["90000", "allkeys-lru"], ["80000", "allkeys-lru"], ""),
+            (["60000", "noeviction"], ["0", "allkeys-lru"], ""),
+        ] {
+            let values = |values: [&str; 2]| -> SettingValues {
+                [MAXMEMORY, MAXMEMORY_POLICY]
+                    .map(str::to_owned)
+                    .into_iter()
+                    .zip(values.map(str::to_owned))
+                    .collect()
+            };
+            let map = ClusterMap { settings: values(after), ..sample_map() };
+            let mut plan = plan(&map, &Wanted::of_map(&map), &observe(&map, 10, 1000)).unwrap();
+            let changes = compare(&map.settings, &values(before), map.feature_level).0;
+            let mut settings = SettingsPlan { changes, ..SettingsPlan::default() };
+            settings.add_to(&mut plan, &map);
+            assert_eq!(plan.warnings.concat().split(" under").next(), Some(warning), "{after:?}");
+            assert_eq!(settings.evicts, warning.contains("evicted"));
+        }
+    }
+}
