@@ -11,6 +11,7 @@ pub(crate) mod operator;
 mod page;
 mod restore;
 mod sentinel;
+mod settings;
 mod single;
 mod status;
 mod transactions;

@@ -149,3 +149,18 @@ fn a_check_names_obstacles_settings_and_users() {
     }
     ends(check, true, "ACL LIST | ringfort users -");
 }
+
+#[test]
+fn an_import_lists_settings_and_users_or_takes_them_over() {
+    let Some(mut pair) = Pair::start() else { return };
+    pair.write(
+        "CONFIG SET maxmemory-policy volatile-lfu notify-keyspace-events Ex; ACL SETUSER app on; SET a 1",
+    );
+    pair.expect("import URL --scan", true, "`CONFIG SET maxmemory-policy volatile-lfu`");
+    let import = pair.spawn("import URL --replace --settings --users");
+    import.wait_until_it_says("the user default stays as it is");
+    import.wait_until_it_says("following the source");
+    for line in ["CONFIG GET maxmemory-policy", "CONFIG GET notify-keyspace-events", "ACL USERS"] {
+        assert_eq!(pair.cluster.node_client(0).call(line), pair.source.call(line));
+    }
+}
