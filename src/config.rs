@@ -16,6 +16,7 @@ mod place;
 mod proxies;
 mod read;
 mod secret;
+mod secret_blanks;
 pub(crate) mod secret_file;
 pub(crate) mod settings;
 mod size;

@@ -42,6 +42,9 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     for line in ConfigError::at(&args.file, placed).lines() {
         out(&format!("warning: {line}"));
     }
+    for warning in config.secret_warnings() {
+        out(&format!("warning: {warning}"));
+    }
     if let Some(file) = missing {
         out(&format!("not checked: the peer secret {} is not on this machine", file.display()));
     }

@@ -57,6 +57,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         None => None,
     };
     let secret = config.load_peer_secret()?;
+    config.secret_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     config.cluster.io.choose();
     config.exposure().declare();
     process::raise_open_files();

@@ -8,7 +8,7 @@ use std::path::Path;
 
 /// What the file of the second secret adds to the name of the first. A config key instead would have to come and go with
 /// each change of the secret.
-const ALSO_EXTENSION: &str = "also";
+pub(super) const ALSO_EXTENSION: &str = "also";
 
 impl Config {
     /// Reads the peer secret, and the second one if there is a file for it. Returns `None` if the config names no secret

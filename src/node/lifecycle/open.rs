@@ -37,6 +37,7 @@ pub(super) async fn open(
     config.nodes.iter().for_each(|node| ringfort_net::resolver().prefetch(&node.advertised_peer()));
     let node = config.node(&id).with_context(|| format!("no node '{id}' in the config file"))?.looked_up()?;
     let secret = config.load_peer_secret()?.or(default_secret);
+    config.secret_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     config.cluster.io.choose();
     config.exposure().declare();
     if let Some(warning) = config.maxmemory_warning() {
