@@ -123,7 +123,7 @@ const PARTLY: &[(&str, &str)] = &[
         "keys",
         "a proxy searches the whole cluster, not atomic across partitions; a node searches the partitions that it leads; patterns as for SCAN",
     ),
-    ("lastsave", "the current time, because every acknowledged write is already in the log"),
+    ("lastsave", "the last `ringfort backup` or 0, because nothing else writes RDB files"),
     ("latency|doctor", "there is no latency monitor; the reply names alternatives"),
     ("latency|graph", "there is no latency monitor"),
     (

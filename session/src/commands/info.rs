@@ -357,14 +357,13 @@ impl Info<'_> {
     }
 
     fn persistence(&self, out: &mut Lines<'_>) {
-        let started_s = (self.clients.wall_us() / 1_000_000).saturating_sub(self.process_info.uptime_s);
         out.title("Persistence");
         out.lines(&[
             ("loading", &u8::from(self.host.map().is_none())),
             ("async_loading", &0),
             ("rdb_changes_since_last_save", &0),
             ("rdb_bgsave_in_progress", &0),
-            ("rdb_last_save_time", &started_s),
+            ("rdb_last_save_time", &super::server::last_save_s(self.host)),
             ("rdb_last_bgsave_status", &"ok"),
             ("rdb_last_bgsave_time_sec", &-1),
             ("rdb_current_bgsave_time_sec", &-1),

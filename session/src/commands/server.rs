@@ -22,8 +22,8 @@ pub(crate) fn execute(
             out.bulk((wall_us / 1_000_000).to_string().as_bytes());
             out.bulk((wall_us % 1_000_000).to_string().as_bytes());
         }
-        // Every acknowledged write is already in the log, so the last save is now.
-        Command::LastSave => out.integer((wall_us / 1_000_000).cast_signed()),
+        // Scripts wait for this to change after BGSAVE, so only a backup may change it.
+        Command::LastSave => out.integer(last_save_s(host).cast_signed()),
         Command::Role => SentinelRole::of(connection.clients.all()).write(out),
         Command::Wait => {
             integer(args.get(1)).ok_or("ERR value is not an integer or out of range")?;
@@ -37,6 +37,11 @@ pub(crate) fn execute(
         _ => text(out, &lolwut(args)),
     }
     Ok(())
+}
+
+/// The time of the last `ringfort backup`, in seconds since 1970; 0 if there has been none.
+pub(crate) fn last_save_s(host: &dyn Host) -> u64 {
+    host.map().map_or(0, |map| map.last_backup_s())
 }
 
 /// Returns how many followers are sure to hold each committed write: a majority of the replicas, less the leader.

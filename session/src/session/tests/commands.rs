@@ -293,7 +293,7 @@ fn time_is_that_of_the_host() {
     session.push_input(b"TIME\r\nLASTSAVE\r\nLOLWUT VERSION 1\r\n");
     assert!(session.next(&proxy()).is_none());
     let output = String::from_utf8_lossy(session.output());
-    assert!(output.starts_with("*2\r\n$10\r\n1700000001\r\n$3\r\n123\r\n:1700000001\r\n$"), "{output}");
+    assert!(output.starts_with("*2\r\n$10\r\n1700000001\r\n$3\r\n123\r\n:0\r\n$"), "{output}");
     assert!(output.contains("|_____|__\n\nRingfort ver. "), "{output}");
 }
 
