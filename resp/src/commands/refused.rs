@@ -2,7 +2,7 @@
 
 /// Pairs of a command's full name and the reason or alternative, ordered by name.
 const REFUSED: &[(&str, &str)] = &[
-    ("bgrewriteaof", WRITTEN),
+    ("bgrewriteaof", "the logs are compacted automatically"),
     ("bgsave", BACKUP),
     ("cluster|addslots", PLACEMENT),
     ("cluster|addslotsrange", PLACEMENT),
@@ -23,7 +23,7 @@ const REFUSED: &[(&str, &str)] = &[
     ("cluster|setslot", PLACEMENT),
     ("debug", "it could stop or spoil a replica"),
     ("failover", TRANSFER),
-    ("migrate", PLACEMENT),
+    ("migrate", "use DUMP and RESTORE, or `ringfort backup`"),
     ("module|load", MODULES),
     ("module|loadex", MODULES),
     ("module|unload", MODULES),
@@ -31,27 +31,25 @@ const REFUSED: &[(&str, &str)] = &[
     ("pfselftest", SELF_TEST),
     ("psync", REPLICATION),
     ("replconf", REPLICATION),
-    ("replicaof", "each partition has its own replicas, as many as `replicas` in the config file says"),
+    ("replicaof", IMPORT),
     ("restore-asking", "slots do not migrate one by one; use RESTORE"),
     ("save", BACKUP),
     (
         "shutdown",
         "end the process by SIGTERM, or `ringfort up` by Ctrl-C: it hands its leaderships over first",
     ),
-    ("slaveof", "each partition has its own replicas, as many as `replicas` in the config file says"),
+    ("slaveof", IMPORT),
     ("sync", REPLICATION),
 ];
 
+const IMPORT: &str = "use `ringfort import` to follow another server, and `ringfort promote` to stop";
 const SELF_TEST: &str = "it serves the tests of Redis itself";
-const WRITTEN: &str =
-    "a write is in the logs of a majority before it is answered, and logs are compacted by themselves";
 const BACKUP: &str = "every write is in the logs already; `ringfort backup FILE` writes an RDB file";
 const PLACEMENT: &str = "the meta group decides which nodes hold which slots; `ringfort status` shows it";
-const MEMBERS: &str =
-    "the nodes are those of the cluster's config file; `ringfort check-config` explains its mistakes";
+const MEMBERS: &str = "the nodes are those of the cluster's config file; `ringfort apply` changes them";
 const TRANSFER: &str = "use `ringfort transfer` to hand leaderships over";
 const MODULES: &str = "there are no modules, because every replica must compute the same result";
-const REPLICATION: &str = "replicas follow by Raft, among Ringfort's own nodes";
+const REPLICATION: &str = "replicas follow by Raft; `ringfort backup FILE` writes an RDB file";
 
 /// Returns why a command or subcommand (`cluster|meet`) is not supported, or `None` if it is not listed as refused.
 pub fn refusal(name: &str) -> Option<&'static str> {

@@ -11,7 +11,7 @@ use ringfort_wire::level;
 use ringfort_wire::settings::{self, Setting};
 
 const NO_REWRITE: &str = "ERR CONFIG REWRITE is not needed: the cluster itself keeps what CONFIG SET changes, and the config file is \
-                          not touched";
+                          not touched; edit its [settings] for values that `ringfort apply` is to set";
 
 /// Executes a CONFIG subcommand other than HELP. A SET arrives here only if it changes nothing; see [`change`].
 pub(crate) fn execute(

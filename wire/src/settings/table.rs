@@ -23,7 +23,9 @@ const ENTRIES: Kind = Kind::Integer { min: 0, max: i64::MAX };
 const FILE: &str = "it is set by the config file or the command line";
 const LIMIT: &str = "it is one of Ringfort's fixed limits";
 const LOG: &str = "Ringfort keeps data in its replicated log; see 'durability' in the config file";
-const NO_ACL: &str = "Ringfort has one user";
+const IMPORT: &str = "use `ringfort import` to follow another server";
+const BACKUP: &str =
+    "Ringfort keeps data in its replicated log, and `ringfort backup FILE` writes an RDB file";
 const NO_PART: &str = "Ringfort has no such feature";
 const RAFT: &str = "Ringfort replicates with Raft, which needs no such setting";
 const LISTS: &str = "a list is a tree of uncompressed leaves, whose size is the same on every replica";
@@ -77,8 +79,8 @@ pub static ALL: &[Setting] = &[
             "Who must have a SET before it is answered. With `leader`, a failure can lose acknowledged writes.",
         )
     },
-    fixed("aclfile", "", NO_ACL),
-    fixed("acllog-max-len", "128", NO_ACL),
+    fixed("aclfile", "", "the cluster keeps its users itself; `ringfort users FILE` applies an ACL file"),
+    fixed("acllog-max-len", "128", LIMIT),
     fixed("activedefrag", "no", NO_PART),
     fixed("activerehashing", "yes", NO_PART),
     fixed("aof-use-rdb-preamble", "yes", LOG),
@@ -110,12 +112,12 @@ pub static ALL: &[Setting] = &[
     },
     fixed("client-query-buffer-limit", "50331648", LIMIT),
     fixed("cluster-allow-reads-when-down", "no", RAFT),
-    fixed("cluster-enabled", "yes", FILE),
+    fixed("cluster-enabled", "yes", "a node's own port speaks Redis Cluster, and a proxy takes any keys"),
     fixed("cluster-node-timeout", "700", RAFT),
     fixed("cluster-require-full-coverage", "no", RAFT),
     fixed("daemonize", "no", NO_PART),
     fixed("databases", "16", "a proxy has databases 0 to 31, a node's own port only 0"),
-    fixed("dbfilename", "dump.rdb", LOG),
+    fixed("dbfilename", "dump.rdb", BACKUP),
     fixed("dir", "", FILE),
     fixed("enable-debug-command", "no", NO_PART),
     fixed("enable-module-command", "no", NO_PART),
@@ -229,9 +231,9 @@ pub static ALL: &[Setting] = &[
     fixed("replica-priority", "100", RAFT),
     fixed("replica-read-only", "yes", RAFT),
     fixed("replica-serve-stale-data", "no", RAFT),
-    fixed("replicaof", "", RAFT),
+    fixed("replicaof", "", IMPORT),
     own("requirepass", Kind::Text, "", "The password of the user `default`. Empty = no password."),
-    fixed("save", "", LOG),
+    fixed("save", "", BACKUP),
     of_scripts(
         "script-bytes",
         Kind::Memory,
@@ -280,7 +282,7 @@ pub static ALL: &[Setting] = &[
     fixed("slave-priority", "100", RAFT),
     fixed("slave-read-only", "yes", RAFT),
     fixed("slave-serve-stale-data", "no", RAFT),
-    fixed("slaveof", "", RAFT),
+    fixed("slaveof", "", IMPORT),
     own(
         "slowlog-log-slower-than",
         Kind::Integer { min: -1, max: i64::MAX },
@@ -296,7 +298,7 @@ pub static ALL: &[Setting] = &[
     fixed("stop-writes-on-bgsave-error", "yes", LOG),
     fixed("stream-node-max-bytes", "4096", STREAMS),
     fixed("stream-node-max-entries", "100", STREAMS),
-    fixed("tcp-backlog", "1024", FILE),
+    fixed("tcp-backlog", "1024", LIMIT),
     fixed("tcp-keepalive", "300", LIMIT),
     own(
         "timeout",
