@@ -384,6 +384,7 @@ fn page() -> String {
     }) {
         if !redis.values().flatten().any(|name| *name == spec.name) {
             let from = match spec.name {
+                "client|capa" => "Valkey 8".to_owned(),
                 "delifeq" => "Valkey 9".to_owned(),
                 "client|acknowledge" => {
                     "[Ringfort](../use/weaker-modes.md#acknowledgement-by-the-leader)".to_owned()

@@ -10,6 +10,7 @@ use ringfort_testing::redis::Redis;
 /// Commands and subcommands that redis-server 7.0.15 does not have, besides RINGFORT and HOTKEYS.
 const OWN: &[&str] = &[
     "client|acknowledge",
+    "client|capa",
     "client|no-touch",
     "client|order",
     "client|setinfo",
@@ -67,8 +68,8 @@ const NEWER_KEY_FLAGS: &str = "sinterstore";
 const TIPS: usize = 7;
 const KEY_SPECS: usize = 8;
 
-/// Rows that include additions of Redis 7.2, and so are not compared.
-const NEWER: &[&str] = &["zrank", "zrevrank"];
+/// Rows that include additions of later versions, and so are not compared.
+const NEWER: &[&str] = &["wait", "zrank", "zrevrank"];
 
 fn every_row() -> impl Iterator<Item = &'static CommandSpec> {
     commands::all().iter().flat_map(|spec| core::iter::once(spec).chain(spec.subcommands))

@@ -19,6 +19,8 @@ impl Connection {
             "setinfo" => self.set_info(args)?,
             "no-evict" => self.record.is_no_evict.store(on_or_off(args.get(2))?, Relaxed),
             "no-touch" => self.record.is_no_touch.store(on_or_off(args.get(2))?, Relaxed),
+            // A server may ignore any capability. The only known one, `redirect`, concerns a standalone replica.
+            "capa" => {}
             "unpause" => self.clients.all().unpause(),
             "getname" => {
                 match self.name().as_str() {

@@ -25,7 +25,7 @@ const SCRIPT: &str =
 
 /// The rows that Redis lacks, or that it has moved to other categories since 7.0.
 fn is_comparable(spec: &CommandSpec) -> bool {
-    !["lock.", "ringfort", "delifeq", "client|order", "client|acknowledge", "wait"]
+    !["lock.", "ringfort", "delifeq", "client|capa", "client|order", "client|acknowledge", "wait"]
         .iter()
         .any(|name| spec.name.starts_with(name))
 }

@@ -95,7 +95,8 @@ impl CommandSet {
             let named: Vec<&CommandSpec> = match CommandRule::parse(rule) {
                 Ok(CommandRule::Category(n)) => {
                     let rows = commands::rows().zip(CATEGORIES.iter());
-                    rows.filter(|(_, bits)| *bits & 1 << n != 0).map(|(spec, _)| spec).collect()
+                    let members = rows.filter(|(_, bits)| *bits & 1 << n != 0).map(|(spec, _)| spec);
+                    members.filter(|spec| !is_spared(spec, rule)).collect()
                 }
                 Ok(CommandRule::Row(spec)) => vec![spec],
                 Ok(CommandRule::FirstArgument(command, argument)) => {
@@ -179,6 +180,12 @@ impl CommandSet {
         }
         Ok(set)
     }
+}
+
+/// Whether a rule leaves a command of its category alone. WAIT and WAITAOF are not `@blocking` in Redis 7.0 or Ringfort
+/// 0.3.0, and an upgrade must not take them from the users that were defined there.
+fn is_spared(spec: &CommandSpec, rule: &str) -> bool {
+    rule == "-@blocking" && matches!(spec.command, Command::Wait | Command::WaitAof)
 }
 
 /// The rows of a command and of its subcommands.

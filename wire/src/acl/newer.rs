@@ -18,7 +18,7 @@ const NAMES: &[(&str, &str)] = &[
     ("himport|", "discard discardall help prepare set"),
     ("v", "add card dim emb getattr info ismember links randmember range rem setattr sim"),
     // Valkey 8.0 to 9.2.
-    ("", "client|capa client|import-source clusterscan commandlog script|show"),
+    ("", "client|import-source clusterscan commandlog script|show"),
     ("cluster|", "cancelslotmigrations flushslot getslotmigrations migrateslots"),
     ("commandlog|", "get help len reset"),
     ("ph", "card del delprefix exists get getall longest mget mset prefixes scan set"),

@@ -163,6 +163,17 @@ fn the_work_for_one_command_is_bounded() {
 }
 
 #[test]
+fn the_category_blocking_grants_wait_and_does_not_take_it_away() {
+    for line in ["WAIT 1 0", "WAITAOF 0 1 0"] {
+        let is_allowed = |rules| verdict(&rights(rules), line) == "OK";
+        assert_eq!(
+            ["+@blocking", "+@all -@blocking", "+@all -@connection"].map(is_allowed),
+            [true, true, false]
+        );
+    }
+}
+
+#[test]
 fn every_command_has_its_own_bit() {
     assert!(commands::all().iter().all(|spec| (spec.command as usize) < 32 * 64));
     assert!(commands::acl_categories().len() <= 32);
@@ -171,7 +182,7 @@ fn every_command_has_its_own_bit() {
 #[test]
 fn names_of_newer_servers_are_kept_and_grant_nothing() {
     let rules =
-        "+arcount +@array -@json +json.get +vsim +commandlog|get +cluster|slot-stats +client|capa +arget|k";
+        "+arcount +@array -@json +json.get +vsim +commandlog|get +cluster|slot-stats +script|show +arget|k";
     let user = User::from_line(rules).unwrap();
     assert_eq!(user.root().command_rules(), format!("-@all {rules}"));
     assert_eq!(rights(rules), rights("-@all"));

@@ -1,6 +1,7 @@
 //! The rows of the commands that manage a connection.
 
 use super::{Command, CommandSpec, Scope, row};
+use crate::level::internal::NEWER_ACL_NAMES;
 
 pub(super) const ROWS: &[CommandSpec] = &[
     row(Command::Auth, "auth", -2, Scope::Connection)
@@ -30,6 +31,14 @@ pub(super) const ROWS: &[CommandSpec] = &[
                 )
                 .complexity("O(1)")
                 .arguments("mode:oneof(yes=YES no=NO)"),
+            // The command is answered at every level, but older processes cannot read a user's rule that names it.
+            row(Command::Client, "client|capa", -3, Scope::Connection)
+                .level(NEWER_ACL_NAMES)
+                .flags(&["noscript", "loading", "stale"])
+                .acl(&["connection"])
+                .about("connection", "8.0.0", "Declare the client's capabilities")
+                .complexity("O(1)")
+                .arguments("capability:string*"),
             row(Command::Client, "client|getname", 2, Scope::Connection)
                 .flags(&["noscript", "loading", "stale"])
                 .acl(&["connection"])

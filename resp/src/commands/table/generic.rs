@@ -353,7 +353,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .arguments("key#0*"),
     row(Command::Wait, "wait", 3, Scope::Connection)
         .flags(&["noscript"])
-        .acl(&["connection"])
+        .acl(&["blocking", "connection"])
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .about(
             "generic",
@@ -365,7 +365,7 @@ pub(super) const ROWS: &[CommandSpec] = &[
         .arguments("numreplicas:integer timeout:integer"),
     row(Command::WaitAof, "waitaof", 4, Scope::Connection)
         .flags(&["noscript"])
-        .acl(&["connection"])
+        .acl(&["blocking", "connection"])
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
         .about(
             "generic",

@@ -105,6 +105,7 @@ fn connection_commands_answer_as_redis_does() {
         ("WAIT 0 -1", "-ERR timeout is negative\r\n"),
         ("WAIT a b", "-ERR value is not an integer or out of range\r\n"),
         ("WAIT 0 b", "-ERR timeout is not an integer or out of range\r\n"),
+        ("CLIENT CAPA redirect other", "+OK\r\n"),
         ("WAITAOF 0 1 0", "*2\r\n:0\r\n:0\r\n"),
         ("WAITAOF 1 1 0", "-ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.\r\n"),
         ("WAITAOF 2 1 0", "-ERR value is out of range, must be between 0 and 1\r\n"),
