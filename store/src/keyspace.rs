@@ -442,7 +442,8 @@ impl Store {
                 "unsharded_in_one_slot: every record of an unsharded database is in its slot"
             );
         }
-        for i in 0..tables.slots_len() {
+        let used = tables.used_slots();
+        for &i in &used {
             let mut names = std::collections::BTreeSet::new();
             for record in tables.records_of(i) {
                 let name = Name { key: record.key(), database };
@@ -458,7 +459,7 @@ impl Store {
                 }
             }
         }
-        let tables_of_keys = (0..tables.slots_len()).map(|i| (i, tables.len_of(i)));
+        let tables_of_keys = used.into_iter().map(|i| (i, tables.len_of(i)));
         let mut nth = 0;
         for (i, len) in tables_of_keys.filter(|(_, len)| *len != 0) {
             assert_eq!(counts.table_of(nth), i, "the counts are those of the tables");

@@ -1,9 +1,24 @@
 //! The check of the tables' invariants.
 
-use super::{BOXED, FULL, SlotTables, home, position, tag};
+use super::{BOXED, FULL, Slot, SlotTables, home, position, tag};
 use crate::{keyspace::expiry::NEVER, record::Record};
 
 impl SlotTables {
+    /// The slots that differ in any way from a new one. Tests check a store after every command, and few of its
+    /// thousands of slots are in use.
+    pub(crate) fn used_slots(&self) -> Vec<usize> {
+        let mut used = Vec::new();
+        // Without optimisation, a pattern is several times as fast as an iterator.
+        let mut rest = &self.slots[..];
+        while let [slot, later @ ..] = rest {
+            if !matches!(slot, Slot { len: 0, only: None, directory: None }) {
+                used.push(self.slots.len() - rest.len());
+            }
+            rest = later;
+        }
+        used
+    }
+
     /// Checks every invariant of the type.
     ///
     /// # Panics
@@ -23,10 +38,12 @@ impl SlotTables {
             "nothing expires in a free segment"
         );
         let (mut boxed, mut long_runs, mut segments) = (0, 0, 0);
-        let larges = (0..self.slots.len()).flat_map(|slot| self.records_of(slot)).filter_map(Record::large);
+        let used = self.used_slots();
+        let larges = used.iter().flat_map(|slot| self.records_of(*slot)).filter_map(Record::large);
         let larges = larges.inspect(|large| large.body.check_invariants()).count();
         assert_eq!(larges, self.larges.len(), "a large collection has one record");
-        for (i, slot) in self.slots.iter().enumerate() {
+        for i in used {
+            let slot = &self.slots[i];
             let mut len = 0;
             for (nth, id) in slot.segment_ids(&self.segments, 0).enumerate() {
                 let segment = &self.segments[id as usize];
