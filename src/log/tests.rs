@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringfort_testing::TempFolder;
+use ringfort_testing::{TempFolder, repetitions};
 
 use super::mem_disk::Rng;
 use super::*;
@@ -679,11 +679,11 @@ impl Simulation {
 fn keeps_every_promise_in_random_runs_with_crashes() {
     let seeds = match std::env::var("SEED") {
         Ok(seed) => vec![seed.parse().unwrap()],
-        Err(_) => {
-            (0..std::env::var("SEEDS").map_or(400, |seeds| seeds.parse().unwrap())).collect::<Vec<u64>>()
-        }
+        Err(_) => (0..std::env::var("SEEDS")
+            .map_or_else(|_| repetitions(400), |seeds| seeds.parse().unwrap()))
+            .collect::<Vec<u64>>(),
     };
-    let is_all = 400 <= seeds.len();
+    let is_all = repetitions(400) <= seeds.len() as u64;
     let (mut kills, mut crashes, mut lost, mut deleted, mut read) = (0, 0, 0, 0, 0);
     for seed in seeds {
         let mut simulation = Simulation::new(seed);
@@ -702,7 +702,8 @@ fn keeps_every_promise_in_random_runs_with_crashes() {
     );
     if is_all {
         assert!(
-            1000 < kills && 1000 < crashes && 1000 < lost && 1000 < deleted && 500 < read,
+            [kills, crashes, lost, u64::from(deleted)].iter().all(|count| repetitions(1000) < *count)
+                && repetitions(500) < u64::from(read),
             "the runs reach what they test"
         );
     }

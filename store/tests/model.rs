@@ -431,7 +431,7 @@ fn bulk(value: Option<&[u8]>) -> Vec<u8> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(ringfort_testing::repetitions(400) as u32))]
 
     #[test]
     fn equals_the_model_and_restores_to_the_beginning_of_the_snapshot(ops in ops()) {

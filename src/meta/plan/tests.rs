@@ -186,7 +186,7 @@ fn series(seed: u64, has_zones: bool) {
 
 #[test]
 fn random_changes_move_the_minimum_and_the_same_file_again_moves_nothing() {
-    for seed in 1..=40 {
+    for seed in 1..=ringfort_testing::repetitions(40) {
         series(seed, false);
     }
 }

@@ -410,7 +410,7 @@ mod tests {
     #[test]
     fn restores_from_pieces_of_any_size() {
         let (bytes, digest) = sample();
-        for size in 1..=bytes.len() {
+        for size in 1..=ringfort_testing::repetitions(bytes.len() as u64) as usize {
             let mut restorer = Store::restorer_at(0, LAST, 3);
             for piece in bytes.chunks(size) {
                 restorer.push(piece).unwrap();
@@ -428,7 +428,7 @@ mod tests {
             assert_eq!(restore(&bytes[..len]).err(), Some(RestoreError::Truncated));
         }
         for at in 0..bytes.len() {
-            for bit in 0..8 {
+            for bit in (0..ringfort_testing::repetitions(8) as usize).map(|n| (at + n) % 8) {
                 let mut changed = bytes.clone();
                 changed[at] ^= 1 << bit;
                 assert!(restore(&changed).is_err(), "byte {at}, bit {bit}");

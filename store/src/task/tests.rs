@@ -152,7 +152,7 @@ fn a_long_read_sees_the_moment_at_which_it_began() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(ringfort_testing::repetitions(40) as u32))]
 
     #[test]
     fn sorting_in_turns_is_stable(keys in prop::collection::vec(0..50_u8, 0..3000), bytes in 0..100_000_000_usize) {

@@ -32,7 +32,7 @@ use ringfort_testing::generator::{self, Comparison, Generator, UNSHARDED, Words,
 use ringfort_testing::redis::Redis;
 
 const COMMANDS_LEN: usize = 50_000;
-const FLOATS_LEN: usize = 20_000;
+const FLOATS_LEN: u64 = 20_000;
 const BATCH_LEN: usize = 100;
 /// Number of recent commands that are kept for a failure report.
 const HISTORY_LEN: usize = 4000;
@@ -273,7 +273,8 @@ fn compare(protocol: Protocol, database: u8, commands_len: usize) {
     }
     let mut comparison = Comparison::default();
     let (mut errors, mut history, mut differences) = (0, Vec::new(), BTreeMap::new());
-    let commands_len = number("COMMANDS").unwrap_or(commands_len);
+    let commands_len =
+        number("COMMANDS").unwrap_or_else(|| ringfort_testing::repetitions(commands_len as u64) as usize);
     for batch in 0..commands_len / BATCH_LEN {
         let commands = self::batch(&mut generator);
         redis.send(&commands);
@@ -317,7 +318,8 @@ fn floats_are_read_added_and_written_as_redis_does() {
     let mut generator = Generator::alone(seed);
     let mut ours = Ours::new(Protocol::Resp2);
     let mut sums = 0;
-    for batch in 0..FLOATS_LEN / BATCH_LEN {
+    let floats_len = ringfort_testing::repetitions(FLOATS_LEN) as usize;
+    for batch in 0..floats_len / BATCH_LEN {
         let mut commands = Vec::new();
         for _ in 0..BATCH_LEN {
             // Add to earlier sums as well as to values that a client has set.
@@ -340,7 +342,7 @@ fn floats_are_read_added_and_written_as_redis_does() {
         }
     }
     println!("{sums} sums");
-    assert!(FLOATS_LEN / 3 < sums, "{sums} sums: a poor mix");
+    assert!(floats_len / 3 < sums, "{sums} sums: a poor mix");
 }
 
 #[test]

@@ -83,7 +83,10 @@ fn start_source(kind: Kind) -> Option<Vec<Redis>> {
 /// Imports `source` while it is written, kills `node` meanwhile, cuts over, and compares.
 #[expect(clippy::print_stdout, reason = "a failing run is replayed by what it prints")]
 fn import(kind: Kind, source: Vec<Redis>, cluster: &mut Cluster, node: usize) {
-    let (seed, len) = (number("SEED").unwrap_or(20_261_005), number("COMMANDS").unwrap_or(COMMANDS_LEN));
+    let (seed, len) = (
+        number("SEED").unwrap_or(20_261_005),
+        number("COMMANDS").unwrap_or_else(|| ringfort_testing::repetitions(COMMANDS_LEN)),
+    );
     let addresses: Vec<SocketAddr> = source.iter().map(|server| server.address).collect();
     let (sent, is_over) = (&AtomicU64::new(0), &AtomicBool::new(false));
     std::thread::scope(|scope| {

@@ -127,7 +127,7 @@ const BYTES: u64 = 1300 << 10;
 
 #[test]
 fn a_change_takes_about_as_long_as_its_plan_says() {
-    for seed in 1..=40 {
+    for seed in 1..=ringfort_testing::repetitions(40) {
         let mut random = seed;
         let mut map = sample_map();
         let mut newest = map.nodes.len();

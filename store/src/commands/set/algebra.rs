@@ -374,7 +374,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(40))]
+        #![proptest_config(ProptestConfig::with_cases(ringfort_testing::repetitions(40) as u32))]
         #[test]
         fn every_size_is_joined_as_a_model_joins(
             sizes in prop::collection::vec(

@@ -128,10 +128,16 @@ fn run(seed: u64, changing: &mut BTreeSet<Command>) {
 #[test]
 fn guests_give_the_replies_keys_and_events_of_one_store() {
     let mut changing = BTreeSet::new();
-    (0..12).for_each(|seed| run(seed, &mut changing));
     let writes =
         SEVERAL_KEYS.split("; ").map(|line| split(line).0).filter(|command| !Store::is_read(*command));
-    assert_eq!(changing, writes.collect(), "every write has changed something");
+    let writes: BTreeSet<_> = writes.collect();
+    for seed in 0..12 {
+        // A short run goes on until it has seen every write.
+        if seed < ringfort_testing::repetitions(12) || changing != writes {
+            run(seed, &mut changing);
+        }
+    }
+    assert_eq!(changing, writes, "every write has changed something");
 }
 
 #[test]

@@ -518,7 +518,7 @@ impl Replica {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(ringfort_testing::repetitions(200) as u32))]
 
     /// Applies one log to three replicas. The first takes no snapshots and runs each command in one turn. The second
     /// writes snapshots while commands run in several turns. The third is repeatedly restored from its own snapshot.

@@ -167,7 +167,7 @@ fn name(key: u16) -> Vec<u8> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(if cfg!(miri) { 2 } else { 200 }))]
+    #![proptest_config(ProptestConfig::with_cases(if cfg!(miri) { 2 } else { ringfort_testing::repetitions(200) as u32 }))]
     #[test]
     fn holds_what_a_map_holds(ops in ops(), hash in 0..HASHES.len()) {
         let mut world = World::new(HASHES[hash]);

@@ -146,7 +146,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(ringfort_testing::repetitions(64) as u32))]
 
     #[test]
     fn behaves_as_its_model(ops in ops()) {
