@@ -14,6 +14,7 @@
 //! | `limit.return_ticks=N` | leadership returns to the preferred replica after N ticks |
 //! | `limit.request_deadline_ms=N` | a standalone proxy gives up on a request after N ms; read only at startup |
 //! | `limit.slow_sync_ticks=N` | a disk counts as slow if a sync takes over N ticks |
+//! | `limit.poll_ms=N` | the control file is read every N ms |
 //! | `limit.fatal_command=N` | applying the command with that number panics |
 //! | `limit.refuse.STEP=1` | a leader refuses that step of distributed transactions, such as `Commit`, as on a full disk |
 //! | `limit.journal=1` | every change to the data folder is recorded in `FILE.journal` ([`note`]) |
@@ -234,8 +235,8 @@ mod armed {
     use std::sync::atomic::{AtomicU64, Ordering};
     use std::time::Duration;
 
-    /// Time between two reads of the control file.
-    const POLL: Duration = Duration::from_millis(5);
+    /// Default time between two reads of the control file.
+    const POLL_MS: u64 = 5;
 
     /// What happens when a step is reached.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -330,7 +331,7 @@ mod armed {
             let mut loaded = None;
             loop {
                 #[expect(clippy::disallowed_methods, reason = "another process changes the control file")]
-                std::thread::sleep(POLL);
+                std::thread::sleep(Duration::from_millis(limit("poll_ms", POLL_MS)));
                 if let Ok(content) = std::fs::read_to_string(&watched.control)
                     && loaded.as_ref() != Some(&content)
                     && let Ok(settings) = Settings::parse(&content)

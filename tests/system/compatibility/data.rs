@@ -7,9 +7,12 @@ use crate::support::cluster::{Cluster, START};
 use crate::support::wait::eventually;
 use ringfort_wire::{FEATURE_LEVEL, level};
 use serde_json::Value as Json;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
+/// A folder of the first release.
+const OLDEST: &str = "34473f5/planned";
 /// Number of keys that are written on top of the old data, enough to reach every partition.
 const NEW_KEYS: usize = 200;
 
@@ -155,11 +158,24 @@ fn data_of_released_versions_still_works() {
 }
 
 fn folders_of_earlier_versions_open_whole_and_go_on() {
-    let versions = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data"));
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data");
+    let versions = entries(&data);
     let folders: Vec<_> = versions.iter().flat_map(|version| entries(version)).collect();
     assert!(folders.iter().any(|folder| folder.ends_with("planned")), "{folders:?}");
     assert!(folders.iter().any(|folder| folder.ends_with("killed")), "{folders:?}");
-    folders.iter().for_each(|folder| open(folder));
+    if ringfort_testing::is_long_run() {
+        folders.iter().for_each(|folder| open(folder));
+    } else {
+        // The versions between these two are only replayed.
+        open(&data.join(OLDEST));
+        open(&data.join(replayed_releases().next().expect("a release")).join("killed"));
+    }
+}
+
+/// Returns the names of the releases' folders in `tests/replay`, newest first.
+fn replayed_releases() -> impl Iterator<Item = &'static str> {
+    let releases = include_str!("../../releases.txt").lines().filter(|line| !line.starts_with('#'));
+    releases.filter_map(|line| line.split(' ').nth(2))
 }
 
 /// Returns `PARTITION:APPLIED:DIGEST` for each partition on node `n`, as `scripts/replay-fixture` records it.
@@ -187,11 +203,11 @@ fn logs_replay_to_the_digests_that_released_versions_computed() {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests");
     let read = |release: &PathBuf| fs::read_to_string(release.join("digests")).expect("the recorded digests");
     let recorded: String = entries(&tests.join("replay")).iter().map(read).collect();
-    let releases = include_str!("../../releases.txt").lines().filter(|line| !line.starts_with('#'));
-    for name in releases.filter_map(|line| line.split(' ').nth(2)) {
+    for name in replayed_releases() {
         assert!(recorded.contains(&format!("replay/{name}/n1 ")), "{name}: {recorded}");
     }
-    for line in recorded.lines() {
+    // Several releases record the same line.
+    for line in recorded.lines().collect::<BTreeSet<_>>() {
         let (name, expected) = line.split_once(' ').expect("a folder and its digests");
         let folder = tests.join(name);
         let n = ["n1", "n2", "n3"].iter().position(|node| folder.ends_with(node)).expect("a node's folder");
@@ -206,7 +222,7 @@ fn logs_replay_to_the_digests_that_released_versions_computed() {
 }
 
 fn up_raises_an_existing_cluster_only_to_the_newest_final_level() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/34473f5/planned");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(OLDEST);
     let cluster = Cluster::of_file(&folder.join("cluster.toml"));
     let data = cluster.folder.0.join("up");
     copy(&folder, &data);

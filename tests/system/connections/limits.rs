@@ -131,6 +131,13 @@ fn one_client_too_many_is_told_so() {
 /// Opens connections until one is refused, and returns those that were served.
 fn fill(address: SocketAddr) -> Vec<Client> {
     let mut clients: Vec<Client> = Vec::new();
+    // Far from the limit, clients come in batches: on a busy machine, each round trip takes milliseconds.
+    while clients.len() < CLIENTS_MAX - 100 {
+        let mut batch: Vec<_> = (0..50).map(|_| Client::connect(address)).collect();
+        batch.iter_mut().for_each(|client| client.send(b"PING\r\n").expect("it is sent"));
+        batch.iter_mut().for_each(|client| assert_eq!(client.reply(), "+PONG\r\n"));
+        clients.extend(batch);
+    }
     loop {
         let mut client = Client::connect(address);
         let reply = client.try_call("PING").expect("a reply");

@@ -1,6 +1,6 @@
 //! Crashes and pauses under load: no acknowledged write is lost, no read is stale, and no write is applied twice.
 
-use crate::support::checker::Checker;
+use crate::support::checker::{Checker, paced_rate};
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
 use crate::support::wait::{allowed, eventually, now};
 use ringfort_loadgen::check;
@@ -16,7 +16,7 @@ fn check_while(
     options: check::Options,
     disturb: impl FnOnce(&mut Cluster),
 ) -> check::Report {
-    let checker = Checker::start(cluster, options);
+    let checker = Checker::start(cluster, check::Options { rate: paced_rate(), ..options });
     disturb(cluster);
     // The load also covers the return of the leaderships.
     cluster.wait_for_preferred_leaders();

@@ -5,6 +5,7 @@
 //! turns, so that the data that one has recovered is soon needed for a quorum. At the end no write may be lost, stale
 //! or duplicated, and all replicas must be equal.
 
+use crate::support::checker::paced_rate;
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
 use crate::support::wait::eventually;
@@ -23,7 +24,7 @@ const HIT: Duration = Duration::from_secs(30);
 /// Duration of one run of the checker. Runs follow each other until the test ends.
 const CHECK: Duration = Duration::from_secs(6);
 /// Limits so small that the nodes constantly start new segments, compact groups and rewrite old segments.
-const LIMITS: &str = "limit.segment_bytes=131072\nlimit.compact_bytes_min=32768\n";
+const LIMITS: &str = "limit.segment_bytes=65536\nlimit.compact_bytes_min=16384\n";
 
 /// Points that a running node reaches by itself under load.
 const UNDER_LOAD: &[Point] = &[
@@ -129,7 +130,8 @@ pub(crate) struct Load {
 impl Load {
     pub(crate) fn start(cluster: &Cluster) -> Self {
         let is_over = Arc::new(AtomicBool::new(false));
-        let options = check::Options { clients: 6, keys: 256, ..cluster.check_options(CHECK) };
+        let options =
+            check::Options { clients: 6, keys: 256, rate: paced_rate(), ..cluster.check_options(CHECK) };
         let thread = std::thread::spawn({
             let is_over = Arc::clone(&is_over);
             move || {

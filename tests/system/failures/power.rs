@@ -344,12 +344,17 @@ fn with_fsync_a_loss_of_power_everywhere_loses_nothing() {
     }
 }
 
+/// With `buffered`, each loss of power has replicas seeded anew, so a short run tries only one.
+fn moments_with_buffered() -> usize {
+    if ringfort_testing::is_long_run() { MOMENTS } else { 1 }
+}
+
 /// This test requires that some write is lost, which shows that the other tests of this file can fail.
 #[test]
 fn with_buffered_a_loss_of_power_everywhere_loses_what_no_disk_held_and_says_so() {
     let (mut cluster, past) = live("buffered");
     let mut lost_in_all = 0;
-    for (i, moment) in past.worst_moments().iter().enumerate() {
+    for (i, moment) in past.worst_moments().iter().enumerate().take(moments_with_buffered()) {
         let unsynced = if i == 1 { Unsynced::Half } else { Unsynced::Lost };
         let found = past.lose_power(&mut cluster, moment, [unsynced; 3]);
         for (key, round) in &moment.durable {
@@ -376,7 +381,7 @@ fn with_buffered_a_loss_of_power_everywhere_loses_what_no_disk_held_and_says_so(
 #[test]
 fn with_buffered_a_loss_of_power_at_one_machine_loses_nothing() {
     let (mut cluster, past) = live("buffered");
-    for (i, moment) in past.worst_moments().iter().enumerate() {
+    for (i, moment) in past.worst_moments().iter().enumerate().take(moments_with_buffered()) {
         assert!(0 < moment.exposed(), "all was on a disk");
         let mut unsynced = [Unsynced::Kept; 3];
         unsynced[i % 3] = Unsynced::Lost;

@@ -1,5 +1,6 @@
 //! `ringfort up` follows its config file: editing the file adds, removes and moves nodes.
 
+use crate::membership::move_faults;
 use crate::operations::operator::ringfort;
 use crate::support::checker::Checker;
 use crate::support::client::Client;
@@ -15,11 +16,6 @@ use std::time::Duration;
 /// Deadline for a membership change.
 const CHANGE: Duration = Duration::from_secs(90);
 
-/// Returns options with so many replicas that a membership change takes longer than `up` needs to notice the next edit.
-fn slow() -> Options {
-    Options { partitions: 256, ..Options::default() }
-}
-
 /// A cluster that `ringfort up` runs.
 struct Up {
     cluster: Cluster,
@@ -34,6 +30,20 @@ impl Up {
         let process = Self::run(&cluster, 0);
         let up = Self { cluster, process, starts: 1 };
         up.says("is ready on");
+        up
+    }
+
+    /// Starts a cluster in which a membership change takes longer than `up` needs to notice the next edit.
+    fn with_slow_changes() -> Self {
+        // Waiting for `move_rate` takes no CPU time, unlike moving many replicas.
+        let is_long_run = ringfort_testing::is_long_run();
+        let up = Self::start(if is_long_run {
+            Options { partitions: 256, ..Options::default() }
+        } else {
+            move_faults::options(3)
+        });
+        up.is_healthy();
+        move_faults::fill(&up.cluster);
         up
     }
 
@@ -184,8 +194,7 @@ fn a_node_comes_and_goes_by_an_edit_under_load() {
 
 #[test]
 fn another_edit_replaces_a_change_that_is_under_way() {
-    let mut up = Up::start(slow());
-    up.is_healthy();
+    let mut up = Up::with_slow_changes();
     up.cluster.add_node();
     up.says(" in progress, ");
     up.cluster.add_node();
@@ -208,8 +217,7 @@ fn another_edit_replaces_a_change_that_is_under_way() {
 
 #[test]
 fn a_change_that_was_given_up_is_not_asked_for_again_by_itself() {
-    let mut up = Up::start(slow());
-    up.is_healthy();
+    let mut up = Up::with_slow_changes();
     up.cluster.add_node();
     up.says(" in progress, ");
     eventually("a node that has joined", CHANGE, || match up.status() {

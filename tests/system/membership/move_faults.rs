@@ -13,11 +13,17 @@ const CHANGE: Duration = Duration::from_secs(90);
 const VALUES: usize = 96;
 const VALUE_BYTES: usize = 64 << 10;
 
-fn options(nodes: usize) -> Options {
-    Options { nodes, partitions: 64, move_rate: "1mb", ..Options::default() }
+pub(super) fn options(nodes: usize) -> Options {
+    let partitions = if ringfort_testing::is_long_run() { 64 } else { 32 };
+    Options { nodes, partitions, move_rate: "1mb", ..Options::default() }
 }
 
-fn fill(cluster: &Cluster) {
+/// Number of replicas on each of four nodes.
+fn share_of_four(cluster: &Cluster) -> u64 {
+    u64::from(cluster.options.partitions) * 3 / 4
+}
+
+pub(super) fn fill(cluster: &Cluster) {
     let mut client = cluster.client();
     for n in 0..VALUES {
         let value = format!("{}{n:08}", "x".repeat(VALUE_BYTES));
@@ -50,7 +56,7 @@ fn kill_in_the_middle(cluster: &mut Cluster, victim: impl Fn(&Cluster) -> usize,
             1 <= count("done") && 1 <= count("active") && count("done") + 2 < count("total");
         if is_in_the_middle { Ok(count("total")) } else { Err(moves.to_string()) }
     });
-    assert_eq!(total, 48);
+    assert_eq!(total, share_of_four(cluster));
     let victim = victim(cluster);
     cluster.kill(victim);
     eventually("a node that is missed", CHANGE, || {
@@ -78,7 +84,11 @@ fn killed_while_one_joins(victim: impl Fn(&Cluster) -> usize) {
     cluster.start_node(n4);
     let config = cluster.config_path();
     kill_in_the_middle(&mut cluster, victim, &config);
-    assert!(shares(&cluster).iter().all(|(replicas, _)| *replicas == 48), "{:?}", shares(&cluster));
+    assert!(
+        shares(&cluster).iter().all(|(replicas, _)| *replicas == share_of_four(&cluster)),
+        "{:?}",
+        shares(&cluster)
+    );
 }
 
 #[test]

@@ -13,6 +13,11 @@ const ENTRIES: u64 = 500;
 /// Operations per second of a paced load. At full speed, one test would take a whole core from the others.
 const PACED_RATE: f64 = 1000.0;
 
+/// Returns the rate of a load that lasts many seconds. A long run has no limit.
+pub(crate) fn paced_rate() -> Option<f64> {
+    (!is_long_run()).then_some(PACED_RATE)
+}
+
 /// A running check. Dropping it ends the load.
 pub(crate) struct Checker {
     end: oneshot::Sender<()>,
@@ -42,7 +47,7 @@ impl Checker {
     /// speed, and for at least `long_seconds`.
     #[track_caller]
     pub(crate) fn paced(cluster: &Cluster, long_seconds: u64) -> Self {
-        let rate = (!is_long_run()).then_some(PACED_RATE);
+        let rate = paced_rate();
         Self::start(
             cluster,
             check::Options { rate, ..cluster.check_options(Duration::from_secs(long_seconds)) },

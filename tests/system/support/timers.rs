@@ -8,8 +8,10 @@ use std::path::{Path, PathBuf};
 
 const QUICK_RETURN: &str = "limit.return_ticks=50\n";
 const SLOW_ELECTIONS: &str = "limit.election_ticks=1000\nlimit.slow_sync_ticks=1000\n";
+/// At the default interval, reading the file is a large part of what an idle node does.
+const SLOW_POLL: &str = "limit.poll_ms=50\n";
 
-/// The control file of failpoints that the nodes of one cluster share. They reload it within milliseconds.
+/// The control file of failpoints that the nodes of one cluster share.
 #[derive(Clone)]
 pub(super) struct Timers(PathBuf);
 
@@ -41,6 +43,7 @@ impl Timers {
     fn write(&self, lines: &str) {
         // A node must never read half of the file. Errors are ignored, because a process may outlive the folder.
         let temporary = self.0.with_extension("new");
-        let _ = fs::write(&temporary, lines).and_then(|()| fs::rename(&temporary, &self.0));
+        let _ =
+            fs::write(&temporary, [SLOW_POLL, lines].concat()).and_then(|()| fs::rename(&temporary, &self.0));
     }
 }
