@@ -1,12 +1,12 @@
 # `just check` never edits; `just fix` does.
 
-# The quick subset of the gate: everything but the tests and the smoke run.
+# The gate without the tests and the smoke run, and with rustdoc.
 check:
     cargo fmt --all --check
     scripts/lint
     scripts/docs-check
     cargo clippy --workspace --all-targets --features bench -- -D warnings
-    RUSTDOCFLAGS="-D warnings" cargo doc --no-deps --workspace
+    scripts/checks/rustdoc
 
 # Formats, and applies what clippy can apply.
 fix:
