@@ -204,6 +204,8 @@ pub(crate) struct Lane<O> {
     round: u64,
     /// Number of consecutive failed rounds.
     failures: u32,
+    /// Whether the last round has ended only because the leader could not take a request.
+    is_leader_busy: bool,
     /// Number of unanswered requests of this round.
     in_flight: usize,
     /// When the last reply or progress report arrived, or when a request was sent while none was in flight.
@@ -238,6 +240,7 @@ impl<O> Default for Lane<O> {
             backpressure: Backpressure::default(),
             round: 1,
             failures: 0,
+            is_leader_busy: false,
             in_flight: 0,
             received_us: 0,
         }
@@ -714,6 +717,11 @@ impl<O> Lane<O> {
 
     /// Ends the round, so that every unanswered request is sent again. The writes keep their seqs.
     pub(crate) fn restart_round(&mut self, is_failure: bool) {
+        // `URGENT` is the lowest number, so this requeues every read in flight.
+        self.restart_round_from(URGENT, is_failure);
+    }
+
+    fn restart_round_from(&mut self, first_read: ReadNumber, is_failure: bool) {
         self.round += 1;
         self.failures = self.failures.saturating_add(u32::from(is_failure));
         self.in_flight = 0;
@@ -721,8 +729,8 @@ impl<O> Lane<O> {
         self.cursor = 0;
         self.backpressure.awaited_seq = 0;
         self.detached.resend_all();
-        // `URGENT` is the lowest number, so this requeues every read in flight.
-        self.recall_reads(URGENT);
+        self.is_leader_busy = false;
+        self.recall_reads(first_read);
     }
 
     /// Abandons the session. Returns the writes whose outcome is unknown, and requeues the others for the next session.

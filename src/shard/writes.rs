@@ -23,9 +23,6 @@ use ringfort_wire::request::{CommandBody, Status};
 
 /// Largest capacity of an applied entry's origins vector that is reused for the next batch.
 const ORIGINS_KEPT: usize = 128;
-/// Bytes up to which even the smallest queue takes the steps that end holds. After one `Busy` a lane sends all its unanswered
-/// steps again, so a backlog of them that does not fit at once would hardly shrink.
-const STEPS_BYTES_MIN: usize = 1 << 20;
 
 /// Writes that become one entry.
 #[derive(Debug, Default)]
@@ -77,9 +74,8 @@ impl Group {
         // An empty queue accepts a write of any size; otherwise an oversized one could never succeed. Those steps do not
         // count here, because each refusal makes attempts release their holds, just ahead of the write's next copy.
         let has_only_steps = self.queue_bytes == 0 || self.queue_bytes == self.transactions.queued_step_bytes;
-        let steps_bytes_max = STEPS_BYTES_MIN.max(2 * self.limits.queue_bytes);
         if self.queue_bytes + s.body.len() > self.limits.queue_bytes
-            && if ends_hold { self.queue_bytes > steps_bytes_max } else { !has_only_steps }
+            && if ends_hold { self.queue_bytes > 2 * self.limits.queue_bytes } else { !has_only_steps }
         {
             ports.reply(s.origin, Status::Busy);
             return;

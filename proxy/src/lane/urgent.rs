@@ -43,6 +43,24 @@ impl<O> Lane<O> {
         let kind = if is_logged { RequestKind::Write } else { RequestKind::Read };
         Some(Outgoing { kind, ..self.outgoing(what) })
     }
+
+    /// Ends a round in which the leader has `rejected` a request. The other urgent requests in flight stay there, and
+    /// belong to the new round: the leader has queued them, and further copies would keep its queue full.
+    pub(crate) fn restart_round_at_leader(&mut self, rejected: What) {
+        if let What::Read(key) = rejected
+            && let Some(read) = self.reads_sent.remove(key)
+        {
+            self.queue_again(read);
+        }
+        self.restart_round_from(URGENT + 1, true);
+        self.in_flight = self.reads_sent.len();
+        self.is_leader_busy = true;
+    }
+
+    /// Whether the lane's requests arrive at the leader, even if that has no room for them.
+    pub(crate) fn reaches_leader(&self) -> bool {
+        self.failures == 0 || self.is_leader_busy
+    }
 }
 
 #[cfg(test)]
@@ -82,6 +100,21 @@ mod tests {
             assert_eq!((kind, lane.reader(key)), (expected, Some(&4)));
         }
         assert!(!lane.has_urgent() && send(&mut lane).is_none());
+        lane.check_invariants();
+    }
+
+    #[test]
+    fn a_busy_leader_gets_no_second_copy_of_a_step_that_it_has_taken() {
+        let mut lane = Lane::default();
+        (1..=2).for_each(|origin| lane.push_urgent_read(call(origin, vec![0]), ReadOrder::default()));
+        let [(taken, _), (rejected, _)] = [(); 2].map(|()| send(&mut lane).unwrap());
+        lane.restart_round_at_leader(What::Read(rejected));
+        assert!(lane.reaches_leader() && lane.silent_since_us().is_some());
+        let (copy, _) = send(&mut lane).unwrap();
+        assert_eq!([lane.reader(taken), lane.reader(copy)], [Some(&1), Some(&2)]);
+        assert!(!lane.has_urgent());
+        lane.restart_round(true);
+        assert!(!lane.reaches_leader() && lane.reader(taken).is_none());
         lane.check_invariants();
     }
 

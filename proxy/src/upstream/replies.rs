@@ -85,7 +85,7 @@ impl Upstream {
                 lane.wait_on(self.now_us, self.postponable_until_us.min(self.now_us + self.deadline_us));
                 Outcome::Nothing
             }
-            (_, status) => self.handle_refusal(flight.lane, status),
+            (what, status) => self.handle_refusal(flight.lane, what, status),
         };
         // The reply may have opened the window, freed the lane's share of credit or made room for blocked clients.
         let partition = &self.partitions[usize::from(flight.lane)];
@@ -118,7 +118,7 @@ impl Upstream {
 
     /// Handles an unsuccessful reply of the current round.
     #[cold]
-    fn handle_refusal(&mut self, p: u16, status: Status<'_>) -> Outcome {
+    fn handle_refusal(&mut self, p: u16, what: What, status: Status<'_>) -> Outcome {
         let partition = &mut self.partitions[usize::from(p)];
         match status {
             Status::NotLeader(hint) => {
@@ -150,11 +150,12 @@ impl Upstream {
                 self.calls -= calls.len();
                 return Outcome::DeliverAll(calls.into_iter().map(|call| call.origin).collect());
             }
-            Status::Gap(_) => self.fail(p, Next::Again),
+            Status::Gap(_) => self.fail_at_leader(p, what, Next::Again),
+            Status::Busy => self.fail_at_leader(p, what, Next::Later),
             // The outcome is unknown. Resending is safe, because the partition detects duplicates.
             Status::Retry => self.fail(p, Next::Other),
             // `Done` or `Opened` gets here only if it does not match the request, which means a faulty node.
-            Status::Busy | Status::Done(_) | Status::Opened(_) => self.fail(p, Next::Later),
+            Status::Done(_) | Status::Opened(_) => self.fail(p, Next::Later),
         }
         Outcome::Nothing
     }

@@ -1,7 +1,7 @@
 //! Moves requests from the lanes to the links, and decides where and when a lane tries again after a failed round.
 
 use super::{Flight, Link, Next, Partition, REQUEST_BYTES, Upstream};
-use crate::lane::Outgoing;
+use crate::lane::{Outgoing, What};
 use crate::limits::Holder;
 use core::cell::Cell;
 use ringfort_ring::{NodeId, PartitionId};
@@ -191,6 +191,25 @@ impl Upstream {
 
     /// Ends a lane's round as failed, and schedules the next one.
     pub(super) fn fail(&mut self, p: u16, next: Next) {
+        self.partitions[usize::from(p)].lane.restart_round(true);
+        self.schedule_round(p, next);
+    }
+
+    /// Like [`Self::fail`], after the leader itself has `rejected` a request. It will still answer the urgent ones.
+    pub(super) fn fail_at_leader(&mut self, p: u16, rejected: What, next: Next) {
+        let lane = &mut self.partitions[usize::from(p)].lane;
+        lane.restart_round_at_leader(rejected);
+        if lane.silent_since_us().is_some() {
+            for flight in self.flights.values_mut().filter(|flight| flight.lane == p) {
+                if matches!(flight.what, What::Read(key) if lane.reader(key).is_some()) {
+                    flight.round = lane.round();
+                }
+            }
+        }
+        self.schedule_round(p, next);
+    }
+
+    fn schedule_round(&mut self, p: u16, next: Next) {
         // The lane may move to another link, so it stops waiting for this one's credit.
         if let Some(link) = self.partitions[usize::from(p)].leader.and_then(|node| self.up_link(p, node))
             && let Some(link) = self.link_mut(link)
@@ -200,7 +219,6 @@ impl Upstream {
         let other = if matches!(next, Next::Other) { self.other_replica(p) } else { None };
         let random = self.random.next();
         let partition = &mut self.partitions[usize::from(p)];
-        partition.lane.restart_round(true);
         match next {
             Next::Again | Next::Later => {}
             Next::Node(n) => partition.leader = Some(n),
