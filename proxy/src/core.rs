@@ -176,6 +176,7 @@ impl Proxy {
     pub fn set_limits(&mut self, limits: Limits) {
         self.pipeline_max = limits.pipeline;
         self.deferred.set_limits(&limits);
+        self.coordinator.set_limits(&limits);
         self.upstream.set_limits(limits);
     }
 

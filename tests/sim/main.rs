@@ -263,7 +263,8 @@ fn channels() {
 /// Runs only seeds with distributed transactions; see [`distributed`]. FIRST may name a seed of any mode.
 #[test]
 fn distributed_transactions() {
-    let events: [Event; 9] = [
+    let events: [Event; 10] = [
+        ("a script that held its slots for long", |report| report.distributed.announcements),
         ("a committed distributed transaction", |report| report.distributed.commits),
         ("a transaction that started again", |report| report.distributed.restarts),
         ("a write that waited for a slot", |report| report.distributed.waiting_writes),

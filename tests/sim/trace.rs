@@ -1,5 +1,6 @@
 //! Records a run's events in order: always as a hash, and as text on request.
 
+use std::io::Write as _;
 use twox_hash::XxHash3_64;
 
 /// Maximum number of lines to keep.
@@ -49,4 +50,12 @@ impl Trace {
     pub(crate) fn events(&self) -> u64 {
         self.events
     }
+}
+
+/// The start of a value's debug text. The rest is never formatted, because it may show a whole disk.
+pub(crate) fn abbreviate(value: &impl std::fmt::Debug) -> String {
+    let mut text = std::io::Cursor::new([0; 160]);
+    // Writing fails once the buffer is full.
+    _ = write!(text, "{value:?}");
+    String::from_utf8_lossy(&text.get_ref()[..text.position() as usize]).into_owned()
 }

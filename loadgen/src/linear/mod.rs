@@ -135,7 +135,7 @@ impl Configurations {
 /// Whether `a` is a subset of `b`. Both must be sorted in ascending order.
 fn is_subset(a: &[u32], b: &[u32]) -> bool {
     let mut b = b.iter();
-    a.iter().all(|x| b.any(|y| x == y))
+    a.len() <= b.len() && a.iter().all(|x| b.find(|y| x <= *y) == Some(x))
 }
 
 /// The calls that are in flight at one moment.

@@ -19,6 +19,7 @@ pub(super) use queue::{MEMBERS_MAX, PARTS_MAX};
 use super::attempt::End;
 use super::plan::Plan;
 use super::{Coordinator, Transaction};
+use crate::limits::Limits;
 use member::{Kind, Member};
 use ringfort_resp::reply;
 use ringfort_ring::PartitionId;
@@ -32,6 +33,10 @@ pub(super) const SLOW_US: u64 = 500_000;
 const ATTEMPTS_MAX: u8 = 4;
 
 impl Coordinator {
+    pub(crate) fn set_limits(&mut self, limits: &Limits) {
+        self.groups.set_limits(limits);
+    }
+
     /// Queues a client's EXEC, script or command that needs several slots. The client's unanswered commands must all have been
     /// queued here too. [`Self::start_groups`] starts them in their order.
     pub(crate) fn submit(&mut self, client: u64, command: OwnedCommand, may_join: bool, map: &ClusterMap) {

@@ -29,7 +29,8 @@ impl Upstream {
     /// Whether a partition's lane has a link to its leader, and gets its answers.
     pub(crate) fn is_reachable(&self, PartitionId(p): PartitionId) -> bool {
         let partition = &self.partitions[usize::from(p)];
-        partition.lane.reaches_leader() && partition.leader.is_some_and(|node| self.up_link(p, node).is_some())
+        partition.lane.reaches_leader()
+            && partition.leader.is_some_and(|node| self.up_link(p, node).is_some())
     }
 
     pub(crate) fn now_us(&self) -> u64 {

@@ -37,6 +37,8 @@ pub(crate) struct Counts {
     pub(crate) busy_holds: u64,
     /// `Try` steps that a leader has refused for want of their draft, although their hold was granted.
     pub(crate) lost_drafts: u64,
+    /// `Announce` steps, which only long transactions send.
+    pub(crate) announcements: u64,
     /// Elements that have moved between slots.
     pub(crate) moves: u64,
     /// Keys that KEYS has found within a transaction or script.
@@ -293,8 +295,9 @@ impl Logs {
         })
     }
 
-    /// Records a proxy's read if it is a `Try`.
+    /// Records a proxy's read if it is an `Announce` or a `Try`.
     pub(crate) fn follow_read(&mut self, name: RequestId, request: &Request<'_>) {
+        self.counts.announcements += u64::from(step_of(request.command) == Some(Command::Announce));
         let Ok(Step::Try { id, options, .. }) = Step::decode(request.command) else { return };
         self.attempts.entry(id).or_default().is_tried = true;
         self.tries.extend((options.draft != 0).then_some((name, (request.partition, id))));

@@ -6,7 +6,7 @@ use ringfort_resp::reply::Value;
 use ringfort_script::Sha;
 use ringfort_testing::Rng;
 
-/// Executes the calls in ARGV, and returns their replies. Each call is a database, a number of words, and the words. If the
+/// Executes the calls in ARGV, and leaves their replies in `r`. Each call is a database, a number of words, and the words. If the
 /// number is negative, the call is skipped unless the previous one has found or left a list of even length.
 ///
 /// An RPUSH behind the first call ignores its reply and asks for the length instead, so that a proxy defers it.
@@ -15,7 +15,7 @@ const TEXT: &str = "local function call(is_later,name,...) if is_later and name=
     if new~=len then return new end end return redis.pcall(name,...) end \
     local r,i,d={},1,'0' while ARGV[i] do local n,p=ARGV[i+1]+0,r[#r] local last=i+1+math.abs(n) \
     if d~=ARGV[i] then d=ARGV[i] redis.call('SELECT',d) end \
-    r[#r+1]=(n>0 or (tonumber(p) or #p)%2==0) and call(i>1,unpack(ARGV,i+2,last)) i=last+1 end return r";
+    r[#r+1]=(n>0 or (tonumber(p) or #p)%2==0) and call(i>1,unpack(ARGV,i+2,last)) i=last+1 end";
 
 /// One `redis.call`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,6 +42,8 @@ pub(crate) struct Script {
     /// The number of leading calls whose first keys are declared.
     declared: usize,
     pub(super) calls: Vec<Call>,
+    /// The number of reads after the last call. Each takes a round trip, during which the script keeps its holds.
+    pub(super) round_trips: u64,
 }
 
 impl Script {
@@ -67,7 +69,7 @@ impl Script {
             5 => 2,
             _ => calls.len(),
         };
-        Self { form, edition, declared, calls }
+        Self { form, edition, declared, calls, round_trips: 0 }
     }
 
     pub(super) fn is_sent_by_name(&self) -> bool {
@@ -83,7 +85,11 @@ impl Script {
             let (sign, len) = (if *is_conditional { "-" } else { "" }, command.split(' ').count());
             arguments.push(format!("{} {sign}{len} {command}", action.database()));
         }
-        let text = format!("{TEXT} --{}", self.edition);
+        let reads = match self.round_trips {
+            0 => String::new(),
+            len => format!(" for _=1,{len} do i=i+redis.call('STRLEN','absent') end"),
+        };
+        let text = format!("{TEXT}{reads} return r --{}", self.edition);
         let head = match self.form {
             Form::Eval => format!("EVAL \"{text}\""),
             Form::EvalSha => format!("EVALSHA {}", Sha::of(text.as_bytes())),

@@ -4,7 +4,7 @@ use super::moves::Pools;
 use super::request::{Action, List, Request, UNCHECKED_DATABASE};
 use super::script::Script;
 use super::{TAGS, Tags, moments};
-use crate::options::Options;
+use crate::options::{Options, SECOND};
 use ringfort_testing::Rng;
 
 /// Number of lists that are in use at any time. Two slots have two of them.
@@ -13,6 +13,11 @@ const LISTS: usize = TAGS + 2;
 const APPENDS_MAX: u64 = 24;
 /// Scripts after which their text changes.
 const SCRIPTS_PER_EDITION: u64 = 32;
+/// The scripts of a run, counted from 1, that hold their slots for long.
+const LONG_SCRIPTS: [u64; 2] = [3, 12];
+/// How long such a script takes at the highest latency, unless that would need more than [`ROUND_TRIPS_MAX`].
+const LONG_SCRIPT_US: u64 = 5 * SECOND;
+const ROUND_TRIPS_MAX: u64 = 3_000;
 /// Number of pools that one probe reads.
 const POOLS_PER_PROBE: usize = 8;
 
@@ -64,6 +69,8 @@ pub(crate) struct Workload {
     timed: Option<usize>,
     /// The number of scripts so far that may roam.
     scripts: u64,
+    /// The round trips of a long script.
+    round_trips: u64,
 }
 
 impl Workload {
@@ -78,6 +85,7 @@ impl Workload {
             pools: Pools::default(),
             timed: (!is_small && !options.is_upgrading).then_some(0),
             scripts: 0,
+            round_trips: ROUND_TRIPS_MAX.min(LONG_SCRIPT_US / (2 * options.latency_us.1)),
         }
     }
 
@@ -143,7 +151,11 @@ impl Workload {
 
     fn script(&mut self, rng: &mut Rng, actions: Vec<Action>, is_in_multi: bool) -> Action {
         self.scripts += 1;
-        Action::Script(Script::draw(rng, actions, self.scripts / SCRIPTS_PER_EDITION, is_in_multi))
+        let mut script = Script::draw(rng, actions, self.scripts / SCRIPTS_PER_EDITION, is_in_multi);
+        if LONG_SCRIPTS.contains(&self.scripts) {
+            script.round_trips = self.round_trips;
+        }
+        Action::Script(script)
     }
 
     /// Draws the actions of a transaction or script.

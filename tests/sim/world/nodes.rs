@@ -6,6 +6,7 @@ use crate::invariants::Invariants;
 use crate::net::Use;
 use crate::node::{Death, TurnClock};
 use crate::options::{PARTITIONS, SECOND};
+use crate::trace;
 use ringfort::shard::Group;
 use ringfort::shard::raft::TICK_MS;
 use ringfort::worker::JobDone;
@@ -380,7 +381,7 @@ impl World {
     pub(super) fn finish_job(&mut self, node: usize, worker: usize) -> Result<(), String> {
         let w = &mut self.nodes[node].workers[worker];
         let (Some(core), Some(done)) = (&mut w.core, w.done.take()) else { return Ok(()) };
-        let text = self.trace.lines.is_some().then(|| format!("{done:?}"));
+        let text = self.trace.lines.is_some().then(|| trace::abbreviate(&done));
         let answer = match &done {
             JobDone::Received(group, header, _, result) => {
                 w.received.remove(&(*group, header.index)).map(|number| (number, result.is_ok()))
@@ -393,10 +394,7 @@ impl World {
         if let Some((number, is_durable)) = answer {
             self.answer_snapshot(number, is_durable);
         }
-        self.line(|| {
-            let text: String = text.unwrap_or_default().chars().take(160).collect();
-            format!("n{} job done: {text}", node + 1)
-        });
+        self.line(|| format!("n{} job done: {}", node + 1, text.unwrap_or_default()));
         if let Err(error) = result {
             return self.end_process(node, &error);
         }

@@ -166,6 +166,7 @@ impl Report {
             ("distributed_busy_holds", self.distributed.busy_holds),
             ("distributed_shared_slots", self.distributed.shared_slots),
             ("distributed_lost_drafts", self.distributed.lost_drafts),
+            ("distributed_announcements", self.distributed.announcements),
             ("distributed_moves", self.distributed.moves),
             ("distributed_searches", self.distributed.searches),
             ("distributed_too_early", self.distributed_too_early),
@@ -259,6 +260,7 @@ impl Report {
         self.distributed.busy_holds += other.distributed.busy_holds;
         self.distributed.shared_slots += other.distributed.shared_slots;
         self.distributed.lost_drafts += other.distributed.lost_drafts;
+        self.distributed.announcements += other.distributed.announcements;
         self.distributed.moves += other.distributed.moves;
         self.distributed.searches += other.distributed.searches;
         self.distributed_too_early += other.distributed_too_early;

@@ -12,6 +12,7 @@
 
 use super::member::{BYTES_MAX, COMMANDS_MAX, Kind, Member};
 use super::slot_set::SlotSet;
+use crate::limits::Limits;
 use ringfort_ring::PartitionCount;
 use ringfort_session::Ticket;
 use ringfort_session::clients::WorkerClients;
@@ -23,6 +24,19 @@ pub(in crate::transaction) const MEMBERS_MAX: usize = 128;
 /// The sum of the partitions of the running groups from which no further one starts. That turns a burst into a few large
 /// groups. Transactions that run alone have as many again.
 pub(in crate::transaction) const PARTS_MAX: usize = 1024;
+
+/// [`MEMBERS_MAX`] and [`PARTS_MAX`], or less if the worker's lanes and links hold less.
+#[derive(Debug, Clone, Copy)]
+struct Bounds {
+    members: usize,
+    parts: usize,
+}
+
+impl Default for Bounds {
+    fn default() -> Self {
+        Self { members: MEMBERS_MAX, parts: PARTS_MAX }
+    }
+}
 
 #[derive(Debug, Default)]
 struct Group {
@@ -36,11 +50,11 @@ struct Group {
 }
 
 impl Group {
-    fn admits(&self, member: &Member) -> bool {
+    fn admits(&self, member: &Member, bounds: Bounds) -> bool {
         self.members.first().is_none_or(|first| {
             first.kind != Kind::Alone
                 && (first.kind, first.protocol) == (member.kind, member.protocol)
-                && self.members.len() < MEMBERS_MAX
+                && self.members.len() < bounds.members
                 && self.commands + member.commands <= COMMANDS_MAX
                 && self.bytes + member.bytes <= BYTES_MAX
         })
@@ -99,6 +113,7 @@ pub(in crate::transaction) struct Queue {
     /// The running groups, by the client of their first member.
     running: BTreeMap<u64, Group>,
     in_use: InUse,
+    bounds: Bounds,
     /// Whether a transaction has arrived, ended or become slow since the last [`Self::start`].
     has_changed: bool,
     /// Whether a transaction waits for its client to read earlier replies.
@@ -108,6 +123,11 @@ pub(in crate::transaction) struct Queue {
 }
 
 impl Queue {
+    pub(super) fn set_limits(&mut self, limits: &Limits) {
+        self.bounds.members = limits.lane_requests.clamp(1, MEMBERS_MAX);
+        self.bounds.parts = limits.credit_requests.clamp(1, PARTS_MAX);
+    }
+
     pub(in crate::transaction) fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
@@ -163,7 +183,8 @@ impl Queue {
                 }
                 let is_suspect = needs_suspect(&own[0]);
                 if is_suspect || own[0].kind == Kind::Alone {
-                    let Some(member) = own.pop_front_if(|_| is_suspect || self.in_use.lone_parts < PARTS_MAX)
+                    let Some(member) =
+                        own.pop_front_if(|_| is_suspect || self.in_use.lone_parts < self.bounds.parts)
                     else {
                         return true;
                     };
@@ -177,8 +198,8 @@ impl Queue {
                 }
                 let before = own.len();
                 while let Some(member) = own.pop_front_if(|member| {
-                    self.in_use.parts < PARTS_MAX
-                        && group.admits(member)
+                    self.in_use.parts < self.bounds.parts
+                        && group.admits(member, self.bounds)
                         && taken.first_of(&member.slots).is_none()
                         && !needs_suspect(member)
                 }) {
