@@ -747,6 +747,7 @@ impl Proxy {
     }
 
     /// Schedules a client for decoding, if it can take another command.
+    #[inline(always)]
     fn plan_decode(&mut self, id: u64) {
         if let Some(client) = self.clients.get_mut(id)
             && client.wants_next()

@@ -94,6 +94,7 @@ pub(crate) fn key_order(keys: &[Key]) -> Vec<(u32, u32)> {
 }
 
 /// Encodes the whole command as a request body into `buffer`, which must be empty.
+#[inline(always)]
 pub(crate) fn encode_whole(command: &ClientCommand<'_>, mut buffer: Vec<u8>) -> Vec<u8> {
     buffer.reserve_exact(command.args.body_bytes());
     command.encode(&mut buffer);

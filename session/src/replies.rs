@@ -342,6 +342,7 @@ impl ReplyQueue {
 
     /// Stores the reply for a ticket and returns its command. Returns `None` if the ticket is already answered or was
     /// dropped.
+    #[inline(always)]
     pub(crate) fn answer(&mut self, ticket: Ticket, reply: Answer<'_>) -> Option<CommandInfo> {
         let i = usize::try_from(ticket.0.checked_sub(self.first)?).ok()?;
         let waiting = self.waiting.get_mut(i).filter(|waiting| waiting.reply.is_none())?;

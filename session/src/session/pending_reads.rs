@@ -65,6 +65,7 @@ impl PendingReads {
     }
 
     /// Forgets an answered command. Does nothing if the ticket is not a recorded read.
+    #[inline]
     pub fn remove(&mut self, ticket: Ticket) {
         let reads = &mut self.reads;
         // Replies mostly arrive in request order, so try the front first.
@@ -121,7 +122,7 @@ pub fn oldest_read(pending: &PendingReads) -> Option<Ticket> {
 }
 
 /// Visits what a command may touch. `is_affordable` says whether so many keys of several slots are visited one by one.
-#[inline]
+#[inline(always)]
 fn each_access(
     command: &ClientCommand<'_>,
     compares_keys: bool,
