@@ -251,6 +251,13 @@ impl Sessions {
 
     /// Keeps the reply of a write that has waited for a slot. Later seqs may have been executed meanwhile.
     pub(super) fn keep_late(&mut self, id: u64, seq: u64, reply: KeptReply, level: u16) {
+        // Even if the seq is unacknowledged here, the proxy may have detached the write already.
+        if level::internal::LONG_HOLDS <= level
+            && let Some(session) = self.by_id.get(&id)
+            && let Some(bytes) = reply.bytes()
+        {
+            self.detached.keep(id, seq, bytes, session.used_ms);
+        }
         if let Some(session) = self.by_id.get_mut(&id)
             && let Some(position) = session.position(seq)
             && let kept @ KeptReply::Waiting = &mut session.replies[position]
@@ -259,11 +266,6 @@ impl Sessions {
             *kept = reply;
             (session.bytes, session.late_until) = (session.bytes + bytes, session.last);
             self.count_held(id, bytes, level);
-        } else if level::internal::LONG_HOLDS <= level
-            && let Some(session) = self.by_id.get(&id)
-            && let Some(bytes) = reply.bytes()
-        {
-            self.detached.keep(id, seq, bytes, session.used_ms);
         }
     }
 

@@ -1,11 +1,11 @@
-//! Keeps the replies of writes whose seqs were acknowledged while they waited for a slot.
+//! Keeps the replies of writes that have waited for a slot, beyond the acknowledgement of their seqs.
 //!
-//! A proxy detaches such a write from its window, so that the writes of other slots can go on. It needs a kept reply only
+//! A proxy may detach such a write from its window, so that the writes of other slots can go on. It needs a kept reply only
 //! if its link or the leader fails as the write is executed. No acknowledgement follows, so these replies are dropped
-//! together, when they are old or too many. A copy of the write then gets `outcome unknown`, and is never executed again.
+//! when they are old or too many. A copy of the write then gets `outcome unknown`, and is never executed again.
 
 use ringfort_wire::frame::{Reader, WireError, put_bytes};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 /// Most bytes of one partition's replies. That is enough for the short replies of full queues.
 const BYTES_MAX: usize = 2 << 20;
@@ -16,6 +16,8 @@ const ENTRY_BYTES: usize = 64;
 pub(super) struct DetachedReplies {
     /// By session and seq.
     replies: BTreeMap<(u64, u64), Box<[u8]>>,
+    /// The keys of `replies`, the oldest first.
+    order: VecDeque<(u64, u64)>,
     bytes: usize,
     /// The latest time at which the session of a reply had been used.
     used_ms: u64,
@@ -32,9 +34,10 @@ impl DetachedReplies {
         if bytes > BYTES_MAX || self.replies.contains_key(&(session, seq)) {
             return;
         }
-        if self.bytes + bytes > BYTES_MAX {
-            *self = Self::default();
+        while let Some(oldest) = self.order.pop_front_if(|_| self.bytes + bytes > BYTES_MAX) {
+            self.bytes -= self.replies.remove(&oldest).map_or(0, |reply| ENTRY_BYTES + reply.len());
         }
+        self.order.push_back((session, seq));
         self.replies.insert((session, seq), reply.into());
         self.bytes += bytes;
         self.used_ms = self.used_ms.max(used_ms);
@@ -47,14 +50,14 @@ impl DetachedReplies {
         }
     }
 
-    /// Appends the time (8), the count (4), and each reply: session and seq (8 each), length (4), bytes.
+    /// Appends the time (8), the count (4), and each reply from the oldest on: session and seq (8 each), length (4), bytes.
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.used_ms.to_le_bytes());
         out.extend_from_slice(&(self.replies.len() as u32).to_le_bytes());
-        for (&(session, seq), reply) in &self.replies {
+        for &(session, seq) in &self.order {
             out.extend_from_slice(&session.to_le_bytes());
             out.extend_from_slice(&seq.to_le_bytes());
-            put_bytes(out, reply);
+            put_bytes(out, &self.replies[&(session, seq)]);
         }
     }
 
@@ -64,5 +67,32 @@ impl DetachedReplies {
             detached.keep(r.u64()?, r.u64()?, r.bytes()?, used_ms);
         }
         Ok(detached)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{KeptReply, Seq, Sessions};
+    use super::*;
+    use ringfort_wire::level::internal::LONG_HOLDS;
+
+    #[test]
+    fn a_reply_outlives_an_acknowledgement_that_was_sent_while_its_write_waited() {
+        let mut sessions = Sessions::default();
+        sessions.open(7, &[], 0);
+        sessions.keep(7, 1, KeptReply::Waiting, LONG_HOLDS);
+        sessions.keep_late(7, 1, KeptReply::of(b":5\r\n"), LONG_HOLDS);
+        assert!(matches!(sessions.check(7, 1, 1, 0), Some(Seq::Repeated(Some(b":5\r\n")))));
+    }
+
+    #[test]
+    fn only_the_oldest_reply_makes_room_also_after_a_snapshot() {
+        let (mut replies, mut encoded, reply) =
+            (DetachedReplies::default(), Vec::new(), vec![0; BYTES_MAX / 3]);
+        [2, 1].into_iter().for_each(|session| replies.keep(session, 1, &reply, 0));
+        replies.encode(&mut encoded);
+        let mut replies = DetachedReplies::decode(&mut Reader::new(&encoded, "replies")).unwrap();
+        replies.keep(3, 1, &reply, 0);
+        assert_eq!([1, 2, 3].map(|session| replies.get(session, 1).is_some()), [true, false, true]);
     }
 }
