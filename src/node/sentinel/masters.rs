@@ -17,6 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a master stays while its partition has no leader. An election takes less, so clients move only once.
 const ELECTION_US: u64 = 1_000_000;
+/// How long a node that knows no leader at all keeps naming itself. A transfer takes less, so the node is probably cut
+/// off, and would call back the clients that the others have just sent to its successor.
+const TRANSFER_US: u64 = 200_000;
 /// How long new subscribers are told of the former master; see [`Master::former`].
 const FORMER_US: u64 = 2_000_000;
 /// Maximum number of names that are taken from the setting.
@@ -110,11 +113,16 @@ impl Masters {
                     None => Some(None),
                 })
                 .peekable();
+            let grace_us = match self.view.masters.get(name) {
+                None => 0,
+                Some(master) if !has_leader && self.table.get(&self.own) == Some(&master.addresses) => {
+                    TRANSFER_US
+                }
+                Some(_) => ELECTION_US,
+            };
             if candidates.peek() != Some(&None) {
                 *leaderless_us = None;
-            } else if now_us < *leaderless_us.get_or_insert(now_us) + ELECTION_US
-                && self.view.masters.contains_key(name)
-            {
+            } else if now_us < *leaderless_us.get_or_insert(now_us) + grace_us {
                 continue;
             }
             match (candidates.flatten().next().or(fallback), self.view.masters.get_mut(name)) {
@@ -223,6 +231,16 @@ mod tests {
     fn a_leader_without_a_sentinel_port_is_passed_over() {
         assert_eq!(host(&mut Masters::new(id(1)), &map_with(2), [3, 2], 0).as_deref(), Some("h2"));
         assert_eq!(host(&mut Masters::new(id(2)), &map_with(2), [3, 3], 0).as_deref(), Some("h1"));
+    }
+
+    #[test]
+    fn a_master_that_is_cut_off_soon_stops_naming_itself() {
+        for (own, expected) in [(1, None), (2, Some("h1"))] {
+            let (mut masters, map) = (Masters::new(id(own)), map_with(3));
+            host(&mut masters, &map, [1, 1], 0);
+            assert_eq!(host(&mut masters, &map, [0, 0], 100).as_deref(), Some("h1"));
+            assert_eq!(host(&mut masters, &map, [0, 0], 300).as_deref(), expected);
+        }
     }
 
     #[test]
