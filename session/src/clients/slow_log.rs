@@ -68,11 +68,19 @@ impl SlowLog {
     }
 
     fn keep_if_slowest(&mut self, entry: &SlowEntry) {
+        // A stall delays a whole pipeline, which would take every place. So a period keeps one entry of each command.
+        let period = entry.unix_s / PERIOD_S;
+        let is_same =
+            |kept: &SlowEntry| kept.unix_s / PERIOD_S == period && kept.args.first() == entry.args.first();
+        if self.slowest.iter().any(|kept| is_same(kept) && kept.us >= entry.us) {
+            return;
+        }
+        self.slowest.retain(|kept| !is_same(kept));
         let mut of_period = 0;
         let at = self.slowest.partition_point(|kept| kept.us >= entry.us);
         self.slowest.insert(at, entry.clone());
         self.slowest.retain(|kept| {
-            if kept.unix_s / PERIOD_S != entry.unix_s / PERIOD_S {
+            if kept.unix_s / PERIOD_S != period {
                 return kept.unix_s.abs_diff(entry.unix_s) < KEPT_S;
             }
             of_period += 1;
@@ -133,14 +141,25 @@ mod tests {
         };
         log.push(entry(187), 2);
         assert_eq!(shown(&log, 1), [187]);
-        for unix_s in 2..3600 {
-            log.push(SlowEntry { unix_s, ..entry(if unix_s == 900 { 50 } else { 11 }) }, 2);
+        for unix_s in 2..3600_u64 {
+            let args = vec![unix_s.to_string().into_bytes()];
+            log.push(SlowEntry { unix_s, args, ..entry(if unix_s == 900 { 50 } else { 11 }) }, 2);
         }
         assert_eq!([shown(&log, 3600), shown(&log, 3601)], [[11, 187], [11, 50]]);
         assert_eq!((log.len(), log.slowest.len()), (2, 12 * SLOWEST_PER_PERIOD));
         log.clear();
         log.push(entry(9), 0);
         assert!(shown(&log, 1).is_empty());
+    }
+
+    #[test]
+    fn a_delayed_pipeline_does_not_displace_its_cause() {
+        let mut log = SlowLog::default();
+        log.push(SlowEntry { args: vec![b"EVAL".to_vec()], ..entry(100) }, 1);
+        for us in [101, 102, 105, 103, 104] {
+            log.push(SlowEntry { args: vec![b"GET".to_vec()], ..entry(us) }, 1);
+        }
+        assert!(log.slowest.iter().map(|entry| entry.us).eq([105, 100]));
     }
 
     #[test]

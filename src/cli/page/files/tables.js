@@ -110,10 +110,13 @@ export function slow(ports, now) {
     ["Waited", "", waits],
   ];
   // A stall delays many equal commands, which would crowd out the others.
-  const isFirst = (entry, at, all) => all.findIndex((other) => other.command.join() === entry.command.join()) === at;
-  const distinct = (ranked) => ranked.slice(0, 10 * ROWS).filter(isFirst);
-  const slowest = distinct(entries.filter((entry) => now - entry.unix_s < SLOWEST_S).sort((a, b) => b.us - a.us)).slice(0, ROWS / 2);
-  const newest = distinct(entries.sort((a, b) => b.unix_s - a.unix_s || b.us - a.us));
+  const distinct = (ranked, nameOf) => {
+    const seen = new Set();
+    return ranked.filter(({ command }) => !seen.has(nameOf(command)) && seen.add(nameOf(command)));
+  };
+  const recent = entries.filter((entry) => now - entry.unix_s < SLOWEST_S);
+  const slowest = distinct(recent.sort((a, b) => b.us - a.us), ([name]) => name).slice(0, ROWS / 2);
+  const newest = distinct(entries.sort((a, b) => b.unix_s - a.unix_s || b.us - a.us), (words) => words.join());
   const rows = [...new Set([...slowest, ...newest])].slice(0, ROWS);
   const note = rows.length > 0 ? "The slowest of the last hour, and then the newest." : "The slow logs are empty.";
   return [heading("Slow commands", note), table(columns, rows)];
