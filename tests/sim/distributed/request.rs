@@ -3,6 +3,7 @@
 use super::moves::PoolAction;
 use super::script::Script;
 use super::{TAGS, Tags, untagged};
+use ringfort_wire::level;
 
 /// Number of the bank's accounts.
 pub(super) const ACCOUNTS: usize = TAGS + 2;
@@ -184,6 +185,15 @@ impl Request {
         }
         all.extend(self.is_transaction.then(|| ("EXEC".to_owned(), Role::Exec)));
         all
+    }
+
+    /// The feature level from which the request may span slots.
+    pub(crate) fn needed_level(&self) -> u16 {
+        let is_flush = |action: &Action| matches!(action, Action::Unchecked(command) if command == "FLUSHDB" || command.starts_with("SWAPDB"));
+        match self.actions.iter().any(is_flush) {
+            true => level::internal::FLUSHES_IN_TRANSACTIONS,
+            false => level::BOUNDS,
+        }
     }
 
     /// Whether the request is a transaction that uses lists of several slots.

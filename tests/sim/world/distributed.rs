@@ -159,7 +159,9 @@ impl World {
         self.report.refused += u64::from(sent.has_error("OOM "));
         self.report.distributed_too_early += u64::from(is_refused);
         let is_too_early = is_done && self.level_of(local).is_some_and(|level| level < level::BOUNDS);
-        if is_refused && level >= level::BOUNDS || is_too_early && sent.request.has_lists_of_several_slots() {
+        if is_refused && level >= sent.request.needed_level()
+            || is_too_early && sent.request.has_lists_of_several_slots()
+        {
             return Err(format!("transactions: at level {level}, {sent:?}"));
         }
         Ok(())
