@@ -111,6 +111,9 @@ enum Command {
 /// survivor answers, it would serve again.
 const EXIT_GIVEN_UP: u8 = 3;
 
+/// Exit code for wrong arguments, as in clap.
+const EXIT_WRONG_USAGE: u8 = 2;
+
 /// Runs the selected subcommand, prints its error if it fails, and returns the exit code.
 pub fn run(cli: Cli) -> ExitCode {
     #[cfg(debug_assertions)]
@@ -153,7 +156,13 @@ pub fn run(cli: Cli) -> ExitCode {
                     output::err(&output::labelled("error: ", line, std::io::stderr()));
                 }
             }
-            if error.is::<crate::node::GivenUp>() { ExitCode::from(EXIT_GIVEN_UP) } else { ExitCode::FAILURE }
+            if error.is::<crate::node::GivenUp>() {
+                ExitCode::from(EXIT_GIVEN_UP)
+            } else if error.is::<up::single::WrongUsage>() {
+                ExitCode::from(EXIT_WRONG_USAGE)
+            } else {
+                ExitCode::FAILURE
+            }
         }
     }
 }

@@ -47,6 +47,11 @@ pub(super) struct Args {
     redis: Vec<OsString>,
 }
 
+/// The options of `up --single` are refused.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(in crate::cli) struct WrongUsage(String);
+
 /// Serves until a signal or SHUTDOWN.
 pub(super) fn run(args: &Args, port: Option<u16>, log: &process::LogArgs) -> anyhow::Result<()> {
     if args.redis.first().is_some_and(|first| first == "-v" || first == "--version") {
@@ -59,9 +64,14 @@ pub(super) fn run(args: &Args, port: Option<u16>, log: &process::LogArgs) -> any
     if args.as_daemon {
         return daemon::run(|directives, on_ready| serve(Options::new(directives, defaults)?, log, on_ready));
     }
-    let mut directives = directives::read(&args.redis)?;
+    // Redis has no exit code of its own for wrong options.
+    let refuse = |error: anyhow::Error| match defaults {
+        Defaults::Single => anyhow::Error::new(WrongUsage(format!("{error:#}"))),
+        Defaults::Redis => error,
+    };
+    let mut directives = directives::read(&args.redis).map_err(refuse)?;
     directives.extend(port.map(|port| Directive::flag("port", vec![port.to_string()])));
-    let options = Options::new(&directives, defaults)?;
+    let options = Options::new(&directives, defaults).map_err(refuse)?;
     for note in options.notes.iter().chain(&folder::check(&options)?) {
         err(&format!("note: {note}"));
     }

@@ -115,6 +115,18 @@ fn the_files_of_redis_are_not_passed_over() {
     }
 }
 
+#[test]
+fn wrong_options_exit_with_2_except_under_the_name_of_redis() {
+    let place = Place::new();
+    for flags in ["--port abc", "--port 70000", "--port", "--port 0 --no-such", "-x --port 0"] {
+        let mut command = Command::new(Process::binary());
+        command.args(["up", "--single"]).args(flags.split(' '));
+        let mut up = Process::spawn(&mut command, &place.path("usage"));
+        assert_eq!(up.exit_status(START).code(), Some(2), "{flags}: {}", up.output());
+    }
+    assert!(place.start("", "--port abc").refusal()[0].contains("write a number"));
+}
+
 /// The settings race with the first map of the meta group, so one start proves little.
 #[test]
 fn a_new_server_always_starts_with_its_password() {
