@@ -92,7 +92,7 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
     }
     let name = args.get(0);
     let Some(spec) = connection.look_up(name) else {
-        if let Some(dispatch) = connection.classify_shutdown(args, host) {
+        if let Some(dispatch) = connection.classify_standalone(args, host) {
             return dispatch;
         }
         return match HTTP_WORDS.iter().any(|word| word.eq_ignore_ascii_case(name)) {

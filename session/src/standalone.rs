@@ -14,6 +14,10 @@ use std::collections::BTreeMap;
 pub(crate) const NO_REWRITE: &str =
     "ERR this server does not rewrite its files: each start takes the settings and users from its options";
 
+/// Replaces the usual refusal of a command that saves, which says that the logs keep every write.
+const NOTHING_KEPT: &str = "ERR this server keeps no data when it stops. Copy it by `ringfort backup`, and start with \
+                            --appendonly yes next time";
+
 /// A server that consists of one process.
 pub struct Standalone {
     /// Asks the process to stop, and returns at once.
@@ -31,11 +35,15 @@ impl core::fmt::Debug for Standalone {
 }
 
 impl Connection {
-    /// Classifies a command that the table lacks. Returns `None` unless it is the SHUTDOWN of a standalone server.
+    /// Classifies a command that the table lacks. Returns `None` unless a standalone server has its own answer.
     #[cold]
-    pub(crate) fn classify_shutdown(&mut self, args: Args<'_>, host: &dyn Host) -> Option<Dispatch> {
+    pub(crate) fn classify_standalone(&mut self, args: Args<'_>, host: &dyn Host) -> Option<Dispatch> {
         let keeps_data = self.clients.all().standalone.get()?.keeps_data;
-        if !args.get(0).eq_ignore_ascii_case(b"shutdown") {
+        let is_named = |name: &str| args.get(0).eq_ignore_ascii_case(name.as_bytes());
+        if !keeps_data && ["save", "bgsave", "bgrewriteaof"].into_iter().any(is_named) {
+            return Some(Dispatch::Error(None, NOTHING_KEPT.to_owned()));
+        }
+        if !is_named("shutdown") {
             return None;
         }
         let options: Vec<&[u8]> = args.rest().collect();
