@@ -65,7 +65,11 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     if args.watch {
         return watch(args).map(|()| ExitCode::SUCCESS);
     }
-    let status = fetch_checked(&args.target)?;
+    let mut status = fetch_checked(&args.target)?;
+    if args.exit_code && status.health != Health::Down {
+        status.problems.extend(unreachable::cut_off_proxy(&args.target));
+        status.health = Health::of(&status.partitions, &status.problems);
+    }
     if args.json {
         out(&serde_json::to_string_pretty(&status)?);
     } else {

@@ -87,12 +87,18 @@ pub(super) fn regrowing(groups: &[MapGroup]) -> Option<String> {
 /// replicas.
 pub(super) fn absences(
     nodes: &[NodeStatus],
+    partitions: &[PartitionStatus],
     replicas: usize,
     awaited: &BTreeSet<NodeId>,
     down_after_s: u32,
 ) -> Vec<String> {
     let sentence = |node: &NodeStatus| {
+        let lacks_leader = partitions.iter().any(|it| it.leader.is_none() && it.replicas.contains(&node.id));
         let what = match (node.is_replaced, awaited.contains(&node.id)) {
+            // A new replica gets its data from the leader.
+            _ if node.state == NodeState::Down && lacks_leader => {
+                "cannot move while their partitions have no leader"
+            }
             (true, false) => "are on other nodes, or on their way there, until it is back",
             (false, true) if node.state == NodeState::Down && replicas < nodes.len() => {
                 return Some(format!(
@@ -106,6 +112,12 @@ pub(super) fn absences(
         Some(format!("the replicas of {} {what}", node.id))
     };
     nodes.iter().filter_map(sentence).collect()
+}
+
+/// Describes a node that knows no leader. Returns `None` unless one of its partitions has a leader that misses it.
+pub(super) fn cut_off(node: &NodeId, partitions: &[PartitionStatus]) -> Option<String> {
+    let is_missed = partitions.iter().any(|it| it.leader.is_some() && it.lagging.contains(node));
+    is_missed.then(|| format!("{node} reaches no leader: check the network between the `peer` addresses"))
 }
 
 /// Names the nodes for which a change to `fsync` waits, if there are any.

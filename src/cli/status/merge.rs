@@ -146,6 +146,12 @@ pub(super) struct NodeAnswer {
 }
 
 impl NodeAnswer {
+    fn knows_no_leader(&self) -> bool {
+        self.state == NodeState::Up
+            && !self.groups.is_empty()
+            && self.groups.iter().all(|group| group.leader.is_none() && !group.is_replaying)
+    }
+
     fn is_out_of_memory(&self) -> bool {
         let partitions = || self.groups.iter().filter(|group| group.partition.is_some());
         self.is_out_of_memory.unwrap_or_else(|| {
@@ -169,6 +175,8 @@ struct Group {
     /// `None` for the meta group.
     partition: Option<PartitionId>,
     role: String,
+    /// Present if the replica knows a leader.
+    leader: Option<serde::de::IgnoredAny>,
     term: u64,
     keys: u64,
     bytes: u64,
@@ -469,7 +477,9 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     // Collect the problems last, since they are derived from the nodes and partitions above.
     let mut problems = health::problems(&nodes, &partitions, meta_leader.is_some());
     let replicas = partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0);
-    problems.extend(health::absences(&nodes, replicas, &awaited, map.moving.down_after_s));
+    let leaderless = up.iter().filter(|answer| answer.knows_no_leader());
+    problems.extend(leaderless.filter_map(|answer| health::cut_off(&answer.id, &partitions)));
+    problems.extend(health::absences(&nodes, &partitions, replicas, &awaited, map.moving.down_after_s));
     problems.extend(health::out_of_memory(
         up.iter().filter(|answer| answer.is_out_of_memory()).map(|answer| &answer.id),
     ));
@@ -616,7 +626,7 @@ pub(super) mod tests {
     /// Builds a node's reply. Each of `groups` is a partition, a role, a term and a number of keys.
     fn answer(id: &str, groups: &[(Option<u16>, &str, u64, u64)]) -> NodeAnswer {
         let group = |(partition, role, term, keys): &(Option<u16>, &str, u64, u64)| {
-            json!({"partition": partition, "role": role, "leader": null, "term": term, "commit": 1, "applied": 1,
+            json!({"partition": partition, "role": role, "leader": "n1", "term": term, "commit": 1, "applied": 1,
                    "last": 1, "keys": keys, "bytes": keys * 2,
                    "followers": if *role == "leader" { json!([{"node": "n2", "behind": 3, "in_sync": true}]) } else { json!([]) }})
         };
@@ -700,6 +710,18 @@ pub(super) mod tests {
         map.placement.iter_mut().for_each(|seats| seats.replicas.truncate(1));
         let status = merge(&map, vec![Ok(answer("n1", &groups)), Err(anyhow::anyhow!("lost"))]).unwrap();
         assert_eq!(status.summary, "all 16 partitions have a leader, 16 have fewer than 3 of 3 replicas");
+    }
+
+    #[test]
+    fn a_node_is_called_cut_off_only_if_there_is_a_leader_to_reach() {
+        for (role, knows_leader, expected) in
+            [("leader", false, true), ("leader", true, false), ("follower", false, false)]
+        {
+            let mut one = answer("n1", &[(Some(0), "follower", 1, 0)]);
+            one.groups[0].leader = knows_leader.then_some(serde::de::IgnoredAny);
+            let status = merge(&map(), vec![Ok(one), Ok(answer("n2", &[(Some(0), role, 2, 0)]))]).unwrap();
+            assert_eq!(status.problems.join("\n").contains("n1 reaches no leader"), expected);
+        }
     }
 
     #[test]

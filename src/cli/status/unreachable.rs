@@ -1,8 +1,9 @@
-//! Tells a cluster that is down from one whose nodes this process cannot ask.
+//! Tells a cluster that is down from one whose nodes this process cannot ask, or its proxy cannot reach.
 
 use super::merge::{ClusterMap, NodeAnswer, NodeState, Status};
 use crate::cli::access::client::AccessDenied;
 use crate::cli::access::find::Target;
+use ringfort_resp::internal::ErrorClass;
 
 /// Returns why a node that may well be serving was not asked: it denies access, or has no port for a tool with TLS.
 pub(super) fn obstacle(
@@ -37,6 +38,25 @@ pub(super) fn check_hidden_nodes(target: &Target, status: &Status) -> anyhow::Re
         );
     }
     Ok(())
+}
+
+/// Describes the process at `--at`, or the proxy of the file, if it sends the map but does not reach every leader. The
+/// nodes cannot report that.
+pub(super) fn cut_off_proxy(target: &Target) -> Option<String> {
+    let (process, client) = target
+        .connect_all()
+        .ok()?
+        .into_iter()
+        .find(|(process, _)| process.is_proxy || target.at.is_some())?;
+    // The file's proxy need not run on this machine, and the user need not have the right to DBSIZE.
+    let why = match client.ok()?.try_call(&["DBSIZE"]) {
+        Err(error) => format!("{error:#}"),
+        Ok(Err(text)) if matches!(ErrorClass::of_text(&text), ErrorClass::ClusterDown) => {
+            "CLUSTERDOWN".to_owned()
+        }
+        Ok(_) => return None,
+    };
+    Some(format!("{} does not serve all keys (DBSIZE: {why})", process.address))
 }
 
 #[cfg(test)]

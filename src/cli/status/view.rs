@@ -50,10 +50,11 @@ pub(super) fn render(status: &Status, style: Style, width: usize) -> String {
         String::new(),
         wrap(
             &format!(
-                "{} {}, {} (replicas counted once); {}{}",
+                "{} {}, {} (replicas counted once){}; {}{}",
                 grouped(status.keys),
                 if status.keys == 1 { "key" } else { "keys" },
                 bytes(status.bytes),
+                if status.health == Health::Down { " in partitions with a leader" } else { "" },
                 status.moves,
                 if status.learners == 0 {
                     String::new()
@@ -178,12 +179,13 @@ NODE  CLIENT          PEER   ZONE  STATE  LEADS  HOLDS   KEYS    BYTES   OPS/S  
 n1    127.0.0.1:7001  :7101  a     up         2     16  1,203  2.3 KiB  12,500    0
 n2    127.0.0.1:7002  :7102  b     down       0     16      -        -       -    3
 
-1,200 keys, 2.3 KiB (replicas counted once); no moves
+1,200 keys, 2.3 KiB (replicas counted once) in partitions with a leader; no moves
 
 problems
   no leader: partitions 2-15; their keys cannot be read or written
   1 of 2 replicas: partitions 0-1
-  n2 does not answer at 127.0.0.1:7002: connection refused";
+  n2 does not answer at 127.0.0.1:7002: connection refused
+  the replicas of n2 cannot move while their partitions have no leader";
         assert_eq!(render(&sample(), Style::PLAIN, 200), expected);
     }
 

@@ -1,6 +1,7 @@
 //! The nodes' Sentinel ports. `tests/clients/sentinel` tries them with client libraries.
 
 use super::metrics::ask;
+use super::status::wait_for_status;
 use crate::failures::faults::cut_between;
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, HAND_OVER, Options, free_ports};
@@ -62,6 +63,7 @@ fn a_process_that_is_cut_off_is_unready_and_sends_sentinels_clients_away() {
         }
         wait_for_health(metrics, "/health/live", 200);
     }
+    wait_for_status(cluster.proxy_address, &[], 3, "does not serve all keys");
     assert_eq!(idle.rest_until_eof(), "");
     assert!(Client::connect(cut_off.proxy).reply().starts_with("-CLUSTERDOWN"));
     assert!(Client::try_connect(sentinels[master]).is_err());

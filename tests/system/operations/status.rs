@@ -9,7 +9,7 @@ use std::process::Command;
 
 /// Waits until `status --exit-code` ends with `code` and prints `part`.
 #[track_caller]
-fn wait_for_status(at: SocketAddr, login: &[(&str, &str)], code: i32, part: &str) {
+pub(super) fn wait_for_status(at: SocketAddr, login: &[(&str, &str)], code: i32, part: &str) {
     eventually(part, START, || {
         let mut command = Command::new(Process::binary());
         command.args(["status", "--exit-code", "--at", &at.to_string()]).envs(login.iter().copied());

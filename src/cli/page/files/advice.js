@@ -55,6 +55,7 @@ function remedy(cluster, text) {
   const remedies = [
     [/^no leader: /, "Start the nodes that are down. Only if their data is lost for good, see what can be recovered:", ringfort("recover")],
     [/^the meta group has no leader/, "Start the nodes that are down, and watch the leader return:", watch],
+    [/^\S+ reaches no leader/, "Mend the network, and watch the node catch up:", watch],
     [/^the memory of /, "Delete keys, or raise the limit if the machines have the memory:", redis("config set maxmemory BYTES")],
     [/^the disk of .* is full/, "Free disk space on that machine. To see what is full:", "df -h"],
     [/^the disk of (\S+) is slow/, "Until the disk is mended, keep the node from leading:", ringfort(`drain ${text.split(" ")[3]}`)],
