@@ -143,8 +143,8 @@ fn is_subset(a: &[u32], b: &[u32]) -> bool {
 struct Open<'a> {
     /// Calls with a known outcome. `None` is a free index, which the next call reuses.
     known: Vec<Option<&'a Call>>,
-    /// Calls with an unknown outcome, in order of invocation.
-    unknown: Vec<&'a Op>,
+    /// Calls with an unknown outcome, in order of invocation, each with the index of the last identical one before it.
+    unknown: Vec<(&'a Op, Option<usize>)>,
 }
 
 impl Open<'_> {
@@ -171,9 +171,9 @@ impl Open<'_> {
             is_right.then(|| Configuration { value, done: c.done | 1 << index, used: c.used.clone() })
         });
         let is_free = |n: usize| c.used.binary_search(&(n as u32)).is_err();
-        let unknown = self.unknown.iter().enumerate().filter_map(move |(n, op)| {
+        let unknown = self.unknown.iter().enumerate().filter_map(move |(n, &(op, identical))| {
             // Of identical unknown calls, try only the earliest unused one.
-            if !is_free(n) || (0..n).any(|earlier| is_free(earlier) && self.unknown[earlier] == *op) {
+            if !is_free(n) || identical.is_some_and(is_free) {
                 return None;
             }
             let (value, _) = op.apply(&c.value);
@@ -210,7 +210,10 @@ pub fn check(calls: &[Call]) -> Result<(), Fault> {
     for (at, is_end, i) in events {
         let call = &calls[i];
         match &call.end {
-            None => open.unknown.push(&call.op),
+            None => {
+                let identical = open.unknown.iter().rposition(|(op, _)| **op == call.op);
+                open.unknown.push((&call.op, identical));
+            }
             Some(_) if !is_end => {
                 let free = open.known.iter().position(Option::is_none);
                 indexes[i] = free.unwrap_or(open.known.len());
