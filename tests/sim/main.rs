@@ -144,7 +144,8 @@ fn run_all(seeds: &[u64]) -> Report {
 type Event = (&'static str, fn(&Report) -> u64);
 
 /// Runs the first `len` of `seeds`, and then further ones until each of `events` has happened. A change of the simulator
-/// makes every seed draw other events, so no fixed range would keep the rare ones. Only a long run starts with all `len`.
+/// makes every seed draw other events, so no fixed range would keep the rare ones.
+/// A short run starts with a sixth of `len`, and waits only for the first event.
 ///
 /// If the variable SEEDS is set, exactly that many seeds run, and nothing is demanded of them.
 fn run_until_seen(mut seeds: impl Iterator<Item = u64>, len: u64, events: &[Event]) {
@@ -153,7 +154,10 @@ fn run_until_seen(mut seeds: impl Iterator<Item = u64>, len: u64, events: &[Even
         run_next(len);
         return;
     }
-    let mut done = ringfort_testing::repetitions(len);
+    let (mut done, events) = match ringfort_testing::is_long_run() {
+        true => (len, events),
+        false => (len.div_ceil(6), events.get(..1).unwrap_or_default()),
+    };
     let mut report = run_next(done);
     while let Some((name, _)) = events.iter().find(|(_, count)| count(&report) == 0) {
         assert!(done < len + EXTRA_SEEDS_MAX, "no run had {name}");
@@ -456,8 +460,9 @@ fn text(seed: u64) -> String {
 
 #[test]
 fn the_same_seed_gives_the_same_trace() {
-    // Seed 2 is slow to trace. The next test has another seed with distributed transactions.
-    for seed in [if ringfort_testing::is_long_run() { 2 } else { 3 }, options::MEMORY_SEEDS] {
+    // The next test has a seed with distributed transactions, also in a short run.
+    let seeds: &[u64] = if ringfort_testing::is_long_run() { &[2, options::MEMORY_SEEDS] } else { &[3] };
+    for &seed in seeds {
         let (first, second) = (text(seed), text(seed));
         assert!(first.lines().count() > 10_000, "SEED={seed}: this is no trace");
         assert_same(seed, &first, &second);
