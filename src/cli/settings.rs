@@ -65,7 +65,7 @@ pub(super) fn compare(
             refuse("this version cannot take it over");
             continue;
         };
-        let from = present.get(name).map_or(setting.value(None), String::as_str);
+        let from = present.get(name).map_or_else(|| setting.value(None), String::as_str);
         match setting.parse(changeable_part(name, value).as_bytes()) {
             Err(why) => refuse(&format!("its value '{value:.64}' is refused: {why}")),
             Ok(to) if to == from => {}

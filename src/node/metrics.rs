@@ -1,13 +1,13 @@
 //! The endpoints of the node's metrics port: `/metrics` and the health checks.
 
 use super::key_history::KeyHistory;
-use parking_lot::Mutex;
 use super::settle::{LOADING, Unsettled};
 use crate::clock::{Clock as _, SystemClock};
 use crate::shard::GroupStatus;
 use crate::worker::shared::{NodeState, Shared};
 use crate::worker::status::{Durations, WorkerStatus};
 use crate::worker::totals::Totals;
+use parking_lot::Mutex;
 use ringfort_net::http::{Response, health};
 use ringfort_net::internal::LeaderContact;
 use ringfort_net::tls::{self, Tls};

@@ -38,7 +38,8 @@ impl Metrics {
         let ports: Vec<String> = ports.map(|clients| clients.activity_json(now_ms)).collect();
         let largest = view.largest_keys().unwrap_or_else(|| "null".to_owned());
         let keys = self.key_history.lock().json();
-        let activity = format!(r#"{{"ports":[{}],"largest":{largest},"key_history":{keys}}}"#, ports.join(","));
+        let activity =
+            format!(r#"{{"ports":[{}],"largest":{largest},"key_history":{keys}}}"#, ports.join(","));
         put_frame(out, FrameKind::PageReport, |out| {
             put_bytes(out, view.ringfort(RingfortQuery::Node).unwrap_or_default().as_bytes());
             put_bytes(out, activity.as_bytes());

@@ -83,7 +83,7 @@ impl Viewer {
     pub fn may_run(&self, command: Command, argument: &str) -> bool {
         let Some(rights) = &self.rights else { return true };
         let words = [command.spec().name.as_bytes(), argument.as_bytes()];
-        let spec = command.spec().subcommand(words[1]).unwrap_or(command.spec());
+        let spec = command.spec().subcommand(words[1]).unwrap_or_else(|| command.spec());
         rights.judge(spec, words.len(), &|i| words[i], &mut 0).is_ok()
     }
 
