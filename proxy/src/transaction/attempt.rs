@@ -28,6 +28,8 @@ use std::collections::BTreeMap;
 
 /// Most bytes of the replies of one transaction.
 pub(super) const REPLIES_BYTES_MAX: usize = 256 << 20;
+/// Bytes of replies that an execution copies before its worker serves others.
+pub(super) const COPY_SLICE_BYTES: usize = 8 << 20;
 
 /// How often an attempt finds partitions busy before it takes its holds one by one. A few chance collisions must not cost a
 /// wide transaction one round trip for each of its partitions.
@@ -318,7 +320,13 @@ impl Attempt {
             Phase::Committing | Phase::Running => match answer {
                 Some(StepAnswer::Done) if self.phase == Phase::Running => Ok(State::Free),
                 Some(StepAnswer::Committed) => Ok(State::Free),
-                Some(StepAnswer::Aborted) if self.phase == Phase::Committing => Err(End::Again),
+                Some(StepAnswer::Aborted) if self.phase == Phase::Committing => {
+                    // Joining large replies may have kept this worker silent. An execution joins them in slices.
+                    if self.reply.len() > COPY_SLICE_BYTES && plan.interactive_command().is_none() {
+                        plan.make_interactive();
+                    }
+                    Err(End::Again)
+                }
                 // A refusal is about this copy only. An earlier one may have been executed.
                 Some(StepAnswer::Error(_)) => {
                     self.parts[i].state = State::Refused;

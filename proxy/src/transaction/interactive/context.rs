@@ -8,7 +8,7 @@
 use super::exhausted::{DURATION_DIVISOR, time_limit_us, took_too_long};
 use super::writes::KeptWrites;
 use super::{Exchange, Granted, Request, Shared, Start, Stop, Strategy};
-use crate::transaction::attempt::{REPLIES_BYTES_MAX, exceeds_one_answer};
+use crate::transaction::attempt::{COPY_SLICE_BYTES, REPLIES_BYTES_MAX, exceeds_one_answer};
 use crate::transaction::plan::{Needs, resolve_writes};
 use core::sync::atomic::Ordering::Relaxed;
 use core::task::Poll;
@@ -127,6 +127,8 @@ pub(super) struct Context {
     moves_within_nodes: Option<bool>,
     /// What this execution has added to [`Shared::bytes`].
     counted_bytes: usize,
+    /// The bytes of replies that were copied since the last request.
+    copied_bytes: usize,
 }
 
 impl Context {
@@ -159,6 +161,7 @@ impl Context {
             command_bytes: 0,
             moves_within_nodes: None,
             counted_bytes: 0,
+            copied_bytes: 0,
             shared,
             map,
         }
@@ -166,11 +169,24 @@ impl Context {
 
     /// Suspends the execution until `request` is answered.
     pub(super) async fn request(&mut self, request: Request) -> Result<Vec<Vec<u8>>, Stop> {
+        self.copied_bytes = 0;
         *self.exchange.lock() = Exchange { request: Some(request), answers: None, bytes: self.bytes() };
         let take = || self.exchange.lock().answers.take().map_or(Poll::Pending, Poll::Ready);
         let answers = core::future::poll_fn(|_| take()).await;
         self.count_bytes(answers.iter().map(Vec::len).sum())?;
         Ok(answers)
+    }
+
+    /// Pauses after each [`COPY_SLICE_BYTES`] of copied replies, while the caller holds `held_bytes` of others. A worker
+    /// that copied them all at once would send no signs of life, and finishers would abort its attempts.
+    pub(super) async fn count_copy(&mut self, copied_bytes: usize, held_bytes: usize) -> Result<(), Stop> {
+        self.copied_bytes += copied_bytes;
+        if self.copied_bytes >= COPY_SLICE_BYTES {
+            self.command_bytes += held_bytes;
+            self.request(Request::Pause).await?;
+            self.command_bytes -= held_bytes;
+        }
+        Ok(())
     }
 
     fn bytes(&self) -> usize {
@@ -338,7 +354,10 @@ impl Context {
             self.last_try += 1;
             let tries = round.iter().map(|(id, batch)| self.encode_try(*id, batch, effect)).collect();
             let (answers, mut needs) = (self.request(Request::Try(tries)).await?, Vec::new());
+            let (answers_bytes, mut previous_bytes) = (answers.iter().map(Vec::len).sum(), 0);
             for ((id, batch), answer) in round.into_iter().zip(answers) {
+                self.count_copy(previous_bytes, answers_bytes).await?;
+                previous_bytes = answer.len();
                 match StepAnswer::decode(&answer) {
                     Some(StepAnswer::Tried { reply, writes, work }) => {
                         replies_bytes += reply.len();

@@ -87,7 +87,14 @@ async fn compare_watched_keys(context: &mut Context, encoded: &[u8]) -> Result<(
 
 async fn execute_batch(context: &mut Context, batch: Vec<Call>, out: &mut Vec<u8>) -> Result<(), Stop> {
     let replies = context.call_all(batch, Effect::Keep).await?;
-    replies.into_iter().try_for_each(|reply| append(context, &reply, out))
+    let mut bytes_left = replies.iter().map(Vec::len).sum();
+    out.reserve(bytes_left);
+    for reply in replies {
+        append(context, &reply, out)?;
+        bytes_left -= reply.len();
+        context.count_copy(reply.len(), bytes_left).await?;
+    }
+    Ok(())
 }
 
 fn append(context: &mut Context, reply: &[u8], out: &mut Vec<u8>) -> Result<(), Stop> {

@@ -67,6 +67,7 @@ impl Plan {
         let mut rests = arrays.map(elements).collect::<Option<Vec<_>>>()?;
         let (mut out, mut published) = (Vec::new(), Vec::new());
         ReplyWriter::new(&mut out, self.protocol).array(self.sources.len());
+        out.reserve(rests.iter().map(|rest| rest.len()).sum());
         // Takes a partition's next reply, together with the list that follows a monitored script.
         let mut take = |partition| {
             let rest = &mut rests[self.position(partition)?];

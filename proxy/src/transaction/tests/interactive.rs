@@ -130,6 +130,28 @@ fn the_replies_of_all_holds_of_a_partition_count_together() {
 }
 
 #[test]
+fn signs_of_life_go_on_while_large_replies_are_joined() {
+    let mut bench = Bench::trying("MULTI;GET @1a;RENAME @1a @2a;EXEC", &[1, 2]);
+    let reply = [&b"*1\r\n$8388608\r\n"[..], &vec![0; 8 << 20], b"\r\n"].concat();
+    let tried = StepAnswer::Tried { reply: &reply, writes: Writes::new(&[]), work: 0 };
+    assert_eq!(bench.answer(Command::Try, 1, tried), "");
+    assert_eq!(bench.wait(KEEP_ALIVE_US), "KeepAlive 1, KeepAlive 2");
+    assert!(bench.resume_paused().starts_with("Try "));
+}
+
+#[test]
+fn an_aborted_batch_with_large_replies_is_joined_in_slices() {
+    let mut bench = Bench::trying("MULTI;GET @1a;GET @2a;EXEC", &[1, 2]);
+    let reply = [&b"*1\r\n$8388608\r\n"[..], &vec![0; 8 << 20], b"\r\n"].concat();
+    let tried = StepAnswer::Tried { reply: &reply, writes: Writes::new(&[]), work: 0 };
+    assert_eq!(bench.answer_all(Command::Try, &[1, 2], tried), "Commit 1");
+    bench.answer(Command::Commit, 1, Aborted);
+    bench.answer_all(Command::Hold, &[1, 2], GRANTED);
+    assert_eq!(bench.answer_all(Command::Try, &[1, 2], tried), "");
+    assert_eq!([(); 2].map(|()| bench.resume_paused()), ["", "Commit 1"]);
+}
+
+#[test]
 fn a_further_hold_waits_only_above_all_others() {
     let (mut bench, output) = Bench::running(INCREMENTS, "@5a @4a @5b");
     assert_eq!(output, "Wait 5 #1");
