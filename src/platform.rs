@@ -29,8 +29,8 @@ pub(crate) fn time_since_boot() -> Timespec {
     rustix::time::clock_gettime(rustix::time::ClockId::Boottime)
 }
 
-/// The same on macOS, where the clock of `Instant` stops during sleep, and `CLOCK_MONOTONIC` is derived from the time of
-/// day and can go back. POSIX has no such clock, so each further system needs its own form.
+/// The time since the machine booted, for leases. On macOS the clock of `Instant` stops during sleep, and `CLOCK_MONOTONIC`
+/// follows the time of day and can go back. POSIX has no suitable clock, so each further system needs its own form.
 #[cfg(target_os = "macos")]
 pub(crate) fn time_since_boot() -> Timespec {
     let clock = nix::time::ClockId::from_raw(nix::libc::CLOCK_MONOTONIC_RAW);

@@ -1,7 +1,7 @@
 //! The run of the only node of `ringfort up --single`.
 //!
-//! Its sockets listen from the start, but no connection is accepted until the data is loaded and the users and settings are in
-//! force. Clients wait in the sockets' backlogs meanwhile, so whoever can connect is also served.
+//! The sockets for clients listen from the start, but no connection is accepted until the data is loaded and the users and
+//! settings are in force. Clients wait in the sockets' backlogs meanwhile, so whoever can connect is also served.
 
 use super::serve::{self, Services};
 use super::stop::{self, StopSignals};

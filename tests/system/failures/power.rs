@@ -344,7 +344,7 @@ fn with_fsync_a_loss_of_power_everywhere_loses_nothing() {
     }
 }
 
-/// With `buffered`, each loss of power has replicas seeded anew, so a short run tries only one.
+/// With `buffered`, each loss of power has replicas seeded again, so a short run tries only one.
 fn moments_with_buffered() -> usize {
     if ringfort_testing::is_long_run() { MOMENTS } else { 1 }
 }

@@ -18,10 +18,10 @@ const BIND_MAX: usize = 16;
 /// Whose defaults apply.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Defaults {
-    /// Those of `up --single`: loopback, and the memory limit of a cluster.
+    /// The defaults of `up --single`: loopback, and the memory limit of a cluster.
     #[default]
     Single,
-    /// Those of `redis-server`: all interfaces in protected mode, and no memory limit.
+    /// The defaults of `redis-server`: all interfaces in protected mode, and no memory limit.
     Redis,
 }
 
