@@ -24,8 +24,7 @@ const FILE: &str = "it is set by the config file or the command line";
 const LIMIT: &str = "it is one of Ringfort's fixed limits";
 const LOG: &str = "Ringfort keeps data in its replicated log; see 'durability' in the config file";
 const IMPORT: &str = "use `ringfort import` to follow another server";
-const BACKUP: &str =
-    "Ringfort keeps data in its replicated log, and `ringfort backup FILE` writes an RDB file";
+const BACKUP: &str = "Ringfort writes no RDB file by itself; `ringfort backup FILE` writes one";
 const NO_PART: &str = "Ringfort has no such feature";
 const RAFT: &str = "Ringfort replicates with Raft, which needs no such setting";
 const LISTS: &str = "a list is a tree of uncompressed leaves, whose size is the same on every replica";
