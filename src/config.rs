@@ -21,6 +21,7 @@ pub(crate) mod secret_file;
 pub(crate) mod settings;
 mod size;
 mod tls;
+mod values;
 mod warnings;
 mod worker_ports;
 mod write;

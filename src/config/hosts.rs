@@ -36,7 +36,7 @@ impl Hosts {
     /// Parses the `HOST:PORT` of a key, remembers its host, and returns the listen address. The error text is meant to
     /// follow the key's name.
     pub(crate) fn read(&mut self, key: &'static str, text: &str) -> Result<SocketAddr, String> {
-        let wrong = |why: &str| format!("is '{}': {why}", super::read::printable(text));
+        let wrong = |why: &str| format!("is '{}': {why}", super::values::printable(text));
         let malformed = || wrong("write HOST:PORT, for example 127.0.0.1:7001, [::1]:7001 or cache-1:7001");
         let (host, port) = text.rsplit_once(':').ok_or_else(malformed)?;
         let port: u16 = port.parse().map_err(|_| malformed())?;

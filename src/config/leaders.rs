@@ -1,7 +1,7 @@
 //! The key `leaders`, which gathers the leaders on one node or in one zone.
 
 use super::Config;
-use super::read::printable;
+use super::values::printable;
 
 /// The value that names the first node while every node holds every partition, and otherwise spreads the leaders.
 pub(crate) const LEADERS_AUTO: &str = "auto";

@@ -1,13 +1,12 @@
 //! Parses TOML text into a [`Config`], collecting every problem with its line number.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use ringfort_net::logging::{Format, LEVELS_DEFAULT, check_levels};
+use ringfort_net::logging::{Format, LEVELS_DEFAULT};
 use ringfort_net::sockets::Io;
 use ringfort_net::tls::AuthClients;
 use ringfort_proxy::server::Front;
-use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_session::advertised::Advertised;
 use ringfort_store::Policy;
@@ -16,9 +15,14 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::extension::{ClusterKeys, NodeKeys};
+use super::values::{
+    announced, auth_clients, down_after, durability, file, implied_tags, io, ip, is_loopback, kind, listens,
+    log_format, log_level, memory, move_rate, moves_at_once, name, partitions, policy, port, printable,
+    replicas, string, switch, weight, zone,
+};
 use super::{
-    ClusterConfig, Config, Durability, FileKey, Hosts, LogConfig, NAME_BYTES_MAX, NODES_MAX, NodeConfig,
-    ProxyConfig, TlsConfig, WEIGHT_MAX, ZONE_BYTES_MAX, mistakes, settings,
+    ClusterConfig, Config, Durability, FileKey, Hosts, LogConfig, NODES_MAX, NodeConfig, ProxyConfig,
+    TlsConfig, mistakes, settings,
 };
 
 const TOP: &str = "the file";
@@ -79,18 +83,6 @@ pub const KEYS: [(&str, &[&str]); 6] = [
 const DEFAULT_PARTITIONS: u16 = 64;
 const DEFAULT_REPLICAS: u16 = 3;
 pub(super) const DEFAULT_MAXMEMORY_BYTES: u64 = 1 << 30;
-
-/// Maximum number of addresses in one list, as in Redis's `bind`.
-const LISTEN_MAX: usize = 16;
-
-/// Minimum `move_rate`, in bytes per second. Below it, moving a partition of a few hundred MB takes minutes.
-const MOVE_RATE_MIN: u64 = 1 << 20;
-/// Maximum `move_rate`. It is faster than any network, and keeps sums small.
-const MOVE_RATE_MAX: u64 = 1 << 40;
-/// Maximum number of replicas that a node receives at the same time.
-const MOVES_AT_ONCE_MAX: u16 = 64;
-/// Valid range of `down_after`, in seconds. A restart must not count as a loss, and a month effectively means never.
-const DOWN_AFTER_S: core::ops::RangeInclusive<u64> = 10..=30 * 86_400;
 
 /// One problem in a config file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -664,248 +656,6 @@ fn clash(a: &Address, b: &Address) -> bool {
         return false;
     }
     a.value.ip() == b.value.ip() || covers(a.value, b.value) || covers(b.value, a.value)
-}
-
-fn is_loopback(address: SocketAddr) -> bool {
-    address.ip().to_canonical().is_loopback()
-}
-
-fn name(value: &DeValue<'_>) -> Result<String, String> {
-    let text = string(value)?;
-    if text.is_empty() {
-        return Err("is empty: give it a name".to_owned());
-    }
-    let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-    if NAME_BYTES_MAX < text.len() || !text.chars().all(good) || text.starts_with(['.', '-']) {
-        return Err(format!(
-            "is '{}': use 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' and '.', starting with a letter, digit or '_'",
-            printable(&text)
-        ));
-    }
-    Ok(text)
-}
-
-fn zone(value: &DeValue<'_>) -> Result<String, String> {
-    let text = string(value)?;
-    if ZONE_BYTES_MAX < text.len() || text.chars().any(char::is_control) {
-        return Err(format!("is '{}': use at most {ZONE_BYTES_MAX} printable bytes", printable(&text)));
-    }
-    Ok(text)
-}
-
-/// Parses one address or a list. Returns the first address and appends the others to `more`.
-fn listens(
-    key: &'static str,
-    value: &DeValue<'_>,
-    hosts: &mut Hosts,
-    more: &mut Vec<SocketAddr>,
-) -> Result<SocketAddr, String> {
-    let DeValue::Array(list) = value else { return hosts.read(key, &string(value)?) };
-    if !(1..=LISTEN_MAX).contains(&list.len()) {
-        return Err(format!("has {} addresses: give 1 to {LISTEN_MAX}", list.len()));
-    }
-    for item in list.iter() {
-        let text = string(item.get_ref())?;
-        let address = Hosts::default().read(key, &text)?;
-        if text.parse::<SocketAddr>().is_err() && !is_loopback(address) {
-            return Err(format!("has '{text}': a list takes IP addresses and localhost"));
-        }
-        more.push(address);
-    }
-    Ok(more.remove(0))
-}
-
-fn announced(value: &DeValue<'_>) -> Result<String, String> {
-    let mut hosts = Hosts::default();
-    let address = hosts.read("announce", &string(value)?)?;
-    Ok(hosts.written("announce", address))
-}
-
-fn ip(value: &DeValue<'_>) -> Result<IpAddr, String> {
-    let text = string(value)?;
-    let wrong =
-        |_| format!("is '{}': write an IP address without a port, such as 0.0.0.0 or ::", printable(&text));
-    text.parse().map_err(wrong)
-}
-
-fn port(value: &DeValue<'_>) -> Result<u16, String> {
-    let port = integer(value)?;
-    u16::try_from(port)
-        .ok()
-        .filter(|port| *port != 0)
-        .ok_or_else(|| format!("is {port}: use a port from 1 to 65535"))
-}
-
-/// Parses a non-empty file path.
-fn file(value: &DeValue<'_>) -> Result<PathBuf, String> {
-    match string(value)? {
-        path if path.is_empty() => Err("is empty: name a file".to_owned()),
-        path => Ok(PathBuf::from(path)),
-    }
-}
-
-fn auth_clients(value: &DeValue<'_>) -> Result<AuthClients, String> {
-    match string(value)?.as_str() {
-        "no" => Ok(AuthClients::No),
-        "optional" => Ok(AuthClients::Optional),
-        "yes" => Ok(AuthClients::Yes),
-        other => Err(format!("is '{}': use \"no\", \"optional\" or \"yes\"", printable(other))),
-    }
-}
-
-fn partitions(value: &DeValue<'_>) -> Result<PartitionCount, String> {
-    let count = integer(value)?;
-    u16::try_from(count)
-        .ok()
-        .and_then(PartitionCount::new)
-        .ok_or_else(|| format!("is {count}: use a power of two from 16 to 1024"))
-}
-
-fn implied_tags(value: &DeValue<'_>) -> Result<ImpliedTags, String> {
-    let prefixes: Option<Vec<String>> = match value {
-        DeValue::Array(items) => items.iter().map(|item| string(item.get_ref()).ok()).collect(),
-        _ => None,
-    };
-    let prefixes = prefixes.ok_or("must be a list of prefixes in quotes, such as [\"jobs:\"]")?;
-    ImpliedTags::new(prefixes).map_err(|error| format!("is invalid: {error}"))
-}
-
-fn replicas(value: &DeValue<'_>) -> Result<u16, String> {
-    match integer(value)? {
-        1 => Ok(1),
-        3 => Ok(3),
-        5 => Ok(5),
-        other => Err(format!("is {other}: use 1 (no copy), 3 (survives the loss of a node) or 5 (of two)")),
-    }
-}
-
-fn weight(value: &DeValue<'_>) -> Result<u32, String> {
-    let weight = integer(value)?;
-    u32::try_from(weight)
-        .ok()
-        .filter(|weight| *weight <= WEIGHT_MAX)
-        .ok_or_else(|| format!("is {weight}: use 0 (holds nothing) to {WEIGHT_MAX}"))
-}
-
-fn durability(value: &DeValue<'_>) -> Result<Durability, String> {
-    match string(value)?.as_str() {
-        "buffered" => Ok(Durability::Buffered),
-        "fsync" => Ok(Durability::Fsync),
-        other => Err(format!("is '{}': use \"buffered\" or \"fsync\"", printable(other))),
-    }
-}
-
-fn io(value: &DeValue<'_>) -> Result<Io, String> {
-    match string(value)?.as_str() {
-        "io_uring" => Ok(Io::Uring),
-        "epoll" => Ok(Io::Epoll),
-        other => Err(format!("is '{}': use \"io_uring\" or \"epoll\"", printable(other))),
-    }
-}
-
-/// Parses a boolean, written as in TOML or as Redis's `"yes"` and `"no"`.
-fn switch(value: &DeValue<'_>) -> Result<bool, String> {
-    match (value, value.as_str()) {
-        (DeValue::Boolean(true), _) | (_, Some("yes")) => Ok(true),
-        (DeValue::Boolean(false), _) | (_, Some("no")) => Ok(false),
-        _ => Err("must be true or false, without quotes".to_owned()),
-    }
-}
-
-fn policy(value: &DeValue<'_>) -> Result<Policy, String> {
-    let name = string(value)?;
-    Policy::parse(&name).ok_or_else(|| {
-        let names = Policy::ALL.map(|(name, _)| format!("\"{name}\"")).join(", ");
-        format!("is '{}': use one of {names}", printable(&name))
-    })
-}
-
-fn log_level(value: &DeValue<'_>) -> Result<String, String> {
-    let levels = string(value)?;
-    check_levels(&levels).map_err(|error| format!("is wrong: {error}"))?;
-    Ok(levels)
-}
-
-fn log_format(value: &DeValue<'_>) -> Result<Format, String> {
-    let name = string(value)?;
-    Format::parse(&name).ok_or_else(|| format!("is '{}': use \"text\" or \"json\"", printable(&name)))
-}
-
-/// Parses a size: a number of bytes, or text with a unit.
-pub(super) fn memory(value: &DeValue<'_>) -> Result<u64, String> {
-    if matches!(value, DeValue::Integer(_)) {
-        return integer(value);
-    }
-    let DeValue::String(text) = value else {
-        return Err(format!("must be text such as \"1gb\" or a number of bytes, not {}", kind(value)));
-    };
-    super::size::parse(text).ok_or_else(|| {
-        format!("is '{}': write bytes with kb, mb or gb, for example \"1gb\"; 0 = no limit", printable(text))
-    })
-}
-
-fn move_rate(value: &DeValue<'_>) -> Result<u64, String> {
-    let bytes = memory(value)?;
-    let in_range = (MOVE_RATE_MIN..=MOVE_RATE_MAX).contains(&bytes);
-    in_range.then_some(bytes).ok_or_else(|| format!("is {bytes}: use \"1mb\" to \"1024gb\" per second"))
-}
-
-fn moves_at_once(value: &DeValue<'_>) -> Result<u16, String> {
-    let count = integer(value)?;
-    let in_range = u16::try_from(count).ok().filter(|count| (1..=MOVES_AT_ONCE_MAX).contains(count));
-    in_range.ok_or_else(|| format!("is {count}: use 1 to {MOVES_AT_ONCE_MAX} for each node"))
-}
-
-/// Parses a duration: a number of seconds, or text with the unit `s`, `m`, `h` or `d`.
-fn down_after(value: &DeValue<'_>) -> Result<u32, String> {
-    let seconds = if matches!(value, DeValue::Integer(_)) {
-        Some(integer(value)?)
-    } else if let DeValue::String(text) = value {
-        let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-        let units = [("", 1), ("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)];
-        let factor = units.iter().find(|(name, _)| *name == unit).map(|(_, factor)| *factor);
-        factor.and_then(|factor: u64| number.parse::<u64>().ok()?.checked_mul(factor))
-    } else {
-        return Err(format!("must be text such as \"5m\" or a number of seconds, not {}", kind(value)));
-    };
-    let in_range = seconds
-        .filter(|seconds| DOWN_AFTER_S.contains(seconds))
-        .and_then(|seconds| u32::try_from(seconds).ok());
-    in_range.ok_or_else(|| {
-        "is not a duration from \"10s\" to \"30d\": write a number with s, m, h or d".to_owned()
-    })
-}
-
-fn integer(value: &DeValue<'_>) -> Result<u64, String> {
-    let DeValue::Integer(integer) = value else {
-        return Err(format!("must be a whole number, not {}", kind(value)));
-    };
-    u64::from_str_radix(integer.as_str(), integer.radix())
-        .map_err(|_| format!("is {}: use a whole number from 0 up", integer.as_str()))
-}
-
-fn string(value: &DeValue<'_>) -> Result<String, String> {
-    match value {
-        DeValue::String(text) => Ok(text.to_string()),
-        other => Err(format!("must be text in quotes, not {}", kind(other))),
-    }
-}
-
-pub(super) fn kind(value: &DeValue<'_>) -> &'static str {
-    match value {
-        DeValue::String(_) => "text",
-        DeValue::Integer(_) => "a whole number",
-        DeValue::Float(_) => "a fraction",
-        DeValue::Boolean(_) => "true or false",
-        DeValue::Datetime(_) => "a date",
-        DeValue::Array(_) => "a list",
-        DeValue::Table(_) => "a section",
-    }
-}
-
-/// Returns at most 64 characters of `text` on one line, for quoting in a message.
-pub(super) fn printable(text: &str) -> String {
-    text.chars().take(64).flat_map(char::escape_debug).filter(|c| *c != '\\').collect()
 }
 
 fn one_line(text: &str) -> String {

@@ -11,7 +11,8 @@ use ringfort_wire::settings::{
 };
 use toml::de::{DeTable, DeValue};
 
-use super::read::{DEFAULT_MAXMEMORY_BYTES, Problem, kind, line_of, memory, nearest, printable};
+use super::read::{DEFAULT_MAXMEMORY_BYTES, Problem, line_of, nearest};
+use super::values::{kind, memory, printable};
 use super::{Config, place};
 
 const NO_PASSWORDS: &str =

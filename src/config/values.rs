@@ -1,0 +1,267 @@
+//! Parses and checks single values of the config file. Each error continues a sentence that begins with the value's key.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+
+use ringfort_net::logging::{Format, check_levels};
+use ringfort_net::sockets::Io;
+use ringfort_net::tls::AuthClients;
+use ringfort_ring::PartitionCount;
+use ringfort_ring::internal::ImpliedTags;
+use ringfort_store::Policy;
+use toml::de::DeValue;
+
+use super::{Durability, Hosts, NAME_BYTES_MAX, WEIGHT_MAX, ZONE_BYTES_MAX};
+
+/// Maximum number of addresses in one list, as in Redis's `bind`.
+const LISTEN_MAX: usize = 16;
+/// Minimum `move_rate`, in bytes per second. Below it, moving a partition of a few hundred MB takes minutes.
+const MOVE_RATE_MIN: u64 = 1 << 20;
+/// Maximum `move_rate`. It is faster than any network, and keeps sums small.
+const MOVE_RATE_MAX: u64 = 1 << 40;
+/// Maximum number of replicas that a node receives at the same time.
+const MOVES_AT_ONCE_MAX: u16 = 64;
+/// Valid range of `down_after`, in seconds. A restart must not count as a loss, and a month effectively means never.
+const DOWN_AFTER_S: core::ops::RangeInclusive<u64> = 10..=30 * 86_400;
+
+pub(super) fn is_loopback(address: SocketAddr) -> bool {
+    address.ip().to_canonical().is_loopback()
+}
+
+pub(super) fn name(value: &DeValue<'_>) -> Result<String, String> {
+    let text = string(value)?;
+    if text.is_empty() {
+        return Err("is empty: give it a name".to_owned());
+    }
+    let good = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    if NAME_BYTES_MAX < text.len() || !text.chars().all(good) || text.starts_with(['.', '-']) {
+        return Err(format!(
+            "is '{}': use 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' and '.', starting with a letter, digit or '_'",
+            printable(&text)
+        ));
+    }
+    Ok(text)
+}
+
+pub(super) fn zone(value: &DeValue<'_>) -> Result<String, String> {
+    let text = string(value)?;
+    if ZONE_BYTES_MAX < text.len() || text.chars().any(char::is_control) {
+        return Err(format!("is '{}': use at most {ZONE_BYTES_MAX} printable bytes", printable(&text)));
+    }
+    Ok(text)
+}
+
+/// Parses one address or a list. Returns the first address and appends the others to `more`.
+pub(super) fn listens(
+    key: &'static str,
+    value: &DeValue<'_>,
+    hosts: &mut Hosts,
+    more: &mut Vec<SocketAddr>,
+) -> Result<SocketAddr, String> {
+    let DeValue::Array(list) = value else { return hosts.read(key, &string(value)?) };
+    if !(1..=LISTEN_MAX).contains(&list.len()) {
+        return Err(format!("has {} addresses: give 1 to {LISTEN_MAX}", list.len()));
+    }
+    for item in list.iter() {
+        let text = string(item.get_ref())?;
+        let address = Hosts::default().read(key, &text)?;
+        if text.parse::<SocketAddr>().is_err() && !is_loopback(address) {
+            return Err(format!("has '{text}': a list takes IP addresses and localhost"));
+        }
+        more.push(address);
+    }
+    Ok(more.remove(0))
+}
+
+pub(super) fn announced(value: &DeValue<'_>) -> Result<String, String> {
+    let mut hosts = Hosts::default();
+    let address = hosts.read("announce", &string(value)?)?;
+    Ok(hosts.written("announce", address))
+}
+
+pub(super) fn ip(value: &DeValue<'_>) -> Result<IpAddr, String> {
+    let text = string(value)?;
+    let wrong =
+        |_| format!("is '{}': write an IP address without a port, such as 0.0.0.0 or ::", printable(&text));
+    text.parse().map_err(wrong)
+}
+
+pub(super) fn port(value: &DeValue<'_>) -> Result<u16, String> {
+    let port = integer(value)?;
+    u16::try_from(port)
+        .ok()
+        .filter(|port| *port != 0)
+        .ok_or_else(|| format!("is {port}: use a port from 1 to 65535"))
+}
+
+/// Parses a non-empty file path.
+pub(super) fn file(value: &DeValue<'_>) -> Result<PathBuf, String> {
+    match string(value)? {
+        path if path.is_empty() => Err("is empty: name a file".to_owned()),
+        path => Ok(PathBuf::from(path)),
+    }
+}
+
+pub(super) fn auth_clients(value: &DeValue<'_>) -> Result<AuthClients, String> {
+    match string(value)?.as_str() {
+        "no" => Ok(AuthClients::No),
+        "optional" => Ok(AuthClients::Optional),
+        "yes" => Ok(AuthClients::Yes),
+        other => Err(format!("is '{}': use \"no\", \"optional\" or \"yes\"", printable(other))),
+    }
+}
+
+pub(super) fn partitions(value: &DeValue<'_>) -> Result<PartitionCount, String> {
+    let count = integer(value)?;
+    u16::try_from(count)
+        .ok()
+        .and_then(PartitionCount::new)
+        .ok_or_else(|| format!("is {count}: use a power of two from 16 to 1024"))
+}
+
+pub(super) fn implied_tags(value: &DeValue<'_>) -> Result<ImpliedTags, String> {
+    let prefixes: Option<Vec<String>> = match value {
+        DeValue::Array(items) => items.iter().map(|item| string(item.get_ref()).ok()).collect(),
+        _ => None,
+    };
+    let prefixes = prefixes.ok_or("must be a list of prefixes in quotes, such as [\"jobs:\"]")?;
+    ImpliedTags::new(prefixes).map_err(|error| format!("is invalid: {error}"))
+}
+
+pub(super) fn replicas(value: &DeValue<'_>) -> Result<u16, String> {
+    match integer(value)? {
+        1 => Ok(1),
+        3 => Ok(3),
+        5 => Ok(5),
+        other => Err(format!("is {other}: use 1 (no copy), 3 (survives the loss of a node) or 5 (of two)")),
+    }
+}
+
+pub(super) fn weight(value: &DeValue<'_>) -> Result<u32, String> {
+    let weight = integer(value)?;
+    u32::try_from(weight)
+        .ok()
+        .filter(|weight| *weight <= WEIGHT_MAX)
+        .ok_or_else(|| format!("is {weight}: use 0 (holds nothing) to {WEIGHT_MAX}"))
+}
+
+pub(super) fn durability(value: &DeValue<'_>) -> Result<Durability, String> {
+    match string(value)?.as_str() {
+        "buffered" => Ok(Durability::Buffered),
+        "fsync" => Ok(Durability::Fsync),
+        other => Err(format!("is '{}': use \"buffered\" or \"fsync\"", printable(other))),
+    }
+}
+
+pub(super) fn io(value: &DeValue<'_>) -> Result<Io, String> {
+    match string(value)?.as_str() {
+        "io_uring" => Ok(Io::Uring),
+        "epoll" => Ok(Io::Epoll),
+        other => Err(format!("is '{}': use \"io_uring\" or \"epoll\"", printable(other))),
+    }
+}
+
+/// Parses a boolean, written as in TOML or as Redis's `"yes"` and `"no"`.
+pub(super) fn switch(value: &DeValue<'_>) -> Result<bool, String> {
+    match (value, value.as_str()) {
+        (DeValue::Boolean(true), _) | (_, Some("yes")) => Ok(true),
+        (DeValue::Boolean(false), _) | (_, Some("no")) => Ok(false),
+        _ => Err("must be true or false, without quotes".to_owned()),
+    }
+}
+
+pub(super) fn policy(value: &DeValue<'_>) -> Result<Policy, String> {
+    let name = string(value)?;
+    Policy::parse(&name).ok_or_else(|| {
+        let names = Policy::ALL.map(|(name, _)| format!("\"{name}\"")).join(", ");
+        format!("is '{}': use one of {names}", printable(&name))
+    })
+}
+
+pub(super) fn log_level(value: &DeValue<'_>) -> Result<String, String> {
+    let levels = string(value)?;
+    check_levels(&levels).map_err(|error| format!("is wrong: {error}"))?;
+    Ok(levels)
+}
+
+pub(super) fn log_format(value: &DeValue<'_>) -> Result<Format, String> {
+    let name = string(value)?;
+    Format::parse(&name).ok_or_else(|| format!("is '{}': use \"text\" or \"json\"", printable(&name)))
+}
+
+/// Parses a size: a number of bytes, or text with a unit.
+pub(super) fn memory(value: &DeValue<'_>) -> Result<u64, String> {
+    if matches!(value, DeValue::Integer(_)) {
+        return integer(value);
+    }
+    let DeValue::String(text) = value else {
+        return Err(format!("must be text such as \"1gb\" or a number of bytes, not {}", kind(value)));
+    };
+    super::size::parse(text).ok_or_else(|| {
+        format!("is '{}': write bytes with kb, mb or gb, for example \"1gb\"; 0 = no limit", printable(text))
+    })
+}
+
+pub(super) fn move_rate(value: &DeValue<'_>) -> Result<u64, String> {
+    let bytes = memory(value)?;
+    let in_range = (MOVE_RATE_MIN..=MOVE_RATE_MAX).contains(&bytes);
+    in_range.then_some(bytes).ok_or_else(|| format!("is {bytes}: use \"1mb\" to \"1024gb\" per second"))
+}
+
+pub(super) fn moves_at_once(value: &DeValue<'_>) -> Result<u16, String> {
+    let count = integer(value)?;
+    let in_range = u16::try_from(count).ok().filter(|count| (1..=MOVES_AT_ONCE_MAX).contains(count));
+    in_range.ok_or_else(|| format!("is {count}: use 1 to {MOVES_AT_ONCE_MAX} for each node"))
+}
+
+/// Parses a duration: a number of seconds, or text with the unit `s`, `m`, `h` or `d`.
+pub(super) fn down_after(value: &DeValue<'_>) -> Result<u32, String> {
+    let seconds = if matches!(value, DeValue::Integer(_)) {
+        Some(integer(value)?)
+    } else if let DeValue::String(text) = value {
+        let (number, unit) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
+        let units = [("", 1), ("s", 1), ("m", 60), ("h", 3_600), ("d", 86_400)];
+        let factor = units.iter().find(|(name, _)| *name == unit).map(|(_, factor)| *factor);
+        factor.and_then(|factor: u64| number.parse::<u64>().ok()?.checked_mul(factor))
+    } else {
+        return Err(format!("must be text such as \"5m\" or a number of seconds, not {}", kind(value)));
+    };
+    let in_range = seconds
+        .filter(|seconds| DOWN_AFTER_S.contains(seconds))
+        .and_then(|seconds| u32::try_from(seconds).ok());
+    in_range.ok_or_else(|| {
+        "is not a duration from \"10s\" to \"30d\": write a number with s, m, h or d".to_owned()
+    })
+}
+
+pub(super) fn integer(value: &DeValue<'_>) -> Result<u64, String> {
+    let DeValue::Integer(integer) = value else {
+        return Err(format!("must be a whole number, not {}", kind(value)));
+    };
+    u64::from_str_radix(integer.as_str(), integer.radix())
+        .map_err(|_| format!("is {}: use a whole number from 0 up", integer.as_str()))
+}
+
+pub(super) fn string(value: &DeValue<'_>) -> Result<String, String> {
+    match value {
+        DeValue::String(text) => Ok(text.to_string()),
+        other => Err(format!("must be text in quotes, not {}", kind(other))),
+    }
+}
+
+pub(super) fn kind(value: &DeValue<'_>) -> &'static str {
+    match value {
+        DeValue::String(_) => "text",
+        DeValue::Integer(_) => "a whole number",
+        DeValue::Float(_) => "a fraction",
+        DeValue::Boolean(_) => "true or false",
+        DeValue::Datetime(_) => "a date",
+        DeValue::Array(_) => "a list",
+        DeValue::Table(_) => "a section",
+    }
+}
+
+/// Returns at most 64 characters of `text` on one line, for quoting in a message.
+pub(super) fn printable(text: &str) -> String {
+    text.chars().take(64).flat_map(char::escape_debug).filter(|c| *c != '\\').collect()
+}
