@@ -78,6 +78,7 @@ pub mod internal {
     pub use crate::frame::kind::{FrameKind, LinkFrame, next_frame, put_frame};
     pub use crate::hub::claim::{decode_group_wait, encode_group_wait};
     pub use crate::map::leaders::LeaderPreference;
+    pub use crate::map::split;
     pub use crate::map::succession::{
         change_cluster_id, has_predecessor, is_stopped, replaces, stop, succeeds,
     };

@@ -8,6 +8,8 @@ mod cluster_state;
 mod durability;
 mod functions;
 pub(crate) mod leaders;
+#[doc(hidden)]
+pub mod split;
 pub(crate) mod succession;
 mod users;
 mod worker_ports;
@@ -335,6 +337,9 @@ impl ClusterMap {
                 map.groups.len(),
                 map.partitions.get()
             ));
+        }
+        if !map.has_sound_splits() {
+            return Err("cluster map: its splits do not lead to its number of partitions".to_owned());
         }
         for (id, group) in map.all_groups() {
             let placed = group.target.iter().chain(&group.before).flat_map(|seats| &seats.replicas);

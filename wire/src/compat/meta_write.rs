@@ -67,8 +67,8 @@ impl From<MetaChange> for MetaWrite {
             MetaChange::Import(change) => change.to_write(),
             MetaChange::Users(change) => change.to_write(),
             MetaChange::UserRequest(request) => request.to_write(),
-            MetaChange::Leaders { .. } => {
-                unreachable!("only changes that clients request are converted, and none sets the leaders")
+            MetaChange::Leaders { .. } | MetaChange::Split(_) => {
+                unreachable!("only changes that clients request are converted, and these are an operator's")
             }
         }
     }

@@ -105,6 +105,8 @@ frame_kinds! {
     LogEnds = 45,
     /// Whether a node's proxy is ready, as one byte that is 1 or 0, or the empty request for that.
     ProxyReady = 46,
+    /// A proxy's worker has no request open, and sends none until the split attempt with this number has ended.
+    Quiet = 47,
 }
 
 /// A frame at the start of a link's input.

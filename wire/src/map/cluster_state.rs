@@ -2,6 +2,7 @@
 
 use super::access::AccessChange;
 use super::leaders::LeaderPreference;
+use super::split::SplitState;
 use super::succession::FormerId;
 use super::users::Users;
 use super::worker_ports::NodePorts;
@@ -43,6 +44,9 @@ pub(super) struct ClusterState {
     /// The key `implied_tags` ([`ClusterMap::implied_tags`]).
     #[serde(default, skip_serializing_if = "ImpliedTags::is_empty")]
     implied_tags: ImpliedTags,
+    /// The splits of the partitions ([`ClusterMap::split_state`]).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) split: Option<Box<SplitState>>,
 }
 
 impl ClusterMap {

@@ -28,12 +28,12 @@ pub fn has_predecessor(map: &ClusterMap) -> bool {
 
 /// Whether `map` belongs to a cluster that was recovered from the cluster of `earlier`.
 pub fn succeeds(map: &ClusterMap, earlier: &ClusterMap) -> bool {
-    map.state().former_ids.contains(&FormerId(earlier.cluster_id)) && map.partitions == earlier.partitions
+    map.state().former_ids.contains(&FormerId(earlier.cluster_id)) && map.descends_from(earlier)
 }
 
 /// Whether a process that has the map `known` may take `map` in its place.
 pub fn replaces(map: &ClusterMap, known: &ClusterMap) -> bool {
-    let is_same_cluster = map.cluster_id == known.cluster_id && map.partitions == known.partitions;
+    let is_same_cluster = map.cluster_id == known.cluster_id && map.descends_from(known);
     map.epoch > known.epoch && (is_same_cluster || succeeds(map, known))
 }
 

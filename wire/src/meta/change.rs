@@ -2,6 +2,7 @@
 //! cannot grow.
 
 use super::{Addresses, Apply, Down, QuarantineReport};
+use crate::map::split::SplitStep;
 use crate::map::{DurabilityStep, WorkerPorts};
 use crate::{acl, following};
 use core::net::SocketAddr;
@@ -79,6 +80,8 @@ pub enum MetaChange {
     /// Changes the function libraries. The outcome is recorded in the map. Needs
     /// [`level::SCRIPTS`](crate::level::SCRIPTS).
     Functions(Box<crate::functions::Change>),
+    /// Takes a step in a split. Needs [`SPLITS`](crate::level::internal::SPLITS).
+    Split(SplitStep),
     /// Takes a step in a change of the durability.
     #[serde(skip)]
     Durability(DurabilityStep),
