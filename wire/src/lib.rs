@@ -38,6 +38,8 @@ pub mod carried;
 mod compat;
 pub mod distributed;
 pub mod entry;
+#[doc(hidden)]
+pub mod feed;
 pub mod following;
 pub mod frame;
 pub mod functions;
