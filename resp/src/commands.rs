@@ -286,6 +286,11 @@ pub enum Command {
     XAckDel = 296,
     XNack = 297,
     IncrEx = 298,
+    // Internal: stop a partition for a split, and let it go on if the split is cancelled.
+    #[doc(hidden)]
+    Seal = 299,
+    #[doc(hidden)]
+    Unseal = 300,
     // Commands from 1000 on are answered by the client's session, and never enter a log.
     Ping = 1000,
     Echo = 1001,

@@ -14,7 +14,7 @@ fn reaches_store(spec: &CommandSpec) -> bool {
     spec.scope != Scope::Connection
         && spec.subcommands.is_empty()
         && !command.is_script()
-        && !matches!(command, Command::Renew | Command::Announce)
+        && !matches!(command, Command::Renew | Command::Announce | Command::Seal | Command::Unseal)
         && command != Command::ExpireDue
         && !command.is_about_scripts()
         && !matches!(command, Command::Exec | Command::Watch | Command::PutBack | Command::Follow)

@@ -344,6 +344,7 @@ impl CommandSpec {
             Command::SlotCount | Command::SlotKeys => Command::Cluster,
             Command::Renew | Command::Announce => Command::Exec,
             Command::SortElements | Command::SortStore => Command::Sort,
+            Command::Seal | Command::Unseal => Command::Ringfort,
             Command::Keyspace => Command::Info,
             Command::ExpireDue => Command::Exec,
             Command::Follow => Command::Ringfort,

@@ -27,7 +27,9 @@ mod transactions;
 
 use super::spec::row;
 use super::{Command, CommandSpec, Scope, padded};
-use crate::level::internal::{DISTRIBUTED, IMPORTS, LONG_HOLDS, ONE_MOMENT, SCRIPT_TIME, SORT_PATTERNS};
+use crate::level::internal::{
+    DISTRIBUTED, IMPORTS, LONG_HOLDS, ONE_MOMENT, SCRIPT_TIME, SORT_PATTERNS, SPLITS,
+};
 use crate::level::{SCRIPTS, TRANSACTIONS};
 
 const GROUPS: &[&[CommandSpec]] = &[
@@ -54,7 +56,7 @@ const GROUPS: &[&[CommandSpec]] = &[
 
 /// Internal commands, which a partition executes on behalf of a session or its leader. `lookup` does not find them, so
 /// clients cannot call them.
-pub(super) static INTERNAL: [CommandSpec; 30] = [
+pub(super) static INTERNAL: [CommandSpec; 32] = [
     row(Command::PutBack, "lpush", -4, Scope::Slot).flags(&["write"]).level(SCRIPTS),
     row(Command::SlotCount, "cluster|countkeysinslot", 3, Scope::Slot).flags(&["stale"]),
     row(Command::SlotKeys, "cluster|getkeysinslot", 4, Scope::Slot).flags(&["stale"]),
@@ -69,6 +71,8 @@ pub(super) static INTERNAL: [CommandSpec; 30] = [
     row(Command::FunctionKeep, "function|load", 2, Scope::AllPartitions).flags(&["write"]).level(SCRIPTS),
     row(Command::FunctionStats, "function|stats", 1, Scope::AllPartitions).level(SCRIPTS),
     row(Command::Follow, "ringfort|import", 3, Scope::AllPartitions).flags(&["write"]).level(IMPORTS),
+    row(Command::Seal, "ringfort", 2, Scope::AllPartitions).flags(&["write"]).level(SPLITS),
+    row(Command::Unseal, "ringfort", 2, Scope::AllPartitions).flags(&["write"]).level(SPLITS),
     row(Command::Hold, "exec", 1, Scope::Slot).flags(&["write"]).level(DISTRIBUTED),
     row(Command::Try, "exec", 1, Scope::Slot).level(DISTRIBUTED),
     row(Command::Commit, "exec", 1, Scope::Slot).flags(&["write"]).level(DISTRIBUTED),
