@@ -28,10 +28,7 @@ pub(crate) mod watch_versions;
 
 pub(crate) use reader::Reader;
 
-use core::{
-    cell::Cell,
-    ops::{Range, RangeInclusive},
-};
+use core::{cell::Cell, ops::Range};
 
 use ringfort_resp::level;
 use ringfort_ring::internal::ImpliedTags;
@@ -319,31 +316,6 @@ impl Store {
         }
         keys.sort_unstable();
         keys
-    }
-
-    /// Digest of a slot's content: the wrapping sum of xxh3 over key, value and expiry of each record, hence independent
-    /// of order and history. 0 for an empty slot and for a slot of another partition. O(bytes of the slot).
-    pub fn digest_slot(&self, slot: u16) -> u64 {
-        self.digest_of(slot..=slot, |_| true)
-    }
-
-    /// Like [`Store::digest_slot`], for the keys that `is_included` accepts.
-    #[doc(hidden)]
-    pub fn digest_keys(&self, slot: u16, is_included: impl Fn(&[u8]) -> bool + Copy) -> u64 {
-        self.digest_of(slot..=slot, is_included)
-    }
-
-    /// Digest of the whole content: the wrapping sum of the slots' digests.
-    pub fn digest(&self) -> u64 {
-        self.digest_of(self.first..=self.last_slot(), |_| true)
-    }
-
-    fn digest_of(&self, slots: RangeInclusive<u16>, is_included: impl Fn(&[u8]) -> bool + Copy) -> u64 {
-        let digests = self.databases.iter().flat_map(|(database, _)| {
-            let records = slots.clone().flat_map(move |slot| self.records_of_slot(database, slot));
-            records.filter(move |record| is_included(record.key())).map(move |record| record.digest(database))
-        });
-        digests.fold(0, u64::wrapping_add)
     }
 
     /// Removes a key if its expiry is exactly `expires_at_ms`. Otherwise removes some of its hash fields that have
