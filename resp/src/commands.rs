@@ -277,6 +277,9 @@ pub enum Command {
     LockFence = 265,
     // Internal: sets the databases that follow an import; see `ringfort_wire::following`.
     Follow = 275,
+    // Internal: reads or stores how far an import has applied its stream.
+    #[doc(hidden)]
+    ImportPlace = 305,
     // Internal: the parts of a SORT whose patterns name keys of other slots; see `internal::SortPattern`.
     #[doc(hidden)]
     SortElements = 290,

@@ -56,6 +56,7 @@ enum Operation {
 }
 
 const NO_MAP: &[u8] = b"-LOADING the cluster has not formed yet\r\n";
+const FENCED: &[u8] = b"-READONLY You can't change functions, because a cut-over has fenced the cluster.\r\n";
 const MALFORMED: &[u8] = b"-ERR malformed change of the cluster map\r\n";
 
 /// The state machine of the meta group.
@@ -114,6 +115,7 @@ impl MetaMachine {
             // Any operation may allow the next replica move or require a deputy leader, so derive both from the map
             // now.
             if let Some(map) = &mut self.map {
+                recover::tell_imports(map);
                 moves::advance(map);
                 map.advance_durability();
                 // A changed map needs a new epoch, unless this operation has already raised it.
@@ -165,6 +167,12 @@ impl MetaMachine {
             MetaChange::Reseat(replicas) => map.map(|map| recover::reseat(map, &replicas)),
             MetaChange::Recover { group, incarnation, accept_loss } => {
                 recover::recover(map?, group, incarnation, accept_loss, log_time_ms)
+            }
+            // A replica that takes over would lack the library.
+            MetaChange::Functions(_)
+                if map.as_ref().is_ok_and(|map| map.following().are_functions_fenced()) =>
+            {
+                Err(FENCED)
             }
             MetaChange::Functions(change) => functions::change(map?, &change),
             MetaChange::Durability(step) => map?.change_durability(&step),

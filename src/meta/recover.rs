@@ -173,6 +173,16 @@ pub fn recover(
     Ok(())
 }
 
+/// Records the latest recovery for the imports with `--state`, which must then copy their source again. Unlike a group's own
+/// record, this one outlasts a split.
+pub(super) fn tell_imports(map: &mut ClusterMap) {
+    if map.following().imports().iter().any(|import| import.state != 0)
+        && let Some(at_ms) = map.groups.iter().filter_map(|group| Some(group.recovery.as_ref()?.at_ms)).max()
+    {
+        map.change_following(ringfort_wire::following::Change::Recovered(at_ms));
+    }
+}
+
 /// Restarts a partition on the nodes that have reported, and marks the others as down, so that a repair adds the missing
 /// replicas elsewhere. A seat on a lost node would keep the group unsettled, and so on one copy, for ever.
 fn restart_on_survivors(map: &mut ClusterMap, partition: usize, at_ms: u64) {

@@ -49,6 +49,7 @@ mod durability;
 mod expiry;
 mod failure_detector;
 mod fast_path;
+mod fence;
 mod finisher_log;
 mod groups;
 mod hubs;
@@ -196,6 +197,7 @@ pub struct WorkerCore<D: Disk> {
     lifecycle: Lifecycle,
     quarantine: Quarantine,
     failure_detector: failure_detector::FailureDetector,
+    fence_timer: fence::FenceTimer,
     /// Whether the node is about to stop, and is handing its leaderships over.
     is_leaving: bool,
     /// The tick until which a stopping worker waits to learn that its last entries are committed.
@@ -657,8 +659,11 @@ impl<D: Disk> WorkerCore<D> {
                 group.follow_limit(limit);
                 scripts.into_iter().for_each(|scripts| group.follow_script_settings(scripts));
                 group.evict_excess();
-                if !is_disk_degraded {
+                // A fence must begin and end on slow or nearly full disks too.
+                if !self.log_writer.is_failing() {
                     self.view.cluster_map().into_iter().for_each(|map| group.follow_imports(map.following()));
+                }
+                if !is_disk_degraded {
                     scans::follow_level(group, self.shared.level(), &mut self.ports);
                 }
                 is_busy |= group.has_proposable();
@@ -743,6 +748,7 @@ impl<D: Disk> WorkerCore<D> {
         self.expire_pins();
         self.process_idle_clients();
         self.run_failure_detector();
+        self.expire_fence();
         self.compact_large_logs();
         // This is the periodic sync of `buffered` mode. In `fsync` mode only commit indexes are left to sync.
         self.sync();

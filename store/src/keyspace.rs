@@ -12,6 +12,7 @@ pub(crate) mod digest;
 pub(crate) mod edit;
 pub(crate) mod expiry;
 mod following;
+pub(crate) mod import_places;
 mod in_place;
 pub(crate) mod largest;
 pub(crate) mod location;
@@ -82,6 +83,7 @@ pub struct Store {
     pub(crate) level: u16,
     /// Whether the command that is being applied comes from an [import](following).
     is_importing: bool,
+    import_places: import_places::ImportPlaces,
     /// Seed of the operation that is being applied. It becomes the version of the large collections that it changes.
     pub(crate) stamp: u64,
     databases: Databases,
@@ -167,6 +169,7 @@ impl Store {
             database: 0,
             level: level::NEWEST,
             is_importing: false,
+            import_places: Default::default(),
             stamp: 0,
             databases: Databases::new(slots),
             totals: Totals::default(),

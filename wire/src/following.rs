@@ -4,6 +4,8 @@
 //! internal command `Follow`, whose arguments are the version (8 bytes), and the set (4) with the
 //! [writers](Following::writers) (8). A set of databases has bit n for database n.
 
+mod fence;
+
 use crate::level;
 use crate::request::CommandBody;
 use ringfort_resp::{Command, Protocol};
@@ -27,11 +29,17 @@ pub struct Following {
     /// The latest imports that have cut over, the oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     completed: Vec<internal::Completed>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    fence: Option<internal::Fence>,
+    /// See [`Following::recovered_ms`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    recovered_ms: Option<u64>,
 }
 
 /// Items for Ringfort's own tools, which are not offered to other programs.
 #[doc(hidden)]
 pub mod internal {
+    pub use super::fence::{Fence, FenceStep};
     use serde::{Deserialize, Serialize};
 
     /// An import that has cut over.
@@ -43,6 +51,9 @@ pub mod internal {
         pub databases: u32,
         /// Seconds for which it keeps its source paused.
         pub hold_s: u32,
+        /// If the source was lost, the Unix time before which all its writes were applied; 0 if that is unknown.
+        #[serde(default)]
+        pub complete_until_s: u32,
     }
 }
 
@@ -70,6 +81,14 @@ pub struct Import {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "is_zero")]
     pub refusal: u32,
+    /// The number of the run's `--state` folder, by which a later run may take its place; 0 if none may.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub state: u32,
+    /// Whether the requested cut-over must do without the source.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_source_lost: bool,
 }
 
 /// A change of the import with the given id. Each is idempotent.
@@ -106,11 +125,24 @@ pub enum Change {
     /// repeated just before the refusal starts no cut-over for which nobody waits.
     #[doc(hidden)]
     Refuse(u32, u32),
+    /// Like a `Claim` of the databases that the import with the same `state` has, which leaves the list.
+    #[doc(hidden)]
+    Resume { id: u32, state: u32, version: u32 },
+    /// Like `Request`, for a source that is lost.
+    #[doc(hidden)]
+    RequestWithoutSource(u32),
+    /// Records that a partition was recovered at this log time.
+    #[doc(hidden)]
+    Recovered(u64),
+    /// Changes the fence with this id.
+    #[doc(hidden)]
+    Fence(u32, internal::FenceStep),
 }
 
 impl Following {
     /// The state of a cluster that has never had an import.
-    pub(crate) const NONE: &Self = &Self { version: 0, imports: Vec::new(), completed: Vec::new() };
+    pub(crate) const NONE: &Self =
+        &Self { version: 0, imports: Vec::new(), completed: Vec::new(), fence: None, recovered_ms: None };
 
     /// Grows with each change of [`Following::databases`] or [`Following::writers`], and with each claim.
     pub fn version(&self) -> u64 {
@@ -133,9 +165,29 @@ impl Following {
         self.completed.iter().copied().find(|completed| completed.id == id)
     }
 
-    /// The set of all databases that are following.
+    /// The import whose `--state` folder has this number.
+    #[doc(hidden)]
+    pub fn import_with_state(&self, state: u32) -> Option<Import> {
+        self.imports.iter().copied().find(|import| state != 0 && import.state == state)
+    }
+
+    /// Whether an import without `--state` is listed.
+    #[doc(hidden)]
+    pub fn has_one_time_import(&self) -> bool {
+        self.imports.iter().any(|import| import.state == 0)
+    }
+
+    /// The log time at which a partition was last recovered while an import with `--state` was listed. The partition may
+    /// have lost writes that the import's place counts as applied.
+    #[doc(hidden)]
+    pub fn recovered_ms(&self) -> Option<u64> {
+        self.recovered_ms
+    }
+
+    /// The set of all databases that are following. Those behind the fence of a cut-over follow nobody.
     pub fn databases(&self) -> u32 {
-        self.imports.iter().fold(0, |all, import| all | import.databases)
+        let fenced = self.fence.map_or(0, |fence| fence.databases);
+        self.imports.iter().fold(fenced, |all, import| all | import.databases)
     }
 
     /// The imports that may write, with bit n for the [mark](mark_of) n.
@@ -161,9 +213,13 @@ impl Following {
                 // Each import that stays has a database of its own, which bounds their number.
                 self.imports.retain(|import| import.databases != 0);
             }
-            Change::Request(id) => {
-                self.edit(id, |import| import.is_promotion_requested = import.refusal == 0)
-            }
+            Change::Request(id) | Change::RequestWithoutSource(id) => self.edit(id, |import| {
+                import.is_promotion_requested = import.refusal == 0;
+                import.is_source_lost = change != Change::Request(id);
+            }),
+            Change::Resume { id, state, version } => return self.resume(id, state, version),
+            Change::Recovered(at_ms) => self.recovered_ms = self.recovered_ms.max(Some(at_ms)),
+            Change::Fence(id, step) => self.change_fence(id, step),
             Change::Acknowledge(id) => self.edit(id, |import| import.is_promotion_requested = false),
             Change::Promote(id) => self.edit(id, |import| import.databases = 0),
             Change::Forget(id) => self.imports.retain(|import| import.id != id),
@@ -207,6 +263,15 @@ impl Following {
         }
     }
 
+    fn resume(&mut self, id: u32, state: u32, version: u32) {
+        if version == self.version as u32 {
+            let earlier = self.import_with_state(state);
+            self.imports.retain(|import| Some(*import) != earlier);
+            self.claim(id, earlier.map_or(0, |earlier| earlier.databases), version);
+            self.edit(id, |import| import.state = state);
+        }
+    }
+
     fn abandon(&mut self, id: u32) {
         self.edit(id, |import| import.is_replaced = true);
         self.imports.retain(|import| import.id != id || import.databases != 0);
@@ -225,6 +290,11 @@ impl Following {
 
     fn assign(&mut self, id: u32, databases: u32) {
         let own = self.import(id);
+        self.take_from_fence(databases);
+        // An import that has lost a database cannot be continued.
+        let losers =
+            self.imports.iter_mut().filter(|import| import.id != id && import.databases & databases != 0);
+        losers.for_each(|import| import.state = 0);
         for import in &mut self.imports {
             import.is_replaced |= import.id != id && import.databases & databases != 0;
             import.databases &= !databases;
@@ -239,6 +309,8 @@ impl Following {
                 probes: 0,
                 answered_probes: 0,
                 refusal: 0,
+                state: 0,
+                is_source_lost: false,
             }),
         }
     }
@@ -264,6 +336,10 @@ impl Change {
             | Self::Abandon(_)
             | Self::Refuse(..)
             | Self::Complete(_) => level::internal::IMPORT_CLAIMS,
+            Self::Resume { .. } | Self::RequestWithoutSource(_) | Self::Recovered(_) => {
+                level::internal::IMPORT_PLACES
+            }
+            Self::Fence(..) => level::internal::FENCES,
         }
     }
 }
@@ -314,8 +390,32 @@ mod tests {
             claim(&mut following, 7, 0b11);
             following.apply(change);
             claim(&mut following, 9, 0b100);
-            following.apply(Change::Complete(internal::Completed { id: 7, databases: 0b11, hold_s: 0 }));
+            following.apply(Change::Complete(internal::Completed {
+                id: 7,
+                databases: 0b11,
+                hold_s: 0,
+                complete_until_s: 0,
+            }));
             assert_eq!(following.completed(7).is_some(), is_completed, "{change:?}");
+        }
+    }
+
+    #[test]
+    fn a_restarted_import_gets_only_databases_that_nobody_else_could_write() {
+        for (change, databases) in [
+            (Change::Acknowledge(7), 0b11),
+            (Change::Abandon(7), 0b11),
+            (Change::Promote(7), 0),
+            (Change::Forget(7), 0),
+            (Change::Begin(9, 0b01), 0),
+        ] {
+            let mut following = Following::default();
+            following.apply(Change::Resume { id: 7, state: 5, version: 0 });
+            claim(&mut following, 7, 0b11);
+            following.apply(change);
+            following.apply(Change::Resume { id: 8, state: 5, version: following.version() as u32 });
+            assert_eq!(following.import(8).unwrap().databases, databases, "{change:?}");
+            assert_eq!(following.writers() >> mark_of(7) & 1, 0, "{change:?}");
         }
     }
 
@@ -341,7 +441,12 @@ mod tests {
         claim(&mut following, 0, 1);
         for id in 1..100 {
             claim(&mut following, id, 0);
-            following.apply(Change::Complete(internal::Completed { id, databases: 2, hold_s: 0 }));
+            following.apply(Change::Complete(internal::Completed {
+                id,
+                databases: 2,
+                hold_s: 0,
+                complete_until_s: 0,
+            }));
             claim(&mut following, 100 + id, 0);
         }
         assert_eq!([following.imports.len(), following.completed.len()], [IMPORTS_MAX; 2]);

@@ -429,6 +429,9 @@ impl Attempt {
                 let Some(reply) = plan.join(self.parts.iter().map(|part| &part.replies[..])) else {
                     return Some(End::NotExecuted(error_reply(MALFORMED)));
                 };
+                if let Some(error) = plan.refusal_of_import(&reply) {
+                    return Some(End::NotExecuted(error));
+                }
                 self.reply = reply;
                 self.parts.iter_mut().for_each(|part| part.replies = Vec::new());
                 // Commit even without writes: only that shows that no finisher has taken a hold away meanwhile.

@@ -73,6 +73,8 @@ pub(super) struct Plan {
     /// The slots that the present attempt has needed besides those of `parts`.
     met_slots: Vec<Slot>,
     pub(super) needs: Needs,
+    /// Whether the transaction stores the place of an import.
+    has_import_place: bool,
 }
 
 /// What one partition does for a transaction.
@@ -107,6 +109,7 @@ impl Plan {
             growth_min: 0,
             met_slots: Vec::new(),
             needs: Needs::default(),
+            has_import_place: false,
         };
         let has_scripts = if plan.is_interactive {
             plan.met_slots.extend(key_slots(command));
@@ -223,6 +226,14 @@ impl Plan {
             }
             _ => error,
         }
+    }
+
+    /// The error for a transaction that must not commit with this `reply`. Its place would make a restarted import skip a
+    /// command that has failed.
+    pub(super) fn refusal_of_import(&self, reply: &[u8]) -> Option<Vec<u8>> {
+        let replies = self.has_import_place.then(|| ringfort_resp::reply::array_elements(reply))??;
+        let error = replies.iter().find_map(|reply| reply.strip_prefix(b"-"))?;
+        Some([b"-", DISCARDED.as_bytes(), error].concat())
     }
 
     pub(super) fn partitions(&self) -> impl Iterator<Item = PartitionId> {

@@ -346,6 +346,7 @@ impl CommandSpec {
             Command::SortElements | Command::SortStore => Command::Sort,
             Command::Seal | Command::Unseal => Command::Ringfort,
             Command::Keyspace => Command::Info,
+            Command::ImportPlace => Command::Ringfort,
             Command::ExpireDue => Command::Exec,
             Command::Follow => Command::Ringfort,
             Command::FunctionKeep | Command::FunctionStats => Command::Function,

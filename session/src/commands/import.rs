@@ -1,12 +1,12 @@
 //! RINGFORT IMPORT, with which `ringfort import` and `ringfort promote` change the
 //! [following](ringfort_wire::following) databases.
 
-use crate::dispatch::Dispatch;
+use crate::dispatch::{Dispatch, slots_of};
 use crate::session::NO_MAP;
 use crate::{Args, Host, Mode, Session, Slots};
 use ringfort_resp::{Command, CommandSpec, parse_i64};
 use ringfort_wire::following::Change;
-use ringfort_wire::following::internal::Completed;
+use ringfort_wire::following::internal::{Completed, FenceStep};
 use ringfort_wire::internal::MetaChange;
 use ringfort_wire::level;
 
@@ -14,15 +14,24 @@ const LEVEL_TOO_LOW: &str = "ERR a live import needs feature level 7: run `ringf
 
 /// Classifies `RINGFORT IMPORT <BEGIN id databases | REQUEST id | ACKNOWLEDGE id | PROMOTE id | FORGET id | SYNC | WRITES id>`,
 /// and `<CLAIM id databases version | PROBE id number | ANSWER id number | ABANDON id | COMPLETE id databases seconds |
-/// REFUSE id cause>`.
+/// REFUSE id cause | RESUME id state version | LOST id | PLACE key [place]>`, and the [steps](FenceStep) of a fence,
+/// `<FENCE id version ms | RENEW id ms | LIFT id | FINAL id | UNFENCE id>`.
 ///
 /// SYNC is answered once every partition has logged the following databases of the proxy's map. After the reply to
-/// WRITES, the connection's writes are those of that import. The other actions change the map.
+/// WRITES, the connection's writes are those of that import. PLACE goes to the partition of its key.
+/// The other actions change the map.
 pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, host: &dyn Host) -> Dispatch {
     let refuse = |error: &str| Dispatch::Error(Some(spec), error.to_owned());
     let Some(map) = host.map() else { return refuse(NO_MAP) };
     if map.feature_level < level::internal::IMPORTS {
         return refuse(LEVEL_TOO_LOW);
+    }
+    if args.get(2).eq_ignore_ascii_case(b"place")
+        && args.len() > 3
+        && map.feature_level >= level::internal::IMPORT_PLACES
+    {
+        let spec = Command::ImportPlace.spec();
+        return Dispatch::Host(spec, slots_of(spec, args, map.implied_tags()));
     }
     let numbers: Option<Vec<u32>> = args.iter().skip(3).map(|arg| parse_i64(arg)?.try_into().ok()).collect();
     let change = match (&args.get(2).to_ascii_lowercase()[..], numbers.as_deref()) {
@@ -36,9 +45,19 @@ pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, h
         (b"answer", Some(&[id, probe])) => Change::Answer(id, probe),
         (b"refuse", Some(&[id, cause])) => Change::Refuse(id, cause),
         (b"abandon", Some(&[id])) => Change::Abandon(id),
-        (b"complete", Some(&[id, databases, hold_s])) => {
-            Change::Complete(Completed { id, databases, hold_s })
+        (b"complete", Some(&[id, databases, hold_s, ref until @ ..])) if until.len() <= 1 => {
+            let complete_until_s = until.first().copied().unwrap_or(0);
+            Change::Complete(Completed { id, databases, hold_s, complete_until_s })
         }
+        (b"resume", Some(&[id, state, version])) => Change::Resume { id, state, version },
+        (b"lost", Some(&[id])) => Change::RequestWithoutSource(id),
+        (b"fence", Some(&[id, version, timeout_ms])) => {
+            Change::Fence(id, FenceStep::Begin { version, timeout_ms })
+        }
+        (b"renew", Some(&[id, timeout_ms])) => Change::Fence(id, FenceStep::Renew(timeout_ms)),
+        (b"lift", Some(&[id])) => Change::Fence(id, FenceStep::Lift),
+        (b"final", Some(&[id])) => Change::Fence(id, FenceStep::MakeFinal),
+        (b"unfence", Some(&[id])) => Change::Fence(id, FenceStep::Remove),
         (b"sync", Some([])) if mode == Mode::Proxy => {
             return Dispatch::Host(Command::Follow.spec(), Slots::None);
         }

@@ -38,7 +38,8 @@ impl Connection {
             if let Err(denial) = verdict {
                 self.log_denial(rights.user().as_bytes(), &denial, "multi");
                 // The other commands rely on these two: they would run without their lock, or in the denied database.
-                if matches!(spec.command, Command::LockFence | Command::Select) {
+                // An import must store its place with all of its writes, or not at all.
+                if matches!(spec.command, Command::LockFence | Command::Select) || self.import_mark != 0 {
                     return Err(denial.error(rights.user()));
                 }
                 multi.fail_step(index, &denial.error_in_exec(rights.user()))?;

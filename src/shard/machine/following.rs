@@ -5,8 +5,9 @@
 
 use super::{MALFORMED, PartitionMachine};
 use ringfort_resp::ReplyWriter;
-use ringfort_wire::frame::Reader;
+use ringfort_wire::frame::{Reader, put_bytes};
 use ringfort_wire::request::CommandBody;
+use ringfort_wire::{WireError, level};
 
 pub(super) const ENDED_IMPORT: &str = "ERR the database is not following an import with this id";
 
@@ -30,6 +31,26 @@ impl PartitionMachine {
         let is_early =
             || self.queues.has_waiting_follow().then_some("TRYAGAIN The following databases are changing");
         if self.is_of_ended_import(&body) { Some(ENDED_IMPORT) } else { is_early() }
+    }
+
+    /// From [`level::internal::IMPORT_PLACES`] on, appends the number of places (1 byte), and for each its database (1), its
+    /// length (4) and its bytes.
+    pub(super) fn encode_import_places(&self, out: &mut Vec<u8>) {
+        if self.level >= level::internal::IMPORT_PLACES {
+            out.push(self.store.import_places().len() as u8);
+            for (database, place) in self.store.import_places() {
+                out.push(*database);
+                put_bytes(out, place);
+            }
+        }
+    }
+
+    pub(super) fn decode_import_places(&mut self, r: &mut Reader<'_>) -> Result<(), WireError> {
+        if self.level >= level::internal::IMPORT_PLACES {
+            let places = (0..r.u8()?).map(|_| Ok((r.u8()?, Box::<[u8]>::from(r.bytes()?))));
+            self.store.set_import_places(places.collect::<Result<_, WireError>>()?);
+        }
+        Ok(())
     }
 
     #[cold]

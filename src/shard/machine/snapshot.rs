@@ -69,7 +69,7 @@ impl PartitionMachine {
     ///   their length (4) and the watch versions;
     /// - from [`level::SCRIPTS`] on, the scripts ([`Scripts::encode`]);
     /// - from [`level::BOUNDS`] on, the size that is reserved for scripts and transactions (8), the
-    ///   version (8), the set (4) and the writers (8) of the following databases, the
+    ///   version (8), the set (4) and the writers (8) of the following databases, the [places of imports](Self::encode_import_places), the
     ///   tokens of locks ([`LockTokens::encode`]), the queues ([`Queues::encode`]) and the decisions ([`Decisions::encode`]);
     /// - the memory limit, unless it is the default.
     fn encode_head(&self, purpose: Purpose) -> Vec<Bytes> {
@@ -95,6 +95,7 @@ impl PartitionMachine {
             out.extend_from_slice(&self.following_version.to_le_bytes());
             out.extend_from_slice(&self.store.following().to_le_bytes());
             out.extend_from_slice(&self.import_writers.to_le_bytes());
+            self.encode_import_places(out);
             self.store.lock_tokens().encode(out);
             self.queues.encode(out, &mut pieces);
             self.decisions.encode(out, &mut pieces);
@@ -132,6 +133,7 @@ impl PartitionMachine {
             (self.reserved_bytes, self.following_version) = (r.u64()?, r.u64()?);
             self.store.set_following(r.u32()?);
             self.import_writers = r.u64()?;
+            self.decode_import_places(&mut r)?;
             let tokens = LockTokens::decode(&r.array::<{ LockTokens::BYTES }>()?);
             self.store.set_lock_tokens(tokens.ok_or_else(|| r.malformed())?);
             (self.queues, self.decisions) =
@@ -198,7 +200,9 @@ impl MachineRestorer {
     pub fn finish(self) -> Result<PartitionMachine, String> {
         let (mut machine, store) = self.body.ok_or("the snapshot ends before its sessions do")?;
         let (tokens, following) = (*machine.store.lock_tokens(), machine.store.following());
+        let import_places = machine.store.import_places().clone();
         machine.store = store.finish().map_err(|e| e.to_string())?;
+        machine.store.set_import_places(import_places);
         machine.store.set_lock_tokens(tokens);
         machine.store.set_following(following);
         machine.store.set_index(machine.index);

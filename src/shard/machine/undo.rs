@@ -42,10 +42,12 @@ pub(super) enum Limit {
     Draft,
     /// A script needs more than its slot, and its proxy will run it as a distributed transaction.
     Slot,
+    /// An import stores its place behind a command that has failed.
+    FailedImport,
 }
 
 impl Limit {
-    /// What a client is told of the limit; `None` if the interpreter itself has failed.
+    /// What a client is told of the limit; `None` if the interpreter itself or a command has failed.
     fn name(self) -> Option<String> {
         let name = match self {
             Self::Engine(exceeded) => script_client::limit_name(exceeded)?,
@@ -53,6 +55,7 @@ impl Limit {
             Self::Command(limit) => &limit.to_string(),
             Self::Overdraft | Self::Reservation => "the setting maxmemory",
             Self::Slot => "one slot",
+            Self::FailedImport => return None,
             Self::Writes => "48 MiB of writes",
             Self::Draft => "256 MiB of changed values in one partition",
             Self::Messages => "8 MiB of messages",

@@ -76,6 +76,7 @@ impl<D: Disk> WorkerCore<D> {
             replays: Default::default(),
             jobs: Vec::new(),
             failure_detector: Default::default(),
+            fence_timer: Default::default(),
             announcements: Default::default(),
             hub_service: None,
             scans: Default::default(),

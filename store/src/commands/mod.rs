@@ -207,6 +207,7 @@ fn begin(
         Command::LockRelease => lock::release(store, now_ms, args, reply).map(|()| None),
         Command::SortStore => generic::sort::sort_store(store, args, reply),
         Command::ExpireDue => crate::keyspace::moment::expire_due(store, args, reply),
+        Command::ImportPlace => crate::keyspace::import_places::execute(store, args, reply).map(|()| None),
         Command::Put => guests::put(store, args, reply),
         Command::Restore => generic::dump::restore(store, now_ms, args, reply),
         _ => Err(CommandError::NotServed),

@@ -167,6 +167,7 @@ impl Store {
             self.undo.moved = self.undo.marked.take();
             self.restore_databases();
             self.counters.set_expiry_counts(self.undo.expiry_counts);
+            self.import_places.roll_back();
             self.database = self.undo.database;
             self.changes.end_rollback();
             self.close_undo();
@@ -178,6 +179,7 @@ impl Store {
     fn close_undo(&mut self) {
         (self.undo.phase, self.undo.bytes, self.undo.held_bytes) = (Phase::Closed, 0, 0);
         self.undo.log.clear(&mut self.garbage);
+        self.import_places.commit();
         if let Some(moved) = self.undo.moved.take() {
             moved.discard(&mut self.garbage);
         }

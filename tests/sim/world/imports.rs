@@ -91,7 +91,12 @@ impl World {
                 Change::Claim { id: 2, databases: 2 << DATABASE, version },
                 Change::Forget(2),
                 Change::Abandon(2),
-                Change::Complete(Completed { id: 2, databases: 2 << DATABASE, hold_s: 0 }),
+                Change::Complete(Completed {
+                    id: 2,
+                    databases: 2 << DATABASE,
+                    hold_s: 0,
+                    complete_until_s: 0,
+                }),
                 Change::Probe(ID, version),
                 Change::Answer(ID, version),
                 Change::Refuse(ID, version % 2),

@@ -129,6 +129,9 @@ impl Attempt {
 
     fn commit(&mut self, outcome: Outcome, plan: &Plan, out: &mut Output) -> Option<End> {
         self.execution = None;
+        if let Some(error) = plan.refusal_of_import(&outcome.reply) {
+            return Some(End::NotExecuted(error));
+        }
         if self.parts.is_empty() {
             return Some(End::Committed { reply: outcome.reply, decision_bytes: 0 });
         }

@@ -5,7 +5,7 @@ use super::{
 };
 use crate::gather::{Gather, Join};
 use crate::route::{self, Route};
-use ringfort_resp::{ReplyWriter, reply};
+use ringfort_resp::{Command, ReplyWriter, reply};
 use ringfort_ring::slot::crc16;
 use ringfort_ring::{PartitionCount, PartitionId, SLOTS, Slot};
 use ringfort_session::{ClientCommand, QueuedCommands, Slots};
@@ -39,6 +39,7 @@ impl Plan {
             may_hold_keys &= has_keys && !needs_whole_slots(command.spec.command);
             let is_script = command.spec.command.is_script();
             has_scripts |= is_script;
+            self.has_import_place |= command.spec.command == Command::ImportPlace;
             if is_about_all_keys(&command) {
                 let slot = slot_of_pattern(&command);
                 (self.is_interactive, needs_all) = (true, needs_all || slot.is_none());

@@ -28,7 +28,7 @@ mod transactions;
 use super::spec::row;
 use super::{Command, CommandSpec, Scope, padded};
 use crate::level::internal::{
-    DISTRIBUTED, IMPORTS, LONG_HOLDS, ONE_MOMENT, SCRIPT_TIME, SORT_PATTERNS, SPLITS,
+    DISTRIBUTED, IMPORT_PLACES, IMPORTS, LONG_HOLDS, ONE_MOMENT, SCRIPT_TIME, SORT_PATTERNS, SPLITS,
 };
 use crate::level::{SCRIPTS, TRANSACTIONS};
 
@@ -56,7 +56,7 @@ const GROUPS: &[&[CommandSpec]] = &[
 
 /// Internal commands, which a partition executes on behalf of a session or its leader. `lookup` does not find them, so
 /// clients cannot call them.
-pub(super) static INTERNAL: [CommandSpec; 32] = [
+pub(super) static INTERNAL: [CommandSpec; 33] = [
     row(Command::PutBack, "lpush", -4, Scope::Slot).flags(&["write"]).level(SCRIPTS),
     row(Command::SlotCount, "cluster|countkeysinslot", 3, Scope::Slot).flags(&["stale"]),
     row(Command::SlotKeys, "cluster|getkeysinslot", 4, Scope::Slot).flags(&["stale"]),
@@ -73,6 +73,10 @@ pub(super) static INTERNAL: [CommandSpec; 32] = [
     row(Command::Follow, "ringfort|import", 3, Scope::AllPartitions).flags(&["write"]).level(IMPORTS),
     row(Command::Seal, "ringfort", 2, Scope::AllPartitions).flags(&["write"]).level(SPLITS),
     row(Command::Unseal, "ringfort", 2, Scope::AllPartitions).flags(&["write"]).level(SPLITS),
+    row(Command::ImportPlace, "ringfort|import", -4, Scope::Slot)
+        .flags(&["write"])
+        .keys_at(3, 3, 1, &[&["RW", "update"]])
+        .level(IMPORT_PLACES),
     row(Command::Hold, "exec", 1, Scope::Slot).flags(&["write"]).level(DISTRIBUTED),
     row(Command::Try, "exec", 1, Scope::Slot).level(DISTRIBUTED),
     row(Command::Commit, "exec", 1, Scope::Slot).flags(&["write"]).level(DISTRIBUTED),

@@ -48,6 +48,8 @@ pub(super) struct Run {
     /// Steps spent in the current slice.
     spent: usize,
     is_too_large: bool,
+    /// Whether a command of an import has answered with an error.
+    has_import_failed: bool,
     /// Messages published by the transaction's scripts.
     published: Vec<u8>,
     /// The writes so far, if this is a [dry run](super::dry_run).
@@ -85,6 +87,7 @@ impl Run {
             steps,
             spent: 0,
             is_too_large: false,
+            has_import_failed: false,
             published: Vec::new(),
             tried: None,
         }
@@ -301,7 +304,20 @@ impl Run {
         let Some(limits) = self.limits else { return Ok(()) };
         // The budget comes first, because another replica may have stopped inside this command.
         self.check_budget(0)?;
+        if store.is_importing() {
+            self.check_import(reply)?;
+        }
         undo::check_command(store, self.growth, limits.bytes, reply)
+    }
+
+    /// Aborts a transaction whose place would make a restarted import skip a command that has failed.
+    #[cold]
+    fn check_import(&mut self, reply: &[u8]) -> Result<(), Box<Abort>> {
+        self.has_import_failed |= reply.starts_with(b"-");
+        match self.has_import_failed && reply == Store::PLACED {
+            true => Err(Abort::new(Limit::FailedImport, b"ERR a command of the import has failed")),
+            false => Ok(()),
+        }
     }
 
     /// Charges a script that has ended, and takes the messages out of its reply, which begins at `start`.

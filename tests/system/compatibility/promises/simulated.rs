@@ -22,7 +22,7 @@ use ringfort_session::{Host as _, RingfortQuery};
 use ringfort_store::{ApplyContext, MemoryLimit, Store};
 use ringfort_testing::TempFolder;
 use ringfort_wire::following::Change;
-use ringfort_wire::following::internal::Completed;
+use ringfort_wire::following::internal::{Completed, FenceStep};
 use ringfort_wire::functions::{ChangeOutcome, Functions};
 use ringfort_wire::map::{DurabilityStep, MapChange, MapQuarantine, MapRecovery, MapSeat, WorkerPorts};
 use ringfort_wire::{ClusterMap, GroupId};
@@ -133,6 +133,8 @@ fn full_map(config: &Config) -> ClusterMap {
     let user =
         ringfort_wire::acl::Request::Set("app".to_owned(), Vec::new()).to_change(&map).expect("a new user");
     map.change_users(&user, 1).expect("room for it");
+    map.change_following(Change::Fence(1, FenceStep::Begin { version: 0, timeout_ms: 1 }));
+    map.change_following(Change::Fence(1, FenceStep::MakeFinal));
     map.change_following(Change::Begin(1, 3));
     map.change_following(Change::Begin(2, 2));
     map.change_following(Change::Request(1));
@@ -140,7 +142,10 @@ fn full_map(config: &Config) -> ClusterMap {
     map.change_following(Change::Answer(1, 1));
     map.change_following(Change::Refuse(2, 1));
     map.change_following(Change::Begin(3, 4));
-    map.change_following(Change::Complete(Completed { id: 3, databases: 4, hold_s: 1 }));
+    map.change_following(Change::Complete(Completed { id: 3, databases: 4, hold_s: 1, complete_until_s: 1 }));
+    map.change_following(Change::Resume { id: 4, state: 1, version: map.following().version() as u32 });
+    map.change_following(Change::RequestWithoutSource(4));
+    map.change_following(Change::Recovered(1));
     for (node, tls_first) in [("n2", None), ("n3", Some(7))] {
         map.set_worker_ports(&NodeId(node.to_owned()), Some(WorkerPorts { workers: 2, first: 5, tls_first }));
     }

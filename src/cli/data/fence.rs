@@ -1,0 +1,92 @@
+//! Begins, renews and ends the fence that stops the cluster's writes for a cut-over.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use ringfort_wire::following::internal;
+use ringfort_wire::{ClusterMap, level};
+
+use super::import::Registry;
+use crate::cli::access::find::Target;
+
+/// One fence. Its methods fail if access is denied or the cluster fails for long, and their outcome is then unknown.
+pub(in crate::cli) struct Fence {
+    registry: Registry,
+    /// The fence as it was last seen.
+    entry: internal::Fence,
+    map: ClusterMap,
+}
+
+impl Fence {
+    /// Enters a new fence in the map. The partitions apply it a moment later.
+    ///
+    /// # Errors
+    /// Also if the cluster has another fence, or an import.
+    pub(in crate::cli) fn begin(target: &Target, timeout: Duration) -> anyhow::Result<Self> {
+        let mut registry = Registry::find(target)?;
+        let map = registry.map()?;
+        anyhow::ensure!(
+            map.feature_level >= level::internal::FENCES,
+            "a cut-over needs a higher feature level: run `ringfort upgrade --finish`"
+        );
+        let id = ringfort_net::system::random() as u32;
+        let map = registry.change("FENCE", &[id, map.following().version() as u32, millis(timeout)])?;
+        let entry = map.following().fence();
+        let entry = entry.context("an import is writing the cluster: end it by `ringfort promote` first")?;
+        anyhow::ensure!(entry.id == id, "another cut-over has fenced the cluster: see `ringfort status`");
+        Ok(Self { registry, entry, map })
+    }
+
+    /// Returns the cluster's fence, whoever has begun it.
+    pub(in crate::cli) fn current(target: &Target) -> anyhow::Result<Option<Self>> {
+        let mut registry = Registry::find(target)?;
+        let map = registry.map()?;
+        Ok(whole_fence(&map).map(|entry| Self { registry, entry, map }))
+    }
+
+    /// The version of the following databases from which a partition refuses writes.
+    pub(in crate::cli) fn version(&self) -> u64 {
+        self.entry.version
+    }
+
+    /// A map with the fence, and so with the last function libraries.
+    pub(in crate::cli) fn map(&self) -> &ClusterMap {
+        &self.map
+    }
+
+    pub(in crate::cli) fn is_final(&self) -> bool {
+        self.entry.is_final
+    }
+
+    /// Starts a new timeout. Returns `false` if the fence was lifted.
+    pub(in crate::cli) fn renew(&mut self, timeout: Duration) -> anyhow::Result<bool> {
+        self.change("RENEW", &[self.entry.id, millis(timeout)])
+    }
+
+    /// Lets clients write again, unless the fence is final.
+    pub(in crate::cli) fn lift(&mut self) -> anyhow::Result<()> {
+        self.change("LIFT", &[self.entry.id]).map(drop)
+    }
+
+    /// Returns `false` if the fence was lifted, so that clients must not switch.
+    pub(in crate::cli) fn make_final(&mut self) -> anyhow::Result<bool> {
+        Ok(self.change("FINAL", &[self.entry.id])? && self.is_final())
+    }
+
+    /// Sends a step, and returns whether the fence stands.
+    fn change(&mut self, action: &str, numbers: &[u32]) -> anyhow::Result<bool> {
+        let entry =
+            whole_fence(&self.registry.change(action, numbers)?).filter(|entry| entry.id == self.entry.id);
+        self.entry = entry.unwrap_or(internal::Fence { is_final: false, ..self.entry });
+        Ok(entry.is_some())
+    }
+}
+
+/// The map's fence, unless an import has opened some of its databases.
+fn whole_fence(map: &ClusterMap) -> Option<internal::Fence> {
+    map.following().fence().filter(|fence| fence.databases == u32::MAX)
+}
+
+fn millis(time: Duration) -> u32 {
+    time.as_millis().try_into().unwrap_or(u32::MAX)
+}
