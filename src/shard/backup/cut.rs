@@ -30,6 +30,9 @@ pub struct Probe {
     decided: Vec<AttemptId>,
     /// The attempts that have a hold in the partition.
     held: Vec<AttemptId>,
+    /// The version of the following databases that the partition has applied; 0 from a node that does not tell.
+    #[doc(hidden)]
+    pub following_version: u64,
 }
 
 /// Whether the indexes of `second` divide no transaction. Both rounds have a probe of each partition, in the same order.
@@ -56,12 +59,13 @@ impl Probe {
     ) {
         let (store, reply) = (machine.store(), &mut ReplyWriter::new(out, Protocol::Resp2));
         let (keys, has_expiring_fields) = (store.len() as u64, store.has_expiring_fields().into());
-        reply.array(7);
+        reply.array(8);
         for number in [incarnation.into(), index, keys, has_expiring_fields, machine.run_index()] {
             reply.integer(number.cast_signed());
         }
         reply.bulk(&encode(machine.decisions().map(|(attempt, _)| attempt)));
         reply.bulk(&encode(machine.queues().attempts().map(|(attempt, _)| attempt)));
+        reply.integer(machine.following_version().cast_signed());
     }
 
     /// Parses the reply to `RINGFORT BACKUP PROBE` or `PAUSE`. Returns `None` for any other reply.
@@ -76,6 +80,7 @@ impl Probe {
             run_index: number(4)?,
             decided: decode(fields.get(5)?.as_bytes()?)?,
             held: decode(fields.get(6)?.as_bytes()?)?,
+            following_version: number(7).unwrap_or(0),
         })
     }
 }
