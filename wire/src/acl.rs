@@ -31,6 +31,7 @@ pub use user::{RuleError, User, check_name};
 #[doc(hidden)]
 pub mod internal {
     pub use super::rights::{may_read_key, may_read_prefix};
+    pub use super::selector::may_replicate;
 }
 
 /// The user of every connection that has not authenticated. It cannot be deleted.

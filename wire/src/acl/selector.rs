@@ -146,6 +146,20 @@ impl Selector {
     }
 }
 
+/// Whether a user may be a replica: one selector allows SYNC or PSYNC, and reading all keys. Only a feed serves those
+/// commands, so they have no row in the command table, and [`Rights`](super::Rights) cannot tell.
+pub fn may_replicate(user: &super::User) -> bool {
+    core::iter::once(user.root()).chain(user.selectors()).any(|selector| {
+        let allows = |name: &str| {
+            let is_about = |rule: &&String| [name, "@admin", "@dangerous", "@slow"].contains(&&rule[1..]);
+            let last = selector.commands.iter().rfind(is_about);
+            last.map_or(selector.starts_with_all_commands, |rule| rule.starts_with('+'))
+        };
+        let reads_all = |(pattern, access): &(String, u8)| pattern == "*" && access & READ != 0;
+        (allows("psync") || allows("sync")) && (selector.has_all_keys || selector.keys.iter().any(reads_all))
+    })
+}
+
 impl fmt::Display for Selector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let reset = if self.has_all_channels { "" } else { "resetchannels" };

@@ -190,3 +190,14 @@ fn names_of_newer_servers_are_kept_and_grant_nothing() {
         assert!(User::from_line(rule).unwrap_err().to_string().contains("Unknown command"), "{rule}");
     }
 }
+
+#[test]
+fn a_replica_needs_its_command_and_all_keys_in_one_selector() {
+    let may = |line| internal::may_replicate(&User::from_line(line).unwrap());
+    for line in ["~* +@all", "%R~* +psync", "~* +sync", "~* +@all -@admin +psync", "(%R~* +@admin)"] {
+        assert!(may(line), "{line}");
+    }
+    for line in ["~a* +@all", "%W~* +psync", "~* +@read", "~* +psync -@dangerous", "~* (+psync)"] {
+        assert!(!may(line), "{line}");
+    }
+}
