@@ -49,7 +49,7 @@ const PLACEMENT: &str = "the meta group decides which nodes hold which slots; `r
 const MEMBERS: &str = "the nodes are those of the cluster's config file; `ringfort apply` changes them";
 const TRANSFER: &str = "use `ringfort transfer` to hand leaderships over";
 const MODULES: &str = "there are no modules, because every replica must compute the same result";
-const REPLICATION: &str = "replicas follow by Raft; `ringfort backup FILE` writes an RDB file";
+const REPLICATION: &str = "`ringfort feed` serves replicas, on a port of its own";
 
 /// Returns why a command or subcommand (`cluster|meet`) is not supported, or `None` if it is not listed as refused.
 pub fn refusal(name: &str) -> Option<&'static str> {
