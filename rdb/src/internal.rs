@@ -1,7 +1,46 @@
 //! What Ringfort's other crates need, and other programs are not offered.
 
 pub use crate::packed::Backlen;
-use crate::{Dialect, StreamEntries, payload::Parts};
+use crate::write::{self, file::Format};
+use crate::{Dialect, Stream, StreamEntries, Value, payload::Parts};
+
+/// What a value has that not every server can read.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Features {
+    /// It is a hash with a field that expires.
+    pub has_expiring_fields: bool,
+    /// It is a stream with a pending entry that no consumer owns.
+    pub has_released: bool,
+    /// It is a stream whose encoding differs between the widths of backlens.
+    pub depends_on_backlen: bool,
+}
+
+impl Features {
+    /// Examines a value.
+    pub fn of(value: &Value) -> Self {
+        match value {
+            Value::Hash(hash) => Self { has_expiring_fields: hash.has_expiries(), ..Self::default() },
+            Value::Stream(stream) => {
+                let mut texts = stream.entries.iter().flat_map(|(_, texts)| texts);
+                let depends_on_backlen = texts.any(|text| Backlen::matters_for(text.len()));
+                Self { has_released: stream.has_released(), depends_on_backlen, ..Self::default() }
+            }
+            _ => Self::default(),
+        }
+    }
+}
+
+/// Encodes a stream as a DUMP payload for a server that reads files of `format`. Released entries need Redis 8.8.
+pub fn dump_stream(stream: &Stream, format: Format, width: Backlen) -> Vec<u8> {
+    let code = match stream.has_released() {
+        true => write::stream::CODE_WITH_RELEASED,
+        false => write::stream::code(format != Format::Common),
+    };
+    let mut out = vec![code];
+    write::stream::write_for(stream, format, width, &mut out);
+    write::seal(write::version_of(code), &mut out);
+    out
+}
 
 /// Whether all records of this RDB version are known.
 pub fn is_known_version(version: u16) -> bool {
@@ -15,5 +54,5 @@ pub fn take_short_backlens(parts: &mut Parts<'_>, takes: bool) {
 
 /// Writes a stream's entries as blocks with backlens of this width, and returns the number of blocks.
 pub fn stream_blocks(entries: &StreamEntries, width: Backlen, out: &mut Vec<u8>) -> u64 {
-    crate::write::stream::blocks_of_width(entries, width, out)
+    write::stream::blocks_of_width(entries, width, out)
 }

@@ -4,7 +4,7 @@
 
 use std::io::{self, Write};
 
-use ringfort_rdb::internal::Backlen;
+use ringfort_rdb::internal::{Backlen, Features};
 use ringfort_rdb::write::{self, code, file};
 
 use crate::{
@@ -17,6 +17,7 @@ use crate::{
 
 /// Bytes of records that are collected for one write.
 const BUFFER_BYTES: usize = 256 << 10;
+const NO_EXPIRING_FIELDS: &str = "the format of the file cannot hold hash fields that expire";
 
 /// What [`Store::export`] has met.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -47,7 +48,11 @@ impl Store {
         totals: &mut Exported,
         out: &mut dyn Write,
     ) -> io::Result<()> {
-        let mut export = Export { format, backlen: Backlen::Padded, on_backlen_dependent: &mut |_, _| {} };
+        if format == file::Format::Common && self.has_expiring_fields() {
+            return Err(io::Error::other(NO_EXPIRING_FIELDS));
+        }
+        let mut export =
+            Export { format, backlen: Backlen::Padded, on_key: &mut |database, _, _| Ok(database) };
         export.write(self, now_ms, totals, out)
     }
 }
@@ -58,9 +63,12 @@ pub struct Export<'a> {
     pub format: file::Format,
     /// The width of the backlens in its streams.
     pub backlen: Backlen,
-    /// Receives the database and the name of each key that only servers with that width can read.
-    pub on_backlen_dependent: &'a mut dyn FnMut(u8, &[u8]),
+    /// Receives the database, the name and the features of each key. Returns the database's number in the file, or an
+    /// error that ends the export.
+    pub on_key: &'a mut OnKey<'a>,
 }
+
+type OnKey<'a> = dyn FnMut(u8, &[u8], Features) -> io::Result<u8> + 'a;
 
 impl Export<'_> {
     /// Writes the keys of `store`, as [`Store::export`] describes.
@@ -75,36 +83,36 @@ impl Export<'_> {
         out: &mut dyn Write,
     ) -> io::Result<()> {
         let encoding = Encoding::File(self.format, self.backlen);
-        if self.format == file::Format::Common && store.has_expiring_fields() {
-            return Err(io::Error::other("the format of the file cannot hold hash fields that expire"));
-        }
         let mut buffer = Vec::with_capacity(2 * BUFFER_BYTES);
         for (number, database) in store.databases().iter() {
             // A server refuses a file that selects a database above its `databases`, even an empty one.
-            let mut unselected = Some(number);
-            let mut select =
-                |out: &mut Vec<u8>| unselected.take().into_iter().for_each(|it| file::database(it, out));
+            let mut selected = None;
             let tables = &database.tables;
             let records = (0..tables.slots_len()).flat_map(|slot| tables.records_of(slot));
             for record in records.filter(|record| !record.is_expired(now_ms)) {
                 let (key, expires_ms) = (record.key(), record.expires_at_ms());
+                if matches!(record.value(), Value::Stored(Kind::Lock, _)) {
+                    totals.locks += 1;
+                    continue;
+                }
+                let features = features_of(record.value());
+                let number_in_file = (self.on_key)(number, key, features)?;
+                if features.has_expiring_fields && self.format == file::Format::Common {
+                    return Err(io::Error::other(NO_EXPIRING_FIELDS));
+                }
+                if selected.replace(number_in_file) != Some(number_in_file) {
+                    file::database(number_in_file, &mut buffer);
+                }
                 // Strings are most keys, and need no buffer of their own.
                 if let Value::Stored(Kind::String, string) = record.value() {
-                    select(&mut buffer);
                     file::key(expires_ms, code::STRING, key, &mut buffer);
                     write::text(string, &mut buffer);
                 } else {
-                    if depends_on_backlen(record.value()) {
-                        (self.on_backlen_dependent)(number, key);
-                    }
                     let encoded =
-                        at_once(serialize(record.value(), now_ms, encoding, &mut { Pace::UNLIMITED }))
-                            .map_err(|_| io::Error::other("a value cannot be encoded"))?;
-                    let Some((&code, value)) = encoded.as_deref().and_then(<[u8]>::split_first) else {
-                        totals.locks += 1;
-                        continue;
-                    };
-                    select(&mut buffer);
+                        at_once(serialize(record.value(), now_ms, encoding, &mut { Pace::UNLIMITED }));
+                    let encoded = encoded.ok().flatten().unwrap_or_default();
+                    let (&code, value) =
+                        encoded.split_first().ok_or_else(|| io::Error::other("a value cannot be encoded"))?;
                     file::key(expires_ms, code, key, &mut buffer);
                     if value.len() < BUFFER_BYTES {
                         buffer.extend_from_slice(value);
@@ -120,6 +128,14 @@ impl Export<'_> {
             }
         }
         flush(&mut buffer, out)
+    }
+}
+
+fn features_of(value: Value<'_>) -> Features {
+    Features {
+        has_expiring_fields: matches!(value, Value::Large(Body::Hash(hash)) if hash.first_expiry().is_some()),
+        has_released: matches!(value, Value::Large(Body::Stream(stream)) if stream.groups.has_released()),
+        depends_on_backlen: depends_on_backlen(value),
     }
 }
 

@@ -19,6 +19,9 @@ pub enum Format {
     Redis,
     /// Version 80, for Valkey since 9.0.
     Valkey,
+    /// Version 14, for Redis since 8.8. A pending entry of a stream needs no consumer.
+    #[doc(hidden)]
+    RedisFrom8_8,
 }
 
 /// Writes the start of a file.
@@ -27,6 +30,7 @@ pub fn header(format: Format, out: &mut Vec<u8>) {
         Format::Common => b"REDIS0010",
         Format::Redis => b"REDIS0012",
         Format::Valkey => b"VALKEY080",
+        Format::RedisFrom8_8 => b"REDIS0014",
     });
 }
 

@@ -7,7 +7,7 @@
 //! Only the format of Redis 8.8 can hold pending entries that no consumer owns. In it, a list of their IDs follows the
 //! consumers of each group, and [`no_producers`] follows the groups.
 
-use super::{len, text};
+use super::{file::Format, len, text};
 use crate::{
     Stream, StreamEntries, StreamGroup, StreamId, Texts,
     packed::{Backlen, write_listpack},
@@ -83,8 +83,12 @@ pub fn no_producers(out: &mut Vec<u8>) {
 }
 
 pub(super) fn write(stream: &Stream, out: &mut Vec<u8>) {
+    write_for(stream, Format::Redis, Backlen::Padded, out);
+}
+
+pub(crate) fn write_for(stream: &Stream, format: Format, width: Backlen, out: &mut Vec<u8>) {
     len(split_into_blocks(&stream.entries).len() as u64, out);
-    blocks(&stream.entries, out);
+    blocks_of_width(&stream.entries, width, out);
     let first_id = stream.entries.iter().next().map_or(StreamId::MIN, |(id, _)| id);
     counters(
         stream.entries.len() as u64,
@@ -95,7 +99,7 @@ pub(super) fn write(stream: &Stream, out: &mut Vec<u8>) {
     len(stream.groups.len() as u64, out);
     let has_released = stream.has_released();
     for group in &stream.groups {
-        whole_group(group, out);
+        whole_group(group, format, out);
         if has_released {
             let released = group.pending.iter().filter(|pending| pending.is_released());
             len(released.clone().count() as u64, out);
@@ -163,7 +167,7 @@ fn block(base: StreamId, entries: &[Entry<'_>]) -> Texts {
     out
 }
 
-fn whole_group(of: &StreamGroup, out: &mut Vec<u8>) {
+fn whole_group(of: &StreamGroup, format: Format, out: &mut Vec<u8>) {
     group(&of.name, of.last_delivered_id, of.entries_read, out);
     len(of.pending.len() as u64, out);
     of.pending.iter().for_each(|it| pending(it.id, it.delivered_ms, it.deliveries, out));
@@ -172,7 +176,10 @@ fn whole_group(of: &StreamGroup, out: &mut Vec<u8>) {
     let owned = of.pending.iter().filter(|pending| !pending.is_released());
     owned.for_each(|pending| of_each[pending.consumer].push(pending.id));
     for (it, pending) in of.consumers.iter().zip(of_each) {
-        consumer(&it.name, it.seen_ms, it.active_ms, out);
+        match format {
+            Format::Common => consumer_of_7_0(&it.name, it.seen_ms, out),
+            _ => consumer(&it.name, it.seen_ms, it.active_ms, out),
+        }
         len(pending.len() as u64, out);
         pending.iter().for_each(|id| out.extend_from_slice(&id.to_be_bytes()));
     }

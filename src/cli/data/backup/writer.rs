@@ -2,7 +2,7 @@
 
 use std::io::Write as _;
 
-use ringfort_rdb::internal::Backlen;
+use ringfort_rdb::internal::{Backlen, Features};
 use ringfort_rdb::write::file::{self as records, Format};
 use ringfort_ring::UNSHARDED_DATABASES;
 use ringfort_store::Exported;
@@ -119,11 +119,14 @@ impl<'a> Writer<'a> {
     pub(super) fn write(&mut self, machine: &PartitionMachine) -> anyhow::Result<()> {
         let Self { file, progress, written } = self;
         let backlen = written.server.backlen();
-        let on_backlen_dependent = &mut |database: u8, key: &[u8]| {
-            written.backlen_dependent_keys += 1;
-            progress.warn(&backlen_warning(backlen, database, key));
+        let on_key = &mut |database: u8, key: &[u8], features: Features| {
+            if features.depends_on_backlen {
+                written.backlen_dependent_keys += 1;
+                progress.warn(&backlen_warning(backlen, database, key));
+            }
+            Ok(database)
         };
-        Export { format: written.format, backlen, on_backlen_dependent }
+        Export { format: written.format, backlen, on_key }
             .write(machine.store(), machine.log_time_ms(), &mut written.totals, file)
             .map_err(|error| cannot_write(&written.name, &error))?;
         progress.set(written.totals.keys, file.bytes());

@@ -59,7 +59,7 @@ pub(in crate::commands) async fn serialize(
         spend(encoding, &out, batch.len() * SEARCH + bytes as usize / BYTES_PER_STEP, pace)?.await;
     }
     // The number of blocks is known only now, so the header is inserted in front of them.
-    let has_released = stream.groups.has_released() && encoding == Encoding::Payload;
+    let has_released = stream.groups.has_released() && keeps_released(encoding);
     let has_active_times = stream.groups.has_consumers() || stream.groups.has_released();
     let has_active_times = has_active_times && !matches!(encoding, Encoding::File(Format::Common, _));
     let mut head = vec![if has_released { form::CODE_WITH_RELEASED } else { form::code(has_active_times) }];
@@ -87,6 +87,11 @@ pub(in crate::commands) async fn serialize(
     Ok(out)
 }
 
+/// Whether a pending entry needs no consumer.
+fn keeps_released(encoding: Encoding) -> bool {
+    matches!(encoding, Encoding::Payload | Encoding::File(Format::RedisFrom8_8, _))
+}
+
 async fn serialize_group(
     groups: &Groups,
     group: &Group,
@@ -100,7 +105,7 @@ async fn serialize_group(
         form::pending(pending.id, pending.delivered_ms, pending.deliveries, out);
         spend(encoding, out, 1, pace)?.await;
     }
-    let owner = if encoding == Encoding::Payload { None } else { owner_of_released(groups, group) };
+    let owner = if keeps_released(encoding) { None } else { owner_of_released(groups, group) };
     let (len, consumers) = groups.consumers(group);
     write::len(len as u64 + u64::from(owner.is_some()), out);
     for (name, consumer) in consumers.chain(owner.as_deref().map(|name| (name, Consumer::NOBODY))) {
