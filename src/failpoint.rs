@@ -44,11 +44,11 @@ pub const CONTROL: &str = "RINGFORT_FAILPOINTS";
 pub const HOSTS: &str = "RINGFORT_FAILPOINTS_HOSTS";
 
 macro_rules! points {
-    ($($point:ident $name:literal $what:literal,)*) => {
+    ($($(#[$attribute:meta])* $point:ident $name:literal $what:literal,)*) => {
         /// A step at which a test can make a node fail.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Point {
-            $(#[doc = $what] $point,)*
+            $(#[doc = $what] $(#[$attribute])* $point,)*
         }
 
         #[cfg(debug_assertions)]
@@ -142,6 +142,17 @@ points! {
     ClientAccept "client.accept" "A client of the node's own port was accepted.",
     ClientReceive "client.receive" "Bytes from a client have arrived.",
     ClientReplyTorn "client.reply.torn" "Half of the replies to a client are sent.",
+    // Splits: src/worker/core/split.rs, split/, src/node/control.rs.
+    #[doc(hidden)] SplitQuiet "split.quiet" "A worker's leaders are about to propose their seals.",
+    #[doc(hidden)] SplitSealed "split.sealed" "A worker's replicas have applied their seals, and its log is not synced.",
+    #[doc(hidden)] SplitSynced "split.synced" "A worker's seals are durable, and not reported.",
+    #[doc(hidden)] SplitDecided "split.decided" "The node knows the map of a split, and has not stored it.",
+    #[doc(hidden)] SplitStored "split.stored" "The map of a split is on disk, and a worker is about to divide its parents.",
+    #[doc(hidden)] SplitChild "split.child" "A child without a snapshot has started.",
+    #[doc(hidden)] SplitInherit "split.inherit" "A parent is about to be rebuilt from its files.",
+    #[doc(hidden)] SplitSaved "split.saved" "A child has its first snapshot, and has not released its parent.",
+    #[doc(hidden)] SplitRemove "split.remove" "The files of a parent are about to be removed.",
+    #[doc(hidden)] SplitSettled "split.settled" "No file of a parent is left, and the node has not reported that.",
 }
 
 #[cfg(debug_assertions)]

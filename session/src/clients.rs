@@ -464,6 +464,12 @@ impl Clients {
     /// Executes CLIENT UNPAUSE, and wakes all workers so that paused clients resume at once.
     pub(crate) fn unpause(&self) {
         self.pause.end();
+        self.wake_workers();
+    }
+
+    /// Makes every worker run a turn.
+    #[doc(hidden)]
+    pub fn wake_workers(&self) {
         self.workers.iter().for_each(Worker::wake);
     }
 

@@ -108,6 +108,8 @@ use bytes::{Bytes, BytesMut};
 pub use disk::{Disk, DiskFile, FsDisk, FsFile};
 pub use error::LogError;
 pub use mem_disk::{CrashImage, MemDisk, MemFile};
+#[doc(hidden)]
+pub use names::{parse_stored_id, stored_id};
 pub(crate) use pinned::{Pinned, PinnedDecoder, PinnedPart};
 pub(crate) use read_only::ReadOnlyDisk;
 pub use rewrite::{REWRITE_BYTES_MAX, REWRITE_SCAN_MAX, RewriteJob, RewriteRead};
@@ -591,6 +593,11 @@ impl<D: Disk> Log<D> {
     #[must_use]
     pub fn group(&self, group: u16) -> Option<Recovered> {
         self.index.groups.get(group).map(|live| live.recovered(group))
+    }
+
+    /// Returns the groups that have written records.
+    pub(crate) fn group_ids(&self) -> impl Iterator<Item = u16> {
+        self.index.groups.iter_from(0).map(|(id, _)| id)
     }
 
     /// Returns the size of the entry records of `group` after its snapshot point, in bytes.

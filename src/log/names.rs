@@ -10,6 +10,23 @@
 
 use crate::files::parse_number;
 
+/// The number of stored ids that each count of partitions has to itself.
+const IDS_PER_COUNT: u16 = 2048;
+
+/// The id of a group in the log and in snapshots, after `splits` splits. A parent and a child may have the same group
+/// id, and their files exist side by side. Group 0, the meta group, never splits.
+#[doc(hidden)]
+#[inline]
+pub const fn stored_id(group: u16, splits: u8) -> u16 {
+    if group == 0 { 0 } else { group + IDS_PER_COUNT * splits as u16 }
+}
+
+/// The group id and the number of splits that [`stored_id`] was given; for the meta group, no splits.
+#[doc(hidden)]
+pub const fn parse_stored_id(id: u16) -> (u16, u8) {
+    (id % IDS_PER_COUNT, (id / IDS_PER_COUNT) as u8)
+}
+
 /// Whether the log could have created a file with this name.
 pub(crate) fn is_log_file(name: &str) -> bool {
     is_in_use(name) || is_removed(name)

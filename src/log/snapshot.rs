@@ -225,6 +225,11 @@ impl<D: Disk> SnapshotFiles<D> {
         self.current.iter().map(|(&group, &index)| (group, index))
     }
 
+    /// Returns the index of the current snapshot of `group`, or 0 if it has none.
+    pub(crate) fn index_of(&self, group: u16) -> u64 {
+        self.current.get(&group).copied().unwrap_or(0)
+    }
+
     /// Starts writing a snapshot. Dropping the writer before it is finished removes the file.
     ///
     /// # Errors

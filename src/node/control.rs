@@ -603,9 +603,14 @@ impl Control {
         self.shared.set_kept(kept.epoch);
         loop {
             self.shared.newer_than(kept.epoch).await;
+            // Storing blocks this thread, so first let it answer the nodes and proxies that wait for the map.
+            tokio::task::yield_now().await;
             let Some(map) = self.shared.map() else { return };
             if map.node(&self.node).is_none() && kept.node(&self.node).is_some() {
                 tracing::info!(node = %self.node, "this node has left the cluster: it can be stopped");
+            }
+            if map.splits() != kept.splits() {
+                failpoint::pass(Point::SplitDecided);
             }
             match self.folder.keep_map(&map) {
                 Ok(()) => {
@@ -624,6 +629,7 @@ impl Control {
 
     /// Waits for a map that must be stored at once, because the next start depends on it: this node has left, the
     /// password or the durability has changed, or the feature level has risen so that an older version must refuse to start.
+    /// After a split, the children wait for it.
     async fn urgent_map(&self, kept: &ClusterMap) {
         let mut epoch = kept.epoch;
         loop {
@@ -633,6 +639,7 @@ impl Control {
                     if map.node(&self.node).is_some()
                         && map.feature_level == kept.feature_level
                         && (map.fsync, map.wants_fsync()) == (kept.fsync, kept.wants_fsync())
+                        && map.splits() == kept.splits()
                         && map.has_access_of(kept) =>
                 {
                     epoch = map.epoch;

@@ -23,7 +23,7 @@ pub(crate) use stopped::StoppedFolder;
 use crate::failpoint::{self, Point};
 use crate::files::{self, PathContext as _};
 use crate::log::names::{is_segment, parse_snapshot_name};
-use crate::log::{FsDisk, LastStop, Log, LogError, LogOptions};
+use crate::log::{FsDisk, LastStop, Log, LogError, LogOptions, parse_stored_id};
 use anyhow::Context as _;
 use layout::{BOOT_FILE, LOCK_FILE, MAP_FILE, NODE_FILE};
 use ringfort_ring::NodeId;
@@ -318,8 +318,8 @@ impl Folder {
             let (log, groups) =
                 Log::open(FsDisk::open(&from)?, options).with_context(|| format!("in {}", from.display()))?;
             for group in groups {
-                let (target, to) =
-                    &mut targets[usize::from(crate::worker::worker_of(GroupId(group.group), workers))];
+                let (id, _) = parse_stored_id(group.group);
+                let (target, to) = &mut targets[usize::from(crate::worker::worker_of(GroupId(id), workers))];
                 target.stage_identity(group.group, &group.identity)?;
                 target.stage_mark(group.group, &group.mark, false)?;
                 let mut index = group.mark.index + 1;

@@ -72,6 +72,7 @@ mod run_queue;
 mod scans;
 mod script_memory;
 mod snapshots;
+mod split;
 mod start;
 mod time;
 mod timings;
@@ -90,6 +91,8 @@ use ringfort_wire::internal::FrameKind;
 use run_queue::RunQueue;
 use snapshots::Snapshots;
 pub use snapshots::{Restore, SnapshotReceive, SnapshotSend};
+#[doc(hidden)]
+pub use split::{InheritJob, Inherited};
 
 use super::hubs::HubService;
 use super::ports::PortTable;
@@ -158,16 +161,21 @@ pub struct WorkerOptions {
     /// Limits on the work that a replica has in flight.
     pub limits: Limits,
 }
-struct LogReader<D: Disk>(Rc<RefCell<Log<D>>>);
+
+/// Reads the entries of one replica.
+struct LogReader<D: Disk> {
+    log: Rc<RefCell<Log<D>>>,
+    stored_id: u16,
+}
 
 impl<D: Disk> EntryReader for LogReader<D> {
-    fn read(&self, group: u16, lo: u64, hi: u64, bytes_max: usize) -> Result<Vec<LogEntry>, String> {
-        let read = self.0.borrow().read(group, lo, hi, bytes_max);
+    fn read(&self, _: u16, lo: u64, hi: u64, bytes_max: usize) -> Result<Vec<LogEntry>, String> {
+        let read = self.log.borrow().read(self.stored_id, lo, hi, bytes_max);
         read.map_err(|error| snapshots::cause(&error))
     }
 
-    fn bytes(&self, group: u16) -> u64 {
-        self.0.borrow().group_bytes(group)
+    fn bytes(&self, _: u16) -> u64 {
+        self.log.borrow().group_bytes(self.stored_id)
     }
 }
 
@@ -196,6 +204,7 @@ pub struct WorkerCore<D: Disk> {
     run_queue: RunQueue,
     lifecycle: Lifecycle,
     quarantine: Quarantine,
+    split: split::Split,
     failure_detector: failure_detector::FailureDetector,
     fence_timer: fence::FenceTimer,
     /// Whether the node is about to stop, and is handing its leaderships over.
@@ -337,7 +346,9 @@ impl<D: Disk> WorkerCore<D> {
             FrameKind::ReadIndex => self.read_index_request(body, now),
             FrameKind::ReadIndexReply => self.read_index_reply(body),
             FrameKind::MetaReport => self.meta_report(body),
-            FrameKind::Leads => Leads::decode(body).map(|leads| self.shared.leaders.receive(&leads)),
+            FrameKind::Leads => {
+                Leads::decode(body).map(|leads| self.shared.leaders.receive(&leads, Leads::splits(body)))
+            }
             other => Err(WireError::UnknownKind(other.number())),
         }
     }
@@ -399,6 +410,7 @@ impl<D: Disk> WorkerCore<D> {
             || self.can_run_long_work()
             || !self.expiry.is_empty()
             || !self.replays.is_empty()
+            || self.split.wants_turn()
             || self.has_background_work()
     }
 
@@ -407,16 +419,20 @@ impl<D: Disk> WorkerCore<D> {
     /// # Errors
     /// The worker cannot continue (damaged data, a failed sync). The process must stop.
     pub fn turn(&mut self, clock: &dyn Clock) -> anyhow::Result<()> {
+        if self.view.map_after_split().is_some() {
+            self.follow_split(clock.now());
+        }
         // A tick cannot return its error to the shell, so it is reported here.
         if let Some(failure) = self.take_failure() {
             return Err(failure);
         }
         // 1. Follow the cluster map.
         self.view.refresh();
-        if self.ports.map.as_ref().map_or(0, |m| m.epoch) != self.shared.epoch() {
+        if self.ports.map.as_ref().map_or(0, |m| m.epoch) != self.view.epoch() {
             self.mark_active();
             self.follow_map()?;
         }
+        self.continue_split()?;
 
         // 2. Execute the queued input. The fast path checks the lease only against `now`, which must therefore be read after the
         // input arrived.
@@ -463,6 +479,7 @@ impl<D: Disk> WorkerCore<D> {
         self.end_turn(driven, had_room, clock, now);
 
         // 8. Do background work.
+        self.continue_sealing()?;
         self.send_announcements(now);
         self.build_snapshot()?;
         if self.digests.has_work() {
@@ -608,6 +625,7 @@ impl<D: Disk> WorkerCore<D> {
             }
             JobDone::Snapshot(id, header, result) => self.snapshot_synced(id, header, result)?,
             JobDone::Freed => {}
+            JobDone::Inherited(done) => self.parent_rebuilt(done)?,
             JobDone::Received(id, header, message, result) => {
                 self.received_synced(id, header, message, result)?
             }
@@ -673,6 +691,7 @@ impl<D: Disk> WorkerCore<D> {
             }
         }
         self.tick_announcements(is_beat, now);
+        self.tick_split()?;
         self.remove_ended()?;
         // Retry a write that found the disk full. There may be no round that would do so.
         if self.log_writer.is_failing() {
@@ -779,6 +798,7 @@ impl<D: Disk> WorkerCore<D> {
 
     fn publish(&mut self) {
         self.publish_totals();
+        self.publish_stripes();
         let sizes =
             self.groups.iter().filter_map(|group| Some((group.id(), DatabaseSizes::of(group.store()?))));
         self.shared.publish_databases(self.options.worker, sizes.collect());
@@ -790,7 +810,11 @@ impl<D: Disk> WorkerCore<D> {
             self.options.worker,
             self.groups.iter().filter_map(Group::stuck_slots).collect(),
         );
-        self.shared.publish(self.options.worker, self.groups.iter().map(Group::status).collect());
+        self.shared.publish_at(
+            self.options.worker,
+            self.splits(),
+            self.groups.iter().map(Group::status).collect(),
+        );
     }
 
     /// Starts transferring every leadership, for a planned stop. Ticks retry until [`WorkerCore::has_left`].

@@ -99,6 +99,8 @@ pub(super) enum Item {
     LocalReads { worker: u16, batch: u64 },
     /// The item's bytes are the sender's replies for the receiver's `batch`.
     LocalReplies { batch: u64 },
+    /// A step in handing a child over after a split.
+    Child(Box<super::splits::ChildMessage>),
     /// A rare or large message.
     Message(Box<WorkerMessage>),
 }

@@ -8,6 +8,7 @@ use parking_lot::RwLock;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::leads::{self, LeaderTerm, Leads};
+use std::sync::atomic::{AtomicU8, Ordering};
 
 /// Lifetime of an announcement, in calls of [`Leaders::age`] (1.5 s).
 const LIFE: u8 = 15;
@@ -21,6 +22,9 @@ pub(crate) struct Leaders {
     own: NodeId,
     /// Indexed by partition.
     known: RwLock<Vec<Known>>,
+    /// The number of splits in the node's newest map. It changes only under the write lock of `known`. What workers and
+    /// other nodes say of another count is ignored.
+    splits: AtomicU8,
 }
 
 #[derive(Debug, Default)]
@@ -53,17 +57,43 @@ impl Known {
 
 impl Leaders {
     pub(super) fn new(own: NodeId) -> Self {
-        Self { own, known: RwLock::default() }
+        Self { own, known: RwLock::default(), splits: AtomicU8::new(0) }
     }
 
     /// Sizes the table for the partitions of a map.
     pub(super) fn follow_map(&self, map: &ClusterMap) {
-        self.known.write().resize_with(map.partitions.get().into(), Known::default);
+        let mut all = self.known.write();
+        if self.splits.swap(map.splits(), Ordering::Relaxed) != map.splits() {
+            all.clear();
+        }
+        all.resize_with(map.partitions.get().into(), Known::default);
+    }
+
+    /// The number of splits that led to the partitions of the table.
+    pub(crate) fn splits(&self) -> u8 {
+        self.splits.load(Ordering::Relaxed)
+    }
+
+    /// Whether every partition has a known leader.
+    pub(super) fn are_all_known(&self) -> bool {
+        self.known.read().iter().all(|known| known.leader().is_some())
+    }
+
+    /// Changes what is known of a partition of the count after `splits` splits, if that is the table's count.
+    fn update(&self, partition: PartitionId, splits: u8, change: impl FnOnce(&mut Known)) {
+        let mut all = self.known.write();
+        if let Some(known) = all.get_mut(usize::from(partition.0)).filter(|_| splits == self.splits()) {
+            change(known);
+        }
     }
 
     /// The leader of a partition, or `None` if it is unknown.
     pub(crate) fn of<'a>(&self, partition: PartitionId, map: &'a ClusterMap) -> Option<&'a NodeId> {
         let all = self.known.read();
+        if map.splits() != self.splits() {
+            // The partition has just split, and its preferred leader is about to lead the children.
+            return Some(map.groups.get(usize::from(partition.0))?.wanted_leader());
+        }
         let known = all.get(usize::from(partition.0))?;
         match known.leader() {
             Some(node) => map.node(node).map(|node| &node.id),
@@ -81,8 +111,11 @@ impl Leaders {
     }
 
     /// Records the announcement of a worker of this or another node.
-    pub(crate) fn receive(&self, leads: &Leads) {
+    pub(crate) fn receive(&self, leads: &Leads, splits: u8) {
         let mut all = self.known.write();
+        if splits != self.splits() {
+            return;
+        }
         let after_farewell = if leads.node == self.own { 0 } else { LIFETIME_AFTER_CLOSE };
         for (p, leader_term) in leads.partitions(all.len() as u16) {
             let known = &mut all[usize::from(p)];
@@ -102,21 +135,19 @@ impl Leaders {
     }
 
     /// Records whom the local replica follows; `None` if it has no leader.
-    pub(super) fn follow(&self, partition: PartitionId, leader: Option<(LeaderTerm, NodeId)>) {
-        if let Some(known) = self.known.write().get_mut(usize::from(partition.0)) {
+    pub(super) fn follow(&self, partition: PartitionId, splits: u8, leader: Option<(LeaderTerm, NodeId)>) {
+        self.update(partition, splits, |known| {
             // The replica has lost its leader, which also voids an announcement that is no newer than that leader.
             if leader.is_none() && known.announced <= known.followed {
                 known.life = 0;
             }
             (known.has_replica, known.followed) = (true, leader);
-        }
+        });
     }
 
     /// Records whether the local replica is replaying its log.
-    pub(super) fn set_replaying(&self, partition: PartitionId, is_replaying: bool) {
-        if let Some(known) = self.known.write().get_mut(usize::from(partition.0)) {
-            known.is_replaying = is_replaying;
-        }
+    pub(super) fn set_replaying(&self, partition: PartitionId, splits: u8, is_replaying: bool) {
+        self.update(partition, splits, |known| known.is_replaying = is_replaying);
     }
 
     /// The partitions whose replicas on this node replay their logs.
@@ -136,10 +167,8 @@ impl Leaders {
     }
 
     /// Records that the local replica was removed.
-    pub(super) fn end_replica(&self, partition: PartitionId) {
-        if let Some(known) = self.known.write().get_mut(usize::from(partition.0)) {
-            (known.has_replica, known.followed) = (false, None);
-        }
+    pub(super) fn end_replica(&self, partition: PartitionId, splits: u8) {
+        self.update(partition, splits, |known| (known.has_replica, known.followed) = (false, None));
     }
 
     /// Expires the announcements of a node that is unreachable.
@@ -199,7 +228,7 @@ mod tests {
             ("n3", None, "n2"),
             ("n3", Some((2, 1)), "n3"),
         ] {
-            leaders.receive(&leads(node, leader_term));
+            leaders.receive(&leads(node, leader_term), 0);
             assert_eq!(leaders.of(P, &map).unwrap().0, expected, "after {node} {leader_term:?}");
         }
     }
@@ -209,19 +238,19 @@ mod tests {
         let ends: [fn(&Leaders); 4] = [
             |leaders| (0..LIFE).for_each(|_| leaders.age()),
             |leaders| leaders.forget(&NodeId("n2".into())),
-            |leaders| leaders.follow(P, None),
+            |leaders| leaders.follow(P, 0, None),
             |leaders| {
-                leaders.receive(&leads("n2", None));
+                leaders.receive(&leads("n2", None), 0);
                 (0..LIFETIME_AFTER_CLOSE).for_each(|_| leaders.age());
             },
         ];
         for end in ends {
             let ((leaders, map), said) = (leaders(), leads("n2", Some((1, 5))));
-            leaders.follow(P, Some((said.offices[0].1, said.node.clone())));
-            leaders.receive(&said);
+            leaders.follow(P, 0, Some((said.offices[0].1, said.node.clone())));
+            leaders.receive(&said, 0);
             end(&leaders);
             assert_eq!(leaders.of(P, &map), None);
-            leaders.receive(&said);
+            leaders.receive(&said, 0);
             assert_eq!(leaders.of(P, &map), Some(&said.node));
         }
     }

@@ -13,6 +13,7 @@ mod ports;
 mod replies;
 pub mod shared;
 pub mod shell;
+mod splits;
 pub mod status;
 pub(crate) mod totals;
 

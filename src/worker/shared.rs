@@ -3,6 +3,7 @@
 
 use super::largest_keys::Searches;
 use super::leaders::Leaders;
+use super::splits::NodeSplits;
 use super::status::{DatabaseSizes, WorkerStatus};
 use super::totals::Totals;
 use super::worker_of;
@@ -118,6 +119,7 @@ pub struct Shared {
     pub(crate) join_obstacle: Mutex<Option<String>>,
     pub(crate) leaders: Arc<Leaders>,
     pub(super) memory: Arc<NodeMemory>,
+    pub(super) splits: NodeSplits,
     totals: Vec<Mutex<Totals>>,
     statuses: Vec<Mutex<Vec<GroupStatus>>>,
     /// For each worker, the sizes of its replicas' databases.
@@ -208,6 +210,7 @@ impl Shared {
             synced_epochs: (0..workers).map(|_| AtomicU64::new(0)).collect(),
             join_obstacle: Mutex::default(),
             memory: Arc::default(),
+            splits: NodeSplits::new(workers),
             totals: (0..workers).map(|_| Mutex::default()).collect(),
             statuses: (0..workers).map(|_| Mutex::new(Vec::new())).collect(),
             databases: (0..workers).map(|_| Mutex::default()).collect(),
@@ -258,6 +261,18 @@ impl Shared {
         self.map.read().clone()
     }
 
+    /// The newest map whose count of partitions is stored. Children must not start before that, because a restart with an
+    /// older map would not know that they have run.
+    fn map_for_workers(&self) -> Option<Arc<ClusterMap>> {
+        let newest = self.map.read();
+        self.splits.map_before_unstored(self.kept_epoch()).or_else(|| newest.clone())
+    }
+
+    /// The largest factor by which all replicas of this node can split in memory.
+    pub(crate) fn split_factor_max(&self) -> u16 {
+        self.splits.stripes_min()
+    }
+
     /// The epoch of the cluster map; 0 without a map.
     pub fn epoch(&self) -> u64 {
         self.epoch.load(Ordering::Acquire)
@@ -279,6 +294,10 @@ impl Shared {
         if current.as_ref().is_some_and(|known| !replaces(known)) {
             return false;
         }
+        if let Some(old) = current.as_ref().filter(|old| old.splits() != map.splits()) {
+            self.splits.hold_back(old, map, self.kept_epoch());
+        }
+        let is_urgent = current.as_ref().is_some_and(|old| old.split_attempt() != map.split_attempt());
         *current = Some(Arc::new(map.clone()));
         self.clients.follow(map);
         self.leaders.follow_map(map);
@@ -287,6 +306,10 @@ impl Shared {
         self.epoch.store(map.epoch, Ordering::Release);
         drop(current);
         self.epochs.send_replace(map.epoch);
+        // Clients wait during a split, and an idle worker would sleep for up to 100 ms.
+        if is_urgent {
+            self.clients.wake_workers();
+        }
         true
     }
 
@@ -299,7 +322,10 @@ impl Shared {
 
     /// Records that the map of `epoch` is durable in the data folder.
     pub fn set_kept(&self, epoch: u64) {
-        self.kept_epoch.fetch_max(epoch, Ordering::Release);
+        let before = self.kept_epoch.fetch_max(epoch, Ordering::Release);
+        if self.splits.map_before_unstored(before).is_some() {
+            self.clients.wake_workers();
+        }
     }
 
     /// The epoch of the map in the data folder; 0 if there is none. A restart never sees an older one.
@@ -362,13 +388,18 @@ impl Shared {
 
     /// Publishes the status of a worker's replicas, including the leader that each follows.
     pub fn publish(&self, worker: u16, statuses: Vec<GroupStatus>) {
+        self.publish_at(worker, self.map().map_or(0, |map| map.splits()), statuses);
+    }
+
+    /// Like [`Self::publish`], for replicas of the count after `splits` splits.
+    pub(super) fn publish_at(&self, worker: u16, splits: u8, statuses: Vec<GroupStatus>) {
         let map = self.map();
         for status in &statuses {
             let Some(partition) = status.id.partition() else { continue };
             let incarnation =
                 map.as_ref().and_then(|map| map.group(status.id)).map_or(0, |group| group.incarnation);
             let leader_term = LeaderTerm { incarnation, term: status.term };
-            self.leaders.follow(partition, status.leader.clone().map(|node| (leader_term, node)));
+            self.leaders.follow(partition, splits, status.leader.clone().map(|node| (leader_term, node)));
         }
         if let Some(place) = self.statuses.get(usize::from(worker)) {
             *place.lock() = statuses;
@@ -463,6 +494,8 @@ pub struct View {
     map: Option<Arc<ClusterMap>>,
     /// The worker to whose own port the current client is connected; `None` for the node's port.
     port_of: Option<u16>,
+    /// Whether only [`View::change_count`] changes the count of partitions.
+    keeps_count: bool,
 }
 
 impl View {
@@ -500,13 +533,49 @@ impl View {
     /// Creates a view of `shared`.
     pub fn new(shared: Arc<Shared>) -> Self {
         let map = shared.map();
-        Self { shared, map, port_of: None }
+        Self { shared, map, port_of: None, keeps_count: false }
+    }
+
+    /// Creates the view of a worker whose replicas have the count of `map`.
+    pub(super) fn of_worker(shared: Arc<Shared>, map: &ClusterMap) -> Self {
+        let at_count = |newest: Arc<ClusterMap>| {
+            if newest.splits() == map.splits() { newest } else { Arc::new(map.clone()) }
+        };
+        Self { map: shared.map().map(at_count), shared, port_of: None, keeps_count: true }
+    }
+
+    /// The epoch of the view's map; 0 without one.
+    #[inline]
+    pub(super) fn epoch(&self) -> u64 {
+        self.map.as_ref().map_or(0, |map| map.epoch)
+    }
+
+    /// The newest map, if the node has stored another count of partitions than the view has.
+    #[inline]
+    pub(super) fn map_after_split(&self) -> Option<Arc<ClusterMap>> {
+        let own = self.map.as_ref().filter(|own| own.epoch != self.shared.epoch())?;
+        self.shared.map_for_workers().filter(|map| map.splits() > own.splits())
+    }
+
+    /// Takes the map of [`Self::map_after_split`].
+    pub(super) fn change_count(&mut self, map: Arc<ClusterMap>) {
+        self.map = Some(map);
     }
 
     /// Picks up a newer map. Cheap if there is none.
     pub fn refresh(&mut self) {
-        if self.map.as_ref().map_or(0, |m| m.epoch) != self.shared.epoch() {
-            self.map = self.shared.map();
+        if self.epoch() != self.shared.epoch() {
+            self.take_newer_map();
+        }
+    }
+
+    #[cold]
+    fn take_newer_map(&mut self) {
+        let newest = self.shared.map();
+        if !self.keeps_count
+            || self.map.iter().zip(&newest).all(|(own, newest)| own.splits() == newest.splits())
+        {
+            self.map = newest;
         }
     }
 

@@ -40,6 +40,11 @@ pub(super) struct Announcements {
 }
 
 impl Announcements {
+    /// Keeps the counters of a replica that ends.
+    pub(super) fn keep_counters(&mut self, group: &Group) {
+        self.past.add(&Totals::of(group));
+    }
+
     /// Schedules an announcement if a replica has gained or lost leadership.
     #[inline]
     pub(super) fn check_leadership(&mut self, group: &Group) {
@@ -94,7 +99,7 @@ impl<D: Disk> WorkerCore<D> {
         }
         let (node, worker) = (self.options.node.clone(), self.options.worker);
         let leads = Leads { node, worker, workers: self.shared.workers, offices };
-        self.shared.leaders.receive(&leads);
+        self.shared.leaders.receive(&leads, self.splits());
         if self.options.limits.feature_level < leads::LEVEL {
             return;
         }
@@ -136,8 +141,8 @@ impl<D: Disk> WorkerCore<D> {
     /// Keeps the counters of a replica that is being removed, and forgets whom it followed.
     pub(super) fn retire(&mut self, group: &Group) {
         if let Some(partition) = group.id().partition() {
-            self.announcements.past.add(&Totals::of(group));
-            self.shared.leaders.end_replica(partition);
+            self.announcements.keep_counters(group);
+            self.shared.leaders.end_replica(partition, self.splits());
             self.end_leader_term(partition);
             self.announcements.is_due = true;
         }

@@ -400,7 +400,11 @@ impl<D: Disk> WorkerCore<D> {
             self.mark_active();
         }
         match message {
-            WorkerMessage::Batch(batch) => self.worker_batch(batch, now),
+            WorkerMessage::Batch(batch) => {
+                // The sender may have changed its count already.
+                self.follow_split(now);
+                self.worker_batch(batch, now);
+            }
             WorkerMessage::Command { origin, group, access, is_after_queued, body } => {
                 self.execute(origin, group, access, is_after_queued, &body, now);
             }
@@ -446,6 +450,7 @@ impl<D: Disk> WorkerCore<D> {
                 }
                 Item::LocalReads { worker, batch } => self.take_crossing_reads(worker, batch, bytes),
                 Item::LocalReplies { batch } => self.take_crossing_replies(batch, bytes),
+                Item::Child(message) => self.take_child_message(*message),
                 Item::Message(message) => self.worker_message(*message, now),
             }
         }

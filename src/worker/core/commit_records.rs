@@ -25,7 +25,7 @@ impl<D: Disk> WorkerCore<D> {
             return Ok(());
         }
         for group in self.groups.iter() {
-            let (id, commit) = (group.id().0, group.raft().applied_index());
+            let (id, commit) = (self.stored_id(group.id().0), group.raft().applied_index());
             // The log may not have reached a snapshot that was just installed.
             if let Some(written) = log.hard_state(id).filter(|written| written.commit < commit)
                 && log.term(id, commit).is_some_and(|term| Some(term) == group.raft().term_at(commit))

@@ -58,7 +58,7 @@ impl<D: Disk> WorkerCore<D> {
     pub(super) fn compact_large_logs(&mut self) {
         for group in self.groups.iter() {
             let id = group.id().0;
-            let bytes = self.log.borrow().group_bytes(id);
+            let bytes = self.log.borrow().group_bytes(self.stored_id(id));
             // A snapshot that does not fit would take the reserve again and again.
             if group.is_compaction_due(bytes, self.options.compact_bytes_min)
                 && self.disk_space.can_compact(group.next_snapshot().bytes)
@@ -137,7 +137,7 @@ impl<D: Disk> WorkerCore<D> {
     /// and few for the snapshot's size, so that the entries are better copied.
     fn snapshot_gain(&self, group: &Group, gain_min: u64) -> Option<u64> {
         let next = group.next_snapshot();
-        let gain = self.log.borrow().group_bytes(group.id().0) + next.shrinkage();
+        let gain = self.log.borrow().group_bytes(self.stored_id(group.id().0)) + next.shrinkage();
         let is_worthwhile = gain >= gain_min.min(next.bytes / WRITTEN_PER_FREED).max(SNAPSHOT_GAIN_BYTES_MIN);
         (is_worthwhile && self.can_snapshot(group)).then_some(gain)
     }

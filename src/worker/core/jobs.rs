@@ -1,6 +1,7 @@
 //! Blocking work that the core hands to the shell's background threads.
 
 use super::snapshots::{Restore, RestorePermit};
+use super::split::{InheritJob, Inherited};
 use crate::log::{
     CHUNK_BYTES_MAX, Disk, LogError, RewriteJob, RewriteRead, SnapshotHeader, SnapshotJob, SnapshotWriter,
     SyncJob,
@@ -47,6 +48,9 @@ pub enum Job<D: Disk> {
     },
     /// Drop a value off the worker's thread, because freeing many keys takes long.
     Free(Box<dyn std::fmt::Debug + Send>),
+    /// Rebuild the children of a partition that has split from its files.
+    #[doc(hidden)]
+    Inherit(Box<InheritJob<D>>),
 }
 
 /// Outcome of a [`Job`].
@@ -64,6 +68,9 @@ pub enum JobDone<D: Disk> {
     Received(u16, SnapshotHeader, Message, anyhow::Result<Machine>),
     /// A value was dropped. There is nothing to do.
     Freed,
+    /// The first states of the children of a partition that has split.
+    #[doc(hidden)]
+    Inherited(Inherited),
 }
 
 impl<D: Disk> Job<D> {
@@ -93,6 +100,7 @@ impl<D: Disk> Job<D> {
                 let machine = restored.and_then(|machine| Ok(job.run().map(|()| machine)?));
                 JobDone::Received(group, header, message, machine)
             }
+            Self::Inherit(job) => JobDone::Inherited(job.run()),
             Self::Free(garbage) => {
                 drop(garbage);
                 JobDone::Freed

@@ -8,6 +8,7 @@
 //! 3. The snapshot is deleted, and a new replica of the group may start.
 //!
 //! [`Lifecycle`] holds that progress. The code in [`super::members`] and [`super::start`] acts on it.
+//! Removals name their groups by [stored ids](crate::log::stored_id), so they go on across a split.
 
 use crate::log::{Disk, Log, LogError};
 
@@ -72,6 +73,11 @@ impl Lifecycle {
     /// Whether any replica is being removed.
     pub(super) fn has_removals(&self) -> bool {
         !self.removals.is_empty()
+    }
+
+    /// The groups whose replicas are being removed.
+    pub(super) fn removing(&self) -> impl Iterator<Item = u16> {
+        self.removals.iter().map(|removal| removal.group)
     }
 
     /// Whether the replica of this group is being removed.

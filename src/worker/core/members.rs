@@ -39,6 +39,7 @@ impl<D: Disk> WorkerCore<D> {
             "the cluster knows node {} by another data folder now: start it with that one",
             self.options.node
         );
+        self.follow_split_attempt(&map);
         let tiers = Tiers::of(&map);
         let mut gone = Vec::new();
         for group in self.groups.iter_mut() {
@@ -73,16 +74,24 @@ impl<D: Disk> WorkerCore<D> {
     pub(super) fn forget_group(&mut self, id: u16) -> Option<Group> {
         let mut group = self.groups.remove(id)?;
         self.retire(&group);
+        self.abandon_work(&mut group);
+        Some(group)
+    }
+
+    /// Answers the requests that wait in a replica which has stopped, and drops its rounds and snapshots in progress.
+    pub(super) fn abandon_work(&mut self, group: &mut Group) {
+        let id = group.id().0;
         group.give_up_requests(self.shared.epoch(), &mut self.ports);
         self.log_writer.forget_group(id);
-        self.jobs.extend(self.snapshots.forget_group(id).map(|received| Job::Free(Box::new(received))));
-        Some(group)
+        if let Some(received) = self.snapshots.forget_group(id) {
+            self.discard_received(received);
+        }
     }
 
     /// Starts deleting the log and snapshot of a running or quarantined replica that the map no longer lists.
     pub(super) fn end_replica(&mut self, id: u16) -> anyhow::Result<()> {
         let epoch = self.ports.map.as_ref().map_or(0, |map| map.epoch);
-        self.lifecycle.remove(id, epoch);
+        self.lifecycle.remove(self.stored_id(id), epoch);
         self.remove_ended()
     }
 
@@ -93,12 +102,15 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Starts the replicas that the map seats on this worker and that are not running yet.
-    fn start_missing(&mut self, map: &ClusterMap) -> anyhow::Result<()> {
+    pub(super) fn start_missing(&mut self, map: &ClusterMap) -> anyhow::Result<()> {
+        if self.is_founding_children() {
+            return Ok(());
+        }
         for (id, _) in map.all_groups() {
             let is_here = self.groups.get(id.0).is_some() || self.quarantine.contains(id.0);
             // Wait until the removal of the group's previous replica is durable.
-            if !is_here && !self.lifecycle.is_removing(id.0) {
-                let recovered = self.log.borrow().group(id.0);
+            if !is_here && !self.lifecycle.is_removing(self.stored_id(id.0)) {
+                let recovered = self.logged(id.0);
                 // The log may hold a replica that the map at startup did not know yet, and that has left since.
                 if recovered.as_ref().is_some_and(|r| has_left(map, r)) {
                     self.end_replica(id.0)?;
@@ -108,6 +120,11 @@ impl<D: Disk> WorkerCore<D> {
             }
         }
         Ok(())
+    }
+
+    /// What the log holds of a group of the worker's count, under its group id.
+    pub(super) fn logged(&self, id: u16) -> Option<Recovered> {
+        self.log.borrow().group(self.stored_id(id)).map(|found| Recovered { group: id, ..found })
     }
 
     /// Deletes the snapshots of replicas whose removal is durable, and starts their successors.

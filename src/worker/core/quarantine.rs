@@ -133,7 +133,7 @@ impl<D: Disk> WorkerCore<D> {
             // The meta group is never suspect, because it always waits for the sync.
             if r.group != GroupId::META.0 && is_running {
                 r.identity.standing = Standing::Suspect;
-                self.log.borrow_mut().stage_identity(r.group, &r.identity)?;
+                self.log.borrow_mut().stage_identity(self.stored_id(r.group), &r.identity)?;
                 tracing::warn!(
                     group = %GroupId(r.group), replica = r.identity.replica,
                     "the machine stopped unplanned: up to a second of acknowledged writes may be missing here, so this replica \
@@ -153,7 +153,7 @@ impl<D: Disk> WorkerCore<D> {
         {
             if self.shared.skips.iter().any(|skip| skip.replica == r.identity.replica) {
                 r.identity.standing = Standing::Suspect;
-                self.log.borrow_mut().stage_identity(r.group, &r.identity)?;
+                self.log.borrow_mut().stage_identity(self.stored_id(r.group), &r.identity)?;
                 tracing::warn!(group = %GroupId(r.group), "this replica is quarantined, as `ringfort recover --skip` requested");
             }
         }
@@ -162,10 +162,10 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Registers a replica found in the log as quarantined.
     pub(super) fn keep_quarantined(&mut self, recovered: &Recovered, write: Option<u64>) {
-        let snapshot = machine_index(self.snapshots.files(), recovered.group);
+        let snapshot = machine_index(self.snapshots.files(), self.stored_id(recovered.group));
         let term = recovered.terms.last().map_or(recovered.mark.term, |&(_, term)| term);
         // A crash between writing a snapshot and recording it in the log can leave the snapshot ahead of all entries.
-        let end = match self.snapshots.files().open(recovered.group) {
+        let end = match self.snapshots.files().open(self.stored_id(recovered.group)) {
             Ok(Some(reader)) if recovered.last_index < snapshot => (reader.header().term, snapshot),
             _ => (term, recovered.last_index),
         };
@@ -186,7 +186,7 @@ impl<D: Disk> WorkerCore<D> {
         );
         let term = group.raft().term_at(group.raft().last_index()).unwrap_or(0);
         let end = (term, group.raft().last_index());
-        self.log.borrow_mut().stage_identity(id, &identity)?;
+        self.log.borrow_mut().stage_identity(self.stored_id(id), &identity)?;
         // The quarantine is reported only once this record is durable. Otherwise a restart could revive a replica that
         // the meta group counts as stopped.
         self.quarantine.insert(id, identity, end, None);
@@ -318,7 +318,15 @@ impl<D: Disk> WorkerCore<D> {
         if self.log_writer.is_failing() {
             return Ok(());
         }
-        let recovered = self.log.borrow().group(id);
+        if self.is_unsaved_child(id) && !self.want_first_state(id) {
+            // Ask for the others too, so that each parent is read only once.
+            for other in self.quarantine.recovery_sources.clone() {
+                self.want_first_state(other);
+            }
+            self.quarantine.recover_again_at = self.ticks + 1;
+            return Ok(());
+        }
+        let recovered = self.logged(id);
         if let Err(error) = self.stage_next_incarnation(&map, GroupId(id), recovered.as_ref()) {
             self.quarantine.recover_again_at = self.ticks + WRITE_RETRY_TICKS;
             return Ok(ignore_disk_full(error.downcast::<LogError>()?)?);
@@ -326,7 +334,7 @@ impl<D: Disk> WorkerCore<D> {
         self.quarantine.recovery_sources.pop_front();
         self.quarantine.replicas.remove(&id);
         // The founder starts in `finish_removals`, once the staged records are durable.
-        self.lifecycle.replace(id);
+        self.lifecycle.replace(self.stored_id(id));
         self.write_log()
     }
 
@@ -348,7 +356,8 @@ impl<D: Disk> WorkerCore<D> {
             old.terms.last().map_or(old.mark.term, |&(_, term)| term).max(old.hard_state.term).max(1)
         });
         let conf: bytes::Bytes = Membership::founded(&[replica]).encode().into();
-        let reader = self.snapshots.files().open(id.0)?;
+        let stored = self.stored_id(id.0);
+        let reader = self.snapshots.files().open(stored)?;
         let term = match reader.as_ref().map(|reader| reader.header()) {
             // The snapshot exists already: an earlier attempt crashed after making it.
             Some(header) if header.incarnation == incarnation => header.term,
@@ -360,7 +369,7 @@ impl<D: Disk> WorkerCore<D> {
                     None => new_machine(map, id),
                 };
                 let header = SnapshotHeader {
-                    group: id.0,
+                    group: stored,
                     feature_level: machine.level(),
                     incarnation,
                     index,
@@ -377,16 +386,16 @@ impl<D: Disk> WorkerCore<D> {
                 }
                 // Sync the snapshot before the old entries are dropped below.
                 writer.finish()?.run()?;
-                self.snapshots.files_mut().complete(id.0, index)?;
+                self.snapshots.files_mut().complete(stored, index)?;
                 term
             }
         };
         // These records go out in one write, so a crash leaves either the old replica or the new one.
         let mut log = self.log.borrow_mut();
-        log.stage_remove_group(id.0)?;
-        log.stage_identity(id.0, &Identity { replica, incarnation, standing: Standing::Active })?;
-        log.stage_mark(id.0, &SnapshotPoint { index, term, conf }, false)?;
-        log.stage_hard_state(id.0, &HardState { term, vote: 0, commit: index })?;
+        log.stage_remove_group(stored)?;
+        log.stage_identity(stored, &Identity { replica, incarnation, standing: Standing::Active })?;
+        log.stage_mark(stored, &SnapshotPoint { index, term, conf }, false)?;
+        log.stage_hard_state(stored, &HardState { term, vote: 0, commit: index })?;
         let from = old.map_or(0, |old| old.identity.replica);
         tracing::warn!(
             group = %id, incarnation, from, replica,
@@ -396,12 +405,20 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Rebuilds the state of a recovery source from its snapshot and every entry in its log, committed or not.
-    fn replay_whole_log(&self, map: &ClusterMap, id: GroupId, old: &Recovered) -> anyhow::Result<Machine> {
+    fn replay_whole_log(
+        &mut self,
+        map: &ClusterMap,
+        id: GroupId,
+        old: &Recovered,
+    ) -> anyhow::Result<Machine> {
         let mut state = new_machine(map, id);
         let mut next = 1;
-        if let Some(reader) = self.snapshots.files().open(id.0)? {
+        if let Some(reader) = self.snapshots.files().open(self.stored_id(id.0))? {
             next = reader.header().index + 1;
             state = Restore::of(&state).run(reader)?;
+        } else if let Some(first) = self.take_first_state(id.0) {
+            next = old.mark.index + 1;
+            state = first;
         }
         let Machine::Partition(machine) = &mut state else {
             anyhow::bail!("the meta group cannot restart from the log of one replica")
@@ -415,7 +432,7 @@ impl<D: Disk> WorkerCore<D> {
         skip::drop_waiting(&self.shared.skips, old.identity.replica, machine);
         while next <= old.last_index {
             let log = self.log.borrow();
-            for entry in log.read(id.0, next, old.last_index + 1, READ_BYTES)? {
+            for entry in log.read(self.stored_id(id.0), next, old.last_index + 1, READ_BYTES)? {
                 next = entry.index + 1;
                 // Skip membership entries: the new incarnation has its own members.
                 if entry.kind == ENTRY_NORMAL {

@@ -60,16 +60,33 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Starts the replay of every partition that has committed entries after its snapshot.
     pub(super) fn begin_replay(&mut self) {
-        for group in self.groups.iter_mut() {
-            let Some(partition) = group.id().partition() else { continue };
-            group.begin_replay();
-            if group.is_replaying() {
-                self.shared.leaders.set_replaying(partition, true);
-                let log_bytes = self.log.borrow().group_bytes(group.id().0);
-                self.replays.0.push(Replaying { group: group.id(), log_bytes, batch_tick: 0 });
+        for id in (1..self.run_queue.groups_len() as u16).map(GroupId) {
+            self.begin_replay_of(id);
+            // A child that waits for its parent's log to be read is loading too.
+            if self.awaits_child(id) {
+                self.set_replaying(id, true);
             }
         }
-        self.replays.0.sort_by_key(|replaying| replaying.log_bytes);
+    }
+
+    /// Starts the replay of a partition that has just started, if it has committed entries after its snapshot.
+    pub(super) fn begin_replay_of(&mut self, id: GroupId) {
+        let Some(group) = self.groups.get_mut(id.0) else { return };
+        group.begin_replay();
+        let is_replaying = group.is_replaying();
+        self.set_replaying(id, is_replaying);
+        if is_replaying {
+            let log_bytes = self.log.borrow().group_bytes(self.stored_id(id.0));
+            let position = self.replays.0.partition_point(|other| other.log_bytes <= log_bytes);
+            self.replays.0.insert(position, Replaying { group: id, log_bytes, batch_tick: 0 });
+        }
+    }
+
+    /// Tells the node whether its replica of a partition is loading.
+    pub(super) fn set_replaying(&self, id: GroupId, is_replaying: bool) {
+        if let Some(partition) = id.partition() {
+            self.shared.leaders.set_replaying(partition, self.splits(), is_replaying);
+        }
     }
 
     /// Does the turn's share of long work, and then reads and applies at most one batch.
@@ -116,9 +133,7 @@ impl<D: Disk> WorkerCore<D> {
         };
         let ended: Vec<GroupId> = self.replays.0.extract_if(.., has_ended).map(|ended| ended.group).collect();
         for &id in &ended {
-            id.partition()
-                .into_iter()
-                .for_each(|partition| self.shared.leaders.set_replaying(partition, false));
+            self.set_replaying(id, false);
             self.schedule(id.0);
         }
         if !ended.is_empty() && self.shared.leaders.replaying().is_empty() {

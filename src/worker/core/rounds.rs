@@ -46,7 +46,7 @@ impl<D: Disk> WorkerCore<D> {
     #[inline]
     pub(super) fn prefetch_group(&self, id: u16) {
         if let Some(group) = self.groups.get(id).filter(|_| !self.run_queue.contains(id)) {
-            self.log.borrow().prefetch(id);
+            self.log.borrow().prefetch(self.stored_id(id));
             group.prefetch();
         }
     }
@@ -96,7 +96,7 @@ impl<D: Disk> WorkerCore<D> {
         }
         if let Some(rejected) = self.snapshots.take_offered(id) {
             // Raft has seen this received snapshot and has not installed it.
-            self.discard_received(id, rejected)?;
+            self.discard_received(rejected);
         }
         let (Some(round), Some(group)) = (round, self.groups.get_mut(id)) else { return Ok(()) };
         let number = round.number;
@@ -104,12 +104,12 @@ impl<D: Disk> WorkerCore<D> {
             let mut log = self.log.borrow_mut();
             for entries in group.raft().entries_of(&round) {
                 if !entries.is_empty() {
-                    log.stage_entries(id, entries)?;
+                    log.stage_entries(self.split.stored_id(id), entries)?;
                 }
             }
             if let Some(state) = round.hard_state {
                 failpoint::hit(Point::LogHardState)?;
-                log.stage_hard_state(id, &state)?;
+                log.stage_hard_state(self.split.stored_id(id), &state)?;
             }
             // The round's votes and acknowledgements stay held until these records are durable.
             self.log_writer.add_round(id, number);

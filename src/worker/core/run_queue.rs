@@ -27,6 +27,11 @@ impl RunQueue {
         }
     }
 
+    /// Makes room for the group ids `0..groups_len` after a split.
+    pub(super) fn grow(&mut self, groups_len: usize) {
+        self.is_queued.resize(groups_len, false);
+    }
+
     /// Number of groups in the cluster, including the meta group.
     pub(super) fn groups_len(&self) -> usize {
         self.is_queued.len()

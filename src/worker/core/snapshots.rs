@@ -12,7 +12,7 @@ use super::{Job, WorkerCore, ignore_disk_full};
 use crate::failpoint::{self, Point};
 use crate::log::{
     Disk, IncomingSnapshot, LogError, SnapshotFiles, SnapshotHeader, SnapshotJob, SnapshotPoint,
-    SnapshotReader, SnapshotWriter,
+    SnapshotReader, SnapshotWriter, parse_stored_id,
 };
 use crate::meta::MetaMachine;
 use crate::shard::machine::MachineRestorer;
@@ -201,7 +201,7 @@ impl<D: Disk> WorkerCore<D> {
         let mut out = Vec::new();
         for (to, group, message) in std::mem::take(&mut self.ports.snapshots) {
             let incarnation = self.groups.get(group.0).map_or(0, Group::incarnation);
-            match self.snapshots.files.open(group.0) {
+            match self.snapshots.files.open(self.stored_id(group.0)) {
                 Ok(Some(reader)) if Some(reader.header().index) == message.snapshot_index() => {
                     out.push(SnapshotSend { to, group, incarnation, message, reader });
                 }
@@ -231,7 +231,7 @@ impl<D: Disk> WorkerCore<D> {
     /// Handles a snapshot file at `index` that is unreadable or damaged, by building a new snapshot of the group.
     pub fn snapshot_unreadable(&mut self, group: GroupId, index: u64, error: &LogError) {
         let Some(state) = self.groups.get_mut(group.0) else { return };
-        if machine_index(&self.snapshots.files, group.0) != index {
+        if machine_index(&self.snapshots.files, self.split.stored_id(group.0)) != index {
             return; // a newer snapshot has replaced it already
         }
         let error = cause(error);
@@ -245,15 +245,16 @@ impl<D: Disk> WorkerCore<D> {
     pub(super) fn handle_maintenance_error(&mut self, error: LogError) -> Result<(), LogError> {
         let LogError::Unreadable { group, index, source } = error else { return ignore_disk_full(error) };
 
-        let is_applied = self.groups.get(group).is_some_and(|state| index <= state.raft().applied_index());
-        if is_applied {
-            self.snapshots.request(group);
+        let (id, _) = parse_stored_id(group);
+        let state = self.groups.get(id).filter(|_| self.stored_id(id) == group);
+        if state.is_some_and(|state| index <= state.raft().applied_index()) {
+            self.snapshots.request(id);
         }
         // Log the error once per entry, not at every retry.
         if self.log_writer.pause_maintenance(group, index, self.ticks) {
             let error = cause(&source);
             tracing::error!(
-                group = %GroupId(group), index, error,
+                group = %GroupId(id), index, error,
                 "an entry cannot be read back from the log: its segment is kept until a snapshot has taken its place"
             );
         }
@@ -282,7 +283,7 @@ impl<D: Disk> WorkerCore<D> {
         let has_permit = Arc::strong_count(&self.snapshots.restoring) <= self.options.limits.restores_at_once;
         let restore =
             has_permit.then(|| (Restore::of(state.machine()), Arc::clone(&self.snapshots.restoring)));
-        let file = self.snapshots.files.create_incoming(group)?;
+        let file = self.snapshots.files.create_incoming(self.split.stored_id(group))?;
         Ok(Some(SnapshotReceive { group, incarnation, message, file, restore, invalid: None }))
     }
 
@@ -331,7 +332,7 @@ impl<D: Disk> WorkerCore<D> {
         let header = job.header();
         anyhow::ensure!(
             Some(header.index) == message.snapshot_index()
-                && header.group == group
+                && parse_stored_id(header.group).0 == group
                 && (header.conf.is_empty() || header.conf == message.snapshot_members()),
             "the snapshot is not the one that was announced"
         );
@@ -380,7 +381,8 @@ impl<D: Disk> WorkerCore<D> {
         let Some((index, term)) = group.snapshot_begin() else { return Ok(false) };
         let conf = group.raft().membership().encode().into();
         let feature_level = group.machine().level();
-        let header = SnapshotHeader { group: id, feature_level, incarnation, index, term, conf };
+        let header =
+            SnapshotHeader { group: self.split.stored_id(id), feature_level, incarnation, index, term, conf };
         match self.snapshots.files.create(header) {
             Ok(writer) => {
                 self.status.snapshots_written += 1;
@@ -441,9 +443,10 @@ impl<D: Disk> WorkerCore<D> {
         header: SnapshotHeader,
         result: Result<(), LogError>,
     ) -> anyhow::Result<()> {
-        // The replica may have been removed during the sync.
-        let Some(group) = self.groups.get_mut(id) else {
-            self.snapshots.files.discard(id, header.index)?;
+        // The replica may have been removed during the sync, or have split.
+        let stored = self.stored_id(id);
+        let Some(group) = self.groups.get_mut(id).filter(|_| header.group == stored) else {
+            self.discard_snapshot(&header);
             return Ok(());
         };
         // The log is still complete, so the group loses nothing by this failure.
@@ -455,15 +458,15 @@ impl<D: Disk> WorkerCore<D> {
         }
         if !group.needs_snapshot(header.index) {
             // A newer snapshot was received and installed meanwhile.
-            self.snapshots.files.discard(id, header.index)?;
+            self.discard_snapshot(&header);
             return Ok(());
         }
-        self.snapshots.files.complete(id, header.index)?;
+        self.snapshots.files.complete(stored, header.index)?;
         failpoint::hit(Point::SnapshotMark)?;
         // Truncate the log only now: a crash before the snapshot is durable would lose these entries.
         let members = Membership::decode(&header.conf)?;
         let mark = SnapshotPoint { index: header.index, term: header.term, conf: header.conf };
-        self.log.borrow_mut().stage_mark(id, &mark, true)?;
+        self.log.borrow_mut().stage_mark(stored, &mark, true)?;
         let garbage = group.compacted(header.index, header.term, members.unwrap_or_default());
         self.jobs.push(Job::Free(Box::new(garbage)));
         self.schedule(id);
@@ -488,25 +491,28 @@ impl<D: Disk> WorkerCore<D> {
             }
         };
         // The snapshot becomes current only if Raft accepts it. The group's next round installs or discards it.
-        if let Some(group) = self.groups.get_mut(id) {
+        if let Some(group) = self.groups.get_mut(id).filter(|_| header.group == self.split.stored_id(id)) {
             group.step(message, &mut self.ports);
             self.snapshots.received.insert(id, Some(Received { header, machine }));
             self.schedule(id);
         } else {
-            self.jobs.push(Job::Free(Box::new(machine)));
-            self.snapshots.files.discard(id, header.index)?;
+            self.discard_received(Received { header, machine });
         }
         Ok(())
     }
 
     /// Frees a received snapshot that Raft has not installed, and deletes its file.
-    pub(super) fn discard_received(
-        &mut self,
-        id: u16,
-        Received { header, machine }: Received,
-    ) -> Result<(), LogError> {
+    pub(super) fn discard_received(&mut self, Received { header, machine }: Received) {
         self.jobs.push(Job::Free(Box::new(machine)));
-        self.snapshots.files.discard(id, header.index)
+        self.discard_snapshot(&header);
+    }
+
+    /// Deletes a snapshot that is not needed. Its file may be missing, because its sync has failed or its replica's files
+    /// have been removed. One that stays does no more harm than after a crash at this point.
+    fn discard_snapshot(&mut self, header: &SnapshotHeader) {
+        if let Err(error) = self.snapshots.files.discard(header.group, header.index) {
+            tracing::warn!(error = cause(&error), "a snapshot that is not needed was not removed");
+        }
     }
 
     /// Whether a snapshot, a recovery or a digest needs further turns, even without input.
@@ -519,7 +525,8 @@ impl<D: Disk> WorkerCore<D> {
     pub(super) fn install(&mut self, id: u16, index: u64, term: u64) -> anyhow::Result<()> {
         self.status.snapshots_installed += 1;
         failpoint::hit(Point::SnapshotInstall)?;
-        self.snapshots.files.complete(id, index)?;
+        let stored = self.stored_id(id);
+        self.snapshots.files.complete(stored, index)?;
         let received = self.snapshots.received.remove(&id).flatten();
         let Received { header, machine } =
             received.filter(|r| r.header.index == index && r.header.term == term).ok_or_else(|| {
@@ -532,7 +539,7 @@ impl<D: Disk> WorkerCore<D> {
         group.snapshot_abort();
         self.jobs.push(Job::Free(Box::new(group.install(machine))));
         // The snapshot was synced before Raft saw it, so the log may drop its entries.
-        self.log.borrow_mut().stage_mark(id, &SnapshotPoint { index, term, conf }, false)?;
+        self.log.borrow_mut().stage_mark(stored, &SnapshotPoint { index, term, conf }, false)?;
         failpoint::pass(Point::SnapshotInstalled);
         Ok(())
     }

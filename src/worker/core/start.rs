@@ -10,13 +10,16 @@ use super::run_queue::RunQueue;
 use super::snapshots::Snapshots;
 use super::time::Time;
 use super::{LogReader, WorkerCore, WorkerOptions, read_age_us_max, snapshots::Restore};
-use crate::log::{Disk, HardState, Identity, Log, Recovered, SnapshotFiles, SnapshotPoint, Standing};
+use crate::log::{
+    Disk, HardState, Identity, Log, Recovered, SnapshotFiles, SnapshotPoint, Standing, parse_stored_id,
+};
 use crate::meta::leaders::{Tier, Tiers};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::membership::Membership;
 use crate::shard::memory::budget::Budget;
 use crate::shard::raft::Start;
 use crate::shard::reads::ExecutedReads;
+use crate::shard::split::CHILD_TERM;
 use crate::shard::{Group, GroupStart, Machine, Seats};
 use crate::worker::ports::{PortTable, worker_of};
 use crate::worker::shared::{Shared, View};
@@ -44,6 +47,11 @@ impl<D: Disk> WorkerCore<D> {
         // A data folder on which replicas have run must have log segments. If it has none, their votes are lost.
         let is_log_lost = options.has_run && !has_log(&disk)?;
         let (log, recovered) = Log::open(disk.clone(), options.log)?;
+        anyhow::ensure!(
+            recovered.iter().all(|found| parse_stored_id(found.group).1 <= map.splits()),
+            "the log is from after a split that the data folder's map does not know: copy the file cluster.json from another \
+             node's folder"
+        );
         let snapshots = SnapshotFiles::load(disk)?;
         let log = Rc::new(RefCell::new(log));
         let mut ports = PortTable::new(options.worker, options.limits, Arc::clone(&shared.leaders));
@@ -54,7 +62,7 @@ impl<D: Disk> WorkerCore<D> {
         budget.follow_map(map, &options.node, shared.workers);
         let mut core = Self {
             budget,
-            view: View::new(Arc::clone(&shared)),
+            view: View::of_worker(Arc::clone(&shared), map),
             clients: shared.clients.worker(usize::from(options.worker)),
             paused_clients: Vec::new(),
             groups: Groups::default(),
@@ -69,6 +77,7 @@ impl<D: Disk> WorkerCore<D> {
             run_queue: RunQueue::new(usize::from(map.partitions.get()) + 1),
             lifecycle: Lifecycle::new(is_log_lost),
             quarantine: Default::default(),
+            split: super::split::Split::new(map),
             rate_sample: Default::default(),
             long: Default::default(),
             kept_replies: Default::default(),
@@ -102,6 +111,12 @@ impl<D: Disk> WorkerCore<D> {
             options,
             shared,
         };
+        core.follow_split_attempt(map);
+        core.keep_parents(map, Vec::new());
+        core.found_children(map)?;
+        core.log.borrow_mut().write()?;
+        // This leaves the parents of a split out. The map does not seat them, but their children need their files.
+        let recovered = map.all_groups().filter_map(|(id, _)| core.logged(id.0)).collect();
         let mut recovered = core.clear_left(map, recovered)?;
         core.quarantine_skipping(&mut recovered)?;
         if core.options.is_suspect {
@@ -125,20 +140,24 @@ impl<D: Disk> WorkerCore<D> {
         let (left, stays): (Vec<_>, Vec<_>) = recovered.into_iter().partition(|r| has_left(map, r));
         for r in &left {
             tracing::info!(group = r.group, replica = r.identity.replica, "the replica has left its group");
-            self.log.borrow_mut().stage_remove_group(r.group)?;
+            self.log.borrow_mut().stage_remove_group(self.stored_id(r.group))?;
         }
         // The removals must be durable before the snapshots are deleted, or a crash would leave a log without its
         // snapshot.
         self.write_durably()?;
         let snapshots: Vec<u16> = self.snapshots.files().current().map(|(group, _)| group).collect();
-        for id in snapshots {
+        for stored in snapshots {
+            let (id, _) = parse_stored_id(stored);
+            if stored != self.stored_id(id) {
+                continue; // a parent's
+            }
             let is_founder = map.group(GroupId(id)).is_some_and(|group| {
                 group.replica_on(&self.options.node).is_some_and(|r| group.founders().contains(&r))
             });
             // A snapshot without a log is left over from a crash between the two removals. Keep it if it is a
             // founder's, or if the whole log is lost.
             if !stays.iter().any(|r| r.group == id) && !is_founder && !self.lifecycle.is_log_lost() {
-                self.snapshots.files_mut().remove(id)?;
+                self.snapshots.files_mut().remove(stored)?;
             }
         }
         Ok(stays)
@@ -183,12 +202,13 @@ impl<D: Disk> WorkerCore<D> {
             // The group restarts empty: all of its data has been given up.
             self.stage_next_incarnation(map, id, None)?;
             self.write_durably()?;
-            let founder = self.log.borrow().group(id.0);
+            let founder = self.logged(id.0);
             return self.start_group(map, id, replica, founder.as_ref());
         }
         // A founder without a log has run before. Its log was removed when a map newer than the stored one gave its
-        // seat away.
-        if spec.is_some_and(|spec| self.options.has_run && spec.founders().contains(&replica)) {
+        // seat away. The founder of a child has had its log since the split, and must never start empty.
+        let has_had_log = self.options.has_run || map.splits() != 0 && id != GroupId::META;
+        if spec.is_some_and(|spec| has_had_log && spec.founders().contains(&replica)) {
             tracing::warn!(
                 group = %id, replica,
                 "this replica has no log any more, and does not run: a newer cluster map has another in its place"
@@ -227,6 +247,11 @@ impl<D: Disk> WorkerCore<D> {
     ) -> anyhow::Result<()> {
         let Some(spec) = map.group(id) else { return Ok(()) };
         let identity = Identity { replica, incarnation: spec.incarnation, ..Identity::default() };
+        let is_unsaved_child = self.is_unsaved_child(id.0);
+        let machine = if is_unsaved_child { self.take_first_state(id.0) } else { Some(new_machine(map, id)) };
+        // A child is started again when its state has arrived.
+        let Some(mut machine) = machine else { return Ok(()) };
+        let stored_id = self.stored_id(id.0);
         let mut log = self.log.borrow_mut();
         match recovered {
             Some(r) if r.identity != Identity::default() && r.identity != identity => anyhow::bail!(
@@ -240,22 +265,21 @@ impl<D: Disk> WorkerCore<D> {
                      node, remove its whole data folder and start it again, so that it is seeded from the others"
                 )
             }
-            None => log.stage_identity(id.0, &identity)?,
+            None => log.stage_identity(stored_id, &identity)?,
         }
-        let mut machine = new_machine(map, id);
         let mut mark = recovered.map(|r| r.mark.clone()).unwrap_or_default();
         let mut last_index = recovered.map_or(0, |r| r.last_index);
         let mut terms = recovered.map(|r| r.terms.clone()).unwrap_or_default();
-        if let Some(reader) = self.snapshots.files().open(id.0)? {
+        if let Some(reader) = self.snapshots.files().open(stored_id)? {
             let header = reader.header().clone();
             machine = Restore::of(&machine).run(reader)?;
             // A crash after writing a snapshot, but before recording it in the log, leaves it ahead of the log's
             // snapshot point.
             if header.index > mark.index {
                 // Keep the entries after the snapshot only if the log agrees with it at its index (Raft §7).
-                let keep_log = log.term(id.0, header.index) == Some(header.term);
+                let keep_log = log.term(stored_id, header.index) == Some(header.term);
                 mark = SnapshotPoint { index: header.index, term: header.term, conf: header.conf };
-                log.stage_mark(id.0, &mark, keep_log)?;
+                log.stage_mark(stored_id, &mark, keep_log)?;
                 if keep_log {
                     let keep = terms.iter().rposition(|&(start, _)| start <= mark.index + 1).unwrap_or(0);
                     terms.drain(..keep);
@@ -272,7 +296,7 @@ impl<D: Disk> WorkerCore<D> {
             }
         }
         anyhow::ensure!(
-            machine_index(self.snapshots.files(), id.0) == mark.index,
+            is_unsaved_child || machine_index(self.snapshots.files(), stored_id) == mark.index,
             "group {id}: the log starts after entry {} but the snapshot at that entry is missing: this data folder is \
              damaged, and the node must not run with it",
             mark.index
@@ -282,6 +306,8 @@ impl<D: Disk> WorkerCore<D> {
         let (seats, tiers) = seats_of(map, &Tiers::of(map), id, spec, replica);
         let mark_index = mark.index;
         let members = Membership::decode(&mark.conf).map_err(|e| anyhow::anyhow!("group {id}: {e}"))?;
+        // A replica that is still in the term in which it was founded has supported no leader, so no lease relies on it.
+        let first_term = if is_unsaved_child { CHILD_TERM } else { 0 };
         let start = GroupStart {
             id,
             incarnation: spec.incarnation,
@@ -297,13 +323,13 @@ impl<D: Disk> WorkerCore<D> {
                 terms,
                 applied: mark.index,
                 seed: self.options.seed,
-                is_restart: self.options.is_restart && recovered.is_some_and(|r| r.hard_state.term > 0),
+                is_restart: self.options.is_restart && hard_state.term > first_term,
                 limits: self.options.limits,
             },
             seats,
             machine,
         };
-        let reader = Rc::new(LogReader(Rc::clone(&self.log)));
+        let reader = Rc::new(LogReader { log: Rc::clone(&self.log), stored_id });
         let mut group = Group::new(start, reader).map_err(|e| anyhow::anyhow!("group {id}: {e}"))?;
         group.set_tiers(tiers);
         // The sole founder of a restarted group campaigns at once, since nobody else can be its first leader.
@@ -313,6 +339,9 @@ impl<D: Disk> WorkerCore<D> {
         }
         group.join_budget(&self.budget);
         self.groups.insert(group);
+        if is_unsaved_child {
+            self.start_child(id);
+        }
         self.schedule(id.0);
         Ok(())
     }
@@ -332,7 +361,7 @@ pub(super) fn new_machine(map: &ClusterMap, id: GroupId) -> Machine {
 
 /// The log index of a group's current snapshot, or 0 if it has none.
 pub(super) fn machine_index<D: Disk>(snapshots: &SnapshotFiles<D>, group: u16) -> u64 {
-    snapshots.current().find(|(id, _)| *id == group).map_or(0, |(_, index)| index)
+    snapshots.index_of(group)
 }
 
 fn has_log<D: Disk>(disk: &D) -> anyhow::Result<bool> {

@@ -70,7 +70,7 @@ impl<D: Disk> WorkerCore<D> {
         let is_late = ticks < passed;
         self.time.ticked_us = if is_late { now.boot_us } else { self.time.ticked_us + ticks * TICK_US };
         if let Err(error) = self.tick(ticks, now) {
-            self.time.failure.get_or_insert(error);
+            self.fail(error);
         }
         self.check_activity();
         self.align_idle_wakes(now);
@@ -106,6 +106,11 @@ impl<D: Disk> WorkerCore<D> {
         self.time.ticked_us + self.stride() * TICK_US
     }
 
+    /// Keeps an error that cannot be returned to the shell. The next turn returns the first one.
+    pub(super) fn fail(&mut self, error: anyhow::Error) {
+        self.time.failure.get_or_insert(error);
+    }
+
     /// Takes the error of a failed tick, if there was one.
     pub(super) fn take_failure(&mut self) -> Option<anyhow::Error> {
         self.time.failure.take()
@@ -133,6 +138,7 @@ impl<D: Disk> WorkerCore<D> {
         let is_moving = self.ports.map.as_ref().is_none_or(|map| map.change.is_some());
         let is_active = is_moving
             || self.is_leaving
+            || self.split.is_active(self.ticks)
             || self.log_writer.is_failing()
             || self.disk_space.is_low()
             || self.compaction.is_running()

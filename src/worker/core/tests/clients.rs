@@ -170,7 +170,7 @@ fn a_restarted_worker_has_applied_its_log_before_its_first_turn_and_holds_no_com
     let (mut node, now) = (start(n as u64 + 1, &map, &disk, true), at(cluster.now_us));
     node.replay(now).unwrap();
     assert_eq!(node.group(group()).unwrap().store().unwrap().len(), 1);
-    node.shared.leaders.receive(&cluster.nodes[leader].shared.leaders.own_leads());
+    node.shared.leaders.receive(&cluster.nodes[leader].shared.leaders.own_leads(), 0);
     let client = node.client_open(node.shared.clients.accept(1).unwrap(), &Address::default());
     node.client_data(client, b"SET k v\r\nREADONLY\r\nGET k\r\n", now);
     while node.wants_turn() {
