@@ -33,11 +33,11 @@ pub const LOSS_ACCEPTED_MS: u64 = 15_000;
 /// No earlier incarnation reaches it. So a log index, and a session id derived from one, is never reused, even if the
 /// tail of the log was lost.
 pub const fn first_index(incarnation: u32) -> u64 {
-    (incarnation.saturating_sub(1) as u64) << INCARNATION_SHIFT
+    ringfort_wire::internal::split::first_index(incarnation)
 }
 
 /// The bits of a log index from this one upwards count how often the group has been restarted.
-pub const INCARNATION_SHIFT: u32 = 40;
+pub const INCARNATION_SHIFT: u32 = ringfort_wire::internal::split::INCARNATION_SHIFT;
 
 /// Records quarantined replicas in the map, and restarts each group that has lost its majority once all its replicas
 /// have reported.

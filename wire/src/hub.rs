@@ -16,6 +16,7 @@
 mod codec;
 
 pub(crate) mod claim;
+pub(crate) mod sealed;
 
 use crate::frame::{self, Kind, Reader, WireError};
 use crate::leads::LeaderTerm;
@@ -163,7 +164,8 @@ messages! {
         /// All requests before this [`HubRequest::Sync`] have taken effect.
         1 Synced { serial: u64 }
         /// The worker leads the partition in this term, and no leader between `previous_term` and this one has served.
-        /// `has_told` means that something was already published in this term, which the hub may have missed.
+        /// `has_told` means that something was already published in this term, which the hub may have missed. Only here
+        /// do the top three bits of `partition` count the cluster's splits.
         2 Office { partition: u16, office: LeaderTerm, previous_term: u64, has_told: bool }
         /// The last event of a leader term.
         3 Farewell { partition: u16 }

@@ -79,6 +79,7 @@ pub mod internal {
     pub use crate::distributed::names::{HELD_KEYS_MAX, HoldName, needs_whole_slots};
     pub use crate::frame::kind::{FrameKind, LinkFrame, next_frame, put_frame};
     pub use crate::hub::claim::{decode_group_wait, encode_group_wait};
+    pub use crate::hub::sealed::SealedEvent;
     pub use crate::map::leaders::LeaderPreference;
     pub use crate::map::split;
     pub use crate::map::succession::{

@@ -20,6 +20,17 @@ pub const FACTOR_MAX: u16 = 4;
 /// The answer to a request for a parent that has not executed it, and never will. No client sees it.
 pub const NOT_EXECUTED: &[u8] = b"-TRYAGAIN the partition has split, and has not executed the command\r\n";
 
+/// The term of a child's first snapshot point. Its leaders have later terms.
+pub const CHILD_TERM: u64 = 1;
+
+/// The bits of a log index from this one upwards count the group's earlier incarnations.
+pub const INCARNATION_SHIFT: u32 = 40;
+
+/// The log index at which an incarnation starts, and so that of a child's first snapshot point.
+pub const fn first_index(incarnation: u32) -> u64 {
+    (incarnation.saturating_sub(1) as u64) << INCARNATION_SHIFT
+}
+
 /// A group id needs 11 bits, and a cluster splits at most six times.
 const SPLITS_SHIFT: u32 = 13;
 
