@@ -147,6 +147,7 @@ struct Worker {
     /// Keys of the clients that have signals to process.
     signalled: Mutex<Vec<u64>>,
     has_signalled: AtomicBool,
+    is_paused_for_split: AtomicBool,
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
     /// The second, on the host's clock, of the worker's last slow log entry. `slow_entries` counts the entries in that
     /// second.
@@ -662,14 +663,32 @@ impl WorkerClients {
         core::mem::take(&mut *me.signalled.lock())
     }
 
-    /// Whether a CLIENT PAUSE is in effect.
+    /// Starts or ends a pause of this worker, in which sessions start no command that needs a partition, and the hub
+    /// claims nothing for a blocked client. The host resumes the sessions as after CLIENT PAUSE.
+    #[doc(hidden)]
+    pub fn pause_for_split(&self, is_paused: bool) {
+        self.me().is_paused_for_split.store(is_paused, Relaxed);
+    }
+
+    /// See [`WorkerClients::pause_for_split`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_paused_for_split(&self) -> bool {
+        self.me().is_paused_for_split.load(Relaxed)
+    }
+
+    /// Whether a CLIENT PAUSE is in effect, or the pause of a split.
     pub fn is_paused(&self) -> bool {
+        self.is_paused_for_split() || self.is_paused_by_client()
+    }
+
+    pub(crate) fn is_paused_by_client(&self) -> bool {
         self.clients.pause.until_us().is_some_and(|until_us| self.now_us() < until_us)
     }
 
     /// When the pause ends by itself, µs; `None` when there is none.
     pub fn pause_end_us(&self) -> Option<u64> {
-        self.clients.pause.until_us()
+        self.clients.pause.until_us().filter(|_| !self.is_paused_for_split())
     }
 
     /// Returns the idle seconds after which a client is disconnected; `None` if there is no limit.

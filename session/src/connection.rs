@@ -18,7 +18,7 @@ use order::Order;
 use ringfort_resp::commands::{self, write_help, wrong_arity_error};
 use ringfort_resp::{Command, CommandSpec, Protocol, ReplyWriter, Scope};
 use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{PartitionId, UNSHARDED_DATABASES, unsharded_slot};
+use ringfort_ring::{UNSHARDED_DATABASES, unsharded_slot};
 use ringfort_wire::acl::Rights;
 use ringfort_wire::level;
 use ringfort_wire::request::DATABASES;
@@ -57,7 +57,7 @@ pub(crate) struct Connection {
     /// `is_database_unchecked` is then set too, which keeps the connection off the fast path.
     pub(crate) is_database_unjudged: bool,
     /// The partition that [RINGFORT SELECT](partition) has chosen.
-    pub(crate) partition: Option<PartitionId>,
+    pub(crate) partition: Option<partition::Selection>,
     pub(crate) order: Order,
     pub(crate) acknowledgement: Acknowledgement,
     /// The mark of the import that the client has named in [RINGFORT IMPORT WRITES](crate::commands::import); 0 if none.

@@ -15,6 +15,7 @@ mod caches;
 mod links;
 mod pubsub;
 mod questions;
+mod split;
 mod terms;
 mod waits;
 
@@ -31,6 +32,7 @@ use pubsub::{
 };
 use ringfort_ring::{NodeId, PartitionCount, Slot};
 use ringfort_wire::hub::{HubEvent, REFUSED};
+use ringfort_wire::internal::SealedEvent;
 use ringfort_wire::{ClusterMap, WireError};
 
 /// Interval between checks of deadlines and silent links, µs.
@@ -99,6 +101,7 @@ pub struct Hub {
     /// Whether a `Synced` has arrived since `changes` were last settled.
     has_new_synced: bool,
     partitions: Option<PartitionCount>,
+    split: split::Split,
     links: links::Links,
     /// The leader terms being followed, indexed by partition.
     term_feeds: Vec<terms::TermFeeds>,
@@ -137,6 +140,7 @@ impl Hub {
             has_changes: false,
             has_new_synced: false,
             partitions: None,
+            split: Default::default(),
             links: Default::default(),
             term_feeds: Vec::new(),
             routing: Default::default(),
@@ -158,9 +162,8 @@ impl Hub {
 
     /// Adopts a newer map of the same cluster.
     pub fn follow_map(&mut self, map: &ClusterMap) {
-        let is_first_map = self.partitions.replace(map.partitions).is_none();
-        self.term_feeds.resize_with(map.partitions.get().into(), Default::default);
-        self.follow_seats(map);
+        let is_first_map = self.partitions.is_none();
+        self.follow_partitions(map);
         self.follow_letters(map);
         self.follow_level(map, is_first_map);
     }
@@ -213,10 +216,17 @@ impl Hub {
         now_us: u64,
         clients: &mut impl HubClients,
     ) -> Result<(), WireError> {
-        let event = HubEvent::decode(body)?;
+        if let Some(sealed) = SealedEvent::decode(body) {
+            self.take_sealed(link, sealed, body);
+            return Ok(());
+        }
+        let mut event = HubEvent::decode(body)?;
         // Check the timeouts first. Otherwise a process that was suspended would take old buffered events as proof that
         // its links are alive.
         self.pass_time(now_us, clients);
+        if !self.admit_event(link, &mut event, body) {
+            return Ok(());
+        }
         if !self.receive(link, &event) {
             self.has_new_synced |= matches!(event, HubEvent::Synced { .. });
             return Ok(());
@@ -289,6 +299,7 @@ impl Hub {
     /// [output](Hub::take_output).
     pub fn turn(&mut self, now_us: u64, clients: &mut impl HubClients) {
         self.pass_time(now_us, clients);
+        self.settle_split(clients);
         self.attach_links();
         // Answering one operation can release the client's next one, so repeat until nothing changes.
         loop {

@@ -12,7 +12,7 @@ pub(crate) use pipelining::ScriptUse;
 pub use reach::Reach;
 
 use pipelining::Pipelining;
-use ringfort_ring::PartitionId;
+use ringfort_ring::{PartitionId, Slot};
 use ringfort_script::Flags;
 use ringfort_wire::internal::WorkerReport;
 use std::collections::BTreeMap;
@@ -108,9 +108,10 @@ impl Traits {
 pub(crate) struct ScriptKey(u64);
 
 impl ScriptKey {
-    /// The key for "loaded in this partition", or in all partitions for `None`.
-    pub(crate) fn loaded(name: &[u8], partition: Option<PartitionId>) -> Self {
-        Self::new(name, partition.map_or(1, |partition| 2 + u64::from(partition.0)))
+    /// The key for "loaded in the partition that starts at this slot", or in all partitions for `None`. Unlike the
+    /// partition's number, that stays true after a split.
+    pub(crate) fn loaded(name: &[u8], first_slot: Option<Slot>) -> Self {
+        Self::new(name, first_slot.map_or(1, |slot| 2 + u64::from(slot.0)))
     }
 
     /// The key for "some partition has the body".

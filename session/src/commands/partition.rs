@@ -13,11 +13,18 @@ use crate::dispatch::{Dispatch, slots_of};
 use crate::session::NO_MAP;
 use crate::{Args, Host, Slots};
 use ringfort_resp::{Command, CommandSpec, Scope};
-use ringfort_ring::PartitionId;
+use ringfort_ring::{PartitionCount, PartitionId};
 use ringfort_wire::level;
 
+/// A selected partition, with the count that its number refers to.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Selection {
+    partition: PartitionId,
+    partitions: PartitionCount,
+}
+
 /// Parses the database and the partition. The error is the text of the error reply.
-pub(crate) fn parse(args: Args<'_>, host: &dyn Host) -> Result<(u8, PartitionId), String> {
+pub(crate) fn parse(args: Args<'_>, host: &dyn Host) -> Result<(u8, Selection), String> {
     let map = host.map().ok_or(NO_MAP)?;
     if map.feature_level < level::internal::PARTITION_SELECT {
         return Err(
@@ -28,13 +35,13 @@ pub(crate) fn parse(args: Args<'_>, host: &dyn Host) -> Result<(u8, PartitionId)
     let database =
         below(2, level::databases(map.feature_level).into()).ok_or("ERR DB index is out of range")?;
     let partition = below(3, map.partitions.get()).ok_or("ERR the partition is out of range")?;
-    Ok((database as u8, PartitionId(partition as u16)))
+    Ok((database as u8, Selection { partition: PartitionId(partition as u16), partitions: map.partitions }))
 }
 
 /// Classifies a command of a connection that has selected a partition. Returns `None` if the usual rules apply.
 #[cold]
 pub(crate) fn classify(
-    selected: PartitionId,
+    selection: Selection,
     spec: &'static CommandSpec,
     args: Args<'_>,
     host: &dyn Host,
@@ -49,8 +56,14 @@ pub(crate) fn classify(
         || spec.scope == Scope::Cursor
         || spec.command.is_script()
         || spec.command.is_function_call();
+    let selected = selection.partition;
     let slot = match (spec.command, slots_of(spec, args, tags)) {
         (_, Slots::One(_)) if !is_refused => return None,
+        // The same number now names other slots.
+        _ if selection.partitions != partitions => {
+            let error = "ERR the partitions have split since RINGFORT SELECT";
+            return Some(Dispatch::Error(Some(spec), error.to_owned()));
+        }
         (Command::DbSize | Command::FlushDb, _) => Some(partitions.slots(selected).0),
         (Command::MSet, _) => {
             let is_selected = args.rest().step_by(2).all(|key| partitions.of(tags.slot_of(key)) == selected);

@@ -120,11 +120,11 @@ pub(crate) fn body_slots(slots: Slots, args: Args<'_>, tags: &ImpliedTags) -> Sl
 /// The cache key for "this script is loaded where a command with these slots runs".
 #[inline]
 fn loaded_key(name: &[u8], slots: Slots, host: &dyn Host) -> ScriptKey {
-    let partition = match slots {
-        Slots::One(slot) => host.map().map(|map| map.partitions.of(slot)),
+    let first_slot = match slots {
+        Slots::One(slot) => host.map().map(|map| map.partitions.slots(map.partitions.of(slot)).0),
         Slots::None | Slots::Many => None,
     };
-    ScriptKey::loaded(name, partition)
+    ScriptKey::loaded(name, first_slot)
 }
 
 fn traits_of_function(name: &[u8], host: &dyn Host) -> Traits {

@@ -38,6 +38,8 @@ enum Run {
     Alone,
     /// A series, which has its own rules, under either order.
     Series(Series),
+    /// The commands from before a split, which all later ones wait for, under either order.
+    BeforeSplit,
 }
 
 /// A slot whose commands keep their order. A command of a sharded database may wait for a transaction, and one of an
@@ -135,8 +137,20 @@ impl Connection {
 }
 
 impl Session {
+    /// Starts no further command until the unanswered ones are answered. After a split those take a detour to their
+    /// partition, on which a later command could overtake them.
+    #[doc(hidden)]
+    pub fn await_unanswered(&mut self) {
+        if self.replies.unanswered() != 0 {
+            self.connection.order.run = Some(Run::BeforeSplit);
+        }
+    }
+
     /// Whether the command at `start` must wait for the unanswered ones. If not, it is recorded as part of their run.
     pub(crate) fn waits_for_order(&mut self, dispatch: &Dispatch, start: usize) -> bool {
+        if self.connection.order.run == Some(Run::BeforeSplit) && self.replies.unanswered() != 0 {
+            return true;
+        }
         if self.connection.pipeline_order() == PipelineOrder::Key {
             self.connection.order.run = None;
             return false;

@@ -1,8 +1,9 @@
-//! Which commands CLIENT PAUSE holds back. The pause itself belongs to the process (`clients/pause.rs`).
+//! Which commands CLIENT PAUSE and a split hold back. The first pause belongs to the process (`clients/pause.rs`), and
+//! the second to the worker.
 
 use crate::commands::pubsub;
 use crate::commands::script::body_slots;
-use crate::dispatch::slots_of;
+use crate::dispatch::{Dispatch, slots_of};
 use crate::multi::transaction::{Step, Transaction};
 use crate::session::Next;
 use crate::{Args, Host, Session};
@@ -37,6 +38,20 @@ impl Session {
     pub fn resume(&mut self) {
         self.is_paused = false;
         self.connection.set_paused(false);
+    }
+
+    /// Whether a command needs the partitions, or to know their leaders. Others go on during a split, so that health
+    /// checks and `ringfort apply` get their answers.
+    #[cold]
+    pub(crate) fn waits_for_split(dispatch: &Dispatch) -> bool {
+        match dispatch {
+            Dispatch::Host(..) | Dispatch::Reply(..) => true,
+            Dispatch::Transaction(spec) => spec.command == Command::Exec,
+            Dispatch::Connection(spec) => {
+                pubsub::is_hub_op(spec) || matches!(spec.command, Command::Cluster | Command::Wait)
+            }
+            _ => false,
+        }
     }
 
     /// Decides during a pause whether the command at `start` goes on. If not, the input is rewound so that the command

@@ -278,6 +278,15 @@ impl Hub {
         self.caches.authors.clear();
     }
 
+    /// Invalidates every cached key after a split, because no child's leader tracks it.
+    pub(super) fn split_caches(&mut self) {
+        let (partitions, vouched_us, caches) = (self.all_partitions(), self.now_us, &mut self.caches);
+        let ids: Vec<_> = caches.keys.ids().collect();
+        caches.evicted.extend(ids.into_iter().filter_map(|id| caches.keys.remove(id)));
+        caches.is_flush_due = !caches.clients.is_empty();
+        caches.trusts = partitions.map(|child| (child, Trust { vouched_us, ..Trust::default() })).collect();
+    }
+
     /// Probes the leaders of partitions with cached keys, and gives up on those whose last proof is too old.
     pub(super) fn sweep_caches(&mut self) {
         if !self.has_trackers() {

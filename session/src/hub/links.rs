@@ -9,7 +9,8 @@
 //! A subscription's *place* is such a partition, or [`EVERYWHERE`].
 
 use super::Hub;
-use super::pubsub::subscribed_names::{EVERYWHERE, Places};
+use super::pubsub::subscribed_names::{EVERYWHERE, Places, split_place};
+use super::split::Factor;
 use crate::link::LinkId;
 use core::mem::take;
 use ringfort_ring::NodeId;
@@ -51,6 +52,8 @@ pub(super) struct Links {
     up: BTreeMap<LinkId, Link>,
     /// The nodes that hold a replica, indexed by partition.
     seats: Vec<Vec<NodeId>>,
+    /// The factor of the open attempt to split.
+    announced: Option<Factor>,
     last_serial: u64,
 }
 
@@ -120,6 +123,20 @@ impl Links {
         self.up.get(&link).map(|link| &link.node)
     }
 
+    /// Whether every worker has confirmed the subscriptions that it got when its link began to carry a place.
+    pub(super) fn are_places_confirmed(&self) -> bool {
+        self.up.values().all(|link| link.carries.values().all(|since| *since <= link.synced))
+    }
+
+    /// A link that has a parent's subscriptions has those of all its children.
+    pub(super) fn split(&mut self, factor: Factor) {
+        for link in self.up.values_mut() {
+            for (place, since) in take(&mut link.carries) {
+                link.carries.extend(split_place(place, factor).map(|child| (child, since)));
+            }
+        }
+    }
+
     fn select(&self, is_it: impl Fn(&Link) -> bool) -> Vec<LinkId> {
         self.up.iter().filter(|(_, link)| is_it(link)).map(|(id, _)| *id).collect()
     }
@@ -179,6 +196,10 @@ impl Hub {
         false
     }
 
+    pub(super) fn attach_anew(&mut self, id: LinkId) {
+        self.detach(id, State::Fresh);
+    }
+
     fn detach(&mut self, id: LinkId, state: State) {
         if let Some(link) = self.links.up.get_mut(&id) {
             (link.state, link.needs_sync, link.synced) = (state, false, 0);
@@ -203,16 +224,21 @@ impl Hub {
     pub(super) fn follow_seats(&mut self, map: &ClusterMap) {
         let seats = map.groups.iter().map(|group| group.peers().map(|seat| seat.node.clone()).collect());
         self.links.seats = seats.collect();
+        self.links.announced =
+            map.split_attempt().map(|attempt| Factor::between(map.partitions, attempt.partitions));
         for id in self.links.select(|link| !link.carries.is_empty()) {
             self.carry_seated(id);
         }
     }
 
-    /// Makes a link carry each partition that has a replica on its worker.
+    /// Makes a link carry each partition that has a replica on its worker, or is about to have a child there.
     fn carry_seated(&mut self, id: LinkId) {
         let Some(link) = self.links.up.get(&id) else { return };
         // Partition p belongs to worker p modulo the node's worker count.
-        let own = (0..).zip(&self.links.seats).skip(id.worker.into()).step_by(link.workers.max(1).into());
+        let is_own = |partition: u16| partition % link.workers.max(1) == id.worker;
+        let has_own_child =
+            |parent| self.links.announced.is_some_and(|factor| factor.children_of(parent).any(is_own));
+        let own = (0..).zip(&self.links.seats).filter(|(p, _)| is_own(*p) || has_own_child(*p));
         let seated: Vec<u16> = own.filter(|(_, nodes)| nodes.contains(&link.node)).map(|(p, _)| p).collect();
         seated.into_iter().for_each(|partition| self.carry(id, partition));
     }

@@ -9,10 +9,13 @@
 //! - a publisher has a [receipt](super::pubsub::publications) for a message that never arrived.
 
 use super::pubsub::subscribed_names::{EVERYWHERE, SubscribedName};
+use super::split::Factor;
 use super::{Hub, HubClients};
 use crate::link::{LANE_SILENCE_US, LinkId};
 use ringfort_wire::frame;
 use ringfort_wire::hub::HubEvent;
+use ringfort_wire::internal::SealedEvent;
+use ringfort_wire::internal::split::CHILD_TERM;
 use ringfort_wire::leads::LeaderTerm;
 
 /// Time without anything from a leader after which a partition's subscribers are disconnected, µs.
@@ -35,6 +38,8 @@ struct TermFeed {
     /// [`EVERYWHERE`].
     covers: (u64, u64),
     since_us: u64,
+    /// The last attempt to split whose seal the leader has reported.
+    seal: Option<u64>,
     /// Encoded events, buffered until the hub follows this term.
     events: Vec<u8>,
 }
@@ -93,6 +98,7 @@ impl Hub {
                     is_open: true,
                     covers,
                     since_us,
+                    seal: None,
                     events,
                 });
                 feeds.waiting.sort_by_key(|feed| feed.office);
@@ -112,7 +118,47 @@ impl Hub {
         self.advance(partition, clients);
     }
 
+    pub(super) fn record_seal(&mut self, link: LinkId, SealedEvent { partition, attempt }: SealedEvent) {
+        let Some(feeds) = self.term_feeds.get_mut(usize::from(partition)) else { return };
+        if let Some(feed) = feeds.followed.iter_mut().chain(&mut feeds.waiting).find(|feed| feed.is_on(link))
+        {
+            feed.seal = Some(attempt);
+        }
+    }
+
+    /// Whether the hub has followed a partition up to the seal of this attempt.
+    pub(super) fn is_sealed_by(&self, partition: u16, attempt: u64) -> bool {
+        self.term_feeds[usize::from(partition)]
+            .followed
+            .as_ref()
+            .is_some_and(|feed| feed.seal == Some(attempt))
+    }
+
+    /// Ends the parents' terms. The children of one that was followed up to its seal start with a closed term, which
+    /// their first leaders succeed. The others start with none, so that their subscribers are disconnected.
+    pub(super) fn split_terms(&mut self, factor: Factor, attempt: u64, incarnation: u32) {
+        let mut children = Vec::new();
+        for parent in self.all_partitions() {
+            self.term_ended(parent);
+            let feeds = &self.term_feeds[usize::from(parent)];
+            let sealed = feeds.followed.as_ref().filter(|_| self.is_sealed_by(parent, attempt));
+            children.extend(factor.children_of(parent).map(|_| TermFeeds {
+                followed: sealed.map(|feed| TermFeed {
+                    office: LeaderTerm { incarnation, term: CHILD_TERM },
+                    is_open: false,
+                    seal: None,
+                    events: Vec::new(),
+                    ..*feed
+                }),
+                waiting: Vec::new(),
+                received_us: feeds.received_us,
+            }));
+        }
+        self.term_feeds = children;
+    }
+
     pub(super) fn close_terms(&mut self, link: LinkId) {
+        self.split.forget(link);
         self.all_partitions().for_each(|partition| self.close_term(partition, link));
     }
 

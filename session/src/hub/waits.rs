@@ -26,6 +26,7 @@ use crate::acknowledge::{EarlierWrites, LOST};
 use crate::clients::Unblock;
 use crate::commands::blocking::{Goal, Timeout, Wait};
 use core::mem::take;
+use ringfort_ring::PartitionCount;
 use ringfort_wire::hub::{HubEvent, HubRequest, WAIT_ENTRIES_BYTES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use waiter::{WaitEntry, Waiter};
@@ -84,6 +85,16 @@ impl Waits {
     pub(super) fn term_changed(&mut self, partition: u16) {
         self.moved.insert(partition);
         self.leaderless_since_us.remove(&partition);
+    }
+
+    /// Moves every wait entry to the child with its slot, where it must be registered again.
+    pub(super) fn split(&mut self, partitions: PartitionCount) {
+        for waiter in self.waiters.values_mut() {
+            for (entry, slot) in waiter.entries.iter_mut().zip(&waiter.wait.slots) {
+                entry.partition = partitions.of(*slot).0;
+            }
+        }
+        (0..partitions.get()).for_each(|child| self.term_changed(child));
     }
 
     /// Applies a leader's event for the wait entry `id`, and wakes its waiter if that still exists.
@@ -260,7 +271,8 @@ impl Hub {
         // Start no pop during shutdown: its element would be lost if the process exited before the reply.
         let is_stopped = self.waits.is_stopping && waiter.wait.goal.has_put_back();
         if let Some(position) = choice.filter(|_| !is_stopped) {
-            let is_paused = self.shared.all().pause().holds(waiter.wait.goal != Goal::Read, self.now_us);
+            let is_paused = self.shared.is_paused_for_split()
+                || self.shared.all().pause().holds(waiter.wait.goal != Goal::Read, self.now_us);
             // The pause holds back only waiters that were already blocked, not a first attempt or a reply that is half
             // collected.
             if !is_paused || !waiter.is_settled || waiter.has_stream_entries() {

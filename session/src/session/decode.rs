@@ -186,6 +186,11 @@ impl Session {
         let args = Args::new(&self.decoder, &self.input[start..], database);
         let dispatch = classify(self.mode, args, &mut self.connection, host);
         let dispatch = self.allow_slots(dispatch, host);
+        if self.connection.clients.is_paused_for_split() && Self::waits_for_split(&dispatch) {
+            self.start = start;
+            self.is_paused = true;
+            return None;
+        }
         // A change of the functions waits under any order: an FCALL in flight could otherwise run the changed library.
         let changes_functions = matches!(dispatch, Dispatch::MetaRequest(_, MetaChange::Functions(_)));
         // So does a distributed transaction, whose steps are not ordered with other commands.

@@ -58,6 +58,7 @@ impl Connection {
             && !self.is_in_subscriber_mode()
             && !all.is_monitored()
             && !all.pause().holds(true, self.clients.now_us())
+            && !self.clients.is_paused_for_split()
     }
 
     /// Samples a command that was answered in place. `bytes` counts the command and its reply.

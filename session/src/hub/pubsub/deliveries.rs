@@ -1,6 +1,7 @@
 //! Delivers a message to its subscribers. It is encoded once per protocol, and duplicates are dropped.
 
 use super::subscribed_names::SubscribedName;
+use crate::hub::split::Factor;
 use crate::hub::{Hub, HubClients, SWEEP_US};
 use bytes::Bytes;
 use core::mem::take;
@@ -33,6 +34,13 @@ impl Deliveries {
         let is_new = seen.0 < number;
         *seen = (seen.0.max(number), self.sweeps);
         is_new
+    }
+
+    /// Passes the numbers on to the children, to which a publisher resends what their parent has not answered.
+    pub(in crate::hub) fn split(&mut self, factor: Factor) {
+        for ((parent, publisher), seen) in take(&mut self.seen) {
+            self.seen.extend(factor.children_of(parent).map(|child| ((child, publisher), seen)));
+        }
     }
 
     pub(in crate::hub) fn sweep(&mut self) {

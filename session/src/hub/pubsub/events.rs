@@ -5,6 +5,7 @@
 
 use super::subscribed_names::EVERYWHERE;
 use crate::hub::{Hub, HubClients};
+use ringfort_ring::PartitionCount;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::hub::{HubEvent, HubRequest, ONE_PUBLISH_PARTITION};
 use ringfort_wire::settings::EventLetters;
@@ -15,6 +16,17 @@ pub(in crate::hub) struct Events {
     letters: EventLetters,
     /// By partition, the log index and event number before which all events have been sent.
     next: Vec<(u64, u64)>,
+}
+
+impl Events {
+    pub(in crate::hub) fn resize(&mut self, partitions: PartitionCount) {
+        self.next.resize(partitions.get().into(), (0, 0));
+    }
+
+    /// Expects the events of every partition from the entry after `index` on.
+    pub(in crate::hub) fn start_after(&mut self, partitions: PartitionCount, index: u64) {
+        self.next = vec![(index + 1, 0); partitions.get().into()];
+    }
 }
 
 impl Hub {
@@ -28,7 +40,6 @@ impl Hub {
     /// follow CONFIG SET.
     pub(in crate::hub) fn follow_letters(&mut self, map: &ClusterMap) {
         let letters = EventLetters::of(map);
-        self.events.next.resize(map.partitions.get().into(), (0, 0));
         self.events.epoch = map.epoch;
         if core::mem::replace(&mut self.events.letters, letters) != letters {
             self.links.spread([EVERYWHERE; 2], &self.notification());

@@ -7,10 +7,12 @@
 
 use crate::Ticket;
 use crate::commands::pubsub::Message;
+use crate::hub::split::Factor;
 use crate::hub::{Caller, Hub, HubClients, SWEEP_US};
 use crate::link::Failure;
 use crate::slab::Slab;
 use ringfort_resp::{Protocol, ReplyWriter};
+use ringfort_ring::slot_of;
 use ringfort_wire::carried;
 use ringfort_wire::hub::{HubRequest, Numbers, Topic};
 use std::collections::{BTreeMap, VecDeque};
@@ -288,6 +290,26 @@ impl Hub {
         all.finish(done.publisher, &done.message, Ok(subscribers), clients);
         self.has_changes |= self.routing.is_switching();
         self.send_publications(partition);
+    }
+
+    /// Hands each parent's receipts and unanswered publications to its children. A publication keeps its number, by
+    /// which hubs drop it if the parent has delivered it.
+    #[expect(clippy::disallowed_methods, reason = "channels have no implied tags")]
+    pub(in crate::hub) fn split_publications(&mut self, factor: Factor) {
+        for (parent, Outbox { queue, receipts, .. }) in core::mem::take(&mut self.publications.outboxes) {
+            let children = factor.children_of(parent);
+            for publication in queue {
+                let message = &publication.message;
+                // A PUBLISH that went by slot stays with its slot, whose leader refuses it.
+                let child = Some(self.partition_of_channel(message.topic, message.channel()))
+                    .filter(|child| children.contains(child))
+                    .unwrap_or_else(|| self.partition_of(slot_of(message.channel())));
+                self.publications.outboxes.entry(child).or_default().queue.push_back(publication);
+            }
+            for child in children {
+                self.publications.outboxes.entry(child).or_default().receipts.clone_from(&receipts);
+            }
+        }
     }
 
     /// Fails the publications that are past their deadline, and expires receipts.

@@ -131,6 +131,13 @@ impl Hub {
         }
     }
 
+    /// Gives up the places by slot, before a split. No child's leader publishes by slot, because it knows the level.
+    pub(in crate::hub) fn end_routing_by_slot(&mut self) {
+        self.start_switch();
+        self.routing.unaware.clear();
+        self.narrow_places();
+    }
+
     /// Delivers a published message, or holds it back while an earlier one may be on its way from another leader.
     #[expect(clippy::disallowed_methods, reason = "channels have no implied tags")]
     pub(in crate::hub) fn take_message(

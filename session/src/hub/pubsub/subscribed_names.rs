@@ -1,7 +1,9 @@
 //! The names to which a hub's clients have subscribed.
 
 use crate::hub::Hub;
+use crate::hub::split::Factor;
 use crate::slab::Slab;
+use core::ops::RangeInclusive;
 use ringfort_wire::hub::{HubRequest, NAMES_BYTES_MAX, SUBSCRIPTIONS_MAX, Topic};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,6 +14,15 @@ pub(in crate::hub) const EVERYWHERE: u16 = u16::MAX;
 /// The partitions at which a name is subscribed, or [`EVERYWHERE`]. The two differ only for a channel that was
 /// subscribed to while PUBLISH could still [go by slot](super::routing).
 pub(in crate::hub) type Places = [u16; 2];
+
+/// The places into which a split turns one.
+pub(in crate::hub) fn split_place(place: u16, factor: Factor) -> RangeInclusive<u16> {
+    if place == EVERYWHERE {
+        return place..=place;
+    }
+    let children = factor.children_of(place);
+    children.start..=children.end - 1
+}
 
 #[derive(Debug)]
 pub(in crate::hub) struct SubscribedName {
@@ -154,6 +165,19 @@ impl Hub {
             by_partition.extend(new.map(|place| (place, id)));
             if let Some(subscribed) = by_id.get_mut(id) {
                 subscribed.places = new;
+            }
+        }
+    }
+
+    /// Moves every name from its parent to the child that now serves it.
+    pub(in crate::hub) fn split_places(&mut self) {
+        self.subscribed_names.by_partition.clear();
+        for id in self.subscribed_names.by_id.keys() {
+            let Some(subscribed) = self.subscribed_names.by_id.get(id) else { continue };
+            let places = self.places_of(subscribed.topic, &subscribed.name);
+            self.subscribed_names.by_partition.extend(places.map(|place| (place, id)));
+            if let Some(subscribed) = self.subscribed_names.by_id.get_mut(id) {
+                subscribed.places = places;
             }
         }
     }

@@ -1,9 +1,10 @@
 //! SUBSCRIBE, UNSUBSCRIBE and their variants. The client gets its confirmation once the leaders have the change, so
 //! that the next PUBLISH counts correctly.
 
-use super::subscribed_names::{EVERYWHERE, SubscribedName};
+use super::subscribed_names::{EVERYWHERE, SubscribedName, split_place};
 use crate::Session;
 use crate::clients::DisconnectReason;
+use crate::hub::split::Factor;
 use crate::hub::{Caller, Hub, HubClients};
 use crate::link::{Failure, LANE_SILENCE_US};
 use ringfort_resp::ReplyWriter;
@@ -24,6 +25,12 @@ pub(in crate::hub) struct Change {
     serial: u64,
     deadline_us: u64,
     reply: Vec<u8>,
+}
+
+impl Change {
+    pub(in crate::hub) fn split(&mut self, factor: Factor) {
+        self.places = self.places.iter().flat_map(|place| split_place(*place, factor)).collect();
+    }
 }
 
 impl Hub {
