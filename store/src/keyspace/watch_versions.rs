@@ -147,6 +147,10 @@ impl Store {
     pub fn has_changed<'a>(&self, name: impl Into<Name<'a>>, index: u64, existed: bool, now_ms: u64) -> bool {
         let name = name.into();
         let Some(WatchVersions { exact, shared }) = self.changes.watch_versions() else { return true };
+        // An EXEC from before a split may watch a key that has gone to another child.
+        if self.level >= ringfort_resp::level::internal::SPLITS && self.locate(name).is_err() {
+            return true;
+        }
         let record = self.record_of(name);
         let presence = Presence { existed, has_record: record.is_some() };
         let last_changes = [
