@@ -73,6 +73,7 @@ mod scans;
 mod script_memory;
 mod snapshots;
 mod split;
+mod split_ports;
 mod start;
 mod time;
 mod timings;
@@ -227,6 +228,7 @@ pub struct WorkerCore<D: Disk> {
     clients: WorkerClients,
     /// Clients whose next command waits for the end of CLIENT PAUSE.
     paused_clients: Vec<u64>,
+    split_pause: split_ports::SplitPause,
     fast_path: fast_path::FastPath,
     batch: ReadBatch,
     executed: ExecutedReads,
@@ -406,6 +408,7 @@ impl<D: Disk> WorkerCore<D> {
             || !self.ports.workers.is_empty()
             || self.local_hub.is_due
             || !self.ports.scan_replies.is_empty()
+            || self.has_split_work_on_ports()
             || self.hub_service.as_deref().is_some_and(HubService::owes_answers)
             || self.can_run_long_work()
             || !self.expiry.is_empty()
@@ -496,6 +499,7 @@ impl<D: Disk> WorkerCore<D> {
         if self.hub_service.is_some() {
             self.prepare_hubs(now);
         }
+        self.serve_ports_in_split(now);
         self.process_client_requests(now);
         if !self.ports.scan_replies.is_empty() {
             self.continue_scans(now);

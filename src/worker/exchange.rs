@@ -26,7 +26,7 @@ pub enum WorkerMessage {
     Command {
         /// Where the answer goes.
         origin: Origin,
-        /// The Raft group that executes the command.
+        /// The Raft group that executes the command. Its top three bits count the splits that the sender has followed.
         group: GroupId,
         /// Whether the command reads or writes, and its client's context.
         access: Access,
@@ -79,6 +79,8 @@ pub struct Batch {
 pub(super) enum Item {
     /// The inline form of [`WorkerMessage::Command`]. Its bytes are the body.
     Command { origin: Origin, group: GroupId, access: Access, is_after_queued: bool },
+    /// Like [`WorkerMessage::Everywhere`], from a worker that has followed `splits` splits. Its bytes are the body.
+    Everywhere { origin: Origin, splits: u8, command: Command, protocol: Protocol },
     /// The inline form of [`WorkerMessage::ClientReply`]. Its bytes are the reply.
     Reply { client: u64, ticket: Ticket },
     /// The leader has accepted this write of a client, which may be answered with OK.

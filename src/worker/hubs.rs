@@ -271,6 +271,10 @@ impl HubService {
                     .iter()
                     .flat_map(|(partition, leader)| leader.initial_events(*partition, &self.events));
                 initial.for_each(|event| event.encode(out));
+                self.leader_states
+                    .values()
+                    .filter_map(|leader| leader.sealed)
+                    .for_each(|seal| seal.encode(out));
             }
         });
     }

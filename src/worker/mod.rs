@@ -4,6 +4,7 @@
 //! clock.
 
 pub mod core;
+mod deferred;
 mod exchange;
 mod hubs;
 mod largest_keys;

@@ -1,6 +1,7 @@
 //! The output side of a worker: routes the messages and replies of its groups into the buffers of peers, proxy links
 //! and clients.
 
+use super::deferred::{DeferredCommand, DeferredCommands, Destination};
 pub use super::exchange::WorkerMessage;
 use super::exchange::{Item, Outbox};
 use super::leaders::Leaders;
@@ -8,7 +9,7 @@ use super::replies::{LargeReply, LinkReplies, ParkedRead};
 use crate::clock::Now;
 use crate::shard::limits::Limits;
 use crate::shard::raft::{FastMessage, Message};
-use crate::shard::{Origin, Ports, Submission};
+use crate::shard::{Access, Origin, Ports, Submission};
 use bytes::Bytes;
 use ringfort_proxy::gather::Gather;
 use ringfort_resp::internal::ErrorClass;
@@ -103,6 +104,8 @@ impl Client {
 enum Gathering {
     /// A command from `parent` that is answered once all its parts have been.
     Joined { gather: Gather, parent: Origin, held: HeldBytes },
+    /// A part for `parent` that counts as `empty` unless this node leads its partition.
+    IfLed { parent: Origin, empty: Vec<u8> },
     /// One read of a client's SCAN.
     ScanPart { scan: u64, part: usize },
     /// A write of a client of `worker`, which was answered when it was accepted.
@@ -180,6 +183,7 @@ pub(super) struct PortTable {
     pub(super) internal_replies: Vec<(Ticket, Vec<u8>)>,
     /// Replies to the reads of SCAN commands, each after its scan and its part. They wait for the next turn.
     pub(super) scan_replies: Vec<(u64, usize, Vec<u8>)>,
+    pub(super) deferred: DeferredCommands,
     /// Messages for the other workers of this node.
     pub(super) workers: Outbox,
     /// Links and clients that have output to send.
@@ -215,6 +219,7 @@ impl PortTable {
             carried_messages: Vec::new(),
             internal_replies: Vec::new(),
             scan_replies: Vec::new(),
+            deferred: DeferredCommands::default(),
             workers: Outbox::default(),
             touched_links: Vec::new(),
             touched_clients: Vec::new(),
@@ -233,6 +238,12 @@ impl PortTable {
             worker: self.worker,
             gather: self.gathers.insert(Gathering::Joined { gather, parent, held: HeldBytes::default() }),
         }
+    }
+
+    /// Returns the origin for a part whose partition may turn out to be led by another node.
+    pub(super) fn part_if_led(&mut self, parent: Origin, empty: Vec<u8>) -> Origin {
+        let gather = self.gathers.insert(Gathering::IfLed { parent, empty });
+        Origin::Gather { worker: self.worker, gather }
     }
 
     /// Returns the origin for one read of a SCAN, whose reply is then added to `scan_replies`.
@@ -405,6 +416,11 @@ impl PortTable {
                 let (Some(joined), parent) = (parts.push(bytes), *parent) else { return };
                 self.gathers.remove(gather);
                 self.reply_bytes(parent, &joined);
+            }
+            Some(Gathering::IfLed { parent, empty }) => {
+                let (parent, empty) = (*parent, std::mem::take(empty));
+                self.gathers.remove(gather);
+                self.reply_bytes(parent, if is_not_led(bytes) { &empty } else { bytes });
             }
             Some(&mut Gathering::ScanPart { scan, part }) => {
                 self.gathers.remove(gather);
@@ -682,6 +698,14 @@ impl Ports for PortTable {
             }
             _ => self.reply_anywhere(origin, status),
         }
+    }
+
+    fn refuse_sealed(&mut self, group: GroupId, origin: Origin, access: Access, body: &[u8]) {
+        let (Origin::Client { .. } | Origin::Gather { .. }, Some(map)) = (origin, &self.map) else {
+            return self.reply(origin, Status::Busy);
+        };
+        let to = Destination { splits: map.splits(), group };
+        self.deferred.push_returned(to, DeferredCommand::new(origin, access, body, self.now_us));
     }
 
     fn accept(&mut self, origin: Origin) -> Origin {

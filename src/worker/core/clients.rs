@@ -6,6 +6,7 @@ use crate::clock::Now;
 use crate::log::Disk;
 use crate::shard::backup::is_backup_request;
 use crate::shard::{Access, Group, Origin, Ports as _, Submission};
+use crate::worker::deferred::{DeferredCommand, Destination};
 use crate::worker::exchange::{Batch, Item};
 use crate::worker::ports::{Client, LOADING, WorkerMessage, worker_of};
 use crate::worker::shared::View;
@@ -207,13 +208,12 @@ impl<D: Disk> WorkerCore<D> {
                 let workers = self.view.lone_worker().map_or(0..self.shared.workers, |w| w..w + 1);
                 let gather = Gather::new(join, protocol, workers.len());
                 let gather = self.ports.gather(gather, origin(Slot(0)));
+                let splits = self.splits();
                 for other in workers.filter(|&w| w != worker) {
-                    let body = body.clone();
-                    let message =
-                        WorkerMessage::Everywhere { origin: gather, command: spec.command, protocol, body };
-                    self.ports.workers.send(other, message);
+                    let item = Item::Everywhere { origin: gather, splits, command: spec.command, protocol };
+                    self.ports.workers.put(other, item, &body);
                 }
-                self.execute_everywhere(gather, spec.command, protocol, &body, now);
+                self.execute_everywhere(gather, splits, spec.command, protocol, &body, now);
             }
         }
         self.scratch = body;
@@ -289,9 +289,13 @@ impl<D: Disk> WorkerCore<D> {
         now: Now,
     ) {
         let owner = worker_of(group, self.shared.workers);
+        let to = Destination { splits: self.splits(), group };
         if owner != self.options.worker {
-            self.ports.workers.put(owner, Item::Command { origin, group, access, is_after_queued }, body);
-            return;
+            let item = Item::Command { origin, group: to.encode(), access, is_after_queued };
+            return self.ports.workers.put(owner, item, body);
+        }
+        if self.must_defer(to) && !is_backup_request(body) {
+            return self.defer(to, DeferredCommand::new(origin, access, body, now.boot_us));
         }
         let submission = Submission { origin, session: 0, seq: 0, acked: 0, is_after_queued, body };
         if access == Access::Write {
@@ -303,15 +307,20 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Executes a command on every partition that this worker leads, and sends the joined reply to `origin`.
+    /// Executes a command on every partition that this worker leads, and sends the joined reply to `origin`. The
+    /// client's worker has followed `splits` splits.
     fn execute_everywhere(
         &mut self,
         origin: Origin,
+        splits: u8,
         command: Command,
         protocol: Protocol,
         body: &[u8],
         now: Now,
     ) {
+        if splits != self.splits() || self.are_children_starting() {
+            return self.execute_on_children(origin, splits, command, protocol, body, now);
+        }
         let led: Vec<GroupId> = self
             .groups
             .iter()
@@ -406,10 +415,10 @@ impl<D: Disk> WorkerCore<D> {
                 self.worker_batch(batch, now);
             }
             WorkerMessage::Command { origin, group, access, is_after_queued, body } => {
-                self.execute(origin, group, access, is_after_queued, &body, now);
+                self.execute_at(origin, Destination::decode(group), access, is_after_queued, &body, now);
             }
             WorkerMessage::Everywhere { origin, command, protocol, body } => {
-                self.execute_everywhere(origin, command, protocol, &body, now);
+                self.execute_everywhere(origin, self.splits(), command, protocol, &body, now);
             }
             WorkerMessage::ClientReply { client, ticket, reply } => {
                 self.ports.client_reply(client, ticket, &reply)
@@ -426,7 +435,10 @@ impl<D: Disk> WorkerCore<D> {
         for (item, bytes) in batch.drain() {
             match item {
                 Item::Command { origin, group, access, is_after_queued } => {
-                    self.execute(origin, group, access, is_after_queued, bytes, now);
+                    self.execute_at(origin, Destination::decode(group), access, is_after_queued, bytes, now);
+                }
+                Item::Everywhere { origin, splits, command, protocol } => {
+                    self.execute_everywhere(origin, splits, command, protocol, bytes, now);
                 }
                 Item::Reply { client, ticket } => self.ports.client_reply(client, ticket, bytes),
                 Item::Accepted { client, ticket } => {

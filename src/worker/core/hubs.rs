@@ -4,10 +4,11 @@
 use super::WorkerCore;
 use crate::clock::Now;
 use crate::log::Disk;
+use crate::shard::Group;
 use crate::worker::hubs::{HubRoute, HubService};
 use ringfort_ring::PartitionId;
 use ringfort_wire::hub::HubRequest;
-use ringfort_wire::{GroupId, WireError};
+use ringfort_wire::{GroupId, WireError, level};
 
 fn group_of(partition: u16) -> u16 {
     GroupId::of(PartitionId(partition)).0
@@ -71,10 +72,15 @@ impl<D: Disk> WorkerCore<D> {
         // End lost leader terms first, so that nothing below is served for them.
         self.check_leader_terms(touched.iter().copied());
         let Some(hub_service) = &mut self.hub_service else { return };
+        // The children of a sealed partition may already serve. A new leader may have a seal among its unapplied entries.
+        let can_split =
+            self.ports.map.as_ref().is_some_and(|map| map.feature_level >= level::internal::SPLITS);
+        let may_be_sealed =
+            |group: &Group| group.is_sealed() || can_split && !group.raft().is_own_term_applied();
         let proven = |partition, leader_term| {
             let group =
                 self.groups.get(group_of(partition)).filter(|group| group.leader_term() == Some(leader_term));
-            group.map_or(0, |group| group.proven_round(now))
+            group.filter(|group| !may_be_sealed(group)).map_or(0, |group| group.proven_round(now))
         };
         hub_service.answer_probes(proven, &mut self.ports);
         hub_service.publish(proven, &mut self.ports);

@@ -19,7 +19,7 @@ use ringfort_session::link::LinkId;
 use ringfort_session::random::Random;
 use ringfort_session::{Host as _, Session, Ticket};
 use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::{FrameKind, next_frame};
+use ringfort_wire::internal::{FrameKind, next_frame, put_frame};
 use ringfort_wire::{ClusterMap, GroupId, WireError};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,6 +41,8 @@ pub(super) struct LocalHub {
     forwarder: Option<Box<Forwarder>>,
     /// Frames to send on the links in `up`.
     output: Vec<(LinkId, Vec<u8>)>,
+    /// The last attempt to split for which `Quiet` was sent.
+    quiet_attempt: u64,
 }
 
 impl LocalHub {
@@ -60,6 +62,7 @@ impl LocalHub {
             up: BTreeMap::new(),
             forwarder: None,
             output: Vec::new(),
+            quiet_attempt: 0,
         }
     }
 
@@ -68,6 +71,21 @@ impl LocalHub {
         let Some(forwarder) = &mut self.forwarder else { return };
         forwarder.follow_map(map);
         self.reconcile_forwarder();
+    }
+
+    /// Whether a split would disturb neither the hub nor the forwarder.
+    pub(super) fn is_quiet(&self) -> bool {
+        self.hub.is_quiet() && !self.forwarder.as_ref().is_some_and(|forwarder| forwarder.is_busy())
+    }
+
+    /// Tells the linked workers once that they need not wait for this hub, as a proxy does.
+    pub(super) fn report_quiet(&mut self, attempt: u64) {
+        if self.quiet_attempt != attempt && self.is_quiet() {
+            self.quiet_attempt = attempt;
+            let mut frame = Vec::new();
+            put_frame(&mut frame, FrameKind::Quiet, |out| out.extend_from_slice(&attempt.to_le_bytes()));
+            self.output.extend(self.up.keys().map(|link| (*link, frame.clone())));
+        }
     }
 
     /// Makes the forwarder use the links that are up. Must follow every change of these links or of its map.

@@ -111,6 +111,17 @@ impl LocalReads {
         self.has_news
     }
 
+    /// Declines the reads that have a place in a local store, because a split gives their groups' ids to others.
+    pub(super) fn decline_all(&mut self) {
+        for batch in self.waiting.iter_mut().chain(&mut self.ready).chain([&mut self.open]) {
+            batch.awaited_groups.clear();
+            for read in batch.reads.iter_mut().filter(|read| matches!(read, Read::Here(_))) {
+                *read = Read::Elsewhere(None);
+            }
+        }
+        self.has_news = true;
+    }
+
     /// A count that rises by one with each ReadIndex request.
     #[cfg(test)]
     pub(super) fn requests_sent(&self) -> u64 {

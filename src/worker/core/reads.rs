@@ -15,7 +15,7 @@ use crate::log::Disk;
 use crate::shard::fast_path::FastRead;
 use crate::shard::machine::{fetch_records, has_further_keys, locate_key, parse, prefetch_further_keys};
 use crate::shard::reads::Arrival;
-use crate::shard::{Group, Origin, Ports as _, Submission};
+use crate::shard::{Access, Group, Origin, Ports as _, Submission};
 use ringfort_resp::{ReplyWriter, Scope};
 use ringfort_session::Host as _;
 use ringfort_store::{KeyLocation, PrefetchStage, Store};
@@ -104,6 +104,14 @@ impl<D: Disk> WorkerCore<D> {
         // No fast path while multi-key reads are pending: the proxy resends a part that is declined at the end of the
         // turn, and no later read may have been answered by then.
         self.execute_batch(now, self.batch.many.is_empty());
+    }
+
+    /// Takes the reads of the node's own port out of the batch, because their groups are about to be divided.
+    pub(super) fn defer_batched_reads(&mut self) {
+        for read in self.batch.reads.extract_if(.., |read| !matches!(read.origin, Origin::Link { .. })) {
+            let access = if read.allows_follower { Access::ReadReplica } else { Access::Read };
+            self.ports.refuse_sealed(read.group, read.origin, access, &self.batch.bodies[read.body]);
+        }
     }
 
     fn execute_batch(&mut self, now: Now, may_use_fast_path: bool) {

@@ -1,9 +1,11 @@
 //! Runs a client's [`Scan`] over the partitions that this node leads, and keeps the partitions' cursors short.
 
 use super::WorkerCore;
+use super::split_ports::SPLITTING;
 use crate::clock::Now;
 use crate::log::Disk;
 use crate::shard::{Access, Group, Origin, Submission};
+use crate::worker::deferred::Destination;
 use crate::worker::ports::{LOADING, PortTable, count_part, is_not_led};
 use crate::worker::shared::View;
 use ringfort_proxy::scan::{Scan, ScanStep};
@@ -21,6 +23,8 @@ pub(super) struct ClientScan {
     client: u64,
     ticket: Ticket,
     scan: Scan,
+    /// The number of splits before the call started. It goes on naming the partitions of that count.
+    splits: u8,
     held: HeldBytes,
 }
 
@@ -63,9 +67,14 @@ impl<D: Disk> WorkerCore<D> {
         if self.shared.leaders.is_any_loading() {
             return self.ports.client_reply(client, ticket, format!("-{LOADING}\r\n").as_bytes());
         }
+        // Once the node's table of leaders has a newer count, no parent seems to be led here.
+        let splits = self.splits();
+        if splits != self.shared.leaders.splits() {
+            return self.ports.client_reply(client, ticket, SPLITTING);
+        }
         let Some(state) = self.ports.clients.get_mut(client) else { return };
         state.session.await_reply(ticket);
-        let key = self.scans.insert(ClientScan { client, ticket, scan, held: HeldBytes::default() });
+        let key = self.scans.insert(ClientScan { client, ticket, scan, splits, held: HeldBytes::default() });
         self.take_scan_step(key, step, now);
     }
 
@@ -73,9 +82,13 @@ impl<D: Disk> WorkerCore<D> {
     #[cold]
     pub(super) fn continue_scans(&mut self, now: Now) {
         for (key, part, reply) in std::mem::take(&mut self.ports.scan_replies) {
-            // A scan is never redirected. It leaves out a partition that another node has taken over.
-            let reply = Some(&reply[..]).filter(|reply| !is_not_led(reply));
             let Some(state) = self.scans.get_mut(key) else { continue };
+            // A scan is never redirected. It leaves out a partition that another node has taken over, but not a parent
+            // for the sake of one child.
+            let reply = match is_not_led(&reply) {
+                true => (state.splits != self.shared.leaders.splits()).then_some(SPLITTING),
+                false => Some(&reply[..]),
+            };
             let reply = reply.map(|reply| count_part(&mut state.held, self.clients.all(), reply));
             if let Some(step) = state.scan.answer(part, reply) {
                 self.take_scan_step(key, step, now);
@@ -91,10 +104,12 @@ impl<D: Disk> WorkerCore<D> {
                 return self.ports.client_reply(client, ticket, &reply);
             }
         };
+        let Some(&ClientScan { splits, .. }) = self.scans.get(key) else { return };
         for (part, (partition, body)) in reads.into_iter().enumerate() {
             let origin = self.ports.scan_part(key, part);
+            let to = Destination { splits, group: GroupId::of(partition) };
             // Each read waits for the partition's queued writes, because the client's own may be among them.
-            self.execute(origin, GroupId::of(partition), Access::Read, true, &body, now);
+            self.execute_at(origin, to, Access::Read, true, &body, now);
         }
     }
 }

@@ -89,6 +89,7 @@ impl<D: Disk> WorkerCore<D> {
             announcements: Default::default(),
             hub_service: None,
             scans: Default::default(),
+            split_pause: Default::default(),
             local_reads: super::local_reads::LocalReads::new(options.seed),
             local_hub: super::local_hub::LocalHub::new(&options, &shared, map),
             finisher_requests: Default::default(),

@@ -1,12 +1,14 @@
 //! Tracks the leader terms of a worker's replicas for the hubs, and announces the start and end of each.
 
-use super::HubService;
 use super::events::KeyspaceEvents;
 use super::publications::PublicationQueue;
+use super::{AttachedHubs, HubService};
 use crate::shard::{Group, Origin};
 use crate::worker::ports::PortTable;
 use ringfort_store::{Change, DATABASES, Event};
 use ringfort_wire::hub::HubEvent;
+use ringfort_wire::internal::SealedEvent;
+use ringfort_wire::internal::split::with_splits;
 use ringfort_wire::leads::LeaderTerm;
 
 /// The state that a leader keeps for hubs during one leader term.
@@ -14,6 +16,10 @@ use ringfort_wire::leads::LeaderTerm;
 pub(in crate::worker) struct LeaderState {
     pub(super) leader_term: LeaderTerm,
     previous_term: u64,
+    /// The number of splits that have led to this partition.
+    splits: u8,
+    /// The partition's seal, as the hubs know it.
+    pub(super) sealed: Option<SealedEvent>,
     /// Whether anything was published in this term, which a hub that attaches now may have missed.
     pub(super) has_published: bool,
     pub(super) publications: PublicationQueue,
@@ -34,12 +40,25 @@ impl LeaderState {
         let Self { leader_term, previous_term, has_published, started_index, .. } = *self;
         let unreported = events.is_on().then_some(HubEvent::Untold { partition, index: started_index });
         std::iter::once(HubEvent::Office {
-            partition,
+            partition: with_splits(partition, self.splits),
             office: leader_term,
             previous_term,
             has_told: has_published,
         })
         .chain(unreported)
+    }
+
+    /// Tells the hubs of a new seal. That must follow the keyspace events of all earlier entries.
+    fn follow_seal(&mut self, partition: u16, group: &Group, hubs: &mut AttachedHubs, ports: &mut PortTable) {
+        let sealed = group.seal().map(|seal| SealedEvent { partition, attempt: seal.number });
+        if std::mem::replace(&mut self.sealed, sealed) != sealed
+            && let Some(sealed) = sealed
+        {
+            let listening = hubs.attached.values().filter(|hub| hub.is_listening);
+            for route in listening.map(|hub| hub.route).collect::<Vec<_>>() {
+                hubs.put(route, ports, |out| sealed.encode(out));
+            }
+        }
     }
 }
 
@@ -63,9 +82,11 @@ impl HubService {
             self.caches.end_leader_term(partition);
         }
         if let Some((group, leader_term)) = group.zip(leader_term) {
-            let leader = LeaderState {
+            let mut leader = LeaderState {
                 leader_term,
                 previous_term: group.previous_term(),
+                splits: ports.map.as_ref().map_or(0, |map| map.splits()),
+                sealed: None,
                 has_published: false,
                 publications: PublicationQueue::default(),
                 applied: group.raft().applied_index(),
@@ -75,6 +96,7 @@ impl HubService {
             leader
                 .initial_events(partition, &self.events)
                 .for_each(|event| self.hubs.broadcast(&event, ports));
+            leader.follow_seal(partition, group, &mut self.hubs, ports);
             self.leader_states.insert(partition, leader);
         }
     }
@@ -123,6 +145,9 @@ impl HubService {
             self.invalidate(partition, &changes, origin_of, ports);
         }
         self.publish_changes(partition, &changes, has_advanced.then_some(applied), ports);
+        if let Some(leader) = self.leader_states.get_mut(&partition) {
+            leader.follow_seal(partition, group, &mut self.hubs, ports);
+        }
     }
 }
 
