@@ -20,6 +20,8 @@ const ELECTION_US: u64 = 1_000_000;
 /// How long a node that knows no leader at all keeps naming itself. A transfer takes less, so the node is probably cut
 /// off, and would call back the clients that the others have just sent to its successor.
 const TRANSFER_US: u64 = 200_000;
+/// How long the masters stay after a split, at which all partitions lose their leaders at once.
+const SPLIT_US: u64 = 2_000_000;
 /// How long new subscribers are told of the former master; see [`Master::former`].
 const FORMER_US: u64 = 2_000_000;
 /// Maximum number of names that are taken from the setting.
@@ -76,6 +78,9 @@ pub(super) struct Masters {
     own: NodeId,
     /// Epoch of the map from which `table` and `names` were read.
     epoch: u64,
+    /// The splits of that map, and the time until which the children of the last may still be electing.
+    splits: u8,
+    split_end_us: u64,
     table: Table,
     /// Each name, with the time since which the partition that decides has had no leader.
     names: BTreeMap<String, Option<u64>>,
@@ -85,7 +90,7 @@ pub(super) struct Masters {
 impl Masters {
     pub(super) fn new(own: NodeId) -> Self {
         let view = View { own_id: own.0.clone(), ..View::default() };
-        Self { own, epoch: 0, table: Table::new(), names: BTreeMap::new(), view }
+        Self { own, epoch: 0, splits: 0, split_end_us: 0, table: Table::new(), names: BTreeMap::new(), view }
     }
 
     /// Chooses the masters again, and returns the resulting view. `is_ready` says whether a node's proxy is known to serve.
@@ -98,6 +103,9 @@ impl Masters {
     ) -> &View {
         if self.epoch != map.epoch {
             self.follow_map(map);
+        }
+        if std::mem::replace(&mut self.splits, map.splits()) != map.splits() && self.view.has_masters() {
+            self.split_end_us = now_us + SPLIT_US;
         }
         let count = map.partitions.get();
         // If no leader has a Sentinel port, any other node will do that reaches one.
@@ -115,6 +123,7 @@ impl Masters {
                 .peekable();
             let grace_us = match self.view.masters.get(name) {
                 None => 0,
+                Some(_) if now_us < self.split_end_us => SPLIT_US,
                 Some(master) if !has_leader && self.table.get(&self.own) == Some(&master.addresses) => {
                     TRANSFER_US
                 }
@@ -225,6 +234,17 @@ mod tests {
         assert!(masters.view.masters["mymaster"].former.is_some());
         host(&mut masters, &map, [3, 1], 4200);
         assert_eq!(masters.view.masters["mymaster"].former, None);
+    }
+
+    #[test]
+    fn a_master_stays_while_the_children_of_a_split_elect() {
+        let (mut masters, mut map) = (Masters::new(id(1)), map_with(3));
+        host(&mut masters, &map, [1, 1], 0);
+        let former = map.partitions;
+        map.split_state_mut().former_counts.push(former);
+        for (now_ms, expected) in [(100, Some("h1")), (1500, Some("h1")), (2100, None)] {
+            assert_eq!(host(&mut masters, &map, [0, 0], now_ms).as_deref(), expected, "at {now_ms} ms");
+        }
     }
 
     #[test]
