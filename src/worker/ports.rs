@@ -62,6 +62,8 @@ pub(super) struct Link {
     pub(super) unanswered: usize,
     /// Requests by which the proxy may exceed its credit, because so many were reported to wait for slots.
     pub(super) extra_credit: usize,
+    /// The last attempt to split for which the other end has nothing open.
+    pub(super) quiet_attempt: u64,
 }
 
 /// A client of the node's own port.

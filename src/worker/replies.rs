@@ -292,6 +292,17 @@ impl LinkReplies {
         has_place
     }
 
+    /// Removes the parked reads and the delayed writes, and returns their ids for the caller to answer.
+    pub(super) fn take_waiting(&mut self) -> Vec<u64> {
+        let mut ids: Vec<_> =
+            self.parked_small.drain(..).chain(self.parked_large.drain(..)).map(|read| read.id).collect();
+        while let Some((_, writes)) = self.admission.take_delayed() {
+            ids.extend(writes.iter().map(|write| write.id));
+        }
+        self.admission.end_reservations(|_, _| true);
+        ids
+    }
+
     /// Whether reads wait for room.
     pub(super) fn has_parked(&self) -> bool {
         !self.parked_small.is_empty() || !self.parked_large.is_empty()

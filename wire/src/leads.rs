@@ -2,7 +2,7 @@
 //!
 //! | size | field |
 //! | --- | --- |
-//! | 2, 2 | the worker, and its node's number of workers |
+//! | 2, 2 | the worker, with the number of splits that it has followed in the top three bits, and its node's number of workers |
 //! | 4 + n | the node |
 //! | 2, 4, 8 each | partition, incarnation, term; by rising partition |
 //!
@@ -10,6 +10,7 @@
 //! of a lost or late one. It is only a routing hint, and no guarantee depends on it.
 
 use crate::frame::{self, Kind, Reader, WireError};
+use crate::internal::split::{splits_of, with_splits, without_splits};
 use ringfort_ring::{NodeId, PartitionId};
 
 /// The feature level that a process must know to be sent this frame or [worker stats](crate::worker_stats).
@@ -40,8 +41,14 @@ pub struct Leads {
 impl Leads {
     /// Appends the frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        self.encode_after(0, out);
+    }
+
+    /// Appends the frame of a worker whose partitions are those after so many splits.
+    #[doc(hidden)]
+    pub fn encode_after(&self, splits: u8, out: &mut Vec<u8>) {
         frame::put(out, Kind::Leads, |out| {
-            out.extend(self.worker.to_le_bytes());
+            out.extend(with_splits(self.worker, splits).to_le_bytes());
             out.extend(self.workers.to_le_bytes());
             frame::put_bytes(out, self.node.0.as_bytes());
             for (partition, office) in &self.offices {
@@ -52,13 +59,19 @@ impl Leads {
         });
     }
 
+    /// The number of splits that a frame's body names.
+    #[doc(hidden)]
+    pub fn splits(body: &[u8]) -> u8 {
+        body.first_chunk().map_or(0, |worker| splits_of(u16::from_le_bytes(*worker)))
+    }
+
     /// Reads the frame's body.
     ///
     /// # Errors
     /// The body is malformed.
     pub fn decode(body: &[u8]) -> Result<Self, WireError> {
         let mut r = Reader::new(body, "list of led partitions");
-        let (worker, workers) = (r.u16()?, r.u16()?);
+        let (worker, workers) = (without_splits(r.u16()?), r.u16()?);
         let node =
             str::from_utf8(r.bytes()?).ok().filter(|_| worker < workers).ok_or_else(|| r.malformed())?;
         let mut offices: Vec<(PartitionId, LeaderTerm)> = Vec::new();

@@ -4,7 +4,7 @@
 //!
 //! | offset | size | field |
 //! | --- | --- | --- |
-//! | 0 | 2 | partition |
+//! | 0 | 2 | partition, as in any request |
 //! | 2 | 4 + n | the command with the keys of that partition ([`CommandBody`](crate::request::CommandBody)) |
 //!
 //! It uses the credit of one request. It is answered by one [`Reply`](crate::Reply), never in parts, and **before** any

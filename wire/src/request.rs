@@ -9,7 +9,7 @@
 //! | offset | size | field |
 //! | --- | --- | --- |
 //! | 0 | 8 | id, chosen by the sender, unique on the link; the upper 16 bits of a read's id [name its connection](connection_of) |
-//! | 8 | 2 | partition |
+//! | 8 | 2 | partition; its top three bits are the number of splits in the sender's map |
 //! | 10 | 1 | [`RequestKind`] |
 //! | 11 | 8 | session (0 = none) |
 //! | 19 | 8 | seq: for a write, its number in the session; for a read, the write that it must see (0 = none) |

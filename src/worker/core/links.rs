@@ -1,5 +1,7 @@
 //! Decodes the requests on proxy links, and submits reads and writes to their groups.
 
+mod split;
+
 use super::WorkerCore;
 use super::disk_space::may_use_reserve;
 use crate::clock::Now;
@@ -11,12 +13,14 @@ use crate::worker::hubs::HubRoute;
 use crate::worker::ports::Link;
 use crate::worker::replies::ParkedRead;
 use ringfort_resp::Command;
+use ringfort_ring::PartitionId;
 use ringfort_session::Host as _;
 use ringfort_wire::GroupId;
 use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::frame::WireError;
 use ringfort_wire::hello::Channel;
+use ringfort_wire::internal::split::with_splits;
 use ringfort_wire::internal::{FrameKind, next_frame};
 use ringfort_wire::many::ReadMany;
 use ringfort_wire::request::{CREDIT_REQUESTS, CommandBody, Request, RequestKind, Status};
@@ -78,6 +82,7 @@ impl<D: Disk> WorkerCore<D> {
                     self.queue_many(link, &ReadMany::decode(frame.body)?);
                 }
                 FrameKind::HubRequest => self.take_hub_request(HubRoute::Link(link), frame.body)?,
+                FrameKind::Quiet => self.handle_quiet(link, frame.body)?,
                 FrameKind::PartTaken => self.ports.part_taken(link),
                 FrameKind::RestUnwanted => {
                     let id =
@@ -104,11 +109,13 @@ impl<D: Disk> WorkerCore<D> {
         self.take_credit(link)?;
         let origin = Origin::Link { link, id: request.id };
         let partitions = self.view.map().map_or(0, |m| m.partitions.get());
-        if request.partition.0 >= partitions {
-            self.ports.reply(origin, Status::NotHere(self.shared.epoch()));
+        // A number of another count keeps some of its top bits, and so is out of range.
+        let partition = PartitionId(request.partition.0 ^ with_splits(0, self.splits()));
+        if partition.0 >= partitions {
+            self.answer_other_count(origin, request);
             return Ok(());
         }
-        let id = GroupId::of(request.partition);
+        let id = GroupId::of(partition);
         let submission = Submission {
             origin,
             session: request.session,

@@ -39,6 +39,12 @@ pub(super) struct ReadBatch {
 }
 
 impl ReadBatch {
+    /// Removes the reads that have arrived on links, and returns their origins.
+    pub(super) fn take_reads_of_links(&mut self) -> Vec<Origin> {
+        let of_links = self.reads.extract_if(.., |read| matches!(read.origin, Origin::Link { .. }));
+        of_links.map(|read| read.origin).collect()
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.reads.is_empty() && self.many.is_empty()
     }

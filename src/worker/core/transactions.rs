@@ -24,6 +24,11 @@ impl FinisherRequests {
     pub(super) fn is_empty(&self) -> bool {
         self.0.len() == 0
     }
+
+    /// Forgets all steps. Their numbers are not used again, so a late answer matches none.
+    pub(super) fn clear(&mut self) {
+        self.0.remove_if(|_| true);
+    }
 }
 
 impl<D: Disk> WorkerCore<D> {

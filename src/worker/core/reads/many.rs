@@ -11,8 +11,10 @@ use crate::shard::machine::{fetch_records, prefetch_keys};
 use crate::shard::reads::PartRead;
 use crate::shard::{Group, Origin, Ports as _};
 use ringfort_resp::Command;
+use ringfort_ring::PartitionId;
 use ringfort_session::Host as _;
 use ringfort_store::{KeyLocation, Store};
+use ringfort_wire::internal::split::with_splits;
 use ringfort_wire::many::{self, Answered, PARTS_MAX, ReadMany};
 use ringfort_wire::request::{CommandBody, Reply, Status};
 use ringfort_wire::{FEATURE_LEVEL, GroupId};
@@ -74,6 +76,7 @@ impl ManyReads {
 impl<D: Disk> WorkerCore<D> {
     /// Queues a bundle. The caller has already charged it to the link's credit.
     pub(in crate::worker::core) fn queue_many(&mut self, link: u64, request: &ReadMany<'_>) {
+        let own_count = with_splits(0, self.splits());
         let (many, origin) = (&mut self.batch.many, Origin::Link { link, id: request.id });
         if BYTES_MAX < many.bytes() + request.parts.len() {
             return self.ports.reply(origin, Status::Busy);
@@ -81,8 +84,9 @@ impl<D: Disk> WorkerCore<D> {
         let level = self.view.map().map_or(0, |map| map.feature_level);
         let first = many.parts.len();
         for (partition, body) in many::parts(request.parts) {
-            // Decline a part with another command or an invalid partition. The group of a declined part is only a
-            // placeholder.
+            let partition = PartitionId(partition.0 ^ own_count);
+            // Decline a part with another command, or whose partition is invalid or of another count. The group of a
+            // declined part is only a placeholder.
             let is_known = CommandBody::decode(body).is_ok_and(|body| COMMANDS.contains(&body.command))
                 && (FEATURE_LEVEL <= level || level_of(body) <= level);
             let (group, read) = match is_known && usize::from(partition.0) < PARTS_MAX {
@@ -94,6 +98,12 @@ impl<D: Disk> WorkerCore<D> {
             many.parts.push(Part { origin, group, body: start..many.bodies.len(), reply: 0..0, read });
         }
         many.requests.push((link, request.id, first..many.parts.len()));
+    }
+
+    /// Answers all queued bundles with none of their parts.
+    pub(in crate::worker::core) fn decline_many(&mut self, now: Now) {
+        self.batch.many.parts.iter_mut().for_each(|part| part.read = PartRead::Declined);
+        self.finish_many(now);
     }
 
     /// Executes the parts that have arrived since the last call.
