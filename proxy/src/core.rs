@@ -17,6 +17,7 @@ mod links;
 mod local_reads;
 mod questions;
 mod scans;
+mod split;
 mod transactions;
 
 pub(crate) use gatherings::Gathering;
@@ -40,8 +41,7 @@ use ringfort_session::slab::Slab;
 use ringfort_session::{
     Answer, Mode, OwnedCommand, PIPELINE_MAX, PendingReads, ProcessInfo, Session, Ticket,
 };
-use ringfort_wire::internal::{HoldReport, WorkerReport};
-use ringfort_wire::leads::Leads;
+use ringfort_wire::internal::HoldReport;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::working::{Subject, Working};
 use ringfort_wire::{ClusterMap, MetaWrite, Reply, Status, WireError};
@@ -120,6 +120,7 @@ pub struct Proxy {
     counting: BTreeMap<u64, questions::CountingInfo>,
     hub: Hub,
     runs: local_reads::Runs,
+    split_pause: split::SplitPause,
     /// The length of each link's output before clients were decoded. Set only while a client uses CLIENT TRACKING.
     output_ends: Option<Vec<(LinkId, usize)>>,
     /// Clients whose sockets the shell should check; see [`Proxy::take_touched`].
@@ -152,6 +153,7 @@ impl Proxy {
             coordinator: Coordinator::new(seed, deadline_us, shared.clone()),
             counting: BTreeMap::new(),
             runs: local_reads::Runs::default(),
+            split_pause: split::SplitPause::default(),
             has_abandoned_commands: false,
             deferred: DeferredReads::new(shared.clone()),
             lane_excess: HeldBytes::default(),
@@ -331,17 +333,6 @@ impl Proxy {
 
     // The node side.
 
-    /// Adopts a cluster map if it is newer than the current one and of the same cluster. Returns whether it was
-    /// adopted.
-    pub fn update_map(&mut self, map: ClusterMap) -> bool {
-        let is_taken = self.upstream.update_map(map);
-        if let Some(map) = ringfort_session::Host::map(&self.upstream).filter(|_| is_taken) {
-            self.hub.follow_map(map);
-            self.shared.all().follow(map);
-        }
-        is_taken
-    }
-
     /// The cluster map.
     pub fn map(&self) -> Option<&ClusterMap> {
         use ringfort_session::Host as _;
@@ -425,23 +416,6 @@ impl Proxy {
             self.deliver(origin, Answer::Copied(error));
         }
         Ok(())
-    }
-
-    /// Handles a [`Leads`] frame, in which a worker announces the partitions that it leads.
-    ///
-    /// # Errors
-    /// The frame is malformed. The caller should drop the link.
-    pub fn link_leads(&mut self, link: LinkId, body: &[u8], now_us: u64) -> Result<(), WireError> {
-        self.set_now(now_us);
-        Leads::decode(body).map(|leads| self.upstream.handle_leads(link, &leads))
-    }
-
-    /// Handles a frame of [worker stats](ringfort_wire::worker_stats).
-    ///
-    /// # Errors
-    /// The frame is malformed. The caller should drop the link.
-    pub fn link_worker_stats(&mut self, link: LinkId, body: &[u8]) -> Result<(), WireError> {
-        WorkerReport::decode(body).map(|report| self.upstream.handle_worker_report(link, report))
     }
 
     /// The node that is known to lead a partition.
@@ -631,9 +605,13 @@ impl Proxy {
         if !self.coordinator.output.questions.is_empty() {
             self.take_questions();
         }
+        let is_quiescing = self.split_pause.is_on() && self.continue_split_pause(now_us);
         self.process_signalled_clients(now_us);
         let mut unblocked = Vec::new();
         self.turn_args = 0;
+        if self.upstream.has_late_calls() {
+            self.reroute_late_calls();
+        }
         // Sending makes room in the lanes, which unblocks clients that have more to decode. Repeat until none is left.
         loop {
             if self.hub.has_trackers() {
@@ -667,8 +645,11 @@ impl Proxy {
                 }
             }
             if self.to_decode.is_empty() || TURN_ARGS_MAX <= self.turn_args {
-                return;
+                break;
             }
+        }
+        if is_quiescing {
+            self.report_quiet();
         }
     }
 
@@ -740,7 +721,8 @@ impl Proxy {
         .then_some(self.next_sweep_us);
         let pause_end = self.shared.pause_end_us().filter(|_| !self.paused.is_empty());
         let idle_check = (self.clients.len() > 0).then_some(self.next_idle_check_us);
-        [sweep, pause_end, idle_check, self.upstream.next_wakeup_us(), self.hub.next_wakeup_us()]
+        let split = self.split_pause.next_wakeup_us(self.upstream.now_us());
+        [sweep, pause_end, split, idle_check, self.upstream.next_wakeup_us(), self.hub.next_wakeup_us()]
             .into_iter()
             .flatten()
             .min()
@@ -834,7 +816,7 @@ impl Proxy {
     #[inline(always)]
     fn deliver(&mut self, origin: Origin, reply: Answer<'_>) {
         match origin {
-            Origin::Whole { client, ticket } => self.answer(client, ticket, reply),
+            Origin::Whole { client, ticket, .. } => self.answer(client, ticket, reply),
             Origin::Part { gather, part } => {
                 self.deliver_part(gather, part as usize, &reply.bytes());
             }
@@ -872,7 +854,7 @@ impl Proxy {
     /// Returns a script that needs more than its slot to its session, which hands it on as a distributed transaction.
     #[cold]
     fn answer_roaming(&mut self, origin: Origin, body: &[u8]) {
-        let Origin::Whole { client: id, ticket } = origin else { return };
+        let Origin::Whole { client: id, ticket, .. } = origin else { return };
         let Some(client) = self.clients.get_mut(id) else { return };
         client.session.answer_roaming(ticket, body);
         client.reads.remove(ticket);

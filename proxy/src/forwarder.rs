@@ -11,12 +11,12 @@ use crate::core::SWEEP_US;
 use crate::transaction::StepOrigin;
 use crate::upstream::{Origin, Outcome, Upstream};
 use ringfort_ring::{NodeId, PartitionId};
+use ringfort_session::Slots;
 use ringfort_session::hub::{Hub, InternalCommand};
 use ringfort_session::link::{Failure, LinkId};
 use ringfort_wire::distributed::step_of;
 use ringfort_wire::internal::FrameKind;
 use ringfort_wire::internal::HoldReport;
-use ringfort_wire::leads::Leads;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::working::Working;
 use ringfort_wire::{ClusterMap, Reply, Status, WireError, level};
@@ -42,7 +42,7 @@ impl Forwarder {
         forwarder
     }
 
-    /// Adopts a map if it is newer and of the same cluster.
+    /// Adopts a map if it is newer and of the same cluster. If the partitions have split, open steps get no answer.
     pub fn follow_map(&mut self, map: &ClusterMap) {
         self.upstream.update_map(map.clone());
     }
@@ -142,7 +142,7 @@ impl Forwarder {
                     );
                 }
             }
-            FrameKind::Leads => self.upstream.handle_leads(link, &Leads::decode(body)?),
+            FrameKind::Leads => self.upstream.handle_leads(link, body)?,
             FrameKind::Working if HoldReport::is_in(body) => {
                 self.upstream.pass_waiting(link, &HoldReport::decode(body)?)
             }
@@ -186,6 +186,15 @@ impl Forwarder {
                     _ => debug_assert!(false, "only steps have a deadline here"),
                 }
             }
+        }
+        if self.upstream.has_late_calls() {
+            self.upstream.pass_to_children(|map, _, origin, body| match origin {
+                Origin::Whole { slots: Slots::One(slot), .. } => {
+                    vec![(map.partitions.of(slot).0, origin, body)]
+                }
+                // A finisher ends with its partition, which was sealed with nothing left to finish.
+                _ => Vec::new(),
+            });
         }
         self.upstream.send(&mut Vec::new());
         for link in self.upstream.links_with_output().collect::<Vec<_>>() {

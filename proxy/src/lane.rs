@@ -37,6 +37,7 @@ mod backpressure;
 mod bundled;
 mod detached;
 mod last_writes;
+mod split;
 mod urgent;
 mod withdrawn;
 
@@ -196,6 +197,8 @@ pub(crate) struct Lane<O> {
     bundled: usize,
     /// Whether the answers to the bundled reads must be discarded. No read is sent until all of those have returned.
     is_recalling: bool,
+    /// See [`Self::awaits_parent`].
+    awaits_parent: bool,
     /// Bytes in `waiting`, `reads` and `reads_after`.
     queued_bytes: usize,
     /// No write is sent before this time, because the partition refuses writes (its disk is full, say). Reads continue.
@@ -235,6 +238,7 @@ impl<O> Default for Lane<O> {
             last_read: 0,
             bundled: 0,
             is_recalling: false,
+            awaits_parent: false,
             queued_bytes: 0,
             write_resume_us: 0,
             backpressure: Backpressure::default(),

@@ -144,6 +144,16 @@ impl Scan {
         Some(if self.asked == Command::Scan { self.take_batches(parts) } else { self.take_sizes(parts) })
     }
 
+    /// Ends the call in place of a further `step`, if the map now has other `partitions`. The cursor names a slot, so the
+    /// client's next call goes on there.
+    #[doc(hidden)]
+    pub fn end_if_split(&self, step: ScanStep, partitions: PartitionCount) -> ScanStep {
+        match step {
+            ScanStep::Read(_) if partitions != self.partitions => self.finish(),
+            step => step,
+        }
+    }
+
     /// The memory of the keys and replies so far, in bytes.
     pub(crate) fn held_bytes(&self) -> usize {
         self.keys.capacity() + self.parts.iter().flat_map(|part| &part.reply).map(Vec::len).sum::<usize>()

@@ -19,6 +19,7 @@ mod interactive;
 mod memory;
 mod observe;
 mod plan;
+mod split;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -157,6 +158,10 @@ pub(crate) struct Coordinator {
     last_attempt: u64,
     /// The attempts under way, by number, and so the oldest first.
     attempts: BTreeMap<u64, Box<(Transaction, Attempt)>>,
+    /// The attempts whose `Commit` was unanswered at a [split], by number.
+    late_commits: BTreeMap<u64, (Transaction, Attempt)>,
+    /// Whether no attempt may start, because a partition cannot be sealed while it has a hold.
+    pub(crate) is_quiescing: bool,
     /// The transactions that wait for a place among the attempts.
     queued: VecDeque<Transaction>,
     /// The transactions that wait for a suspect partition.
@@ -199,6 +204,8 @@ impl Coordinator {
             groups: group::Queue::default(),
             last_attempt: 0,
             attempts: BTreeMap::new(),
+            late_commits: BTreeMap::new(),
+            is_quiescing: false,
             queued: VecDeque::new(),
             suspended: Vec::new(),
             yielding: Vec::new(),
@@ -220,6 +227,8 @@ impl Coordinator {
     #[inline]
     pub(crate) fn is_idle(&self) -> bool {
         self.attempts.is_empty()
+            && self.late_commits.is_empty()
+            && self.queued.is_empty()
             && self.groups.is_empty()
             && self.suspended.is_empty()
             && self.yielding.is_empty()
@@ -265,6 +274,7 @@ impl Coordinator {
     fn start_queued(&mut self) {
         self.grant_memory();
         while self.attempts.len() < TRANSACTIONS_MAX
+            && !self.is_quiescing
             && let Some(transaction) = self.queued.pop_front()
         {
             self.start(transaction);
@@ -273,6 +283,10 @@ impl Coordinator {
 
     /// Starts a new attempt of a transaction, unless it must wait or is too late.
     fn start(&mut self, mut transaction: Transaction) {
+        if self.is_quiescing {
+            return self.queued.push_back(transaction);
+        }
+        self.environment.map.iter().for_each(|map| transaction.follow_splits(map));
         transaction.plan.adopt_met_slots();
         if let Some(transaction) = self.admit(transaction) {
             self.last_attempt += 1;
@@ -295,6 +309,9 @@ impl Coordinator {
     pub(crate) fn answer(&mut self, origin: StepOrigin, bytes: Option<&[u8]>, now_us: u64) {
         self.environment.now_us = now_us;
         let StepOrigin { attempt: number, partition: p, step } = origin;
+        if let Some((transaction, attempt)) = self.late_commits.remove(&number) {
+            return self.end_late_commit(transaction, attempt, bytes);
+        }
         if step == Command::ScriptBody {
             let failure = || error_reply(&Failure::NotExecuted.text(p.0));
             return self.resume(number, vec![bytes.map_or_else(failure, <[u8]>::to_vec)]);

@@ -17,6 +17,7 @@ mod host;
 mod memory;
 mod replies;
 mod sending;
+mod split;
 mod steps;
 mod submit;
 mod timeouts;
@@ -24,17 +25,19 @@ mod working;
 
 pub(crate) use bundles::{BundledPart, is_of_bundle};
 pub(crate) use memory::WithdrawnRead;
+pub(crate) use split::Routed;
 
 use crate::lane::{Lane, What};
 use crate::large_reply::LargeReply;
 use crate::limits::{Limits, Used};
 use crate::transaction::StepOrigin;
 use bundles::Bundle;
+use core::ops::Range;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_session::link::LinkId;
 use ringfort_session::random::Random;
 use ringfort_session::slab::Slab;
-use ringfort_session::{ProcessInfo, Ticket};
+use ringfort_session::{ProcessInfo, Slots, Ticket};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::frame::FRAME_HEADER_BYTES;
 use ringfort_wire::request::CONNECTION_SHIFT;
@@ -60,8 +63,8 @@ pub struct WantedLink {
 /// The recipient of a reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Origin {
-    /// A command that was not split.
-    Whole { client: u64, ticket: Ticket },
+    /// A command that was not split. Its encoding does not always show the `slots` by which it was routed.
+    Whole { client: u64, ticket: Ticket, slots: Slots },
     /// One part of a split command, whose replies are joined by `gather`.
     Part { gather: u64, part: u32 },
     /// A step of a distributed transaction.
@@ -122,6 +125,8 @@ struct Link {
     unacknowledged_parts: usize,
     /// When bytes last arrived, or when a request was sent while none was in flight.
     silent_since_us: u64,
+    /// The last attempt to split for which `Quiet` was sent.
+    quiet_attempt: u64,
 }
 
 impl Link {
@@ -174,6 +179,10 @@ fn flight_key(id: u64) -> u64 {
 #[derive(Debug, Default)]
 struct Partition {
     lane: Lane<Origin>,
+    /// The partition's number in frames, which also names its count.
+    number: u16,
+    /// The partitions that have its slots now: itself, unless it has [split]. The first one gets the lane's requests.
+    owners: Range<u16>,
     /// Index of the node that is believed to lead.
     leader: Option<usize>,
     /// End of the backoff. Nothing is sent before this time.
@@ -218,7 +227,10 @@ pub(crate) struct Upstream {
     /// When the request that was answered last had been sent, in µs, and whether it was a read. For the slow log.
     pub(crate) last_answered: (u64, bool),
     nodes: Vec<Node>,
+    /// The partitions of the map, and then those that have split since the first map.
     partitions: Vec<Partition>,
+    /// Whether a partition that has split may still have calls.
+    has_late_calls: bool,
     limits: Limits,
     flights: Slab<Flight>,
     bundles: Slab<Bundle>,
@@ -259,6 +271,7 @@ impl Upstream {
             last_answered: (0, false),
             nodes: Vec::new(),
             partitions: Vec::new(),
+            has_late_calls: false,
             limits: Limits::default(),
             flights: Slab::default(),
             bundles: Slab::default(),
@@ -290,10 +303,8 @@ impl Upstream {
     /// The partitions whose lanes have something to send, or wait for a reply.
     pub(crate) fn busy_partitions(&self) -> impl Iterator<Item = PartitionId> {
         let is_busy = |lane: &Lane<Origin>| !lane.is_drained() || lane.silent_since_us().is_some();
-        (0..)
-            .zip(&self.partitions)
-            .filter(move |(_, partition)| is_busy(&partition.lane))
-            .map(|(p, _)| PartitionId(p))
+        let busy = self.partitions.iter().filter(move |partition| is_busy(&partition.lane));
+        busy.map(|partition| PartitionId(partition.owners.start))
     }
 
     /// Whether a newer map should be fetched. Clears the flag.
@@ -328,9 +339,13 @@ impl Upstream {
                 self.nodes.push(Node { id: member.id.clone(), is_member: true, links });
             }
         }
-        self.partitions.resize_with(usize::from(map.partitions.get()), Partition::default);
+        let has_new_count = self.partition_count() != map.partitions.get();
+        if has_new_count {
+            self.add_lanes(&map);
+        }
         self.partitions.iter_mut().for_each(|partition| partition.lane.set_limits(&self.limits));
-        for (partition, group) in self.partitions.iter_mut().zip(&map.groups) {
+        for partition in &mut self.partitions {
+            let Some(group) = map.groups.get(usize::from(partition.owners.start)) else { continue };
             // Keep the believed leader as long as it has a replica: the map names only the preferred leader, which may
             // not be the actual one.
             let is_seated = |n: usize| group.replica_on(&self.nodes[n].id).is_some();
@@ -340,6 +355,9 @@ impl Upstream {
         }
         self.is_multikey_atomic = map.setting_is_on(ringfort_wire::settings::ATOMIC_MULTIKEY);
         self.map = Some(map);
+        if has_new_count {
+            self.apply_early_announcements();
+        }
         self.links_changed = true;
         self.ready_all();
         true
@@ -418,8 +436,8 @@ impl Upstream {
         let workers = self.nodes[id.node].links.len();
         for p in 0..self.partitions.len() as u16 {
             let partition = &self.partitions[usize::from(p)];
-            let is_here =
-                partition.leader == Some(id.node) && usize::from(p) % workers == usize::from(id.worker);
+            let is_here = partition.leader == Some(id.node)
+                && usize::from(partition.owners.start) % workers == usize::from(id.worker);
             // Only lanes with requests in flight need a new round. The others pick a link when they next send.
             if is_here && partition.lane.silent_since_us().is_some() {
                 self.fail(p, Next::Other);

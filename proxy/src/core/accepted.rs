@@ -29,10 +29,15 @@ impl Proxy {
         };
         let Some(client) = client else { return };
         let origin = core::mem::replace(recipient, Origin::Accepted { client });
+        self.count_accepted(client);
+        self.deliver(origin, Answer::Copied(b"+OK\r\n"));
+    }
+
+    /// Counts a write that [`Self::confirm_accepted`] will confirm.
+    pub(super) fn count_accepted(&mut self, client: u64) {
         self.unconfirmed_writes += 1;
         self.shared.all().accepted_writes().count_accepted();
         self.clients.get_mut(client).into_iter().for_each(|client| client.session.note_accepted());
-        self.deliver(origin, Answer::Copied(b"+OK\r\n"));
     }
 
     /// Takes the real reply to an accepted write.

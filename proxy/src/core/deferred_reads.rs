@@ -10,6 +10,7 @@
 //! - A deferred read stays among its client's pending reads, so later writes of its keys wait for it.
 //! - The replies to a read with a permit are always kept, so each permit ends with a reply that can be sent.
 
+use super::split::Rerouter;
 use super::{Client, Gathering, Proxy};
 use crate::limits::Limits;
 use crate::upstream::{Origin, WithdrawnRead};
@@ -18,6 +19,7 @@ use ringfort_session::clients::WorkerClients;
 use ringfort_session::internal::{ClientMemory, PermitUse, ReplyPermit, ReplyRoom as _, oldest_read};
 use ringfort_session::link::LinkId;
 use ringfort_session::slab::Slab;
+use ringfort_wire::ClusterMap;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Size up to which a reply starts no deferral, bytes. It takes little more memory than its request has.
@@ -45,9 +47,9 @@ struct ClientReads {
 }
 
 /// The client and the ticket of a read; `None` for a step of a transaction, and for a part that nobody waits for.
-fn command_of(origin: Origin, gatherings: &Slab<Gathering>) -> Option<(u64, Ticket)> {
+pub(super) fn command_of(origin: Origin, gatherings: &Slab<Gathering>) -> Option<(u64, Ticket)> {
     match origin {
-        Origin::Whole { client, ticket } => Some((client, ticket)),
+        Origin::Whole { client, ticket, .. } => Some((client, ticket)),
         Origin::Part { gather, .. } => {
             gatherings.get(gather).map(|gathering| (gathering.client, gathering.ticket))
         }
@@ -126,6 +128,33 @@ impl DeferredReads {
         });
         deferred.reads.entry(ticket).or_default().push(read);
         self.has_new = true;
+    }
+
+    /// Divides each read among the `factor` children of its partition.
+    pub(super) fn split(
+        &mut self,
+        map: &ClusterMap,
+        factor: u16,
+        clients: &mut Slab<Client>,
+        rerouter: &mut Rerouter<'_>,
+    ) {
+        let held_bytes = |reads: &[WithdrawnRead]| reads.iter().map(WithdrawnRead::held_bytes).sum();
+        for (id, deferred) in &mut self.by_client {
+            for reads in deferred.reads.values_mut() {
+                let before = held_bytes(reads);
+                for WithdrawnRead { partition: p, origin, body } in core::mem::take(reads) {
+                    let parts = rerouter.divide(map, p * factor..(p + 1) * factor, origin, body).into_iter();
+                    reads.extend(parts.map(|(partition, origin, body)| WithdrawnRead {
+                        partition,
+                        origin,
+                        body,
+                    }));
+                }
+                if let Some(client) = clients.get_mut(*id) {
+                    client.session.count_host_bytes(before, held_bytes(reads));
+                }
+            }
+        }
     }
 }
 

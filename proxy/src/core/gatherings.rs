@@ -1,12 +1,14 @@
 //! Collects the replies to the parts of split commands, and counts them towards the memory of their clients.
 
+use super::deferred_reads::command_of;
 use super::{Client, Proxy};
 use crate::gather::{Gather, Join};
 use crate::scan::{Scan, ScanStep};
+use crate::upstream::Origin;
 use bytes::Bytes;
 use ringfort_session::internal::ReplyRoom as _;
 use ringfort_session::slab::Slab;
-use ringfort_session::{Answer, BULK_BYTES, ClientCommand, Ticket};
+use ringfort_session::{Answer, BULK_BYTES, ClientCommand, Host as _, Ticket};
 
 /// A split command that is waiting for the replies to its parts.
 #[derive(Debug)]
@@ -16,6 +18,8 @@ pub(crate) struct Gathering {
     parts: Parts,
     /// Bytes of replies that the client's session counts for this command.
     counted: usize,
+    /// The gathering and the part that take the joined reply, if that part's partition has split.
+    outer: Option<(u64, u32)>,
 }
 
 /// What takes the replies to a command's parts.
@@ -28,11 +32,24 @@ enum Parts {
 impl Gathering {
     pub(crate) fn new(client: u64, command: &ClientCommand<'_>, join: Join, parts: usize) -> Self {
         let parts = Parts::Joined(Gather::new(join, command.protocol, parts));
-        Self { client, ticket: command.ticket, parts, counted: 0 }
+        Self { client, ticket: command.ticket, parts, counted: 0, outer: None }
     }
 
     pub(super) fn of_scan(client: u64, ticket: Ticket, scan: Scan) -> Self {
-        Self { client, ticket, parts: Parts::Scan(Box::new(scan)), counted: 0 }
+        Self { client, ticket, parts: Parts::Scan(Box::new(scan)), counted: 0, outer: None }
+    }
+
+    /// A gathering whose joined reply goes to `origin`; `None` if no client waits for that.
+    pub(super) fn in_place_of(
+        origin: Origin,
+        command: &ClientCommand<'_>,
+        join: Join,
+        parts: usize,
+        gatherings: &Slab<Self>,
+    ) -> Option<Self> {
+        let (client, ticket) = command_of(origin, gatherings)?;
+        let outer = if let Origin::Part { gather, part } = origin { Some((gather, part)) } else { None };
+        Some(Self { ticket, outer, ..Self::new(client, command, join, parts) })
     }
 
     /// Takes the reply to one part. Returns what follows, once all parts have answered.
@@ -65,21 +82,27 @@ impl Proxy {
         if let Some(gathering) = self.gatherings.get_mut(gather)
             && let Some(step) = gathering.answer(part, reply, &mut self.clients)
         {
+            let step = match (&gathering.parts, self.upstream.map()) {
+                (Parts::Scan(scan), Some(map)) => scan.end_if_split(step, map.partitions),
+                _ => step,
+            };
             self.take_scan_step(gather, step);
         }
     }
 
     pub(super) fn answer_gathered(&mut self, gather: u64, joined: &[u8]) {
-        if let Some((client, ticket)) = self.remove_gathering(gather) {
-            self.answer(client, ticket, answer_in_pieces(joined));
+        let Some(Gathering { client, ticket, outer, .. }) = self.remove_gathering(gather) else { return };
+        match outer {
+            Some((gather, part)) => self.deliver_part(gather, part as usize, joined),
+            None => self.answer(client, ticket, answer_in_pieces(joined)),
         }
     }
 
-    /// Frees a gathering, and returns its client and ticket. Further replies to its parts are dropped.
-    pub(super) fn remove_gathering(&mut self, gather: u64) -> Option<(u64, Ticket)> {
+    /// Removes a gathering. Further replies to its parts are dropped.
+    pub(super) fn remove_gathering(&mut self, gather: u64) -> Option<Gathering> {
         let mut gathering = self.gatherings.remove(gather)?;
         gathering.count(0, &mut self.clients);
-        Some((gathering.client, gathering.ticket))
+        Some(gathering)
     }
 }
 

@@ -3,7 +3,7 @@
 use super::Proxy;
 use ringfort_session::link::LinkId;
 use ringfort_wire::hello::Channel;
-use ringfort_wire::internal::{FrameKind, next_frame};
+use ringfort_wire::internal::{FrameKind, WorkerReport, next_frame};
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::{Reply, WireError};
 
@@ -30,5 +30,22 @@ impl Proxy {
             consumed += frame.consumed;
         }
         Ok(consumed)
+    }
+
+    /// Handles a [`Leads`](ringfort_wire::leads::Leads) frame, in which a worker announces the partitions that it leads.
+    ///
+    /// # Errors
+    /// The frame is malformed. The caller should drop the link.
+    pub fn link_leads(&mut self, link: LinkId, body: &[u8], now_us: u64) -> Result<(), WireError> {
+        self.set_now(now_us);
+        self.upstream.handle_leads(link, body)
+    }
+
+    /// Handles a frame of [worker stats](ringfort_wire::worker_stats).
+    ///
+    /// # Errors
+    /// The frame is malformed. The caller should drop the link.
+    pub fn link_worker_stats(&mut self, link: LinkId, body: &[u8]) -> Result<(), WireError> {
+        WorkerReport::decode(body).map(|report| self.upstream.handle_worker_report(link, report))
     }
 }

@@ -96,6 +96,10 @@ struct RunCommand {
 }
 
 impl Runs {
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.len() == 0
+    }
+
     pub(super) fn keeps_output(&self) -> bool {
         !self.keeping.is_empty()
     }

@@ -11,6 +11,7 @@ mod failures;
 mod memory;
 mod order;
 mod slow_replies;
+mod splits;
 
 use super::*;
 use crate::lane::LANE_REQUESTS_MAX;
@@ -22,6 +23,7 @@ use ringfort_session::meta_requests::META_REQUESTS_MAX;
 use ringfort_testing::Rng;
 use ringfort_testing::slot_of;
 use ringfort_wire::frame::{self, Kind};
+use ringfort_wire::internal::split::{splits_of, without_splits};
 use ringfort_wire::map::MapSeat;
 use ringfort_wire::request::{CREDIT_BYTES, CREDIT_REQUESTS, CommandBody, SESSION_WINDOW};
 use ringfort_wire::{Request, RequestKind};
@@ -111,6 +113,7 @@ enum Event {
     },
     LinkUp(LinkId),
     Leader(u16),
+    Map,
     Wake,
 }
 
@@ -139,7 +142,11 @@ struct Sim {
     proxy: Proxy,
     workers: Vec<u16>,
     paused_until_us: Vec<u64>,
+    /// The nodes' map.
+    map: ClusterMap,
     groups: Vec<Group>,
+    /// The groups before each split.
+    parents: Vec<Vec<Group>>,
     links: BTreeMap<LinkId, LinkModel>,
     events: BTreeMap<(u64, u64), Event>,
     next_event: u64,
@@ -171,7 +178,9 @@ impl Sim {
             proxy,
             workers,
             paused_until_us: vec![0; 3],
+            map: testing::map(3, PARTITIONS),
             groups,
+            parents: Vec::new(),
             links: BTreeMap::new(),
             events: BTreeMap::new(),
             next_event: 0,
@@ -260,6 +269,7 @@ impl Sim {
     fn handle(&mut self, event: Event) {
         match event {
             Event::Wake => {}
+            Event::Map => _ = self.proxy.update_map(self.map.clone()),
             Event::Leader(p) => {
                 let up: Vec<_> = (0..3).filter(|n| self.paused_until_us[*n] <= self.now_us).collect();
                 let group = &mut self.groups[usize::from(p)];
@@ -297,9 +307,10 @@ impl Sim {
             }
             Event::Commit { link, connection, body } => {
                 let request = Request::decode(&body).unwrap();
-                let p = usize::from(request.partition.0);
+                let p = usize::from(without_splits(request.partition.0));
                 let is_leader = self.groups[p].leader == Some(link.node);
-                let is_deposed = !is_leader && self.random.one_in(2);
+                let is_sealed = splits_of(request.partition.0) < self.map.splits();
+                let is_deposed = is_sealed || !is_leader && self.random.one_in(2);
                 let is_retry = !is_leader || self.happens(self.chaos.retry);
                 // After a change of leader the write is either lost or executed, and the proxy cannot tell which.
                 let answer = if is_deposed { Err(Status::Retry) } else { self.execute(p, &request) };
@@ -347,7 +358,10 @@ impl Sim {
     /// Handles a request as a node would.
     fn serve(&mut self, link: LinkId, connection: u64, body: Vec<u8>) {
         let request = Request::decode(&body).unwrap();
-        let p = usize::from(request.partition.0);
+        if self.answer_late(link, &request) {
+            return;
+        }
+        let p = usize::from(without_splits(request.partition.0));
         assert_eq!(
             p % usize::from(self.workers[link.node]),
             usize::from(link.worker),

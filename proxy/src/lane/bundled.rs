@@ -15,7 +15,8 @@ impl<O> Lane<O> {
 
     /// Whether a read may bypass the lane in a bundle: the lane is healthy, and the read has no write to wait for.
     pub(crate) fn can_bundle(&self, ReadOrder { after, connection }: ReadOrder) -> bool {
-        let is_well = self.failures == 0 && !self.is_recalling && !self.has_queued_reads();
+        let is_well =
+            self.failures == 0 && !self.is_recalling && !self.awaits_parent && !self.has_queued_reads();
         // A node answers bundles first, so the read would overtake any that its client has in flight in the lane.
         let follows_read = self.reads_sent.len() != 0 && self.connections_sent & 1 << (connection % 64) != 0;
         is_well && !follows_read && self.last_open(after).is_none()
@@ -23,7 +24,7 @@ impl<O> Lane<O> {
 
     /// Whether a read that bypasses the lane could miss a write of the client whose latest write is `last`.
     pub(crate) fn has_open_write(&self, last: WriteNumber) -> bool {
-        self.last_open(last).is_some()
+        self.awaits_parent || self.last_open(last).is_some()
     }
 
     /// Records that a read is sent in a bundle, and returns its number.

@@ -53,6 +53,13 @@ impl LastWrites {
         }
     }
 
+    /// Gives each partition's latest write to its `factor` children, whose lanes continue its numbers.
+    pub(crate) fn split(&mut self, factor: u16) {
+        let of_children =
+            |&(p, number): &(u16, WriteNumber)| (0..factor).map(move |i| (p * factor + i, number));
+        self.numbers = self.numbers.iter().flat_map(of_children).collect();
+    }
+
     fn find(&self, p: u16) -> Result<usize, usize> {
         self.numbers.binary_search_by_key(&p, |&(partition, _)| partition)
     }

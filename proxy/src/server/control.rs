@@ -15,11 +15,13 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// How long a node may hold a map request while it waits for a newer map, in ms.
 const MAP_WAIT_MS: u32 = 500;
-/// Minimum time between two map requests.
+/// Minimum time between two map requests while clients wait for the outcome of a split.
+const SPLIT_INTERVAL_MIN: Duration = Duration::from_millis(2);
+/// Minimum time between two map requests otherwise.
 const MAP_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// How long a node may take to answer, on top of the long-poll wait.
 const MAP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -38,7 +40,7 @@ pub(super) type Maps = watch::Sender<Option<Arc<ClusterMap>>>;
 /// Polls the nodes for maps, staying with each as long as it has newer ones. Never returns.
 pub(super) async fn fetch_maps(shared: &Shared) {
     shared.options.seeds.iter().for_each(|seed| resolver().prefetch(seed));
-    let mut turn = 0;
+    let (mut turn, mut hurried) = (0, 0);
     // The last error logged for each address, so that repeats are logged only at debug level.
     let mut said = BTreeMap::new();
     loop {
@@ -54,8 +56,15 @@ pub(super) async fn fetch_maps(shared: &Shared) {
         } else {
             tracing::debug!(node = %address, %error, "cannot fetch the cluster map from this node");
         }
-        tokio::time::sleep(MAP_INTERVAL_MIN).await;
+        // Hurry for one round of the nodes only, because all of them may be down.
+        hurried = if is_splitting(shared) { hurried + 1 } else { 0 };
+        let is_urgent = (1..=addresses.len()).contains(&hurried);
+        tokio::time::sleep(if is_urgent { SPLIT_INTERVAL_MIN } else { MAP_INTERVAL_MIN }).await;
     }
+}
+
+fn is_splitting(shared: &Shared) -> bool {
+    shared.maps.borrow().as_ref().is_some_and(|map| map.split_attempt().is_some())
 }
 
 /// The peer addresses to try: the members in the map, then the configured seeds.
@@ -116,6 +125,7 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
     while quiet < QUIET_ANSWERS_MAX {
         let known = shared.maps.borrow().clone();
         let epoch = known.as_ref().map_or(0, |map| map.epoch);
+        let asked = Instant::now();
         let mut out = Vec::new();
         frame::put_map_get(&mut out, epoch, wait_ms);
         stream.write_all(&out).await?;
@@ -149,7 +159,8 @@ async fn try_fetch_from(address: &str, shared: &Shared) -> io::Result<core::conv
         }
         quiet = if body.is_empty() { quiet + 1 } else { 0 };
         wait_ms = MAP_WAIT_MS;
-        tokio::time::sleep(MAP_INTERVAL_MIN).await;
+        let interval = if is_splitting(shared) { SPLIT_INTERVAL_MIN } else { MAP_INTERVAL_MIN };
+        tokio::time::sleep_until(asked + interval).await;
     }
     Err(io::Error::other("the node has no newer map"))
 }
@@ -163,7 +174,7 @@ pub(super) fn take_map(map: ClusterMap, maps: &Maps) -> io::Result<()> {
     maps.send_if_modified(|known| {
         let is_newer = known.as_ref().is_none_or(|known| {
             is_other_cluster = known.cluster_id != map.cluster_id && !succeeds(&map, known)
-                || known.partitions != map.partitions;
+                || !map.descends_from(known) && !known.descends_from(&map);
             replaces(&map, known)
         });
         if is_newer {

@@ -265,6 +265,15 @@ impl Attempt {
         matches!(self.phase, Phase::Committing | Phase::Running)
     }
 
+    pub(super) fn is_committed(&self) -> bool {
+        self.phase == Phase::Running
+    }
+
+    /// The reply of an attempt that has sent its `Commit`.
+    pub(super) fn into_reply(self) -> Vec<u8> {
+        self.reply
+    }
+
     pub(super) fn has_sent_large_commit(&self) -> bool {
         self.has_sent_commit() && self.writes_bytes >= LARGE_COMMIT_BYTES
     }

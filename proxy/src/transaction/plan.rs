@@ -38,8 +38,8 @@ const INTERACTIVE_GROWTH_FACTOR: u64 = 4;
 /// Logical bytes that each hold of an interactive transaction announces, besides its share of the arguments.
 const HOLD_GROWTH_BYTES: u64 = 256;
 
-/// Most bytes of a batch without scripts that is kept whole, so that it can become interactive if its replies are large.
-const KEPT_BATCH_BYTES_MAX: usize = 1 << 20;
+/// Most bytes of a batch without scripts that can become interactive if its replies are large.
+const INTERACTIVE_BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// What an interactive transaction needs from the start of an attempt, besides slots and memory.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -54,7 +54,7 @@ pub(super) struct Needs {
 #[derive(Debug)]
 pub(super) struct Plan {
     protocol: Protocol,
-    partition_count: PartitionCount,
+    pub(super) partition_count: PartitionCount,
     /// By ascending partition. Only an interactive transaction can have none.
     pub(super) parts: Vec<Part>,
     /// Where the reply of each command comes from.
@@ -64,8 +64,10 @@ pub(super) struct Plan {
     pub(super) out_of_order_attempts: u8,
     /// How many attempts were given up because a key that they had found alive was due by a later grant.
     pub(super) expired_attempts: u8,
-    /// The client's command; `None` for a large batch without scripts, which never becomes interactive.
-    command: Option<Arc<OwnedCommand>>,
+    /// The client's command.
+    command: Arc<OwnedCommand>,
+    /// False for a large batch without scripts.
+    may_become_interactive: bool,
     is_interactive: bool,
     pub(super) strategy: Strategy,
     /// The logical bytes that every hold announces at least.
@@ -103,7 +105,8 @@ impl Plan {
             sources: Vec::new(),
             out_of_order_attempts: 0,
             expired_attempts: 0,
-            command: None,
+            command: Arc::new(OwnedCommand::copy(command)),
+            may_become_interactive: false,
             strategy: Strategy::default(),
             is_interactive: command.spec.command != Command::Exec,
             growth_min: 0,
@@ -122,9 +125,21 @@ impl Plan {
         // The session sends the scripts of a single slot to their partition first, so these scripts have roamed.
         plan.is_interactive |=
             has_scripts && plan.parts.iter().map(|part| part.slots.len()).sum::<usize>() <= 1;
-        let is_kept = plan.is_interactive || has_scripts || command.args.body_bytes() <= KEPT_BATCH_BYTES_MAX;
-        plan.command = is_kept.then(|| Arc::new(OwnedCommand::copy(command)));
+        plan.may_become_interactive =
+            plan.is_interactive || has_scripts || command.args.body_bytes() <= INTERACTIVE_BATCH_BYTES_MAX;
         if plan.is_interactive {
+            plan.make_interactive();
+        }
+        plan
+    }
+
+    /// Plans the transaction for the partitions of `map`, with the slots and needs that its attempts have found.
+    #[cold]
+    pub(super) fn after_split(&self, map: &ClusterMap) -> Self {
+        let mut plan = Self { strategy: self.strategy.clone(), ..Self::of(&self.command.command(), map) };
+        if self.is_interactive {
+            plan.meet(self.parts.iter().flat_map(|part| &part.slots).chain(&self.met_slots).copied());
+            plan.require(self.needs);
             plan.make_interactive();
         }
         plan
@@ -132,8 +147,10 @@ impl Plan {
 
     /// Lets later attempts execute the transaction command by command. Returns `false` if it has only its batch.
     pub(super) fn make_interactive(&mut self) -> bool {
-        let Some(owned) = &self.command else { return false };
-        let (command, holds) = (owned.command(), self.parts.len().max(1));
+        if !self.may_become_interactive {
+            return false;
+        }
+        let (command, holds) = (self.command.command(), self.parts.len().max(1));
         let mut may_grow = may_grow(&command);
         if command.spec.command == Command::Exec {
             let mut queued = QueuedCommands::of(&command);
@@ -157,7 +174,7 @@ impl Plan {
 
     /// The command of an interactive transaction; `None` for a batch.
     pub(super) fn interactive_command(&self) -> Option<&Arc<OwnedCommand>> {
-        self.command.as_ref().filter(|_| self.is_interactive)
+        self.is_interactive.then_some(&self.command)
     }
 
     /// Whether the transaction is a commit [group](super::group) of several members.

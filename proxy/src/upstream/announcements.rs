@@ -5,6 +5,7 @@ use super::{Next, Upstream};
 use ringfort_session::data_stats::DataStats;
 use ringfort_session::link::LinkId;
 use ringfort_session::transaction_stats::PartitionStats;
+use ringfort_wire::WireError;
 use ringfort_wire::internal::WorkerReport;
 use ringfort_wire::leads::{self, LeaderTerm, Leads};
 use ringfort_wire::worker_stats::KeyEvents;
@@ -18,6 +19,8 @@ pub(super) struct Announcements {
     /// For each partition, its size in bytes as last reported by its leader.
     bytes: Vec<u64>,
     peak_bytes: u64,
+    /// The last announcement on each link that is up, after the number of splits that its worker had followed.
+    leads: BTreeMap<LinkId, (u8, Leads)>,
     reports: BTreeMap<LinkId, WorkerReport>,
     /// The final counters of processes that have since restarted, so that the totals never decrease.
     past: KeyEvents,
@@ -26,6 +29,7 @@ pub(super) struct Announcements {
 impl Announcements {
     /// Forgets the leader terms, memory figures and transactions announced on a lost link. Its counters are kept.
     pub(super) fn lose(&mut self, link: LinkId) {
+        self.leads.remove(&link);
         for term in &mut self.terms {
             term.take_if(|(_, by)| *by == link);
         }
@@ -80,15 +84,44 @@ impl Announcements {
 
 impl Upstream {
     /// Handles a worker's announcement of the partitions that it leads.
-    pub(crate) fn handle_leads(&mut self, link: LinkId, leads: &Leads) {
-        self.announcements.terms.resize(self.partitions.len(), None);
-        for (p, term) in leads.partitions(self.partitions.len() as u16) {
+    pub(crate) fn handle_leads(&mut self, link: LinkId, body: &[u8]) -> Result<(), WireError> {
+        self.announcements.leads.insert(link, (Leads::splits(body), Leads::decode(body)?));
+        self.apply_leads(link);
+        Ok(())
+    }
+
+    /// Whether the partitions in a worker's reports are those of the map. It announces each change of its count.
+    pub(super) fn has_same_count(&self, link: LinkId) -> bool {
+        let announced = self.announcements.leads.get(&link).zip(self.map.as_ref());
+        announced.is_none_or(|((splits, _), map)| *splits == map.splits())
+    }
+
+    /// Replaces what is known of the parents by what workers have said of the children before the map arrived. They do
+    /// not repeat it.
+    pub(super) fn apply_early_announcements(&mut self) {
+        self.announcements.terms.fill(None);
+        self.announcements.bytes.clear();
+        for link in self.announcements.leads.keys().copied().collect::<Vec<_>>() {
+            self.apply_leads(link);
+            self.apply_sizes(link);
+        }
+    }
+
+    fn apply_leads(&mut self, link: LinkId) {
+        let count = self.partition_count();
+        self.announcements.terms.resize(count.into(), None);
+        let Some((_, leads)) = self.announcements.leads.get(&link).filter(|_| self.has_same_count(link))
+        else {
+            return;
+        };
+        for (p, term) in leads.partitions(count).collect::<Vec<_>>() {
             let known = &mut self.announcements.terms[usize::from(p)];
             match term {
                 // Only a newer term counts, because a deposed leader may still announce its old one.
                 Some(term) if known.is_none_or(|(known, _)| known < term) => {
                     *known = Some((term, link));
                     self.switch_to(p, link.node);
+                    self.parent_lanes(p).into_iter().for_each(|parent| self.switch_to(parent, link.node));
                 }
                 // A worker can withdraw only its own claim.
                 None if known.is_some_and(|(_, by)| by == link) => *known = None,
@@ -119,16 +152,22 @@ impl Upstream {
         }
     }
 
-    /// Stores the stats that a worker has reported.
-    pub(crate) fn handle_worker_report(&mut self, link: LinkId, mut report: WorkerReport) {
+    fn apply_sizes(&mut self, link: LinkId) {
+        let (count, has_same_count) = (self.partition_count(), self.has_same_count(link));
         let announcements = &mut self.announcements;
-        announcements.bytes.resize(self.partitions.len(), 0);
+        announcements.bytes.resize(count.into(), 0);
+        let Some(report) = announcements.reports.get_mut(&link).filter(|_| has_same_count) else { return };
         for (partition, bytes) in core::mem::take(&mut report.stats.led_bytes) {
             if let Some(known) = announcements.bytes.get_mut(usize::from(partition.0)) {
                 *known = bytes;
             }
         }
         announcements.peak_bytes = announcements.peak_bytes.max(announcements.used_bytes());
+    }
+
+    /// Stores the stats that a worker has reported.
+    pub(crate) fn handle_worker_report(&mut self, link: LinkId, report: WorkerReport) {
+        let announcements = &mut self.announcements;
         // A different run id means that the node has restarted, and its counters have started again from zero.
         let run = report.stats.run;
         if let Some(ended) =
@@ -136,6 +175,7 @@ impl Upstream {
         {
             announcements.past.add(ended.stats.events);
         }
+        self.apply_sizes(link);
     }
 }
 

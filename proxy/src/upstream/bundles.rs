@@ -12,6 +12,7 @@ use ringfort_resp::Command;
 use ringfort_ring::PartitionId;
 use ringfort_session::ClientCommand;
 use ringfort_session::link::LinkId;
+use ringfort_wire::internal::split::without_splits;
 use ringfort_wire::many::{self, ReadMany};
 use ringfort_wire::{Reply, Status};
 
@@ -98,7 +99,7 @@ impl Upstream {
             None => return false,
         };
         let bundle = &mut self.packed[at];
-        many::put_part(&mut bundle.parts, PartitionId(p), write);
+        many::put_part(&mut bundle.parts, PartitionId(partition.number), write);
         bundle.numbers.push((part, self.partitions[usize::from(p)].lane.bundle()));
         self.calls += 1;
         true
@@ -171,6 +172,7 @@ impl Upstream {
     fn unpack(&mut self, bundle: &Bundle, answers: &[u8], mut deliver: impl FnMut(BundledPart<'_>, &[u8])) {
         let mut answers = many::answers(answers);
         for ((PartitionId(p), body), &(part, number)) in many::parts(&bundle.parts).zip(&bundle.numbers) {
+            let p = without_splits(p);
             let lane = &mut self.partitions[usize::from(p)].lane;
             if let Some(answer) = answers.next().flatten()
                 && lane.settle_bundled()
@@ -202,7 +204,7 @@ impl Upstream {
         self.bundles.remove_if(|bundle| bundle.link == id);
     }
 
-    fn give_up_bundles(&mut self, is_due: impl Fn(&Self, &Bundle) -> bool) {
+    pub(super) fn give_up_bundles(&mut self, is_due: impl Fn(&Self, &Bundle) -> bool) {
         let mut bundles = core::mem::take(&mut self.bundles);
         for bundle in bundles.values_mut() {
             if is_due(self, bundle) {

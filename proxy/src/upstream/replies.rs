@@ -1,11 +1,12 @@
 //! Handles what a node answers to a lane's request: a result, a part of a large one, or a refusal.
 
 use super::sending::RETRY_BACKOFF_MAX_US;
-use super::{Flight, Next, Origin, Outcome, Upstream, flight_key};
+use super::{Flight, Next, Origin, Outcome, Partition, Upstream, flight_key};
 use crate::lane::{Call, What};
 use crate::large_reply::LargeReply;
 use bytes::Bytes;
 use ringfort_session::link::LinkId;
+use ringfort_wire::internal::split::NOT_EXECUTED;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::script::ROAMS;
 use ringfort_wire::{Kind, Reply, Status, WireError, carried, frame};
@@ -38,7 +39,7 @@ impl Upstream {
                 core::mem::take(&mut link.starved).into_iter().for_each(|p| self.make_ready(p));
             }
         }
-        let lane = &mut self.partitions[usize::from(flight.lane)].lane;
+        let Partition { lane, owners, .. } = &mut self.partitions[usize::from(flight.lane)];
         let is_current = lane.heard(flight.round, self.now_us);
         // Do this for every round, and before `refuse` below, which checks whether any copy is still in doubt.
         if let What::Write { session, seq } = flight.what
@@ -57,6 +58,9 @@ impl Upstream {
                 let call = lane.settle(session, seq);
                 self.succeed(&flight, is_current);
                 self.deliver(call, reply.status)
+            }
+            (_, Status::Refused(error)) if error == NOT_EXECUTED || owners.len() > 1 => {
+                self.handle_late_refusal(&flight, error, is_current)
             }
             (What::Read(number), Status::Done(_) | Status::Refused(_)) => {
                 let call = lane.settle_read(number);
@@ -89,10 +93,11 @@ impl Upstream {
         };
         // The reply may have opened the window, freed the lane's share of credit or made room for blocked clients.
         let partition = &self.partitions[usize::from(flight.lane)];
+        let owner = partition.owners.start;
         if !partition.lane.is_drained() || !partition.blocked.is_empty() {
             self.make_ready(flight.lane);
         }
-        (flight.lane, outcome)
+        (owner, outcome)
     }
 
     fn succeed(&mut self, flight: &Flight, is_current: bool) {

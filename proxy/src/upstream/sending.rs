@@ -61,15 +61,16 @@ impl Upstream {
 
     /// Sends up to [`LANE_QUANTUM`] requests of lane `p`.
     pub(super) fn send_lane(&mut self, p: u16) {
-        // The lane is backing off, and its entry in `asleep` will wake it.
-        if self.now_us < self.partitions[usize::from(p)].resume_at_us {
+        // A lane that is backing off is woken by its entry in `asleep`, and a child by `pass_to_children`.
+        let partition = &self.partitions[usize::from(p)];
+        if self.now_us < partition.resume_at_us || partition.lane.awaits_parent() {
             return;
         }
         let Some(id) = self.link_of(p) else { return };
         if self.partitions[usize::from(p)].lane.has_urgent() && !self.send_urgent(p, id) {
             return;
         }
-        let Partition { lane, holds_until_us, .. } = &mut self.partitions[usize::from(p)];
+        let Partition { lane, number, holds_until_us, .. } = &mut self.partitions[usize::from(p)];
         let link = &mut self.nodes[id.node].links[usize::from(id.worker)];
         for _ in 0..LANE_QUANTUM {
             let (is_starved, is_urgent) = (Cell::new(false), Cell::new(false));
@@ -109,7 +110,7 @@ impl Upstream {
                 is_waiting: false,
                 sent_us: self.now_us,
             };
-            link.send(flight, &request, &mut self.flights, self.now_us);
+            link.send(*number, flight, &request, &mut self.flights, self.now_us);
             if lane.is_drained() {
                 return;
             }
@@ -121,7 +122,7 @@ impl Upstream {
     /// Sends the urgent requests of lane `p` on link `id`. Returns whether all have left, so that others may follow.
     #[inline(never)]
     fn send_urgent(&mut self, p: u16, id: LinkId) -> bool {
-        let lane = &mut self.partitions[usize::from(p)].lane;
+        let Partition { lane, number, .. } = &mut self.partitions[usize::from(p)];
         let link = &mut self.nodes[id.node].links[usize::from(id.worker)];
         let (round, rewinds) = (lane.round(), lane.rewinds());
         while lane.has_urgent() {
@@ -145,7 +146,7 @@ impl Upstream {
                 is_waiting: false,
                 sent_us: self.now_us,
             };
-            link.send(flight, &request, &mut self.flights, self.now_us);
+            link.send(*number, flight, &request, &mut self.flights, self.now_us);
         }
         true
     }
@@ -163,20 +164,20 @@ impl Upstream {
         self.up_link(p, other)
     }
 
-    /// The link to the worker of `node` that owns partition `p`, if it is up.
+    /// The link to the worker of `node` that answers lane `p`, if it is up.
     pub(super) fn up_link(&self, p: u16, node: usize) -> Option<LinkId> {
         let links = &self.nodes.get(node)?.links;
-        let worker = usize::from(p) % links.len();
+        let worker = usize::from(self.partitions[usize::from(p)].owners.start) % links.len();
         links[worker].is_up.then_some(LinkId { node, worker: worker as u16 })
     }
 
     /// The next reachable replica after the believed leader, in map order, with the leader itself last. Replicas that
     /// are leaving count too, because one of them still leads until a new replica has joined.
     fn other_replica(&self, p: u16) -> Option<usize> {
-        let leader = self.partitions[usize::from(p)].leader;
+        let Partition { leader, ref owners, .. } = self.partitions[usize::from(p)];
         // Remove duplicates: a node may have both a replica that is leaving and its successor.
         let mut nodes: Vec<usize> = Vec::new();
-        for seat in self.map.as_ref()?.groups.get(usize::from(p))?.peers() {
+        for seat in self.map.as_ref()?.groups.get(usize::from(owners.start))?.peers() {
             let node = self.node_index(&seat.node).filter(|node| !nodes.contains(node));
             nodes.extend(node);
         }
@@ -252,13 +253,20 @@ impl Link {
 
     /// Takes the credit for a request, records its flight and appends its frame.
     #[inline(always)]
-    fn send(&mut self, flight: Flight, request: &Outgoing<'_>, flights: &mut Slab<Flight>, now_us: u64) {
+    fn send(
+        &mut self,
+        number: u16,
+        flight: Flight,
+        request: &Outgoing<'_>,
+        flights: &mut Slab<Flight>,
+        now_us: u64,
+    ) {
         self.sent(flight.lane, flight.bytes, now_us);
         if flight.is_urgent {
             self.used_by_urgent.add(flight.bytes);
         }
         let Outgoing { kind, session, seq, acked, connection, command, .. } = *request;
-        let partition = PartitionId(flight.lane);
+        let partition = PartitionId(number);
         let id = flights.insert_short(flight) | u64::from(connection) << CONNECTION_SHIFT;
         Request { id, partition, kind, session, seq, acked, command }.encode(&mut self.output);
     }

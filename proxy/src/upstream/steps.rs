@@ -14,7 +14,8 @@ impl Upstream {
     /// Queues an encoded step, even if its lane is full. It fails after `deadline_us`, or else after the usual time.
     pub(crate) fn submit_step(&mut self, origin: StepOrigin, body: Vec<u8>, deadline_us: Option<u64>) {
         let (p, deadline_us) = (origin.partition.0, self.now_us + deadline_us.unwrap_or(self.deadline_us));
-        let Some(partition) = self.partitions.get_mut(usize::from(p)) else { return };
+        let count = usize::from(self.partition_count());
+        let Some(partition) = self.partitions[..count].get_mut(usize::from(p)) else { return };
         let call = Call { origin: Origin::Step(origin), deadline_us, body };
         if origin.step == Command::Hold {
             partition.holds_until_us = deadline_us;

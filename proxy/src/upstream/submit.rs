@@ -7,9 +7,9 @@ use crate::lane::{Call, LastWrites, NO_DEADLINE, ReadOrder};
 use crate::route::{self, Key, Route, encode_part, encode_random, encode_whole, put_keys, route};
 use ringfort_resp::Command;
 use ringfort_ring::{PartitionId, Slot};
-use ringfort_session::ClientCommand;
 use ringfort_session::hub::{HUB_CLIENT, InternalCommand};
 use ringfort_session::slab::Slab;
+use ringfort_session::{ClientCommand, Slots};
 use ringfort_wire::request::CommandBody;
 
 /// The client whose command is submitted.
@@ -47,12 +47,13 @@ impl Upstream {
         match route(command, self.map.as_ref()?.partitions) {
             Route::One(partition) => {
                 let body = encode_whole(command, self.spares.pop().unwrap_or_default());
-                let origin = Origin::Whole { client, ticket: command.ticket };
+                let origin = Origin::Whole { client, ticket: command.ticket, slots: command.slots };
                 self.push(partition.0, origin, body, command, sender)
             }
             Route::All => {
                 let join = Join::everywhere(command.spec.command, self.random.next(), false);
-                let gather = gathers.insert(Gathering::new(client, command, join, self.partitions.len()));
+                let gather =
+                    gathers.insert(Gathering::new(client, command, join, self.partition_count().into()));
                 self.submit_to_all(gather, command, sender)
             }
             Route::Split(keys) => {
@@ -78,7 +79,8 @@ impl Upstream {
     /// Queues an internal command of the hub, even if its lane is full. The hub limits the number of such commands.
     pub(crate) fn submit_internal(&mut self, command: InternalCommand) {
         let Some(p) = self.map.as_ref().map(|map| map.partitions.of(command.slot).0) else { return };
-        let origin = Origin::Whole { client: HUB_CLIENT, ticket: command.ticket };
+        let origin =
+            Origin::Whole { client: HUB_CLIENT, ticket: command.ticket, slots: Slots::One(command.slot) };
         let deadline_us = if command.is_patient { NO_DEADLINE } else { self.now_us + self.deadline_us };
         let (call, lane) =
             (Call { origin, deadline_us, body: command.body }, &mut self.partitions[usize::from(p)].lane);
@@ -125,7 +127,7 @@ impl Upstream {
         sender: &mut Sender<'_>,
     ) -> Option<u16> {
         let mut full = None;
-        for p in 0..self.partitions.len() as u16 {
+        for p in 0..self.partition_count() {
             let body = match command.spec.command {
                 Command::RandomKey => encode_random(command, self.random.next()),
                 Command::Follow => self.map.as_ref()?.following().encode_command(),

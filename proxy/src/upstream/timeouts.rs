@@ -19,6 +19,7 @@ impl Upstream {
         for p in 0..self.partitions.len() as u16 {
             let partition = &mut self.partitions[usize::from(p)];
             let expired = partition.lane.expire(self.now_us);
+            let owner = partition.owners.start;
             let is_silent = self.is_silent(p);
             if is_silent || expired.has_skips {
                 // The new round sends skips for the writes that timed out.
@@ -29,9 +30,10 @@ impl Upstream {
                 self.make_ready(p);
             }
             self.calls -= expired.unknown.len() + expired.not_executed.len();
-            given_up.extend(expired.unknown.into_iter().map(|call| (p, call.origin, Failure::Unknown)));
-            given_up
-                .extend(expired.not_executed.into_iter().map(|call| (p, call.origin, Failure::NotExecuted)));
+            given_up.extend(expired.unknown.into_iter().map(|call| (owner, call.origin, Failure::Unknown)));
+            given_up.extend(
+                expired.not_executed.into_iter().map(|call| (owner, call.origin, Failure::NotExecuted)),
+            );
         }
         given_up
     }
@@ -44,7 +46,7 @@ impl Upstream {
         let partition = &self.partitions[usize::from(p)];
         let link = partition.leader.and_then(|node| {
             let links = &self.nodes.get(node)?.links;
-            links.get(usize::from(p) % links.len())
+            links.get(usize::from(partition.owners.start) % links.len())
         });
         let extra_us = link.map_or(0, |link| link.used_by_urgent.bytes / STEP_BYTES_PER_US) as u64;
         let is_long_ago = |since_us: u64| since_us + LANE_SILENCE_US + extra_us <= self.now_us;

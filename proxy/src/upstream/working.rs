@@ -34,6 +34,9 @@ impl Upstream {
 
     /// Frees the credit and the window of the requests that wait for a long hold, so that those of other slots go on.
     pub(crate) fn pass_waiting(&mut self, id: LinkId, report: &HoldReport) {
+        if !self.has_same_count(id) {
+            return;
+        }
         let p = report.partition.0;
         let link = self.nodes.get_mut(id.node).and_then(|node| node.links.get_mut(usize::from(id.worker)));
         let (Some(link), Some(partition)) = (link, self.partitions.get_mut(usize::from(p))) else { return };
@@ -60,12 +63,13 @@ impl Upstream {
     /// error.
     pub(crate) fn working(&mut self, link: LinkId, working: Working) -> Vec<(Origin, &'static [u8])> {
         let (p, overdue) = match working {
-            Working::Partition(partition) => (partition.0, None),
-            Working::Overdue(partition, overdue) => (partition.0, Some(overdue.error())),
-            Working::Unkillable(partition) => (partition.0, Some(UNKILLABLE_BUSY)),
             Working::Request(id) if let Some(flight) = self.flights.get(flight_key(id)) => {
                 (flight.lane, None)
             }
+            _ if !self.has_same_count(link) => return Vec::new(),
+            Working::Partition(partition) => (partition.0, None),
+            Working::Overdue(partition, overdue) => (partition.0, Some(overdue.error())),
+            Working::Unkillable(partition) => (partition.0, Some(UNKILLABLE_BUSY)),
             _ => return Vec::new(),
         };
         // Trust only the believed leader. A former one may still be sending replies while the lane waits for another

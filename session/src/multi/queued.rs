@@ -80,6 +80,12 @@ impl OwnedCommand {
         Some(Self { bytes, head, ranges, tags: tags.clone() })
     }
 
+    /// Like [`OwnedCommand::decode_under`], for a command whose ticket is never used.
+    #[doc(hidden)]
+    pub fn decode_without_ticket(tags: &ImpliedTags, bytes: Vec<u8>) -> Option<Self> {
+        Self::decode_under(tags, bytes, Ticket(0))
+    }
+
     /// Copies a command.
     pub fn copy(command: &ClientCommand<'_>) -> Self {
         let (mut bytes, mut ranges) = (Vec::with_capacity(command.args.body_bytes()), Vec::new());
