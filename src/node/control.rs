@@ -240,7 +240,11 @@ impl Control {
                     map: self.map_for_probe(),
                 }
                 .encode(&mut out),
-                FrameKind::Leads => self.shared.leaders.own_leads().encode(&mut out),
+                FrameKind::Leads => {
+                    // Read the count first, so that the leaders of parents never pass for those of children.
+                    let splits = self.shared.leaders.splits();
+                    self.shared.leaders.own_leads().encode_after(splits, &mut out);
+                }
                 FrameKind::PageReport => self.metrics.put_report(&mut out),
                 FrameKind::ProxyReady => {
                     let is_ready = self.metrics.proxy_not_ready().is_none();

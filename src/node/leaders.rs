@@ -26,7 +26,7 @@ async fn keep_querying(control: Rc<Control>, node: NodeId) {
     let is_loading = || control.shared.state() == NodeState::Loading;
     loop {
         match query(&control, &node).await {
-            Some(leads) => control.shared.leaders.receive(&leads),
+            Some((leads, splits)) => control.shared.leaders.receive(&leads, splits),
             None if is_loading() => control.shared.leaders.forget(&node),
             None => {}
         }
@@ -37,9 +37,9 @@ async fn keep_querying(control: Rc<Control>, node: NodeId) {
     }
 }
 
-/// Asks a node which partitions it leads. Returns `None` if it does not answer, is too old, or belongs to another
-/// cluster.
-async fn query(control: &Control, node: &NodeId) -> Option<Leads> {
+/// Asks a node which partitions it leads, and after how many splits. Returns `None` if it does not answer, is too old,
+/// or belongs to another cluster.
+async fn query(control: &Control, node: &NodeId) -> Option<(Leads, u8)> {
     let map = control.shared.map()?;
     let (mut stream, ack) = control.connect(&map, node).await.ok()?;
     if ack.feature_level < leads::LEVEL || ack.cluster_id != map.cluster_id {
@@ -49,5 +49,5 @@ async fn query(control: &Control, node: &NodeId) -> Option<Leads> {
     frame::put(&mut bytes, Kind::Leads, |_| {});
     stream.write_all(&bytes).await.ok()?;
     let kind = tokio::time::timeout(QUERY_TIMEOUT, stream.read_frame(&mut bytes)).await.ok()?.ok()?;
-    Leads::decode(&bytes).ok().filter(|_| kind == Kind::Leads)
+    Leads::decode(&bytes).ok().filter(|_| kind == Kind::Leads).map(|leads| (leads, Leads::splits(&bytes)))
 }

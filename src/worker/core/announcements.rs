@@ -45,6 +45,11 @@ impl Announcements {
         self.past.add(&Totals::of(group));
     }
 
+    /// Forgets the sizes of partitions that have split, which a proxy would take for those of children.
+    pub(super) fn forget_sizes(&mut self) {
+        self.report.stats.led_bytes.clear();
+    }
+
     /// Schedules an announcement if a replica has gained or lost leadership.
     #[inline]
     pub(super) fn check_leadership(&mut self, group: &Group) {
@@ -104,7 +109,7 @@ impl<D: Disk> WorkerCore<D> {
             return;
         }
         let mut frame = Vec::new();
-        leads.encode(&mut frame);
+        leads.encode_after(self.splits(), &mut frame);
         let is_changed = frame != self.announcements.frame;
         // A worker that leads nothing says so once, and does not repeat it.
         if is_changed || !leads.offices.is_empty() {

@@ -60,6 +60,7 @@ impl<D: Disk> WorkerCore<D> {
         }
         origins.into_iter().for_each(|origin| self.ports.reply(origin, Status::NotHere(new.epoch)));
         self.finisher_requests.clear();
+        self.announcements.forget_sizes();
     }
 }
 

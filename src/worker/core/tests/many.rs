@@ -5,6 +5,7 @@ use ringfort_resp::{Command, Protocol};
 use ringfort_ring::PartitionId;
 use ringfort_testing::slot_of;
 use ringfort_wire::frame;
+use ringfort_wire::internal::split::with_splits;
 use ringfort_wire::many::{self, ReadMany};
 use ringfort_wire::request::{CREDIT_REQUESTS, CommandBody, Reply, Request, RequestKind, Status};
 use std::cell::Cell;
@@ -104,6 +105,7 @@ fn each_part_is_answered_or_declined_before_the_reads_behind_it() {
         (p, body(Command::Keys, &["*"]), None),
         (p, Vec::new(), None),
         (followed, body(Command::Exists, &["k"]), None),
+        (PartitionId(with_splits(p.0, 1)), body(Command::Exists, &["k"]), None),
         (PartitionId(1000), body(Command::Exists, &["k"]), None),
         (PartitionId(u16::MAX), body(Command::Exists, &["k"]), None),
     ];
@@ -147,4 +149,25 @@ fn a_link_has_only_its_room_and_its_credit() {
     let node = &mut linked.cluster.nodes[linked.leader];
     node.link_data(linked.link, &frame.repeat(CREDIT_REQUESTS), now).unwrap();
     assert!(node.link_data(linked.link, &frame, now).is_err());
+}
+
+#[test]
+fn no_request_reaches_a_group_of_another_count() {
+    let mut linked = Linked::new();
+    let (mut frames, command) = (linked.exists(), &body(Command::Get, &["k"]));
+    for (id, kind, splits) in [(2, RequestKind::OpenSession, 1), (3, RequestKind::Read, 0)] {
+        let partition = PartitionId(with_splits(linked.partition.0, splits));
+        Request { id, partition, kind, session: 0, seq: 0, acked: 0, command }.encode(&mut frames);
+    }
+    let (node, now, map) =
+        (&mut linked.cluster.nodes[linked.leader], at(linked.cluster.now_us), sample_map());
+    node.link_data(linked.link, &frames, now).unwrap();
+    node.split_links(&map, &map, now);
+    let mut expected = Vec::new();
+    for (id, status) in
+        [(2, Status::NotHere(node.shared.epoch())), (1, Status::Done(&[0])), (3, Status::NotHere(map.epoch))]
+    {
+        Reply { id, status }.encode(&mut expected);
+    }
+    assert!(node.link_output(linked.link).0.ends_with(&expected));
 }
