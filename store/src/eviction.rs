@@ -21,15 +21,19 @@ pub(crate) mod growth;
 pub(crate) mod memory;
 mod small_queue;
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use ringfort_ring::UNSHARDED_DATABASES;
 use ringfort_ring::internal::ImpliedTags;
 
 use crate::{
-    DATABASES, Policy, Store,
+    Policy, Store,
     eviction::memory::{SAMPLES_MAX, USES_MAX, examined_mark, is_new, next_random, uses},
-    keyspace::{changes::Event, databases::NamedRecord, slots::ClockHand},
+    keyspace::{
+        changes::Event,
+        databases::{NamedRecord, find_nth},
+        slots::ClockHand,
+    },
     record::Name,
 };
 use ghost_queue::GhostQueue;
@@ -80,15 +84,15 @@ impl Victim {
 pub struct Evictor {
     /// Sequence number of the next entry of the small queue to examine.
     next: u64,
-    /// The database that the clock hand is in.
-    database: u8,
+    /// The database and the stripe that the clock hand is in.
+    stripe: (u8, usize),
     hand: ClockHand,
     /// Keys that were recently evicted from the small queue.
     ghosts: GhostQueue,
     /// Hashes of the victims that have been proposed but not deleted yet.
     chosen: HashSet<u64>,
-    /// For each database, the segment from which `volatile-random` last took a key with an expiry.
-    cursors: [Option<u32>; DATABASES as usize],
+    /// By database and offset of a stripe, the segment from which `volatile-random` last took a key with an expiry.
+    cursors: BTreeMap<(u8, u16), u32>,
     /// The slots in which no key may be chosen, ascending.
     spared: Vec<u16>,
     random: u64,
@@ -319,24 +323,32 @@ impl Store {
         .then_some(hash)
     }
 
-    /// The next key at the clock hand. The hand finishes one database before the next, so it visits all keys equally
+    /// The next key at the clock hand. The hand finishes one stripe before the next, so it visits all keys equally
     /// often.
     fn walk(&self, evictor: &mut Evictor) -> Option<NamedRecord<'_>> {
         let (databases, policy) = (self.databases(), self.limit().policy);
-        let step = |Evictor { database, hand, .. }: &mut Evictor| {
-            let record = databases.get(*database)?.tables.walk(hand, policy.is_volatile())?;
+        let step = |Evictor { stripe: (database, stripe), hand, .. }: &mut Evictor| {
+            let record = databases.stripe(*database, *stripe)?.tables.walk(hand, policy.is_volatile())?;
             Some(NamedRecord { database: *database, record })
         };
-        let has_candidates = |database: &u8| {
-            databases.totals(*database).candidates(policy) != 0 && !self.is_following(*database)
+        let has_candidates = |&(database, stripe): &(u8, usize)| {
+            databases.stripe(database, stripe).is_some_and(|keys| keys.totals.candidates(policy) != 0)
+                && !self.is_following(database)
         };
-        if has_candidates(&evictor.database) {
+        if has_candidates(&evictor.stripe) {
             let next = step(evictor);
             if !evictor.hand.has_wrapped {
                 return next;
             }
         }
-        evictor.database = (evictor.database + 1..DATABASES).chain(0..DATABASES).find(has_candidates)?;
+        let stripes = || {
+            databases
+                .iter()
+                .flat_map(|(database, keys)| (0..keys.stripes.len()).map(move |stripe| (database, stripe)))
+        };
+        let current = evictor.stripe;
+        evictor.stripe =
+            stripes().filter(|stripe| *stripe > current).chain(stripes()).find(has_candidates)?;
         evictor.hand = ClockHand::default();
         step(evictor)
     }
@@ -345,7 +357,8 @@ impl Store {
     fn draw(&self, evictor: &mut Evictor) -> Option<NamedRecord<'_>> {
         let mut random = || next_random(&mut evictor.random) as usize;
         let (policy, nth) = (self.limit().policy, random().checked_rem(self.candidates_len())?);
-        let (database, keys, nth) = self.databases().of_nth(nth, |totals| totals.candidates(policy))?;
+        let ((database, keys), nth) =
+            find_nth(self.databases().stripes(), nth, |(_, keys)| keys.totals.candidates(policy))?;
         if !policy.is_volatile() {
             return Some(NamedRecord { database, record: keys.random_near(nth, random)? });
         }
@@ -356,17 +369,15 @@ impl Store {
             }
         }
         // Few keys have an expiry, so take one from each segment that has any, in turn.
-        let cursor = &mut evictor.cursors[usize::from(database)];
-        let (segment, record) = keys.tables.expiring_after(*cursor, random)?;
-        *cursor = Some(segment);
+        let cursor = evictor.cursors.get(&(database, keys.offset)).copied();
+        let (segment, record) = keys.tables.expiring_after(cursor, random)?;
+        evictor.cursors.insert((database, keys.offset), segment);
         Some(NamedRecord { database, record })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
     use crate::{MemoryLimit, commands::testing::Session, record::Content};
 

@@ -34,7 +34,7 @@ pub struct Exported {
 impl Store {
     /// Whether any hash has a field that expires, which [`file::Format::Common`] cannot hold.
     pub fn has_expiring_fields(&self) -> bool {
-        self.databases().iter().any(|(_, database)| database.tables.timed_len() != 0)
+        self.databases().iter().any(|(_, database)| database.timed_len() != 0)
     }
 
     /// Writes every key that has not expired at `now_ms`, and adds what it has met to `totals`. A value may have any size.
@@ -87,8 +87,8 @@ impl Export<'_> {
         for (number, database) in store.databases().iter() {
             // A server refuses a file that selects a database above its `databases`, even an empty one.
             let mut selected = None;
-            let tables = &database.tables;
-            let records = (0..tables.slots_len()).flat_map(|slot| tables.records_of(slot));
+            let tables = (0..).map_while(|slot| database.table(slot));
+            let records = tables.flat_map(|(tables, table)| tables.records_of(table));
             for record in records.filter(|record| !record.is_expired(now_ms)) {
                 let (key, expires_ms) = (record.key(), record.expires_at_ms());
                 if matches!(record.value(), Value::Stored(Kind::Lock, _)) {

@@ -9,6 +9,7 @@ pub(crate) mod changes;
 pub(crate) mod counts;
 pub(crate) mod databases;
 pub(crate) mod digest;
+mod divide;
 pub(crate) mod edit;
 pub(crate) mod expiry;
 mod following;
@@ -41,7 +42,7 @@ use crate::{
     eviction::{SmallQueue, memory::Usage},
     keyspace::{
         changes::{Changes, Event},
-        databases::{Database, Databases, NamedRecord, Totals},
+        databases::{Databases, NamedRecord, Stripe, Totals},
         location::Located,
         lookups::Counters,
         reclaim::Reclaim,
@@ -147,7 +148,8 @@ pub struct KeyLocation(pub(crate) KeyPlace);
 /// The database, table and hash of a key, whether the key exists or not. [`KeyLocation`] is its public wrapper.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct KeyPlace {
-    /// The key's slot, counted from the partition's first slot.
+    /// The key's slot, counted from the partition's first slot. The stripe is not kept here: while a read waits, a snapshot may
+    /// replace the store by one with other stripes.
     table: u16,
     database: u8,
     /// The key's hash.
@@ -357,8 +359,8 @@ impl Store {
     /// Returns whether work remains. A worker calls this when it is idle; writes also do a few steps. It has no
     /// observable effect.
     pub fn reclaim(&mut self, max: usize) -> bool {
-        let defrag = |database: &mut Database| (0..max).all(|_| database.tables.defrag(DefragMode::Idle));
-        self.garbage.step_when_idle(max) || self.databases.iter_mut().any(defrag)
+        let defrag = |stripe: &mut Stripe| (0..max).all(|_| stripe.tables.defrag(DefragMode::Idle));
+        self.garbage.step_when_idle(max) || self.databases.stripes_mut().any(defrag)
     }
 
     /// The slot of the key at `location`, which must be a location in this store.
@@ -384,10 +386,11 @@ impl Store {
     /// Prefetches one stage of a key's lookup into the CPU cache. Changes nothing.
     #[inline(always)]
     pub fn prefetch(&self, KeyLocation(place): KeyLocation, stage: PrefetchStage) {
-        if let Some(tables) = self.tables(place.database)
-            && place.table() < tables.slots_len()
+        let table = self.databases.table_of(place);
+        if let Some(tables) = self.tables(place)
+            && table < tables.slots_len()
         {
-            tables.prefetch(place.table(), place.hash, stage);
+            tables.prefetch(table, place.hash, stage);
         }
     }
 
@@ -397,9 +400,9 @@ impl Store {
     /// If an invariant does not hold.
     pub fn check_invariants(&self) {
         let mut totals = Totals::default();
-        for (number, database) in self.databases.iter() {
-            self.check_database(number, database);
-            totals.replace(Totals::NONE, database.totals);
+        for (number, stripe) in self.databases.stripes() {
+            self.check_stripe(number, stripe);
+            totals.replace(Totals::NONE, stripe.totals);
         }
         assert_eq!(self.totals, totals, "the counters are the sums over the databases");
         if let Some(snapshot) = &self.snapshot {
@@ -407,13 +410,13 @@ impl Store {
         }
     }
 
-    fn check_database(&self, database: u8, Database { tables, counts, totals }: &Database) {
+    fn check_stripe(&self, database: u8, Stripe { offset, tables, counts, totals }: &Stripe) {
         let mut sums = Totals::NONE;
         tables.check_invariants();
         if let Some(slot) = unsharded_slot(database) {
             assert_eq!(
                 self.slot_len_in(database, slot.0),
-                totals.keys,
+                self.databases.totals(database).keys,
                 "unsharded_in_one_slot: every record of an unsharded database is in its slot"
             );
         }
@@ -423,7 +426,7 @@ impl Store {
             for record in tables.records_of(i) {
                 let name = Name { key: record.key(), database };
                 let place = self.locate(name).expect("the key's slot is of this partition");
-                assert_eq!(place.table(), i, "a record stands in its slot's table");
+                assert_eq!(place.table, offset + i as u16, "a record stands in its slot's table");
                 assert!(names.insert(name), "a key stands in its table once");
                 assert!(self.find(place, name.key).is_some(), "a record is found under its key");
                 assert!(name.key.len() <= KEY_BYTES_MAX, "a key is within its limit");
@@ -483,8 +486,8 @@ impl Store {
     /// Looks up the record of a key, even if it has expired.
     #[inline]
     pub(crate) fn find(&self, place: KeyPlace, key: &[u8]) -> Option<Record<'_>> {
-        let tables = self.tables(place.database)?;
-        tables.find(place.table(), place.hash, key).map(|at| tables.record(at))
+        let tables = self.tables(place)?;
+        tables.find(self.databases.table_of(place), place.hash, key).map(|at| tables.record(at))
     }
 
     /// Looks up a record by name, even if it has expired. `None` also for a key of another partition.
@@ -507,8 +510,8 @@ impl Store {
     /// Like [`Store::touch`], but returns the record's position.
     pub(crate) fn touch_at(&mut self, place: KeyPlace, key: &[u8], now_ms: u64) -> Option<RecordPosition> {
         self.count_key(key);
-        let tables = self.tables(place.database)?;
-        let at = tables.find(place.table(), place.hash, key)?;
+        let tables = self.tables(place)?;
+        let at = tables.find(self.databases.table_of(place), place.hash, key)?;
         if tables.record(at).is_expired(now_ms) {
             self.remove_expired(place, key, at, now_ms);
             return None;
@@ -524,7 +527,7 @@ impl Store {
     /// The record at a position that a lookup has just returned.
     #[inline(always)]
     pub(crate) fn record(&self, place: KeyPlace, at: RecordPosition) -> Record<'_> {
-        self.tables(place.database).expect("a record was found there").record(at)
+        self.tables(place).expect("a record was found there").record(at)
     }
 
     /// Inserts a record, or replaces the existing record of its key.
@@ -545,29 +548,30 @@ impl Store {
         self.changes.push_put(content.name, at.is_none());
         self.save_key(place, at, content.name.key);
         let new = Totals::of_key(content.logical_bytes(), content.expires_at_ms);
-        let database = self.databases.open(place.database);
+        let table = self.databases.table_of(place);
+        let stripe = self.databases.open(place);
         if let Some(at) = at {
-            let old = database.tables.record(at);
+            let old = stripe.tables.record(at);
             let (mark, is_large) = (old.mark(), old.is_large());
-            database.recount(&mut self.totals, Totals::of(old), new);
+            stripe.recount(&mut self.totals, Totals::of(old), new);
             // The old record holds the only reference to its large collection, so detach that before overwriting it.
             if is_large {
                 if let Some(snapshot) = &mut self.snapshot {
-                    snapshot.count_released(database.tables.record(at));
+                    snapshot.count_released(stripe.tables.record(at));
                 }
-                self.garbage.release(&mut database.tables, at);
+                self.garbage.release(&mut stripe.tables, at);
             }
-            database.tables.replace(at, self.usage.used_mark(mark, self.usage.log_time_ms), content);
+            stripe.tables.replace(at, self.usage.used_mark(mark, self.usage.log_time_ms), content);
         } else {
-            database.recount(&mut self.totals, Totals::NONE, new);
+            stripe.recount(&mut self.totals, Totals::NONE, new);
             let is_new = self.usage.limit.uses_small_queue(content.expires_at_ms);
             if is_new {
                 self.small_queue.push(place, self.totals.candidates(self.usage.limit.policy));
             }
-            database.tables.insert(place.table(), place.hash, self.usage.new_mark(is_new), content);
-            database.counts.add(place.table());
+            stripe.tables.insert(table, place.hash, self.usage.new_mark(is_new), content);
+            stripe.counts.add(table);
         }
-        database.tables.defrag(DefragMode::Busy);
+        stripe.tables.defrag(DefragMode::Busy);
     }
 
     /// Like [`Store::put_at`], for a large collection. The record holds only the collection's number.
@@ -580,16 +584,16 @@ impl Store {
         expires_at_ms: Option<u64>,
     ) {
         self.count_work(CHANGE);
-        let database = self.databases.open(place.database);
-        database.recount(&mut self.totals, Totals::NONE, Totals::of_bytes(large.logical_bytes()));
+        let stripe = self.databases.open(place);
+        stripe.recount(&mut self.totals, Totals::NONE, Totals::of_bytes(large.logical_bytes()));
         let (kind, is_timed) = (large.body.kind(), large.timed_hash().is_some());
         self.counters.timed_fields_added += large.timed_fields_len();
-        let number = database.tables.insert_large(large).to_le_bytes();
+        let number = stripe.tables.insert_large(large).to_le_bytes();
         let name = place.name(key);
         self.put_at(place, at, Content { name, kind, is_large: true, value: &number, expires_at_ms });
         // `put_at` may have moved the record, so its position is looked up again.
         if is_timed && let Some(at) = self.find_at(place, key) {
-            self.databases.open(place.database).tables.update_field_expiry(at, false);
+            self.databases.open(place).tables.update_field_expiry(at, false);
         }
     }
 
@@ -603,8 +607,8 @@ impl Store {
     ) {
         self.before_write(place);
         self.save_collection(place, at);
-        let database = self.databases.open(place.database);
-        let Some(large) = database.tables.large_mut(at) else { return };
+        let stripe = self.databases.open(place);
+        let Some(large) = stripe.tables.large_mut(at) else { return };
         let (old_bytes, timed_before) = (large.logical_bytes(), large.timed_fields_len());
         if !change(&mut large.body) {
             return;
@@ -613,9 +617,9 @@ impl Store {
         let new_bytes = large.logical_bytes();
         if timed_before != 0 || large.timed_hash().is_some() {
             self.counters.timed_fields_added += large.timed_fields_len().saturating_sub(timed_before);
-            database.tables.update_field_expiry(at, timed_before != 0);
+            stripe.tables.update_field_expiry(at, timed_before != 0);
         }
-        database.recount(&mut self.totals, Totals::of_bytes(old_bytes), Totals::of_bytes(new_bytes));
+        stripe.recount(&mut self.totals, Totals::of_bytes(old_bytes), Totals::of_bytes(new_bytes));
         self.count_use(self.record(place, at));
     }
 
@@ -643,7 +647,8 @@ impl Store {
 
     /// Preallocates an empty slot's table for `keys` keys that are about to be inserted.
     pub(crate) fn reserve(&mut self, place: KeyPlace, keys: u32) {
-        self.databases.open(place.database).tables.reserve(place.table(), keys);
+        let table = self.databases.table_of(place);
+        self.databases.open(place).tables.reserve(table, keys);
     }
 
     /// Appends to a string value. Does nothing if the key does not exist.
@@ -688,15 +693,16 @@ impl Store {
         let Some(at) = self.find_at(place, key) else { return };
         self.save_part(place, at, overwritten);
         self.count_copy_on_write(place, at);
-        let database = self.databases.open(place.database);
-        let old = database.tables.record(at);
+        let table = self.databases.table_of(place);
+        let stripe = self.databases.open(place);
+        let old = stripe.tables.record(at);
         let (mark, old) = (old.mark(), Totals::of(old));
-        change(&mut database.tables, at, self.usage.used_mark(mark, self.usage.log_time_ms));
+        change(&mut stripe.tables, at, self.usage.used_mark(mark, self.usage.log_time_ms));
         // The change may have moved the record to an allocation of another size.
-        let at = database.tables.find(place.table(), place.hash, key).expect("its key is the same");
-        let new = Totals::of(database.tables.record(at));
-        database.recount(&mut self.totals, old, new);
-        database.tables.defrag(DefragMode::Busy);
+        let at = stripe.tables.find(table, place.hash, key).expect("its key is the same");
+        let new = Totals::of(stripe.tables.record(at));
+        stripe.recount(&mut self.totals, old, new);
+        stripe.tables.defrag(DefragMode::Busy);
         // A long record is changed in place, so only its growth counts as written.
         self.count_key(key);
         self.count_work(
@@ -725,32 +731,34 @@ impl Store {
         self.count_work(WRITE);
         self.before_write(place);
         self.save_key(place, Some(at), key);
-        let database = self.databases.open(place.database);
-        let old = database.tables.record(at);
+        let table = self.databases.table_of(place);
+        let stripe = self.databases.open(place);
+        let old = stripe.tables.record(at);
         let is_large = old.is_large();
-        database.recount(&mut self.totals, Totals::of(old), Totals::NONE);
+        stripe.recount(&mut self.totals, Totals::of(old), Totals::NONE);
         if is_large {
             if let Some(snapshot) = &mut self.snapshot {
-                snapshot.count_released(database.tables.record(at));
+                snapshot.count_released(stripe.tables.record(at));
             }
-            self.garbage.release(&mut database.tables, at);
+            self.garbage.release(&mut stripe.tables, at);
         }
-        database.tables.remove(place.table(), place.hash, at);
-        database.counts.sub(place.table());
-        database.tables.defrag(DefragMode::Busy);
+        stripe.tables.remove(table, place.hash, at);
+        stripe.counts.sub(table);
+        stripe.tables.defrag(DefragMode::Busy);
         true
     }
 
     /// Removes every key of a database. O(1): its tables are detached, and freed later.
     pub(crate) fn flush(&mut self, number: u8) {
         let Some(database) = self.databases.take(number) else { return self.retire_database(number, None) };
-        self.totals.replace(database.totals, Totals::NONE);
-        if database.totals.keys != 0 {
+        let flushed = database.totals();
+        self.totals.replace(flushed, Totals::NONE);
+        if flushed.keys != 0 {
             self.changes.push_reset(number, false);
         }
         // If most keys are gone, most entries of the small queue are stale, and eviction would look them up in vain.
         // A rollback would bring the keys back, though.
-        if self.totals.keys <= database.totals.keys && !self.is_undo_open() {
+        if self.totals.keys <= flushed.keys && !self.is_undo_open() {
             self.small_queue.clear();
         }
         self.retire_database(number, Some(database));
@@ -785,8 +793,10 @@ impl Store {
     /// The records that match a [packed place](KeyPlace::packed). All databases are searched, because they may have
     /// been swapped since the place was packed.
     pub(crate) fn records_at(&self, packed: u64) -> impl Iterator<Item = NamedRecord<'_>> {
-        self.databases.iter().filter_map(move |(database, Database { tables, .. })| {
-            let record = tables.with_hash((packed >> 8) as u16 as usize, packed, KeyPlace::PACKED)?;
+        let slot = usize::from((packed >> 8) as u16);
+        self.databases.iter().filter_map(move |(database, keys)| {
+            let (tables, table) = keys.table(slot)?;
+            let record = tables.with_hash(table, packed, KeyPlace::PACKED)?;
             Some(NamedRecord { database, record })
         })
     }
@@ -815,7 +825,7 @@ impl Store {
 
     #[inline]
     pub(crate) fn find_at(&self, place: KeyPlace, key: &[u8]) -> Option<RecordPosition> {
-        self.tables(place.database)?.find(place.table(), place.hash, key)
+        self.tables(place)?.find(self.databases.table_of(place), place.hash, key)
     }
 
     /// Counts the copy that a change in place will make of a long record that a snapshot or a reply still shares.
@@ -843,15 +853,14 @@ impl Store {
     }
 
     #[inline]
-    fn tables(&self, database: u8) -> Option<&SlotTables> {
-        self.databases.get(database).map(|database| &database.tables)
+    fn tables(&self, place: KeyPlace) -> Option<&SlotTables> {
+        self.databases.stripe_of(place).map(|stripe| &stripe.tables)
     }
 
     /// The tables of a database, and a slot's index in them. `None` if the database has no tables, or the slot belongs
     /// to another partition.
     fn table(&self, database: u8, slot: u16) -> Option<(&SlotTables, usize)> {
-        let (tables, table) = (self.tables(database)?, usize::from(slot.checked_sub(self.first)?));
-        (table < tables.slots_len()).then_some((tables, table))
+        self.databases.get(database)?.table(slot.checked_sub(self.first)?.into())
     }
 }
 

@@ -110,7 +110,7 @@ pub(crate) struct Snapshot {
     /// its keys are newer than the snapshot.
     origins: [Option<u8>; DATABASES as usize],
     /// The flushed databases that the snapshot still needs, each with its original number.
-    frozen: Vec<(u8, Box<Database>)>,
+    frozen: Vec<(u8, Database)>,
     keys: u64,
     digest: u64,
 }
@@ -231,14 +231,14 @@ impl Snapshot {
 
     /// Takes over a flushed database if it still has to write it, instead of serialising it at once. Returns the number
     /// under which it then has the database.
-    pub(crate) fn freeze(&mut self, number: u8, database: &mut Option<Box<Database>>) -> Option<u8> {
+    pub(crate) fn freeze(&mut self, number: u8, database: &mut Option<Database>) -> Option<u8> {
         let origin = self.origins[usize::from(number)].take()?;
         self.frozen.push((origin, database.take()?));
         Some(origin)
     }
 
     /// Gives back the frozen database `origin`, which becomes the store's database `number` again.
-    pub(crate) fn thaw(&mut self, origin: u8, number: u8) -> Option<Box<Database>> {
+    pub(crate) fn thaw(&mut self, origin: u8, number: u8) -> Option<Database> {
         let at = self.frozen.iter().position(|(frozen, _)| *frozen == origin)?;
         self.origins[usize::from(number)] = Some(origin);
         Some(self.frozen.swap_remove(at).1)
@@ -263,7 +263,8 @@ impl Snapshot {
             if self.version < VERSION_OF_RANGES {
                 return SlotProgress::new(HashRanges::WHOLE);
             }
-            let keys = sources(&self.origins, &self.frozen, databases).map(|(_, tables)| tables.len_of(i));
+            let keys = sources(&self.origins, &self.frozen, databases, i)
+                .map(|(_, (tables, table))| tables.len_of(table));
             SlotProgress::new(HashRanges::for_keys(keys.sum()))
         })
     }
@@ -284,8 +285,8 @@ impl Snapshot {
     /// Returns the remainder.
     fn write(&mut self, i: usize, range: HashRange, databases: &Databases, out: &mut Vec<u8>) -> Vec<Part> {
         let mut records = Vec::new();
-        for (database, tables) in sources(&self.origins, &self.frozen, databases) {
-            let named = tables.records_in(i, range).map(|record| NamedRecord { database, record });
+        for (database, (tables, table)) in sources(&self.origins, &self.frozen, databases, i) {
+            let named = tables.records_in(table, range).map(|record| NamedRecord { database, record });
             records.extend(named.map(|named| (named.name().hash(), named)));
         }
         if records.is_empty() {
@@ -349,16 +350,17 @@ impl Snapshot {
     }
 }
 
-/// The tables that hold a snapshot's unwritten records, each with the number that its database had at the start.
+/// The tables that hold the unwritten records of slot `i`, each with the number that its database had at the start.
 fn sources<'a>(
     origins: &'a [Option<u8>],
-    frozen: &'a [(u8, Box<Database>)],
+    frozen: &'a [(u8, Database)],
     databases: &'a Databases,
-) -> impl Iterator<Item = (u8, &'a SlotTables)> {
-    let live = databases
-        .iter()
-        .filter_map(|(number, database)| Some((origins[usize::from(number)]?, &database.tables)));
-    live.chain(frozen.iter().map(|(origin, database)| (*origin, &database.tables)))
+    i: usize,
+) -> impl Iterator<Item = (u8, (&'a SlotTables, usize))> {
+    let live =
+        databases.iter().filter_map(|(number, database)| Some((origins[usize::from(number)]?, database)));
+    live.chain(frozen.iter().map(|(origin, database)| (*origin, database)))
+        .filter_map(move |(origin, database)| Some((origin, database.table(i)?)))
 }
 
 /// Serialises a record up to the end of its key.

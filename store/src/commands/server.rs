@@ -11,7 +11,7 @@ use crate::{DATABASES, Store, error::CommandError, keyspace::Reader};
 const FLUSH_STEPS: usize = 256;
 
 /// Rounds of freeing garbage after a FLUSHDB, and the pieces of each. They suffice for the tables of a few keys.
-const FLUSH_RECLAIM_ROUNDS: usize = 4;
+const FLUSH_RECLAIM_ROUNDS: usize = 4 * crate::keyspace::databases::STRIPES_MAX;
 const FLUSH_RECLAIM_PIECES: usize = 8;
 
 /// `DBSIZE`: the number of keys in this partition. As in Redis, expired keys count until they are removed.
@@ -34,7 +34,7 @@ pub(super) fn dbsize(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyW
 pub(super) fn keyspace(reader: &mut Reader<'_>, reply: &mut ReplyWriter<'_>) -> Done {
     const BLOCK: usize = UNSHARDED_DATABASES.start as usize;
     let store = reader.store();
-    let timed_len = |database| store.databases().get(database).map_or(0, |keys| keys.tables.timed_len());
+    let timed_len = |database| store.databases().get(database).map_or(0, |keys| keys.timed_len());
     let mut counts = Vec::new();
     for block in [0..UNSHARDED_DATABASES.start, UNSHARDED_DATABASES] {
         counts.extend(block.clone().flat_map(|database| store.lens_in(database)).chain(block.map(timed_len)));

@@ -49,18 +49,19 @@ impl Store {
     /// `steps` ran out first. The result is meaningless if the store's content changed since the first call.
     pub fn digest_next(&self, partial: &mut PartialDigest, steps: &mut usize) -> Option<u64> {
         while partial.database < DATABASES {
-            let Some(tables) = self.tables(partial.database).filter(|all| partial.table < all.slots_len())
+            let Some((tables, table)) =
+                self.databases.get(partial.database).and_then(|keys| keys.table(partial.table))
             else {
                 (partial.database, partial.table, partial.range) = (partial.database + 1, 0, 0);
                 continue;
             };
-            let ranges = HashRanges::for_keys(tables.len_of(partial.table));
+            let ranges = HashRanges::for_keys(tables.len_of(table));
             if partial.range >= ranges.count() {
                 (partial.table, partial.range) = (partial.table + 1, 0);
                 continue;
             }
             *steps = steps.checked_sub(1)?;
-            for record in tables.records_in(partial.table, ranges.get(partial.range)) {
+            for record in tables.records_in(table, ranges.get(partial.range)) {
                 partial.sum = partial.sum.wrapping_add(record.digest(partial.database));
                 *steps = steps.saturating_sub(LOOKUP + record.logical_bytes() as usize / BYTES_PER_STEP);
             }

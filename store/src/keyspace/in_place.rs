@@ -73,7 +73,7 @@ impl Store {
         self.before_write(place);
         parts.for_each(|part| self.save_part(place, at, part));
         self.count_copy_on_write(place, at);
-        let body = self.databases.open(place.database).tables.body_mut(at);
+        let body = self.databases.open(place).tables.body_mut(at);
         // The value is the tail of the record's body.
         let start = body.len() - len.max(len_min);
         if change(&mut body[start..]) || len < len_min {

@@ -74,14 +74,16 @@ impl Store {
     ) -> bool {
         while cursor.database < DATABASES {
             let database = cursor.database;
-            let Some(tables) = self.tables(database).filter(|all| cursor.table < all.slots_len()) else {
+            let Some((tables, table)) =
+                self.databases.get(database).and_then(|keys| keys.table(cursor.table))
+            else {
                 *cursor = SizeCursor { database: database + 1, ..SizeCursor::default() };
                 continue;
             };
             let Some(left) = steps.checked_sub(1) else { return false };
             *steps = left;
-            let ranges = HashRanges::for_keys(tables.len_of(cursor.table));
-            for record in tables.records_in(cursor.table, ranges.get(ranges.number_of(cursor.hash))) {
+            let ranges = HashRanges::for_keys(tables.len_of(table));
+            for record in tables.records_in(table, ranges.get(ranges.number_of(cursor.hash))) {
                 let (name, bytes) = (record.key(), record.logical_bytes());
                 largest.offer(bytes, || SizedKey {
                     name: name[..name.len().min(NAME_BYTES_MAX)].to_vec(),

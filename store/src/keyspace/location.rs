@@ -86,8 +86,8 @@ impl Store {
     /// Prefetches the part of database 0 that every key's lookup reads.
     #[inline]
     pub fn prefetch_database(&self) {
-        if let Some(tables) = self.tables(0) {
-            crate::prefetch(core::ptr::from_ref(tables), 1);
+        if let Some(database) = self.databases.get(0) {
+            database.stripes.iter().for_each(|stripe| crate::prefetch(&raw const stripe.tables, 1));
         }
     }
 

@@ -62,9 +62,9 @@ impl Store {
     #[inline]
     fn prefetch_value(&self, place: KeyPlace) -> Option<&Large> {
         // For a record of the arena, this further lookup costs about as much as it saves.
-        let tables = self.tables(place.database).filter(|tables| tables.has_values_outside_arena())?;
-        let record =
-            (place.table() < tables.slots_len()).then(|| tables.first_match(place.table(), place.hash))??;
+        let tables = self.tables(place).filter(|tables| tables.has_values_outside_arena())?;
+        let table = self.databases.table_of(place);
+        let record = (table < tables.slots_len()).then(|| tables.first_match(table, place.hash))??;
         // The flags of a boxed record are not cached yet, and reading them would wait for memory.
         if record.is_boxed() || !record.is_large() {
             prefetch_bytes(record.body().as_ptr(), record.body().len().min(COMPACT_BYTES_MAX));

@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use crate::{
     Store,
     keyspace::{
+        databases::Database,
         slots::{RecordPosition, SlotTables},
         undo::{DiscardedDraft, DiscardedLog},
     },
@@ -52,9 +53,10 @@ impl Store {
 }
 
 impl Reclaim {
-    /// Takes tables to be freed later.
-    pub(crate) fn push_tables(&mut self, tables: SlotTables) {
-        self.queue.push_back(Garbage::Tables(Box::new(tables)));
+    /// Takes the tables of a database to be freed later.
+    pub(crate) fn push_database(&mut self, database: Database) {
+        let used = database.stripes.into_iter().filter(|stripe| !stripe.tables.is_unused());
+        self.queue.extend(used.map(|stripe| Garbage::Tables(Box::new(stripe.tables))));
     }
 
     /// Takes the pending output of an aborted snapshot, to be freed later.

@@ -42,10 +42,11 @@ impl Store {
         if let Some(Large { stamp, body }) = record.large() {
             self.put_large(place, None, name.key, Large { stamp: *stamp, body: body.share() }, expires_at_ms);
         } else if let Some(body) = record.shared_body() {
-            let database = self.databases.open(place.database);
-            database.recount(&mut self.totals, Totals::NONE, Totals::of(record));
-            database.tables.insert_packed(place.table(), place.hash, body);
-            database.counts.add(place.table());
+            let table = self.databases.table_of(place);
+            let stripe = self.databases.open(place);
+            stripe.recount(&mut self.totals, Totals::NONE, Totals::of(record));
+            stripe.tables.insert_packed(table, place.hash, body);
+            stripe.counts.add(table);
         } else {
             let (kind, value) = (record.kind(), record.stored());
             self.put_at(place, None, Content { name, kind, is_large: false, value, expires_at_ms });

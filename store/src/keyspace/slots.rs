@@ -1,4 +1,4 @@
-//! The hash tables of a database, one per slot, and the records that they refer to.
+//! The hash tables of a stripe of a database, one per slot, and the records that they refer to.
 //!
 //! ```text
 //! hash   [ d bits: segment ][ 8 bits: position in the segment ] ...            [ 8 bits: tag ]
@@ -179,6 +179,11 @@ impl SlotTables {
     /// Number of slots.
     pub(crate) fn slots_len(&self) -> usize {
         self.slots.len()
+    }
+
+    /// Whether the tables have never had a key, so that dropping them takes no time.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.segments.is_empty()
     }
 
     /// Number of keys of a slot.

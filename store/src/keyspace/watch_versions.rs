@@ -21,7 +21,7 @@ use shared::SharedVersions;
 use std::collections::BTreeSet;
 
 /// The log indexes at which keys last changed. A store drops this when both kinds are gone, so that writes skip it.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct WatchVersions {
     exact: Option<ExactVersions>,
     shared: Option<SharedVersions>,

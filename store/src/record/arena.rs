@@ -1,10 +1,10 @@
 //! An allocator for records and buckets. It has a few size classes in pages of 4 KiB, and its references take 31 bits.
 //!
-//! Each database of a store has its own arena, and a node has 16 to 1024 stores, so the overhead per arena must be
+//! Each stripe of a database has its own arena, and a database has up to 1024 of them, so the overhead per arena must be
 //! small. A page holds objects of one size, and each size in use leaves half a page unused on average. An empty arena
 //! has no pages.
 //!
-//! For example, take 64 stores with 15,000 keys each, with keys of 16 bytes and values of 32. Each store has 205 pages
+//! For example, take 64 stripes with 15,000 keys each, with keys of 16 bytes and values of 32. Each stripe has 205 pages
 //! of 56-byte records and about 30 pages of buckets in about three sizes. That leaves 6 KiB of 960 unused, or 0.4 bytes
 //! per key. Values of 16 to 64 bytes need seven sizes, and waste 14 KiB more. Pages of 64 KiB would waste 16 times as
 //! much: 6 or 14 bytes per key. One arena for all stores of a worker would waste less, but a store could then no longer

@@ -24,12 +24,12 @@ impl Store {
     #[inline(never)]
     pub(super) fn take_run(&mut self, place: KeyPlace, at: RecordPosition) -> RunBuf {
         self.before_write(place);
-        let database = self.databases.open(place.database);
-        let whole = Totals::of(database.tables.record(at));
-        let body = database.tables.take_boxed(at).expect("the record is boxed");
-        let emptied = database.tables.record(at);
+        let stripe = self.databases.open(place);
+        let whole = Totals::of(stripe.tables.record(at));
+        let body = stripe.tables.take_boxed(at).expect("the record is boxed");
+        let emptied = stripe.tables.record(at);
         let start = emptied.body().len();
-        database.recount(&mut self.totals, whole, Totals::of(emptied));
+        stripe.recount(&mut self.totals, whole, Totals::of(emptied));
         RunBuf::in_body(body.into_vec(), start)
     }
 
@@ -42,8 +42,8 @@ impl Store {
         key: &[u8],
         (kind, run): (Kind, RunBuf),
     ) {
-        let database = self.databases.open(place.database);
-        let emptied = database.tables.record(at);
+        let stripe = self.databases.open(place);
+        let emptied = stripe.tables.record(at);
         let (mark, expires_at_ms) = (emptied.mark(), emptied.expires_at_ms());
         let content =
             Content { name: place.name(key), kind, is_large: false, value: run.as_bytes(), expires_at_ms };
@@ -53,11 +53,11 @@ impl Store {
         // An allocator need not free anything when an allocation shrinks, so a body that has shrunk enough must move.
         let is_tight = len > BODY_BYTES_MAX && size_class(len) == size_class(run.capacity());
         let totals = Totals::of_key(content.logical_bytes(), expires_at_ms);
-        database.recount(&mut self.totals, Totals::of(emptied), totals);
+        stripe.recount(&mut self.totals, Totals::of(emptied), totals);
         if has_same_header && is_tight {
-            database.tables.return_boxed(at, run.into_memory());
+            stripe.tables.return_boxed(at, run.into_memory());
         } else {
-            database.tables.replace(at, mark, content);
+            stripe.tables.replace(at, mark, content);
         }
     }
 
@@ -70,7 +70,7 @@ impl Store {
         self.count_work(WRITE + record.stored().len() / BYTES_PER_STEP);
         self.count_use(record);
         self.changes.push_written(place.name(key));
-        self.databases.open(place.database).tables.defrag(DefragMode::Busy);
+        self.databases.open(place).tables.defrag(DefragMode::Busy);
     }
 }
 

@@ -65,10 +65,10 @@ impl Store {
         deletions_max: usize,
         held_since_ms: &dyn Fn(u16) -> Option<u64>,
     ) -> ExpiredBatch {
-        let held_since_ms = |table: u16| held_since_ms(self.first_slot() + table);
-        self.search_expired(SearchTime { now_ms, held_since_ms: Some(&held_since_ms) }, deletions_max)
+        self.search_expired(SearchTime { now_ms, held_since_ms: Some(held_since_ms) }, deletions_max)
     }
 
+    /// `time` takes the numbers of slots here, not the indexes of their tables.
     fn search_expired(&self, time: SearchTime<'_>, deletions_max: usize) -> ExpiredBatch {
         let mut search = Search {
             batch: ExpiredBatch::default(),
@@ -77,9 +77,14 @@ impl Store {
             segments_left: deletions_max.div_ceil(2),
             name_bytes: 0,
         };
-        let outcome = self.databases().expiring().try_for_each(|(database, keys)| {
+        // In a fixed order, a backlog in the first stripe would keep the keys of the others from being found.
+        let mut stripes: Vec<_> = self.databases().expiring().collect();
+        stripes.sort_by_key(|(database, keys)| (*database, keys.tables.first_expiry_bound()));
+        let outcome = stripes.into_iter().try_for_each(|(database, keys)| {
             let held_since_ms = time.held_since_ms.filter(|_| !UNSHARDED_DATABASES.contains(&database));
-            let time = SearchTime { held_since_ms, ..time };
+            let of_table: &dyn Fn(u16) -> Option<u64> =
+                &|table| held_since_ms?(self.first_slot() + keys.offset + table);
+            let time = SearchTime { now_ms: time.now_ms, held_since_ms: held_since_ms.map(|_| of_table) };
             search.visit(keys.tables.due_keys(time), |search, key| search.add_key(database, key))?;
             search.visit(keys.tables.due_fields(time), |search, hash| search.add_fields(database, hash))
         });

@@ -28,7 +28,7 @@ pub(super) struct MovedDatabases {
 struct Flushed {
     home: u8,
     /// `None` if the database was not allocated, or while the running snapshot has it.
-    database: Option<Box<Database>>,
+    database: Option<Database>,
     /// The number under which the running snapshot has the database.
     origin: Option<u8>,
 }
@@ -36,8 +36,8 @@ struct Flushed {
 impl Store {
     /// Disposes of the database that a flush has taken out of the store: to the running snapshot if that still has to
     /// write it, otherwise to the undo log or the garbage.
-    pub(in crate::keyspace) fn retire_database(&mut self, number: u8, mut database: Option<Box<Database>>) {
-        let bytes = database.as_ref().map_or(0, |database| database.totals.logical_bytes as usize);
+    pub(in crate::keyspace) fn retire_database(&mut self, number: u8, mut database: Option<Database>) {
+        let bytes = database.as_ref().map_or(0, |database| database.totals().logical_bytes as usize);
         let origin = self.snapshot.as_mut().and_then(|snapshot| snapshot.freeze(number, &mut database));
         // A flush is recorded even if the database was not allocated. Replicas differ in that, and must still agree on
         // which keys get an entry.
@@ -47,17 +47,17 @@ impl Store {
             moved.flushed.push(Flushed { home, database, origin });
             self.undo.held_bytes += bytes;
         } else if let Some(database) = database {
-            self.garbage.push_tables(database.tables);
+            self.garbage.push_database(database);
         }
     }
 
     /// Disposes of a flushed database that a snapshot had under the number `origin`, and no longer needs.
-    pub(crate) fn release_frozen(&mut self, origin: u8, database: Box<Database>) {
+    pub(crate) fn release_frozen(&mut self, origin: u8, database: Database) {
         let mut all =
             self.undo.moved.iter_mut().chain(&mut self.undo.marked).flat_map(|moved| &mut moved.flushed);
         match all.find(|flushed| flushed.origin == Some(origin)) {
             Some(flushed) => (flushed.database, flushed.origin) = (Some(database), None),
-            None => self.garbage.push_tables(database.tables),
+            None => self.garbage.push_database(database),
         }
     }
 
@@ -75,11 +75,11 @@ impl Store {
         }
         for Flushed { home, database, origin } in flushed {
             if let Some(new) = self.databases.take(home) {
-                self.totals.replace(new.totals, Totals::NONE);
-                self.garbage.push_tables(new.tables);
+                self.totals.replace(new.totals(), Totals::NONE);
+                self.garbage.push_database(new);
             }
             if let Some(old) = database.or_else(|| self.snapshot.as_mut()?.thaw(origin?, home)) {
-                self.totals.replace(Totals::NONE, old.totals);
+                self.totals.replace(Totals::NONE, old.totals());
                 self.databases.put_back(home, old);
             }
         }
@@ -119,7 +119,7 @@ impl MovedDatabases {
     #[cold]
     pub(super) fn discard(self, garbage: &mut Reclaim) {
         for database in self.flushed.into_iter().filter_map(|flushed| flushed.database) {
-            garbage.push_tables(database.tables);
+            garbage.push_database(database);
         }
     }
 }

@@ -28,7 +28,7 @@ const KEY_OVERHEAD_BYTES: u64 = 128;
 /// each discard a version of it, which no command would otherwise make up for.
 const RECLAIM_PER_LARGE: usize = 16;
 /// Rounds of freeing garbage that suffice for the tables of a database with a few keys.
-const RECLAIM_ROUNDS_PER_DATABASE: usize = 4;
+const RECLAIM_ROUNDS_PER_DATABASE: usize = 4 * crate::keyspace::databases::STRIPES_MAX;
 /// A discarded draft of up to this many bytes is freed at once.
 const FREED_AT_ONCE_BYTES: u64 = 16 << 10;
 /// Bytes of a discarded draft that count as one piece of garbage.

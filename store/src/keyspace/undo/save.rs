@@ -78,11 +78,10 @@ impl Store {
 
     #[inline(never)]
     fn save(&mut self, place: KeyPlace, at: RecordPosition, write: Write) {
-        let (Some(home), Some(database)) = (self.undo.home_of(place), self.databases.get(place.database))
-        else {
+        let (Some(home), Some(stripe)) = (self.undo.home_of(place), self.databases.stripe_of(place)) else {
             return;
         };
-        let record = database.tables.record(at);
+        let record = stripe.tables.record(at);
         let (key, value, large) = (record.key(), record.stored(), record.large());
         let last = self.undo.log.last_of(home, key);
         let saved = last.map(|position| &self.undo.log.get(position).old);
@@ -136,15 +135,15 @@ impl Store {
         home: KeyPlace,
         last: Option<Position>,
     ) {
-        let database = self.databases.open(place.database);
-        let whole = database.tables.record(at);
+        let stripe = self.databases.open(place);
+        let whole = stripe.tables.record(at);
         let (totals, value_len) = (Totals::of(whole), whole.stored().len() as u32);
-        let body = database.tables.take_boxed(at).expect("a value that is too long for the arena is boxed");
-        let emptied = database.tables.record(at);
+        let body = stripe.tables.take_boxed(at).expect("a value that is too long for the arena is boxed");
+        let emptied = stripe.tables.record(at);
         let old = Old::Moved { kind: emptied.kind(), value_len, body: Box::new(body) };
         self.undo.push(Entry::of(home, emptied, old), emptied.key(), &[], last);
         // The caller subtracts only what the record has left.
-        database.recount(&mut self.totals, totals, Totals::of(database.tables.record(at)));
+        stripe.recount(&mut self.totals, totals, Totals::of(stripe.tables.record(at)));
     }
 }
 

@@ -34,7 +34,7 @@ const MARKER: u64 = u64::MAX;
 type Generation = BTreeMap<u64, u64>;
 
 /// The log indexes at which watched names last changed.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ExactVersions {
     /// Log time at which the young generation started.
     young_since_ms: u64,

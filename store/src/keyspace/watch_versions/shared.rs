@@ -21,7 +21,7 @@ const CELLS_LEN: usize = 4096;
 const DATABASES_LEN: usize = 16;
 
 /// The table of log indexes at which keys last changed.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct SharedVersions {
     /// Log index at which tracking started. Changes up to this index are unknown.
     started: u64,

@@ -27,7 +27,7 @@ impl Store {
 
     /// Whether any key or field has an expiry.
     pub fn has_expiries(&self) -> bool {
-        self.expires_len() != 0 || self.databases().iter().any(|(_, keys)| keys.tables.timed_len() != 0)
+        self.expires_len() != 0 || self.databases().iter().any(|(_, keys)| keys.timed_len() != 0)
     }
 
     /// Number of hash fields that were removed because they expired.
