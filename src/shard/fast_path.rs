@@ -30,7 +30,7 @@ impl Group {
     /// Whether this replica holds the lease at `now`, and has fully applied all committed entries.
     #[inline]
     pub fn can_use_fast_path(&mut self, now: Now) -> bool {
-        self.raft.is_leader() && self.is_covered(now.boot_us) && !self.is_trying()
+        self.raft.is_leader() && self.is_covered(now.boot_us) && !self.is_trying() && !self.is_sealed()
     }
 
     /// Whether the writes that `read` must see are applied, and no earlier read could still be re-executed and see a

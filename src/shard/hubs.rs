@@ -26,10 +26,10 @@ impl Group {
     }
 
     /// The store and the partition's time (ms), if this replica leads, has applied all earlier leaders' entries, and
-    /// has no entry partly applied.
+    /// has neither a seal nor an entry partly applied.
     pub(crate) fn settled_store(&self, now: Now) -> Option<(&Store, u64)> {
         let Machine::Partition(machine) = &self.machine else { return None };
-        (self.raft.is_leader() && self.raft.is_own_term_applied() && !self.is_busy())
+        (self.raft.is_leader() && self.raft.is_own_term_applied() && !self.is_busy() && !self.is_sealed())
             .then(|| (machine.store(), self.floor.time_ms(machine.log_time_ms(), now)))
     }
 

@@ -18,6 +18,7 @@ mod read;
 pub(crate) mod script;
 mod sessions;
 mod snapshot;
+mod split;
 #[cfg(test)]
 mod testing;
 mod transaction;
@@ -30,6 +31,7 @@ pub use read::ReadOutcome;
 pub(crate) use sessions::PARTITION_REPLY_BYTES_MAX;
 pub use sessions::SessionBytes;
 pub use snapshot::MachineRestorer;
+pub(super) use split::SealStep;
 pub(super) use transaction::{LongTry, TryRequest};
 pub(super) use turns::Answers;
 pub use turns::Turns;
@@ -47,6 +49,7 @@ use ringfort_wire::level;
 use ringfort_wire::request::{Args, CommandBody, Status};
 use script::{Invocation, Scripts};
 use sessions::{KeptReply, OK, Purpose, Seq, Sessions};
+use split::SplitState;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -82,6 +85,7 @@ pub struct PartitionMachine {
     slots: (u16, u16),
     queues: Queues,
     decisions: Decisions,
+    split: SplitState,
     long_claim: Option<LongClaim>,
     /// See [`Self::differing_writes`]. It is shared with tasks, and not replicated.
     differing_writes: Arc<AtomicU64>,
@@ -205,6 +209,7 @@ impl PartitionMachine {
             slots: (first, last),
             queues: Queues::default(),
             decisions: Decisions::default(),
+            split: SplitState::default(),
             long_claim: None,
             differing_writes: Arc::default(),
             snapshot_head: VecDeque::new(),
@@ -304,9 +309,16 @@ impl PartitionMachine {
         &mut self,
         index: u64,
         entry: &[u8],
-        answer: impl FnMut(usize, Status<'_>),
+        mut answer: impl FnMut(usize, Status<'_>),
     ) -> Result<(), WireError> {
-        self.apply_in_turns(&mut Turns::new(usize::MAX), index, entry, answer)
+        let mut turns = Turns::new(usize::MAX);
+        // A task may pause whatever its budget is.
+        loop {
+            self.apply_entry(&mut turns, index, entry, &mut answer)?;
+            if !turns.is_stopped() {
+                return Ok(());
+            }
+        }
     }
 
     /// [`PartitionMachine::apply`] with the signature of version 0.1.
@@ -357,11 +369,18 @@ impl PartitionMachine {
         }
         // Validate the whole entry up front, so that a malformed one is never half applied.
         let entry = Entry::decode(entry)?;
+        let mut last_body = &[][..];
         for op in entry.ops() {
             let op = op?;
+            last_body = op.body;
             if op.kind == OpKind::Limit && decode_limit(&op, entry.feature_level).is_none() {
                 return Err(WireError::Malformed("memory limit"));
             }
+        }
+        if (self.seal().is_some() || SealStep::is_step(last_body))
+            && self.apply_at_seal(index, &entry, answers)
+        {
+            return Ok(());
         }
         (turns.waits_to_start_script, turns.waits_for_link) = (false, None);
         // Resume where the entry paused, or else start it by advancing the log time.
@@ -459,6 +478,7 @@ impl PartitionMachine {
         self.reply = reply;
         // Drop at most one idle session per entry, to keep the cost of an entry bounded.
         self.sessions.forget_if_idle(self.idle_clock_ms().saturating_sub(SESSION_IDLE_MS));
+        self.split.forget_old_remains(self.idle_clock_ms());
         self.forget_idle_watch_versions();
         Ok(())
     }
@@ -665,7 +685,8 @@ impl PartitionMachine {
     }
 
     /// The first and the last slot of the partition.
-    pub(super) fn slots(&self) -> (u16, u16) {
+    #[doc(hidden)]
+    pub fn slots(&self) -> (u16, u16) {
         self.slots
     }
 
@@ -682,12 +703,13 @@ impl PartitionMachine {
     /// Bytes of kept replies in this replica's memory.
     #[inline]
     pub(super) fn held_reply_bytes(&self) -> usize {
-        self.sessions.held_bytes()
+        self.sessions.held_bytes() + self.split.held_reply_bytes()
     }
 
     /// Frees the bytes of all kept replies. The replicated state stays the same.
     pub(super) fn drop_replies(&mut self) {
         self.sessions.drop_replies(0, 0, self.level);
+        self.split.drop_replies(self.level);
     }
 
     /// Whether write `seq` of `session` is applied. Also `true` for an unknown session, since that write will never

@@ -41,6 +41,9 @@ mod rounds;
 pub mod scripts;
 pub(crate) mod skip;
 mod snapshot_size;
+mod snapshots;
+#[doc(hidden)]
+pub mod split;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -56,7 +59,7 @@ use crate::meta::leaders::Tier;
 use lease::Lease;
 use limits::Limits;
 use machine::PartitionMachine;
-use membership::{Membership, Step, Wanted};
+use membership::{Step, Wanted};
 use memory::Memory;
 use raft::{EntryReader, FastMessage, Message, Raft, Start};
 use reads::Reads;
@@ -151,6 +154,11 @@ pub trait Ports {
     /// wait for the commit. Returns the recipient of the real reply.
     fn accept(&mut self, origin: Origin) -> Origin {
         origin
+    }
+    /// Answers a request that was not executed, because `group` is sealed for a split.
+    #[doc(hidden)]
+    fn refuse_sealed(&mut self, _group: GroupId, origin: Origin, _access: Access, _body: &[u8]) {
+        self.reply(origin, Status::Busy);
     }
     /// Size in bytes of the largest reply that `origin` can take now. A read with a larger reply is parked.
     fn room(&self, origin: Origin) -> usize;
@@ -338,6 +346,7 @@ pub struct Group {
     expiry: expiry::Expiry,
     /// The batch with this replica's last proposal of the following databases.
     following_batch: u64,
+    sealing: split::Sealing,
     memory: Memory,
     /// Index and term of the snapshot that is being written.
     snapshot: Option<(u64, u64)>,
@@ -414,6 +423,7 @@ impl Group {
             installing: None,
             expiry: expiry::Expiry::default(),
             following_batch: 0,
+            sealing: split::Sealing::default(),
             memory: Memory::new(seed, start.id),
             snapshot: None,
             led_ticks: 0,
@@ -553,6 +563,7 @@ impl Group {
     /// Whether this replica would answer a read under its lease at `now`.
     pub fn covers_reads(&self, now: Now) -> bool {
         self.raft.is_leader()
+            && !self.is_sealed()
             && self.raft.is_own_term_applied()
             && self.lease.covers(self.raft.term(), now.boot_us)
     }
@@ -564,7 +575,7 @@ impl Group {
 
     /// Whether the group has never had a leader and this replica should be the first.
     pub fn awaits_first_leader(&self) -> bool {
-        self.is_preferred() && self.raft.term() == 0
+        self.is_preferred() && (self.raft.term() == 0 || self.is_new_child())
     }
 
     /// Drains the proposal times (µs) of the entries that this leader has applied since the last call.
@@ -722,6 +733,7 @@ impl Group {
             self.activity.elections_won += u64::from(led_term != 0);
             self.led_term = led_term;
             self.acceptance = None;
+            self.sealing = split::Sealing::default();
             self.expiry = expiry::Expiry::default();
             self.reads.forget_rounds();
             // Entries that are committed and only wait to be applied are still answered, whoever leads. The rest may or
@@ -756,6 +768,7 @@ impl Group {
         self.give_up_long_work(ports);
         // The other replicas may still commit what was proposed.
         self.lose_inflight(u64::MAX, ports);
+        self.refuse_if_sealed(ports);
         let queued = std::mem::take(&mut self.queue).into_iter().flat_map(|batch| batch.origins);
         for origin in queued.chain(std::mem::take(&mut self.reads).into_origins()) {
             if !matches!(origin, Origin::Follower { .. }) {
@@ -785,73 +798,6 @@ impl Group {
             && self.acceptance.is_none()
             && self.snapshot.is_none()
             && self.raft.is_quiescent()
-    }
-
-    /// Starts a snapshot of the applied state, and returns its index and term.
-    ///
-    /// Returns `None` if a snapshot is being written, an entry is partly applied, or the snapshot on disk is up to
-    /// date.
-    pub fn snapshot_begin(&mut self) -> Option<(u64, u64)> {
-        let index = self.raft.applied_index();
-        if self.snapshot.is_some() || self.is_busy() || !self.needs_snapshot(index) {
-            return None;
-        }
-        let term = self.raft.term_at(index)?;
-        self.machine.snapshot_begin();
-        self.long.logged_steps = 0;
-        self.snapshot = Some((index, term));
-        self.snapshot_sizes.begin(&self.machine);
-        self.snapshot
-    }
-
-    /// Whether a snapshot at `index` would be newer than the one on disk, or replace one that was lost.
-    pub fn needs_snapshot(&self, index: u64) -> bool {
-        let mark = self.raft.mark_index();
-        mark < index || (mark == index && index > 0 && !self.raft.has_snapshot())
-    }
-
-    /// Reports that the snapshot on disk is unusable and must be replaced.
-    pub fn snapshot_lost(&mut self) {
-        self.raft.snapshot_lost();
-    }
-
-    /// Appends roughly `bytes` bytes of the current snapshot to `out`. Returns `true` when the snapshot is complete.
-    pub fn snapshot_next(&mut self, bytes: usize, out: &mut Vec<u8>) -> bool {
-        let before = out.len();
-        let is_complete = self.machine.snapshot_next(bytes, out);
-        self.snapshot_sizes.add_encoded(out.len() - before);
-        is_complete
-    }
-
-    /// Aborts the current snapshot.
-    pub fn snapshot_abort(&mut self) {
-        self.snapshot = None;
-        match &mut self.machine {
-            Machine::Partition(m) => m.snapshot_abort(),
-            Machine::Meta(m) => m.snapshot_abort(),
-        }
-    }
-
-    /// Reports that the snapshot at `index` is durable, so the log before it can be dropped.
-    ///
-    /// Returns the dropped entries, which may be large and should be freed on another thread.
-    pub fn compacted(
-        &mut self,
-        index: u64,
-        term: u64,
-        members: Membership,
-    ) -> impl std::fmt::Debug + Send + use<> {
-        self.snapshot = None;
-        self.snapshot_sizes.complete();
-        self.raft.compacted(index, term, members)
-    }
-
-    /// Whether a follower needs a snapshot and none is on disk or being written. Clears the request.
-    ///
-    /// A second snapshot would truncate the entries that must follow the first. If the first is not enough, the
-    /// follower asks again.
-    pub fn take_snapshot_wanted(&self) -> bool {
-        self.raft.take_snapshot_wanted() && self.snapshot.is_none()
     }
 
     /// Replaces the state with that of an installed snapshot, and returns the old state.

@@ -28,7 +28,7 @@ use super::backup::{Probe, is_backup_request};
 use super::long::LongRead;
 use super::machine::ReadOutcome;
 use super::machine::distributed::{QueuedRead, ReadTurn, SLOT_STUCK, slot_barrier};
-use super::{Group, Machine, Origin, Ports, Submission};
+use super::{Access, Group, Machine, Origin, Ports, Submission};
 use crate::clock::Now;
 use order::{Connection, WaitingConnections};
 use ringfort_wire::GroupId;
@@ -176,6 +176,22 @@ impl Reads {
         let leaders: VecDeque<WaitingRead> = leaders;
         self.waiting_bytes -= leaders.iter().map(|r| r.body.len()).sum::<usize>();
         leaders.into_iter().map(|r| r.origin)
+    }
+
+    /// Refuses all waiting reads, because `group` is sealed.
+    pub(super) fn refuse_sealed(&mut self, group: GroupId, ports: &mut impl Ports) {
+        (self.waiting_bytes, self.requeued) = (0, 0);
+        self.connections.clear();
+        for WaitingRead { origin, body, may_follow, .. } in std::mem::take(&mut self.waiting) {
+            match origin {
+                // A follower asks again by itself.
+                Origin::Follower { .. } => {}
+                // A probe is meant for this group, and for none of its children.
+                _ if is_backup_request(&body) => ports.reply(origin, Status::Busy),
+                _ if may_follow => ports.refuse_sealed(group, origin, Access::ReadReplica, &body),
+                _ => ports.refuse_sealed(group, origin, Access::Read, &body),
+            }
+        }
     }
 
     /// The origins of all waiting reads.
@@ -384,6 +400,10 @@ impl Group {
             return Attempt::After(read.after_batch);
         }
         let Machine::Partition(machine) = &self.machine else { return Attempt::After(u64::MAX) };
+        // The children may have newer data. `serve_reads` refuses the read, behind the writes that came before it.
+        if machine.seal().is_some() {
+            return Attempt::After(read.after_batch);
+        }
         let room = ports.room(read.origin);
         if room < usize::MAX {
             // Check the size first, to avoid copying megabytes that would be thrown away.
@@ -543,6 +563,7 @@ impl Group {
             let ask = Submission { origin, session: 0, seq: 0, acked: 0, is_after_queued: false, body: &[] };
             self.read(ask, now, ports, executed);
         }
+        self.refuse_if_sealed(ports);
         self.reads.settle(self.raft.applied_index());
         self.serve_waiting(now, ports, executed);
         if self.raft.is_leader() {

@@ -14,12 +14,13 @@ mod order;
 mod read_paths;
 mod reads;
 mod scripts;
+mod split;
 mod transactions;
 mod watch;
 mod writes;
 
 use super::machine::PartitionMachine;
-use super::membership::Change;
+use super::membership::{Change, Membership};
 use super::raft::tests::{NoDisk, start};
 use super::raft::{ELECTION_TICKS_MAX, FastMessage, HEARTBEAT_TICKS, Message, ProposeError, TICK_MS};
 use super::reads::ExecutedReads;

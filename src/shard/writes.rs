@@ -95,7 +95,10 @@ impl Group {
     /// Whether [`Group::write_with`] may be called.
     #[inline]
     pub fn takes_writes(&self) -> bool {
-        self.raft.is_leader() && self.queue_bytes < self.limits.queue_bytes / 2 && !self.scripts.is_overdue
+        self.raft.is_leader()
+            && self.queue_bytes < self.limits.queue_bytes / 2
+            && !self.scripts.is_overdue
+            && !self.is_sealing()
     }
 
     /// Queues a command without a session, whose `body_bytes` are encoded straight into the entry.
@@ -156,6 +159,9 @@ impl Group {
 
     /// Whether queued writes, deletions of expired keys or evictions could be proposed now.
     pub fn has_proposable(&self) -> bool {
+        if self.is_seal_next() {
+            return self.has_seal_work();
+        }
         (!self.queue.is_empty()
             && (!self.are_writes_held() && !self.memory.admission.is_held
                 || self.may_have_overtaking_steps())
@@ -172,9 +178,14 @@ impl Group {
         self.now_us = now.boot_us;
         self.check_role(ports);
         while self.has_proposable() {
-            let Some((mut batch, change)) = self.next_entry(now).or_else(|| self.take_overtaking_steps())
-            else {
-                return;
+            let (mut batch, change) = if self.is_seal_next() {
+                let Some(step) = self.next_seal_entry(ports) else { continue };
+                step
+            } else {
+                let Some(next) = self.next_entry(now).or_else(|| self.take_overtaking_steps()) else {
+                    return;
+                };
+                next
             };
             // The leader puts the time and a random seed into the entry, so that applying it is deterministic.
             let log_time = self.stamp(now);
@@ -203,6 +214,7 @@ impl Group {
                 }
                 // The engine dropped the entry, so it is in no log and the writes can safely go to another node.
                 Err(_) => {
+                    self.sealing = Default::default();
                     self.memory.forget(&change);
                     for origin in batch.origins {
                         ports.reply(origin, Status::NotLeader(""));
@@ -331,6 +343,9 @@ impl Group {
         }
         if is_own && let Some(own) = self.inflight.front_mut() {
             own.times.started_us.get_or_insert(self.times.turn_us);
+        }
+        if is_own && self.is_sealed() {
+            self.refuse_own_entry(&entry.data, ports);
         }
         // Only the proposer has clients to answer.
         let origins =

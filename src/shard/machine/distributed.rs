@@ -169,7 +169,7 @@ impl PartitionMachine {
         if self.decisions.contains(id) {
             StepAnswer::Committed
         } else if self.queues.grant_of(id, FIRST_HOLD).is_none() {
-            if self.decisions.may_have_forgotten(index) { StepAnswer::Unknown } else { StepAnswer::Aborted }
+            self.decisions.outcome(id, index)
         } else if self.decisions.insert(id, decision) {
             self.new_commits += 1;
             StepAnswer::Committed

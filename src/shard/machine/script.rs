@@ -635,6 +635,20 @@ impl Scripts {
         }
     }
 
+    /// A copy of the replicated state, for a child. The texts of the scripts are shared.
+    pub(super) fn inherit(&self) -> Self {
+        let state = self.0.lock();
+        Self(Arc::new(Mutex::new(State {
+            budget: state.budget,
+            trace: state.trace,
+            bodies: state.bodies.clone(),
+            libraries: state.libraries.clone(),
+            exhausted: state.exhausted.clone(),
+            time_us: state.time_us,
+            ..State::default()
+        })))
+    }
+
     pub(super) fn decode(level: u16, r: &mut Reader<'_>) -> Result<Self, WireError> {
         let budget = Budget { units: r.u64()?, bytes: r.u64()? };
         let state = State {

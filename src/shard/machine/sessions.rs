@@ -315,6 +315,13 @@ impl Sessions {
         self.held_bytes
     }
 
+    /// The reply to a write, if this replica has it.
+    pub(super) fn kept_reply(&self, id: u64, seq: u64) -> Option<&[u8]> {
+        let session = self.by_id.get(&id)?;
+        let kept = session.position(seq).and_then(|position| session.replies[position].bytes());
+        kept.or_else(|| self.detached.get(id, seq))
+    }
+
     /// The last executed seq of a session.
     #[inline]
     pub(super) fn last(&self, id: u64) -> Option<u64> {

@@ -1,6 +1,6 @@
 //! A partition's snapshot format: a head with the machine's own state, followed by the store's keys.
 
-use super::{Decisions, PartitionMachine, Purpose, Queues, Scripts, Sessions};
+use super::{Decisions, PartitionMachine, Purpose, Queues, Scripts, Sessions, SplitState};
 use bytes::Bytes;
 use core::ops::Range;
 use ringfort_ring::internal::ImpliedTags;
@@ -71,6 +71,7 @@ impl PartitionMachine {
     /// - from [`level::BOUNDS`] on, the size that is reserved for scripts and transactions (8), the
     ///   version (8), the set (4) and the writers (8) of the following databases, the [places of imports](Self::encode_import_places), the
     ///   tokens of locks ([`LockTokens::encode`]), the queues ([`Queues::encode`]) and the decisions ([`Decisions::encode`]);
+    /// - from [`level::internal::SPLITS`] on, the seal and the remains ([`SplitState::encode`]);
     /// - the memory limit, unless it is the default.
     fn encode_head(&self, purpose: Purpose) -> Vec<Bytes> {
         let (mut pieces, mut fields) = (Vec::new(), Vec::new());
@@ -101,6 +102,9 @@ impl PartitionMachine {
             self.decisions.encode(out, &mut pieces);
             let bodies_len = pieces.iter().map(Bytes::len).sum::<usize>() as u32;
             pieces.insert(0, Bytes::copy_from_slice(&bodies_len.to_le_bytes()));
+        }
+        if level::internal::SPLITS <= self.level {
+            self.split.encode(self.level, purpose, out);
         }
         if *self.store.limit() != MemoryLimit::default() {
             out.extend_from_slice(&self.store.limit().encode());
@@ -138,6 +142,9 @@ impl PartitionMachine {
             self.store.set_lock_tokens(tokens.ok_or_else(|| r.malformed())?);
             (self.queues, self.decisions) =
                 (Queues::decode(&mut r, bodies, self.index)?, Decisions::decode(&mut r, bodies)?);
+        }
+        if level::internal::SPLITS <= self.level {
+            self.split = SplitState::decode(&mut r, self.level)?;
         }
         if !r.is_empty() {
             let error = r.malformed();

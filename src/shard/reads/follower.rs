@@ -16,7 +16,7 @@ use ringfort_wire::read_index::ReadIndex;
 impl Group {
     /// The leader's answer to a follower's request that arrived before `now`; `None` if the follower must not read.
     pub(crate) fn read_index(&mut self, now: Now) -> Option<ReadIndex> {
-        if !self.is_lease_usable() {
+        if !self.is_lease_usable() || self.is_sealed() {
             return None;
         }
         // The follower's reads keep the lease in use, as the leader's own would.
@@ -52,6 +52,7 @@ impl Group {
         let is_current = answer.incarnation == self.incarnation
             && answer.index <= self.raft.applied_index()
             && !answer.may_have_accepted(machine.store().slot_at(read.spot));
+        let is_current = is_current && machine.seal().is_none();
         let is_answered = is_current && !self.is_busy() && self.read_at_once(read, now_ms, reply, executed);
         self.activity.follower_reads += u64::from(is_answered);
         is_answered

@@ -18,7 +18,7 @@ pub(crate) enum PartRead {
 impl Group {
     /// Executes a part, and appends its reply if that has at most `room` bytes.
     pub(crate) fn read_part(&mut self, body: &[u8], room: usize, now: Now, out: &mut Vec<u8>) -> PartRead {
-        if !self.raft.is_leader() || self.is_busy() {
+        if !self.raft.is_leader() || self.is_busy() || self.is_sealed() {
             return PartRead::Declined;
         }
         self.reads.is_used = true;

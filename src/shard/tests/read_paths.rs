@@ -97,3 +97,21 @@ fn every_path_waits_for_every_reason_and_only_in_its_slot() {
         }
     }
 }
+
+#[test]
+fn no_path_reads_a_sealed_state() {
+    let mut trio = Trio::new().with_distant_followers();
+    let earlier = trio.groups[0].read_index(trio.now).unwrap();
+    trio.groups[0].request_seal(1);
+    trio.commit();
+    assert!(!trio.answers_at_once(Path::Fast, "b") && !trio.answers_at_once(Path::Bundled, "b"));
+    trio.read_text(1, "GET b");
+    trio.settle();
+    assert_eq!(trio.answers(1), ["Busy"]);
+    assert!(trio.groups[0].read_index(trio.now).is_none());
+
+    let (spot, mut out) = (trio.groups[1].store().unwrap().key_location("b").unwrap(), Vec::new());
+    let read = FastRead { command: Command::Get, args: [&b"b"[..]].into_iter(), spot, room: usize::MAX };
+    let reply = &mut ReplyWriter::new(&mut out, Protocol::Resp2);
+    assert!(!trio.groups[1].read_as_follower(read, &earlier, reply, &mut trio.executed[1]));
+}

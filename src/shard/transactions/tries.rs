@@ -75,6 +75,7 @@ impl Group {
             return ports.reply(origin, Status::NotLeader(self.leader_hint()));
         }
         self.hear_of(&[id]);
+        let is_sealed = self.is_sealed();
         let tries = &mut self.transactions.tries;
         // A lane resends its requests after any failure, and a long `Try` must not start again each time.
         let running =
@@ -87,7 +88,7 @@ impl Group {
         );
         if let Some((_, earlier)) = known.find(|(other, _)| *other == (id, options.number)) {
             ports.reply(std::mem::replace(earlier, origin), Status::Retry);
-        } else if tries.waiting_bytes > self.limits.queue_bytes {
+        } else if tries.waiting_bytes > self.limits.queue_bytes || is_sealed {
             ports.reply(origin, Status::Busy);
         } else {
             let after_batch = if is_after_queued { self.last_batch } else { 0 };
@@ -159,7 +160,10 @@ impl Group {
     /// Whether a `Try` may start. A new leader may not have applied the hold yet, and a long read may depend on the layout
     /// of the keys, which a rollback does not restore.
     fn can_try(&mut self) -> bool {
-        self.is_lease_usable() && !self.holds_entries() && self.long.turns.may_start_script
+        self.is_lease_usable()
+            && !self.holds_entries()
+            && self.long.turns.may_start_script
+            && !self.is_sealed()
     }
 
     /// Runs one slice of the long `Try`. Returns whether it has ended.

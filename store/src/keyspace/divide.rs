@@ -23,6 +23,7 @@ impl Store {
         assert!(self.stripes().is_multiple_of(factor), "each part gets whole stripes");
         assert!(!self.is_undo_open(), "the parts have no changes that may still be undone");
         self.snapshot_abort();
+        let import_places = self.import_places().clone();
         let mut parts = Vec::new();
         for (i, databases) in self.databases.divide(factor.into()).into_iter().enumerate() {
             let first = self.first + (i * databases.slots_len()) as u16;
@@ -39,6 +40,7 @@ impl Store {
                 // While this count is 0, nobody searches for expired fields.
                 part.counters.timed_fields_added += database.timed_len() as u64;
             }
+            part.set_import_places(import_places.clone());
             part.set_limit(self.usage.limit);
             part.set_log_time(self.usage.log_time_ms);
             part.set_index(self.changes.index);

@@ -4,7 +4,7 @@
 //! without a decision and without a hold is aborted. Two log indexes cover the cases in which that would be wrong.
 
 use bytes::Bytes;
-use ringfort_wire::distributed::{AttemptId, Decision};
+use ringfort_wire::distributed::{AttemptId, Decision, StepAnswer};
 use ringfort_wire::frame::{Reader, WireError};
 use std::collections::BTreeMap;
 
@@ -61,6 +61,21 @@ impl Decisions {
     /// Whether a finisher may have dropped the decision of an attempt whose hold was granted at `index`.
     pub(super) fn may_have_forgotten(&self, index: u64) -> bool {
         self.forgotten > index
+    }
+
+    /// The outcome of an attempt that no longer has the hold which it was granted at `index`.
+    pub(in crate::shard::machine) fn outcome(&self, id: AttemptId, index: u64) -> StepAnswer<'static> {
+        match self.contains(id) {
+            true => StepAnswer::Committed,
+            false if self.may_have_forgotten(index) => StepAnswer::Unknown,
+            false => StepAnswer::Aborted,
+        }
+    }
+
+    /// A copy that only tells the outcomes.
+    pub(in crate::shard::machine) fn without_writes(&self) -> Self {
+        let committed = self.committed.keys().map(|id| (*id, Bytes::new())).collect();
+        Self { committed, bytes: ENTRY_BYTES * self.committed.len(), ..*self }
     }
 
     pub(super) fn fence(&self) -> u64 {

@@ -114,7 +114,7 @@ impl Body {
 }
 
 /// A script from SCRIPT LOAD.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Loaded {
     body: Arc<Body>,
     /// The value of [`Bodies::added_bytes`] when the script was last loaded or run from the log.
@@ -122,7 +122,7 @@ struct Loaded {
 }
 
 /// A partition's scripts: those from SCRIPT LOAD, and a bounded cache of those from EVAL. None is in both.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Bodies {
     loaded: BTreeMap<Name, Loaded>,
     loaded_bytes: usize,

@@ -20,7 +20,7 @@ const REMEMBERED_MAX: usize = 16;
 pub(super) struct ScriptId(pub(super) u64);
 
 /// The remembered scripts, oldest first.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Exhausted(VecDeque<Exhaustion>);
 
 #[derive(Debug, Clone, Copy)]

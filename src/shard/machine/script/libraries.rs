@@ -15,7 +15,7 @@ use ringfort_wire::functions::{Function, Functions, NOT_FOUND, Text};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Libraries {
     pub(super) version: u64,
     by_name: BTreeMap<Text, (Arc<Body>, Vec<Function>)>,

@@ -8,7 +8,6 @@
 //! From [`level::internal::EXACT_WATCH`] on, a `Track` names the watched keys, and each of them gets a version of its own. Below that
 //! level it turns on versions that all keys share.
 
-use crate::meta::recover::INCARNATION_SHIFT;
 use crate::shard::machine::{MALFORMED, PartitionMachine, ReadOutcome, parse};
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_store::{Name, Store};
@@ -149,8 +148,7 @@ impl PartitionMachine {
                 return Err(MALFORMED);
             }
             // A group that restarted with a new incarnation may have lost the state that the client read.
-            let is_of_this_log = seen.index <= self.index
-                && seen.index >> INCARNATION_SHIFT == self.index >> INCARNATION_SHIFT;
+            let is_of_this_log = self.descends_from(seen.index);
             if !is_of_this_log
                 || self.store.has_changed(Name { key, database }, seen.index, seen.exists, now_ms)
             {

@@ -1,0 +1,73 @@
+//! Writes a replica's snapshot in pieces, and shortens its log once the snapshot is durable.
+
+use super::membership::Membership;
+use super::{Group, Machine};
+
+impl Group {
+    /// Starts a snapshot of the applied state, and returns its index and term.
+    ///
+    /// Returns `None` if a snapshot is being written, an entry is partly applied, or the snapshot on disk is up to
+    /// date.
+    pub fn snapshot_begin(&mut self) -> Option<(u64, u64)> {
+        let index = self.raft.applied_index();
+        if self.snapshot.is_some() || self.is_busy() || !self.needs_snapshot(index) {
+            return None;
+        }
+        let term = self.raft.term_at(index)?;
+        self.machine.snapshot_begin();
+        self.long.logged_steps = 0;
+        self.snapshot = Some((index, term));
+        self.snapshot_sizes.begin(&self.machine);
+        self.snapshot
+    }
+
+    /// Whether a snapshot at `index` would be newer than the one on disk, or replace one that was lost.
+    pub fn needs_snapshot(&self, index: u64) -> bool {
+        let mark = self.raft.mark_index();
+        mark < index || (mark == index && index > 0 && !self.raft.has_snapshot())
+    }
+
+    /// Reports that the snapshot on disk is unusable and must be replaced.
+    pub fn snapshot_lost(&mut self) {
+        self.raft.snapshot_lost();
+    }
+
+    /// Appends roughly `bytes` bytes of the current snapshot to `out`. Returns `true` when the snapshot is complete.
+    pub fn snapshot_next(&mut self, bytes: usize, out: &mut Vec<u8>) -> bool {
+        let before = out.len();
+        let is_complete = self.machine.snapshot_next(bytes, out);
+        self.snapshot_sizes.add_encoded(out.len() - before);
+        is_complete
+    }
+
+    /// Aborts the current snapshot.
+    pub fn snapshot_abort(&mut self) {
+        self.snapshot = None;
+        match &mut self.machine {
+            Machine::Partition(m) => m.snapshot_abort(),
+            Machine::Meta(m) => m.snapshot_abort(),
+        }
+    }
+
+    /// Reports that the snapshot at `index` is durable, so the log before it can be dropped.
+    ///
+    /// Returns the dropped entries, which may be large and should be freed on another thread.
+    pub fn compacted(
+        &mut self,
+        index: u64,
+        term: u64,
+        members: Membership,
+    ) -> impl std::fmt::Debug + Send + use<> {
+        self.snapshot = None;
+        self.snapshot_sizes.complete();
+        self.raft.compacted(index, term, members)
+    }
+
+    /// Whether a follower needs a snapshot and none is on disk or being written. Clears the request.
+    ///
+    /// A second snapshot would truncate the entries that must follow the first. If the first is not enough, the
+    /// follower asks again.
+    pub fn take_snapshot_wanted(&self) -> bool {
+        self.raft.take_snapshot_wanted() && self.snapshot.is_none()
+    }
+}

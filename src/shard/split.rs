@@ -1,0 +1,299 @@
+//! A replica's part in a split (`docs/internals/details/seals.md`): the leader logs the seal, a sealed replica serves
+//! nobody, and its state is divided among the children.
+//!
+//! # Invariants
+//! - A leader proposes nothing behind its own `Seal` until that is applied, and nothing but `Seal` and `Unseal` while it is
+//!   sealed. So it never [accepts](super::acceptance) a write that a seal keeps from being executed.
+//! - A sealed replica executes no read, and confirms no follower's.
+//! - Requests are refused in their order: entries in flight, then queued writes, then waiting reads.
+
+use super::machine::{PartitionMachine, SealStep};
+use super::memory::Change;
+use super::writes::Batch;
+use super::{Access, Group, Machine, Origin, Ports, Submission};
+use crate::meta::recover::first_index;
+use ringfort_wire::GroupId;
+use ringfort_wire::entry::{Entry, Op, OpKind};
+use ringfort_wire::internal::split::FACTOR_MAX;
+use ringfort_wire::leads::LeaderTerm;
+use ringfort_wire::level;
+use ringfort_wire::request::Status;
+
+pub use ringfort_wire::internal::split::CHILD_TERM;
+
+/// The seal of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Seal {
+    /// The number of the attempt to split.
+    pub number: u64,
+    /// The term of the leader that logged the seal.
+    pub term: LeaderTerm,
+}
+
+/// Why a replica is not sealed yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum SealObstacle {
+    /// The replica has restarted.
+    #[error("it is replaying its log")]
+    Replaying,
+    /// Nobody can log the seal.
+    #[error("it has no leader")]
+    NoLeader,
+    /// A slot has a queue.
+    #[error("a transaction holds some of its keys")]
+    HeldSlots,
+    /// Committed entries have to wait.
+    #[error("it is running a long command or script")]
+    LongCommand,
+    /// The seal is not logged, or has not reached this replica.
+    #[error("its log is behind")]
+    Lagging,
+}
+
+/// A split that the meta group has decided.
+#[derive(Debug, Clone, Copy)]
+pub struct Division {
+    /// The number of the attempt.
+    pub number: u64,
+    /// The number of children of each parent.
+    pub factor: u16,
+    /// The number of splits before this one.
+    pub splits: u8,
+    /// The children's first incarnation.
+    pub incarnation: u32,
+}
+
+/// The kind of a request that was meant for a parent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LateRequest {
+    /// A request that is not logged.
+    Read,
+    /// An operation for the log.
+    Write(OpKind),
+}
+
+/// What a leader remembers about seals during its term.
+#[derive(Debug, Default)]
+pub(super) struct Sealing {
+    wanted: Option<SealStep>,
+    /// The last batch that was queued before a `Seal` was wanted. It goes first, so that its writes need not be refused.
+    after_batch: u64,
+    /// The index of the step in flight, until the followers have been told of its commit; otherwise 0.
+    proposed_index: u64,
+}
+
+impl Group {
+    /// Makes a leader log the seal of an attempt, as soon as no slot has a queue. Level-triggered: call it periodically.
+    /// Returns whether the group has work to do.
+    #[doc(hidden)]
+    pub fn request_seal(&mut self, number: u64) -> bool {
+        let Some(term) = self.leader_term() else { return false };
+        let wanted = Some(SealStep::Seal(Seal { number, term }));
+        if self.sealing.wanted != wanted {
+            self.sealing.wanted = wanted;
+            self.sealing.after_batch = self.last_batch;
+        }
+        self.has_seal_work()
+    }
+
+    /// Like [`Group::request_seal`], once all attempts up to `number` are cancelled: lifts a seal of any of them.
+    #[doc(hidden)]
+    pub fn request_unseal(&mut self, number: u64) -> bool {
+        // The seal of a later attempt replaces an earlier one.
+        if !matches!(self.sealing.wanted, Some(SealStep::Seal(seal)) if seal.number > number) {
+            self.sealing.wanted = self.is_sealing().then_some(SealStep::Unseal(number));
+        }
+        self.has_seal_work()
+    }
+
+    /// The seal that this replica has applied.
+    #[doc(hidden)]
+    #[inline]
+    pub fn seal(&self) -> Option<Seal> {
+        self.partition()?.seal()
+    }
+
+    /// Whether this replica has applied a seal.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_sealed(&self) -> bool {
+        self.seal().is_some()
+    }
+
+    /// Whether this replica is sealed, or leads and has a seal in flight.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_sealing(&self) -> bool {
+        self.sealing.proposed_index != 0 || self.is_sealed()
+    }
+
+    /// What keeps this replica from having the seal of an attempt; `None` if it has that seal, or is the meta group's.
+    #[doc(hidden)]
+    pub fn seal_obstacle(&self, number: u64) -> Option<SealObstacle> {
+        let machine = self.partition()?;
+        Some(match machine.seal() {
+            Some(seal) if seal.number == number => return None,
+            _ if self.is_replaying() => SealObstacle::Replaying,
+            _ if self.raft.is_leaderless() => SealObstacle::NoLeader,
+            _ if !machine.queues().is_empty() => SealObstacle::HeldSlots,
+            _ if self.holds_entries() => SealObstacle::LongCommand,
+            _ => SealObstacle::Lagging,
+        })
+    }
+
+    /// The largest factor by which the state can be divided in memory.
+    #[doc(hidden)]
+    pub fn stripes(&self) -> u16 {
+        self.store().map_or(FACTOR_MAX, |store| store.stripes())
+    }
+
+    /// See [`PartitionMachine::can_divide`].
+    #[doc(hidden)]
+    pub fn can_divide(&self, division: &Division) -> bool {
+        self.partition().is_some_and(|machine| machine.can_divide(division))
+    }
+
+    /// Ends a replica that has given up its requests. Returns its [children](PartitionMachine::divide), and what should be
+    /// freed on another thread.
+    #[doc(hidden)]
+    pub fn divide(
+        mut self,
+        division: &Division,
+    ) -> (Vec<PartitionMachine>, impl std::fmt::Debug + Send + use<>) {
+        let entries = self.raft.take_entries();
+        match self.machine {
+            Machine::Partition(machine) if machine.can_divide(division) => {
+                (machine.divide(division), (None, entries))
+            }
+            machine => (Vec::new(), (Some(machine), entries)),
+        }
+    }
+
+    /// See [`PartitionMachine::answer_from_remains`].
+    #[doc(hidden)]
+    pub fn answer_late(&self, splits: u8, request: LateRequest, s: &Submission<'_>, ports: &mut impl Ports) {
+        // A new replica has no remains until it has received the state.
+        let has_state = self.raft.applied_index() >= first_index(self.incarnation);
+        match self.partition().filter(|_| has_state) {
+            Some(machine) => {
+                machine.answer_from_remains(splits, request, s, |status| ports.reply(s.origin, status))
+            }
+            None => ports.reply(s.origin, Status::NotLeader(self.leader_hint())),
+        }
+    }
+
+    /// Whether this is a replica of a child that has seen no election yet.
+    pub(super) fn is_new_child(&self) -> bool {
+        self.raft.term() == CHILD_TERM
+            && self.raft.last_index() == first_index(self.incarnation)
+            && self.partition().is_some_and(PartitionMachine::has_parent)
+    }
+
+    /// Whether [`Group::next_seal_entry`] takes the place of the usual proposals.
+    #[inline]
+    pub(super) fn is_seal_next(&self) -> bool {
+        self.is_sealing() || self.sealing.wanted.is_some() && self.due_seal_step().is_some()
+    }
+
+    /// Whether [`Group::next_seal_entry`] has something to do.
+    #[cold]
+    pub(super) fn has_seal_work(&self) -> bool {
+        self.is_seal_step_applied()
+            || self.can_refuse() && !self.queue.is_empty()
+            || self.due_seal_step().is_some()
+    }
+
+    /// Finishes the last `Seal` or `Unseal`, and returns the entry of the next one if that is due.
+    #[cold]
+    pub(super) fn next_seal_entry(&mut self, ports: &mut impl Ports) -> Option<(Batch, Change)> {
+        if self.is_seal_step_applied() {
+            self.sealing.proposed_index = 0;
+            // No further entry would carry the commit index, and all clients wait for the slowest follower.
+            self.raft.followers().iter().for_each(|follower| self.raft.send_commit(follower.replica));
+        }
+        self.refuse_if_sealed(ports);
+        let step = self.due_seal_step()?;
+        if self.is_sealed() {
+            // A new leader may have proposed a limit before it met the seal, and must not take that for applied.
+            self.reset_memory_for_new_term(std::iter::empty());
+            self.acceptance = None;
+        }
+        let mut batch =
+            Batch { number: self.next_batch_number(), origins: vec![Origin::None], ..Batch::default() };
+        let body = &step.encode();
+        batch.builder.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body });
+        self.sealing.proposed_index = self.raft.last_index() + 1;
+        let mut change = Change::default();
+        change.add_no_writes();
+        Some((batch, change))
+    }
+
+    /// Refuses the queued writes and the waiting reads of a sealed replica.
+    #[inline]
+    pub(super) fn refuse_if_sealed(&mut self, ports: &mut impl Ports) {
+        if self.can_refuse() {
+            self.refuse_waiters(ports);
+        }
+    }
+
+    /// Refuses the writes of the oldest entry in flight, which this leader proposed before it met an earlier leader's seal.
+    #[cold]
+    pub(super) fn refuse_own_entry(&mut self, data: &[u8], ports: &mut impl Ports) {
+        if let (Some(own), Ok(entry)) = (self.inflight.front_mut(), Entry::decode(data)) {
+            refuse_writes(self.id, entry.ops().flatten(), std::mem::take(&mut own.origins), ports);
+        }
+    }
+
+    #[cold]
+    fn refuse_waiters(&mut self, ports: &mut impl Ports) {
+        self.queue_bytes = 0;
+        for Batch { builder, origins, .. } in std::mem::take(&mut self.queue) {
+            refuse_writes(self.id, builder.ops().flatten(), origins, ports);
+        }
+        self.reads.refuse_sealed(self.id, ports);
+    }
+
+    #[inline]
+    fn can_refuse(&self) -> bool {
+        self.is_sealed() && self.inflight.is_empty()
+    }
+
+    fn is_seal_step_applied(&self) -> bool {
+        (1..=self.raft.applied_index()).contains(&self.sealing.proposed_index)
+    }
+
+    /// The wanted step, if it can be proposed now and would take effect on the applied state.
+    #[cold]
+    fn due_seal_step(&self) -> Option<SealStep> {
+        let (step, machine) = (self.sealing.wanted?, self.partition()?);
+        let is_next = match self.is_sealed() {
+            true => self.inflight.is_empty(),
+            false => self.next_batch_number() > self.sealing.after_batch,
+        };
+        let can_propose = self.raft.is_leader()
+            && self.raft.is_own_term_applied()
+            && !self.raft.is_transferring()
+            && self.sealing.proposed_index == 0
+            && self.seats.level.max(machine.level()) >= level::internal::SPLITS;
+        (is_next && can_propose && machine.is_effective(step)).then_some(step)
+    }
+
+    #[inline]
+    fn partition(&self) -> Option<&PartitionMachine> {
+        match &self.machine {
+            Machine::Partition(machine) => Some(machine),
+            Machine::Meta(_) => None,
+        }
+    }
+}
+
+fn refuse_writes<'a>(
+    group: GroupId,
+    ops: impl Iterator<Item = Op<'a>>,
+    origins: Vec<Origin>,
+    ports: &mut impl Ports,
+) {
+    for (op, origin) in ops.zip(origins).filter(|(_, origin)| *origin != Origin::None) {
+        ports.refuse_sealed(group, origin, Access::Write, op.body);
+    }
+}
