@@ -243,3 +243,6 @@ impl<D: Disk> WorkerCore<D> {
         self.split.has_news = true;
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -17,5 +17,7 @@ mod recovery;
 mod skip;
 mod snapshot;
 #[cfg(debug_assertions)]
+mod splits;
+#[cfg(debug_assertions)]
 mod transactions;
 mod volumes;

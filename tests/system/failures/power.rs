@@ -173,6 +173,23 @@ fn in_folder(names: &BTreeMap<PathBuf, usize>, folder: &Path) -> BTreeMap<PathBu
     names.iter().filter(|(name, _)| name.parent() == Some(folder)).map(|(n, f)| (n.clone(), *f)).collect()
 }
 
+/// The complete lines of the journal of the stopped node `n`.
+fn journal(cluster: &Cluster, n: usize) -> String {
+    let mut path = cluster.control_path(n).into_os_string();
+    path.push(".journal");
+    let journal = fs::read_to_string(path).expect("the node kept a journal");
+    journal[..=journal.rfind('\n').expect("a line")].to_owned()
+}
+
+/// Leaves in the data folder of the killed node `n` only what it had synced, as if its machine had rebooted.
+pub(super) fn lose_power_now(cluster: &Cluster, n: usize) {
+    let (mut disk, folder) = (Disk::default(), cluster.node_folder(n));
+    disk.follow(&mut journal(cluster, n).lines().peekable(), u64::MAX);
+    fs::remove_dir_all(&folder).expect("the folder is removed");
+    disk.write(&folder, &folder, Unsynced::Lost);
+    fs::write(folder.join("boot"), "another boot").expect("the file is written");
+}
+
 /// An acknowledged write, with its time in µs since boot. Rounds count from 1.
 struct Acknowledged {
     at_us: u64,
@@ -258,13 +275,7 @@ fn live(durability: &'static str) -> (Cluster, Past) {
     cluster.wait_until_whole();
     let acknowledged = write_some(&cluster);
     cluster.kill_all();
-    let journal = |n: usize| {
-        let mut path = cluster.control_path(n).into_os_string();
-        path.push(".journal");
-        let journal = fs::read_to_string(path).expect("the node kept a journal");
-        journal[..=journal.rfind('\n').expect("a line")].to_owned()
-    };
-    let journals = (0..3).map(journal).collect();
+    let journals = (0..3).map(|n| journal(&cluster, n)).collect();
     (0..3).for_each(|n| fs::write(cluster.control_path(n), LIMITS).expect("the file is written"));
     let folders = (0..3).map(|n| cluster.node_folder(n)).collect();
     (cluster, Past { folders, journals, acknowledged })

@@ -8,7 +8,7 @@ mod follow;
 mod leaders;
 mod maps;
 mod move_faults;
-mod moves;
+pub(crate) mod moves;
 #[cfg(debug_assertions)]
 pub(crate) mod names;
 mod plan;

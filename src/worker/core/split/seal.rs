@@ -107,7 +107,7 @@ impl<D: Disk> WorkerCore<D> {
         self.continue_sealing()?;
         let is_due = self.ticks.is_multiple_of(REPEAT_TICKS);
         match self.split.sealing {
-            Some(Sealing { number, phase: Phase::Sealing }) => {
+            Some(Sealing { number, phase: Phase::Sealing | Phase::Syncing { .. } }) => {
                 self.request_in_all(|group| group.request_seal(number));
                 if is_due {
                     let (node, partitions) = (self.options.node.clone(), self.unsealed(number).collect());
