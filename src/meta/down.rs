@@ -10,17 +10,20 @@
 //! - Nothing moves if fewer nodes remain than a partition has replicas. A group that has lost its majority does not
 //!   move either, since it cannot commit a configuration change.
 //! - No plan is stored that could go stale: the placement is recomputed from the current map every second.
+//! - The children of a split are placed in the same way, once every node has settled or one is down.
 
 use super::moves::aim_of;
 use super::plan::{Wanted, meta_seats, placement_of};
+use super::split::needs_placement;
 use ringfort_ring::{NodeId, NodeSpec, Placement, Seats, place};
 use ringfort_wire::{ClusterMap, Down};
 use std::collections::BTreeSet;
 
-/// Whether liveness reports are needed: there is a spare node to move replicas to, or a node is down and may return.
+/// Whether liveness reports are needed: there is a spare node to move replicas to, a node is down and may return, or the
+/// children of a split have yet to be placed.
 pub fn is_monitored(map: &ClusterMap) -> bool {
     let holders = map.nodes.iter().filter(|node| !node.is_leaving && node.weight > 0).count();
-    holders > usize::from(map.replicas) || map.nodes.iter().any(|node| node.is_down)
+    holders > usize::from(map.replicas) || map.nodes.iter().any(|node| node.is_down) || needs_placement(map)
 }
 
 /// Returns `nodes` with the weight of those that are down set to 0, or `None` if too few remain to hold a partition's
@@ -42,7 +45,8 @@ pub fn usable_nodes(
 pub fn down_change(map: &ClusterMap, down: &BTreeSet<NodeId>) -> Option<Down> {
     let now = placement_of(map);
     let meta_now = aim_of(&map.meta);
-    let is_known = map.nodes.iter().all(|node| node.is_down == down.contains(&node.id));
+    let are_children_due = needs_placement(map) && map.parents().is_none();
+    let is_known = !are_children_due && map.nodes.iter().all(|node| node.is_down == down.contains(&node.id));
     let aims = now.partitions.iter().chain([&meta_now]);
     if is_known && !aims.flat_map(|seats| &seats.replicas).any(|id| down.contains(id)) {
         return None;
@@ -73,8 +77,10 @@ fn places(
             is.clone_from(was);
         }
     }
-    // Rebalance leaders only if replicas move too.
-    if next.partitions.iter().zip(&now.partitions).all(|(is, was)| is.replicas == was.replicas) {
+    // Rebalance leaders only if replicas move too, or after a split.
+    if !needs_placement(map)
+        && next.partitions.iter().zip(&now.partitions).all(|(is, was)| is.replicas == was.replicas)
+    {
         next.clone_from(now);
     }
     Some((next, meta_seats(Some(meta_now), &nodes)))

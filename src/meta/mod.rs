@@ -17,6 +17,7 @@ pub mod moves;
 pub mod plan;
 pub mod recover;
 pub mod replace;
+pub(crate) mod split;
 pub(crate) mod successor;
 
 use ringfort_ring::{NodeId, PartitionId};
@@ -116,7 +117,9 @@ impl MetaMachine {
             // now.
             if let Some(map) = &mut self.map {
                 recover::tell_imports(map);
+                split::cancel_if_obstructed(map);
                 moves::advance(map);
+                split::settle_absent(map);
                 map.advance_durability();
                 // A changed map needs a new epoch, unless this operation has already raised it.
                 if drain::deputize(map) && map.epoch == epoch {
@@ -149,6 +152,10 @@ impl MetaMachine {
                 // Below this level, reply exactly like an older version that cannot parse the operation.
                 let map = map.ok().filter(|map| map.feature_level >= level::internal::LEADERS);
                 leaders::request(map.ok_or(MALFORMED)?, &name, planned_epoch)
+            }
+            MetaChange::Split(step) => {
+                let map = map.ok().filter(|map| map.feature_level >= level::internal::SPLITS);
+                split::apply(map.ok_or(MALFORMED)?, &step)
             }
             MetaChange::Drain(node, is_drained) => drain::drain(map?, &node, is_drained),
             MetaChange::Replace { node, old_store, new_store } => {

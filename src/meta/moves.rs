@@ -70,6 +70,7 @@ pub fn apply(map: &mut ClusterMap, wanted: &Apply, at_ms: u64) -> Result<(), Ref
     map.moving = wanted.moving;
     let total = aim_all(map, placed);
     map.change = Some(MapChange { total, is_abort: false, is_repair: false, ..first });
+    super::split::mark_placed(map);
     planned(map);
     Ok(())
 }
@@ -85,7 +86,7 @@ pub fn down(map: &mut ClusterMap, wanted: &Down, at_ms: u64) -> Result<(), Refus
     if wanted.planned_epoch != map.planned_epoch {
         return Err(b"-ERR the members have changed meanwhile; plan again\r\n");
     }
-    let mut is_news = false;
+    let mut is_news = super::split::mark_placed(map);
     for node in &mut map.nodes {
         let is_down = wanted.nodes.contains(&node.id);
         is_news |= core::mem::replace(&mut node.is_down, is_down) != is_down;
@@ -143,6 +144,9 @@ pub fn abort(map: &mut ClusterMap) -> Result<(), Refused> {
     let Some(mut change) = map.change.take_if(|change| !change.is_repair) else {
         return Err(match map.change {
             None => b"-ERR no change of the members is under way\r\n",
+            Some(_) if map.splits() > 0 => {
+                b"-ERR what moves, moves after a split, or because a node is down or came back: that cannot be aborted\r\n"
+            }
             Some(_) => b"-ERR what moves, moves because a node is down or came back: nobody asked for it\r\n",
         });
     };
@@ -411,7 +415,10 @@ fn check_places(
     is_member: impl Fn(&NodeId) -> bool,
 ) -> Result<(), Refused> {
     if partitions.len() != map.groups.len() {
-        return Err(b"-ERR the number of partitions never changes\r\n");
+        return Err(match map.splits() {
+            0 => b"-ERR the number of partitions never changes\r\n",
+            _ => b"-ERR the partitions have split meanwhile; plan again\r\n",
+        });
     }
     let is_sound = |seats: &Seats| {
         let is_distinct = seats.replicas.windows(2).all(|pair| pair[0] < pair[1]);

@@ -10,12 +10,13 @@
 //! [`ObservedCluster`] holds what the groups and nodes reported a moment ago. The placement and the moves depend only
 //! on the map and the wanted membership; observations serve to estimate the cost and to refuse unsafe plans.
 //!
-//! A preferred leader chosen with `ringfort transfer` is kept until nodes or weights change. Only then are leaders
-//! rebalanced.
+//! A preferred leader chosen with `ringfort transfer` is kept until nodes, weights or partitions change. Only then are
+//! leaders rebalanced.
 
 mod check;
 mod cost;
 mod leaders;
+pub(crate) mod split;
 
 use super::down::usable_nodes;
 use super::leaders::Succession;
@@ -293,6 +294,7 @@ pub(crate) fn plan_change(
     let is_same_replicas = |(a, b): (&Seats, &Seats)| a.replicas == b.replicas;
     // If neither weights nor replicas change, keep the preferred leaders, which an operator may have chosen.
     if weights(&Wanted::of_map(map)) == weights(wanted)
+        && !super::split::needs_placement(map)
         && now.partitions.iter().zip(&next.partitions).all(is_same_replicas)
     {
         next.clone_from(&now);

@@ -70,6 +70,7 @@ pub fn replace(
         }
         group.lose(node);
     }
+    super::split::settle(map, node);
     map.epoch += 1;
     Ok(())
 }

@@ -13,7 +13,7 @@
 //!
 //! The lost nodes may be a majority of the old cluster, and may return. The new cluster id keeps their links out.
 
-use super::{moves, recover};
+use super::{moves, recover, split};
 use ringfort_ring::{NodeId, Seats};
 use ringfort_wire::map::{MapGroup, MapRecovery, MapSeat};
 use ringfort_wire::{ClusterMap, internal as succession, level};
@@ -35,8 +35,6 @@ pub(crate) fn first_map(
     let mut map = old.clone();
     succession::change_cluster_id(&mut map, cluster_id);
     map.feature_level = old.feature_level.max(level::internal::CLUSTER_RECOVERY);
-    map.epoch += JUMP;
-    map.planned_epoch = map.epoch;
     map.next_replica += JUMP;
     for node in &mut map.nodes {
         // A drained survivor may be the only node that can lead.
@@ -45,6 +43,11 @@ pub(crate) fn first_map(
             node.store_id = 0;
         }
     }
+    split::cancel_all(&mut map);
+    split::settle_absent(&mut map);
+    // The founder compares the epoch with its own, to learn whether this map is based on an outdated one.
+    map.epoch = old.epoch + JUMP;
+    map.planned_epoch = map.epoch;
     let placement: Vec<Seats> = old.all_groups().map(|(_, group)| moves::aim_of(group)).collect();
     restart_empty(&mut map.meta, founder, &mut map.next_replica, at_ms);
     let substitutes = survivors.iter().filter(|id| old.node(id).is_some()).cycle();

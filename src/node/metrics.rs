@@ -106,6 +106,16 @@ impl Metrics {
         self.contact.write_metrics(&mut out);
         let members = shared.map().map_or(0, |map| map.nodes.len());
         out.single("ringfort_cluster_nodes", Kind::Gauge, "Nodes in the cluster map.", members);
+        let partitions = shared.map().map_or(0, |map| map.groups.len());
+        out.single("ringfort_cluster_partitions", Kind::Gauge, "Partitions in the cluster map.", partitions);
+        out.single(
+            "ringfort_splitting",
+            Kind::Gauge,
+            "1 until every node has finished a split, else 0.",
+            u8::from(
+                shared.map().is_some_and(|map| map.split_attempt().is_some() || map.parents().is_some()),
+            ),
+        );
         let mut ports = vec![("node", &*shared.clients)];
         ports.extend(self.proxy.get().map(|clients| ("proxy", &**clients)));
         write_clients(&ports, &mut out);

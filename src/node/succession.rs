@@ -126,6 +126,10 @@ impl Control {
             return Err(GivenUp { cluster: map.name.clone(), node: self.node.clone() }.into());
         }
         anyhow::ensure!(self.shared.map().is_none_or(|own| replaces(map, &own)), "the node has a newer map");
+        anyhow::ensure!(
+            self.folder.map()?.is_none_or(|stored| map.descends_from(&stored)),
+            "the cluster was recovered from before a split that this node has made: empty its data folder"
+        );
         self.folder.keep_map(map)?;
         tracing::warn!(cluster = %map.name, "the cluster was recovered without its lost nodes, and has a new id");
         Ok(())

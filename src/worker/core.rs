@@ -73,6 +73,7 @@ mod scans;
 mod script_memory;
 mod snapshots;
 mod split;
+mod split_decision;
 mod split_ports;
 mod start;
 mod time;
@@ -207,6 +208,7 @@ pub struct WorkerCore<D: Disk> {
     quarantine: Quarantine,
     split: split::Split,
     failure_detector: failure_detector::FailureDetector,
+    split_decision: split_decision::SplitDecision,
     fence_timer: fence::FenceTimer,
     /// Whether the node is about to stop, and is handing its leaderships over.
     is_leaving: bool,
@@ -716,6 +718,7 @@ impl<D: Disk> WorkerCore<D> {
                 self.schedule(group);
             }
         }
+        self.decide_split();
         // While the cluster is changing, reconcile at every tick, so that each membership step follows the previous one
         // promptly.
         let is_moving = self.ports.map.as_ref().is_some_and(|map| map.change.is_some());

@@ -8,6 +8,7 @@ use super::status::{DatabaseSizes, WorkerStatus};
 use super::totals::Totals;
 use super::worker_of;
 use crate::meta::form::NOT_FORMED;
+use crate::meta::plan::split::SplitRoom;
 use crate::shard::GroupStatus;
 use crate::shard::StuckSlots;
 use crate::shard::memory::budget::NodeMemory;
@@ -146,6 +147,8 @@ pub struct Shared {
     pub usage: Mutex<Usage>,
     /// The machine's memory in bytes; 0 if the system does not report it.
     pub memory_bytes: AtomicU64,
+    /// The bytes that the disk can take before writes are refused; `None` until a worker has measured them.
+    pub(super) spare_disk_bytes: Mutex<Option<u64>>,
     /// Rate limiter for the snapshots that the node sends.
     pub sending: Pace,
     /// Rate limiter for the snapshots that the node receives.
@@ -227,6 +230,7 @@ impl Shared {
             uptime_s: AtomicU64::new(0),
             usage: Mutex::default(),
             memory_bytes: AtomicU64::new(0),
+            spare_disk_bytes: Mutex::default(),
             sending: Pace::default(),
             receiving: Pace::default(),
         }
@@ -763,6 +767,10 @@ impl View {
         });
         if let Some(map) = &self.map {
             json["cluster_id"] = format!("{:032x}", map.cluster_id).into();
+        }
+        if let Some(disk_bytes) = *self.shared.spare_disk_bytes.lock() {
+            let room = SplitRoom { factor_max: self.shared.split_factor_max(), disk_bytes };
+            json["split_room"] = serde_json::json!(room);
         }
         json["is_out_of_memory"] = self.shared.is_out_of_memory().into();
         for problem in ringfort_net::resolver().problems() {

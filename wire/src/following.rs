@@ -171,12 +171,6 @@ impl Following {
         self.imports.iter().copied().find(|import| state != 0 && import.state == state)
     }
 
-    /// Whether an import without `--state` is listed.
-    #[doc(hidden)]
-    pub fn has_one_time_import(&self) -> bool {
-        self.imports.iter().any(|import| import.state == 0)
-    }
-
     /// The log time at which a partition was last recovered while an import with `--state` was listed. The partition may
     /// have lost writes that the import's place counts as applied.
     #[doc(hidden)]

@@ -1,6 +1,7 @@
 //! Checks of a plan: refusals for changes that are unsafe or impossible, and warnings for those that are unwise.
 
 use super::cost::NodePlan;
+use super::split::{Demand, Shortage};
 use super::{FORMER_NODES_MAX, ObservedCluster, ObservedGroup, Refusal, Wanted};
 use crate::config::{Durability, Place};
 use crate::meta::leaders::Succession;
@@ -11,10 +12,6 @@ use ringfort_wire::map::MapGroup;
 use ringfort_wire::{ClusterMap, budget, level};
 use std::collections::BTreeMap;
 
-/// With fewer partitions per node than this, nodes get noticeably uneven shares.
-const PARTITIONS_PER_NODE: usize = 8;
-/// With fewer partitions per worker than this, some workers have much more to do than others.
-const PARTITIONS_PER_WORKER: usize = 4;
 /// A full cache exceeds a new budget by up to the budget divided by this, because no two partitions are equal.
 const BUDGET_NOISE_RATIO: u64 = 32;
 
@@ -33,7 +30,7 @@ pub(super) fn identity(map: &ClusterMap, wanted: &Wanted) -> Vec<Refusal> {
         let (is, was) = (wanted.partitions.get(), map.partitions.get());
         refuse(
             Place::Cluster("partitions"),
-            format!("partitions is {is}, the cluster has {was}: the number never changes"),
+            format!("partitions is {is}, the cluster has {was}: only a split changes the number"),
         );
     }
     if map.wants_fsync() != wanted.fsync && map.feature_level < level::internal::DURABILITY_CHANGES {
@@ -177,26 +174,15 @@ pub(super) fn warnings(
 ) -> Vec<String> {
     let mut warnings = Vec::from_iter(super::leaders::warning(succession, wanted));
     warnings.extend(super::leaders::absences(succession, map, observed));
-    let partitions = usize::from(wanted.partitions.get());
-    let holders = wanted.nodes.values().filter(|node| node.weight > 0).count();
-    // If one node leads every partition, there are no shares to balance, and only its workers limit the rate.
-    let sole_leader = succession.sole_leader().filter(|_| holders <= usize::from(wanted.replicas));
-    if sole_leader.is_none() && partitions < PARTITIONS_PER_NODE * holders {
-        warnings.push(format!(
-            "{partitions} partitions are few for {holders} nodes: shares differ by one of {}; {PARTITIONS_PER_NODE} for \
-             each node or more balance well, and only a new cluster can have another number",
-            (partitions * usize::from(wanted.replicas)).div_ceil(holders.max(1))
-        ));
-    }
-    let leading = wanted.nodes.keys().filter(|id| sole_leader.is_none_or(|leader| leader == *id));
-    let workers = leading.filter_map(|id| observed.nodes.get(id)?.workers);
-    let workers: usize = workers.map(usize::from).sum();
-    if partitions < PARTITIONS_PER_WORKER * workers {
-        warnings.push(format!(
-            "{partitions} partitions are few for {workers} workers in all: fewer than {PARTITIONS_PER_WORKER} for each \
-             leave some with little to do; start nodes with fewer --workers"
-        ));
-    }
+    let workers_of = |id: &NodeId| observed.nodes.get(id)?.workers;
+    let sizes = observed.partitions.iter().map(|group| group.bytes).collect();
+    let demand = Demand::new(&wanted.specs(), wanted.replicas, succession, workers_of, sizes);
+    warnings.extend(demand.shortages(wanted.partitions).into_iter().map(|Shortage { sentence, advised }| {
+        match advised {
+            Some(count) => format!("{sentence}: partitions = {count} would split them"),
+            None => format!("{sentence}, and a cluster cannot have more"),
+        }
+    }));
     warnings.extend(zones(wanted, next));
     warnings.extend(absent_for_fsync(map, wanted, observed));
     // A file that merely lacks the key asks for this change too.

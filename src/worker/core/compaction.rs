@@ -76,6 +76,7 @@ impl<D: Disk> WorkerCore<D> {
         if self.disk_space.update(free, need, self.ticks) {
             self.groups.iter_mut().for_each(|group| group.postpone_transfer(GRACE_TICKS));
         }
+        *self.shared.spare_disk_bytes.lock() = Some(self.disk_space.spare_bytes());
         self.start_full_compaction();
         // A compaction that has only just started needs its room too, and so does one that waits for another attempt.
         if self.compaction.is_running() || self.ticks < self.compaction.retry_at {

@@ -114,6 +114,11 @@ impl DiskSpace {
         self.can_compact(self.need)
     }
 
+    /// The bytes until the disk is low.
+    pub(super) fn spare_bytes(&self) -> u64 {
+        self.free.saturating_sub(self.limit())
+    }
+
     /// The bytes until the disk is low, or else until it has no room for compaction, or else until it is full.
     pub(super) fn bytes_to_next_limit(&self) -> u64 {
         self.free.checked_sub(self.limit()).or_else(|| self.free.checked_sub(self.need)).unwrap_or(self.free)

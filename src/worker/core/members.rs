@@ -14,6 +14,7 @@ use crate::worker::WorkerMessage;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::frame::WireError;
 use ringfort_wire::internal::MetaChange;
+use ringfort_wire::internal::split::SplitStep;
 use ringfort_wire::map::DurabilityStep;
 use ringfort_wire::{ClusterMap, GroupId};
 
@@ -221,6 +222,9 @@ impl<D: Disk> WorkerCore<D> {
                 | MetaChange::Left(_)
                 | MetaChange::Aside(_)
                 | MetaChange::Reseat(_)
+                | MetaChange::Split(
+                    SplitStep::Sealed { .. } | SplitStep::Waiting { .. } | SplitStep::Settled { .. },
+                )
                 | MetaChange::Durability(DurabilityStep::Synced { .. }),
             ) => self.propose_meta_write(body),
             Ok(MetaChange::Here(node)) => self.receive_node_heartbeat(node),
@@ -231,10 +235,18 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Proposes a change, given as JSON, if this worker leads the meta group, and otherwise drops it. Nobody gets a reply.
     pub fn propose_meta_write(&mut self, body: &[u8]) {
+        // Drop it also while another write is queued. Reports are repeated, and must not pile up.
+        let is_busy = self.groups.get(GroupId::META.0).is_some_and(|group| group.has_proposable());
+        if !self.collect_split_report(body) && !is_busy {
+            self.queue_meta_write(body);
+        }
+    }
+
+    /// Like [`Self::propose_meta_write`], also behind other changes.
+    pub(super) fn queue_meta_write(&mut self, body: &[u8]) {
         let Some(group) = self.groups.get_mut(GroupId::META.0) else { return };
         let is_known = matches!(group.machine(), Machine::Meta(m) if m.map().is_some());
-        // Drop it also while another write is queued. Reports are repeated, and must not pile up.
-        if group.raft().is_leader() && is_known && !group.has_proposable() {
+        if group.raft().is_leader() && is_known {
             let submission = Submission {
                 origin: Origin::None,
                 session: 0,

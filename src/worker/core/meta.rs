@@ -8,6 +8,7 @@ use crate::shard::{Machine, Origin, Submission};
 use ringfort_session::meta_requests;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::internal::MetaChange;
+use ringfort_wire::internal::split::SplitStep;
 use ringfort_wire::map::DurabilityStep;
 use ringfort_wire::settings;
 use ringfort_wire::{GroupId, MetaAnswer, MetaWrite, level};
@@ -155,6 +156,7 @@ fn checked(body: &[u8]) -> Result<MetaChange, String> {
         write @ (MetaChange::Apply(_)
         | MetaChange::Abort
         | MetaChange::Level(_)
+        | MetaChange::Split(SplitStep::Announce { .. })
         | MetaChange::Leaders { .. }) => Ok(write),
         MetaChange::Replace { .. }
         | MetaChange::Arrived(_)
@@ -163,6 +165,7 @@ fn checked(body: &[u8]) -> Result<MetaChange, String> {
         | MetaChange::Reseat(_)
         | MetaChange::Here(_)
         | MetaChange::Down(_)
+        | MetaChange::Split(_)
         | MetaChange::Recover { .. } => Err("ERR this change is not a client's to make".to_owned()),
     }
 }

@@ -85,6 +85,7 @@ impl<D: Disk> WorkerCore<D> {
             replays: Default::default(),
             jobs: Vec::new(),
             failure_detector: Default::default(),
+            split_decision: Default::default(),
             fence_timer: Default::default(),
             announcements: Default::default(),
             hub_service: None,

@@ -156,6 +156,7 @@ fn metrics_are_well_formed_documented_and_true() {
         if sums == [50.0, 2.0, 1.0, 0.0] { Ok(()) } else { Err(format!("{sums:?}")) }
     });
     assert_eq!(value(&nodes[0], "ringfort_cluster_nodes"), 3.0);
+    assert_eq!(value(&nodes[0], "ringfort_cluster_partitions"), 16.0);
     assert!(value(&nodes[0], "ringfort_resident_memory_bytes") > 1e6);
     assert!(value(&nodes[0], "ringfort_log_sync_duration_seconds_count") > 0.0);
 

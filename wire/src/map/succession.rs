@@ -26,15 +26,16 @@ pub fn has_predecessor(map: &ClusterMap) -> bool {
     !map.state().former_ids.is_empty()
 }
 
-/// Whether `map` belongs to a cluster that was recovered from the cluster of `earlier`.
+/// Whether `map` belongs to a cluster that was recovered from the cluster of `earlier`. It has fewer partitions if
+/// no survivor had seen the last split.
 pub fn succeeds(map: &ClusterMap, earlier: &ClusterMap) -> bool {
-    map.state().former_ids.contains(&FormerId(earlier.cluster_id)) && map.descends_from(earlier)
+    map.state().former_ids.contains(&FormerId(earlier.cluster_id))
 }
 
 /// Whether a process that has the map `known` may take `map` in its place.
 pub fn replaces(map: &ClusterMap, known: &ClusterMap) -> bool {
-    let is_same_cluster = map.cluster_id == known.cluster_id && map.descends_from(known);
-    map.epoch > known.epoch && (is_same_cluster || succeeds(map, known))
+    let is_same_cluster = map.cluster_id == known.cluster_id;
+    map.epoch > known.epoch && map.descends_from(known) && (is_same_cluster || succeeds(map, known))
 }
 
 /// Makes every replica of the group quarantine itself, even one that has a leader, until the group restarts.

@@ -24,6 +24,7 @@ use ringfort_testing::TempFolder;
 use ringfort_wire::following::Change;
 use ringfort_wire::following::internal::{Completed, FenceStep};
 use ringfort_wire::functions::{ChangeOutcome, Functions};
+use ringfort_wire::internal::split::{Parents, SplitState};
 use ringfort_wire::map::{DurabilityStep, MapChange, MapQuarantine, MapRecovery, MapSeat, WorkerPorts};
 use ringfort_wire::{ClusterMap, GroupId};
 use serde_json::Value as Json;
@@ -119,6 +120,15 @@ fn full_map(config: &Config) -> ClusterMap {
     map.meta.clone_from(first);
     ringfort_wire::internal::change_cluster_id(&mut map, 2);
     map.record_access_change(1);
+    let (partitions, unsettled) = (map.partitions, [map.nodes[0].id.clone()].into());
+    *map.split_state_mut() = SplitState {
+        number: 2,
+        announced: Some(partitions),
+        cancelled: Some("n1 is down".to_owned()),
+        former_counts: vec![partitions],
+        parents: Some(Parents { number: 1, partitions, groups: Vec::new(), incarnation: 2, unsettled }),
+        needs_placement: true,
+    };
     // Only the second prefix is in partition 0, which has a leader.
     let tags = ringfort_ring::internal::ImpliedTags::new(["jobs:", "jobs0:"]);
     map.set_implied_tags(tags.expect("valid prefixes"));

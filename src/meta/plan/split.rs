@@ -1,0 +1,261 @@
+//! Says when the partitions should split, and plans a change that begins with a split.
+
+use super::{Difference, ObservedCluster, ObservedGroup, Plan, Refusal, Wanted, plan_change};
+use crate::config::Place;
+use crate::meta::leaders::Succession;
+use crate::meta::{partitions_named, split};
+use ringfort_ring::{NodeId, NodeSpec, PartitionCount};
+use ringfort_wire::ClusterMap;
+use ringfort_wire::internal::LeaderPreference;
+use ringfort_wire::internal::split::{FACTOR_MAX, SplitAttempt, is_one_split};
+use ringfort_wire::level::internal::SPLITS;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// With fewer partitions per node than this, nodes get noticeably uneven shares.
+const PARTITIONS_PER_NODE: u64 = 8;
+/// With fewer partitions per worker than this, some workers have much more to do than others.
+const PARTITIONS_PER_WORKER: u64 = 4;
+/// A larger partition takes over half a minute to move at the default rate, and a backup needs twice its size in memory.
+const PARTITION_BYTES_MAX: u64 = 2 << 30;
+
+/// What a node can give to a split.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SplitRoom {
+    /// The largest factor by which all its replicas can be divided in memory.
+    pub(crate) factor_max: u16,
+    /// The bytes that its disk can take before it refuses writes.
+    pub(crate) disk_bytes: u64,
+}
+
+/// What decides how many partitions a cluster should have.
+pub(crate) struct Demand {
+    /// The nodes that share the work.
+    nodes: u64,
+    /// Their workers.
+    workers: u64,
+    /// The size of the median partition. A single large one usually has a hash tag, which no split divides.
+    partition_bytes: u64,
+}
+
+/// One reason for more partitions.
+pub(crate) struct Shortage {
+    /// The reason, such as `16 partitions are few for 5 nodes`.
+    pub(crate) sentence: String,
+    /// The count that the next split should make; `None` if there can be no more partitions.
+    pub(crate) advised: Option<u16>,
+}
+
+impl Demand {
+    pub(crate) fn new(
+        members: &[NodeSpec],
+        replicas: u16,
+        succession: &Succession,
+        workers_of: impl Fn(&NodeId) -> Option<u16>,
+        mut partition_bytes: Vec<u64>,
+    ) -> Self {
+        let mut sharing: Vec<_> =
+            members.iter().filter(|node| node.weight > 0).map(|node| &node.id).collect();
+        // If one node leads every partition, there are no shares to balance, and only its workers limit the rate.
+        if let Some(leader) = succession.sole_leader().filter(|_| sharing.len() <= usize::from(replicas)) {
+            sharing = vec![leader];
+        }
+        partition_bytes.sort_unstable();
+        Self {
+            nodes: sharing.len() as u64,
+            workers: sharing.into_iter().filter_map(workers_of).map(u64::from).sum(),
+            partition_bytes: partition_bytes.get(partition_bytes.len() / 2).copied().unwrap_or(0),
+        }
+    }
+
+    /// The reasons why `count` partitions are too few.
+    pub(crate) fn shortages(&self, count: PartitionCount) -> Vec<Shortage> {
+        let count = count.get();
+        let bytes = self.partition_bytes.saturating_mul(count.into());
+        let needs = [
+            (self.nodes * PARTITIONS_PER_NODE, self.nodes, "nodes"),
+            (self.workers * PARTITIONS_PER_WORKER, self.workers, "workers"),
+            (bytes.div_ceil(PARTITION_BYTES_MAX), bytes.div_ceil(1 << 30), "GiB"),
+        ];
+        let most = needs.iter().map(|(needed, ..)| *needed).max().unwrap_or(0);
+        let wished = if most > u64::from(2 * count) { FACTOR_MAX * count } else { 2 * count };
+        let advised = [wished, 2 * count].into_iter().find(|count| PartitionCount::new(*count).is_some());
+        let unmet = needs.into_iter().filter(|(needed, ..)| *needed > u64::from(count));
+        let sentences =
+            unmet.map(|(_, amount, unit)| format!("{count} partitions are few for {amount} {unit}"));
+        sentences.map(|sentence| Shortage { sentence, advised }).collect()
+    }
+}
+
+/// Plans a split to `wanted.partitions`, and the rest of the change from the placement that the children inherit.
+///
+/// # Errors
+/// The reasons why the split or the rest is not allowed, or not safe right now.
+pub(crate) fn plan_split(
+    map: &ClusterMap,
+    wanted: &Wanted,
+    preference: &LeaderPreference,
+    observed: &ObservedCluster,
+    rooms: &BTreeMap<NodeId, SplitRoom>,
+) -> Result<Plan, Vec<Refusal>> {
+    let (old, new) = (map.partitions.get(), wanted.partitions.get());
+    let refuse = |advice: &str| {
+        let text = format!("partitions is {new}, the cluster has {old}: {advice}");
+        Err(vec![Refusal::new(Place::Cluster("partitions"), text)])
+    };
+    if map.feature_level < SPLITS {
+        return refuse("run `ringfort upgrade --finish` before you split them");
+    }
+    if !is_one_split(map.partitions, wanted.partitions) {
+        return refuse(&format!("one split makes at most {}, so apply that first", old * FACTOR_MAX));
+    }
+    let factor = new / old;
+    check_health(map, observed, rooms).map_err(|refusal| vec![refusal])?;
+    check_rooms(map, observed, rooms, factor)?;
+
+    let mut divided = map.clone();
+    split::divide(&mut divided, SplitAttempt { number: 0, partitions: wanted.partitions });
+    let children = observed.partitions.iter().flat_map(|parent| {
+        // The shares add up to the parent's total.
+        let share = move |total: u64, child| total.saturating_add(child) / u64::from(factor);
+        (0..u64::from(factor)).map(move |child| ObservedGroup {
+            keys: share(parent.keys, child),
+            bytes: share(parent.bytes, child),
+            ..parent.clone()
+        })
+    });
+    let observed = ObservedCluster { partitions: children.collect(), ..observed.clone() };
+    let mut plan = plan_change(&divided, wanted, preference, &observed)?;
+    plan.epoch = map.epoch;
+    let (from, to) = (Some(old.to_string()), Some(new.to_string()));
+    plan.changes.insert(0, Difference { node: None, key: "partitions", from, to });
+    plan.warnings.insert(0, "a split cannot be undone, not by `ringfort abort` either".to_owned());
+    Ok(plan)
+}
+
+/// Refuses a split that would make clients wait only to be cancelled.
+fn check_health(
+    map: &ClusterMap,
+    observed: &ObservedCluster,
+    rooms: &BTreeMap<NodeId, SplitRoom>,
+) -> Result<(), Refusal> {
+    let members = || map.nodes.iter().map(|node| &node.id);
+    let silent = listed(members().filter(|id| !observed.nodes.get(id).is_some_and(|node| node.is_up)));
+    let starting = listed(members().filter(|id| !rooms.contains_key(id)));
+    let groups = (0..).zip(map.groups.iter().zip(&observed.partitions));
+    let behind =
+        groups.filter(|(_, (group, seen))| group.seats.iter().any(|it| !seen.live.contains(&it.node)));
+    let behind: Vec<u16> = behind.map(|(partition, _)| partition).collect();
+    let (why, may_pass) = if let Some(silent) = silent {
+        (format!("nobody answers on {silent}; start every node, or remove it before you split"), false)
+    } else if map.split_attempt().is_some() || map.parents().is_some() {
+        ("an earlier split has not finished; see `ringfort status`".to_owned(), true)
+    } else if let Some(obstacle) = split::obstacle(map) {
+        (obstacle, false)
+    } else if let Some(starting) = starting {
+        (format!("nodes are starting or stopping ({starting}); ask again"), true)
+    } else if !behind.is_empty() {
+        (format!("not all replicas of {} are up to date; ask again", partitions_named(&behind)), true)
+    } else {
+        return Ok(());
+    };
+    Err(Refusal { place: Place::File, text: format!("the partitions cannot split now: {why}"), may_pass })
+}
+
+/// Refuses a split for which a node lacks stripes, or disk space for the children's snapshots beside the parents' files.
+fn check_rooms(
+    map: &ClusterMap,
+    observed: &ObservedCluster,
+    rooms: &BTreeMap<NodeId, SplitRoom>,
+    factor: u16,
+) -> Result<(), Vec<Refusal>> {
+    let spent = listed(rooms.iter().filter(|(_, room)| room.factor_max < factor).map(|(id, _)| id));
+    let restart = spent.map(|nodes| {
+        format!(
+            "partitions can grow fourfold between two starts of a node: first restart {nodes}, one at a time"
+        )
+    });
+    let full = rooms.iter().filter_map(|(id, room)| {
+        let held =
+            map.groups.iter().zip(&observed.partitions).filter(|(group, _)| group.replica_on(id).is_some());
+        let need: u64 = held.map(|(_, seen)| seen.snapshot_bytes()).sum();
+        let lack_mib = need.checked_sub(room.disk_bytes)? / (1 << 20) + 1;
+        Some(format!(
+            "the disk of {id} has no room for one more snapshot of its data: free at least {lack_mib} MiB"
+        ))
+    });
+    let refusals =
+        restart.into_iter().chain(full).map(|text| Refusal::new(Place::Cluster("partitions"), text));
+    let refusals = Vec::from_iter(refusals);
+    if refusals.is_empty() { Ok(()) } else { Err(refusals) }
+}
+
+/// Lists nodes for a message; `None` if there are none.
+pub(crate) fn listed<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> Option<String> {
+    let names: Vec<&str> = nodes.map(|id| id.0.as_str()).collect();
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::meta::form::tests::sample_map;
+    use crate::meta::plan::tests::{add, observe};
+
+    /// Plans a split of 64 partitions together with a fourth node. `edit` gets the room of n2.
+    fn plan(
+        count: u16,
+        edit: impl FnOnce(&mut ClusterMap, &mut ObservedCluster, &mut SplitRoom),
+    ) -> Result<Plan, Vec<Refusal>> {
+        let mut map = sample_map();
+        let mut wanted =
+            Wanted { partitions: PartitionCount::new(count).expect("a count"), ..Wanted::of_map(&map) };
+        add(&mut wanted, 4, "d");
+        let mut observed = observe(&map, 7, 1 << 20);
+        let mut rooms = [SplitRoom { factor_max: 4, disk_bytes: 65 << 20 }; 3];
+        edit(&mut map, &mut observed, &mut rooms[1]);
+        let rooms = map.nodes.iter().map(|node| node.id.clone()).zip(rooms).collect();
+        plan_split(&map, &wanted, map.leader_preference(), &observed, &rooms)
+    }
+
+    #[test]
+    fn the_moves_are_planned_from_the_inherited_placement() {
+        let plan = plan(128, |_, _, room| room.factor_max = 2).unwrap();
+        assert_eq!((plan.changes[0].key, plan.replicas_moved, plan.minimum), ("partitions", 96, 96));
+        assert_eq!((plan.epoch, plan.nodes[0].before.keys), (1, 64 * 7));
+    }
+
+    #[test]
+    fn a_refusal_names_what_is_in_the_way() {
+        for (refused, part) in [
+            (plan(512, |_, _, _| ()), "at most 256"),
+            (plan(128, |map, _, _| map.feature_level = SPLITS - 1), "upgrade --finish"),
+            (plan(128, |map, _, _| map.groups[3].joining.push(1)), "partition 3 are quarantined"),
+            (plan(128, |_, seen, _| drop(seen.nodes.pop_last())), "nobody answers on n3;"),
+            (plan(128, |_, seen, _| drop(seen.partitions[5].live.pop_last())), "replicas of partition 5"),
+            (plan(256, |_, _, room| room.factor_max = 2), "first restart n2, one"),
+            (plan(128, |_, _, room| room.disk_bytes = 60 << 20), "the disk of n2"),
+        ] {
+            let refusals = refused.unwrap_err();
+            assert!(refusals.len() == 1 && refusals[0].text.contains(part), "{part}: {refusals:?}");
+        }
+    }
+
+    #[test]
+    fn the_advice_is_the_smallest_split_that_is_enough() {
+        for (count, nodes, workers, gib, expected) in [
+            (16, 2, 4, 2, None),
+            (16, 4, 4, 0, Some(("4 nodes", Some(32)))),
+            (16, 1, 9, 0, Some(("9 workers", Some(64)))),
+            (16, 1, 1, 30, Some(("480 GiB", Some(64)))),
+            (512, 200, 1, 0, Some(("200 nodes", Some(1024)))),
+            (1024, 200, 1, 0, Some(("200 nodes", None))),
+        ] {
+            let demand = Demand { nodes, workers, partition_bytes: gib << 30 };
+            let found = demand.shortages(PartitionCount::new(count).unwrap()).pop();
+            let expected =
+                expected.map(|(what, next)| (format!("{count} partitions are few for {what}"), next));
+            assert_eq!(found.map(|it| (it.sentence, it.advised)), expected);
+        }
+    }
+}
