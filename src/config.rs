@@ -83,7 +83,7 @@ pub struct Config {
 pub struct ClusterConfig {
     /// Name of the cluster; never changes. Letters, digits, `-`, `_` and `.`, so that it can name a folder.
     pub name: String,
-    /// Number of partitions. It never changes.
+    /// Number of partitions. `ringfort apply` splits them if it grows.
     pub partitions: PartitionCount,
     /// Replicas of each partition, 1, 3 or 5, at most the number of nodes.
     pub replicas: u16,

@@ -1,6 +1,8 @@
 //! `ringfort apply` changes the cluster to match a config file and shows the progress. `ringfort abort` reverts that
 //! change.
 
+mod split;
+
 use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
@@ -14,7 +16,7 @@ use super::access::meta_group::MetaGroup;
 use super::access::poller::Poller;
 use super::plan::{Planned, fetch_cluster};
 use super::settings;
-use super::status::{Moves, durability_sentence};
+use super::status::{Moves, durability_sentence, split_progress};
 use super::terminal::confirm::Consent;
 use super::terminal::output::{ColorChoice, Style, bar, bytes, cut, out, out_in_place, width};
 use crate::clock::{Clock as _, SystemClock};
@@ -39,8 +41,8 @@ struct MapProbe {
 ///
 /// Prints the plan, submits it to the cluster and shows the progress until it is done. Clients are served throughout.
 /// You can interrupt the command: the cluster continues by itself, and running the command again shows the progress.
-/// Applying a different file replaces the change in progress; `ringfort abort` reverts it, except for `durability`
-/// and the settings.
+/// Applying a different file replaces the change in progress; `ringfort abort` reverts it, except for `partitions`,
+/// `durability` and the settings.
 ///
 /// New nodes can be started before or after this command: nothing moves to them until they have joined.
 #[derive(Debug, clap::Args)]
@@ -182,9 +184,20 @@ fn loss(map: &ClusterMap, replicas: u16, removed: &[&str]) -> Option<String> {
 /// # Errors
 /// The peer secret cannot be read.
 pub(super) fn propose(planned: &Planned) -> anyhow::Result<Result<u64, String>> {
-    let change = MetaChange::Apply(Box::new(planned.plan.request(&planned.map, &planned.wanted)));
     let meta_group = MetaGroup::of(&planned.config, "apply")?;
-    // The settings go first: the plan has judged the moves by the new memory limit.
+    let mut request = planned.plan.request(&planned.map, &planned.wanted);
+    // The split goes first, so that nothing has changed if it is cancelled.
+    if planned.wanted.partitions != planned.map.partitions {
+        let epoch =
+            split::run(&meta_group, &planned.map, planned.wanted.partitions).map(|map| map.planned_epoch);
+        match epoch {
+            Ok(epoch) if planned.plan.changes.len() > 1 => request.planned_epoch = epoch,
+            // Without another change, the cluster places the children itself once their snapshots are written.
+            outcome => return Ok(outcome),
+        }
+    }
+    let change = MetaChange::Apply(Box::new(request));
+    // The settings precede the moves, which the plan has judged by the new memory limit.
     let values = settings::values_of(&planned.settings.changes);
     if !values.is_empty() {
         let map = meta_group.write(&planned.map, &MetaChange::Set(values));
@@ -290,14 +303,16 @@ fn pause(map: &ClusterMap, map_polls: u32) {
     }
 }
 
-/// Whether replicas are moving, or nodes have yet to sync their logs for a change to `fsync`.
+/// Whether replicas are moving, a split has yet to finish, or nodes have yet to sync their logs for a change to `fsync`.
 pub(super) fn is_changing(map: &ClusterMap) -> bool {
-    map.change.is_some() || map.wants_fsync() != map.fsync
+    map.change.is_some() || split::is_running(map) || map.wants_fsync() != map.fsync
 }
 
-/// Formats the progress of the moves or, once they are done, of the change to `fsync`.
+/// Formats the progress of the moves or, once they are done, of the change to `fsync` or the split.
 pub(super) fn progress_of(map: &ClusterMap, moves: &Moves, sent: u64, seconds: f64, width: usize) -> String {
-    match durability_sentence(map.durability_change().awaited()) {
+    match durability_sentence(map.durability_change().awaited())
+        .or_else(|| split_progress(map.split_state()?))
+    {
         Some(sentence) if map.change.is_none() => cut(&sentence, width.saturating_sub(1)),
         _ => progress(moves, sent, seconds, &waits(map), width),
     }

@@ -15,6 +15,7 @@ use super::process::pause;
 use super::status::{self, NodeState, Status, fetch_status_of};
 use super::terminal::output::{ColorChoice, Style, out, width};
 use crate::config::{Config, ConfigError};
+use crate::meta::plan::split::plan_split;
 use crate::meta::plan::{
     ObservedCluster, ObservedGroup, ObservedNode, Plan, Refusal, Wanted, plan, plan_change,
 };
@@ -34,8 +35,9 @@ const CHANGES: u8 = 2;
 
 /// Show what applying a config file would do, without changing anything.
 ///
-/// Compares the file's nodes, their weights, zones and addresses, `replicas`, `leaders`, `durability`, the limits on
-/// moves and the settings with the running cluster. Prints what would move where, what that costs, and any warnings.
+/// Compares the file's nodes, their weights, zones and addresses, `partitions`, `replicas`, `leaders`, `durability`, the
+/// limits on moves and the settings with the running cluster. Prints what would move where, what that costs, and any
+/// warnings.
 ///
 /// HOLDS counts the partitions of which a node has a replica, and LEADS those that it should lead. PEAK is the data
 /// that the node receives while the replicas that it gives up may still be there. Exits with 0 if there is nothing to
@@ -111,6 +113,10 @@ impl Planned {
                 leave_out_new_nodes(&mut wanted, &map)?;
                 // The key may name a new node, so it changes in the second step.
                 leaders = leaders.filter(|_| wanted.nodes.len() == config.nodes.len());
+                // So do the partitions, which would otherwise be placed twice.
+                if leaders.is_none() {
+                    wanted.partitions = map.partitions;
+                }
             }
             if proposal.reuse_ids {
                 map.former_nodes.retain(|id| !wanted.nodes.contains_key(id));
@@ -188,7 +194,12 @@ impl Planned {
             Some(name) => LeaderPreference { name: name.to_owned(), ..LeaderPreference::default() },
             None => map.leader_preference().clone(),
         };
-        let mut plan = plan_change(&map, &wanted, &leaders, &facts(&status))?;
+        let mut plan = if wanted.partitions == map.partitions {
+            plan_change(&map, &wanted, &leaders, &facts(&status))?
+        } else {
+            let rooms = status.nodes.iter().filter_map(|node| Some((node.id.clone(), node.split_room?)));
+            plan_split(&map, &wanted, &leaders, &facts(&status), &rooms.collect())?
+        };
         let changes_members = !plan.is_empty();
         settings.add_to(&mut plan, &map);
         Ok(Self {
@@ -280,7 +291,8 @@ fn epoch_of(map: &serde_json::Value) -> Option<u64> {
 fn with_places(error: anyhow::Error, config: &Config, file: &Path) -> anyhow::Error {
     let refusals = error.downcast_ref::<OtherName>().and_then(|other| {
         let map = ClusterMap::from_json(other.map.to_string().as_bytes()).ok()?;
-        plan(&map, &Wanted::of_config(config), &ObservedCluster::default()).err()
+        let wanted = Wanted { partitions: map.partitions, ..Wanted::of_config(config) };
+        plan(&map, &wanted, &ObservedCluster::default()).err()
     });
     refusals.map_or(error, |refusals| refused(file, refusals))
 }

@@ -8,6 +8,7 @@ mod lookups;
 mod memory;
 mod merge;
 pub(super) mod recovery;
+mod split;
 mod transactions;
 mod unreachable;
 mod view;
@@ -23,6 +24,7 @@ use health::Health;
 pub(super) use health::durability_sentence;
 pub(super) use merge::{ClusterMap, Moves, NodeState, NodeStatus, PartitionStatus, Status};
 use merge::{check_id, merge};
+pub(super) use split::split_progress;
 
 /// Time between two refreshes with `--watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);

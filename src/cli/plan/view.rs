@@ -26,6 +26,8 @@ const COLUMNS: [Column<NodePlan>; 6] = [
 /// Columns that are dropped, in this order, while the table is wider than the terminal.
 const LEFT_OUT: [&str; 2] = ["KEYS", "PEAK"];
 
+const SPLIT_PAUSE: &str = "a fraction of a second for all keys";
+
 /// Formats the whole plan, keeping lines within `width` where possible.
 pub(super) fn render(
     plan: &Plan,
@@ -111,6 +113,11 @@ fn totals(plan: &Plan, moving: Moving) -> Vec<(&'static str, String)> {
     let dropped = plan.moves.iter().filter(|step| step.to.is_none()).count();
     let dropped = if dropped == 0 { String::new() } else { format!("; {} dropped", grouped(dropped as u64)) };
     let mut lines = Vec::new();
+    let splits = plan.changes.iter().any(|difference| difference.key == "partitions");
+    if splits {
+        let text = "comes first, and sends no key over the network; the table starts after it";
+        lines.push(("split", text.to_owned()));
+    }
     lines.push((
         "replicas",
         match plan.replicas_moved {
@@ -138,7 +145,11 @@ fn totals(plan: &Plan, moving: Moving) -> Vec<(&'static str, String)> {
     lines.push((
         "pause",
         match plan.cost.handovers {
+            0 if splits => SPLIT_PAUSE.to_owned(),
             0 => "none".to_owned(),
+            count if splits => {
+                format!("{SPLIT_PAUSE}; then about {} ms for each of {count} partitions", plan.cost.pause_ms)
+            }
             count => format!("about {} ms, once for each of {count} partitions", plan.cost.pause_ms),
         },
     ));

@@ -14,12 +14,15 @@ use super::leaders::Leadership;
 use super::lookups;
 use super::memory::{DatabaseSize, DatabaseStatus};
 use super::recovery::{self, Recovery, Waiting};
+use super::split::SplitStatus;
 use super::transactions::Transactions;
 use crate::config::Durability;
 use crate::meta::leaders::Succession;
 use crate::meta::moves::{aim_of, received};
+use crate::meta::plan::split::{Demand, SplitRoom};
 use crate::shard::scripts::LongScript;
 use ringfort_wire::internal::LeaderPreference;
+use ringfort_wire::internal::split::SplitState;
 use ringfort_wire::map::{DurabilityChange, MapChange, MapGroup, Moving};
 use ringfort_wire::{budget, level};
 
@@ -52,11 +55,14 @@ pub(in crate::cli) struct ClusterMap {
 }
 
 impl ClusterMap {
-    fn succession(&self) -> Succession {
+    fn members(&self) -> Vec<NodeSpec> {
         let spec =
             |node: &MapNode| NodeSpec { id: node.id.clone(), weight: node.weight, zone: node.zone.clone() };
-        let members: Vec<NodeSpec> = self.nodes.iter().filter(|node| !node.is_leaving).map(spec).collect();
-        Succession::new(&self.meta.leaders.name, self.replicas, &members)
+        self.nodes.iter().filter(|node| !node.is_leaving).map(spec).collect()
+    }
+
+    fn succession(&self) -> Succession {
+        Succession::new(&self.meta.leaders.name, self.replicas, &self.members())
     }
 }
 
@@ -71,6 +77,8 @@ struct MetaGroup {
     leaders: LeaderPreference,
     #[serde(default)]
     implied_tags: ImpliedTags,
+    #[serde(default)]
+    split: SplitState,
 }
 
 /// A node in the map.
@@ -110,6 +118,8 @@ pub(super) struct NodeAnswer {
     state: NodeState,
     commands_per_s: u64,
     workers: u16,
+    #[serde(default)]
+    split_room: Option<SplitRoom>,
     /// An older node does not report how busy it is.
     #[serde(default)]
     busy_percent: Option<u8>,
@@ -233,6 +243,7 @@ pub(in crate::cli) struct Status {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(in crate::cli) following: Vec<u8>,
     pub(in crate::cli) leadership: Leadership,
+    pub(in crate::cli) split: SplitStatus,
     /// The prefixes of `implied_tags`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(in crate::cli) implied_tags: Vec<ImpliedTagStatus>,
@@ -315,6 +326,9 @@ pub(in crate::cli) struct NodeStatus {
     /// Number of the node's worker threads.
     #[serde(skip)]
     pub(in crate::cli) workers: Option<u16>,
+    /// `None` unless the node is up, and of a version that can split.
+    #[serde(skip)]
+    pub(in crate::cli) split_room: Option<SplitRoom>,
     /// Memory of the node's machine.
     #[serde(skip)]
     pub(in crate::cli) memory_bytes: Option<u64>,
@@ -463,6 +477,10 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
             busy_percent: answer.as_ref().ok().and_then(|answer| answer.busy_percent),
             lag: leaders.iter().flatten().flat_map(|leader| leader.lag_of(&node.id)).max(),
             workers: answer.as_ref().ok().map(|answer| answer.workers),
+            split_room: answer
+                .as_ref()
+                .ok()
+                .and_then(|it| it.split_room.filter(|_| it.state == NodeState::Up)),
             memory_bytes: answer.as_ref().ok().and_then(|answer| answer.memory_bytes),
         }
     });
@@ -509,7 +527,11 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
         Some(DatabaseStatus { size, partition, leader: leader.node.clone() })
     };
     let share_bytes = leaders.iter().flatten().map(|leader| leader.group.quota).max().unwrap_or(0);
+    let workers_of = |id: &NodeId| nodes.iter().find(|node| node.id == *id)?.workers;
+    let sizes = partitions.iter().map(|partition| partition.bytes).collect();
+    let demand = Demand::new(&map.members(), map.replicas, &succession, workers_of, sizes);
     Ok(Status {
+        split: SplitStatus::new(&map.meta.split, map.partitions, demand.shortages(count)),
         maxmemory_bytes: share_bytes.saturating_mul(map.partitions.into()),
         name: map.name.clone(),
         epoch: map.epoch,

@@ -96,6 +96,7 @@ pub(super) fn render(status: &Status, style: Style, width: usize) -> String {
 /// What there is to say beside the problems. A section without sentences is not shown.
 pub(super) fn sections(status: &Status) -> Vec<Section> {
     vec![
+        ("partitions", status.split.sentences.clone()),
         ("leaders", status.leadership.sentences.clone()),
         ("import", crate::cli::data::promote::sentences(&status.following)),
         ("durability", Vec::from_iter(durability_sentence(&status.awaited_for_fsync))),

@@ -18,7 +18,7 @@ pub(super) type Ignored = (Place, String);
 /// Resets the settings in `file` that cannot change at run time to their `running` values. Returns the result and the
 /// ignored keys.
 pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>) {
-    let mut ignored = keep_identity(&running.cluster, &mut file.cluster);
+    let mut ignored = keep_name(&running.cluster.name, &mut file.cluster);
     // Each node has a copy of these keys, which must not make it look changed. The plan compares them with the cluster.
     let mut running = running.clone();
     running.set_leaders(file.leaders());
@@ -89,25 +89,23 @@ pub(super) fn keep(running: &Config, mut file: Config) -> (Config, Vec<Ignored>)
     (file, ignored)
 }
 
-/// Resets the settings in `new` that are fixed when a cluster forms: name and partitions. Returns those that differed.
-fn keep_identity(now: &ClusterConfig, new: &mut ClusterConfig) -> Vec<Ignored> {
-    let mut ignored = Vec::new();
-    if now.name != new.name {
-        let text = format!("name is '{}', the cluster's is '{}': it never changes", new.name, now.name);
-        ignored.push((Place::Cluster("name"), text));
-    }
-    if now.partitions != new.partitions {
-        let (is, was) = (new.partitions.get(), now.partitions.get());
-        let text = if is < was {
-            fewer_partitions(new.partitions, now.partitions)
-        } else {
-            format!("partitions is {is}, the cluster has {was}: the number never changes")
-        };
-        ignored.push((Place::Cluster("partitions"), text));
-    }
-    new.name.clone_from(&now.name);
-    new.partitions = now.partitions;
-    ignored
+/// Resets the name in `new`, which is fixed when a cluster forms. Returns the key if it differed.
+fn keep_name(name: &str, new: &mut ClusterConfig) -> Vec<Ignored> {
+    let wanted = std::mem::replace(&mut new.name, name.to_owned());
+    let text = format!("name is '{wanted}', the cluster's is '{name}': it never changes");
+    Vec::from_iter((wanted != name).then_some((Place::Cluster("name"), text)))
+}
+
+/// Resets the partitions in `new` at a start. A split cannot be undone, and the file may only be another version's.
+fn keep_partitions(map: &ClusterMap, new: &mut ClusterConfig) -> Option<Ignored> {
+    let wanted = std::mem::replace(&mut new.partitions, map.partitions);
+    let (is, was) = (wanted.get(), map.partitions.get());
+    let text = if is < was {
+        fewer_partitions(wanted, map.partitions)
+    } else {
+        format!("partitions is {is}, the cluster has {was}: a start splits nothing, but saving the file will")
+    };
+    (is != was).then_some((Place::Cluster("partitions"), text))
 }
 
 /// Returns the TLS settings without their line numbers, so that moving a line does not count as a change.
@@ -120,7 +118,7 @@ fn paths(tls: Option<&TlsConfig>) -> impl PartialEq {
 
 /// What to start when the data folder already holds a cluster.
 pub(super) struct Start {
-    /// The user's config, with the cluster's immutable settings in place of the file's.
+    /// The user's config, with the cluster's name and partitions in place of the file's.
     pub(super) file: Config,
     /// The config that the processes start with. It includes members that are missing from the file, because their data
     /// may have to move. Nodes whose addresses changed keep the old ones, where the other nodes expect them.
@@ -132,8 +130,8 @@ pub(super) struct Start {
 /// Compares the file with the last known map. `is_taken` reports whether another process listens on an address, so that
 /// no node can run there.
 pub(super) fn start(mut file: Config, map: &ClusterMap, is_taken: impl Fn(SocketAddr) -> bool) -> Start {
-    let now = ClusterConfig { name: map.name.clone(), partitions: map.partitions, ..file.cluster.clone() };
-    let ignored = keep_identity(&now, &mut file.cluster);
+    let mut ignored = keep_name(&map.name, &mut file.cluster);
+    ignored.extend(keep_partitions(map, &mut file.cluster));
     let mut running = file.clone();
     // Processes read `leaders` only to form a cluster, and it may name a node that does not run yet.
     running.set_leaders("");
@@ -317,7 +315,6 @@ mod tests {
     fn what_cannot_change_stays_and_is_named() {
         let text = spread_toml()
             .replace("\"demo\"", "\"other\"")
-            .replace("partitions = 64", "partitions = 32")
             .replace("durability = \"buffered\"", "durability = \"fsync\"")
             .replace("\"1gb\"\n", "\"2gb\"\n")
             .replace("127.0.0.1:6379", "127.0.0.1:6380")
@@ -326,11 +323,7 @@ mod tests {
         let wanted = Config::parse(&text, "new.toml").unwrap();
         let (file, ignored) = keep(&local(), wanted);
         let places: Vec<&Place> = ignored.iter().map(|(place, _)| place).collect();
-        assert_eq!(
-            places,
-            [&Place::Cluster("name"), &Place::Cluster("partitions"), &Place::File, &Place::Node(id(2), "id")],
-            "{ignored:?}"
-        );
+        assert_eq!(places, [&Place::Cluster("name"), &Place::File, &Place::Node(id(2), "id")], "{ignored:?}");
         assert_eq!(ignored[0].1, "name is 'other', the cluster's is 'demo': it never changes");
         let mut expected = local();
         expected.nodes[0].weight = 2;
@@ -338,6 +331,15 @@ mod tests {
         expected.cluster.maxmemory_bytes = 2 << 30;
         assert_eq!(file, expected, "the rest counts");
         assert_eq!(keep(&file, file.clone()).1, []);
+    }
+
+    #[test]
+    fn more_partitions_count_when_the_file_is_saved_but_not_at_a_start() {
+        let mut file = local();
+        file.cluster.partitions = ringfort_ring::PartitionCount::new(128).unwrap();
+        let started = start(file.clone(), &sample_map(), |_| false);
+        assert!(started.file == local() && started.ignored[0].1.contains("a start splits nothing"));
+        assert_eq!(keep(&started.running, file.clone()), (file, Vec::new()));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Data folders of earlier versions still open, are complete, and accept writes. They are in `tests/data/VERSION/STOP`,
 //! written by `scripts/data-fixture`.
 
+use crate::membership::split::split;
 use crate::operations::operator::ringfort;
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, START};
@@ -81,8 +82,8 @@ fn assert_new(client: &mut Client, value: &str) {
     }
 }
 
-/// Starts a cluster on a copy of `folder`. Checks its contents through new writes, a kill, the end of the upgrade and a
-/// planned restart.
+/// Starts a cluster on a copy of `folder`. Checks its contents through new writes, a kill, the end of the upgrade, a
+/// split and a planned restart.
 #[expect(clippy::print_stdout, reason = "which folder a failure is about")]
 fn open(folder: &Path) {
     println!("{}", folder.display());
@@ -112,6 +113,15 @@ fn open(folder: &Path) {
     // The cluster serves once two nodes are up, so the third may still be loading its data.
     cluster.wait_until_equal();
     finish_upgrade(&cluster);
+    if ringfort_testing::is_long_run() || folder.ends_with("killed") {
+        // The import that these folders list would keep the partitions from splitting.
+        if contents.contains("imported") {
+            let done = ringfort(&["promote", "--force", "--at", &cluster.proxy_address.to_string()]);
+            assert!(done.status.success(), "{done:?}");
+        }
+        split(&mut cluster, 32);
+        assert_contents(&mut cluster.client(), &contents);
+    }
     let mut client = cluster.client();
     for n in 0..NEW_KEYS {
         assert_eq!(client.call(&format!("INCR new:{n}")), ":43\r\n");

@@ -309,15 +309,31 @@ fn files_that_are_wrong_change_nothing() {
     up.says("[up] done in ");
 
     // Keys that cannot change are reported, and the rest of the edit is applied.
-    let text = four.replace("partitions = 16", "partitions = 32").replace("\"test\"", "\"other\"");
+    let text = four.replace("\"test\"", "\"other\"");
     let listen = up.cluster.proxy_address.to_string();
     let text = text.replace(&format!("listen = \"{listen}\""), "listen = \"127.0.0.1:1\"");
     up.save(&text.replace("replicas = 3", "replicas = 3\nmoves_at_once = 3"));
     up.says("FILE:2: name is 'other', the cluster's is 'test': it never changes");
-    up.says("FILE:3: partitions is 32, the cluster has 16: the number never changes");
     up.says("[proxy] takes effect when `ringfort up` starts again");
     up.says("~ cluster  moves_at_once 2 -> 3");
     up.says_times("[up] done in ", 2);
+    up.process.stop();
+}
+
+#[test]
+fn saving_the_file_splits_and_a_start_does_not() {
+    let mut up = Up::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let count = |up: &Up| up.status()["partitions"].as_array().map(Vec::len);
+    assert_eq!(up.cluster.client().call("SET key kept"), "+OK\r\n");
+    up.end();
+    up.save(&up.text().replace("partitions = 16", "partitions = 32"));
+    up.start_again();
+    up.says("FILE:3: partitions is 32, the cluster has 16: a start splits nothing");
+    assert_eq!(count(&up), Some(16));
+    up.save(&up.text());
+    up.says("~ cluster  partitions 16 -> 32");
+    up.says("[up] done in ");
+    assert_eq!((count(&up), up.cluster.client().call("GET key").as_str()), (Some(32), "$4\r\nkept\r\n"));
     up.process.stop();
 }
 

@@ -14,3 +14,4 @@ pub(crate) mod names;
 mod plan;
 mod replicas;
 mod restart;
+pub(crate) mod split;

@@ -83,7 +83,6 @@ fn a_plan_says_what_a_file_would_change_and_changes_nothing() {
     let other = same.replace("partitions = 16", "partitions = 32").replace("\"test\"", "\"other\"");
     let expected = "\
 error: wanted.toml:2: name is 'other', the cluster's is 'test': it never changes
-error: wanted.toml:3: partitions is 32, the cluster has 16: the number never changes
 ";
     assert_eq!(plan(&cluster, &other, &[]), (Some(1), String::new(), expected.to_owned()));
     assert_eq!(cluster.status()["epoch"], epoch, "a plan changes nothing");

@@ -1,0 +1,77 @@
+//! Asks the meta group for a split, and repeats an attempt that is cancelled.
+
+use std::time::Duration;
+
+use ringfort_loadgen::terminal::escape;
+use ringfort_ring::PartitionCount;
+use ringfort_wire::ClusterMap;
+use ringfort_wire::internal::MetaChange;
+use ringfort_wire::internal::split::SplitStep;
+
+use super::PLAN_AGAIN;
+use crate::cli::access::meta_group::MetaGroup;
+use crate::cli::process::pause;
+use crate::meta::plan::Wanted;
+use crate::meta::split::needs_placement;
+
+/// Attempts before giving up. Each can make clients wait for a second.
+const ATTEMPTS: usize = 3;
+/// Time between two attempts, in which the clients that have waited are served.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Time between two questions for the outcome.
+const POLL: Duration = Duration::from_millis(100);
+/// The meta leader ends an attempt after a second, so this many questions are ample.
+const POLLS_MAX: usize = 100;
+
+/// Splits the partitions of `planned`, the map that the plan is based on. Returns a map that has the new count.
+///
+/// # Errors
+/// A text that names what was in the way, or the meta group's error reply.
+pub(super) fn run(
+    meta_group: &MetaGroup,
+    planned: &ClusterMap,
+    count: PartitionCount,
+) -> Result<ClusterMap, String> {
+    let mut map = planned.clone();
+    for earlier in 0..ATTEMPTS {
+        if earlier > 0 {
+            pause(RETRY_DELAY);
+        }
+        map = attempt(meta_group, &map, count)?;
+        // The rest of the plan would undo the change of another operator.
+        let partitions = if map.partitions == count { count } else { planned.partitions };
+        if Wanted::of_map(&map) != (Wanted { partitions, ..Wanted::of_map(planned) }) {
+            return Err(format!("the cluster has changed meanwhile; {PLAN_AGAIN}"));
+        }
+        if map.partitions == count {
+            return Ok(map);
+        }
+    }
+    let reason = map.split_state().and_then(|state| state.cancelled.as_deref()).unwrap_or_default();
+    Err(format!("the split was cancelled {ATTEMPTS} times, and nothing has changed: {}", escape(reason)))
+}
+
+/// Opens the next attempt, and returns a map in which it has ended.
+fn attempt(
+    meta_group: &MetaGroup,
+    map: &ClusterMap,
+    partitions: PartitionCount,
+) -> Result<ClusterMap, String> {
+    let announcement =
+        MetaChange::Split(SplitStep::Announce { number: map.last_split_number() + 1, partitions });
+    for _ in 0..POLLS_MAX {
+        // Client ports wait during a split. Repeating the announcement changes nothing, and returns the leader's map.
+        let map = meta_group.write(map, &announcement)?;
+        if map.split_attempt().is_none() {
+            return Ok(map);
+        }
+        pause(POLL);
+    }
+    Err("the meta group has neither decided nor cancelled the split yet: see `ringfort status`".to_owned())
+}
+
+/// Whether a split has yet to finish. A node that counts as down does its part when it returns.
+pub(super) fn is_running(map: &ClusterMap) -> bool {
+    let mut unsettled = map.parents().into_iter().flat_map(|parents| &parents.unsettled);
+    needs_placement(map) || unsettled.any(|id| map.node(id).is_some_and(|node| !node.is_down))
+}
