@@ -196,8 +196,10 @@ impl Cluster {
                 }
             }
         }
-        // The meta group has a leader too.
-        let wanted = usize::from(self.partitions) + 1;
+        // The partitions may have split since the start. The meta group has a leader too.
+        let node = self.nodes.first().ok_or("the cluster has no nodes")?;
+        let map = json::<MapReply>(&node.client, &["RINGFORT", "MAP"]).await;
+        let wanted = usize::from(map.map_err(|error| format!("{}: {error}", node.id))?.partitions) + 1;
         if leaders == wanted {
             Ok(missing)
         } else {

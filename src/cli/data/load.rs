@@ -129,9 +129,35 @@ pub(in crate::cli) struct Loader<'a> {
 pub(in crate::cli) struct Existing {
     /// Each database and partition that has keys, with their number.
     counts: Vec<(u8, PartitionId, u64)>,
+    /// The count that those partitions belong to.
+    partitions: PartitionCount,
 }
 
 impl Existing {
+    fn count(
+        connections: &mut Connections,
+        partitions: PartitionCount,
+        databases: &BTreeSet<u8>,
+    ) -> anyhow::Result<Self> {
+        let mut counts = Vec::new();
+        for partition in partitions.iter() {
+            let is_here =
+                |database: &u8| unsharded_slot(*database).is_none_or(|slot| partitions.of(slot) == partition);
+            let (asked, mut batch) = (databases.iter().copied().filter(is_here), Batch::default());
+            for database in asked.clone() {
+                batch.select(database, partition, partitions);
+                batch.push(&[b"DBSIZE"]);
+            }
+            let replies = connections.run(partition, &batch)?;
+            for (database, keys) in asked.zip(replies.iter().skip(1).step_by(2)) {
+                let keys = keys.as_integer().context("DBSIZE returned no number")?.unsigned_abs();
+                counts.extend((keys != 0).then_some((database, partition, keys)));
+            }
+        }
+        connections.confirm_count(partitions)?;
+        Ok(Self { counts, partitions })
+    }
+
     pub(in crate::cli) fn keys(&self) -> u64 {
         self.counts.iter().map(|(.., keys)| keys).sum()
     }
@@ -276,7 +302,7 @@ impl<'a> Loader<'a> {
         // Refuse a cluster with keys before a long file is read.
         let of_cluster =
             (scope == Scope::Cluster).then(|| self.check_keys(&(0..DATABASES).collect())).transpose()?;
-        let partitions = self.leaders.partitions;
+        let partitions = of_cluster.as_ref().map_or_else(|| self.leaders.partitions(), |it| it.partitions);
         let mut survey = self.survey(
             files,
             Survey::new(
@@ -290,6 +316,11 @@ impl<'a> Loader<'a> {
         let deleted = if self.options.replace { &existing.counts[..] } else { &[] };
         // Ask only now, since the cluster may have changed while a long file was read.
         let status = fetch_status(self.target)?;
+        self.leaders.learn(PartitionCount::try_from(status.partitions.len() as u16)?);
+        if self.leaders.partitions() != partitions {
+            // The sizes are those of partitions that have split.
+            return self.check(files, scope);
+        }
         let setup = self.check_setup(&survey.setup, &status)?;
         let mut connections = Connections::new(self.leaders.clone());
         let room = size::Room::new(&mut connections, &status, deleted, &values_of(&setup.settings))?;
@@ -329,23 +360,8 @@ impl<'a> Loader<'a> {
     /// # Errors
     /// There are some, and neither `--replace` nor `--merge` is given.
     pub(in crate::cli) fn check_keys(&self, databases: &BTreeSet<u8>) -> anyhow::Result<Existing> {
-        let (mut connections, mut counts) = (Connections::new(self.leaders.clone()), Vec::new());
-        let partitions = self.leaders.partitions;
-        for partition in partitions.iter() {
-            let is_here =
-                |database: &u8| unsharded_slot(*database).is_none_or(|slot| partitions.of(slot) == partition);
-            let (asked, mut batch) = (databases.iter().copied().filter(is_here), Batch::default());
-            for database in asked.clone() {
-                batch.select(database, partition);
-                batch.push(&[b"DBSIZE"]);
-            }
-            let replies = connections.run(partition, &batch)?;
-            for (database, keys) in asked.zip(replies.iter().skip(1).step_by(2)) {
-                let keys = keys.as_integer().context("DBSIZE returned no number")?.unsigned_abs();
-                counts.extend((keys != 0).then_some((database, partition, keys)));
-            }
-        }
-        let existing = Existing { counts };
+        let existing = Connections::new(self.leaders.clone())
+            .across_splits(|connections, partitions| Existing::count(connections, partitions, databases))?;
         let keys = existing.keys();
         anyhow::ensure!(
             keys == 0 || self.options.replace || self.options.merge,

@@ -12,6 +12,7 @@ use ringfort_rdb::{
 use ringfort_resp::reply::parse;
 use serde_json::Value as Json;
 
+use crate::membership::split::split;
 use crate::support::client::{Client, encode};
 use crate::support::cluster::{Cluster, HAND_OVER, Options, START};
 use crate::support::process::Process;
@@ -283,4 +284,34 @@ fn a_failover_doubles_and_loses_nothing() {
     );
     assert!(dumped(&mut client, "{a}list") == list && dumped(&mut client, "{a}stream") == stream);
     assert_eq!(cluster.status()["leader_acknowledged"]["writes"], 0, "every batch waits for a majority");
+}
+
+#[test]
+fn a_restore_goes_on_across_splits() {
+    let mut cluster = one_node();
+    let mut client = cluster.client();
+    let old: String = (0..500).flat_map(|n| [" old:".to_owned(), format!("{n} v")]).collect();
+    assert_eq!(client.call(&format!("MSET{old}")), "+OK\r\n");
+    let add = |file: File, n: u32| {
+        file.key(&n.to_string(), &Value::String("v".into()), n.is_multiple_of(5).then_some(YEAR_2100_MS))
+    };
+    let path = saved(&cluster, &(0..500).fold(File::new(), add).end());
+    // The pause would otherwise stop the check of the rights, which precedes the deletion.
+    assert_eq!(client.call("ACL SETUSER default -multi"), "+OK\r\n");
+    // The first split meets the writing of keys, and the second their deletion.
+    for (flags, phase, count, keys) in
+        [("--merge --json", "loading", 32, 1000), ("--replace --database 0:0 --json", "deleting", 64, 500)]
+    {
+        assert_eq!(cluster.node_client(0).call("CLIENT PAUSE 60000 WRITE"), "+OK\r\n");
+        let mut restore = Process::spawn(command(&cluster, flags).arg(&path), &cluster.folder.0.join(phase));
+        restore.wait_until_it_says(phase);
+        split(&mut cluster, count);
+        assert_eq!(cluster.node_client(0).call("CLIENT UNPAUSE"), "+OK\r\n");
+        assert!(restore.exit_status(HAND_OVER).success(), "{}", restore.output());
+        let names = Vec::from_iter((0..500).map(|n| n.to_string())).join(" ");
+        assert_eq!(
+            client.call(&format!("EXISTS {names}")) + &client.call("DBSIZE"),
+            format!(":500\r\n:{keys}\r\n")
+        );
+    }
 }

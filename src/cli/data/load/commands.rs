@@ -9,7 +9,7 @@
 use crate::replication::FIELD_EXPIRY_MS_MAX;
 use ringfort_rdb::{Dialect, KeyRecord, Stream, StreamGroup, StreamId, StreamPending, Texts, Value};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
-use ringfort_ring::PartitionId;
+use ringfort_ring::{PartitionCount, PartitionId};
 use ringfort_store::VALUE_BYTES_MAX;
 
 /// Most bytes of a stream's entry, or of a hash's field with its value. One command can carry that much.
@@ -34,6 +34,8 @@ pub(super) struct Batch {
     pub(super) bytes: Vec<u8>,
     /// The number of commands.
     pub(super) len: usize,
+    /// The count by which the batch names partitions; `None` if it names none.
+    pub(super) count: Option<PartitionCount>,
 }
 
 /// What takes the commands of a key.
@@ -48,13 +50,14 @@ pub(super) trait Sink {
 
 impl Batch {
     /// Starts a batch for the keys of one database in one partition.
-    pub(super) fn of(database: u8, partition: PartitionId) -> Self {
+    pub(super) fn of(database: u8, partition: PartitionId, count: PartitionCount) -> Self {
         let mut batch = Self::default();
-        batch.select(database, partition);
+        batch.select(database, partition, count);
         batch
     }
 
-    pub(super) fn select(&mut self, database: u8, partition: PartitionId) {
+    pub(super) fn select(&mut self, database: u8, partition: PartitionId, count: PartitionCount) {
+        self.count = Some(count);
         self.push(&[
             b"RINGFORT",
             b"SELECT",

@@ -3,6 +3,9 @@
 //! The commands go to the nodes' own ports, where nobody retries them for us and a repeated command is executed again.
 //! So a batch must be [safe to repeat](super::commands). It must also not take effect *after* its repetition: a
 //! connection whose replies are missing is reset, so that its unsent bytes are dropped, and then killed on its node.
+//!
+//! A split changes what the number of a partition means, so work that names partitions is then
+//! [done again](Connections::across_splits).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -36,7 +39,8 @@ const CONNECTIONS_MAX: usize = 32;
 
 /// What all threads know about the cluster.
 pub(super) struct Leaders {
-    pub(super) partitions: PartitionCount,
+    /// The highest count that a node has reported.
+    partitions: Mutex<PartitionCount>,
     pub(super) tags: ImpliedTags,
     /// The client addresses of all nodes.
     nodes: Vec<String>,
@@ -55,6 +59,8 @@ pub(super) struct Connections {
     open: Vec<Connection>,
     /// The index of the node to ask when a leader is unknown.
     next_node: usize,
+    /// The connections on which attempts of the present work got no replies.
+    lost: Vec<Identity>,
     /// Whether the work that these connections share with others has failed, so that no batch is sent any more.
     is_abandoned: Arc<AtomicBool>,
 }
@@ -63,7 +69,20 @@ struct Connection {
     address: String,
     client: Client,
     identity: Identity,
+    /// The count that the node had when it was last asked; 0 before that.
+    partitions: u16,
 }
+
+/// The part of `RINGFORT MAP` that a split changes.
+#[derive(serde::Deserialize)]
+struct MapProbe {
+    partitions: PartitionCount,
+}
+
+/// The error of a batch that names partitions which have split.
+#[derive(Debug, thiserror::Error)]
+#[error("the partitions have split")]
+struct HasSplit;
 
 /// A connection's `id` and `addr` in CLIENT INFO. Together they differ from those of any client of another process.
 type Identity = [String; 2];
@@ -100,13 +119,35 @@ impl Leaders {
         let leaders = status.partitions.iter().map(|partition| partition.leader.as_ref().and_then(node));
         let words = |command: &&[&str]| command.iter().map(|word| (*word).to_owned()).collect();
         Ok(Self {
-            partitions,
+            partitions: Mutex::new(partitions),
             tags: ImpliedTags::new(status.implied_tags.iter().map(|tag| &tag.prefix))?,
             nodes: status.nodes.iter().map(|node| node.client.clone()).collect(),
             addresses: Mutex::new(leaders.map(|leader| leader.unwrap_or(running).client.clone()).collect()),
             greeting: greeting.iter().map(words).collect(),
             is_abandoned: AtomicBool::new(false),
         })
+    }
+
+    pub(super) fn partitions(&self) -> PartitionCount {
+        *self.partitions.lock()
+    }
+
+    /// Records a count that a node has reported. Children start with the leader of their parent.
+    pub(super) fn learn(&self, count: PartitionCount) {
+        let mut known = self.partitions.lock();
+        if count.get() > known.get() {
+            let mut addresses = self.addresses.lock();
+            let factor = usize::from(count.get() / known.get());
+            *addresses = addresses.iter().flat_map(|address| vec![address.clone(); factor]).collect();
+            *known = count;
+        }
+    }
+
+    fn ask_count(&self, connection: &mut Connection) -> anyhow::Result<()> {
+        let MapProbe { partitions } = find::query_json(&mut connection.client, "MAP")?;
+        connection.partitions = partitions.get();
+        self.learn(partitions);
+        Ok(())
     }
 
     /// Makes every batch fail at its next attempt.
@@ -128,13 +169,13 @@ impl Leaders {
         for command in &self.greeting {
             client.call(&command.iter().map(String::as_str).collect::<Vec<_>>())?;
         }
-        Ok(Connection { address: address.to_owned(), client, identity: [id, addr] })
+        Ok(Connection { address: address.to_owned(), client, identity: [id, addr], partitions: 0 })
     }
 }
 
 impl Connections {
     pub(super) fn new(leaders: Arc<Leaders>) -> Self {
-        Self { leaders, open: Vec::new(), next_node: 0, is_abandoned: Arc::default() }
+        Self { leaders, open: Vec::new(), next_node: 0, lost: Vec::new(), is_abandoned: Arc::default() }
     }
 
     /// Creates the connections of another thread, which are abandoned together with these.
@@ -147,19 +188,61 @@ impl Connections {
         self.is_abandoned.store(true, Relaxed);
     }
 
+    /// Does `work` with the cluster's count, and again with the new one if a split interrupts it.
+    ///
+    /// # Errors
+    /// Any other error of `work`.
+    pub(super) fn across_splits<T>(
+        &mut self,
+        mut work: impl FnMut(&mut Self, PartitionCount) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        loop {
+            let count = self.leaders.partitions();
+            match work(self, count) {
+                Err(error) if error.is::<HasSplit>() => {}
+                result => {
+                    self.lost.clear();
+                    return result;
+                }
+            }
+        }
+    }
+
+    /// Checks that no split has preceded the batches so far. DBSIZE and FLUSHDB need that, because they succeed in
+    /// whichever partition has the number by then.
+    ///
+    /// # Errors
+    /// The cluster no longer has `count` partitions, or fails for long.
+    pub(super) fn confirm_count(&mut self, count: PartitionCount) -> anyhow::Result<()> {
+        // After a split, only a node with the new map answers a read.
+        let mut batch = Batch::of(0, PartitionId(0), count);
+        batch.push(&[b"DBSIZE"]);
+        loop {
+            self.run(PartitionId(0), &batch)?;
+            let mut answered = self.open.pop().context("the connection was not kept")?;
+            match self.leaders.ask_count(&mut answered) {
+                Ok(()) if answered.partitions == count.get() => return Ok(()),
+                Ok(()) => return Err(HasSplit.into()),
+                // A new connection asks before its first batch, so a lasting failure ends the next round.
+                Err(_) => process::pause(PAUSE),
+            }
+        }
+    }
+
     /// Executes a batch on the leader of a partition, and returns the replies of the attempt in which all succeeded.
     ///
     /// # Errors
     /// The cluster refuses a command, or the batch keeps failing for too long.
     pub(super) fn run(&mut self, partition: PartitionId, batch: &Batch) -> anyhow::Result<Vec<Value>> {
         let now_s = || SystemClock.now().boot_us / 1_000_000;
-        let (started_s, mut full_since_s, mut lost) = (now_s(), None, Vec::new());
+        let (started_s, mut full_since_s) = (now_s(), None);
         let (at, mut has_moved) = (usize::from(partition.0), false);
         loop {
             let is_abandoned = self.is_abandoned.load(Relaxed) || self.leaders.is_abandoned.load(Relaxed);
             anyhow::ensure!(!is_abandoned, "the load has failed");
+            anyhow::ensure!(batch.count.is_none_or(|count| count == self.leaders.partitions()), HasSplit);
             let address = self.leaders.addresses.lock()[at].clone();
-            let error = match self.attempt(&address, batch, &mut lost) {
+            let error = match self.attempt(&address, batch) {
                 Ok(replies) => return Ok(replies),
                 Err(Failure::Final(error)) => return Err(error),
                 Err(Failure::Full(error))
@@ -198,13 +281,8 @@ impl Connections {
         }
     }
 
-    /// Sends a batch once. `lost` lists the connections on which earlier attempts got no replies.
-    fn attempt(
-        &mut self,
-        address: &str,
-        batch: &Batch,
-        lost: &mut Vec<Identity>,
-    ) -> Result<Vec<Value>, Failure> {
+    /// Sends a batch once.
+    fn attempt(&mut self, address: &str, batch: &Batch) -> Result<Vec<Value>, Failure> {
         let failed = |error: anyhow::Error| match error.is::<AccessDenied>() {
             true => Failure::Final(error),
             false => Failure::Passing(error.context(address.to_owned())),
@@ -213,33 +291,44 @@ impl Connections {
             Some(at) => self.open.remove(at),
             None => self.leaders.connect(address).map_err(failed)?,
         };
-        for [id, addr] in &*lost {
+        for [id, addr] in &self.lost {
             connection.client.call(&["CLIENT", "KILL", "ID", id, "ADDR", addr]).map_err(failed)?;
         }
+        // A node with fewer partitions may refuse the selection, and would execute the rest in another database.
+        let count = batch.count.map_or(0, PartitionCount::get);
+        if connection.partitions < count {
+            self.leaders.ask_count(&mut connection).map_err(failed)?;
+            if connection.partitions != count {
+                return Err(failed(anyhow::anyhow!("it has {} partitions", connection.partitions)));
+            }
+        }
         let silence =
-            Duration::from_secs((SILENCE_S + (batch.bytes.len() >> 20) as u64) << lost.len().min(3));
+            Duration::from_secs((SILENCE_S + (batch.bytes.len() >> 20) as u64) << self.lost.len().min(3));
         let replies = match connection.client.pipeline(&batch.bytes, batch.len, silence) {
             Ok(replies) => replies,
             Err(error) => {
                 connection.client.reset();
-                lost.push(connection.identity);
+                self.lost.push(connection.identity);
                 return Err(failed(error));
             }
         };
+        // An earlier attempt may have executed an XADD. The writer checks the stream's length in the end.
+        let added_before = ErrorClass::Rejected(Rejection::StreamIdTooSmall);
+        let mut errors = replies.iter().filter_map(Value::as_error);
+        let error = errors.find(|error| ErrorClass::of_text(error) != added_before);
+        let failure = error.map(|error| Failure::of(address, error));
+        // After a split, a batch is refused, or redirected for ever between the leaders of the children.
+        if batch.count.is_some() && matches!(failure, Some(Failure::Final(_) | Failure::Moved(_))) {
+            self.leaders.ask_count(&mut connection).map_err(failed)?;
+            if connection.partitions > count {
+                return Err(Failure::Final(HasSplit.into()));
+            }
+        }
         if self.open.len() == CONNECTIONS_MAX {
             self.open.remove(0);
         }
         self.open.push(connection);
-        // An earlier attempt may have executed an XADD. The writer checks the stream's length in the end.
-        let added_before = ErrorClass::Rejected(Rejection::StreamIdTooSmall);
-        match replies
-            .iter()
-            .filter_map(Value::as_error)
-            .find(|error| ErrorClass::of_text(error) != added_before)
-        {
-            None => Ok(replies),
-            Some(error) => Err(Failure::of(address, error)),
-        }
+        failure.map_or(Ok(replies), Err)
     }
 }
 

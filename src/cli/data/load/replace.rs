@@ -68,13 +68,18 @@ impl Loader<'_> {
             return Ok(());
         }
         self.progress.phase("deleting", Total::Keys(existing.keys()));
-        let mut connections = Connections::new(self.leaders.clone());
-        for &(database, partition, keys) in &existing.counts {
-            let mut batch = Batch::of(database, partition);
-            batch.push(&[b"FLUSHDB"]);
-            connections.run(partition, &batch).context("cannot delete all existing keys")?;
-            self.progress.add(keys, 0);
-        }
-        Ok(())
+        let deleted = Connections::new(self.leaders.clone()).across_splits(|connections, count| {
+            let recounted = (count != existing.partitions)
+                .then(|| Existing::count(connections, count, &existing.databases()))
+                .transpose()?;
+            for &(database, partition, keys) in &recounted.as_ref().unwrap_or(existing).counts {
+                let mut batch = Batch::of(database, partition, count);
+                batch.push(&[b"FLUSHDB"]);
+                connections.run(partition, &batch)?;
+                self.progress.add(keys, 0);
+            }
+            connections.confirm_count(count)
+        });
+        deleted.context("cannot delete all existing keys")
     }
 }

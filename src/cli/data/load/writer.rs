@@ -5,6 +5,8 @@
 //!
 //! Memory is bounded: the open batches hold about 16 MiB, and each thread has one batch with one more waiting.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
@@ -14,7 +16,7 @@ use parking_lot::Mutex;
 use ringfort_rdb::{KeyRecord, Value};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{PartitionCount, PartitionId};
+use ringfort_ring::{PartitionCount, PartitionId, Slot};
 
 use super::commands::{self, Batch, Sink};
 use super::leaders::{Connections, Leaders};
@@ -32,6 +34,7 @@ const ATTEMPTS_MAX: usize = 3;
 
 /// Writes keys to the cluster. A key is certain to be stored only once [`Writer::finish`] has succeeded.
 pub(in crate::cli) struct Writer {
+    /// The count by which keys are collected. After a split, a batch is divided when it is sent.
     partitions: PartitionCount,
     tags: ImpliedTags,
     /// The database of the open batches.
@@ -39,7 +42,7 @@ pub(in crate::cli) struct Writer {
     /// The open batch of each partition.
     open: Vec<Open>,
     /// `None` once the threads have been told to end.
-    queue: Option<Sender<(PartitionId, Batch)>>,
+    queue: Option<Sender<(u8, Open)>>,
     threads: Vec<JoinHandle<()>>,
     /// The first error of any thread.
     error: Arc<Mutex<Option<anyhow::Error>>>,
@@ -50,32 +53,62 @@ pub(in crate::cli) struct Writer {
 /// A batch that is being filled.
 #[derive(Default)]
 struct Open {
-    keys: usize,
-    /// The encoded keys and values of the MSET, and their number.
-    strings: Vec<u8>,
-    strings_len: usize,
-    others: Batch,
+    keys: Vec<OpenKey>,
+    /// The bytes of all keys.
+    encoded: Batch,
+}
+
+struct OpenKey {
+    slot: Slot,
+    bytes: Range<usize>,
+    /// The number of commands in those bytes; `None` if they are a key and a value for the MSET.
+    commands: Option<usize>,
+}
+
+impl Open {
+    fn write(&self, database: u8, connections: &mut Connections) -> anyhow::Result<()> {
+        connections.across_splits(|connections, count| {
+            let mut by_partition: BTreeMap<PartitionId, Vec<&OpenKey>> = BTreeMap::new();
+            for key in &self.keys {
+                by_partition.entry(count.of(key.slot)).or_default().push(key);
+            }
+            for (partition, keys) in by_partition {
+                let (strings, others): (Vec<_>, Vec<_>) =
+                    keys.into_iter().partition(|key| key.commands.is_none());
+                let mut batch = Batch::of(database, partition, count);
+                if !strings.is_empty() {
+                    batch.start(1 + 2 * strings.len()).bulk(b"MSET");
+                }
+                for key in strings.into_iter().chain(others) {
+                    batch.bytes.extend_from_slice(&self.encoded.bytes[key.bytes.clone()]);
+                    batch.len += key.commands.unwrap_or(0);
+                }
+                connections.run(partition, &batch)?;
+            }
+            Ok(())
+        })
+    }
 }
 
 /// Executes each piece of a large value before it takes the next.
 struct Direct<'a> {
     connections: &'a mut Connections,
     database: u8,
-    partition: PartitionId,
-    batch: Batch,
+    slot: Slot,
+    piece: Batch,
     /// The reply to the last command, if it was an integer.
     last_integer: Option<i64>,
 }
 
 impl Writer {
     pub(super) fn start(leaders: &Arc<Leaders>) -> anyhow::Result<Self> {
-        let (queue, batches) = bounded::<(PartitionId, Batch)>(1);
+        let (queue, batches) = bounded::<(u8, Open)>(1);
         let (error, own) = (Arc::new(Mutex::new(None)), Connections::new(leaders.clone()));
         let spawn = |_| {
             let (batches, mut connections, first_error) = (batches.clone(), own.sibling(), error.clone());
             std::thread::Builder::new().name("load".to_owned()).spawn(move || {
                 if let Err(error) =
-                    batches.iter().try_for_each(|(to, batch)| connections.run(to, &batch).map(drop))
+                    batches.iter().try_for_each(|(database, open)| open.write(database, &mut connections))
                 {
                     // Record the cause before the other threads fail because of it.
                     first_error.lock().get_or_insert(error);
@@ -84,11 +117,12 @@ impl Writer {
             })
         };
         let threads = (0..THREADS).map(spawn).collect::<Result<_, _>>().context("cannot start a thread")?;
+        let partitions = leaders.partitions();
         Ok(Self {
-            partitions: leaders.partitions,
+            partitions,
             tags: leaders.tags.clone(),
             database: 0,
-            open: leaders.partitions.iter().map(|_| Open::default()).collect(),
+            open: partitions.iter().map(|_| Open::default()).collect(),
             queue: Some(queue),
             threads,
             error,
@@ -101,9 +135,10 @@ impl Writer {
     /// # Errors
     /// This key or an earlier one could not be written.
     pub(in crate::cli) fn put(&mut self, database: u8, record: &KeyRecord) -> anyhow::Result<()> {
-        let partition = self.partitions.of(self.tags.slot_in(database, &record.key));
+        let slot = self.tags.slot_in(database, &record.key);
+        let partition = self.partitions.of(slot);
         if commands::is_large(&record.value) {
-            let written = self.put_large(database, partition, record);
+            let written = self.put_large(database, slot, record);
             return written
                 .map_err(|error| self.cause(error.context(format!("key {}", quoted(&record.key)))));
         }
@@ -113,16 +148,20 @@ impl Writer {
         }
         let bytes_max = BATCH_BYTES.min(OPEN_BYTES / self.open.len());
         let open = &mut self.open[usize::from(partition.0)];
-        open.keys += 1;
-        if let (Value::String(string), None) = (&record.value, record.expires_ms) {
-            let mut out = ReplyWriter::new(&mut open.strings, Protocol::Resp2);
+        let (start, commands_before) = (open.encoded.bytes.len(), open.encoded.len);
+        let commands = if let (Value::String(string), None) = (&record.value, record.expires_ms) {
+            let mut out = ReplyWriter::new(&mut open.encoded.bytes, Protocol::Resp2);
             out.bulk(&record.key);
             out.bulk(string);
-            open.strings_len += 2;
+            None
         } else {
-            commands::write(record, &mut open.others)?;
-        }
-        if open.keys == BATCH_KEYS || open.strings.len() + open.others.bytes.len() >= bytes_max {
+            commands::write(record, &mut open.encoded)?;
+            Some(open.encoded.len - commands_before)
+        };
+        open.keys.push(OpenKey { slot, bytes: start..open.encoded.bytes.len(), commands });
+        if open.keys.len() == BATCH_KEYS
+            || open.encoded.bytes.len() + size_of_val(&open.keys[..]) >= bytes_max
+        {
             self.send(partition)?;
         }
         Ok(())
@@ -144,18 +183,11 @@ impl Writer {
 
     fn send(&mut self, partition: PartitionId) -> anyhow::Result<()> {
         let open = std::mem::take(&mut self.open[usize::from(partition.0)]);
-        if open.keys == 0 {
+        if open.keys.is_empty() {
             return Ok(());
         }
-        let mut batch = Batch::of(self.database, partition);
-        if open.strings_len != 0 {
-            batch.start(1 + open.strings_len).bulk(b"MSET");
-        }
-        batch.bytes.extend_from_slice(&open.strings);
-        batch.bytes.extend_from_slice(&open.others.bytes);
-        batch.len += open.others.len;
         // After an error every thread ends with its next batch, so the queue closes.
-        let is_queued = self.queue.as_ref().is_some_and(|queue| queue.send((partition, batch)).is_ok());
+        let is_queued = self.queue.as_ref().is_some_and(|queue| queue.send((self.database, open)).is_ok());
         if is_queued { Ok(()) } else { Err(self.cause(anyhow::anyhow!("the load has failed"))) }
     }
 
@@ -164,9 +196,9 @@ impl Writer {
         self.error.lock().take().unwrap_or(error)
     }
 
-    fn put_large(&mut self, database: u8, partition: PartitionId, record: &KeyRecord) -> anyhow::Result<()> {
-        let (connections, batch) = (&mut self.connections, Batch::of(database, partition));
-        let mut direct = Direct { connections, database, partition, batch, last_integer: None };
+    fn put_large(&mut self, database: u8, slot: Slot, record: &KeyRecord) -> anyhow::Result<()> {
+        let connections = &mut self.connections;
+        let mut direct = Direct { connections, database, slot, piece: Batch::default(), last_integer: None };
         let Some((count, len)) = commands::length(&record.value) else {
             return commands::write(record, &mut direct).and_then(|()| direct.end_piece());
         };
@@ -203,15 +235,19 @@ impl Drop for Writer {
 
 impl Sink for Direct<'_> {
     fn command(&mut self, command: Command, args: &[&[u8]]) -> anyhow::Result<()> {
-        self.batch.command(command, args)
+        self.piece.command(command, args)
     }
 
     fn end_piece(&mut self) -> anyhow::Result<()> {
-        // A batch without a piece has only its RINGFORT SELECT.
-        if self.batch.len > 1 {
-            let batch = std::mem::replace(&mut self.batch, Batch::of(self.database, self.partition));
-            self.last_integer =
-                self.connections.run(self.partition, &batch)?.last().and_then(|reply| reply.as_integer());
+        let piece = std::mem::take(&mut self.piece);
+        if piece.len > 0 {
+            let replies = self.connections.across_splits(|connections, count| {
+                let mut batch = Batch::of(self.database, count.of(self.slot), count);
+                batch.bytes.extend_from_slice(&piece.bytes);
+                batch.len += piece.len;
+                connections.run(count.of(self.slot), &batch)
+            })?;
+            self.last_integer = replies.last().and_then(|reply| reply.as_integer());
         }
         Ok(())
     }
