@@ -28,17 +28,17 @@ services:
 
   n1:
     <<: *process
-    command: node --config /etc/ringfort/cluster.toml --id n1 --data-dir /var/lib/ringfort
+    command: node --config /etc/ringfort/cluster.toml --id n1 --data-dir /var/lib/ringfort --workers 2
     volumes: ["n1:/var/lib/ringfort", "secret:/run/ringfort:ro"]
 
   n2:
     <<: *process
-    command: node --config /etc/ringfort/cluster.toml --id n2 --data-dir /var/lib/ringfort
+    command: node --config /etc/ringfort/cluster.toml --id n2 --data-dir /var/lib/ringfort --workers 2
     volumes: ["n2:/var/lib/ringfort", "secret:/run/ringfort:ro"]
 
   n3:
     <<: *process
-    command: node --config /etc/ringfort/cluster.toml --id n3 --data-dir /var/lib/ringfort
+    command: node --config /etc/ringfort/cluster.toml --id n3 --data-dir /var/lib/ringfort --workers 2
     volumes: ["n3:/var/lib/ringfort", "secret:/run/ringfort:ro"]
 
 configs:

@@ -1,4 +1,4 @@
-# docs/operate/kubernetes.md explains how to install, scale and upgrade.
+# docs/operate/kubernetes.md explains how to install, scale and upgrade. A new installation should start with values-new.yaml.
 
 image:
   # No image is published: build the Dockerfile, and push it to a registry of yours.
@@ -10,7 +10,7 @@ image:
 
 # Keys of the config file's [cluster] section; see docs/reference/configuration.md. Any other key of that section can be added.
 cluster:
-  # Cannot be changed later. Choose at least 8 for each node that you will ever have.
+  # An upgrade that doubles or quadruples it splits the partitions, which cannot be undone.
   partitions: 64
   # Cannot be changed later. Without this value, a new installation lists the prefixes of common job queues.
   # implied_tags: []
