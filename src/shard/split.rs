@@ -12,12 +12,12 @@ use super::memory::Change;
 use super::writes::Batch;
 use super::{Access, Group, Machine, Origin, Ports, Submission};
 use crate::meta::recover::first_index;
-use ringfort_wire::GroupId;
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::internal::split::FACTOR_MAX;
 use ringfort_wire::leads::LeaderTerm;
 use ringfort_wire::level;
 use ringfort_wire::request::Status;
+use ringfort_wire::{ClusterMap, GroupId};
 
 pub use ringfort_wire::internal::split::CHILD_TERM;
 
@@ -61,6 +61,19 @@ pub struct Division {
     pub splits: u8,
     /// The children's first incarnation.
     pub incarnation: u32,
+}
+
+impl Division {
+    /// The split whose parents a map still lists.
+    pub fn of(map: &ClusterMap) -> Option<Self> {
+        let parents = map.parents()?;
+        Some(Self {
+            number: parents.number,
+            factor: map.partitions.get() / parents.partitions.get(),
+            splits: map.splits() - 1,
+            incarnation: parents.incarnation,
+        })
+    }
 }
 
 /// The kind of a request that was meant for a parent.

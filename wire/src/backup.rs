@@ -1,4 +1,6 @@
 //! The requests that `ringfort backup` sends to nodes, as `RINGFORT BACKUP verb partition [number ...]`.
+//!
+//! The partition's number also names the [count of partitions](crate::internal::split::with_splits) to which it belongs.
 
 use crate::ClusterMap;
 use ringfort_ring::PartitionId;

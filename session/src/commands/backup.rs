@@ -5,8 +5,10 @@ use crate::dispatch::Dispatch;
 use crate::session::NO_MAP;
 use crate::{Args, Host, Mode, Slots};
 use ringfort_resp::CommandSpec;
+use ringfort_ring::PartitionId;
 use ringfort_wire::backup::{LAST_BACKUP, Request};
 use ringfort_wire::internal::MetaChange;
+use ringfort_wire::internal::split::{splits_of, without_splits};
 
 /// Sends a [`Request`] to the worker of its partition, and `RINGFORT BACKUP DONE seconds` to the meta group.
 #[cold]
@@ -26,9 +28,12 @@ pub(crate) fn classify(mode: Mode, spec: &'static CommandSpec, args: Args<'_>, h
     match Request::parse(&words) {
         None => refuse("ERR syntax error; `ringfort backup` sends this command"),
         Some(_) if mode != Mode::Node => refuse("ERR this is a proxy; ask a node"),
-        Some((partition, _)) if partition.0 >= map.partitions.get() => {
-            refuse("ERR the partition is out of range")
-        }
-        Some((partition, _)) => Dispatch::Host(spec, Slots::One(map.partitions.slots(partition).0)),
+        Some((PartitionId(number), _)) => match map.partitions_after(splits_of(number)) {
+            // A parent's pins stay with its worker, which also has today's partition of the same number.
+            Some(count) if without_splits(number) < count.get() => {
+                Dispatch::Host(spec, Slots::One(map.partitions.slots(PartitionId(without_splits(number))).0))
+            }
+            _ => refuse("ERR the partition is out of range"),
+        },
     }
 }

@@ -1,12 +1,13 @@
 //! Rebuilds a partition's state at a cut from a replica's snapshot and log, as a node does when it starts.
 
 use super::Probe;
-use crate::log::{PinnedDecoder, PinnedPart};
+use crate::log::{PinnedDecoder, PinnedPart, stored_id};
 use crate::shard::machine::{MachineRestorer, PartitionMachine, Turns};
 use crate::shard::raft::ENTRY_NORMAL;
 use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{PartitionCount, PartitionId};
 use ringfort_wire::entry::Entry;
+use ringfort_wire::internal::split::{splits_of, without_splits};
 use ringfort_wire::request::Status;
 use ringfort_wire::{GroupId, level};
 
@@ -29,7 +30,8 @@ impl Replay {
         Self::under(ImpliedTags::NONE, count, partition, snapshot_bytes)
     }
 
-    /// Like [`Replay::new`], under a cluster's rule for the slots of keys.
+    /// Like [`Replay::new`], under a cluster's rule for the slots of keys. `partition` is the number in the backup's
+    /// requests, which also names the splits.
     #[doc(hidden)]
     pub fn under(
         tags: &ImpliedTags,
@@ -37,9 +39,10 @@ impl Replay {
         partition: PartitionId,
         snapshot_bytes: u64,
     ) -> Self {
+        let (splits, partition) = (splits_of(partition.0), PartitionId(without_splits(partition.0)));
         let (first, last) = count.slots(partition);
         let machine = PartitionMachine::new(first.0, last.0).with_implied_tags(tags);
-        let decoder = PinnedDecoder::new(GroupId::of(partition).0, snapshot_bytes);
+        let decoder = PinnedDecoder::new(stored_id(GroupId::of(partition).0, splits), snapshot_bytes);
         Self { decoder, restorer: (snapshot_bytes != 0).then(|| machine.restorer()), machine }
     }
 

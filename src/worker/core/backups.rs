@@ -8,12 +8,14 @@
 use super::start::machine_index;
 use super::{Job, WorkerCore};
 use crate::clock::Now;
-use crate::log::{Disk, Pinned};
+use crate::log::{Disk, Pinned, parse_stored_id, stored_id};
 use crate::shard::raft::TICK_MS;
 use crate::shard::{Origin, Ports as _, Submission, machine};
 use ringfort_resp::{Protocol, ReplyWriter};
+use ringfort_ring::PartitionId;
 use ringfort_wire::GroupId;
 use ringfort_wire::backup::{PIECE_BYTES_MAX, Request};
+use ringfort_wire::internal::split::{splits_of, without_splits};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -30,11 +32,13 @@ const SHORT_LOG_BYTES: u64 = 1 << 20;
 const OK: &[u8] = b"+OK\r\n";
 const NO_REPLICA: &str = "ERR this node has no running replica of the partition";
 const BEHIND: &str = "TRYAGAIN this replica has not reached the cut yet";
+const OTHER_COUNT: &str = "ERR the number of partitions has changed";
+const UNSAVED: &str = "ERR this replica is still writing its first snapshot after a split";
 const GONE: &str = "ERR this replica no longer has the partition as it was at the cut";
 
 /// The pins of a worker's replicas, and the reads of them.
 pub(super) struct Backups<D: Disk> {
-    /// By group and backup.
+    /// By the group's id on disk, which tells a parent from its children, and by backup.
     pins: BTreeMap<(u16, u64), Pin<D>>,
     /// The reads that the shell has not taken yet.
     new_reads: Vec<BackupRead<D>>,
@@ -102,7 +106,14 @@ impl<D: Disk> WorkerCore<D> {
         let origin = command.origin;
         let request = machine::parse(command.body).and_then(|(.., args)| Request::parse(args.get(1..)?));
         let integer = |number: u64| format!(":{number}\r\n").into_bytes();
+        let number = request.map_or(0, |(partition, _)| partition.0);
+        let stored = stored_id(GroupId::of(PartitionId(without_splits(number))).0, splits_of(number));
         let reply = match request.map(|(_, request)| request) {
+            Some(Request::Probe | Request::Pause | Request::Resume | Request::Compact)
+                if stored != self.stored_id(id.0) =>
+            {
+                Err(OTHER_COUNT.to_owned())
+            }
             // A write that its leader alone has acknowledged may still be queued, or wait for a slot.
             Some(Request::Probe) => {
                 return self.queue_read(id, Submission { is_after_queued: true, ..command }, false, now);
@@ -121,14 +132,14 @@ impl<D: Disk> WorkerCore<D> {
             }
             Some(Request::Compact) => Ok(integer(self.shorten_log(id.0).into())),
             Some(Request::Pin { backup, incarnation, index }) => {
-                self.pin(id.0, backup, incarnation, index).map(integer)
+                self.pin(stored, backup, incarnation, index).map(integer)
             }
             Some(Request::Unpin { backup }) => {
-                self.unpin(id.0, backup);
+                self.unpin(stored, backup);
                 Ok(OK.to_vec())
             }
             Some(Request::Read { backup, offset, bytes }) => {
-                let Err(error) = self.read_pinned(origin, (id.0, backup), offset, bytes) else { return };
+                let Err(error) = self.read_pinned(origin, (stored, backup), offset, bytes) else { return };
                 Err(error.to_owned())
             }
             _ => Err("ERR syntax error".to_owned()),
@@ -137,19 +148,19 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Requests a snapshot if the group's log would take much longer to replay than its data to load. Returns whether it
-    /// would.
+    /// would, or the replica has no snapshot since a split.
     fn shorten_log(&mut self, id: u16) -> bool {
         let Some(group) = self.groups.get(id) else { return false };
-        let log_bytes = self.log.borrow().group_bytes(id);
+        let log_bytes = self.log.borrow().group_bytes(self.stored_id(id));
         let bytes_min = SHORT_LOG_BYTES + 2 * group.store().map_or(0, |store| store.logical_bytes());
         if group.is_compaction_due(log_bytes, bytes_min) {
             self.snapshots.request(id);
             return true;
         }
-        log_bytes > bytes_min
+        log_bytes > bytes_min || self.is_unsaved_child(id)
     }
 
-    /// Pins a group's state at `index`, or renews the pin. Returns the size of its snapshot.
+    /// Pins the state at `index` of the group with this id on disk, or renews the pin. Returns the size of its snapshot.
     fn pin(&mut self, id: u16, backup: u64, incarnation: u32, index: u64) -> Result<u64, String> {
         if let Some(pin) = self.backups.pins.get_mut(&(id, backup)) {
             pin.used_ticks = self.ticks;
@@ -160,7 +171,14 @@ impl<D: Disk> WorkerCore<D> {
                 "BUSY {BACKUPS_MAX} backups are running already; one that has died counts for 30 s"
             ));
         }
-        let group = self.groups.get(id).ok_or(NO_REPLICA)?;
+        let (group, splits) = parse_stored_id(id);
+        if splits != self.splits() {
+            return Err(OTHER_COUNT.to_owned());
+        }
+        if self.is_unsaved_child(group) {
+            return Err(UNSAVED.to_owned());
+        }
+        let group = self.groups.get(group).ok_or(NO_REPLICA)?;
         if group.incarnation() != incarnation || machine_index(self.snapshots.files(), id) > index {
             return Err(GONE.to_owned());
         }

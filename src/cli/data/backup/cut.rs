@@ -87,7 +87,8 @@ fn connect_to_leaders(cluster: &Cluster) -> anyhow::Result<Vec<Leader<'_>>> {
         led.entry(&node.id).or_insert_with(|| (node, Vec::new())).1.push(partition);
     }
     let leaders = in_parallel(&led.into_values().collect::<Vec<_>>(), |&(node, ref partitions)| {
-        let connection = Mutex::new(Node::connect(node).with_context(|| name_of(node))?);
+        let connection =
+            Mutex::new(Node::connect(node, cluster.map.splits()).with_context(|| name_of(node))?);
         Ok(Leader { node, connection, partitions: partitions.clone() })
     });
     leaders.into_iter().collect()
@@ -120,7 +121,7 @@ impl Leader<'_> {
 /// time later, so failures are ignored.
 pub(super) fn shorten_logs(cluster: &Cluster) {
     in_parallel(&cluster.answering().collect::<Vec<_>>(), |node| {
-        let mut connection = Node::connect(node).ok()?;
+        let mut connection = Node::connect(node, cluster.map.splits()).ok()?;
         let mut long: Vec<_> =
             cluster.partitions_on(node).into_iter().map(|p| (p, Request::Compact)).collect();
         for _ in 0..COMPACTION_POLLS.1 {

@@ -17,7 +17,6 @@ use crate::log::{Identity, LastStop, ReadOnlyDisk, Standing};
 use crate::meta::partitions_named;
 use crate::node::StoppedFolder;
 use crate::shard::backup::internal::{StoredCut, StoredLog, StoredPartitions, StoredReplica};
-use crate::worker::worker_of;
 
 /// The difference between the clocks of two nodes that is allowed for; see [`StoredPartitions::cut`].
 const CLOCK_SKEW_MS: u64 = 1_000;
@@ -44,7 +43,7 @@ struct Reader<'a> {
     /// By worker.
     logs: &'a [Result<StoredLog<ReadOnlyDisk>, String>],
     progress: &'a Progress,
-    /// The newest map that is known.
+    /// The newest known map with the partitions that the node ran.
     map: ClusterMap,
     takes_whole_log: bool,
     /// Each loss that needs `--accept-loss`.
@@ -93,13 +92,13 @@ pub(super) fn back_up(
         losses: Vec::new(),
     };
     reader.check_log_ends()?;
-    reader.read_map();
+    let split_map = reader.read_map();
     let partitions = reader.read_partitions();
     let cut = partitions.cut(CLOCK_SKEW_MS);
     reader.judge_losses(&cut, args)?;
     reader.report(&cut).map_err(anyhow::Error::msg)?;
 
-    let map = &reader.map;
+    let map = split_map.as_ref().unwrap_or(&reader.map);
     let head = Head {
         map,
         at_ms: partitions.end_ms(),
@@ -135,7 +134,9 @@ impl<'a> Reader<'a> {
     }
 
     /// Replays the meta group, because the saved map may lack the last changes of functions and users.
-    fn read_map(&mut self) {
+    ///
+    /// Returns a map with a further split instead of adopting it: a node starts no child before it has saved that map.
+    fn read_map(&mut self) -> Option<ClusterMap> {
         let logged = self.replica(GroupId::META).and_then(|replica| {
             let Some(replica) = replica else { return Ok(None) };
             if replica.writes_above(replica.commit_index)? != 0 {
@@ -144,12 +145,14 @@ impl<'a> Reader<'a> {
             replica.map()
         });
         match logged {
+            Ok(Some(map)) if map.splits() > self.map.splits() => return Some(map),
             Ok(Some(map)) if map.epoch > self.map.epoch => self.map = map,
             Ok(_) => {}
             Err(why) => self
                 .progress
                 .warn(&format!("the last changes of settings, functions and users may be missing: {why}")),
         }
+        None
     }
 
     fn read_partitions(&mut self) -> StoredPartitions<'a, ReadOnlyDisk> {
@@ -175,9 +178,8 @@ impl<'a> Reader<'a> {
     }
 
     fn replica(&self, group: GroupId) -> Result<Option<StoredReplica<'a, ReadOnlyDisk>>, String> {
-        let worker = worker_of(group, self.logs.len() as u16);
-        let log = self.logs[usize::from(worker)].as_ref().map_err(|why| format!("worker {worker}: {why}"))?;
-        let Some(mut replica) = log.replica(group)? else { return Ok(None) };
+        let found = StoredReplica::find(self.logs, &self.folder.map, &self.folder.node, group)?;
+        let Some(mut replica) = found else { return Ok(None) };
         replica.skips = &self.folder.skips;
         // A group's only replica commits an entry by writing it.
         let own = [replica.identity.replica];

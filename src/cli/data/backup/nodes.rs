@@ -10,6 +10,7 @@ use ringfort_resp::write_command;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::backup::Request;
+use ringfort_wire::internal::split::with_splits;
 use ringfort_wire::map::MapNode;
 
 use crate::cli::access::client::{AccessDenied, Client, not_permitted};
@@ -107,7 +108,7 @@ impl Cluster {
         nodes.sort_by_key(|(_, view)| std::cmp::Reverse(view.as_ref().map(|view| view.map.epoch)));
         let mut last = anyhow::anyhow!("the cluster has no node");
         for (node, _) in nodes {
-            match Node::connect(node).and_then(|mut node| node.client.call(command)) {
+            match Node::connect(node, self.map.splits()).and_then(|mut node| node.client.call(command)) {
                 Ok(reply) => return Ok(reply),
                 // All nodes have the same users, and the error of one that is down would hide the missing right.
                 Err(error) if error.is::<AccessDenied>() => return Err(error),
@@ -133,15 +134,17 @@ pub(super) fn name_of(node: &MapNode) -> String {
 /// A connection to a node.
 pub(super) struct Node {
     client: Client,
+    /// The splits of the map whose partitions the requests name.
+    splits: u8,
 }
 
 impl Node {
     /// # Errors
     /// The node does not answer.
-    pub(super) fn connect(node: &MapNode) -> anyhow::Result<Self> {
+    pub(super) fn connect(node: &MapNode, splits: u8) -> anyhow::Result<Self> {
         let mut client = connect(address_of(node))?;
         client.set_timeout(REPLY_TIMEOUT);
-        Ok(Self { client })
+        Ok(Self { client, splits })
     }
 
     /// Sends requests without waiting for their replies.
@@ -151,7 +154,8 @@ impl Node {
     pub(super) fn send(&mut self, requests: &[(PartitionId, Request)]) -> anyhow::Result<()> {
         let mut commands = Vec::new();
         for (partition, request) in requests {
-            write_command(&request.command(*partition).split(' ').collect::<Vec<_>>(), &mut commands);
+            let partition = PartitionId(with_splits(partition.0, self.splits));
+            write_command(&request.command(partition).split(' ').collect::<Vec<_>>(), &mut commands);
         }
         self.client.send(&commands)
     }

@@ -50,12 +50,14 @@ impl Pins {
         let requests =
             |node: &MapNode| cluster.partitions_on(node).into_iter().map(|p| cut.pin(p)).collect::<Vec<_>>();
         let nodes: Vec<_> = cluster.answering().collect();
-        let answers = in_parallel(&nodes, |node| pin_first(node, requests(node)));
+        let splits = cluster.map.splits();
+        let answers = in_parallel(&nodes, |node| pin_first(node, splits, requests(node)));
         // Start the threads before any refusal is reported, because they also release what has been pinned.
         let mut pins = Self { released: Arc::default(), threads: Vec::new() };
         for node in &cluster.map.nodes {
             let ((stop, stopped), released) = (mpsc::channel(), Arc::clone(&pins.released));
-            let keeper = Keeper { node: node.clone(), backup: cut.backup, pins: requests(node), released };
+            let keeper =
+                Keeper { node: node.clone(), splits, backup: cut.backup, pins: requests(node), released };
             let thread =
                 std::thread::Builder::new().name("pins".to_owned()).spawn(move || keeper.run(&stopped))?;
             pins.threads.push((stop, thread));
@@ -97,9 +99,9 @@ impl Drop for Pins {
 }
 
 /// Pins a node's replicas, and waits a moment for those that lag. Returns every reply.
-fn pin_first(node: &MapNode, mut pins: Vec<(PartitionId, Request)>) -> Vec<(PartitionId, Value)> {
+fn pin_first(node: &MapNode, splits: u8, mut pins: Vec<(PartitionId, Request)>) -> Vec<(PartitionId, Value)> {
     let mut answers = Vec::new();
-    let Ok(mut connection) = Node::connect(node) else { return answers };
+    let Ok(mut connection) = Node::connect(node, splits) else { return answers };
     for _ in 0..FOLLOWER_POLLS.1 {
         let mut lagging = Vec::new();
         for batch in pins.chunks(BATCH_LEN) {
@@ -121,6 +123,7 @@ fn pin_first(node: &MapNode, mut pins: Vec<(PartitionId, Request)>) -> Vec<(Part
 /// Renews and releases the pins on one node.
 struct Keeper {
     node: MapNode,
+    splits: u8,
     backup: u64,
     /// The pins that the node has not confirmed as released.
     pins: Vec<(PartitionId, Request)>,
@@ -133,7 +136,7 @@ impl Keeper {
         while !self.pins.is_empty() {
             let is_last = stopped.recv_timeout(RENEWAL) != Err(RecvTimeoutError::Timeout);
             // After a failure the next round connects again. A node that stays away drops the pins by itself.
-            connection = connection.or_else(|| Node::connect(&self.node).ok());
+            connection = connection.or_else(|| Node::connect(&self.node, self.splits).ok());
             connection = connection.and_then(|mut node| self.renew(&mut node).ok().map(|()| node));
             if is_last {
                 return;

@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use ringfort_resp::reply::Value;
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::backup::{PIECE_BYTES_MAX, Request};
+use ringfort_wire::internal::split::with_splits;
 use ringfort_wire::map::MapNode;
 
 use super::cut::Cut;
@@ -71,8 +72,10 @@ impl<'a> Reader<'a> {
     }
 
     fn read_from(&mut self, node: &'a MapNode, partition: PartitionId) -> anyhow::Result<PartitionMachine> {
+        let splits = self.cluster.map.splits();
         // After an error the connection is dropped, since replies may still be on their way.
-        let mut connection = self.connections.remove(&node.id).map_or_else(|| Node::connect(node), Ok)?;
+        let mut connection =
+            self.connections.remove(&node.id).map_or_else(|| Node::connect(node, splits), Ok)?;
         let (backup, bytes) = (self.cut.backup, PIECE_BYTES_MAX as u64);
         let piece = |number: u64| (partition, Request::Read { backup, offset: number * bytes, bytes });
         let first: Vec<_> =
@@ -83,7 +86,7 @@ impl<'a> Reader<'a> {
         let mut replay = Replay::under(
             self.cluster.map.implied_tags(),
             self.cluster.map.partitions,
-            partition,
+            PartitionId(with_splits(partition.0, splits)),
             snapshot_bytes,
         );
         let unusable = |why: String| anyhow::anyhow!("its copy is unusable: {why}");

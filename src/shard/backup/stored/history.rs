@@ -110,6 +110,8 @@ impl History {
             Ok(())
         });
         replayed.inspect_err(|_| self.forget_writes_in(partition))?;
+        // No transaction of a child can be hidden in the state that it has inherited.
+        let snapshot_index = if replica.parent.is_some() { 0 } else { snapshot_index };
         let end_ms = machine.log_time_ms();
         self.logs
             .insert(partition, LogSummary { snapshot_index, snapshot_ms, commit_index, at_commit, end_ms });

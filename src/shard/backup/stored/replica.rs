@@ -1,14 +1,16 @@
 //! Reads the snapshot and the log entries of a replica that does not run.
 
-use crate::log::{Disk, Identity, LastStop, Log, LogError, LogOptions, SnapshotFiles};
+use crate::log::{Disk, Identity, LastStop, Log, LogError, LogOptions, SnapshotFiles, stored_id};
 use crate::meta::MetaMachine;
-use crate::shard::backup::replay::check_level;
-use crate::shard::machine::PartitionMachine;
+use crate::meta::recover::first_index;
+use crate::shard::backup::replay::{RECLAIM_STEPS, check_level};
+use crate::shard::machine::{PartitionMachine, SealStep};
 use crate::shard::raft::ENTRY_NORMAL;
 use crate::shard::skip::{self, Skip};
+use crate::shard::split::Division;
 use ringfort_resp::Command;
 use ringfort_ring::internal::ImpliedTags;
-use ringfort_ring::{PartitionCount, PartitionId};
+use ringfort_ring::{NodeId, PartitionCount, PartitionId};
 use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::{ClusterMap, GroupId};
@@ -32,11 +34,21 @@ pub struct StoredReplica<'a, D: Disk> {
     pub(crate) identity: Identity,
     /// The operations that `ringfort recover --skip` has excluded.
     pub(crate) skips: &'a [Skip],
-    /// 0 if there is no snapshot.
+    /// `Some` for a child that has no snapshot yet.
+    pub(super) parent: Option<Box<StoredParent<'a, D>>>,
+    /// The index of the snapshot, or of the state that a child inherits; otherwise 0.
     pub snapshot_index: u64,
     /// The last entry that counts as committed, from `snapshot_index` to `last_index`.
     pub(crate) commit_index: u64,
     pub(crate) last_index: u64,
+}
+
+/// The replica from which a child inherits its first state.
+#[derive(Debug)]
+pub(super) struct StoredParent<'a, D: Disk> {
+    replica: StoredReplica<'a, D>,
+    count: PartitionCount,
+    division: Division,
 }
 
 impl<D: Disk> StoredLog<D> {
@@ -55,7 +67,7 @@ impl<D: Disk> StoredLog<D> {
         self.log.disk_bytes()
     }
 
-    /// Finds the replica of a group. `None` if there is none, or it has not received anything yet.
+    /// Finds a replica by its id on disk. `None` if there is none, or it has not received anything yet.
     ///
     /// # Errors
     /// The replica's snapshot is missing or damaged.
@@ -75,6 +87,7 @@ impl<D: Disk> StoredLog<D> {
             group,
             identity: found.identity,
             skips: &[],
+            parent: None,
             snapshot_index: index,
             commit_index: found.hard_state.commit.min(last_index).max(index),
             last_index,
@@ -82,11 +95,64 @@ impl<D: Disk> StoredLog<D> {
     }
 }
 
-impl<D: Disk> StoredReplica<'_, D> {
-    /// Counts the logged writes above `index`. Steps that only take or free slots are no writes.
+impl<'a, D: Disk> StoredReplica<'a, D> {
+    /// Like [`StoredLog::replica`], among the logs of all workers of `node`, which has saved `map`. A child without a
+    /// snapshot starts from its parent's files.
+    ///
+    /// # Errors
+    /// A log or snapshot that the replica needs is missing or damaged.
+    pub fn find(
+        logs: &'a [Result<StoredLog<D>, String>],
+        map: &ClusterMap,
+        node: &NodeId,
+        id: GroupId,
+    ) -> Result<Option<Self>, String> {
+        let log_of = |id: GroupId| {
+            let worker = id.partition().map_or(0, |partition| usize::from(partition.0) % logs.len());
+            logs[worker].as_ref().map_err(|why| format!("worker {worker}: {why}"))
+        };
+        let (files, group) = (log_of(id)?, stored_id(id.0, map.splits()));
+        let own = || files.replica(GroupId(group));
+        let (Some(parents), Some(division), Some(child)) = (map.parents(), Division::of(map), id.partition())
+        else {
+            return own();
+        };
+        let (found, index) = (files.log.group(group), first_index(division.incarnation));
+        if files.snapshots.index_of(group) != 0
+            || found.as_ref().is_some_and(|found| found.mark.index > index)
+        {
+            return own();
+        }
+        let parent = GroupId::of(PartitionId(child.0 / division.factor));
+        let Some(replica) = log_of(parent)?.replica(GroupId(stored_id(parent.0, division.splits)))? else {
+            return own();
+        };
+        // A child that had not started has no log. If its seat has gone to a later replica, it is no member.
+        let found = found.filter(|found| found.mark.index == index);
+        let founder = map
+            .group(id)
+            .filter(|group| group.incarnation == division.incarnation)
+            .and_then(|group| group.replica_on(node).filter(|own| group.founders().contains(own)));
+        let unstarted =
+            Identity { replica: founder.unwrap_or(0), incarnation: division.incarnation, ..replica.identity };
+        let last_index = found.as_ref().map_or(index, |found| found.last_index);
+        Ok(Some(Self {
+            files,
+            group,
+            identity: found.as_ref().map_or(unstarted, |found| found.identity),
+            skips: &[],
+            parent: Some(Box::new(StoredParent { replica, count: parents.partitions, division })),
+            snapshot_index: index,
+            commit_index: found.map_or(index, |found| found.hard_state.commit.min(last_index).max(index)),
+            last_index,
+        }))
+    }
+
+    /// Counts the logged writes above `index`. Seals and steps that only take or free slots are no writes.
     pub(crate) fn writes_above(&self, index: u64) -> Result<u64, String> {
         let is_write = |op: &Op<'_>| {
             op.kind == OpKind::Command
+                && !SealStep::is_step(op.body)
                 && matches!(step_of(op.body), None | Some(Command::Commit | Command::Run))
         };
         let mut writes = 0;
@@ -125,6 +191,11 @@ impl<D: Disk> StoredReplica<'_, D> {
         count: PartitionCount,
         partition: PartitionId,
     ) -> Result<PartitionMachine, String> {
+        if let Some(parent) = &self.parent {
+            return parent
+                .inherit(tags, self.skips, partition)
+                .map_err(|why| format!("the partition from which it has split: {why}"));
+        }
         let (first, last) = count.slots(partition);
         let mut machine = PartitionMachine::new(first.0, last.0).with_implied_tags(tags);
         if self.snapshot_index != 0 {
@@ -162,6 +233,29 @@ impl<D: Disk> StoredReplica<'_, D> {
             }
         }
         Ok(())
+    }
+}
+
+impl<D: Disk> StoredParent<'_, D> {
+    /// Replays the log up to the seal, which the node may not have recorded as committed, and returns a child's part.
+    fn inherit(
+        &self,
+        tags: &ImpliedTags,
+        skips: &[Skip],
+        child: PartitionId,
+    ) -> Result<PartitionMachine, String> {
+        let (replica, division) = (StoredReplica { skips, parent: None, ..self.replica }, &self.division);
+        let mut machine = replica.restore(tags, self.count, PartitionId(child.0 / division.factor))?;
+        replica.for_each_entry(replica.snapshot_index + 1..=replica.last_index, |index, data| {
+            if machine.can_divide(division) {
+                return Ok(());
+            }
+            check_level(data)?;
+            machine.reclaim(RECLAIM_STEPS);
+            machine.apply(index, data, |_, _| {}).map_err(|error| error.to_string())
+        })?;
+        let own = machine.divide(division).into_iter().nth((child.0 % division.factor).into());
+        own.ok_or_else(|| "its log ends before the seal".to_owned())
     }
 }
 

@@ -49,17 +49,6 @@ impl Parents {
     }
 }
 
-/// How the parents that `map` lists are divided.
-fn division_of(map: &ClusterMap) -> Option<Division> {
-    let parents = map.parents()?;
-    Some(Division {
-        number: parents.number,
-        factor: map.partitions.get() / parents.partitions.get(),
-        splits: map.splits() - 1,
-        incarnation: parents.incarnation,
-    })
-}
-
 impl<D: Disk> WorkerCore<D> {
     /// Whether the log or a snapshot of a partition of an earlier count is on this worker's disk.
     #[doc(hidden)]
@@ -78,7 +67,7 @@ impl<D: Disk> WorkerCore<D> {
             |child: &u16| worker_of(parents.parent_of(*child), self.shared.workers) == self.options.worker;
         parents.unreleased = (1..=map.partitions.get()).filter(is_own).collect();
         for parent in stopped {
-            let Some(division) = division_of(map).filter(|division| parent.can_divide(division)) else {
+            let Some(division) = Division::of(map).filter(|division| parent.can_divide(division)) else {
                 self.jobs.push(Job::Free(Box::new(parent.into_garbage())));
                 continue;
             };
@@ -110,7 +99,7 @@ impl<D: Disk> WorkerCore<D> {
     fn inherit_job(&self, parent: GroupId) -> anyhow::Result<Option<InheritJob<D>>> {
         let Some(map) = self.view.cluster_map() else { return Ok(None) };
         let (Some(division), Some(parents), Some(partition)) =
-            (division_of(map), map.parents(), parent.partition())
+            (Division::of(map), map.parents(), parent.partition())
         else {
             return Ok(None);
         };
