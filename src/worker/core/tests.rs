@@ -9,6 +9,7 @@ mod local_reads;
 mod many;
 mod replay;
 mod scans;
+mod split_ports;
 
 use super::*;
 use crate::clock::Clock;
@@ -43,11 +44,19 @@ fn start_adjusted(
 ) -> WorkerCore<MemDisk> {
     let node = NodeId(format!("n{n}"));
     let store_id = map.node(&node).unwrap().store_id;
-    let shared = Arc::new(Shared::new(node.clone(), store_id, 1, 1, 7000, 10));
+    let shared = Arc::new(Shared::new(node, store_id, 1, 1, 7000, 10));
     shared.set_map(map);
-    let mut options = WorkerOptions {
+    let mut options = options_of(n, has_run);
+    adjust(&mut options);
+    let mut core = WorkerCore::new(options, shared, map, disk.clone()).unwrap();
+    map.nodes.iter().for_each(|node| core.peer_up_at(node.id.clone(), 1, FEATURE_LEVEL));
+    core
+}
+
+fn options_of(n: u64, has_run: bool) -> WorkerOptions {
+    WorkerOptions {
         worker: 0,
-        node,
+        node: NodeId(format!("n{n}")),
         log: LogOptions { last_stop: LastStop::Process, ..LogOptions::default() },
         is_restart: has_run,
         has_run,
@@ -56,11 +65,7 @@ fn start_adjusted(
         compact_bytes_min: 1 << 20,
         disk_free_min: 0,
         limits: Limits::default(),
-    };
-    adjust(&mut options);
-    let mut core = WorkerCore::new(options, shared, map, disk.clone()).unwrap();
-    map.nodes.iter().for_each(|node| core.peer_up_at(node.id.clone(), 1, FEATURE_LEVEL));
-    core
+    }
 }
 
 /// Delivers the frames that `from` has for `to`, and drops those for other nodes.

@@ -12,6 +12,7 @@ pub(crate) mod overload;
 mod relay;
 mod secret;
 mod sockets;
+mod splits;
 mod stop;
 pub(crate) mod tls;
 mod users;

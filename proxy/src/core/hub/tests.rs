@@ -5,6 +5,7 @@ mod caches;
 mod questions;
 mod routing;
 mod scans;
+mod splits;
 mod transactions;
 mod waits;
 

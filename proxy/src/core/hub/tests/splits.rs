@@ -1,0 +1,88 @@
+//! A hub's way from 16 partitions to 32, for each order in which it can learn of the split.
+
+use super::*;
+use ringfort_wire::internal::SealedEvent;
+use ringfort_wire::internal::split::{CHILD_TERM, with_splits};
+
+/// The child through which PUBLISH goes.
+const CHILD: u16 = 31;
+/// The attempt that is decided.
+const ATTEMPT: u64 = 2;
+
+fn child_term(previous_term: u64) -> HubEvent<'static> {
+    let office = LeaderTerm { incarnation: 2, term: previous_term + 1 };
+    HubEvent::Office { partition: with_splits(CHILD, 1), office, previous_term, has_told: false }
+}
+
+fn child_message(number: u64, payload: &[u8]) -> HubEvent<'_> {
+    HubEvent::Message { partition: CHILD, publisher: 5, number, ids: FIRST, channel: b"c", payload }
+}
+
+impl Bench {
+    fn seal(&mut self, attempt: u64) {
+        let mut bytes = Vec::new();
+        SealedEvent { partition: LAST, attempt }.encode(&mut bytes);
+        self.proxy.link_hub_event(link(0), &bytes[frame::FRAME_HEADER_BYTES..], self.now_us).unwrap();
+        self.turn();
+    }
+
+    fn decide(&mut self) {
+        let mut map = testing::split(&ClusterMap { feature_level: FEATURE_LEVEL, ..testing::map(3, 16) }, 2);
+        map.split_state_mut().number = ATTEMPT;
+        assert!(self.proxy.update_map(map));
+        self.turn();
+    }
+}
+
+#[test]
+fn a_child_neither_overtakes_nor_repeats_its_parent() {
+    let parent: fn(&mut Bench) = |bench| {
+        bench.send_events(0, &[message(5, 1, b"a")]);
+        bench.seal(ATTEMPT);
+    };
+    let child: fn(&mut Bench) = |bench| {
+        bench.send_events(1, &[child_term(CHILD_TERM), child_message(1, b"a"), child_message(2, b"b")])
+    };
+    let steps = [parent, child, Bench::decide];
+    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+        let mut bench = Bench::new();
+        order.into_iter().for_each(|step| steps[step](&mut bench));
+        assert_eq!(bench.received(), "message c a message c b", "{order:?}");
+    }
+}
+
+#[test]
+fn a_gap_between_a_parent_and_its_child_disconnects_the_subscribers() {
+    for (seal, previous_term) in [(ATTEMPT - 1, CHILD_TERM), (ATTEMPT, CHILD_TERM + 1)] {
+        let mut bench = Bench::new();
+        bench.seal(seal);
+        bench.decide();
+        bench.send_events(1, &[child_term(previous_term), child_message(2, b"b")]);
+        bench.wait(3 * SECOND_US, &[0, 1]);
+        assert_eq!(bench.received(), "cut");
+    }
+}
+
+#[test]
+fn the_child_gets_the_receipts_and_the_unanswered_publications() {
+    let mut bench = Bench::new();
+    let publisher = bench.open("PUBLISH c a\nPUBLISH c b");
+    bench.send_events(0, &[published(1)]);
+    bench.seal(ATTEMPT);
+    bench.decide();
+    bench.send_events(1, &[child_term(CHILD_TERM)]);
+    assert_eq!(bench.serve(1), ["receipt 1", "2 b"]);
+    bench.send_events(1, &[HubEvent::Published { partition: CHILD, number: 2, subscribers: 7, hubs: &[] }]);
+    assert_eq!(bench.read(publisher), ":1 :7");
+}
+
+#[test]
+fn a_parents_leader_is_not_taken_for_that_of_the_child_with_its_number() {
+    let mut bench = Bench::new();
+    bench.seal(ATTEMPT);
+    bench.decide();
+    // The slot of `c` is in child 14.
+    bench.send_events(2, &[new_term(14, 9, 8, false)]);
+    bench.open("SPUBLISH c a");
+    assert_eq!(bench.serve(2), [""; 0]);
+}
