@@ -1,5 +1,7 @@
 //! Splits on a single node with several workers, which loses its power or its process at chosen moments.
 
+mod backups;
+
 use super::*;
 use crate::clock::Clock;
 use crate::config::Config;
