@@ -4,7 +4,9 @@
 //! - [`Rewriter`] decodes that stream, and turns its commands into ones that have the same effect in Ringfort.
 //! - `StreamReader` holds back a transaction until it is complete, and `Schedule` reorders the writes.
 //! - [`Round`] collects those that may be sent at the same time.
+//! - With `--state`, `Batches` collects them into transactions instead.
 
+mod batches;
 mod reader;
 mod rewrite;
 mod round;
@@ -12,7 +14,8 @@ mod schedule;
 mod split;
 mod transfer;
 
-pub(crate) use reader::{StreamCommand, StreamReader};
+pub(crate) use batches::{Batches, Place, Step};
+pub(crate) use reader::{Checkpoint, StreamCommand, StreamReader};
 pub(crate) use rewrite::FIELD_EXPIRY_MS_MAX;
 pub use rewrite::{Action, Rewriter, StreamError, Write};
 pub use round::Round;

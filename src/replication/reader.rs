@@ -4,6 +4,7 @@
 //! - No command of a MULTI is returned before its EXEC has arrived. A source that dies in between never sends the rest.
 
 use ringfort_resp::Limits;
+use serde::{Deserialize, Serialize};
 
 use super::{Action, Rewriter, StreamError};
 
@@ -28,19 +29,38 @@ pub(crate) struct StreamCommand {
     pub(crate) offset: u64,
 }
 
+/// A position outside any transaction, from which a stream can be read.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Checkpoint {
+    pub(crate) offset: u64,
+    /// The source's selected database.
+    pub(crate) database: u64,
+    /// The stream so far has all that the source wrote before this Unix time. Only a feed tells that; otherwise it is 0.
+    pub(crate) source_ms: u64,
+}
+
 /// The incremental reader of one stream.
 #[derive(Debug)]
 pub(crate) struct StreamReader {
     rewriter: Rewriter,
     start_offset: u64,
+    checkpoint: Checkpoint,
     /// The commands since a MULTI whose EXEC is missing.
     queued: Vec<StreamCommand>,
 }
 
 impl StreamReader {
-    /// Creates the reader of a stream that begins at `start_offset`.
-    pub(crate) fn new(start_offset: u64) -> Self {
-        Self { rewriter: Rewriter::new(LIMITS), start_offset, queued: Vec::new() }
+    /// Creates the reader of a stream that begins at `start`.
+    pub(crate) fn new(start: Checkpoint) -> Self {
+        let mut rewriter = Rewriter::new(LIMITS);
+        rewriter.database = start.database;
+        rewriter.source_ms = start.source_ms;
+        Self { rewriter, start_offset: start.offset, checkpoint: start, queued: Vec::new() }
+    }
+
+    /// The position after the commands that have been returned.
+    pub(crate) fn checkpoint(&self) -> Checkpoint {
+        self.checkpoint
     }
 
     /// Takes the next bytes, and returns the commands that they complete. Relative expiries count from `now_ms`.
@@ -55,6 +75,8 @@ impl StreamReader {
             self.queued.push(StreamCommand { database: self.rewriter.database, actions, offset });
             if !self.rewriter.is_in_multi {
                 complete.append(&mut self.queued);
+                let Rewriter { database, source_ms, .. } = self.rewriter;
+                self.checkpoint = Checkpoint { offset, database, source_ms };
             }
         }
         Ok(complete)
@@ -72,12 +94,14 @@ mod tests {
 
     #[test]
     fn a_transaction_waits_for_its_exec() {
-        let mut reader = StreamReader::new(100);
+        let mut reader = StreamReader::new(Checkpoint { offset: 100, ..Checkpoint::default() });
         let mut offsets = |text: &str| -> Vec<u64> {
             reader.read(text.as_bytes(), 0).unwrap().iter().map(|command| command.offset).collect()
         };
         assert_eq!(offsets("INCR a\nMULTI\nINCR b\n"), [107]);
         assert!(offsets("INCR c\nEXE").is_empty());
         assert_eq!(offsets("C\nINCR d\n"), [113, 120, 127, 132, 139]);
+        assert_eq!(offsets("SELECT 2\nPING 7\nMULTI\nSELECT 3\n"), [148, 155]);
+        assert_eq!(reader.checkpoint(), Checkpoint { offset: 155, database: 2, source_ms: 7 });
     }
 }

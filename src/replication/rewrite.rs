@@ -101,6 +101,8 @@ pub struct Rewriter {
     pub(super) database: u64,
     /// Whether the latest MULTI still lacks its EXEC.
     pub(super) is_in_multi: bool,
+    /// The time of a feed's latest PING.
+    pub(super) source_ms: u64,
 }
 
 impl Write {
@@ -153,6 +155,10 @@ impl Rewriter {
         let Some(name) = args.first_mut() else { return Ok(Vec::new()) };
         name.make_ascii_lowercase();
         let action = match (&args[0][..], &args[1..]) {
+            (b"ping", [time]) => {
+                self.source_ms = parse_i64(time).and_then(|ms| ms.try_into().ok()).unwrap_or(self.source_ms);
+                return Ok(Vec::new());
+            }
             (name, _) if IGNORED.iter().any(|ignored| ignored.as_bytes() == name) => return Ok(Vec::new()),
             (name @ (b"multi" | b"exec"), _) => {
                 self.is_in_multi = name == b"multi";

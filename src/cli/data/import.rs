@@ -13,6 +13,7 @@ mod feed;
 mod flush;
 mod hold;
 mod inspect;
+mod kept_spool;
 mod large_keys;
 mod libraries;
 mod live;
@@ -23,14 +24,20 @@ mod refusal;
 mod registry;
 mod reload;
 mod replica_set;
+mod restart;
 mod scan;
 mod server;
+mod site_switch;
 mod source;
 mod spool;
+mod state;
 mod url;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use ringfort_wire::ClusterMap;
 
 use super::load::{self, Expired, Loader, Scope};
 use crate::cli::access::find::Target;
@@ -39,6 +46,7 @@ pub(in crate::cli) use hold::PAUSE_S;
 pub(in crate::cli) use refusal::Refusal;
 pub(in crate::cli) use registry::{Registry, has_claims};
 use source::Source;
+use state::State;
 
 /// Bring the data of an RDB file, or of a running Redis or Valkey, into the cluster.
 ///
@@ -47,6 +55,8 @@ use source::Source;
 ///
 /// Only the databases that the source uses are touched. If they have keys, --replace or --merge is needed. The copy and
 /// the writes that are not applied yet are kept in temporary files, in TMPDIR or /var/tmp.
+///
+/// With --state and the URL of `ringfort feed`, the cluster becomes a second site: all its databases follow.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -55,6 +65,7 @@ Examples:
   ringfort import redis://old-cache:6379 --database 0:16
   ringfort import redis://old-cache:6379/3 --no-pause
   ringfort import rediss://app@old-cache:6380 --scan
+  ringfort import redis://first-site:6390 --state /var/lib/ringfort-import
 
 Environment:
   RINGFORT_SOURCE_PASSWORD  the source's password, unless the URL has one")]
@@ -77,6 +88,9 @@ pub(in crate::cli) struct Args {
     /// Never pause the source: stop its writers yourself, and the cut-over follows a second without a write
     #[arg(long, conflicts_with = "scan")]
     no_pause: bool,
+    /// Keep the copy and the stream in this folder, so that the same command continues after a restart
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["check", "scan", "merge", "settings", "users"])]
+    state: Option<PathBuf>,
     #[command(flatten)]
     target: Target,
     /// With --at, the cluster's peer secret, which following a server needs
@@ -96,12 +110,29 @@ pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
     let progress = Progress::new(args.progress, Stdout::Text);
     let Some(url) = url::parse(named)? else {
         anyhow::ensure!(!args.scan, "--scan needs the URL of a running server");
+        anyhow::ensure!(args.state.is_none(), "--state needs the URL of a running server");
         return match args.check {
             true => load::check_file(Path::new(named), &args.load, &progress),
             false => load::load_file(Path::new(named), &args.target, &args.load, Scope::Written, &progress),
         };
     };
     args.load.only = url.database;
+    let open =
+        |dir: &Path| State::open(dir, &args.load).with_context(|| format!("the folder {}", dir.display()));
+    let state = args.state.as_deref().map(open).transpose()?;
+    if let Some(saved) = state.as_ref().map(State::saved).filter(|saved| saved.stream.is_some()) {
+        if saved.is_promoted {
+            progress.finish("this import has cut over, so there is nothing to do", serde_json::json!({}));
+            return Ok(());
+        }
+        // The source may be lost, and `ringfort promote --source-lost` needs a running import.
+        return live::run(
+            &args,
+            &Source::known(url, &args.source_tls, saved.feed_of)?,
+            state.as_ref(),
+            &progress,
+        );
+    }
     let source = Source::discover(url, &args.source_tls, &progress)?;
     warn_of_other_databases(&source, &args, &progress);
     if args.check {
@@ -127,7 +158,31 @@ pub(in crate::cli) fn run(mut args: Args) -> anyhow::Result<()> {
         loader.announce(&loader.filter()?.databases(&source.databases()?), Scope::Written)?;
         return loader.load_all(Scope::Written, || scan::copy(&source, &progress));
     }
-    live::run(&args, &source, &progress)
+    source.check_followable()?;
+    check_feed(&source, &args)?;
+    if let Some(state) = &state {
+        anyhow::ensure!(
+            !source.is_cluster(),
+            "--state follows a feed or a single server, not a Redis Cluster"
+        );
+        state.update(|saved| saved.feed_of.clone_from(&source.feed_of))?;
+    }
+    live::run(&args, &source, state.as_ref(), &progress)
+}
+
+/// Refuses to follow a feed if that would delete or stop its own cluster's data.
+fn check_feed(source: &Source, args: &Args) -> anyhow::Result<()> {
+    let Some(feed_of) = &source.feed_of else { return Ok(()) };
+    let map: ClusterMap = args.target.map(|map: &ClusterMap| map.epoch)?;
+    anyhow::ensure!(
+        u128::from_str_radix(feed_of, 16) != Ok(map.cluster_id),
+        "the source is a feed of this very cluster: name the other cluster by --config or --at"
+    );
+    anyhow::ensure!(
+        args.load.only.is_none() || args.no_pause,
+        "the cut-over from a feed ends the writes to all its databases, so importing only one needs --no-pause"
+    );
+    Ok(())
 }
 
 /// Warns if the URL names one database, and the source has keys in others.

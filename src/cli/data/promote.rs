@@ -13,6 +13,7 @@ use super::import::{Registry, has_claims};
 use crate::cli::access::find::Target;
 use crate::cli::process::pause;
 use crate::cli::terminal::output::{err, out};
+use crate::cli::terminal::progress::duration;
 use crate::clock::{Clock as _, SystemClock};
 use request::{REPEAT_US, Request};
 
@@ -24,19 +25,25 @@ const POLL: Duration = Duration::from_millis(50);
 /// The import catches up, pauses the source's writes, applies the last of them, and lets clients write here. Switch the
 /// clients when this command says so. The import then keeps the source paused for a while, and reports any write to it.
 /// If the import refuses, it goes on following, and this command can be repeated.
+///
+/// If the source is `ringfort feed`, its cluster is fenced: it refuses writes from then on.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   ringfort promote
   ringfort promote --database 16 --at 127.0.0.1:7001
+  ringfort promote --source-lost
   ringfort promote --force")]
 pub(in crate::cli) struct Args {
     /// Promote only the import that writes this database of the cluster
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..32))]
     database: Option<u8>,
-    /// Do not ask the import, as when it has died; the data stays as it is, and may be incomplete
+    /// Do not ask the import, as when it has died; the data stays as it is, and may be incomplete. Also lifts the fence of a cut-over
     #[arg(long)]
     force: bool,
+    /// Do without the source: apply what has arrived, and say from when on writes may be missing
+    #[arg(long, conflicts_with = "force")]
+    source_lost: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -51,6 +58,25 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
         map = registry.map()?;
     }
     let imports = args.imports(map.following());
+    let is_named = |databases: u32| args.database.is_none_or(|database| databases >> database & 1 == 1);
+    if let Some(fence) =
+        map.following().fence().filter(|fence| imports.is_empty() && is_named(fence.databases))
+    {
+        anyhow::ensure!(
+            args.force && args.database.is_none(),
+            "a cut-over has fenced this cluster, so its clients may be writing elsewhere: `ringfort promote --force` lifts \
+             the whole fence"
+        );
+        registry.change("UNFENCE", &[fence.id])?;
+        out(
+            "the fence is lifted: clients can write within a second; what they have written elsewhere is missing",
+        );
+        return Ok(());
+    }
+    anyhow::ensure!(
+        !args.source_lost || has_claims(&map),
+        "--source-lost needs a higher feature level; --force works at this one"
+    );
     let asked =
         args.database.map_or_else(|| "the cluster".to_owned(), |database| format!("database {database}"));
     anyhow::ensure!(!imports.is_empty(), "no live import is writing {asked}, so there is nothing to promote");
@@ -108,7 +134,7 @@ fn cut_over(registry: &mut Registry, args: &Args, mut map: ClusterMap) -> anyhow
         if requests.iter().all(|request| request.failure.is_none()) {
             for import in args.imports(map.following()) {
                 if requests.iter().all(|request| request.id != import.id) {
-                    let mut request = Request::new(&import);
+                    let mut request = Request::new(&import, args.source_lost);
                     request.step(registry, map.following(), has_records)?;
                     requests.push(request);
                 }
@@ -132,6 +158,9 @@ fn report(requests: &[Request]) -> anyhow::Result<()> {
     let mut failures: Vec<String> = requests.iter().filter_map(|request| request.failure.clone()).collect();
     if failures.is_empty() {
         out(&format!("switch now: clients can write to {named}"));
+        if let Some(until_s) = requests.iter().filter_map(|request| request.complete_until_s).min() {
+            out(&format!("{}; keep clients away from it if it returns", missing_since(until_s)));
+        }
         return Ok(());
     }
     if promoted != 0 {
@@ -142,13 +171,23 @@ fn report(requests: &[Request]) -> anyhow::Result<()> {
     anyhow::bail!(failures.join("\n"))
 }
 
+/// Says what the cluster may lack of a lost source, whose stream has reached the Unix time `until_s`. 0 is unknown.
+pub(super) fn missing_since(until_s: u32) -> String {
+    if until_s == 0 {
+        return "the source's latest writes may be missing, and it has not told their time".to_owned();
+    }
+    let ago = duration((SystemClock.now().wall_ms / 1000).saturating_sub(until_s.into()) as f64);
+    format!("the source's writes since Unix time {until_s} ({ago} ago) may be missing")
+}
+
 /// Says what to do about an import that has died with databases.
 fn advice_for_dead(import: &Import) -> String {
     format!(
-        "the import into {} {}: run it again with --replace, or keep its incomplete data by `ringfort promote --force \
+        "the import into {} {}: run it again with {}, or keep its incomplete data by `ringfort promote --force \
          --database {}`",
         databases_named(import.databases),
         if import.is_replaced { "has failed" } else { "does not answer" },
+        if import.state == 0 { "--replace" } else { "the same --state" },
         import.databases.trailing_zeros()
     )
 }
@@ -177,6 +216,9 @@ pub(in crate::cli) fn sentences(databases: &[u8]) -> Vec<String> {
 
 /// Formats a set of databases, as in `database 0` or `databases 0, 3`.
 pub(in crate::cli) fn databases_named(set: u32) -> String {
+    if set == u32::MAX {
+        return "databases 0 to 31".to_owned();
+    }
     let numbers: Vec<String> = databases_in(set).map(|database| database.to_string()).collect();
     format!("{} {}", if numbers.len() == 1 { "database" } else { "databases" }, numbers.join(", "))
 }

@@ -5,6 +5,8 @@
 //! - A round is complete before the next one starts, and before a command that concerns whole databases.
 //! - The stream's applied offset passes a command only when the cluster has acknowledged it.
 
+mod once;
+
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -23,6 +25,7 @@ use ringfort_wire::following::databases_in;
 use super::cluster::{RETRY_PAUSE, may_pass};
 use super::deletions::count_writes;
 use super::feed::{Feed, NeedsCopy, Stream};
+use super::kept_spool::is_damage;
 use super::live::{Live, uptime};
 use super::server::Server;
 use super::{flush, large_keys};
@@ -34,6 +37,7 @@ use crate::clock::{Clock as _, SystemClock};
 use crate::replication::{
     Action, MoveHalf, Round, Schedule, StreamCommand, StreamError, StreamReader, Write,
 };
+use once::Once;
 
 /// Bytes of the stream that are read at once.
 const READ_BYTES: usize = 256 << 10;
@@ -44,6 +48,8 @@ const CONNECTIONS_MAX: usize = 8;
 /// Most new copies in a row that commands may need, each within `STABLE` of the last. The source forks for every one.
 const COPIES_MAX: u64 = 10;
 const STABLE: Duration = Duration::from_secs(60);
+/// Time between two checkpoints of `--state`. A restart reads the stream again from the last one.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Writes that are executed wholly or not at all.
 type Group = Vec<Write>;
@@ -102,20 +108,41 @@ impl<'a> Applier<'a> {
     }
 
     fn follow(&mut self, stream: &Stream) -> anyhow::Result<()> {
-        let (mut reader, mut buffer) = (StreamReader::new(stream.applied.load(SeqCst)), vec![0; READ_BYTES]);
+        let (mut reader, mut buffer) = (StreamReader::new(stream.start), vec![0; READ_BYTES]);
+        self.live.check_no_recovery()?;
+        let mut once = stream.kept.as_ref().map(|kept| Once::start(self.live, kept.id)).transpose()?;
+        *self.feed.complete_until_ms.lock() = Some(stream.start.source_ms);
+        let (mut saved, mut saved_at) = (stream.start, uptime());
         while !self.live.is_over() {
             // A stream that has ended is still applied to its end, in case the new copy is refused.
             let has_ended = stream.has_ended.load(SeqCst);
-            let len = stream.spool.read(&mut buffer, READ_WAIT).context("cannot read the spooled stream")?;
+            let len = match stream.read(&mut buffer, READ_WAIT) {
+                Err(error) if is_damage(&error) => {
+                    // An earlier process may have applied the start of a transaction from the damaged part.
+                    *self.feed.complete_until_ms.lock() = None;
+                    anyhow::bail!(NeedsCopy(format!("its spool is damaged ({error})")))
+                }
+                len => len.context("cannot read the spooled stream")?,
+            };
             if len == 0 && has_ended {
                 break;
             }
             // Redis before 7.0 sends relative expiries, which count from about the time of their arrival.
             let now_ms = SystemClock.now().wall_ms.saturating_sub(stream.lag().1 / 1000);
             let commands = reader.read(&buffer[..len], now_ms)?;
-            if let Some(offset) = commands.last().map(|command| command.offset) {
-                self.apply(commands)?;
-                stream.applied.store(offset, SeqCst);
+            let checkpoint = reader.checkpoint();
+            if !commands.is_empty() {
+                self.apply(commands, checkpoint.source_ms, once.as_mut())?;
+                stream.applied.store(checkpoint.offset, SeqCst);
+            }
+            *stream.examined.lock().get_or_insert(stream.start.offset) += len as u64;
+            // From the cut-over on, commands are passed over. If it then fails, a restart must apply them.
+            if uptime() >= saved_at + CHECKPOINT_INTERVAL && !self.live.is_promoted.load(SeqCst) {
+                self.live.check_no_recovery()?;
+                if std::mem::replace(&mut saved, checkpoint) != checkpoint {
+                    self.live.save_checkpoint(stream, checkpoint)?;
+                }
+                saved_at = uptime();
             }
             anyhow::ensure!(
                 !reader.is_full(),
@@ -125,7 +152,12 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    fn apply(&mut self, mut commands: Vec<StreamCommand>) -> anyhow::Result<()> {
+    fn apply(
+        &mut self,
+        mut commands: Vec<StreamCommand>,
+        source_ms: u64,
+        once: Option<&mut Once<'_>>,
+    ) -> anyhow::Result<()> {
         let live = self.live;
         for StreamCommand { database, actions, .. } in &mut commands {
             actions.retain(|action| is_imported(&live.filter, *database, action));
@@ -139,8 +171,21 @@ impl<'a> Applier<'a> {
             return Ok(());
         }
         let len = commands.len() as u64;
-        commands.into_iter().flat_map(|command| command.actions).try_for_each(|action| self.take(action))?;
-        self.end_schedule()?;
+        *self.feed.complete_until_ms.lock() = None;
+        if let Some(once) = once {
+            for command in commands {
+                once.batches.begin_command(command.offset);
+                command.actions.into_iter().try_for_each(|action| once.take(self, action))?;
+            }
+            once.finish(self)?;
+        } else {
+            commands
+                .into_iter()
+                .flat_map(|command| command.actions)
+                .try_for_each(|action| self.take(action))?;
+            self.end_schedule()?;
+        }
+        *self.feed.complete_until_ms.lock() = Some(source_ms);
         live.commands.fetch_add(len, SeqCst);
         self.feed.keys.fetch_max(len.min(1), SeqCst);
         Ok(())
@@ -148,7 +193,7 @@ impl<'a> Applier<'a> {
 
     fn take(&mut self, action: Action) -> anyhow::Result<()> {
         match action {
-            Action::Write(write) => return self.add(write),
+            Action::Write(write) => return self.pieces_of(write, Self::schedule),
             Action::Unsupported(what) => {
                 return self.live.skip(&format!("Ringfort lacks the command of {what}"));
             }
@@ -173,8 +218,12 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// Gives a write the cluster's databases, and schedules it in pieces that the cluster accepts.
-    fn add(&mut self, mut write: Write) -> anyhow::Result<()> {
+    /// Gives a write the cluster's databases, and hands it to `take` in pieces that the cluster accepts.
+    fn pieces_of(
+        &mut self,
+        mut write: Write,
+        mut take: impl FnMut(&mut Self, Write) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
         // A server refuses a command whose keys are in several slots, except MSETEX, which is divided by now.
         if !write.keys().all(|key| self.feed.primary.slots.serves(key)) {
             return self.leave_out(&write);
@@ -196,19 +245,18 @@ impl<'a> Applier<'a> {
             write.args[at] = target.to_string().into_bytes();
         }
         match write.split() {
-            Some(pieces) => pieces.into_iter().try_for_each(|piece| self.schedule(piece)),
-            None => self.schedule(write),
+            Some(pieces) => pieces.into_iter().try_for_each(|piece| take(self, piece)),
+            None => take(self, write),
         }
     }
 
     fn schedule(&mut self, write: Write) -> anyhow::Result<()> {
-        let is_apart = write.target().is_some_and(|target| are_apart(write.database, target));
-        if write.fits_a_request() && !is_apart && !may_need_copy(&write) {
+        if is_plain(&write) {
             self.schedule.add(write);
             return if self.schedule.is_full() { self.end_schedule() } else { Ok(()) };
         }
         self.end_schedule()?;
-        if is_apart {
+        if is_apart(&write) {
             let refusal =
                 self.live.with_connection(|connection| large_keys::execute(self.live, connection, &write))?;
             refusal.map_or(Ok(()), |error| self.check(&write, &Value::Error(error)))
@@ -371,13 +419,19 @@ impl<'a> Applier<'a> {
         if self.live.args.load.skip_unsupported { self.live.skip(&why) } else { Err(NeedsCopy(why).into()) }
     }
 
-    fn swap(&self, one: u64, other: u64) -> anyhow::Result<()> {
+    /// The cluster's databases for two that the source has swapped.
+    fn swapped(&self, one: u64, other: u64) -> anyhow::Result<[u8; 2]> {
         let needs_copy = NeedsCopy(format!("it has swapped databases {one} and {other}"));
         anyhow::ensure!(self.live.filter.includes(one) && self.live.filter.includes(other), needs_copy);
         let (Some(one), Some(other)) = (self.live.database(one)?, self.live.database(other)?) else {
             anyhow::bail!("it has swapped a database that is not imported")
         };
         anyhow::ensure!(!are_apart(one.into(), other.into()), needs_copy);
+        Ok([one, other])
+    }
+
+    fn swap(&self, one: u64, other: u64) -> anyhow::Result<()> {
+        let [one, other] = self.swapped(one, other)?;
         // After an error some partitions may have swapped, so the command cannot be sent again.
         let swap =
             |connection: &mut Client| connection.call(&["SWAPDB", &one.to_string(), &other.to_string()]);
@@ -433,6 +487,15 @@ fn is_imported(filter: &Filter, selected: u64, action: &Action) -> bool {
         Action::Function(_) => true,
         Action::Unsupported(_) => filter.includes(selected),
     }
+}
+
+/// Whether a write can be sent as it is, together with others.
+fn is_plain(write: &Write) -> bool {
+    write.fits_a_request() && !is_apart(write) && !may_need_copy(write)
+}
+
+fn is_apart(write: &Write) -> bool {
+    write.target().is_some_and(|target| are_apart(write.database, target))
 }
 
 /// Whether no command may use both of these databases of the cluster.

@@ -6,11 +6,12 @@
 //! - No database is taken from an import that answers.
 //! - Only `--replace` builds on a database in which a dead import has left keys.
 
-use ringfort_wire::ClusterMap;
 use ringfort_wire::following::{Import, databases_in};
+use ringfort_wire::{ClusterMap, level};
 
 use super::cluster::TakenAway;
 use super::registry::{Registry, has_claims};
+use super::state::Saved;
 use crate::cli::access::find::Target;
 use crate::cli::data::promote::databases_named;
 use crate::cli::terminal::progress::Progress;
@@ -33,22 +34,27 @@ pub(super) struct Claims {
 
 impl Claims {
     /// Draws an id, and lists the import without databases. So `ringfort promote` knows of it, and no other import gets its
-    /// mark.
+    /// mark. With the `saved` state of an earlier process, the import gets the databases of that.
     ///
     /// # Errors
     /// The cluster refuses, or fails for long.
-    pub(super) fn register(target: &Target, is_merging: bool) -> anyhow::Result<Self> {
+    pub(super) fn register(target: &Target, is_merging: bool, saved: Option<&Saved>) -> anyhow::Result<Self> {
         let mut registry = Registry::find(target)?;
         let mut map = registry.map()?;
         let has_claims = has_claims(&map);
         for _ in 0..ATTEMPTS_MAX {
             let id = map.following().new_id(ringfort_net::system::random() as u32);
-            if has_claims {
+            if let Some(saved) = saved {
+                check_resumable(saved, &map)?;
+                map = registry.change("RESUME", &[id, saved.number, map.following().version() as u32])?;
+            } else if has_claims {
                 map = registry.change("CLAIM", &[id, 0, map.following().version() as u32])?;
             }
             let is_listed = map.following().import(id).is_some();
             if is_listed || !has_claims {
-                return Ok(Self { registry, is_merging, id, is_listed, has_claims, dead: Vec::new() });
+                let claims = Self { registry, is_merging, id, is_listed, has_claims, dead: Vec::new() };
+                // The end of an import that has failed does not always change the version.
+                return saved.map_or(Ok(()), |saved| check_resumable(saved, &map)).map(|()| claims);
             }
         }
         anyhow::bail!("other imports keep changing the cluster map")
@@ -128,6 +134,21 @@ impl Claims {
         self.dead.extend(dead);
         Ok(dead.is_some())
     }
+}
+
+/// Keeps a supervisor that restarts an import from replacing what clients have written since its promotion.
+fn check_resumable(saved: &Saved, map: &ClusterMap) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        map.feature_level >= level::internal::IMPORT_PLACES,
+        "--state needs a higher feature level: run `ringfort upgrade --finish`"
+    );
+    anyhow::ensure!(
+        !saved.has_claimed
+            || map.following().import_with_state(saved.number).is_some_and(|own| own.databases != 0),
+        "this cluster does not follow the import of --state, as after a promotion: only a new folder and --replace import \
+         again; no key was changed"
+    );
+    Ok(())
 }
 
 impl Drop for Claims {

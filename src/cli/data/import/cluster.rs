@@ -108,20 +108,21 @@ impl Cluster {
         updated.and_then(|()| self.sync())
     }
 
-    /// Answers probes and `ringfort promote`, to show that the import is alive. Returns whether the cut-over has been
+    /// Answers probes and `ringfort promote`, to show that the import is alive. Returns the cut-over that has been
     /// requested since the last call.
     ///
     /// # Errors
     /// The cluster fails for long.
-    pub(super) fn answer(&self) -> anyhow::Result<bool> {
-        let Some(import) = self.map()?.following().import(self.id) else { return Ok(false) };
+    pub(super) fn answer(&self) -> anyhow::Result<Option<Promotion>> {
+        let Some(import) = self.map()?.following().import(self.id) else { return Ok(None) };
         if import.answered_probes < import.probes {
             self.change(&["ANSWER", &self.id.to_string(), &import.probes.to_string()])?;
         }
         if import.is_promotion_requested {
             self.change(&["ACKNOWLEDGE", &self.id.to_string()])?;
         }
-        Ok(import.is_promotion_requested)
+        let promotion = if import.is_source_lost { Promotion::SourceLost } else { Promotion::Planned };
+        Ok(import.is_promotion_requested.then_some(promotion))
     }
 
     /// Tells `ringfort promote` that the import does not cut over. Below the level of claims, that command goes on asking.
@@ -168,14 +169,15 @@ impl Cluster {
     }
 
     /// Removes the import from the map, and tells `ringfort promote` that `databases` are promoted, and that the source
-    /// stays paused for `hold_s` seconds.
+    /// stays paused for `hold_s` seconds. `until_s` is the time that the stream of a lost source has reached, or 0.
     ///
     /// # Errors
     /// The cluster fails for long.
-    pub(super) fn complete(&self, databases: u32, hold_s: u32) -> anyhow::Result<()> {
-        let [id, databases, hold_s] = [self.id, databases, hold_s].map(|number| number.to_string());
+    pub(super) fn complete(&self, databases: u32, hold_s: u32, until_s: u32) -> anyhow::Result<()> {
+        let [id, databases, hold_s, until_s] =
+            [self.id, databases, hold_s, until_s].map(|number| number.to_string());
         match has_claims(&self.map()?) {
-            true => self.change(&["COMPLETE", &id, &databases, &hold_s]),
+            true => self.change(&["COMPLETE", &id, &databases, &hold_s, &until_s]),
             false => self.change(&["FORGET", &id]),
         }
     }
@@ -188,7 +190,8 @@ impl Cluster {
         self.change(&["ACKNOWLEDGE", &NO_IMPORT.to_string()])
     }
 
-    fn map(&self) -> anyhow::Result<ClusterMap> {
+    /// The proxy's map.
+    pub(super) fn map(&self) -> anyhow::Result<ClusterMap> {
         let reply = self.control.lock().call(&["RINGFORT", "MAP"])?;
         Ok(serde_json::from_slice(reply.as_bytes().unwrap_or_default())?)
     }
@@ -201,6 +204,13 @@ impl Cluster {
     fn change(&self, action: &[&str]) -> anyhow::Result<()> {
         send(&mut self.control.lock(), action)
     }
+}
+
+/// What `ringfort promote` asks for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Promotion {
+    Planned,
+    SourceLost,
 }
 
 /// The import's databases follow it no longer.

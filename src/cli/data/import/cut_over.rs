@@ -55,12 +55,13 @@ pub(super) fn run<'a>(live: &'a Live<'a>) -> anyhow::Result<()> {
         live.progress
             .warn("Sentinel will take the paused servers for down and may fail over; they all stay paused");
     }
-    hold::run(live, sets, paused_at.is_some(), || promote(live, paused_at))
+    hold::run(live, sets, paused_at.is_some(), || promote(live, paused_at, live.args.hold))
 }
 
-fn promote(live: &Live<'_>, paused_at: Option<Duration>) -> anyhow::Result<()> {
+/// Lets clients write, and says so. The source stays paused for `hold_s` seconds.
+pub(super) fn promote(live: &Live<'_>, paused_at: Option<Duration>, hold_s: u32) -> anyhow::Result<()> {
     let databases = live.cluster.databases();
-    live.cluster.promote()?;
+    live.promote()?;
     live.check_no_late_writes()?;
     let pause_ms = paused_at.map(|at| (uptime() - at).as_millis() as u64);
     let pause = pause_ms.map_or_else(String::new, |ms| format!("; the cut-over paused writes for {ms} ms"));
@@ -75,7 +76,7 @@ fn promote(live: &Live<'_>, paused_at: Option<Duration>) -> anyhow::Result<()> {
         ),
         json!({ "pause_ms": pause_ms }),
     );
-    live.cluster.complete(databases, live.args.hold)
+    live.cluster.complete(databases, hold_s, 0)
 }
 
 impl<'a> CutOver<'a> {

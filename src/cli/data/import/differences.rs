@@ -27,7 +27,8 @@ pub(super) fn examine(source: &Source, args: &Args, progress: &Progress) -> anyh
     let mut cluster = args.target.connect_all().into_iter().flatten().find_map(|(_, client)| client.ok());
     let mut setup = Setup::default();
     // An import that reaches no cluster is about to fail, and a comparison with the defaults would mislead.
-    let lists = args.check || cluster.is_some();
+    // A feed shows neither settings nor users.
+    let lists = (args.check || cluster.is_some()) && !source.is_feed();
     match settings_of(source) {
         wanted if args.load.settings => setup.settings = Some(wanted?),
         _ if !lists => {}

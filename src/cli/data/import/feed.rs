@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -11,7 +12,9 @@ use super::deletions::Deletion;
 use super::replica_set::ReplicaSet;
 use super::source::Primary;
 use super::spool::Spool;
+use super::state::KeptStream;
 use crate::clock::{Clock as _, SystemClock};
+use crate::replication::Checkpoint;
 
 /// The resolution of the lag in time.
 const ARRIVAL_US: u64 = 100_000;
@@ -35,6 +38,9 @@ pub(super) struct Feed<'a> {
     pub(super) needed_copies: AtomicU64,
     /// The deletions around the cut-over that are not judged yet, the oldest first.
     pub(super) deletions: Mutex<VecDeque<Deletion>>,
+    /// The [time of the source](Checkpoint::source_ms) that the cluster has reached. `None` while it may have a part of a copy
+    /// or of a transaction.
+    pub(super) complete_until_ms: Mutex<Option<u64>>,
 }
 
 /// An RDB file, with the stream that follows it.
@@ -48,7 +54,13 @@ pub(super) struct FullCopy {
 /// The commands after one copy.
 #[derive(Default)]
 pub(super) struct Stream {
-    pub(super) spool: Spool,
+    spool: Spool,
+    /// With `--state`, the files that take the place of `spool`.
+    pub(super) kept: Option<KeptStream>,
+    /// Where this process begins to read.
+    pub(super) start: Checkpoint,
+    /// The offset up to which all complete commands are applied; `None` before the first read.
+    pub(super) examined: Mutex<Option<u64>>,
     pub(super) received: AtomicU64,
     /// The offset up to which every command is acknowledged by the cluster.
     pub(super) applied: AtomicU64,
@@ -70,18 +82,36 @@ impl<'a> Feed<'a> {
         let (copy, is_applying, broken_us, keys, needed_copies, deletions) = Default::default();
         let stream = Mutex::new(Arc::new(Stream { has_ended: true.into(), ..Stream::default() }));
         let servers = ReplicaSet::new(&primary.address);
-        Self { primary, servers, stream, copy, is_applying, broken_us, keys, needed_copies, deletions }
+        Self {
+            primary,
+            servers,
+            stream,
+            copy,
+            is_applying,
+            broken_us,
+            keys,
+            needed_copies,
+            deletions,
+            complete_until_ms: Mutex::default(),
+        }
     }
 
     pub(super) fn stream(&self) -> Arc<Stream> {
         self.stream.lock().clone()
     }
 
-    /// Ends the stream, and starts the one after a copy at `offset`.
-    pub(super) fn start_stream(&self, offset: u64) {
+    /// Ends the stream, and starts another at `start`.
+    pub(super) fn start_stream(&self, start: Checkpoint, kept: Option<KeptStream>) {
+        let received = kept.as_ref().map_or(start.offset, |kept| kept.spool.end());
         let mut stream = self.stream.lock();
         stream.has_ended.store(true, SeqCst);
-        *stream = Arc::new(Stream { received: offset.into(), applied: offset.into(), ..Stream::default() });
+        *stream = Arc::new(Stream {
+            kept,
+            start,
+            received: received.into(),
+            applied: start.offset.into(),
+            ..Stream::default()
+        });
     }
 
     /// The offset that the cluster has reached; `None` while it waits for a copy.
@@ -125,6 +155,14 @@ impl Stream {
             arrivals.push_back((offset, now_us));
         }
         drop(arrivals);
-        self.spool.write(bytes)
+        self.kept.as_ref().map_or_else(|| self.spool.write(bytes), |kept| kept.spool.write(bytes))
+    }
+
+    /// See [`Spool::read`].
+    pub(super) fn read(&self, buffer: &mut [u8], wait: Duration) -> std::io::Result<usize> {
+        match &self.kept {
+            Some(kept) => kept.spool.read(buffer, wait),
+            None => self.spool.read(buffer, wait),
+        }
     }
 }

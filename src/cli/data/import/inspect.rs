@@ -86,6 +86,11 @@ impl Info {
         self.get(name)?.parse().ok()
     }
 
+    /// If the server is `ringfort feed`, the id of its cluster.
+    pub(super) fn feed_of(&self) -> Option<&str> {
+        self.get("ringfort_feed").and_then(|_| self.get("ringfort_cluster_id"))
+    }
+
     pub(super) fn is_primary(&self) -> bool {
         self.get("master_host").is_none()
     }

@@ -17,7 +17,7 @@ use crate::cli::access::client::Client;
 use crate::cli::data::load::{Codes, codes_in};
 
 /// The libraries of one import's source.
-#[derive(Default)]
+#[derive(Default, serde::Serialize, serde::Deserialize)]
 pub(super) struct Libraries {
     codes: Codes,
     /// The names that the cluster did not have before this import.
@@ -81,13 +81,21 @@ impl Libraries {
                 ));
             }
         }
+        // After a restart, a library that is installed already would seem to be of others.
+        self.added.extend(changed.keys().filter(|name| !present.contains_key(*name)).cloned());
+        self.save(live)?;
         if let Err(error) = install(connection, &changed)? {
+            self.added.retain(|name| self.codes.contains_key(name));
             return live
                 .skip_refused(&format!("the cluster answers FUNCTION RESTORE: {}", escape(&error)), &error);
         }
-        self.added.extend(changed.keys().filter(|name| !present.contains_key(*name)).cloned());
         self.codes.extend(changed);
-        Ok(())
+        self.save(live)
+    }
+
+    /// Keeps the libraries in the folder of `--state`, if there is one.
+    pub(super) fn save(&self, live: &Live<'_>) -> anyhow::Result<()> {
+        live.state.map_or(Ok(()), |state| state.save_libraries(self))
     }
 
     /// Installs the libraries again that others have deleted from the cluster.

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::thread::Scope as Threads;
 use std::time::Duration;
@@ -19,13 +20,14 @@ use serde_json::json;
 use super::Args;
 use super::apply::Applier;
 use super::claim::Claims;
-use super::cluster::{Cluster, TakenAway};
-use super::feed::Feed;
+use super::cluster::{Cluster, Promotion, TakenAway};
+use super::feed::{Feed, Stream};
 use super::libraries::Libraries;
 use super::receive::Receiver;
 use super::refusal::Refusal;
 use super::source::Source;
-use super::{cut_over, reload, replica_set};
+use super::state::State;
+use super::{cut_over, reload, replica_set, site_switch};
 use crate::cli::access::client::Client;
 use crate::cli::data::load::{Expired, Filter, Input, Loader, Plan, Scope};
 use crate::cli::data::promote::{databases_named, set_of};
@@ -44,6 +46,7 @@ pub(super) struct Live<'a> {
     pub(super) args: &'a Args,
     pub(super) source: &'a Source,
     pub(super) progress: &'a Progress,
+    pub(super) state: Option<&'a State>,
     pub(super) cluster: Cluster,
     pub(super) feeds: Vec<Feed<'a>>,
     pub(super) loader: Loader<'a>,
@@ -68,8 +71,8 @@ pub(super) struct Live<'a> {
     pub(super) writes: AtomicU64,
     /// Whether the first copies are loaded.
     has_followed: AtomicBool,
-    /// Whether `ringfort promote` waits. Locked while the map is read or changed for that, so that no request outlives its refusal.
-    is_requested: Mutex<bool>,
+    /// What `ringfort promote` waits for. Locked while the map is read or changed for that, so that no request outlives its refusal.
+    requested: Mutex<Option<Promotion>>,
     is_over: AtomicBool,
     /// The first error of any thread.
     error: Mutex<Option<anyhow::Error>>,
@@ -80,9 +83,13 @@ pub(super) struct Live<'a> {
 ///
 /// # Errors
 /// The source or the cluster refuses or fails. The message says in which state that leaves the cluster.
-pub(super) fn run(args: &Args, source: &Source, progress: &Progress) -> anyhow::Result<()> {
-    source.check_followable()?;
-    let claims = Claims::register(&args.target, args.load.merge)?;
+pub(super) fn run(
+    args: &Args,
+    source: &Source,
+    state: Option<&State>,
+    progress: &Progress,
+) -> anyhow::Result<()> {
+    let claims = Claims::register(&args.target, args.load.merge, state.map(State::saved).as_ref())?;
     let id = claims.id();
     let greeting: [&[&str]; 1] = [&["RINGFORT", "IMPORT", "WRITES", &id.to_string()]];
     let loader = Loader::connect(&args.target, &args.load, progress, Expired::Write, &greeting)?;
@@ -92,11 +99,12 @@ pub(super) fn run(args: &Args, source: &Source, progress: &Progress) -> anyhow::
     }
     let (sources, idle, commands, skipped, late, writes) = Default::default();
     let (applying, is_counting_writes, has_followed) = Default::default();
-    let (is_promoted, is_requested, is_over, error, has_failed) = Default::default();
+    let (is_promoted, requested, is_over, error, has_failed) = Default::default();
     let live = Live {
         args,
         source,
         progress,
+        state,
         cluster: Cluster::connect(args, id)?,
         feeds: source.primaries.iter().map(Feed::new).collect(),
         loader,
@@ -113,7 +121,7 @@ pub(super) fn run(args: &Args, source: &Source, progress: &Progress) -> anyhow::
         is_counting_writes,
         writes,
         has_followed,
-        is_requested,
+        requested,
         is_over,
         error,
         has_failed,
@@ -132,8 +140,12 @@ impl<'a> Live<'a> {
     fn import<'s>(&'s self, threads: &'s Threads<'s, '_>) -> anyhow::Result<()> {
         // The import is listed already, and others would take it for dead if it did not answer during the copy.
         self.spawn(threads, || self.watch())?;
-        let announced = self.announce()?;
+        let mut announced = if self.take_over()? { None } else { Some(self.announce()?) };
         self.progress.phase("receiving", Total::Unknown);
+        if let Some(offset) = self.feeds[0].applied() {
+            self.start_applying(threads, &self.feeds[0], self.feeds[0].stream())?;
+            self.say_following(&format!("continuing at offset {offset}"), 0);
+        }
         for feed in &self.feeds {
             self.spawn(threads, move || Receiver::new(self.source, feed, self.progress, Some(self)).run())?;
             self.spawn(threads, move || {
@@ -141,27 +153,44 @@ impl<'a> Live<'a> {
                 Ok(())
             })?;
         }
-        self.wait_until(|| self.feeds.iter().all(Feed::can_load))?;
-        self.load(threads, Some(announced))?;
         loop {
-            // The watching thread keeps the lock while the cluster is away.
-            let is_requested = || self.is_requested.try_lock().is_some_and(|is_requested| *is_requested);
-            self.wait_until(|| self.needs_copy() || is_requested())?;
-            if self.needs_copy() {
-                self.progress.phase("receiving", Total::Unknown);
-                self.wait_until(|| self.feeds.iter().any(Feed::can_load))?;
-                self.load(threads, None)?;
-                continue;
-            }
-            let Err(error) = cut_over::run(self) else { return Ok(()) };
+            // The first copies are loaded together.
+            let wanted = if announced.is_some() { self.feeds.len() } else { 1 };
+            let can_load = || self.feeds.iter().filter(|feed| feed.can_load()).count() >= wanted;
+            let mut promotion = None;
+            self.wait_until(|| {
+                if self.needs_copy() && self.progress.is_in("following") {
+                    self.progress.phase("receiving", Total::Unknown);
+                }
+                // The watching thread keeps the lock while the cluster is away.
+                promotion = self.requested.try_lock().and_then(|requested| *requested);
+                promotion.take_if(|promotion| *promotion == Promotion::Planned && self.needs_copy());
+                can_load() || promotion.is_some()
+            })?;
+            let outcome = match promotion {
+                _ if can_load() => {
+                    self.load(threads, announced.take())?;
+                    continue;
+                }
+                None => continue,
+                Some(Promotion::SourceLost) => site_switch::without_source(self),
+                Some(_) if self.source.is_feed() && !self.args.no_pause => site_switch::planned(self),
+                Some(_) => cut_over::run(self),
+            };
+            let Err(error) = outcome else { return Ok(()) };
             let Some(&refusal) = error.downcast_ref() else { return Err(error) };
-            self.refuse(&mut self.is_requested.lock(), refusal, &error)?;
+            self.refuse(&mut self.requested.lock(), refusal, &error)?;
         }
     }
 
     /// Answers the request for the cut-over with no.
-    fn refuse(&self, is_requested: &mut bool, refusal: Refusal, why: &dyn Display) -> anyhow::Result<()> {
-        if !std::mem::take(is_requested) {
+    fn refuse(
+        &self,
+        requested: &mut Option<Promotion>,
+        refusal: Refusal,
+        why: &dyn Display,
+    ) -> anyhow::Result<()> {
+        if requested.take().is_none() {
             return Ok(());
         }
         self.progress.warn(&format!("no cut-over: {why:#}"));
@@ -172,6 +201,11 @@ impl<'a> Live<'a> {
     /// source's databases that this was done for.
     fn announce(&self) -> anyhow::Result<BTreeSet<u64>> {
         let mut sources = self.source.databases()?;
+        // A second site takes no write at all, and keeps no key that the first site lacks.
+        let is_whole = self.args.load.only.is_none() && self.args.load.databases.is_empty();
+        if self.source.is_feed() && self.state.is_some() && is_whole {
+            sources.extend(0..u64::from(DATABASES));
+        }
         if self.filter.databases(&sources).is_empty() {
             if let Some(only) = self.args.load.only {
                 anyhow::bail!("database {only} needs --database {only}:TO");
@@ -198,7 +232,11 @@ impl<'a> Live<'a> {
             copies.iter().map(|(feed, copy)| copy.file.try_clone().map(|file| feed.primary.input(file)));
         let mut files: Vec<Input> = files.collect::<Result<_, _>>()?;
         let plan = match announced {
-            Some(sources) => self.prepare_first(sources, &mut files)?,
+            Some(sources) => {
+                let plan = self.prepare_first(sources, &mut files)?;
+                self.begin_load(&copies)?;
+                plan
+            }
             None => reload::prepare(self, &copies, &mut files)?,
         };
         self.loader.set_up_memory(&plan)?;
@@ -206,27 +244,38 @@ impl<'a> Live<'a> {
         let keys = files.into_iter().map(|file| self.loader.load(file)).sum::<anyhow::Result<u64>>()?;
         self.loader.finish_setup(&plan)?;
         for ((feed, copy), keys) in copies.into_iter().zip(&plan.survey.keys_by_file) {
-            let stream = copy.stream;
             feed.keys.store(*keys, SeqCst);
-            feed.is_applying.store(true, SeqCst);
-            stream.is_loaded.store(true, SeqCst);
-            self.spawn(threads, move || {
-                let failed = || format!("cannot follow the source {}", feed.servers.primary());
-                Applier::new(self, feed).run(&stream).with_context(failed)?;
-                feed.is_applying.store(false, SeqCst);
-                Ok(())
-            })?;
+            self.save_checkpoint(&copy.stream, copy.stream.start)?;
+            self.start_applying(threads, feed, copy.stream)?;
         }
+        self.say_following(&format!("copied {}", plan.survey.contents(keys)), keys);
+        Ok(())
+    }
+
+    fn start_applying<'s>(
+        &'s self,
+        threads: &'s Threads<'s, '_>,
+        feed: &'s Feed<'a>,
+        stream: Arc<Stream>,
+    ) -> anyhow::Result<()> {
+        feed.is_applying.store(true, SeqCst);
+        stream.is_loaded.store(true, SeqCst);
+        self.spawn(threads, move || {
+            let failed = || format!("cannot follow the source {}", feed.servers.primary());
+            Applier::new(self, feed).run(&stream).with_context(failed)?;
+            feed.is_applying.store(false, SeqCst);
+            Ok(())
+        })
+    }
+
+    /// Says that the import follows, after `what` it has done and the `keys` that it has copied.
+    fn say_following(&self, what: &str, keys: u64) {
         self.has_followed.store(true, SeqCst);
         self.progress.phase("following", Total::Unknown);
-        let text = format!(
-            "copied {}; following the source in {}: `ringfort promote` cuts over",
-            plan.survey.contents(keys),
-            databases_named(self.cluster.databases())
-        );
+        let named = databases_named(self.cluster.databases());
+        let text = format!("{what}; following the source in {named}: `ringfort promote` cuts over");
         let databases: Vec<u8> = databases_in(self.cluster.databases()).collect();
         self.progress.say("following", &text, json!({ "keys": keys, "databases": databases }));
-        Ok(())
     }
 
     /// Checks the first copies, and makes their databases and the source's databases `sources` follow.
@@ -236,7 +285,7 @@ impl<'a> Live<'a> {
         self.prepare(&sources, &mut self.sources.lock(), || {
             let before = self.loader.install_functions(&plan, &self.filter.databases(&sources))?;
             *self.libraries.lock() = Libraries::new(plan.codes(), &before);
-            Ok(())
+            self.libraries.lock().save(self)
         })?;
         Ok(plan)
     }
@@ -265,11 +314,12 @@ impl<'a> Live<'a> {
         self.loader.check_announced(&databases)?;
         before_deleting()?;
         claims.claim(set_of(&databases), self.progress)?;
+        self.save(|saved| saved.has_claimed = true)?;
         self.cluster.follow(set_of(&databases))?;
         // Count again, since clients could write until now.
         self.loader.delete_keys(&self.loader.check_announced(&databases)?)?;
         *sources = prepared;
-        Ok(())
+        self.save(|saved| saved.sources = prepared)
     }
 
     /// The cluster's database for one of the source, which follows from now on. `None` if its commands are skipped.
@@ -344,7 +394,7 @@ impl<'a> Live<'a> {
     /// Makes all further writes of the source late ones, if the current ones are applied within `timeout`. Returns whether it
     /// has.
     pub(super) fn stop_applying(&self, timeout: Duration) -> bool {
-        let locks = self.is_requested.try_lock_for(timeout).zip(self.applying.try_write_for(timeout));
+        let locks = self.requested.try_lock_for(timeout).zip(self.applying.try_write_for(timeout));
         let can_stop = locks.is_some() && !self.needs_copy();
         self.is_counting_writes.fetch_or(can_stop, SeqCst);
         self.is_promoted.store(can_stop, SeqCst);
@@ -406,10 +456,15 @@ impl<'a> Live<'a> {
 
     /// Takes a request for the cut-over. While a new copy is needed, it refuses for the main thread, which may be loading.
     fn answer(&self) -> anyhow::Result<()> {
-        let mut is_requested = self.is_requested.lock();
-        *is_requested |= self.cluster.answer()?;
-        if self.has_followed.load(SeqCst) && self.needs_copy() && !self.is_promoted.load(SeqCst) {
-            self.refuse(&mut is_requested, Refusal::Copying, &Refusal::Copying)?;
+        let mut requested = self.requested.lock();
+        let earlier = *requested;
+        *requested = self.cluster.answer()?.or(earlier);
+        if *requested == Some(Promotion::Planned)
+            && self.has_followed.load(SeqCst)
+            && self.needs_copy()
+            && !self.is_promoted.load(SeqCst)
+        {
+            self.refuse(&mut requested, Refusal::Copying, &Refusal::Copying)?;
         }
         Ok(())
     }
@@ -441,6 +496,11 @@ impl<'a> Live<'a> {
             _ if error.is::<TakenAway>() => anyhow::anyhow!("{error:#}"),
             0 if self.is_promoted.load(SeqCst) => anyhow::anyhow!("{error:#}"),
             0 => anyhow::anyhow!("{error:#}; no key was changed"),
+            databases if self.state.is_some() => anyhow::anyhow!(
+                "{error:#}\nclients cannot write to {}: the same command continues, and one with a new folder and --replace \
+                 starts over",
+                databases_named(databases)
+            ),
             databases => anyhow::anyhow!(
                 "{error:#}\nclients cannot write to {}: import again with --replace, which deletes all keys there first, \
                  or keep the incomplete data by `ringfort promote --force`",

@@ -21,12 +21,14 @@ use crate::cli::data::load::{Input, no_room, spool_file};
 use crate::cli::process::pause;
 use crate::cli::terminal::progress::{Progress, Total};
 use crate::clock::{Clock as _, SystemClock};
-use crate::replication::{Piece, Transfer, TransferError};
+use crate::replication::{Checkpoint, Piece, Transfer, TransferError};
 
 /// Time between two acknowledgements. The primary starts the stream only after one that follows the file by a moment.
 const ACK_INTERVAL: Duration = Duration::from_millis(200);
 /// Silence after which a connection counts as broken. By default a primary sends a PING every 10 s.
 const SILENCE: Duration = Duration::from_secs(120);
+/// A feed sends one every second.
+const FEED_SILENCE: Duration = Duration::from_secs(30);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
 /// How long a server is tried that has not even begun a copy. After that there is no limit, as for a Redis replica.
 const FIRST_CONNECT_US: u64 = 60_000_000;
@@ -83,7 +85,8 @@ impl<'a> Receiver<'a> {
             progress,
             live,
             file: None,
-            copied_at: None,
+            // An import that continues from `--state` has its copy.
+            copied_at: feed.servers.id().map(|_| uptime()),
             copy_pause: Duration::ZERO,
             is_unrelated: false,
         }
@@ -139,7 +142,8 @@ impl<'a> Receiver<'a> {
             return Ok(());
         };
         let is_busy = error.is::<Busy>() || error.downcast_ref().is_some_and(is_temporary);
-        let has_begun = self.live.is_some() && self.feed.servers.id().is_some();
+        let has_begun =
+            self.live.is_some_and(|live| live.state.is_some() || self.feed.servers.id().is_some());
         if is_busy || has_begun || broken_us < FIRST_CONNECT_US { Ok(()) } else { Err(error) }
     }
 
@@ -154,8 +158,12 @@ impl<'a> Receiver<'a> {
         while !self.is_done() && self.feed.servers.primary() == address {
             let (bytes, now) = (connection.read_bytes().map_err(Failure::Broken)?, uptime());
             heard_at = if bytes.is_empty() { heard_at } else { now };
-            if now > heard_at + SILENCE {
-                return Err(Failure::Broken(anyhow::anyhow!("it has been silent for two minutes")));
+            let silence = if self.source.is_feed() { FEED_SILENCE } else { SILENCE };
+            if now > heard_at + silence {
+                return Err(Failure::Broken(anyhow::anyhow!(
+                    "it has been silent for {} s",
+                    silence.as_secs()
+                )));
             }
             transfer.push(bytes);
             while let Some(piece) = transfer.next_piece().map_err(|error| self.failure(error))? {
@@ -188,6 +196,7 @@ impl<'a> Receiver<'a> {
         let servers = &self.feed.servers;
         let mut connection = self.source.connect_without_waiting(address)?;
         let info = Info::with_replication(&mut connection, "default")?;
+        self.source.check_same_cluster(&info)?;
         if servers.is_followed(&info) {
             servers.update(&info);
         } else if self.live.is_some_and(|live| follow_failover(live, self.feed, address, Some(&info))) {
@@ -210,6 +219,9 @@ impl<'a> Receiver<'a> {
         if self.feed.servers.id().is_some() || is_temporary(&error) {
             return Failure::Broken(error.into());
         }
+        if self.source.is_feed() {
+            return Failure::Final(error.into());
+        }
         Failure::Final(anyhow::anyhow!("{error}; --scan copies a server without PSYNC"))
     }
 
@@ -219,12 +231,18 @@ impl<'a> Receiver<'a> {
         match (piece, &mut self.file) {
             (Piece::Full { id, offset }, _) => self.start_copy(id, offset, info)?,
             (Piece::Continued(id), _) if self.copied_at.is_some() => {
-                id.into_iter().for_each(|id| feed.servers.set_id(id));
+                if let Some(id) = id.filter(|id| feed.servers.id().as_ref() != Some(id)) {
+                    feed.stream().kept.iter().try_for_each(|kept| kept.set_replication_id(&id))?;
+                    feed.servers.set_id(id);
+                }
                 *feed.broken_us.lock() = None;
             }
             _ if feed.stream().has_ended.load(SeqCst) && self.copied_at.is_some() => {}
             (Piece::File(bytes), Some(file)) => {
-                file.write_all(bytes).map_err(|error| no_room(&error))?;
+                file.write_all(bytes).map_err(|error| match self.live.and_then(|live| live.state) {
+                    Some(state) => anyhow::anyhow!("cannot write to {}: {error}", state.dir.display()),
+                    None => no_room(&error),
+                })?;
                 self.progress.add(0, bytes.len() as u64);
             }
             (Piece::FileEnd, _) => {
@@ -250,6 +268,8 @@ impl<'a> Receiver<'a> {
         }
         if !was_asked_for {
             let why = match servers.id().as_ref() == Some(&id) {
+                true if self.source.is_feed() => "its --backlog is too small",
+                false if self.source.is_feed() => "it has had a gap, or has a new folder",
                 true => "its repl-backlog-size or its client-output-buffer-limit for replicas is too small",
                 false => "it has restarted or failed over, and may have lost its latest writes",
             };
@@ -261,8 +281,10 @@ impl<'a> Receiver<'a> {
         }
         self.is_unrelated |= self.copied_at.is_some() && !servers.is_related(info);
         self.copy_pause = (2 * self.copy_pause).clamp(RECONNECT_PAUSE / 4, COPY_PAUSE_MAX);
-        self.file = Some(spool_file()?);
-        self.feed.start_stream(offset);
+        let state = self.live.and_then(|live| live.state);
+        let (kept, file) = state.map(|state| state.create_stream(&id, offset)).transpose()?.unzip();
+        self.file = Some(file.map_or_else(spool_file, Ok)?);
+        self.feed.start_stream(Checkpoint { offset, ..Checkpoint::default() }, kept);
         servers.set_id(id);
         *self.feed.broken_us.lock() = None;
         Ok(())

@@ -26,6 +26,16 @@ pub(in crate::cli) enum Refusal {
     MovingSlots = 6,
     #[error("the source's function libraries cannot be installed: remove what conflicts by FUNCTION DELETE")]
     Functions = 7,
+    #[error(
+        "the feed has not confirmed its fence, as the import's output explains: if `ringfort status` at the first site \
+         shows a final one, `ringfort promote --force` there gives up the switch"
+    )]
+    Fence = 8,
+    #[error(
+        "the cluster may lack a part of the source's copy or of a transaction: `ringfort promote --force` accepts its data \
+         as it is"
+    )]
+    Incomplete = 9,
 }
 
 impl Refusal {
@@ -39,6 +49,8 @@ impl Refusal {
             Self::ClusterReplica,
             Self::MovingSlots,
             Self::Functions,
+            Self::Fence,
+            Self::Incomplete,
         ];
         all.into_iter().find(|refusal| *refusal as u32 == number)
     }

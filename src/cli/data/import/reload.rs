@@ -30,6 +30,7 @@ pub(super) fn prepare(
     for source in plan.survey.source_databases() {
         live.database(source)?;
     }
+    live.begin_load(copies)?;
     // Every primary of a cluster has the same functions.
     if copies[0].0.primary == &live.source.primaries[0] {
         live.with_connection(|connection| live.libraries.lock().replace(live, connection, plan.codes()))?;

@@ -56,6 +56,8 @@ pub(super) struct Source {
     url: Url,
     tls: Option<Connector>,
     pub(super) primaries: Vec<Primary>,
+    /// If the server is `ringfort feed`, the id of its cluster.
+    pub(super) feed_of: Option<String>,
 }
 
 /// One server with keys of its own.
@@ -71,7 +73,25 @@ impl Source {
     ///
     /// # Errors
     /// The server does not answer, refuses the login, or belongs to a cluster that is incomplete.
-    pub(super) fn discover(mut url: Url, flags: &TlsFlags, progress: &Progress) -> anyhow::Result<Self> {
+    pub(super) fn discover(url: Url, flags: &TlsFlags, progress: &Progress) -> anyhow::Result<Self> {
+        let mut source = Self { primaries: Vec::new(), ..Self::known(url, flags, None)? };
+        // While a server loads, INFO shows only a part of its databases. PING waits for the end of that.
+        progress.phase("connecting", Total::Unknown);
+        (source.feed_of, source.primaries) = source.ask(&source.url.address, |mut connection| {
+            drop(connection.try_call(&["PING"])?);
+            let info = Info::try_of(&mut connection, "server")?.ok();
+            let feed_of = info.and_then(|info| info.feed_of().map(str::to_owned));
+            Ok((feed_of, source.find_primaries(&mut connection)?))
+        })?;
+        progress.end_phase();
+        Ok(source)
+    }
+
+    /// Returns a single server that was discovered earlier, and need not answer now.
+    ///
+    /// # Errors
+    /// The flags for TLS are invalid.
+    pub(super) fn known(mut url: Url, flags: &TlsFlags, feed_of: Option<String>) -> anyhow::Result<Self> {
         let mut options = tls::Options::default();
         (options.ca, options.cert) = (flags.source_cacert.clone(), flags.source_cert.clone());
         (options.key, options.server_name) = (flags.source_key.clone(), flags.source_sni.clone());
@@ -82,15 +102,24 @@ impl Source {
         let tls = url.is_tls.then(|| Connector::new(&options)).transpose()?;
         let from_environment = || std::env::var_os(PASSWORD).filter(|text| !text.is_empty());
         url.password = url.password.or_else(|| Some(from_environment()?.into_vec()));
-        let mut source = Self { url, tls, primaries: Vec::new() };
-        // While a server loads, INFO shows only a part of its databases. PING waits for the end of that.
-        progress.phase("connecting", Total::Unknown);
-        source.primaries = source.ask(&source.url.address, |mut connection| {
-            drop(connection.try_call(&["PING"])?);
-            source.find_primaries(&mut connection)
-        })?;
-        progress.end_phase();
-        Ok(source)
+        let primaries = vec![Primary { address: url.address.clone(), slots: Slots(None) }];
+        Ok(Self { url, tls, primaries, feed_of })
+    }
+
+    pub(super) fn is_feed(&self) -> bool {
+        self.feed_of.is_some()
+    }
+
+    /// Checks the server that has answered with `info`, before its data replaces that of a feed.
+    ///
+    /// # Errors
+    /// Another server has taken the feed's address.
+    pub(super) fn check_same_cluster(&self, info: &Info) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            info.feed_of() == self.feed_of.as_deref(),
+            "it serves another cluster now, which only a new import with --replace follows"
+        );
+        Ok(())
     }
 
     /// Connects to a server of the source and calls `query`. An error names the server.

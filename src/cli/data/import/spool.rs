@@ -17,6 +17,8 @@ use crate::cli::data::load::{no_room, spool_file};
 const FILE_BYTES: u64 = if cfg!(test) { 8 } else { 256 << 20 };
 /// Most files of one spool, which makes 64 GiB.
 const FILES_MAX: usize = 256;
+pub(super) const TOO_FAR_BEHIND: &str =
+    "the import is 64 GiB behind: the source writes faster than it can follow";
 
 /// A queue of bytes between one writing and one reading thread.
 #[derive(Default)]
@@ -40,10 +42,7 @@ impl Spool {
     pub(super) fn write(&self, bytes: &[u8]) -> anyhow::Result<()> {
         let mut parts = self.parts.lock();
         if parts.back().is_none_or(|last| last.written >= FILE_BYTES) {
-            anyhow::ensure!(
-                parts.len() < FILES_MAX,
-                "the import is 64 GiB behind: the source writes faster than it can follow"
-            );
+            anyhow::ensure!(parts.len() < FILES_MAX, TOO_FAR_BEHIND);
             parts.push_back(Part { file: Arc::new(spool_file()?), written: 0, read: 0 });
         }
         if let Some(last) = parts.back_mut() {

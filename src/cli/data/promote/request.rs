@@ -20,6 +20,8 @@ pub(super) struct Request {
     pub(super) failure: Option<String>,
     /// Whether the import was in the latest map.
     pub(super) is_listed: bool,
+    /// `Some` if the source is lost: the Unix time that its stream has reached, or 0 while that is unknown.
+    pub(super) complete_until_s: Option<u32>,
     /// When the import was last seen in the map.
     listed_us: u64,
     sent_us: Option<u64>,
@@ -27,9 +29,18 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub(super) fn new(import: &Import) -> Self {
+    pub(super) fn new(import: &Import, is_source_lost: bool) -> Self {
         let Import { id, databases, .. } = *import;
-        Self { id, databases, failure: None, is_listed: true, listed_us: 0, sent_us: None, unanswered: 0 }
+        Self {
+            id,
+            databases,
+            failure: None,
+            is_listed: true,
+            complete_until_s: is_source_lost.then_some(0),
+            listed_us: 0,
+            sent_us: None,
+            unanswered: 0,
+        }
     }
 
     /// Judges the import by the latest map, and sends the request if that is due. `has_records` tells whether the map records
@@ -72,7 +83,7 @@ impl Request {
             if import.refusal != 0 {
                 registry.change("REFUSE", &[self.id, 0])?;
             }
-            registry.change("REQUEST", &[self.id])?;
+            registry.change(if self.complete_until_s.is_some() { "LOST" } else { "REQUEST" }, &[self.id])?;
             self.sent_us = Some(SystemClock.now().boot_us);
             self.unanswered += 1;
         }
@@ -83,6 +94,9 @@ impl Request {
     fn judge_end(&mut self, following: &Following, has_records: bool, now_us: u64) {
         let completed = following.completed(self.id);
         self.databases |= completed.map_or(0, |completed| completed.databases);
+        if let Some((until_s, completed)) = self.complete_until_s.as_mut().zip(completed) {
+            *until_s = completed.complete_until_s;
+        }
         match completed {
             _ if following.databases() & self.databases != 0 => {
                 self.fail("has been replaced by another import")

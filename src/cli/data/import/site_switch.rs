@@ -1,0 +1,111 @@
+//! The two ways in which a second site takes over: behind the fence of its feed, or without a source that is lost.
+//!
+//! # Invariants
+//! - A planned switch promotes only after the fence is final. So the two sites never both take writes.
+
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::cut_over;
+use super::feed::Feed;
+use super::inspect::Info;
+use super::live::{Live, uptime};
+use super::members::unavailable;
+use super::refusal::Refusal;
+use crate::cli::access::client::Client;
+use crate::cli::data::promote::missing_since;
+
+/// Time after which the first site's nodes lift the fence, if this import dies.
+const FENCE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The fence begins once catching up has taken less than this. Each miss adds a tenth, for a source that is never that close.
+const CLOSE: Duration = Duration::from_millis(200);
+
+/// Cuts over from a feed.
+///
+/// # Errors
+/// After a [`Refusal`] the import can go on. Any other error is final.
+pub(super) fn planned(live: &Live<'_>) -> anyhow::Result<()> {
+    let mut feed = live.source.connect(&live.feeds[0].servers.primary()).map_err(unavailable)?;
+    let mut close = CLOSE;
+    while catch_up(live, &mut feed, Duration::MAX)? > close {
+        close += close / 10;
+    }
+    let fenced_at = uptime();
+    if let Err(error) = fence(live, &mut feed) {
+        // If this fails too, the timeout lifts a fence that is not final.
+        drop(feed.try_call(&["CLIENT", "UNPAUSE"]));
+        return Err(error);
+    }
+    live.is_promoted.store(true, SeqCst);
+    drop(live.applying.write());
+    cut_over::promote(live, Some(fenced_at), u32::MAX)?;
+    live.progress.finish("the first site refuses writes from now on", counts(live));
+    Ok(())
+}
+
+/// Returns once the cluster has all writes of a first site whose fence is final.
+fn fence(live: &Live<'_>, feed: &mut Client) -> anyhow::Result<()> {
+    let refused = |error: anyhow::Error| Refusal::Fence.because(error.context("the feed"));
+    feed.call(&["CLIENT", "PAUSE", &FENCE_TIMEOUT.as_millis().to_string(), "WRITE"]).map_err(refused)?;
+    catch_up(live, feed, FENCE_TIMEOUT)?;
+    live.with_connection(|connection| live.libraries.lock().restore_missing(live, connection))
+        .map_err(|error| Refusal::Functions.because(error))?;
+    live.check_no_recovery().map_err(|error| Refusal::Copying.because(error))?;
+    // This fails unless the fence of this very connection has held without a break.
+    feed.call(&["CLIENT", "PAUSE", "FINAL"]).map(drop).map_err(refused)
+}
+
+/// Waits until the cluster has all that the feed has now, and returns how long that took.
+fn catch_up(live: &Live<'_>, connection: &mut Client, timeout: Duration) -> anyhow::Result<Duration> {
+    let feed = &live.feeds[0];
+    // A stream of another id may begin at any moment, and its offsets mean nothing here.
+    let stream = feed.stream();
+    let info = Info::with_replication(connection, "default").map_err(unavailable)?;
+    live.source.check_same_cluster(&info).map_err(unavailable)?;
+    let offset = info.primary_offset().map_err(unavailable)?;
+    anyhow::ensure!(feed.servers.is_followed(&info), Refusal::Copying);
+    let started = uptime();
+    let is_reached = || stream.applied.load(SeqCst) >= offset;
+    let has_ended = || stream.has_ended.load(SeqCst) || live.needs_copy();
+    live.wait_until(|| {
+        is_reached() || has_ended() || feed.disconnected_us().is_some() || uptime() - started > timeout
+    })?;
+    anyhow::ensure!(!has_ended(), Refusal::Copying);
+    anyhow::ensure!(is_reached(), Refusal::Unavailable);
+    Ok(uptime() - started)
+}
+
+/// Applies the whole transactions that have arrived, and promotes.
+///
+/// # Errors
+/// See [`planned`].
+pub(super) fn without_source(live: &Live<'_>) -> anyhow::Result<()> {
+    for feed in &live.feeds {
+        let stream = feed.stream();
+        let received = stream.received.load(SeqCst);
+        // While a new copy arrives, the thread applies the previous stream to its end.
+        live.wait_until(|| *stream.examined.lock() >= Some(received) || !feed.is_applying.load(SeqCst))?;
+    }
+    let applying = live.applying.write();
+    let until_ms = live.feeds.iter().map(|feed| *feed.complete_until_ms.lock()).min().flatten();
+    let until_s = u32::try_from(until_ms.ok_or(Refusal::Incomplete)? / 1000).unwrap_or(0);
+    live.check_no_recovery().map_err(|error| Refusal::Incomplete.because(error))?;
+    live.is_promoted.store(true, SeqCst);
+    drop(applying);
+    if live.feeds.iter().map(Feed::disconnected_us).all(|broken| broken.is_none()) {
+        live.progress.warn("the connection to the source is still open, so it may be taking writes");
+    }
+    let databases = live.cluster.databases();
+    live.promote()?;
+    let fields = json!({ "complete_until": (until_s != 0).then_some(until_s) });
+    live.progress.say("switch", &format!("switch now: {}", missing_since(until_s)), fields);
+    live.cluster.complete(databases, u32::MAX, until_s)?;
+    live.progress.finish("keep clients away from the source if it returns", counts(live));
+    Ok(())
+}
+
+fn counts(live: &Live<'_>) -> serde_json::Value {
+    json!({ "commands": live.commands.load(SeqCst), "skipped": live.skipped.load(SeqCst) })
+}
