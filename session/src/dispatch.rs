@@ -191,6 +191,9 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
         return Dispatch::CrossSlot(spec);
     }
     let slots = slots_of(spec, args, &connection.tags);
+    if slots == Slots::None && distributed::flushes_at_once(spec, host) {
+        return Dispatch::Host(spec, Slots::Many);
+    }
     // Only a proxy splits a command across slots, and only a command such as MGET or DEL.
     if slots == Slots::Many && (mode == Mode::Node || !spec.can_split(args.len(), |i| args.get(i))) {
         return Dispatch::CrossSlot(spec);

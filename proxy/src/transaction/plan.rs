@@ -116,6 +116,9 @@ impl Plan {
         };
         let has_scripts = if plan.is_interactive {
             plan.met_slots.extend(key_slots(command));
+            if is_about_all_keys(command) && !needs_all_databases(command) {
+                plan.meet((0..SLOTS).map(Slot));
+            }
             plan.require(Needs { all_databases: needs_all_databases(command), ..plan.needs });
             false
         } else {

@@ -20,6 +20,14 @@ pub(crate) fn can_distribute_flushes(host: &dyn Host) -> bool {
     is_proxy_at(host, level::internal::FLUSHES_IN_TRANSACTIONS)
 }
 
+/// Whether a command without keys is a flush or a swap that must take effect in all partitions at once, because a feed sends
+/// it as one command. That stops all other clients for a few round trips, which a cluster without a feed is spared.
+pub(crate) fn flushes_at_once(spec: &CommandSpec, host: &dyn Host) -> bool {
+    matches!(spec.command, Command::FlushDb | Command::FlushAll | Command::SwapDb)
+        && can_distribute_flushes(host)
+        && host.map().is_some_and(|map| map.has_feed())
+}
+
 /// Whether a command is a SORT whose patterns the host must follow into other slots.
 pub(crate) fn sorts_over_slots(spec: &CommandSpec, args: Args<'_>, host: &dyn Host) -> bool {
     sort_leaves_slot(spec.command, args.rest(), |key| super::implied_tags(host).slot_of(key))

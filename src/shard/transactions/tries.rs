@@ -4,13 +4,15 @@
 //! runs in slices, and makes its group [busy](Group::is_busy) like a long write. Others wait meanwhile, in the order of their
 //! arrival.
 
-use crate::shard::machine::{LongTry, TryRequest};
+use crate::shard::machine::{LongTry, TryRequest, parse};
 use crate::shard::raft::TICK_MS;
 use crate::shard::reads::{BYTES_PER_STEP, ExecutedReads};
 use crate::shard::{Group, Machine, Origin, Ports};
+use ringfort_resp::Command;
 use ringfort_wire::distributed::{AttemptId, Step, StepAnswer, TryOptions};
 use ringfort_wire::internal::split_removals;
 use ringfort_wire::request::Status;
+use ringfort_wire::transaction::Commands;
 use std::collections::VecDeque;
 
 /// Ticks for which a `Try` waits for a long write or for a new leader's first entry. Its transaction then starts again, so
@@ -32,11 +34,19 @@ pub(super) struct Tries {
 impl Tries {
     /// The error that takes the place of a `Try`'s answer, if its writes are refused. Its proxy then releases the holds.
     /// A transaction that only reads is not refused for the expired keys that it removes.
-    fn refusal_of(&self, answer: &[u8]) -> Option<&'static [u8]> {
+    /// Neither is a flush, which is the way out if the data itself fills the disk.
+    fn refusal_of(&self, answer: &[u8], is_flush: bool) -> Option<&'static [u8]> {
         self.write_refusal.filter(|_| {
-            matches!(StepAnswer::decode(answer), Some(StepAnswer::Tried { writes, .. }) if !split_removals(writes).1.is_empty())
+!is_flush &&             matches!(StepAnswer::decode(answer), Some(StepAnswer::Tried { writes, .. }) if !split_removals(writes).1.is_empty())
         })
     }
+}
+
+/// Whether an encoded EXEC does nothing but flush.
+fn is_flush(exec: &[u8]) -> bool {
+    let flushes =
+        |command: &[u8]| matches!(parse(command), Some((_, Command::FlushDb | Command::FlushAll, _)));
+    parse(exec).is_some_and(|(.., args)| args.last().is_some_and(|commands| Commands(commands).all(flushes)))
 }
 
 #[derive(Debug)]
@@ -59,6 +69,8 @@ struct RunningTry {
     /// The `Try`'s number within its attempt.
     number: u32,
     long: Box<LongTry>,
+    /// Whether it only flushes, and began while writes were refused.
+    is_flush: bool,
 }
 
 impl Group {
@@ -145,11 +157,16 @@ impl Group {
             };
             tries.waiting_bytes -= exec.len();
             answer.clear();
+            let is_flush = tries.write_refusal.is_some() && is_flush(&exec);
             let (request, drafts) =
                 (TryRequest { id, seed, options, exec: &exec }, executed.drafts.get_or_insert_default());
             match machine.dry_run(request, drafts, self.limits.turn_steps, &mut answer) {
-                Some(long) => tries.running = Some(RunningTry { origin, id, number: options.number, long }),
-                None => ports.reply(origin, Status::Done(tries.refusal_of(&answer).unwrap_or(&answer))),
+                Some(long) => {
+                    tries.running = Some(RunningTry { origin, id, number: options.number, long, is_flush })
+                }
+                None => {
+                    ports.reply(origin, Status::Done(tries.refusal_of(&answer, is_flush).unwrap_or(&answer)))
+                }
             }
             executed.count(TRY_STEPS + machine.store().take_spent() + answer.len() / BYTES_PER_STEP);
             // The hold now counts with the growth that its `Try` has found.
@@ -174,8 +191,11 @@ impl Group {
             return false;
         };
         let Some(answer) = machine.resume_dry_run(&mut running.long) else { return false };
-        let origin = running.origin;
-        ports.reply_owned(origin, self.transactions.tries.refusal_of(&answer).map_or(answer, <[u8]>::to_vec));
+        let RunningTry { origin, is_flush, .. } = *running;
+        ports.reply_owned(
+            origin,
+            self.transactions.tries.refusal_of(&answer, is_flush).map_or(answer, <[u8]>::to_vec),
+        );
         self.transactions.tries.running = None;
         self.update_account();
         true
