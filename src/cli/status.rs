@@ -1,6 +1,7 @@
 //! `ringfort status` fetches the cluster map and each node's replicas, and merges them into one report.
 
 mod acknowledge;
+mod feeds;
 mod health;
 mod implied_tags;
 mod leaders;

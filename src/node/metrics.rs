@@ -4,6 +4,7 @@ use super::key_history::KeyHistory;
 use super::settle::{LOADING, Unsettled};
 use crate::clock::{Clock as _, SystemClock};
 use crate::shard::GroupStatus;
+use crate::worker::feed_reports::FeedStatus;
 use crate::worker::shared::{NodeState, Shared};
 use crate::worker::status::{Durations, WorkerStatus};
 use crate::worker::totals::Totals;
@@ -140,6 +141,7 @@ impl Metrics {
             "The moment that the cluster's last complete backup shows, in Unix time; 0 if there has been none.",
             shared.map().map_or(0, |map| map.last_backup_s()),
         );
+        write_feeds(shared, &mut out);
         out.single(
             "ringfort_out_of_memory",
             Kind::Gauge,
@@ -156,6 +158,54 @@ impl Metrics {
         out.sample(&[("direction", "received")], shared.receiving.bytes());
         out.finish()
     }
+}
+
+fn write_feeds(shared: &Shared, out: &mut Exposition) {
+    let feeds = FeedStatus::all(shared);
+    let each = |figure: fn(&FeedStatus) -> u64| feeds.iter().map(figure);
+    out.single("ringfort_feeds", Kind::Gauge, "Feeds that this node records for.", feeds.len());
+    out.single(
+        "ringfort_feed_lag_seconds",
+        Kind::Gauge,
+        "Age of the oldest write that a feed has not sent.",
+        each(|feed| feed.lag_ms).max().unwrap_or(0) as f64 / 1e3,
+    );
+    out.single(
+        "ringfort_feed_gaps_total",
+        Kind::Counter,
+        "Gaps, after which readers copy again.",
+        each(|feed| feed.gaps).fold(0, u64::saturating_add),
+    );
+    out.single(
+        "ringfort_feeds_stopped",
+        Kind::Gauge,
+        "Feeds that cannot go on.",
+        feeds.iter().filter(|feed| feed.is_stopped()).count(),
+    );
+    out.single(
+        "ringfort_feed_readers",
+        Kind::Gauge,
+        "Readers of all feeds.",
+        each(|feed| feed.readers).fold(0, u64::saturating_add),
+    );
+    out.single(
+        "ringfort_feed_reader_lag_bytes",
+        Kind::Gauge,
+        "Bytes that the slowest reader lacks.",
+        each(|feed| feed.reader_lag_bytes).max().unwrap_or(0),
+    );
+    out.single(
+        "ringfort_feed_margin_seconds",
+        Kind::Gauge,
+        "How long a feed may be away; 0 is unknown.",
+        feeds.iter().filter_map(|feed| feed.margin_s).min().unwrap_or(0),
+    );
+    out.single(
+        "ringfort_fenced",
+        Kind::Gauge,
+        "1 while a cut-over refuses writes.",
+        u8::from(shared.map().is_some_and(|map| map.following().fence().is_some())),
+    );
 }
 
 /// A metric that is summed over groups: its name, kind, help text and value for one group.

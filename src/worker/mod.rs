@@ -6,6 +6,7 @@
 pub mod core;
 mod deferred;
 mod exchange;
+pub(crate) mod feed_reports;
 mod hubs;
 mod largest_keys;
 mod leaders;

@@ -772,6 +772,9 @@ impl View {
             let room = SplitRoom { factor_max: self.shared.split_factor_max(), disk_bytes };
             json["split_room"] = serde_json::json!(room);
         }
+        if let feeds @ [_, ..] = &super::feed_reports::FeedStatus::all(&self.shared)[..] {
+            json["feeds"] = serde_json::json!(feeds);
+        }
         json["is_out_of_memory"] = self.shared.is_out_of_memory().into();
         for problem in ringfort_net::resolver().problems() {
             json["lookup_problems"][problem.host] = problem.text.into();

@@ -396,8 +396,12 @@ impl<'a> Loader<'a> {
 
     /// Fails if one of `databases` follows an import. It would refuse its first write, after others were emptied.
     fn refuse_following(&self, databases: &BTreeSet<u8>) -> anyhow::Result<()> {
-        if let Some(database) = fetch_status(self.target)?.following.iter().find(|it| databases.contains(it))
-        {
+        let status = fetch_status(self.target)?;
+        anyhow::ensure!(
+            status.fence.is_none_or(|fence| fence.databases & set_of(databases) == 0),
+            "a cut-over has fenced the cluster: `ringfort promote --force` lifts that; nothing was changed"
+        );
+        if let Some(database) = status.following.iter().find(|it| databases.contains(it)) {
             anyhow::bail!(
                 "database {database} is following an import: end that by `ringfort promote --database {database}`, with \
                  --force if the import has died; nothing was changed"

@@ -3,6 +3,7 @@
 use anyhow::Context as _;
 use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{NodeId, NodeSpec, PartitionCount, PartitionId, Seats};
+use ringfort_wire::following::internal::Fence;
 use ringfort_wire::following::{Following, databases_in};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -21,6 +22,7 @@ use crate::meta::leaders::Succession;
 use crate::meta::moves::{aim_of, received};
 use crate::meta::plan::split::{Demand, SplitRoom};
 use crate::shard::scripts::LongScript;
+use crate::worker::feed_reports::FeedStatus;
 use ringfort_wire::internal::LeaderPreference;
 use ringfort_wire::internal::split::SplitState;
 use ringfort_wire::map::{DurabilityChange, MapChange, MapGroup, Moving};
@@ -147,6 +149,8 @@ pub(super) struct NodeAnswer {
     proxy_level: Option<u16>,
     #[serde(default)]
     lookup_problems: lookups::Problems,
+    #[serde(default)]
+    feeds: Vec<FeedStatus>,
     /// An older node does not report its transactions.
     #[serde(default)]
     transactions: Transactions,
@@ -242,6 +246,11 @@ pub(in crate::cli) struct Status {
     /// The databases that follow an import.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(in crate::cli) following: Vec<u8>,
+    /// The fence of a cut-over.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(in crate::cli) fence: Option<Fence>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) feeds: Vec<FeedStatus>,
     pub(in crate::cli) leadership: Leadership,
     pub(in crate::cli) split: SplitStatus,
     /// The prefixes of `implied_tags`.
@@ -519,6 +528,9 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
     problems.extend(transactions.problems());
     problems
         .extend(up.iter().filter_map(|answer| lookups::of_node(map, &answer.id, &answer.lookup_problems)));
+    let feeds = super::feeds::latest(up.iter().flat_map(|answer| &answer.feeds));
+    problems.extend(super::feeds::problems(&feeds));
+    let fence = map.meta.following.fence();
     let health = Health::of(&partitions, &problems);
     // Partitions that have restarted on their survivors have fewer seats than they should.
     let summary = health::summarize(&partitions, replicas.max(map.replicas.into()));
@@ -542,7 +554,10 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
         summary,
         problems,
         open_addresses: map.open_addresses.clone(),
-        following: databases_in(map.meta.following.databases()).collect(),
+        following: databases_in(map.meta.following.databases() & !fence.map_or(0, |fence| fence.databases))
+            .collect(),
+        fence,
+        feeds,
         leadership: Leadership::new(&map.meta.leaders, &succession, &nodes),
         implied_tags: implied_tags::locate(&map.meta.implied_tags, count, &partitions),
         meta_leader,

@@ -99,6 +99,8 @@ pub(super) fn sections(status: &Status) -> Vec<Section> {
         ("partitions", status.split.sentences.clone()),
         ("leaders", status.leadership.sentences.clone()),
         ("import", crate::cli::data::promote::sentences(&status.following)),
+        ("feeds", super::feeds::sentences(&status.feeds)),
+        ("fence", super::feeds::fence_sentences(status.fence)),
         ("durability", Vec::from_iter(durability_sentence(&status.awaited_for_fsync))),
         ("memory", memory::sentences(status)),
         ("implied tags", super::implied_tags::sentences(&status.implied_tags)),

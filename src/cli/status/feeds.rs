@@ -1,0 +1,71 @@
+//! Describes the feeds, and the fence of a cut-over. Does no I/O.
+
+use crate::cli::data::promote::databases_named;
+use crate::cli::terminal::output::{bytes, grouped};
+use crate::worker::feed_reports::FeedStatus;
+use ringfort_loadgen::terminal::escape;
+use ringfort_wire::following::internal::Fence;
+
+/// Keeps the latest of the nodes' reports of each feed.
+pub(super) fn latest<'a>(reports: impl Iterator<Item = &'a FeedStatus>) -> Vec<FeedStatus> {
+    let mut feeds: Vec<FeedStatus> = reports.cloned().collect();
+    feeds.sort_by_key(|feed| (feed.id.clone(), feed.age_ms));
+    feeds.dedup_by(|one, other| one.id == other.id);
+    feeds
+}
+
+pub(super) fn sentences(feeds: &[FeedStatus]) -> Vec<String> {
+    let mut sentences = Vec::new();
+    for feed in feeds {
+        let state = if feed.is_away() { "not reporting" } else { &feed.state };
+        let mut lines = vec![
+            format!(
+                "{state} for {}, {:.1} s behind, gaps {}",
+                feed.target,
+                feed.lag_ms as f64 / 1e3,
+                grouped(feed.gaps)
+            ),
+            format!("readers {}, at most {} behind", feed.readers, bytes(feed.reader_lag_bytes)),
+        ];
+        lines[1].extend(feed.margin_s.map(|seconds| format!("; may be away for {} s", grouped(seconds))));
+        lines.extend(feed.last_gap.iter().map(|cause| format!("last gap: {cause}")));
+        lines.extend(feed.problem.iter().filter(|_| !feed.is_stopped()).cloned());
+        sentences.extend(lines.iter().map(|line| escape(&format!("{}: {line}", feed.listen))));
+    }
+    sentences
+}
+
+/// Names the feeds that wait for an operator. One that is away may have been ended on purpose.
+pub(super) fn problems(feeds: &[FeedStatus]) -> impl Iterator<Item = String> {
+    feeds.iter().filter(|feed| feed.is_stopped() && !feed.is_away()).map(|feed| {
+        let why = feed.problem.as_deref().unwrap_or("see its log");
+        escape(&format!("the feed {} has stopped: {why}", feed.listen))
+    })
+}
+
+pub(super) fn fence_sentences(fence: Option<Fence>) -> Vec<String> {
+    let Some(fence) = fence else { return Vec::new() };
+    let end = match fence.is_final {
+        true => "it is final, so clients may have moved; `ringfort promote --force` lifts it",
+        false => "the nodes lift it unless the cut-over completes in time",
+    };
+    let named = databases_named(fence.databases);
+    vec![format!("{named}: fenced by a cut-over, so clients' writes get READONLY"), end.to_owned()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_report_counts_and_silence_is_lag() {
+        let report =
+            br#"{"listen": "h:1", "target": "ringfort", "state": "stopped", "lag_ms": 500, "gaps": 2,
+            "problem": "key \u001b"}"#;
+        let [old, new] = [9000, 1000].map(|age_ms| FeedStatus::parse(7, age_ms, report));
+        let feeds = latest([&old, &new].into_iter());
+        assert_eq!(sentences(&feeds)[0], "h:1: stopped for ringfort, 0.5 s behind, gaps 2");
+        assert!(matches!(&problems(&feeds).collect::<Vec<_>>()[..], [only] if !only.contains('\x1b')));
+        assert_eq!(sentences(&[old])[0], "h:1: not reporting for ringfort, 9.5 s behind, gaps 2");
+    }
+}
