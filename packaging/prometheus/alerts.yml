@@ -169,3 +169,33 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.cluster }} is over 26 hours old, and has never had a backup. Run `ringfort backup`, and check its timer."
+
+      # The minimum leaves out a node that the feed does not reach.
+      - alert: RingfortFeedBehind
+        expr: >
+          min by (cluster) (ringfort_feed_lag_seconds and ringfort_feeds > 0) > 30
+          or max by (cluster) (ringfort_feeds_stopped) > 0
+          or min by (cluster) (ringfort_feed_reader_lag_bytes and ringfort_feeds > 0) > 256 * 1024 * 1024
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A feed of {{ $labels.cluster }} has stopped, or it or a reader is far behind. `ringfort status` says why."
+
+      - alert: RingfortFeedGap
+        expr: >
+          max by (cluster) (ringfort_feed_gaps_total)
+          > max by (cluster) (ringfort_feed_gaps_total offset 15m and ringfort_feeds offset 15m > 0)
+        labels: {severity: warning}
+        annotations:
+          summary: "A feed of {{ $labels.cluster }} had a gap, so its readers copy again. `ringfort status` names the cause."
+
+      # Only readers that have stayed for ten minutes count, unlike `redis-cli --rdb`.
+      - alert: RingfortFeedReaderGone
+        expr: >
+          max by (cluster) (ringfort_feed_readers)
+          < max by (cluster) (max_over_time(min_over_time(ringfort_feed_readers[10m])[1d:5m]))
+          unless on (cluster) ringfort_fenced == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A replica or second site no longer follows {{ $labels.cluster }}. Check it, and `ringfort feed`."

@@ -235,3 +235,32 @@ tests:
       - expr: count by (cluster, instance) (ALERTS{alertname="RingfortBackupMissing", alertstate="firing"})
         eval_time: 27h
         exp_samples: [{labels: '{cluster="d"}', value: 1}]
+
+  - name: a feed that lags, has a gap and loses its reader, and one that cuts over
+    interval: 1m
+    input_series:
+      - {series: 'ringfort_feeds{cluster="c", instance="n1"}', values: 1x30}
+      - {series: 'ringfort_feed_lag_seconds{cluster="c", instance="n1"}', values: 0x19 60x10}
+      - {series: 'ringfort_feed_gaps_total{cluster="c", instance="n1"}', values: 0x19 1x10}
+      - {series: 'ringfort_feed_readers{cluster="c", instance="n1"}', values: 1x19 0x10}
+      - {series: 'ringfort_feed_readers{cluster="d", instance="n1"}', values: 1x19 0x10}
+      - {series: 'ringfort_fenced{cluster="d", instance="n1"}', values: 0x19 1x10}
+    promql_expr_test:
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortFeedBehind", alertstate="firing"})
+        eval_time: 18m
+        exp_samples: []
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortFeedBehind", alertstate="firing"})
+        eval_time: 28m
+        exp_samples: [{labels: '{cluster="c"}', value: 1}]
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortFeedGap", alertstate="firing"})
+        eval_time: 18m
+        exp_samples: []
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortFeedGap", alertstate="firing"})
+        eval_time: 28m
+        exp_samples: [{labels: '{cluster="c"}', value: 1}]
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortFeedReaderGone", alertstate="firing"})
+        eval_time: 18m
+        exp_samples: []
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortFeedReaderGone", alertstate="firing"})
+        eval_time: 28m
+        exp_samples: [{labels: '{cluster="c"}', value: 1}]
