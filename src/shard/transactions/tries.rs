@@ -237,3 +237,16 @@ impl Group {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shard::machine::distributed::testing::exec;
+
+    #[test]
+    fn only_flushes_may_use_the_reserve_of_a_full_disk() {
+        let commands: [&[&str]; 4] =
+            [&["FLUSHDB"], &["FLUSHALL ASYNC"], &["SWAPDB 0 1"], &["FLUSHDB", "INCR a"]];
+        assert_eq!(commands.map(|texts| is_flush(&exec(&[], texts))), [true, true, false, false]);
+    }
+}

@@ -5,6 +5,7 @@
 mod rights;
 mod several;
 mod sources;
+mod state;
 
 use std::process::Command;
 

@@ -97,3 +97,28 @@ fn an_older_set_does_not_replace_a_newer_one() {
     assert_eq!(p.send(&follow(1, 1)), "+OK");
     assert_eq!(p.write("SET f v"), "+OK");
 }
+
+fn place(value: &[&[u8]]) -> Vec<u8> {
+    encode(Command::ImportPlace, &[&[&b"IMPORT"[..], b"PLACE", b"f"], value].concat())
+}
+
+fn exec_with_place(texts: &[&str], value: &[u8]) -> Vec<u8> {
+    let mut commands = queued(texts);
+    ringfort_wire::frame::put_bytes(&mut commands, &place(&[value]));
+    encode(Command::Exec, &[&[][..], &commands])
+}
+
+#[test]
+fn a_place_is_stored_with_all_its_writes_or_not_at_all() {
+    let mut p = following();
+    assert_eq!(p.send(&imported(exec_with_place(&["INCR f"], b"a"))), "*2|:1|+PLACED");
+    assert!(p.send(&imported(exec_with_place(&["LPOP f", "INCR f"], b"b"))).starts_with("-EXECABORT"));
+    assert!(p.send(&place(&[b"c"])).starts_with("-READONLY"));
+    assert_eq!(p.send(&imported(hold(1, "f"))), "Granted");
+    assert_eq!(shown(&p.try_exec(1, 1, &exec_with_place(&["INCR f"], b"d"))), "*2|:2|+PLACED");
+    p.send(&release(1, ALL_HOLDS));
+    assert_eq!(p.peek("GET f"), "$1|1");
+    p.send(&imported(command("FLUSHDB")));
+    p.leader.pass_through_snapshot();
+    assert_eq!(p.send(&imported(place(&[]))), "$1|a");
+}
