@@ -10,6 +10,10 @@
 //! | 4 | length of the rest |
 //! | .. | the arguments without the command's name, each after its length (4) |
 
+mod rule;
+
+pub use rule::EffectRule;
+
 use crate::{Command, Protocol, ReplyWriter};
 
 const HEADER_BYTES: usize = 7;

@@ -42,7 +42,7 @@ pub use scan::{Cursor, ScanArgs, ScanError};
 /// What Ringfort's own crates share. It is not offered to other programs.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::effect::{Effect, Effects};
+    pub use crate::effect::{Effect, EffectRule, Effects};
     pub use crate::error_class::{
         DISCARDED, ErrorClass, NOTHING_CHANGED, Rejection, discard_cause, parse_moved, parse_redirect,
     };
