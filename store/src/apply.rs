@@ -121,6 +121,9 @@ impl Store {
         let started = if commands::is_read(command) {
             self.apply_read(ctx, command, args, reply)
         } else {
+            if self.effects.is_some() {
+                self.begin_recorded_write();
+            }
             self.check_writer(command, args).and_then(|()| commands::write(self, ctx, command, args, reply))
         };
         let mut task = started.unwrap_or_else(|error| {
@@ -130,6 +133,9 @@ impl Store {
         });
         if let Some(task) = &mut task {
             task.set_applied();
+        }
+        if self.changes.of_command.is_collecting {
+            self.end_recorded_write(command, args, task.as_mut(), &reply.buffer()[reply_start..]);
         }
         self.count_bytes(reply.len() - reply_start);
         task

@@ -38,6 +38,7 @@ use ringfort_ring::{SLOTS, unsharded_slot};
 
 use crate::{
     ExpiredKey, KEY_BYTES_MAX, Limit, LockTokens, MemoryLimit, VALUE_BYTES_MAX,
+    effects::EffectLog,
     error::CommandError,
     eviction::{SmallQueue, memory::Usage},
     keyspace::{
@@ -95,6 +96,8 @@ pub struct Store {
     pub(crate) snapshot: Option<Snapshot>,
     pub(crate) garbage: Reclaim,
     pub(crate) changes: Changes,
+    /// Set only while an entry is recorded for a feed.
+    pub(crate) effects: Option<Box<EffectLog>>,
     undo: Undo,
     /// Set only while the commands of a transaction's `Try` execute.
     moment: Option<Box<moment::Moment>>,
@@ -180,6 +183,7 @@ impl Store {
             snapshot: None,
             garbage: Reclaim::default(),
             changes: Changes::default(),
+            effects: None,
             undo: Undo::default(),
             moment: None,
             tokens: LockTokens::default(),
@@ -717,6 +721,9 @@ impl Store {
 
     /// Like [`Store::remove`], but records `event`, such as an expiry or an eviction, instead of a deletion.
     pub(crate) fn remove_as(&mut self, event: Event, place: KeyPlace, key: &[u8]) -> bool {
+        if event != Event::Del && self.effects.is_some() {
+            self.record_removal(place.name(key));
+        }
         let is_removed = self.remove_record(place, key);
         if is_removed {
             self.counters.expired += u64::from(event == Event::Expired);

@@ -27,6 +27,7 @@
 //! | `eviction` | `maxmemory` and its policies |
 //! | `snapshot` | writing and restoring snapshots |
 //! | `export` | all keys as the records of an RDB file |
+//! | `effects` | the commands that repeat each change on a replica, for a feed |
 //! | `guests` | commands whose keys lie in several stores |
 //! | `task` | commands that run over several turns, and the counting of work |
 //! | `number` | parsing and formatting of numbers exactly as in Redis |
@@ -37,6 +38,7 @@
 mod apply;
 mod commands;
 mod compat;
+mod effects;
 mod error;
 mod eviction;
 mod export;
@@ -80,6 +82,7 @@ pub use types::lock::LockTokens;
 /// What Ringfort's other crates need, and other programs are not offered.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::effects::EffectLog;
     pub use crate::export::Export;
     pub use crate::keyspace::moment::{Moment, named_keys, remove_due};
     pub use crate::reply_size::returnable_bytes;

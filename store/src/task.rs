@@ -71,6 +71,8 @@ pub struct Task {
     needs_keyspace: bool,
     /// Whether the command comes from the log.
     is_applied: bool,
+    /// Whether the command is a write whose effects are recorded.
+    is_recorded: bool,
     /// The steps that the command had counted at its last pause.
     paused_at: Rc<Cell<usize>>,
 }
@@ -121,7 +123,15 @@ impl Task {
             call.garbage.into_iter().for_each(|part| store.borrow_mut().garbage.push_large(part));
             Finished { reply: out, refusal }
         };
-        Self { future: Box::pin(future), lent, steps, needs_keyspace: true, is_applied: false, paused_at }
+        Self {
+            future: Box::pin(future),
+            lent,
+            steps,
+            needs_keyspace: true,
+            is_applied: false,
+            is_recorded: false,
+            paused_at,
+        }
     }
 
     /// Creates a task that calls `slice` once per turn until it returns the reply. Nothing else may be applied
@@ -139,8 +149,20 @@ impl Task {
             steps,
             needs_keyspace: true,
             is_applied: false,
+            is_recorded: false,
             paused_at: Rc::default(),
         }
+    }
+
+    /// Creates a task without a reply, for work of this replica alone, which [`Store::work`] does not count.
+    pub(crate) fn unlogged(
+        steps: usize,
+        body: impl AsyncFnOnce(&RefCell<Store>, &mut Pace) + 'static,
+    ) -> Self {
+        Self::new(&[], Protocol::Resp2, steps, async move |store, _| {
+            body(store, &mut Pace::of_turns(steps)).await;
+            Ok(())
+        })
     }
 
     /// Does one turn of work. `store` must be the store that started the task. Returns the reply after the last turn.
@@ -163,6 +185,9 @@ impl Task {
         if self.is_applied {
             store.note_refusal(refusal);
         }
+        if self.is_recorded {
+            store.end_recorded_task(&reply);
+        }
         Some(reply)
     }
 
@@ -178,6 +203,11 @@ impl Task {
     #[inline]
     pub(crate) fn set_applied(&mut self) {
         self.is_applied = true;
+    }
+
+    /// Makes the task record the effects of its command when it ends.
+    pub(crate) fn set_recorded(&mut self) {
+        self.is_recorded = true;
     }
 
     /// Whether nothing may be applied until the task has finished, because it writes or looks up further keys as it

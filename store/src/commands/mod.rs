@@ -30,9 +30,10 @@ use ringfort_resp::{Command, ReplyWriter, level};
 pub(crate) use bitmap::bitfield::Accesses as BitAccesses;
 pub(crate) use bitmap::{BitError, parse_bit_offset};
 pub(crate) use generic::CopyOptions;
-pub(crate) use generic::dump::{Encoding, open_payload, open_stream, serialize};
+pub(crate) use generic::dump::{Encoding, open_payload, open_stream, payload_of, serialize};
 pub(crate) use generic::sort::Query as SortQuery;
 pub(crate) use geo::{GeoError, Query as GeoQuery};
+pub(crate) use hash::field_expiry::named_fields;
 pub(crate) use string::StringError;
 pub(crate) use zset::ranges::Query as RangeQuery;
 

@@ -22,6 +22,7 @@ mod tests;
 
 use ringfort_resp::{Command, ReplyWriter};
 
+pub(crate) use add::added_texts;
 pub(crate) use error::StreamError;
 pub(crate) use growth::{growth_max, restored_bytes};
 pub use ids::parse_stream_id;

@@ -8,7 +8,7 @@ mod held;
 
 use ringfort_resp::Command;
 
-use crate::{Name, Store, keyspace::watch_versions::WatchVersions};
+use crate::{Name, Store, effects::CommandEvents, keyspace::watch_versions::WatchVersions};
 #[cfg(test)]
 pub(crate) use held::HELD_BYTES_MAX;
 use held::Held;
@@ -351,7 +351,7 @@ pub(crate) enum Cause {
 /// The changes that were recorded since they were last taken.
 #[derive(Debug)]
 pub(crate) struct Changes {
-    /// Whether any class is recorded or WATCH is tracked. If not, this flag is all that a write checks.
+    /// Whether any class or effect is recorded, or WATCH is tracked. If not, this flag is all that a write checks.
     is_observed: bool,
     /// Bit mask of the [`EventClass`]es that are recorded.
     wanted: u16,
@@ -364,6 +364,7 @@ pub(crate) struct Changes {
     pub(crate) cause: Cause,
     list: Vec<Change>,
     held: Held,
+    pub(crate) of_command: CommandEvents,
 }
 
 impl Default for Changes {
@@ -378,6 +379,7 @@ impl Default for Changes {
             cause: Cause::Event(Event::Set),
             list: Vec::new(),
             held: Held::default(),
+            of_command: CommandEvents::default(),
         }
     }
 }
@@ -460,13 +462,20 @@ impl Changes {
         self.want(self.wanted);
     }
 
+    /// Forgets the events of the last command, and sets whether those of the next are collected for its effects.
+    pub(crate) fn collect_events(&mut self, is_collecting: bool) {
+        self.of_command.reset(is_collecting);
+        self.want(self.wanted);
+    }
+
     fn want(&mut self, classes: u16) {
         self.wanted = classes;
-        self.is_observed = classes != 0 || self.watch_versions.is_some();
+        self.is_observed = classes != 0 || self.watch_versions.is_some() || self.of_command.is_collecting;
     }
 
     #[cold]
     fn observe(&mut self, event: Event, name: Name<'_>) {
+        self.of_command.push(event, name.key);
         if let Some(watch_versions) = &mut self.watch_versions {
             watch_versions.record_change(name, self.index, |old| self.held.save(old));
         }

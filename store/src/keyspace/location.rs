@@ -63,6 +63,9 @@ impl Store {
         self.prepare(ctx, Command::Set, &[key, value]);
         let at = self.touch_at(place, key, ctx.log_time_ms);
         self.put_at(place, at, Content::new(place.name(key), value, None));
+        if self.effects.is_some() {
+            self.record_set(place.name(key), value);
+        }
         true
     }
 
@@ -80,6 +83,9 @@ impl Store {
         self.prepare(ctx, Command::MSet, &[key, value]);
         self.count_args(&[key, value]);
         self.put(place, Content::new(place.name(key), value, None));
+        if self.effects.is_some() {
+            self.record_set(place.name(key), value);
+        }
         true
     }
 

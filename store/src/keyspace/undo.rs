@@ -77,6 +77,7 @@ impl Store {
         self.undo.database = self.database;
         self.refusal.set(None);
         self.changes.hold();
+        self.hold_effects();
     }
 
     /// Whether the undo log is open, which it also is during a rollback.
@@ -144,6 +145,7 @@ impl Store {
     pub fn undo_roll_back(&mut self, steps: usize) -> bool {
         assert!(self.is_undo_open(), "only an open log can be rolled back");
         self.undo.phase = Phase::RollingBack;
+        self.take_effects_back();
         // The entries name each database by its old number, so the databases must be back in their places first.
         self.restore_databases();
         let (work_before, mut log) = (self.work(), core::mem::take(&mut self.undo.log));

@@ -63,9 +63,17 @@ impl Store {
         change: impl FnOnce(&mut Stream) -> Option<Event>,
     ) -> Result<(), CommandError> {
         let place = self.place(key)?;
+        let mut journal = self.take_journal(key);
+        let change = |stream: &mut Stream| {
+            stream.groups.journal = journal.take();
+            let event = change(stream);
+            journal = stream.groups.journal.take();
+            event
+        };
         if let Some(event) = self.find_at(place, key).and_then(|at| self.update_stream(place, at, change)?) {
             self.changes.push_of_stream(event, place.name(key));
         }
+        self.keep_journal(key, journal);
         Ok(())
     }
 
@@ -141,6 +149,9 @@ impl Store {
             for name in keys.iter().map(|key| Name { key, database }) {
                 let share = || store.borrow().stream_at(name, now_ms).map(Stream::share).unwrap_or_default();
                 let copy = copies.entry(name.key).or_insert_with(share);
+                if copy.groups.journal.is_none() {
+                    copy.groups.journal = store.borrow_mut().take_journal(name.key);
+                }
                 check(copy, &mut call.pace).await?;
                 events.extend(change(copy, call).await.map(|event| (event, name)));
             }

@@ -160,6 +160,11 @@ impl LargeHash {
         bytes.sum::<u64>() + len * (LOGICAL_FIELD_BYTES + LOGICAL_EXPIRY_BYTES_MAX) + trees
     }
 
+    /// The fields that have an expiry, in the order in which they are swept.
+    pub(crate) fn earliest_fields(&self) -> impl Iterator<Item = Element<'_>> {
+        self.timed.iter().flat_map(|timed| timed.order.iter_at(0).step_by(2))
+    }
+
     /// Number of the fields that are due.
     pub(crate) fn due_len(&self, now_ms: u64) -> u64 {
         let timed = self.timed.as_ref().filter(|timed| timed.first_ms <= now_ms);

@@ -94,6 +94,7 @@ impl Stream {
         let is_deleted = self.entries.remove_id(id);
         if is_deleted {
             self.max_deleted_id = self.max_deleted_id.max(id);
+            self.groups.journal.iter_mut().for_each(|journal| journal.deleted.push(id));
         }
         is_deleted
     }

@@ -44,19 +44,30 @@ const DUPLICATE: CommandError = CommandError::Payload(PayloadError::Value(ReadEr
 pub(crate) fn dump(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key] = args else { return Err(CommandError::Arity("dump")) };
     reader.walk(&[key], &[], reply, async |inputs, call| {
-        let Some(mut payload) =
-            serialize(inputs.first(), inputs.now_ms, Encoding::Payload, &mut call.pace).await?
+        let Some(payload) =
+            payload_of(inputs.first(), inputs.now_ms, Encoding::Payload, &mut call.pace).await?
         else {
             call.reply.null();
             return Ok(());
         };
-        // The trailer: the RDB version that this type code needs, then a checksum of everything before it.
-        payload.extend_from_slice(&write::version_of(payload[0]).to_le_bytes());
-        let checksum = checksum(&payload, &mut call.pace).await;
-        payload.extend_from_slice(&checksum.to_bytes());
         call.reply.bulk(&payload);
         call.check_reply_len().map_err(|_| CommandError::DumpTooLong)
     })
+}
+
+/// Like [`serialize`], with the trailer that RESTORE needs.
+pub(crate) async fn payload_of(
+    value: Value<'_>,
+    now_ms: u64,
+    encoding: Encoding,
+    pace: &mut Pace,
+) -> Result<Option<Vec<u8>>, CommandError> {
+    let Some(mut payload) = serialize(value, now_ms, encoding, pace).await? else { return Ok(None) };
+    // The trailer: the RDB version that this type code needs, then a checksum of everything before it.
+    payload.extend_from_slice(&write::version_of(payload[0]).to_le_bytes());
+    let checksum = checksum(&payload, pace).await;
+    payload.extend_from_slice(&checksum.to_bytes());
+    Ok(Some(payload))
 }
 
 /// What a value is serialised for.
@@ -64,6 +75,8 @@ pub(crate) fn dump(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
 pub(crate) enum Encoding {
     /// A payload of DUMP, in the oldest format that loses nothing. It must fit in a reply.
     Payload,
+    /// Such a payload of any size, for an effect.
+    Effect,
     /// A file of this format. The value may have any size.
     File(Format, Backlen),
 }
@@ -73,7 +86,7 @@ impl Encoding {
     /// keeps the width that every version of Ringfort writes and reads.
     pub(in crate::commands) fn backlen(self) -> Backlen {
         match self {
-            Self::Payload => Backlen::Padded,
+            Self::Payload | Self::Effect => Backlen::Padded,
             Self::File(_, width) => width,
         }
     }

@@ -108,6 +108,13 @@ pub(crate) fn write(
     })
 }
 
+/// The fields among the arguments after the key of a [`write()`] that has succeeded.
+pub(crate) fn named_fields<'a>(command: Command, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
+    // An import at the time 0 accepts all that a client may send at any time.
+    let fields = Query::parse(command, args, 0, true).map(|query| query.fields).unwrap_or_default();
+    fields.iter().copied().step_by(if command == Command::HSetEx { 2 } else { 1 })
+}
+
 /// Executes HSETEX: sets all fields and replies 1, or sets none and replies 0 if FNX or FXX fails.
 async fn set(hash: &mut HashMut, expiry: Expiry, condition: Option<Condition>, call: &mut Call<'_>) {
     let pairs = call.args.as_chunks::<2>().0;

@@ -138,6 +138,10 @@ impl Options {
             }
             if references.prepare_deletion(&mut stream.groups, id, pace).await {
                 stream.entries.remove_id(id);
+                if let Some(journal) = stream.groups.journal.as_mut().filter(|_| kept != 0) {
+                    journal.deleted.push(id);
+                    journal.is_trim = true;
+                }
                 trimmed += 1;
             } else {
                 kept += 1;
@@ -207,6 +211,12 @@ pub(super) fn xadd(store: &mut Store, mut args: &[&[u8]], reply: &mut ReplyWrite
     store.keep_memory(memory);
     write_id(id, reply);
     Ok(None)
+}
+
+/// The fields and values among the arguments of an XADD that has succeeded.
+pub(crate) fn added_texts<'a>(args: &'a [&'a [u8]], level: u16) -> &'a [&'a [u8]] {
+    let mut rest = args.get(1..).unwrap_or_default();
+    if Options::take(Command::XAdd, &mut rest, level).is_ok() { rest } else { &[] }
 }
 
 /// Executes an XADD whose trimming may take several turns. The entry appears only once that is done.

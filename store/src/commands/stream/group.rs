@@ -64,6 +64,14 @@ impl<'a> Visit<'a> {
 
     /// Stores the group and the consumer. Returns the keyspace event to report if the consumer is new.
     pub(super) fn end(self, stream: &mut Stream) -> Option<Event> {
+        if let Some(mut journal) = stream.groups.journal.take() {
+            let position = |group: Group| (group.last_id, group.entries_read);
+            journal.has_group_moved |=
+                stream.groups.group(self.names[0]).map(position) != Some(position(self.group));
+            journal.is_consumer_new |= stream.groups.consumer(&self.group, self.names[1]).is_none();
+            journal.visited = Some(self.names.map(<[u8]>::to_vec));
+            stream.groups.journal = Some(journal);
+        }
         stream.groups.put_group(self.names[0], &self.group);
         stream
             .groups

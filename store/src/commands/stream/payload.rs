@@ -89,7 +89,7 @@ pub(in crate::commands) async fn serialize(
 
 /// Whether a pending entry needs no consumer.
 fn keeps_released(encoding: Encoding) -> bool {
-    matches!(encoding, Encoding::Payload | Encoding::File(Format::RedisFrom8_8, _))
+    matches!(encoding, Encoding::Payload | Encoding::Effect | Encoding::File(Format::RedisFrom8_8, _))
 }
 
 async fn serialize_group(

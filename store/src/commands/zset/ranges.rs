@@ -295,6 +295,7 @@ pub(crate) fn zremrange(
     let set = store.touch(place, key, now_ms).map(Record::sorted_set).transpose()?.unwrap_or_default();
     let (numbers, search_steps) = (span.numbers(set, false), span.search_steps(set));
     store.count_work(search_steps);
+    store.record_ranks(numbers.clone());
     let steps = numbers.len() * 2 * CHANGE;
     store.edit_in_turns(
         (place, key),

@@ -69,8 +69,11 @@ impl Store {
         self.changes.push(Event::HExpired, place.name(key));
         let len = if is_fully_expired { due } else { due.min(SWEPT_MAX) };
         self.counters.expired_fields += len;
+        self.record_sweep(place.name(key), len);
         if is_fully_expired {
-            return self.remove(place, key);
+            self.remove(place, key);
+            self.changes.of_command.forget_last();
+            return true;
         }
         // A sweep is neither a use nor a new version, so keep the mark and the stamp. `self.stamp` would differ between
         // replicas: one that was restored from a snapshot does not know the last command's seed.

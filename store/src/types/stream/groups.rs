@@ -25,6 +25,7 @@ use ringfort_resp::level;
 
 use super::StreamId;
 use crate::{
+    effects::streams::Journal,
     record::varint::{self, Varints},
     tree::{ByKey, Row, Sum, Tree},
 };
@@ -55,6 +56,8 @@ pub(crate) struct Groups {
     pub(super) last_number: u64,
     /// Total bytes of the names in all rows.
     names_bytes: u64,
+    /// Set only while a command whose effects are recorded edits the stream.
+    pub(crate) journal: Option<Box<Journal>>,
 }
 
 /// A consumer group.
@@ -104,7 +107,7 @@ impl Groups {
     }
 
     pub(super) fn share(&self) -> Self {
-        Self { rows: self.rows.share(), ..*self }
+        Self { rows: self.rows.share(), journal: None, ..*self }
     }
 
     pub(crate) fn into_tree(self) -> Tree<ByKey> {
@@ -265,6 +268,9 @@ impl Groups {
             .rows
             .swap(&key(&[PENDING, group.number], &tail), value, |old| Pending::read(id, old))
             .flatten();
+        if let Some(journal) = self.journal.as_mut().filter(|_| old.is_some() || new.is_some()) {
+            journal.pending.push((group.number, id));
+        }
         // Keep the per-consumer index in step if the owner has changed.
         let (from, to) = (old.map(|old| old.consumer), new.map(|new| new.consumer));
         if let Some(consumer) = from.filter(|_| from != to) {
@@ -347,6 +353,11 @@ impl Groups {
 }
 
 impl Group {
+    /// The number by which pending entries refer to the group.
+    pub(crate) fn number(&self) -> u64 {
+        self.number
+    }
+
     fn read(value: &[u8]) -> Option<Self> {
         let ([number, ms, seq, read], indexed) = numbers_and_optional(value)?;
         let (last_id, entries_read) = (StreamId { ms, seq }, read.checked_sub(1));
