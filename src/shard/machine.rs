@@ -24,6 +24,7 @@ mod testing;
 mod transaction;
 mod turns;
 mod undo;
+mod units;
 
 pub use prefetch::fetch_records;
 pub(crate) use prefetch::{has_further_keys, prefetch_further_keys, prefetch_keys};
@@ -110,6 +111,8 @@ pub struct PartitionMachine {
     following_version: u64,
     /// The [imports that may write](ringfort_wire::following::Following::writers) those databases.
     import_writers: u64,
+    /// Set while a feed wants what this replica applies. Not replicated.
+    recorder: Option<Box<units::Recorder>>,
     /// Reusable reply buffer. Empty between entries.
     reply: Vec<u8>,
 }
@@ -221,6 +224,7 @@ impl PartitionMachine {
             bytes_before_run: 0,
             following_version: 0,
             import_writers: 0,
+            recorder: None,
             reply: Vec::new(),
         }
     }
@@ -386,6 +390,9 @@ impl PartitionMachine {
         // Resume where the entry paused, or else start it by advancing the log time.
         let Stopped { position: first, mut seed, .. } = turns.stopped.take().unwrap_or_else(|| {
             self.follow(index, &entry);
+            if self.recorder.is_some() {
+                self.begin_recorded_entry();
+            }
             Stopped { position: 0, seed: entry.seed, running: None }
         });
         let (steps, mut reply) = (turns.steps, std::mem::take(&mut self.reply));
@@ -393,6 +400,10 @@ impl PartitionMachine {
         ops.by_ref().take(first).for_each(drop);
         let may_wait = !turns.may_start_script || !turns.congested.is_empty();
         for position in first.. {
+            if !self.end_unit(turns) {
+                turns.stopped = Some(Stopped { position, seed, running: None });
+                return Ok(());
+            }
             // Waiting writes and holds whose slots the previous operation has freed come before the next operation.
             if self.queues.has_due()
                 && let Err(running) = self.serve_queues(turns, &mut seed, answers)
@@ -426,6 +437,7 @@ impl PartitionMachine {
                     if let Some((at, key)) = op.body.split_first_chunk::<8>() {
                         // A transaction sees its keys as they were at its grant, so only what had expired by then may go.
                         let name = Name { key, database: self.database_of(&op) };
+                        self.record_expiry(name);
                         self.store.expire(
                             name,
                             u64::from_le_bytes(*at).min(self.held_since_ms(name).unwrap_or(u64::MAX)),
@@ -473,6 +485,9 @@ impl PartitionMachine {
                     reply.clear();
                 }
             }
+        }
+        if self.recorder.is_some() {
+            self.end_recorded_entry();
         }
         reply.shrink_to(REPLY_KEPT_BYTES);
         self.reply = reply;

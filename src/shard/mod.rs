@@ -36,6 +36,7 @@ pub mod memory;
 mod prefetch;
 pub mod raft;
 pub mod reads;
+pub(crate) mod recording;
 mod replay;
 mod rounds;
 pub mod scripts;

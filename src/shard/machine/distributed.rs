@@ -80,11 +80,11 @@ impl PartitionMachine {
             Ok(Step::Commit { id, index, writes, decision }) => match self.commit(id, index, decision) {
                 // The home knows the decision first, so its own writes need no further entry.
                 StepAnswer::Committed => {
-                    return self.run(id, writes, StepAnswer::Committed, op_context, reply);
+                    return self.run(id, writes, Some(decision), op_context, reply);
                 }
                 other => other,
             },
-            Ok(Step::Run { id, writes }) => return self.run(id, writes, StepAnswer::Done, op_context, reply),
+            Ok(Step::Run { id, writes }) => return self.run(id, writes, None, op_context, reply),
             Ok(Step::Release { id, number }) => {
                 self.release(id, number);
                 StepAnswer::Done
@@ -144,6 +144,7 @@ impl PartitionMachine {
         match names.iter().copied().find(|name| self.queues.has_conflict(*name)) {
             None => {
                 hold.grant(self.conditions());
+                self.record_grant(hold.attempt);
                 self.join(op, id, names, Operation::Hold(hold));
                 self.answer_grant(reply);
             }
@@ -187,18 +188,20 @@ impl PartitionMachine {
         StepAnswer::Aborted
     }
 
-    /// Frees the slots of a committed attempt and executes its writes, then gives `answer`. Without a hold the writes have
-    /// run already.
+    /// Frees the slots of a committed attempt and executes its writes. Without a hold they have run already. Only the
+    /// home has the `decision`.
     fn run(
         &mut self,
         id: AttemptId,
         writes: Writes<'_>,
-        answer: StepAnswer<'static>,
+        decision: Option<Decision<'_>>,
         op_context: OpContext,
         reply: &mut Vec<u8>,
     ) -> Outcome {
+        let answer = if decision.is_some() { StepAnswer::Committed } else { StepAnswer::Done };
         if let Some(granted) = Grants::of(self.queues.grants_of(id)) {
             self.run_index = self.index;
+            self.record_part(id, decision);
             let claimed: u64 = self.queues.grants_of(id).map(|grant| grant.claim.growth).sum();
             let bytes = self.store.logical_bytes() + claimed;
             // The slots' waiting writes and holds go on only after this operation, even if it takes several turns.

@@ -39,6 +39,8 @@ pub struct Turns {
     /// The write that has waited for a slot, if applying has paused because its link has no room for a large reply.
     pub(in crate::shard) waits_to_answer: Option<OpId>,
     pub(in crate::shard) deferred: DeferredRuns,
+    /// The task that writes the long effects of the last operation.
+    pub(super) deferred_effects: Option<Task>,
 }
 
 /// The point at which a partly applied entry resumes.
@@ -119,6 +121,7 @@ impl Turns {
             waits_for_link: None,
             waits_to_answer: None,
             deferred: DeferredRuns::default(),
+            deferred_effects: None,
         }
     }
 
@@ -164,6 +167,8 @@ impl PartitionMachine {
         answers: &mut dyn Answers,
     ) -> Result<bool, WireError> {
         turns.waits_to_answer = None;
+        // If recording has stopped meanwhile, this task must not write into a later entry.
+        turns.deferred_effects.take_if(|_| self.recorder.is_none());
         let Some(Stopped { position, running, .. }) = &mut turns.stopped else { return Ok(true) };
         let Some((task, runner)) = running else { return Ok(true) };
         let position = position.saturating_sub(1);

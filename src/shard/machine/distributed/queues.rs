@@ -236,6 +236,12 @@ impl Queues {
         self.grants_on(name).map(|(_, since_ms)| since_ms).min()
     }
 
+    /// The attempt whose granted hold conflicts with the name of a key. There is at most one.
+    pub(super) fn holder_of(&self, name: HoldName) -> Option<AttemptId> {
+        let mut holds = self.by_name.front(name).filter_map(|(_, id)| self.members.get(&id)?.hold());
+        holds.find(|hold| hold.grant.is_some()).map(|hold| hold.attempt)
+    }
+
     /// The log time of the oldest grant of a slot, or of any of its keys; `None` if there is none.
     pub(crate) fn oldest_grant_ms(&self, slot: u16) -> Option<u64> {
         self.held_since_ms(HoldName::of_slot(slot))

@@ -15,6 +15,7 @@ mod reads;
 mod steps;
 mod stored;
 mod tries;
+mod units;
 mod waiting;
 
 use super::testing::*;

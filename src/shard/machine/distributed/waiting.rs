@@ -20,7 +20,7 @@ use bytes::Bytes;
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{Slot, UNSHARDED_DATABASES};
 use ringfort_store::{Name, Task};
-use ringfort_wire::distributed::StepAnswer;
+use ringfort_wire::distributed::{AttemptId, StepAnswer};
 use ringfort_wire::entry::{OPS_MAX, Op, OpKind};
 use ringfort_wire::internal::HoldName;
 use ringfort_wire::request::{CommandBody, Status};
@@ -181,6 +181,9 @@ impl PartitionMachine {
                 }
             }
             turns.spent += MEMBER_STEPS + self.store.take_spent() + reply.len() / BYTES_PER_STEP;
+            if !self.end_unit(turns) {
+                return Err(None);
+            }
         }
         Ok(())
     }
@@ -212,6 +215,9 @@ impl PartitionMachine {
         debug_assert!(member.is_first(), "a member has its turn when it is first in all its queues");
         let sender = member.sender;
         let Operation::Write(command) = &member.operation else {
+            if let Operation::Hold(hold) = &member.operation {
+                self.record_grant(hold.attempt);
+            }
             self.queues.grant(id, self.conditions());
             self.answer_grant(reply);
             self.answer_late(id, sender, reply, answers);
@@ -270,14 +276,20 @@ impl PartitionMachine {
     /// The log time since which a transaction holds a key or its whole slot; `None` if none does.
     #[inline]
     pub(in crate::shard) fn held_since_ms(&self, name: Name<'_>) -> Option<u64> {
-        let held = || {
-            if UNSHARDED_DATABASES.contains(&name.database) {
-                HoldName::of_slot(UNSHARDED)
-            } else {
-                name_of(name.key, self.store.implied_tags())
-            }
-        };
-        (!self.queues.is_empty()).then(|| self.queues.held_since_ms(held()))?
+        (!self.queues.is_empty()).then(|| self.queues.held_since_ms(self.hold_name(name)))?
+    }
+
+    /// The attempt that holds a key or its whole slot.
+    pub(in crate::shard::machine) fn holder_of(&self, name: Name<'_>) -> Option<AttemptId> {
+        (!self.queues.is_empty()).then(|| self.queues.holder_of(self.hold_name(name)))?
+    }
+
+    fn hold_name(&self, name: Name<'_>) -> HoldName {
+        if UNSHARDED_DATABASES.contains(&name.database) {
+            HoldName::of_slot(UNSHARDED)
+        } else {
+            name_of(name.key, self.store.implied_tags())
+        }
     }
 
     /// Executes a read at `now_ms`, which may be before log time; see [`ReadTurn::At`].
