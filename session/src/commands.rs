@@ -13,6 +13,7 @@ pub(crate) mod client_list;
 pub(crate) mod cluster;
 pub(crate) mod command;
 pub(crate) mod config;
+pub(crate) mod feed;
 pub(crate) mod function;
 pub(crate) mod hot_keys;
 pub(crate) mod import;

@@ -9,7 +9,9 @@ pub(crate) mod paused;
 pub(crate) mod series;
 
 use crate::clients::Clients;
-use crate::commands::{acl, backup, cluster, config, function, import, info, partition, script, transfer};
+use crate::commands::{
+    acl, backup, cluster, config, feed, function, import, info, partition, script, transfer,
+};
 use crate::connection::{Connection, NO_UNSHARDED_DATABASES, integer};
 use crate::session::NO_MAP;
 use crate::{Args, Host, Mode, Slots};
@@ -265,6 +267,9 @@ fn classify_connection_command(
     }
     if spec.name == "ringfort|import" {
         return import::classify(mode, spec, args, host);
+    }
+    if spec.name == "ringfort|feed" {
+        return feed::classify(mode, spec, args, host);
     }
     if spec.name == "ringfort|backup" {
         return backup::classify(mode, spec, args, host);

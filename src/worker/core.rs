@@ -49,6 +49,7 @@ mod durability;
 mod expiry;
 mod failure_detector;
 mod fast_path;
+mod feeds;
 mod fence;
 mod finisher_log;
 mod groups;
@@ -223,6 +224,7 @@ pub struct WorkerCore<D: Disk> {
     durability: durability::Durability,
     snapshots: Snapshots<D>,
     backups: backups::Backups<D>,
+    feeds: feeds::Feeds,
     /// Blocking work that the shell has not taken yet.
     jobs: Vec<Job<D>>,
 
@@ -481,6 +483,9 @@ impl<D: Disk> WorkerCore<D> {
         {
             self.turn_hub(after);
         }
+        if self.feeds.is_recording() {
+            self.serve_feeds();
+        }
         self.end_turn(driven, had_room, clock, now);
 
         // 8. Do background work.
@@ -697,6 +702,7 @@ impl<D: Disk> WorkerCore<D> {
             }
         }
         self.tick_announcements(is_beat, now);
+        self.tick_feeds();
         self.tick_split()?;
         self.remove_ended()?;
         // Retry a write that found the disk full. There may be no round that would do so.

@@ -48,6 +48,9 @@ pub enum WorkerMessage {
     },
     /// A report to the meta group ([`ringfort_wire::MetaWrite`] as JSON).
     Meta(Vec<u8>),
+    /// A `RINGFORT FEED` command that names the receiver.
+    #[doc(hidden)]
+    Feed { origin: Origin, body: Vec<u8> },
     /// An answer for a client of the receiver.
     ClientReply {
         /// The client.

@@ -34,7 +34,7 @@ pub(crate) struct FeedStatus {
 impl FeedStatus {
     /// The feeds for which a node records.
     pub(crate) fn all(shared: &Shared) -> Vec<Self> {
-        let reports = shared.feeds.summary().reports;
+        let reports = shared.feeds.reports.lock().clone();
         let parsed = reports.iter().map(|report| Self::parse(report.feed, report.age_ms, &report.report));
         parsed.filter(|feed| !feed.has_ended).collect()
     }

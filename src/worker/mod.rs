@@ -12,6 +12,7 @@ mod largest_keys;
 mod leaders;
 mod out_of_memory;
 mod ports;
+pub(crate) mod recording;
 mod replies;
 pub mod shared;
 pub mod shell;

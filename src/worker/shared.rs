@@ -137,6 +137,7 @@ pub struct Shared {
     /// For each worker and replica: the group, its applied index, and the digest at that index.
     digests: Vec<Mutex<Vec<(GroupId, u64, u64)>>>,
     pub(super) largest_keys: Searches,
+    pub(crate) feeds: super::recording::SharedFeeds,
     /// Commands executed in the last second.
     pub commands_per_s: AtomicU64,
     /// For each worker, the share of a CPU that it used in the last minute.
@@ -225,6 +226,7 @@ impl Shared {
             digests_asked: AtomicU64::new(0),
             digests: (0..workers).map(|_| Mutex::new(Vec::new())).collect(),
             largest_keys: Searches::new(workers),
+            feeds: super::recording::SharedFeeds::new(workers),
             commands_per_s: AtomicU64::new(0),
             busy_percents: (0..workers).map(|_| AtomicU8::new(0)).collect(),
             uptime_s: AtomicU64::new(0),

@@ -10,9 +10,14 @@ pub use reply::{Answer, Kept, Progress};
 pub use ringfort_resp::internal::{Effect, Effects};
 pub use unit::{RecordedEntry, Unit, UnitKind};
 
+use crate::ClusterMap;
 use crate::frame::{Reader, WireError, put_bytes};
 use ringfort_ring::PartitionId;
 
+/// The setting that bounds the units of one node, in bytes.
+pub const BACKLOG_SIZE: &str = "repl-backlog-size";
+/// The name under which the map's settings say `yes` while the cluster has a feed. CONFIG does not know the name.
+pub const HAS_FEED: &str = "has-feed";
 /// Most feeds that a worker records for.
 pub const FEEDS_MAX: usize = 4;
 /// Time after which a worker forgets a feed that has sent no [`Request::Keep`].
@@ -75,6 +80,14 @@ pub enum Request {
         /// The feed.
         feed: u64,
     },
+}
+
+impl ClusterMap {
+    /// Whether a feed has asked the nodes to record within the last [`KEEP_MS`].
+    #[doc(hidden)]
+    pub fn has_feed(&self) -> bool {
+        self.settings.get(HAS_FEED).is_some_and(|mark| mark == "yes")
+    }
 }
 
 impl Position {

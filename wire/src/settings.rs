@@ -162,11 +162,12 @@ impl Setting {
         if let Some(value) = map.and_then(|map| map.settings.get(self.kept_as)) {
             return value;
         }
-        // The defaults in the table are released and stay as they are, but these three do not describe a cluster.
+        // The defaults in the table are released and stay as they are, but these four do not describe a cluster.
         match self.name {
             "appendonly" => "yes",
             "appendfsync" if map.is_some_and(|map| map.fsync) => "always",
             CLIENT_OUTPUT_BUFFER_LIMIT => output_limit::IN_FORCE,
+            crate::feed::BACKLOG_SIZE => "268435456",
             _ => self.default,
         }
     }

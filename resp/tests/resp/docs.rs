@@ -95,7 +95,7 @@ const PARTLY: &[(&str, &str)] = &[
         "as EVAL; a library's variables keep nothing between calls, because they are not replicated; see [functions](../use/scripts.md#functions)",
     ),
     ("fcall_ro", "as FCALL"),
-    ("flushall", "not atomic across partitions"),
+    ("flushall", "not atomic across partitions without a feed"),
     ("flushdb", "as FLUSHALL"),
     ("function|kill", "as SCRIPT KILL"),
     (

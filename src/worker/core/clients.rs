@@ -190,6 +190,7 @@ impl<D: Disk> WorkerCore<D> {
         let origin = |slot| Origin::Client { worker, client, ticket, slot, is_tls, is_scan: false };
         let (body, mut crossed_to) = (std::mem::take(&mut self.scratch), None);
         match target {
+            Target::Everywhere if spec.name == "ringfort|feed" => self.serve_feed(origin(Slot(0)), &body),
             // These commands leave out what this node does not lead. A FLUSHALL would miss keys that return after the replay.
             Target::Everywhere if self.shared.leaders.is_any_loading() => {
                 self.ports.client_reply(client, ticket, format!("-{LOADING}\r\n").as_bytes());
@@ -424,6 +425,7 @@ impl<D: Disk> WorkerCore<D> {
                 self.ports.client_reply(client, ticket, &reply)
             }
             WorkerMessage::Meta(body) => self.propose_meta_write(&body),
+            WorkerMessage::Feed { origin, body } => self.serve_feed(origin, &body),
             WorkerMessage::GatherReply { gather, reply } => self.ports.gather_reply(gather, &reply),
         }
     }

@@ -29,6 +29,7 @@ impl<D: Disk> WorkerCore<D> {
         self.ports.map.iter().for_each(|map| self.local_hub.follow_map(map));
         let Some(map) = self.ports.map.clone() else { return Ok(()) };
         self.read_age_us_max = read_age_us_max(&map);
+        self.feeds.follow_map(&map, self.ticks);
         self.durability.follow_map(&map, self.shared.kept_epoch());
         self.budget.follow_map(&map, &self.options.node, self.shared.workers);
         // If the map knows this node by another data folder, its seats belong to the replicas in that folder, and
@@ -75,6 +76,8 @@ impl<D: Disk> WorkerCore<D> {
     pub(super) fn forget_group(&mut self, id: u16) -> Option<Group> {
         let mut group = self.groups.remove(id)?;
         self.retire(&group);
+        let splits = self.splits();
+        self.feeds.recordings.end(&mut group, splits, None);
         self.abandon_work(&mut group);
         Some(group)
     }

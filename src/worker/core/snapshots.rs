@@ -535,9 +535,12 @@ impl<D: Disk> WorkerCore<D> {
         let conf = header.conf;
         // A snapshot that is being built reads the state that is about to be replaced.
         self.snapshots.give_up_building(id);
+        let splits = self.splits();
         let Some(group) = self.groups.get_mut(id) else { return Ok(()) };
         group.snapshot_abort();
+        self.feeds.recordings.end(group, splits, None);
         self.jobs.push(Job::Free(Box::new(group.install(machine))));
+        self.feeds.recordings.begin(group, index);
         // The snapshot was synced before Raft saw it, so the log may drop its entries.
         self.log.borrow_mut().stage_mark(stored, &SnapshotPoint { index, term, conf }, false)?;
         failpoint::pass(Point::SnapshotInstalled);

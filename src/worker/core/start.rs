@@ -73,6 +73,7 @@ impl<D: Disk> WorkerCore<D> {
             durability: Durability::new(map),
             snapshots: Snapshots::new(snapshots),
             backups: Default::default(),
+            feeds: super::feeds::Feeds::new(&shared, options.worker, map),
             ports,
             run_queue: RunQueue::new(usize::from(map.partitions.get()) + 1),
             lifecycle: Lifecycle::new(is_log_lost),
@@ -340,6 +341,7 @@ impl<D: Disk> WorkerCore<D> {
             group.campaign();
         }
         group.join_budget(&self.budget);
+        self.feeds.recordings.begin(&mut group, mark_index);
         self.groups.insert(group);
         if is_unsaved_child {
             self.start_child(id);

@@ -4,6 +4,7 @@ mod bounds;
 mod clients;
 mod disk_space;
 mod durability;
+mod feeds;
 mod hubs;
 mod local_reads;
 mod many;

@@ -53,7 +53,7 @@ pub struct Progress {
     pub through: u64,
     /// The log time of the next entry, if the replica has units beyond `through`.
     pub unread_since_ms: Option<u64>,
-    /// Whether the replica leads under a lease, and has applied all that is committed.
+    /// Whether the replica leads, and has applied all that is committed.
     pub is_leader: bool,
 }
 

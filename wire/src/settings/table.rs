@@ -218,7 +218,15 @@ pub static ALL: &[Setting] = &[
         )
     },
     fixed("proto-max-bulk-len", "33554432", LIMIT),
-    fixed("repl-backlog-size", "67108864", RAFT),
+    Setting {
+        level: level::internal::BACKLOG_SIZE,
+        ..own(
+            "repl-backlog-size",
+            Kind::Memory,
+            "67108864",
+            "Bytes of writes that each node keeps for a feed.",
+        )
+    },
     fixed("repl-diskless-sync", "yes", RAFT),
     fixed("repl-timeout", "60", RAFT),
     own(

@@ -404,6 +404,11 @@ pub(super) const ROWS: &[CommandSpec] = &[
              milliseconds:integer=DISK-FULL \
              slow:block(disk-slow=DISK-SLOW longer-ms:integer milliseconds:integer) heal=HEAL)",
                 ),
+            row(Command::Ringfort, "ringfort|feed", 5, Scope::Connection)
+                .flags(&["admin", "noscript", "stale"])
+                .about("server", "0.4.0", "Record and read the writes of a worker for `ringfort feed`")
+                .complexity("O(N) where N is the number of bytes returned")
+                .arguments("request:string worker:integer fields:string"),
             row(Command::Ringfort, "ringfort|help", 2, Scope::Connection)
                 .flags(&["loading", "stale"])
                 .about("server", "0.1.0", "Show helpful text about the different subcommands")

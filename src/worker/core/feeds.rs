@@ -1,0 +1,219 @@
+//! Answers `RINGFORT FEED`, and makes the worker's replicas record while any feed wants it
+//! (`docs/internals/details/recording.md`). [`reads`] serves the units, and [`recordings`] keeps them within their bound.
+//!
+//! The cluster map says whether there is a feed, so that a worker which starts also records the replay of its logs. The
+//! leader of the meta group keeps that mark up to date.
+
+mod reads;
+mod recordings;
+
+use super::WorkerCore;
+use crate::log::Disk;
+use crate::shard::raft::TICK_MS;
+use crate::shard::{Origin, Ports as _, machine};
+use crate::worker::WorkerMessage;
+use crate::worker::recording::FeedReport;
+use crate::worker::shared::Shared;
+use recordings::Recordings;
+use ringfort_resp::{Protocol, ReplyWriter};
+use ringfort_wire::feed::{BACKLOG_SIZE, FEEDS_MAX, HAS_FEED, KEEP_MS, Kept, Position, Request};
+use ringfort_wire::internal::{MetaChange, split};
+use ringfort_wire::{ClusterMap, GroupId};
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// Ticks for which a worker that has heard of one feed still keeps all units for others. Each calls every 2 s.
+const OTHER_FEEDS_TICKS: u64 = 5000 / TICK_MS;
+
+/// The feeds of one worker.
+#[derive(Debug)]
+pub(super) struct Feeds {
+    known: BTreeMap<u64, Feed>,
+    /// The tick until which all units are kept for feeds that the map mentions, but that have not called yet.
+    awaited_until: Option<u64>,
+    /// Whether the last map had the mark of a feed.
+    is_in_map: bool,
+    pub(super) recordings: Recordings,
+    polls: Vec<reads::Poll>,
+}
+
+#[derive(Debug)]
+struct Feed {
+    /// The worker's tick count at the feed's last KEEP.
+    kept_ticks: u64,
+    /// Sorted.
+    positions: Vec<Position>,
+    report: Vec<u8>,
+}
+
+impl Feeds {
+    pub(super) fn new(shared: &Shared, worker: u16, map: &ClusterMap) -> Self {
+        let recordings = Recordings::new(shared.feeds.account(worker), map.has_feed());
+        let mut feeds = Self {
+            known: BTreeMap::new(),
+            awaited_until: None,
+            is_in_map: false,
+            recordings,
+            polls: Vec::new(),
+        };
+        feeds.follow_map(map, 0);
+        feeds
+    }
+
+    pub(super) fn follow_map(&mut self, map: &ClusterMap, ticks: u64) {
+        let bytes_max = u64::try_from(map.setting_integer(BACKLOG_SIZE)).unwrap_or(0);
+        self.recordings.account.node_bytes_max.store(bytes_max, Relaxed);
+        if !map.has_feed() {
+            self.awaited_until = None;
+        } else if !self.is_in_map && self.known.is_empty() {
+            self.awaited_until = Some(ticks + KEEP_MS / TICK_MS);
+        }
+        self.is_in_map = map.has_feed();
+    }
+
+    /// Whether a turn must call [`WorkerCore::serve_feeds`].
+    #[inline]
+    pub(super) fn is_recording(&self) -> bool {
+        self.recordings.is_on
+    }
+}
+
+impl Feed {
+    /// The index up to which the feed no longer needs the units of the partition that `of` names; `None` if it may need
+    /// all. It is `u64::MAX` for a parent that the feed has left behind.
+    fn released_index(&self, of: &Position) -> Option<u64> {
+        let found =
+            self.positions.binary_search_by_key(&(of.splits, of.partition), |it| (it.splits, it.partition));
+        match found {
+            Ok(at) => Some(self.positions[at].index),
+            Err(_) => (self.positions.first()?.splits > of.splits).then_some(u64::MAX),
+        }
+    }
+}
+
+impl<D: Disk> WorkerCore<D> {
+    /// Executes a `RINGFORT FEED` command, or passes it to the worker that it names.
+    #[cold]
+    pub(super) fn serve_feed(&mut self, origin: Origin, command: &[u8]) {
+        let request = machine::parse(command).and_then(|(.., args)| Request::parse(args.get(1..)?));
+        let Some((worker, request)) = request.filter(|(worker, _)| *worker < self.shared.workers) else {
+            return self.ports.reply_bytes(origin, b"-ERR this node has no such worker\r\n");
+        };
+        if worker != self.options.worker {
+            return self.ports.workers.send(worker, WorkerMessage::Feed { origin, body: command.to_vec() });
+        }
+        let feeds = &mut self.feeds;
+        match request {
+            Request::Read { wait_ms, bytes, cursors } => {
+                return self.begin_poll(origin, wait_ms, bytes, cursors);
+            }
+            Request::Keep { feed, .. }
+                if feeds.known.len() >= FEEDS_MAX && !feeds.known.contains_key(&feed) =>
+            {
+                let error = format!(
+                    "-BUSY {FEEDS_MAX} feeds are running already; one that has died counts for ten minutes\r\n"
+                );
+                return self.ports.reply_bytes(origin, error.as_bytes());
+            }
+            Request::Keep { feed, mut positions, report } => {
+                positions.sort_unstable();
+                feeds.known.insert(feed, Feed { kept_ticks: self.ticks, positions, report });
+                feeds.awaited_until =
+                    feeds.awaited_until.map(|until| until.min(self.ticks + OTHER_FEEDS_TICKS));
+            }
+            Request::Drop { feed } => drop(feeds.known.remove(&feed)),
+        }
+        self.follow_feeds();
+        self.release_units();
+        let (account, workers, mut reply) = (&self.feeds.recordings.account, self.shared.workers, Vec::new());
+        Kept {
+            workers,
+            bytes: account.bytes.load(Relaxed),
+            bytes_max: account.node_bytes_max.load(Relaxed) / u64::from(workers),
+            recorded_bytes: account.recorded_bytes.load(Relaxed),
+        }
+        .encode(&mut reply);
+        self.reply_to_feed(origin, &reply);
+    }
+
+    fn reply_to_feed(&mut self, origin: Origin, fields: &[u8]) {
+        let mut reply = Vec::with_capacity(fields.len() + 16);
+        ReplyWriter::new(&mut reply, Protocol::Resp2).bulk(fields);
+        self.ports.reply_owned(origin, reply);
+    }
+
+    /// Answers the reads that have news, and then keeps the recordings within their bound.
+    #[inline(never)]
+    pub(super) fn serve_feeds(&mut self) {
+        if !self.feeds.polls.is_empty() {
+            self.answer_polls();
+        }
+        let has_long_work = self.has_long_work();
+        self.feeds.recordings.bound(&mut self.groups, &self.shared, has_long_work);
+    }
+
+    /// Forgets silent feeds, and ends the reads that have waited long enough.
+    pub(super) fn tick_feeds(&mut self) {
+        let feeds = &mut self.feeds;
+        if !feeds.is_recording() && !feeds.is_in_map {
+            return;
+        }
+        if self.ticks.is_multiple_of(super::PUBLISH_TICKS) {
+            feeds.known.retain(|_, feed| self.ticks < feed.kept_ticks + KEEP_MS / TICK_MS);
+            feeds.awaited_until.take_if(|until| *until <= self.ticks);
+            self.follow_feeds();
+        }
+        self.serve_feeds();
+    }
+
+    /// Starts or stops recording as the feeds require, and publishes what is known of them.
+    fn follow_feeds(&mut self) {
+        let is_wanted = !self.feeds.known.is_empty() || self.feeds.awaited_until.is_some();
+        if is_wanted != self.feeds.is_recording() {
+            self.feeds.recordings.switch(is_wanted, &mut self.groups);
+            self.answer_polls();
+        }
+        if self.options.worker != 0 {
+            return;
+        }
+        let report = |(&feed, state): (&u64, &Feed)| FeedReport {
+            feed,
+            age_ms: (self.ticks - state.kept_ticks) * TICK_MS,
+            report: state.report.clone(),
+        };
+        *self.shared.feeds.reports.lock() = self.feeds.known.iter().map(report).collect();
+        let is_meta_idle = self.groups.get(GroupId::META.0).is_some_and(|meta| !meta.has_inflight());
+        if is_wanted != self.feeds.is_in_map && is_meta_idle {
+            let mark = (HAS_FEED.to_owned(), if is_wanted { "yes" } else { "no" }.to_owned());
+            self.propose_meta_write(&MetaChange::Set([mark].into()).to_json());
+        }
+    }
+
+    /// Drops the units that no feed needs any more.
+    fn release_units(&mut self) {
+        let splits = self.splits();
+        let Feeds { known, awaited_until: None, recordings, .. } = &mut self.feeds else { return };
+        recordings.release(&mut self.groups, splits, |of| {
+            known.values().map(|feed| feed.released_index(of)).min()?
+        });
+    }
+
+    /// Keeps the units of the parents of a split, which are about to end.
+    pub(super) fn split_feed(&mut self, old: &ClusterMap, new: &ClusterMap) {
+        let parents = new.parents().filter(|parents| parents.partitions == old.partitions);
+        for group in self.groups.iter_mut() {
+            // A parent that still replays its log has not recorded all up to its seal.
+            let parents =
+                parents.filter(|parents| group.seal().is_some_and(|seal| seal.number == parents.number));
+            let first_child = parents.zip(group.id().partition()).and_then(|(parents, parent)| {
+                Some(Position {
+                    splits: new.splits(),
+                    partition: split::children_of(parent, old.partitions, new.partitions).next()?,
+                    incarnation: parents.incarnation,
+                    index: crate::meta::recover::first_index(parents.incarnation),
+                })
+            });
+            self.feeds.recordings.end(group, old.splits(), first_child);
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! `RINGFORT FEED READ`, a long poll: it is answered once any of its partitions has news, or when its time is over.
+
+use crate::log::Disk;
+use crate::shard::raft::TICK_MS;
+use crate::shard::recording::Recording;
+use crate::shard::{Origin, Ports as _};
+use crate::worker::core::WorkerCore;
+use ringfort_wire::feed::{Answer, Cursor, Position, Progress, READ_BYTES_MAX, WAIT_MS_MAX};
+
+/// Most reads that wait in one worker. A further one is answered at once.
+const POLLS_MAX: usize = 16;
+/// The bytes of entries that even a client without room gets, so that it makes progress.
+const READ_BYTES_MIN: usize = 16 << 10;
+
+/// A read that waits.
+#[derive(Debug)]
+pub(super) struct Poll {
+    origin: Origin,
+    /// The worker's tick at which it is answered in any case.
+    until_ticks: u64,
+    bytes: usize,
+    cursors: Vec<Cursor>,
+}
+
+impl<D: Disk> WorkerCore<D> {
+    pub(super) fn begin_poll(&mut self, origin: Origin, wait_ms: u32, bytes: u32, cursors: Vec<Cursor>) {
+        let until_ticks = self.ticks + u64::from(wait_ms.min(WAIT_MS_MAX)).div_ceil(TICK_MS);
+        let poll = Poll { origin, until_ticks, bytes: bytes.min(READ_BYTES_MAX) as usize, cursors };
+        if self.feeds.polls.len() >= POLLS_MAX || self.is_poll_due(&poll) {
+            self.answer_poll(&poll);
+        } else {
+            self.feeds.polls.push(poll);
+        }
+    }
+
+    pub(super) fn answer_polls(&mut self) {
+        while let Some(at) = self.feeds.polls.iter().position(|poll| self.is_poll_due(poll)) {
+            let poll = self.feeds.polls.remove(at);
+            self.answer_poll(&poll);
+        }
+    }
+
+    fn is_poll_due(&self, poll: &Poll) -> bool {
+        let has_news = |cursor: &Cursor| {
+            !self
+                .find_recording(cursor.after)
+                .is_ok_and(|(_, progress)| progress.through <= cursor.after.index)
+        };
+        // A split waits for the clients' unanswered commands.
+        let is_splitting = self.ports.map.as_ref().is_some_and(|map| map.split_attempt().is_some());
+        self.ticks >= poll.until_ticks
+            || is_splitting
+            || !self.feeds.is_recording()
+            || poll.cursors.iter().any(has_news)
+    }
+
+    fn answer_poll(&mut self, poll: &Poll) {
+        let bytes_max = poll.bytes.min(self.ports.room(poll.origin).max(READ_BYTES_MIN));
+        let (mut room, mut reply) = (bytes_max, Vec::new());
+        for &cursor in &poll.cursors {
+            match self.find_recording(cursor.after) {
+                Ok((recording, progress)) => {
+                    recording.read(cursor, progress, bytes_max, &mut room, &mut reply)
+                }
+                Err(answer) => answer.encode(&mut reply),
+            }
+        }
+        self.reply_to_feed(poll.origin, &reply);
+    }
+
+    /// The recording that continues after a position, and how far it reaches; or else the answer.
+    fn find_recording(&self, after: Position) -> Result<(&Recording, Progress), Answer<'static>> {
+        let mut otherwise = Answer::NoReplica;
+        for ended in
+            self.feeds.recordings.ended.iter().filter(|it| Position { index: after.index, ..it.end } == after)
+        {
+            if after.index < ended.recording.start() {
+                otherwise = Answer::Lacks;
+            } else if after.index < ended.end.index {
+                let progress = Progress { through: ended.end.index, unread_since_ms: None, is_leader: false };
+                return Ok((&ended.recording, progress));
+            } else if let Some(first_child) = ended.first_child {
+                return Err(Answer::Split { first_child });
+            }
+        }
+        if after.splits != self.splits() {
+            // The worker will never have a replica of an earlier count again.
+            return Err(if after.splits < self.splits() { Answer::Lacks } else { Answer::NoReplica });
+        }
+        let group = after.partition.0.checked_add(1).and_then(|id| self.groups.get(id)).ok_or(otherwise)?;
+        if group.incarnation() != after.incarnation {
+            return Err(Answer::OtherIncarnation(group.incarnation()));
+        }
+        group.recording().filter(|(recording, _)| recording.start() <= after.index).ok_or(Answer::Lacks)
+    }
+}
