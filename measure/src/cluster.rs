@@ -15,7 +15,7 @@ use ringfort_wire::frame;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::internal::next_frame;
 use ringfort_wire::request::Reply;
-use ringfort_wire::{ClusterMap, FEATURE_LEVEL};
+use ringfort_wire::{ClusterMap, FEATURE_LEVEL, feed};
 use std::sync::Arc;
 
 /// The fixed time that the clock always returns.
@@ -164,6 +164,27 @@ impl Direct {
     /// Samples keys from now on, as for an open page.
     pub fn watch_hot_keys(&self) {
         self.cluster.nodes[0].shared().clients.watch_hot_keys(0, 0);
+    }
+
+    /// Makes every node record its writes, as for a feed.
+    #[doc(hidden)]
+    pub fn start_recording(&mut self) {
+        let keep = feed::Request::Keep { feed: 1, positions: Vec::new(), report: Vec::new() };
+        let mut command = Vec::new();
+        ringfort_resp::write_command(&keep.words(0), &mut command);
+        for number in 0..self.cluster.nodes.len() {
+            let node = &mut self.cluster.nodes[number];
+            let admission = node.shared().clients.accept(100_000).expect("there is room for a client");
+            let client = node.client_open(admission, &Address::default());
+            node.client_data(client, &command, NOW);
+            self.cluster.run();
+            let node = &mut self.cluster.nodes[number];
+            node.take_touched_clients(NOW);
+            assert!(
+                node.client_output(client).is_some_and(|(reply, _)| reply.starts_with(b"$")),
+                "it records"
+            );
+        }
     }
 
     /// Sends a pipeline and consumes its replies, which must be `reply_bytes` long.

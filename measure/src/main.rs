@@ -48,6 +48,7 @@ fn paths() {
     scripts();
     users(clients, pipeline);
     proxy_port(clients, pipeline);
+    recording(clients, pipeline);
 }
 
 /// Parses the number that follows the flag `name`, or returns `default` if the flag is absent.
@@ -203,6 +204,17 @@ fn node(clients: usize, len: usize) {
                 });
             }
         }
+    }
+}
+
+/// Measures SET while every replica records for a feed.
+fn recording(clients: usize, len: usize) {
+    for (spread, partitions) in SPREADS {
+        let (mut direct, sets) = (Direct::with_clients(3, clients), Pipelines::sets_of(spread, len));
+        direct.start_recording();
+        path(&format!("three nodes, SET with a feed, {len} keys of {partitions}"), || {
+            sets.requests.chunks(clients).for_each(|turn| direct.ask_together(turn, sets.reply_bytes));
+        });
     }
 }
 
