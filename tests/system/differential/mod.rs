@@ -15,6 +15,7 @@ mod functions;
 mod global;
 mod imports;
 mod link;
+mod replicas;
 mod scripts;
 mod series;
 mod transactions;
