@@ -17,6 +17,8 @@ pub mod clock;
 mod compat;
 pub mod config;
 pub mod failpoint;
+#[doc(hidden)]
+pub mod feed;
 mod files;
 pub mod log;
 pub mod meta;
