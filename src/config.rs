@@ -19,7 +19,7 @@ mod secret;
 mod secret_blanks;
 pub(crate) mod secret_file;
 pub(crate) mod settings;
-mod size;
+pub(crate) mod size;
 mod tls;
 mod values;
 mod warnings;

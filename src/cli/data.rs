@@ -1,6 +1,7 @@
 //! The subcommands that copy keys out of a cluster or into it.
 
 pub(super) mod backup;
+pub(super) mod feed;
 pub(super) mod fence;
 pub(super) mod import;
 pub(super) mod load;

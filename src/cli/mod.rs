@@ -29,7 +29,7 @@ use clap::{Parser, Subcommand};
 use ringfort_net::logging::{self, Format};
 
 use admin::{drain, log_level, recover, restart_all, transfer, upgrade, users};
-use data::{backup, import, promote, restore};
+use data::{backup, feed, import, promote, restore};
 use terminal::output;
 
 /// The config file that is used without `--config`.
@@ -97,6 +97,7 @@ enum Command {
     Recover(recover::Args),
     Import(import::Args),
     Promote(promote::Args),
+    Feed(feed::Args),
     Upgrade(upgrade::Args),
     Backup(backup::Args),
     Restore(restore::Args),
@@ -136,6 +137,7 @@ pub fn run(cli: Cli) -> ExitCode {
         Command::Recover(args) => done(recover::run(args)),
         Command::Import(args) => done(import::run(args)),
         Command::Promote(args) => done(promote::run(args)),
+        Command::Feed(args) => done(feed::run(args)),
         Command::Upgrade(args) => done(upgrade::run(args)),
         Command::Backup(args) => done(backup::run(args)),
         Command::Restore(args) => done(restore::run(args)),

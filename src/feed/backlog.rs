@@ -129,7 +129,8 @@ impl<D: Disk> Backlog<D> {
         }
         self.end += batch.bytes.len() as u64;
         while let Some(second) = self.segments.keys().nth(1)
-            && (*second <= batch.checkpoint.first_offset || self.segments.values().sum::<u64>() > self.bytes_max)
+            && (*second <= batch.checkpoint.first_offset
+                || self.segments.values().sum::<u64>() > self.bytes_max)
             && self.remove_oldest()
         {}
         Ok(())
@@ -138,7 +139,9 @@ impl<D: Disk> Backlog<D> {
     /// After a failure the next call starts a segment, because a second sync of the same file would prove nothing.
     fn write(&mut self, batch: &Batch) -> io::Result<()> {
         let (file, start, mut bytes) = match (self.file.take(), self.segments.last_key_value()) {
-            (Some(file), Some((&start, &bytes))) if start >= batch.checkpoint.first_offset => (file, start, bytes),
+            (Some(file), Some((&start, &bytes))) if start >= batch.checkpoint.first_offset => {
+                (file, start, bytes)
+            }
             _ => (self.disk.create(&name_of(self.end))?, self.end, 0),
         };
         let mut pieces = batch.bytes.chunks(RECORD_BYTES_MAX).peekable();
@@ -158,9 +161,12 @@ impl<D: Disk> Backlog<D> {
 
     /// Returns whether a segment was removed. The last one stays, for its checkpoint.
     fn remove_oldest(&mut self) -> bool {
-        let Some(&start) = self.segments.keys().next().filter(|_| self.segments.len() > 1) else { return false };
+        let Some(&start) = self.segments.keys().next().filter(|_| self.segments.len() > 1) else {
+            return false;
+        };
         let failure = self.disk.remove(&name_of(start)).err();
-        failure.is_none_or(|error| error.kind() == io::ErrorKind::NotFound) && self.segments.remove(&start).is_some()
+        failure.is_none_or(|error| error.kind() == io::ErrorKind::NotFound)
+            && self.segments.remove(&start).is_some()
     }
 }
 
@@ -190,7 +196,8 @@ impl<D: Disk> BacklogReader<D> {
         if self.offset >= extent.end {
             return Ok(Vec::new());
         }
-        let &start = extent.starts.iter().rfind(|start| **start <= self.offset).ok_or(io::ErrorKind::NotFound)?;
+        let &start =
+            extent.starts.iter().rfind(|start| **start <= self.offset).ok_or(io::ErrorKind::NotFound)?;
         let open = self.segment.take().filter(|segment| segment.start == start);
         let segment = self.segment.insert(open.map_or_else(|| OpenSegment::open(&self.disk, start), Ok)?);
         loop {

@@ -97,7 +97,11 @@ impl Checkpoint {
             count.iter().zip(&positions).all(|(p, at)| (at.partition, at.splits) == (p, positions[0].splits))
         };
         let count = u16::try_from(positions.len()).ok().and_then(PartitionCount::new);
-        if positions.is_empty() || count.is_some_and(is_complete) { Ok(checkpoint) } else { Err(r.malformed()) }
+        if positions.is_empty() || count.is_some_and(is_complete) {
+            Ok(checkpoint)
+        } else {
+            Err(r.malformed())
+        }
     }
 }
 

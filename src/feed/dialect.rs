@@ -69,7 +69,9 @@ impl Dialect {
             if usize::from(from) >= DATABASES {
                 return refuse(format!("the cluster has only {DATABASES} databases"));
             } else if to >= databases {
-                return refuse(format!("the target has only {databases} databases, unless --databases says more"));
+                return refuse(format!(
+                    "the target has only {databases} databases, unless --databases says more"
+                ));
             } else if mapped[..nth].iter().any(|earlier| earlier.0 == from || earlier.1 == to) {
                 return refuse("another --database has one of these numbers".to_owned());
             }
@@ -80,7 +82,9 @@ impl Dialect {
 
     /// The value of `--for`.
     pub fn name(&self) -> String {
-        clap::ValueEnum::to_possible_value(&self.server).map(|it| it.get_name().to_owned()).unwrap_or_default()
+        clap::ValueEnum::to_possible_value(&self.server)
+            .map(|it| it.get_name().to_owned())
+            .unwrap_or_default()
     }
 
     /// The format of a copy. It is the target's own, so that an older server or one of the other kind refuses it.
@@ -115,9 +119,9 @@ impl Dialect {
     pub fn admit(&self, database: u8, key: &[u8], features: Features) -> Result<u8, Lacking> {
         match self.number_of(database) {
             Some(number) if features == Features::default() => Ok(number),
-            number => self.examine(database, number, features).map_err(|why| {
-                Lacking(format!("the key \"{}\" in database {database} {why}", shown(key)))
-            }),
+            number => self
+                .examine(database, number, features)
+                .map_err(|why| Lacking(format!("the key \"{}\" in database {database} {why}", shown(key)))),
         }
     }
 
@@ -129,7 +133,10 @@ impl Dialect {
     fn examine(&self, database: u8, number: Option<u8>, features: Features) -> Result<u8, String> {
         let lacks = |what, cure| Err(format!("has {what}, which {} lacks: {cure}", self.name()));
         if features.has_expiring_fields && self.format() == Format::Common {
-            lacks("a hash field that expires", "use a server of --for redis-7.4 or valkey-9, or send HPERSIST")
+            lacks(
+                "a hash field that expires",
+                "use a server of --for redis-7.4 or valkey-9, or send HPERSIST",
+            )
         } else if features.has_released && self.format() != Format::RedisFrom8_8 {
             lacks("an entry that XNACK has released", "use a server of --for redis-8.8, or claim the entry")
         } else if features.depends_on_backlen && self.server == Server::Valkey9 {
@@ -150,7 +157,12 @@ impl Dialect {
     }
 
     /// Converts a payload of our DUMP. `None` if the target reads it as it is.
-    pub(super) fn convert(&self, database: u8, key: &[u8], payload: &[u8]) -> Result<Option<Vec<u8>>, Lacking> {
+    pub(super) fn convert(
+        &self,
+        database: u8,
+        key: &[u8],
+        payload: &[u8],
+    ) -> Result<Option<Vec<u8>>, Lacking> {
         let differing =
             [code::EXPIRING_HASH_REDIS, stream::code(false), stream::code(true), stream::CODE_WITH_RELEASED];
         if self.server == Server::Ringfort || !payload.first().is_some_and(|code| differing.contains(code)) {
@@ -190,7 +202,10 @@ impl Dialect {
 
 impl Lacking {
     pub(super) fn unreadable() -> Self {
-        Self("a node has recorded a change that this program cannot read: install the nodes' version".to_owned())
+        Self(
+            "a node has recorded a change that this program cannot read: install the nodes' version"
+                .to_owned(),
+        )
     }
 }
 

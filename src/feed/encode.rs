@@ -153,7 +153,9 @@ impl Encoder {
                 _ => false,
             };
             let translated = if is_database {
-                Some(self.dialect.admit(database_in(arg)?, key, Features::default())?.to_string().into_bytes())
+                Some(
+                    self.dialect.admit(database_in(arg)?, key, Features::default())?.to_string().into_bytes(),
+                )
             } else if (effect.command, nth) == (Command::Restore, 2) {
                 self.dialect.convert(effect.database, key, arg)?
             } else {

@@ -163,7 +163,12 @@ impl Merge {
                     }
                     UnitKind::Part { attempt: id, others } => {
                         let hold = queue.holds.remove(&id).unwrap_or_default();
-                        self.attempts.entry(id).or_default().add(partition, (hold, place), others, partitions)?;
+                        self.attempts.entry(id).or_default().add(
+                            partition,
+                            (hold, place),
+                            others,
+                            partitions,
+                        )?;
                         Kind::Part(id)
                     }
                 };

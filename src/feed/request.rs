@@ -3,10 +3,15 @@
 use ringfort_resp::{CommandDecoder, Limits, ProtocolError, Status};
 
 /// A reader sends only short commands. The longest has a password.
-const LIMITS: Limits =
-    Limits { bulk_bytes_max: 16 << 10, args_max: 32, inline_bytes_max: 16 << 10, command_bytes_max: 32 << 10 };
+const LIMITS: Limits = Limits {
+    bulk_bytes_max: 16 << 10,
+    args_max: 32,
+    inline_bytes_max: 16 << 10,
+    command_bytes_max: 32 << 10,
+};
 
-const UNKNOWN: &str = "ERR unknown command, or wrong arguments: this is `ringfort feed`, which serves only replicas";
+const UNKNOWN: &str =
+    "ERR unknown command, or wrong arguments: this is `ringfort feed`, which serves only replicas";
 
 /// A command of a reader.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,7 +104,9 @@ impl ReaderRequest {
             }
             (b"replconf", [verb, offset, ..]) if is(verb, "ack") => Self::Ack(number(offset)?),
             (b"replconf", _) => Self::options(args)?,
-            (b"client", [verb, ms, mode]) if is(verb, "pause") && is(mode, "write") => Self::Pause(number(ms)?),
+            (b"client", [verb, ms, mode]) if is(verb, "pause") && is(mode, "write") => {
+                Self::Pause(number(ms)?)
+            }
             (b"client", [verb, word]) if is(verb, "pause") && is(word, "final") => Self::PauseFinal,
             (b"client", [verb, ..]) if is(verb, "pause") => {
                 Self::Refused("ERR a feed can pause only writes: send CLIENT PAUSE milliseconds WRITE")

@@ -63,7 +63,13 @@ impl Sources {
     }
 
     /// Returns the cursor that continues a partition `after` a position, if `node` should be asked for it now.
-    pub(super) fn cursor(&mut self, map: &ClusterMap, node: &NodeId, after: Position, now: Now) -> Option<Cursor> {
+    pub(super) fn cursor(
+        &mut self,
+        map: &ClusterMap,
+        node: &NodeId,
+        after: Position,
+        now: Now,
+    ) -> Option<Cursor> {
         let source = &mut self.0[usize::from(after.partition.0)];
         // A large entry is not given up for a slow piece, because no other node might be faster.
         let silence_us = if source.pieces.is_empty() { SILENCE_US } else { 10 * SILENCE_US };
@@ -126,7 +132,14 @@ fn push(merge: &mut Merge, partition: PartitionId, entries: &Bytes, through: u64
 }
 
 impl Source {
-    fn note_progress(&mut self, map: &ClusterMap, node: &NodeId, after: Position, progress: Progress, now: Now) {
+    fn note_progress(
+        &mut self,
+        map: &ClusterMap,
+        node: &NodeId,
+        after: Position,
+        progress: Progress,
+        now: Now,
+    ) {
         self.pieces = Vec::new();
         let is_current = progress.is_leader && progress.through >= after.index;
         let has_more = progress.unread_since_ms.is_some();

@@ -72,12 +72,18 @@ enum Limit {
 
 impl Feed {
     /// Continues after the last batch of a backlog. `queued_bytes_max` is [`QUEUED_BYTES_MAX`], except in tests.
-    pub fn new(map: Arc<ClusterMap>, dialect: Dialect, recovered: Recovered, queued_bytes_max: usize) -> Self {
+    pub fn new(
+        map: Arc<ClusterMap>,
+        dialect: Dialect,
+        recovered: Recovered,
+        queued_bytes_max: usize,
+    ) -> Self {
         let Recovered { mut checkpoint, offset, is_damaged } = recovered;
         let bookmarks = std::mem::take(&mut checkpoint.bookmarks);
         let mut feed = Self {
             map: Arc::clone(&map),
-            stream: (!bookmarks.is_empty()).then(|| Stream::new(Merge::new(bookmarks), checkpoint.complete_ms)),
+            stream: (!bookmarks.is_empty())
+                .then(|| Stream::new(Merge::new(bookmarks), checkpoint.complete_ms)),
             checkpoint,
             offset,
             encoder: Encoder::new(dialect),
@@ -109,7 +115,9 @@ impl Feed {
         self.map = map;
         let Some(Stream { merge, .. }) = &self.stream else { return };
         let recovered = self.map.groups.iter().enumerate().position(|(p, group)| {
-            merge.wanted(p).is_some_and(|at| at.splits == self.map.splits() && at.incarnation < group.incarnation)
+            merge
+                .wanted(p)
+                .is_some_and(|at| at.splits == self.map.splits() && at.incarnation < group.incarnation)
         });
         if let Some(partition) = recovered {
             self.fail(Gap::Recovered(partition as u16).into());
@@ -171,13 +179,6 @@ impl Feed {
     pub fn stop(&mut self, lacking: Lacking) {
         if self.stopped.is_none() {
             self.fail(lacking.into());
-        }
-    }
-
-    /// Ends the stream, because a reader has found its backlog damaged.
-    pub fn note_damage(&mut self) {
-        if self.stream.is_some() {
-            self.fail(Gap::Damaged.into());
         }
     }
 
@@ -293,7 +294,8 @@ impl Feed {
 
     /// Merges what can be sent. Call it after each reply, and at least every second.
     pub fn take_batch(&mut self, now: Now) -> Option<Batch> {
-        if let Some(Err(failure)) = self.stream.as_mut().map(|it| it.merge_into(&mut self.encoder, &self.map)) {
+        if let Some(Err(failure)) = self.stream.as_mut().map(|it| it.merge_into(&mut self.encoder, &self.map))
+        {
             self.fail(failure);
         }
         if let Some(stream) = &self.stream {
@@ -302,7 +304,9 @@ impl Feed {
                 self.ping_due_us = now.boot_us + PING_US;
                 match self.encoder.dialect.server {
                     // A second site tells from this time how much it may lack.
-                    Server::Ringfort => self.encoder.command(&["PING", &self.checkpoint.complete_ms.to_string()]),
+                    Server::Ringfort => {
+                        self.encoder.command(&["PING", &self.checkpoint.complete_ms.to_string()])
+                    }
                     _ => self.encoder.command(&["PING"]),
                 }
             }

@@ -4,6 +4,7 @@
 //! those ([`read`]), and has the [`writer`] put their keys in the [`mod@file`]. With `--data-dir` the partitions come from
 //! a stopped node's [`folder`] instead.
 
+pub(super) mod copies;
 mod cut;
 mod file;
 mod folder;

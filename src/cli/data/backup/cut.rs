@@ -66,6 +66,11 @@ impl Cut {
     }
 }
 
+/// Runs a single round, whose indexes cover all acknowledged writes but need not be a cut.
+pub(super) fn probe_once(cluster: &Cluster) -> anyhow::Result<Vec<Probe>> {
+    probe_all(&connect_to_leaders(cluster)?, Request::Probe)
+}
+
 fn probe_with_pause(leaders: &[Leader<'_>], mut previous: Vec<Probe>) -> anyhow::Result<Vec<Probe>> {
     for wait_ms in PAUSED_ROUNDS_MS {
         pause(Duration::from_millis(wait_ms));

@@ -50,6 +50,13 @@ impl Cluster {
         }
     }
 
+    /// Asks each node of a known map.
+    pub(super) fn of(map: ClusterMap) -> Self {
+        let mut cluster = Self { map, views: Vec::new() };
+        cluster.ask_for_views();
+        cluster
+    }
+
     /// Adopts the newest map that a node has reported, and asks the nodes again.
     pub(super) fn refresh(&mut self) {
         let newest = self.views.iter().flatten().map(|view| &view.map).max_by_key(|map| map.epoch);

@@ -1,0 +1,92 @@
+//! The steps of a backup that `ringfort feed` needs, to start its stream and to give a reader its copy.
+
+use ringfort_wire::ClusterMap;
+use ringfort_wire::feed::Position;
+
+use super::cut::{self, Cut};
+use super::nodes::Cluster;
+use super::pins::Pins;
+use super::read::Reader;
+use crate::cli::terminal::progress::Progress;
+use crate::shard::backup::Probe;
+use crate::shard::machine::PartitionMachine;
+
+/// The partitions of one map, and their leaders. After a failure, a new one may find other leaders.
+pub(in crate::cli) struct Partitions(Cluster);
+
+/// A cut that divides no transaction.
+pub(in crate::cli) struct FeedCut {
+    cut: Cut,
+    pub(in crate::cli) positions: Vec<Position>,
+}
+
+/// A cut whose files the nodes keep until this is dropped.
+pub(in crate::cli) struct PinnedCut {
+    cluster: Cluster,
+    cut: Cut,
+    pins: Pins,
+}
+
+impl Partitions {
+    /// Asks the nodes of `map` for the leaders.
+    pub(in crate::cli) fn of(map: &ClusterMap) -> Self {
+        Self(Cluster::of(map.clone()))
+    }
+
+    /// See [`cut::shorten_logs`].
+    pub(in crate::cli) fn shorten_logs(&self) {
+        cut::shorten_logs(&self.0);
+    }
+
+    /// Returns positions that cover all acknowledged writes, and the lowest version of the following databases at them.
+    pub(in crate::cli) fn probe(&self) -> anyhow::Result<(Vec<Position>, u64)> {
+        let probes = cut::probe_once(&self.0)?;
+        Ok((self.positions(&probes), probes.iter().map(|probe| probe.following_version).min().unwrap_or(0)))
+    }
+
+    /// See [`Cut::take`].
+    pub(in crate::cli) fn cut(&self) -> anyhow::Result<FeedCut> {
+        Cut::take(&self.0).map(|cut| FeedCut { positions: self.positions(&cut.probes), cut })
+    }
+
+    /// See [`Pins::start`].
+    pub(in crate::cli) fn pin(self, FeedCut { cut, .. }: FeedCut) -> anyhow::Result<PinnedCut> {
+        Ok(PinnedCut { pins: Pins::start(&self.0, &cut)?, cluster: self.0, cut })
+    }
+
+    fn positions(&self, probes: &[Probe]) -> Vec<Position> {
+        let splits = self.0.map.splits();
+        let probes = self.0.map.partitions.iter().zip(probes);
+        probes
+            .map(|(partition, &Probe { incarnation, index, .. })| Position {
+                splits,
+                partition,
+                incarnation,
+                index,
+            })
+            .collect()
+    }
+}
+
+impl FeedCut {
+    /// The Unix time in ms before which all acknowledged writes are in the cut.
+    pub(in crate::cli) fn at_ms(&self) -> u64 {
+        self.cut.at_ms
+    }
+}
+
+impl PinnedCut {
+    /// Rebuilds one partition after the other.
+    pub(in crate::cli) fn read(
+        self,
+        progress: &Progress,
+        mut take: impl FnMut(&PartitionMachine) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let mut reader = Reader::new(&self.cluster, &self.cut, progress);
+        self.cluster.map.partitions.iter().try_for_each(|partition| {
+            let machine = reader.read(partition)?;
+            self.pins.release_through(partition);
+            take(&machine)
+        })
+    }
+}

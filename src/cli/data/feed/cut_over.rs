@@ -1,0 +1,235 @@
+//! Ends the cluster's writes without losing one: for CLIENT PAUSE on the feed's port, and for `ringfort feed --cut-over`.
+//!
+//! The fence makes the partitions refuse writes. Once all have applied it, their indexes cover every acknowledged write, and
+//! so does the stream's offset after those indexes.
+//!
+//! # Invariants
+//! - Nobody is told to switch before the fence is final.
+//! - Only the very fence for which the offset was found becomes final. Any other may have had writes before it.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read as _, Write as _};
+use std::net::SocketAddr;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context as _;
+
+use super::shared::{Deadline, Shared, StreamOffset};
+use super::{folder, nodes};
+use crate::cli::data::backup::copies::Partitions;
+use crate::cli::data::fence::Fence;
+use crate::cli::process::pause;
+use crate::cli::terminal::output;
+use crate::clock::{Clock as _, SystemClock};
+use crate::config::reason;
+
+/// Longest wait for the stream to cover a fence.
+const COVER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time after which the nodes lift the fence of `--cut-over`. The replicas get half of it.
+const FENCE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Replicas have caught up if they get the cluster's latest write in this time. Each attempt allows a tenth more, because
+/// a distant or busy replica may never get closer.
+const CAUGHT_UP: Duration = Duration::from_millis(300);
+const CAUGHT_UP_MAX: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// The first byte of an answer to `--cut-over` that is no error.
+const SUCCESS: char = '+';
+
+/// A fence, and the offset up to which a reader needs the stream to have all writes before it.
+#[derive(Debug, Clone)]
+pub(super) struct Fenced {
+    version: u64,
+    at: StreamOffset,
+}
+
+/// The addresses of the readers that are servers, by their registration.
+type Replicas = BTreeMap<u64, SocketAddr>;
+
+/// Asks the feed in `folder` for a cut-over, and prints its answer.
+pub(super) fn ask(folder: &Path, timeout_s: u16) -> anyhow::Result<()> {
+    let mut socket = folder::connect(folder).map_err(|error| {
+        anyhow::anyhow!(
+            "no feed answers in {}: {}; run this beside the feed, as its user",
+            folder.display(),
+            reason(&error)
+        )
+    })?;
+    let mut answer = String::new();
+    let exchanged =
+        socket.write_all(&timeout_s.to_le_bytes()).and_then(|()| socket.read_to_string(&mut answer));
+    anyhow::ensure!(
+        exchanged.is_ok() && answer.ends_with('\n'),
+        "the feed has ended during the cut-over: do not switch, but start it and run this again"
+    );
+    output::out(answer.trim_end().strip_prefix(SUCCESS).with_context(|| answer.trim_end().to_owned())?);
+    Ok(())
+}
+
+/// Answers one `--cut-over` after the other.
+pub(super) fn serve(shared: &Shared, listener: &UnixListener) {
+    for socket in listener.incoming() {
+        if let Err(error) = socket.and_then(|socket| answer(shared, &socket)) {
+            tracing::warn!(%error, "`ringfort feed --cut-over` has not got its answer");
+            pause(RETRY_PAUSE);
+        }
+    }
+}
+
+fn answer(shared: &Shared, mut socket: &UnixStream) -> io::Result<()> {
+    let mut timeout_s = [0; 2];
+    socket.set_read_timeout(Some(FENCE_TIMEOUT))?;
+    socket.read_exact(&mut timeout_s)?;
+    socket.set_nonblocking(true)?;
+    let deadline = Deadline::after(Duration::from_secs(u16::from_le_bytes(timeout_s).into()));
+    let is_wanted =
+        move || { socket }.read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
+    let text = match cut_over(shared, deadline, &is_wanted) {
+        Ok(text) => format!("{SUCCESS}{text}\n"),
+        Err(error) => {
+            tracing::warn!("{error:#}");
+            format!("{error:#}\n")
+        }
+    };
+    socket.write_all(text.as_bytes())
+}
+
+fn cut_over(shared: &Shared, deadline: Deadline, is_wanted: &dyn Fn() -> bool) -> anyhow::Result<String> {
+    let (partitions, replicas) = catch_up(shared, deadline, is_wanted)
+        .context("the cut-over has not begun, and has changed nothing")?;
+    let started_us = SystemClock.now().boot_us;
+    let fenced = fence(shared, partitions, FENCE_TIMEOUT).and_then(|fenced| {
+        await_acks(shared, &replicas, &fenced.at, Deadline::after(FENCE_TIMEOUT / 2))?;
+        anyhow::ensure!(is_wanted(), "it was interrupted");
+        Ok(fenced)
+    });
+    let fenced = fenced.map_err(|error| match lift(shared) {
+        Ok(()) => error.context("do not switch: the cut-over has failed, and has left no fence"),
+        Err(lifting) => error.context(format!("do not switch: the cut-over has failed ({lifting:#})")),
+    })?;
+    make_final(shared, &fenced).context("do not switch, but run this again")?;
+    let ms = (SystemClock.now().boot_us - started_us) / 1000;
+    let replicas: Vec<_> = replicas.values().map(SocketAddr::to_string).collect();
+    Ok(format!(
+        "switch now: send REPLICAOF NO ONE to {}, which has every write, and point the clients there\n\
+         the cut-over took {ms} ms; the cluster refuses writes until `ringfort promote --force`",
+        replicas.join(" or ")
+    ))
+}
+
+/// Waits until all replicas are so close behind that clients will hardly wait for them.
+fn catch_up(
+    shared: &Shared,
+    deadline: Deadline,
+    is_wanted: &dyn Fn() -> bool,
+) -> anyhow::Result<(Partitions, Replicas)> {
+    let mut allowed = CAUGHT_UP;
+    loop {
+        let mut replicas: Replicas =
+            shared.readers.lock().all.iter().map(|(n, it)| (*n, it.address)).collect();
+        replicas.retain(|_, address| address.port() != 0);
+        anyhow::ensure!(
+            !replicas.is_empty() || shared.feed.lock().stopped().is_some(),
+            "no replica follows this feed: send REPLICAOF to one, or run `ringfort promote` at a second site"
+        );
+        let (id, partitions) = (shared.stream_id()?, Partitions::of(&shared.map()));
+        let soon = Deadline::after(allowed);
+        let outcome = partitions
+            .probe()
+            .and_then(|(positions, _)| shared.reach(&id, &positions, soon, |_| {}))
+            .and_then(|at| await_acks(shared, &replicas, &at, soon));
+        anyhow::ensure!(is_wanted(), "it was interrupted");
+        if outcome.is_ok() || deadline.is_over() {
+            return outcome.map(|()| (partitions, replicas));
+        }
+        allowed = (allowed + allowed / 10).min(CAUGHT_UP_MAX);
+        pause(RETRY_PAUSE);
+    }
+}
+
+fn await_acks(
+    shared: &Shared,
+    replicas: &Replicas,
+    at: &StreamOffset,
+    deadline: Deadline,
+) -> anyhow::Result<()> {
+    // A replica acknowledges the offset before the request. Two requests thus show that it lives, even without writes.
+    shared.change(|feed| (0..2).for_each(|_| feed.request_acks()));
+    replicas.iter().try_for_each(|(number, address)| {
+        deadline.wait(&format!("the replica {address} has not caught up"), || {
+            let readers = shared.readers.lock();
+            let reader =
+                readers.all.get(number).with_context(|| format!("the replica {address} has left"))?;
+            Ok((reader.id == at.id && reader.acknowledged > Some(at.offset)).then_some(()))
+        })
+    })
+}
+
+/// Fences the cluster for `ms` from now, and waits until the stream has all its writes.
+pub(super) fn pause_writes(shared: &Shared, ms: u64) -> anyhow::Result<Fenced> {
+    fence(shared, Partitions::of(&shared.map()), Duration::from_millis(ms))
+        // The caller takes an error for a cluster that is not paused. If lifting fails too, the timeout does it.
+        .inspect_err(|_| drop(lift(shared)))
+}
+
+fn fence(shared: &Shared, mut partitions: Partitions, length: Duration) -> anyhow::Result<Fenced> {
+    let id = shared.stream_id()?;
+    let (version, epoch) = raise(shared, length)?;
+    let deadline = Deadline::after(length.min(COVER_TIMEOUT));
+    let positions = deadline.wait("a partition has not stopped its writes: see `ringfort status`", || {
+        let probed = partitions.probe().inspect_err(|_| {
+            pause(RETRY_PAUSE);
+            partitions = Partitions::of(&shared.map());
+        });
+        Ok(probed.ok().filter(|(_, applied)| *applied >= version).map(|(positions, _)| positions))
+    })?;
+    nodes::ask_any(shared, |mut client| {
+        anyhow::ensure!(nodes::fetch_map(shared, &mut client)? >= epoch, "it lacks the last functions");
+        Ok(())
+    })?;
+    Ok(Fenced { version, at: shared.reach(&id, &positions, deadline, |_| {})? })
+}
+
+/// Begins or renews the fence. Returns its version, and the epoch of a map that has it.
+fn raise(shared: &Shared, length: Duration) -> anyhow::Result<(u64, u64)> {
+    let (mut own, target) = (shared.fence.lock(), &shared.setup.target);
+    let describe = |fence: &Fence| (fence.version(), fence.map().epoch);
+    if let Some(fence) = &mut *own
+        && fence.renew(length)?
+    {
+        return Ok(describe(fence));
+    }
+    let fence = Fence::current(target)?.filter(Fence::is_final);
+    let fence = fence.map_or_else(|| Fence::begin(target, length), Ok)?;
+    tracing::info!("the cluster refuses writes, for a cut-over");
+    Ok(describe(own.insert(fence)))
+}
+
+/// Lets clients write again.
+///
+/// # Errors
+/// The fence is final, or the cluster fails.
+pub(super) fn lift(shared: &Shared) -> anyhow::Result<()> {
+    let mut own = shared.fence.lock();
+    let Some(fence) = &mut *own else { return Ok(()) };
+    fence.lift().context("the fence stays until its timeout")?;
+    anyhow::ensure!(!fence.is_final(), "the fence is final: only `ringfort promote --force` lifts it");
+    tracing::info!("the cluster takes writes again");
+    *own = None;
+    Ok(())
+}
+
+/// Makes the fence outlast its timeout.
+///
+/// # Errors
+/// It has been lifted, the stream has ended, or the outcome is unknown.
+pub(super) fn make_final(shared: &Shared, fenced: &Fenced) -> anyhow::Result<()> {
+    const LIFTED: &str = "the fence was lifted, so the cluster may have taken further writes";
+    let mut own = shared.fence.lock();
+    let fence = own.as_mut().filter(|fence| fence.version() == fenced.version).context(LIFTED)?;
+    anyhow::ensure!(shared.stream_id()? == fenced.at.id, "the stream has had a gap");
+    anyhow::ensure!(fence.make_final().context("it is unknown whether the fence is final")?, LIFTED);
+    tracing::info!(offset = fenced.at.offset, "the cut-over is final");
+    Ok(())
+}
