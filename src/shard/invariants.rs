@@ -35,6 +35,7 @@
 //! | [`held_slots_rest`], [`one_outcome`], [`nothing_left`] | two-phase commit with strict two-phase locking (Bernstein et al. 1987, 3.5 and 7.3) |
 //! | [`undivided_transactions`], [`exact_backup`] | our own: `docs/internals/backup.md` |
 //! | `lowest_tier_leads`, `transfers_end` | our own: `docs/internals/leaders.md` |
+//! | `one_owner`, `whole_children`, `durable_child`, `split_ends` | our own: `docs/internals/splits.md` |
 //! | `renewed_holds_live` | our own: `docs/internals/long-holds.md` |
 //! | [`one_place`] | what Redis promises of LMOVE, SMOVE and RENAME |
 //! | [`run_as_tried`], [`unchanged_elsewhere`], [`ascending_waits`], [`nothing_returns`], `one_moment` | our own: `docs/internals/distributed-transactions.md` |
@@ -48,6 +49,7 @@ mod leaders;
 mod locks;
 mod order;
 mod reads;
+mod splits;
 mod succession;
 
 pub use acceptance::{Assurance, kept_acceptance};
@@ -70,6 +72,7 @@ pub(crate) use succession::separate_successor;
 pub mod internal {
     pub use super::distributed::{held_digest, one_moment, renewed_holds_live};
     pub use super::leaders::{lowest_tier_leads, transfers_end};
+    pub use super::splits::{durable_child, one_owner, split_ends, whole_children};
 }
 
 use super::machine::{PARTITION_REPLY_BYTES_MAX, SessionBytes};
@@ -550,7 +553,7 @@ pub fn growing_map(before: &ClusterMap, now: &ClusterMap) -> CheckResult {
     let holds = before.epoch <= now.epoch
         && (before.epoch < now.epoch || before == now)
         && before.next_replica <= now.next_replica
-        && before.partitions == now.partitions
+        && now.descends_from(before)
         && before.cluster_id == now.cluster_id
         && before.all_groups().all(|(id, _)| keeps(id));
     require("the map only grows: epoch, replica ids, incarnations", holds, || {
@@ -569,10 +572,11 @@ pub fn minted_once(before: &ClusterMap, now: &ClusterMap) -> CheckResult {
         };
         map.all_groups().flat_map(of).collect()
     };
-    let (old, mut new) = (seats(before), seats(now));
+    let (mut old, mut new) = (seats(before), seats(now));
+    old.sort();
     new.sort();
     let twice = new.windows(2).find(|pair| pair[0].0 == pair[1].0).map(|pair| pair[0].0);
-    let again = new.iter().find(|seat| seat.0 < before.next_replica && !old.contains(seat));
+    let again = new.iter().find(|seat| seat.0 < before.next_replica && old.binary_search(seat).is_err());
     let beyond = new.iter().find(|seat| seat.0 >= now.next_replica);
     require("a replica id is given once", twice.is_none() && again.is_none() && beyond.is_none(), || {
         format!("epoch {} -> {}: {twice:?} {again:?} {beyond:?}", before.epoch, now.epoch)

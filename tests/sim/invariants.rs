@@ -6,13 +6,16 @@
 use crate::distributed::logs::Logs;
 use crate::options::Options;
 use crate::order::PrimaryOrder;
-use ringfort::log::{LastStop, Log, LogOptions, MemDisk, Recovered};
+use ringfort::log::{LastStop, Log, LogOptions, MemDisk, Recovered, stored_id};
 use ringfort::shard::invariants::{self as laws, Committed, View};
 use ringfort::shard::membership::{Change, Membership};
 use ringfort::shard::raft::{ENTRY_CHANGE, Message};
 use ringfort::shard::{Group, Machine};
+use ringfort::worker::WorkerCore;
 use ringfort_testing::Rng;
 use ringfort_wire::frame::{self, Kind, Reader};
+use ringfort_wire::hello::Channel;
+use ringfort_wire::internal::{FrameKind, next_frame};
 use ringfort_wire::request::{Request, RequestKind, Status};
 use ringfort_wire::{ClusterMap, GroupId, Reply, level};
 use std::collections::BTreeMap;
@@ -24,6 +27,9 @@ const DIGEST_EVERY: u64 = 16;
 
 /// One batch of Raft messages in this many is checked against the disk, because each check reads a whole log.
 const PROMISE_EVERY: u64 = 128;
+
+/// Most members at which every node's map is compared with the newest one.
+const COMPARED_NODES_MAX: usize = 8;
 
 /// Most logical bytes by which one command of the workload grows a partition: a set of ten members that becomes large.
 pub(crate) const COMMAND_BYTES_MAX: u64 = 32 + 9 + 8 + 128 + 10 * 9;
@@ -90,7 +96,7 @@ pub(crate) struct Invariants {
     told: BTreeMap<(GroupId, u64, u64), u64>,
     /// Number of outgoing batches of Raft messages so far.
     promising: u64,
-    /// Checks each committed entry, in runs with distributed transactions.
+    /// Checks each committed entry, in runs with distributed transactions or splits.
     pub(crate) logs: Option<Logs>,
     /// Elections seen.
     pub(crate) elections: u64,
@@ -123,8 +129,8 @@ impl Invariants {
         at(&mut self.leader_reads, node).clear();
     }
 
-    /// Checks one replica, and returns whether it changed since the last check. An error names the broken invariant.
-    pub(crate) fn check(&mut self, node: usize, group: &Group) -> Result<bool, String> {
+    /// Checks one replica, and returns whether it changed since the last check. `splits` is that of its worker.
+    pub(crate) fn check(&mut self, node: usize, group: &Group, splits: u8) -> Result<bool, String> {
         let now = View::of(group);
         // A read leaves the view as it was, so it must be checked before the early return.
         let reads = laws::leader_reads(group);
@@ -145,6 +151,13 @@ impl Invariants {
         told(laws::ordered_indices(&now))?;
         told(laws::replay_before_leading(&now, group.is_replaying()))?;
         let raft = group.raft();
+        if let Some(attempt) = self.logs.as_ref().and_then(|logs| logs.after(splits).divided_by())
+            && now.group != GroupId::META
+            && now.is_leader
+            && raft.is_own_term_applied()
+        {
+            told(laws::internal::one_owner(attempt, group.seal().map(|seal| seal.number)))?;
+        }
         if let Some(Seen { view: before, last_term, members, .. }) = &seen {
             told(laws::growing_state(before, &now))?;
             told(laws::one_vote(before, &now))?;
@@ -181,6 +194,7 @@ impl Invariants {
         if now.is_leader {
             known.order.record_proposals(group, seen.as_ref().map_or(now.commit, |seen| seen.view.last));
         }
+        let is_new_child = seen.is_none() && splits > 0;
         let mut seen = seen.unwrap_or_else(|| Seen {
             view: now,
             last_term: 0,
@@ -195,10 +209,12 @@ impl Invariants {
             let is_change = Self::check_committed(node, group, known, seen.compared)?;
             self.member_steps += u64::from(is_news && is_change);
             if let Some(logs) = self.logs.as_mut().filter(|_| is_news) {
-                Self::follow_log(logs, group, known, seen.compared)?;
+                Self::follow_log(logs.after_mut(splits), group, known, seen.compared)?;
             }
         }
-        if now.applied != seen.view.applied && now.applied.is_multiple_of(DIGEST_EVERY) {
+        if is_new_child && now.applied > 0
+            || now.applied != seen.view.applied && now.applied.is_multiple_of(DIGEST_EVERY)
+        {
             Self::check_state(node, group, known, &mut seen)?;
         }
         seen.view = now;
@@ -310,6 +326,11 @@ impl Invariants {
         Ok(())
     }
 
+    /// The newest map that a worker has had after a turn.
+    pub(crate) fn map(&self) -> Option<Arc<ClusterMap>> {
+        self.map.clone()
+    }
+
     /// Checks a node's map against the newest one seen. If it is newer, returns the groups that changed.
     pub(crate) fn check_map(&mut self, node: usize, map: &Arc<ClusterMap>) -> Result<Vec<GroupId>, String> {
         let newest = self.map.get_or_insert_with(|| Arc::clone(map));
@@ -320,9 +341,20 @@ impl Invariants {
         {
             return Ok(Vec::new());
         }
+        // In a large cluster the comparison is too slow to repeat for each node.
+        if map.nodes.len() > COMPARED_NODES_MAX && map.epoch <= newest.epoch {
+            return Ok(Vec::new());
+        }
         let (before, now) = if newest.epoch <= map.epoch { (&*newest, map) } else { (map, &*newest) };
         laws::growing_map(before, now).map_err(|v| v.to_string())?;
         laws::minted_once(before, now).map_err(|v| v.to_string())?;
+        if let Some(logs) = self.logs.as_mut().filter(|logs| logs.splits() < map.splits()) {
+            logs.divide(map).map_err(|v| v.to_string())?;
+            for (p, group) in map.partitions.iter().zip(&map.groups) {
+                let known = self.groups.entry((GroupId::of(p), group.incarnation)).or_default();
+                known.digests.insert(logs.index(p), logs.machine(p).digest());
+            }
+        }
         let mut news = Vec::new();
         if newest.epoch < map.epoch {
             let pairs = || newest.all_groups().zip(map.all_groups());
@@ -342,14 +374,14 @@ impl Invariants {
         Ok(news)
     }
 
-    /// Checks that the votes and acknowledgements in outgoing Raft messages are on the worker's disk. `term_of` looks
-    /// up an entry's term.
+    /// Checks that the votes and acknowledgements in outgoing Raft messages are on the worker's disk. `core` is that
+    /// worker's.
     pub(crate) fn check_promises<'a>(
         &mut self,
         batches: impl Iterator<Item = &'a [u8]>,
         disk: &MemDisk,
         is_fsync: bool,
-        term_of: impl Fn(GroupId, u64) -> Option<u64>,
+        core: &WorkerCore<MemDisk>,
     ) -> Result<(), String> {
         self.promising += 1;
         if !self.promising.is_multiple_of(PROMISE_EVERY) {
@@ -363,17 +395,24 @@ impl Invariants {
                 if f.kind != Kind::Raft {
                     continue;
                 }
-                let (Ok(id), Ok(_)) = (r.u16(), r.u32()) else { continue };
+                let (Ok(id), Ok(incarnation)) = (r.u16(), r.u32()) else { continue };
                 let message = Message::decode(r.rest()).map_err(|e| format!("a bad Raft message: {e}"))?;
                 let Some(promise) = message.promise() else { continue };
-                let index_term = term_of(GroupId(id), promise.index);
+                let group = core.group(GroupId(id));
+                // The sender may be a parent that has been divided since.
+                if core.splits() > 0 && group.is_none_or(|group| group.incarnation() != incarnation) {
+                    continue;
+                }
+                let index_term = group.and_then(|group| group.raft().term_at(promise.index));
                 let needs_sync = is_fsync || GroupId(id) == GroupId::META;
                 let image = &mut images[usize::from(needs_sync)];
                 let image = match image {
                     Some(image) => image,
                     None => image.insert(recover(disk, needs_sync)?),
                 };
-                let found = image.get(&id).ok_or_else(|| format!("group {id} is not on disk at all"))?;
+                let found = image
+                    .get(&stored_id(id, core.splits()))
+                    .ok_or_else(|| format!("group {id} is not on disk at all"))?;
                 laws::kept_promise(&laws::Promise { index_term, ..promise }, found)
                     .map_err(|v| format!("group {id}: {v}"))?;
             }
@@ -383,9 +422,9 @@ impl Invariants {
 
     /// Records the writes and `Try` steps that a node receives from a proxy.
     pub(crate) fn record_requests(&mut self, conn: usize, life: u64, mut bytes: &[u8]) {
-        while let Ok(Some(f)) = frame::next(bytes) {
+        while let Ok(Some(f)) = next_frame(bytes, Channel::Requests) {
             bytes = &bytes[f.consumed..];
-            if f.kind == Kind::Request
+            if f.kind == FrameKind::Request
                 && let Ok(request) = Request::decode(f.body)
             {
                 if request.kind == RequestKind::Write {

@@ -67,6 +67,8 @@ const UPGRADE_FIRST: u64 = 18;
 const CAPACITY_SEEDS_LEN: u64 = 3;
 /// Default number of seeds with membership changes in liveness mode.
 const MOVING_LIVENESS_SEEDS_LEN: u64 = 4;
+/// The seed of the test `growth` among those with splits. It has only the main workload.
+const GROWTH_SEED: u64 = 5;
 /// The most seeds that a test adds to its default number while it waits for a rare event.
 const EXTRA_SEEDS_MAX: u64 = 60;
 /// Default number of trace lines to print for a failure. The variable LINES overrides it.
@@ -380,6 +382,46 @@ fn changing_leaders() {
         7,
         &[("the loss of a node that led every group", |report| report.sole_leaders_lost)],
     );
+}
+
+/// The partitions split among the faults, in each mode in turn; see `world/splits.rs`.
+#[test]
+fn splits() {
+    use options::{
+        CRASH_SEEDS, FIVE_BIT, LEADERS_BIT, LIVENESS_SEEDS, MEMORY_SEEDS, MOVING_SEEDS, UPGRADE_SEEDS,
+    };
+    let modes = [0, MOVING_SEEDS, 0, CRASH_SEEDS, 0];
+    let rare_modes = [MEMORY_SEEDS, LIVENESS_SEEDS, LEADERS_BIT, FIVE_BIT, MEMORY_SEEDS, UPGRADE_SEEDS];
+    // The remainders by smaller numbers select the workloads.
+    let mode = |n: usize| *rare_modes.get(n % 31).unwrap_or(&modes[n % 5]);
+    let seeds = seeds_of_mode(options::SPLIT_BIT, 0).map(|seed| seed + mode(seed as usize));
+    let events: [Event; 4] = [
+        ("a split", |report| report.splits.decided),
+        ("a cancelled split", |report| report.splits.cancelled),
+        ("a late proxy with an unanswered write", |report| report.splits.late_writes),
+        ("a node that died during a split", |report| report.splits.deaths.len() as u64),
+    ];
+    run_until_seen(seeds, 24, &events);
+}
+
+/// A cluster grows under load, in a long run to 100 nodes and 1,024 partitions; see `world/growth.rs`.
+#[test]
+fn growth() {
+    let growth: &[_] =
+        if ringfort_testing::is_long_run() { &[(64, 12), (256, 40), (1024, 100)] } else { &[(32, 5)] };
+    let options = Options {
+        growth,
+        nodes: growth[growth.len() - 1].1,
+        members: 3,
+        replicas: 3,
+        workers: 1,
+        is_hot: false,
+        faults_us: u64::MAX / 4,
+        reconnect_us: 300_000,
+        ..Options::of(options::SPLIT_BIT + GROWTH_SEED).without_faults()
+    };
+    let report = World::new(options, false).run().unwrap();
+    assert_eq!(report.splits.decided, growth.len() as u64);
 }
 
 /// With every queue at capacity 1, the cluster still makes progress: no two links deadlock.

@@ -4,11 +4,12 @@ use crate::options::Options;
 use crate::world::Step;
 use ringfort::clock::{Clock, Now};
 use ringfort::log::{LastStop, LogOptions, MemDisk};
+use ringfort::shard::Group;
 use ringfort::shard::limits::Limits;
 use ringfort::shard::raft::TICK_MS;
-use ringfort::worker::{Job, JobDone, Shared, WorkerCore, WorkerMessage, WorkerOptions};
+use ringfort::worker::{Job, JobDone, Shared, WorkerCore, WorkerMessage, WorkerOptions, worker_of};
 use ringfort_ring::NodeId;
-use ringfort_wire::ClusterMap;
+use ringfort_wire::{ClusterMap, GroupId};
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -151,7 +152,7 @@ impl Node {
         Self {
             id: NodeId(format!("n{}", number + 1)),
             clocks,
-            workers: (0..options.workers).map(|_| worker()).collect(),
+            workers: (0..options.workers_of(number)).map(|_| worker()).collect(),
             life: 0,
             is_up: false,
             has_lived: false,
@@ -174,7 +175,7 @@ impl Node {
         let shared = Arc::new(Shared::new(
             self.id.clone(),
             self.store_id,
-            options.workers,
+            self.workers_len(),
             u128::from(seed),
             7000,
             1000,
@@ -206,6 +207,21 @@ impl Node {
         self.has_lived = true;
         self.last_stop = LastStop::Process;
         Ok(())
+    }
+
+    pub(crate) fn workers_len(&self) -> u16 {
+        self.workers.len() as u16
+    }
+
+    /// The cores of the running process.
+    pub(crate) fn cores(&self) -> impl Iterator<Item = &WorkerCore<MemDisk>> {
+        self.workers.iter().flat_map(|worker| &worker.core)
+    }
+
+    /// The node's running replica of a group that has this id after so many splits.
+    pub(crate) fn replica(&self, id: GroupId, splits: u8) -> Option<&Group> {
+        let core = self.workers[usize::from(worker_of(id, self.workers_len()))].core.as_ref()?;
+        core.group(id).filter(|_| id == GroupId::META || core.splits() == splits)
     }
 
     /// Returns the newest map that the running process knows.

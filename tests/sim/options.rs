@@ -10,7 +10,7 @@ use ringfort_wire::{FEATURE_LEVEL, level};
 
 /// One second of virtual time.
 pub(crate) const SECOND: u64 = 1_000_000;
-/// Number of partitions: the fewest that the product allows.
+/// Number of partitions with which a cluster forms: the fewest that the product allows.
 pub(crate) const PARTITIONS: u16 = 16;
 
 /// First seed of the range that runs with a memory limit. Other seeds have none.
@@ -34,6 +34,8 @@ pub(crate) const FIVE_BIT: u64 = 1 << 30;
 pub(crate) const DURABILITY_BIT: u64 = 1 << 29;
 /// The bit by which a seed of any range has zones, gathers its leaders, and changes where they are wanted.
 pub(crate) const LEADERS_BIT: u64 = 1 << 28;
+/// The bit by which a seed of any range splits its partitions, on nodes with different numbers of workers.
+pub(crate) const SPLIT_BIT: u64 = 1 << 27;
 
 /// Whether this seed runs with a memory limit.
 pub(crate) fn has_memory_limit(seed: u64) -> bool {
@@ -213,6 +215,10 @@ pub(crate) struct Options {
     pub(crate) is_upgrading: bool,
     /// Each partition's equal share in logical bytes and the eviction policy, or `None` for no limit.
     pub(crate) memory: Option<(u64, Policy)>,
+    /// Whether the run has no faults, so that clients must get no errors.
+    pub(crate) is_faultless: bool,
+    /// The numbers of partitions and members to which the cluster grows, step by step. Empty for every seed.
+    pub(crate) growth: &'static [(u16, usize)],
 }
 
 impl Options {
@@ -242,7 +248,43 @@ impl Options {
             // These workloads replace a part of the usual load.
             options.think_us *= 2;
         }
+        if options.splits() {
+            // Most of the faults that matter here are aimed at the steps of a split, which needs a healthy moment.
+            options.faults_us /= if options.is_upgrading { 1 } else { 5 };
+            options.fault_us /= 2;
+            options.stall_one_in *= 4;
+            if seed < MEMORY_SEEDS && seed % 9 == 1 {
+                return options.without_faults();
+            }
+        }
         options
+    }
+
+    /// Removes the faults, the slow hardware and the tiny limits.
+    pub(crate) fn without_faults(self) -> Self {
+        Self {
+            is_faultless: true,
+            fault_every_us: u64::MAX / 4,
+            stall_one_in: 0,
+            latency_us: (100, 1_000),
+            sync_us: 2_000,
+            reconnect_us: 2_000,
+            deadline_us: 5 * SECOND,
+            limits: Limits::default(),
+            proxy_limits: ProxyLimits::default(),
+            ..self
+        }
+    }
+
+    /// Whether an operator splits the partitions during the run.
+    pub(crate) fn splits(&self) -> bool {
+        self.seed & SPLIT_BIT != 0
+    }
+
+    /// The number of workers of a node, which is counted from 0.
+    pub(crate) fn workers_of(&self, node: usize) -> u16 {
+        let mut rng = Rng::new(self.seed ^ (node as u64 + 1) << 48);
+        if self.splits() && self.growth.is_empty() { [1, 1, 2, 3][rng.index(4)] } else { self.workers }
     }
 
     fn draw(seed: u64) -> Self {
@@ -334,6 +376,8 @@ impl Options {
                 ..shrunk
             },
             proxy_limits,
+            is_faultless: false,
+            growth: &[],
             is_liveness,
             // Only these seeds with a memory limit have equal shares, until the level rises.
             is_upgrading: UPGRADE_SEEDS <= seed || has_memory_limit && seed.is_multiple_of(5),
@@ -510,6 +554,7 @@ impl Options {
             || self.changes_members()
             || self.changes_durability()
             || self.changes_leaders()
+            || self.splits()
             || matches!(self.nodes, 4 | 6)
             || self.is_upgrading
             || (self.mix.crash > 0 && !self.fsync)
@@ -590,10 +635,10 @@ impl std::fmt::Display for Options {
         writeln!(f, "options of SEED={}", self.seed)?;
         writeln!(
             f,
-            "  cluster   {} members of {} nodes with {} workers, {} replicas, {durability}, {} proxies (deadline {} ms)",
+            "  cluster   {} members of {} nodes with {:?} workers, {} replicas, {durability}, {} proxies (deadline {} ms)",
             self.members,
             self.nodes,
-            self.workers,
+            (0..self.nodes).map(|node| self.workers_of(node)).collect::<Vec<_>>(),
             self.replicas,
             self.proxies,
             ms(self.deadline_us)
@@ -640,6 +685,9 @@ impl std::fmt::Display for Options {
         }
         if self.changes_durability() {
             writeln!(f, "  durability changes again and again, with power losses between its steps")?;
+        }
+        if self.splits() {
+            writeln!(f, "  splits    {} faults", if self.is_faultless { "without" } else { "among" })?;
         }
         if self.is_upgrading {
             writeln!(f, "  versions  two, at first the one that knows level {}", self.first_level())?;

@@ -4,6 +4,8 @@
 //! further copy of its partition, which is observed after every entry. These copies execute no `Try`, and are never behind
 //! anything that a client or finisher has been told.
 
+mod splits;
+
 use ringfort::shard::backup::internal::StoredCut;
 use ringfort::shard::invariants::{self as laws, HoldView};
 use ringfort::shard::machine::{PartitionMachine, Turns};
@@ -13,6 +15,7 @@ use ringfort_ring::{PartitionCount, PartitionId, unsharded_slot};
 use ringfort_wire::distributed::{ALL_HOLDS, AttemptId, Step, StepAnswer, step_of};
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::frame::{self, Kind};
+use ringfort_wire::internal::split::{splits_of, without_splits};
 use ringfort_wire::request::{Request, Status};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,6 +60,10 @@ struct Partition {
     held_at: BTreeSet<u64>,
     /// Every entry so far, with its index.
     entries: Vec<(u64, Vec<u8>)>,
+    /// A snapshot of the state before those entries.
+    first_state: Vec<u8>,
+    /// The index of the entry that last changed the seal.
+    seal_index: u64,
 }
 
 #[derive(Debug, Default)]
@@ -88,19 +95,38 @@ pub(crate) struct Logs {
     /// The unanswered `Try` steps that need a draft.
     tries: BTreeMap<RequestId, (PartitionId, AttemptId)>,
     pub(crate) counts: Counts,
+    /// The number of splits from which these partitions have come.
+    splits: u8,
+    /// The partitions before the last of those splits.
+    parents: Option<Box<Self>>,
+    /// The attempt that has divided these partitions in turn.
+    divided_by: Option<u64>,
 }
 
 impl Logs {
     pub(crate) fn new(count: PartitionCount, tags: &ImpliedTags) -> Self {
-        let partitions = count.iter().map(|p| count.slots(p)).map(|(first, last)| Partition {
-            machine: PartitionMachine::new(first.0, last.0).with_implied_tags(tags),
-            index: 0,
+        let slots = count.iter().map(|p| count.slots(p));
+        Self::of_machines(
+            slots.map(|(first, last)| PartitionMachine::new(first.0, last.0).with_implied_tags(tags)),
+            0,
+        )
+    }
+
+    fn of_machines(machines: impl Iterator<Item = PartitionMachine>, index: u64) -> Self {
+        let partitions = machines.map(|mut machine| Partition {
+            first_state: splits::snapshot(&mut machine),
+            machine,
+            index,
             holds: Vec::new(),
             held_at: BTreeSet::new(),
             entries: Vec::new(),
+            seal_index: 0,
         });
         Self {
             partitions: partitions.collect(),
+            splits: 0,
+            parents: None,
+            divided_by: None,
             attempts: BTreeMap::new(),
             tries: BTreeMap::new(),
             counts: Counts::default(),
@@ -123,13 +149,11 @@ impl Logs {
     }
 
     /// The digest that a partition had at `index`. Applies its whole log again.
-    pub(crate) fn digest_at(&self, count: PartitionCount, p: PartitionId, index: u64) -> u64 {
-        let (first, last) = count.slots(p);
-        let tags = self.machine(p).store().implied_tags();
-        let (mut machine, mut turns) =
-            (PartitionMachine::new(first.0, last.0).with_implied_tags(tags), Turns::new(usize::MAX));
-        for (at, data) in self.partitions[usize::from(p.0)].entries.iter().take_while(|(at, _)| *at <= index)
-        {
+    pub(crate) fn digest_at(&self, p: PartitionId, index: u64) -> u64 {
+        let partition = &self.partitions[usize::from(p.0)];
+        let mut machine = splits::restore(&partition.machine, &partition.first_state);
+        let mut turns = Turns::new(usize::MAX);
+        for (at, data) in partition.entries.iter().take_while(|(at, _)| *at <= index) {
             machine.apply_in_turns(&mut turns, *at, data, |_, _| {}).unwrap();
             while turns.is_stopped() {
                 machine.apply_in_turns(&mut turns, *at, data, |_, _| {}).unwrap();
@@ -188,7 +212,14 @@ impl Logs {
         let ops: Vec<Op<'_>> = Entry::decode(data).iter().flat_map(Entry::ops).map(Result::unwrap).collect();
         partition.entries.push((index, data.to_vec()));
         let before = partition.holds.clone();
+        let seal = partition.seal();
         let answers = partition.apply(index, data, &ops)?;
+        if seal != partition.seal() {
+            partition.seal_index = index;
+        }
+        if let Some(attempt) = self.divided_by {
+            laws::internal::one_owner(attempt, partition.seal())?;
+        }
         let mut granted: Vec<_> = before.iter().filter(|hold| hold.granted_ms.is_some()).collect();
         self.counts.shared_slots += u64::from(partition.has_shared_slot());
         let mut ids: BTreeSet<_> = before.iter().chain(&partition.holds).map(|hold| hold.attempt).collect();
@@ -308,8 +339,7 @@ impl Logs {
         if let (Some((p, id)), Status::Done(answer)) = (self.tries.remove(&name), status)
             && StepAnswer::decode(answer) == Some(StepAnswer::Lost)
         {
-            let holds = &self.partitions[usize::from(p.0)].holds;
-            self.counts.lost_drafts += u64::from(holds.iter().any(|hold| hold.attempt == id));
+            self.counts.lost_drafts += u64::from(self.has_hold(p, id));
         }
     }
 
@@ -321,10 +351,15 @@ impl Logs {
                 && let Ok(request) = Request::decode(f.body)
                 && let Ok(Step::Run { id, .. }) = Step::decode(request.command)
             {
-                let holds = &self.partitions[usize::from(request.partition.0)].holds;
-                self.counts.deliveries += u64::from(holds.iter().any(|hold| hold.attempt == id));
+                self.counts.deliveries += u64::from(self.has_hold(request.partition, id));
             }
         }
+    }
+
+    /// Whether an attempt has a hold in the partition that a request names.
+    fn has_hold(&self, named: PartitionId, id: AttemptId) -> bool {
+        let partition = &self.after(splits_of(named.0)).partitions[usize::from(without_splits(named.0))];
+        partition.holds.iter().any(|hold| hold.attempt == id)
     }
 
     /// Counts a snapshot that is sent, if it has holds.
@@ -334,6 +369,10 @@ impl Logs {
 }
 
 impl Partition {
+    fn seal(&self) -> Option<u64> {
+        self.machine.seal().map(|seal| seal.number)
+    }
+
     /// Applies an entry, and checks the slots that stay held and the scripts that roam. Returns the reply to each operation, or
     /// `None` if it waits.
     fn apply(

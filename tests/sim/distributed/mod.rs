@@ -85,13 +85,9 @@ impl Tags {
         if is_implied { format!("{tag}:{kind}:{number}") } else { format!("{{{tag}}}:{kind}:{number}") }
     }
 
-    fn partition(&self, number: usize) -> PartitionId {
-        partition_of(&self.tags[number % TAGS])
-    }
-
-    /// The number of each tag, with its partition.
-    pub(crate) fn partitions(&self) -> impl Iterator<Item = (usize, PartitionId)> {
-        (0..TAGS).map(|number| (number, self.partition(number)))
+    /// The number of each tag, with its partition among `count`.
+    pub(crate) fn partitions(&self, count: PartitionCount) -> impl Iterator<Item = (usize, PartitionId)> {
+        self.tags.iter().map(move |tag| count.of(slot_of(tag.as_bytes()))).enumerate()
     }
 }
 

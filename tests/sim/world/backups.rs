@@ -8,13 +8,14 @@
 use super::local_clients::LocalClient;
 use super::{Event, World};
 use crate::distributed::{self, logs::Logs};
-use crate::options::{PARTITIONS, SECOND};
+use crate::options::SECOND;
 use ringfort::shard::backup::{Probe, Replay, is_cut};
 use ringfort::shard::invariants as laws;
 use ringfort_resp::reply::Value;
 use ringfort_ring::PartitionId;
 use ringfort_wire::GroupId;
 use ringfort_wire::backup::Request;
+use ringfort_wire::internal::split::with_splits;
 use std::collections::BTreeMap;
 
 /// The lowest seed with backups. The default seeds of other tests are lower.
@@ -33,6 +34,8 @@ pub(crate) fn is_in(seed: u64) -> bool {
 #[derive(Default)]
 pub(super) struct Backups {
     started: u64,
+    /// The number of splits at the start of the last backup.
+    splits: u8,
     running: Option<Backup>,
     /// The connections, by partition.
     connections: BTreeMap<u16, LocalClient>,
@@ -78,7 +81,7 @@ impl World {
             self.backups.running = stage.map(|stage| Backup { stage, ..backup });
         }
         if self.backups.running.is_none() {
-            (0..PARTITIONS).for_each(|p| self.disconnect_backup(p));
+            (0..self.backup_logs().count().get()).for_each(|p| self.disconnect_backup(p));
         }
         if !self.is_healed {
             let after = self.rng.spread(200, if self.backups.running.is_some() { 10_000 } else { 200_000 });
@@ -88,13 +91,20 @@ impl World {
     }
 
     pub(super) fn logs(&self) -> &Logs {
-        self.invariants.logs.as_ref().expect("runs with backups have transactions")
+        self.invariants.logs.as_ref().expect("the run has transactions or splits")
+    }
+
+    /// The partitions that the last backup knows.
+    fn backup_logs(&self) -> &Logs {
+        self.logs().after(self.backups.splits)
     }
 
     fn start_backup(&mut self) -> Backup {
+        self.backups.splits = self.splits();
         self.backups.started += 1;
         let stage = Stage::Cutting { round: 0, previous: Vec::new(), probes: BTreeMap::new() };
-        let committed = (0..PARTITIONS).map(|p| self.logs().index(PartitionId(p))).collect();
+        let committed =
+            (0..self.backup_logs().count().get()).map(|p| self.backup_logs().index(PartitionId(p))).collect();
         Backup { ends_at: self.now + BACKUP_US, committed, stage }
     }
 
@@ -106,7 +116,7 @@ impl World {
         previous: Vec<Probe>,
         mut probes: BTreeMap<u16, Probe>,
     ) -> Result<Option<Stage>, String> {
-        for p in 0..PARTITIONS {
+        for p in 0..self.backup_logs().count().get() {
             if self.backups.connections.contains_key(&p) {
                 if let Some(reply) = self.backup_reply(p)? {
                     probes.extend(Probe::of_reply(&reply).map(|probe| (p, probe)));
@@ -116,7 +126,7 @@ impl World {
                 self.send_for_backup(p, if round < ROUNDS.0 { Request::Probe } else { Request::Pause });
             }
         }
-        if probes.len() < PARTITIONS.into() {
+        if probes.len() < self.backup_logs().count().get().into() {
             return Ok(Some(Stage::Cutting { round, previous, probes }));
         }
         let probes: Vec<_> = probes.into_values().collect();
@@ -126,12 +136,12 @@ impl World {
         }
         let indexes: Vec<_> = probes.iter().map(|probe| probe.index).collect();
         self.line(|| format!("a backup has the cut {indexes:?}"));
-        self.logs().check_cut(&indexes).map_err(|v| v.to_string())?;
+        self.backup_logs().check_cut(&indexes).map_err(|v| v.to_string())?;
         for (before, index) in committed.iter().zip(&indexes) {
             laws::exact_backup(*before, *index, None).map_err(|v| v.to_string())?;
         }
         self.report.paused_cuts += u64::from(round >= ROUNDS.0);
-        for p in (0..PARTITIONS).filter(|_| round >= ROUNDS.0) {
+        for p in (0..self.backup_logs().count().get()).filter(|_| round >= ROUNDS.0) {
             if self.connect_backup(p, true) {
                 self.send_for_backup(p, Request::Resume);
                 self.disconnect_backup(p);
@@ -170,8 +180,8 @@ impl World {
                 let snapshot_bytes = snapshot_bytes.cast_unsigned();
                 reading.replay = Some(Replay::under(
                     self.map.implied_tags(),
-                    self.map.partitions,
-                    reading.partition,
+                    self.backup_logs().count(),
+                    PartitionId(with_splits(p, self.backups.splits)),
                     snapshot_bytes,
                 ));
                 reading.dawdles_until = self.now + self.rng.spread(1, 2 * SECOND);
@@ -192,7 +202,7 @@ impl World {
     fn check_partition(&mut self, Reading { partition, cut, replay, .. }: Reading) -> Result<(), String> {
         let told = |error: String| format!("backups: {partition:?}: {error}");
         let machine = replay.expect("it was read").finish(&cut).map_err(told)?;
-        let digests = (machine.digest(), self.logs().digest_at(self.map.partitions, partition, cut.index));
+        let digests = (machine.digest(), self.backup_logs().digest_at(partition, cut.index));
         laws::exact_backup(0, cut.index, Some(digests)).map_err(|v| told(v.to_string()))?;
         self.report.rebuilt += 1;
         if !self.rng.one_in(8) && !self.is_local_client_paused(self.backups.connections[&partition.0]) {
@@ -216,7 +226,10 @@ impl World {
     }
 
     fn send_for_backup(&mut self, p: u16, request: Request) {
-        self.send_as(self.backups.connections[&p], &request.command(PartitionId(p)));
+        self.send_as(
+            self.backups.connections[&p],
+            &request.command(PartitionId(with_splits(p, self.backups.splits))),
+        );
     }
 
     /// Takes the reply on a partition's connection. A broken connection yields nil.

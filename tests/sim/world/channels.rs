@@ -177,6 +177,7 @@ impl World {
         }
         let is_over = self.is_local_client_closed(local);
         self.report.subscribers_cut += u64::from(is_over);
+        self.check_unnoticed(is_over.then_some("CLOSED: a subscriber was disconnected"), self.now)?;
         if goes || is_over {
             self.close_local_client(local);
             return Ok(None);

@@ -151,6 +151,7 @@ impl World {
                 }
             };
             let error = replies.iter().find_map(Value::as_error);
+            self.check_unnoticed(error, invoke)?;
             self.trace.record(self.now, 11, client as u64, invoke);
             self.line(|| format!("client {client}: {} (of {invoke}) -> {replies:?}", ask.text()));
             self.clients[client].asked += 1;

@@ -203,7 +203,7 @@ impl World {
     }
 
     fn draw_transactions(&mut self, local: LocalClient) -> Vec<Request> {
-        let may_roam = self.may_roam(local);
+        let (may_roam, count) = (self.may_roam(local), self.logs().count());
         let (Transactions { workload, probes, .. }, rng) = (&mut self.transactions, &mut self.rng);
         let len = rng.range(1, DEPTH);
         match (local, probes) {
@@ -214,7 +214,7 @@ impl World {
                 let cores = || self.nodes[node].workers.iter().flat_map(|worker| &worker.core);
                 let leads =
                     |p| cores().filter_map(|core| core.group(GroupId::of(p))).any(|g| g.raft().is_leader());
-                let led: Vec<_> = workload.tags.partitions().filter(|(_, p)| leads(*p)).collect();
+                let led: Vec<_> = workload.tags.partitions(count).filter(|(_, p)| leads(*p)).collect();
                 let tag = if led.is_empty() { 0 } else { led[rng.index(led.len())].0 };
                 (0..len).map(|_| workload.draw_in_slot(rng, tag)).collect()
             }
@@ -224,7 +224,8 @@ impl World {
     /// Whether a client's server and all partitions of the workload have the level at which scripts roam.
     fn may_roam(&self, local: LocalClient) -> bool {
         let Some(logs) = &self.invariants.logs else { return false };
-        let mut levels = self.transactions.tags().partitions().map(|(_, p)| logs.machine(p).level());
+        let mut levels =
+            self.transactions.tags().partitions(logs.count()).map(|(_, p)| logs.machine(p).level());
         self.level_of(local) >= Some(level::BOUNDS)
             && (!self.options.is_upgrading || levels.all(|level| level >= level::BOUNDS))
     }
@@ -251,7 +252,7 @@ impl World {
 
     fn bytes_before_stop(&mut self, bytes: &[u8]) -> Option<(usize, Stop)> {
         let mut len = 0;
-        while distributed::is_in(self.options.seed) && !self.is_healed {
+        while distributed::is_in(self.options.seed) && !self.is_healed && !self.options.is_faultless {
             let f = frame::next(&bytes[len..]).ok()??;
             let request =
                 ringfort_wire::request::Request::decode(f.body).ok().filter(|_| f.kind == Kind::Request);

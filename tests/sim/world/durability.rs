@@ -10,6 +10,7 @@ use crate::invariants::recover;
 use crate::node::Death;
 use crate::options::SECOND;
 use crate::transaction::Pair;
+use ringfort::log::stored_id;
 use ringfort::shard::invariants::synced_under_fsync;
 use ringfort_wire::map::DurabilityStep;
 
@@ -110,7 +111,9 @@ impl World {
             let Some(core) = &worker.core else { continue };
             let left = recover(&worker.disk, true)?;
             for group in core.groups() {
-                let check = |map: &&_| synced_under_fsync(map, group, left.get(&group.id().0));
+                let check = |map: &&_| {
+                    synced_under_fsync(map, group, left.get(&stored_id(group.id().0, core.splits())))
+                };
                 maps.iter().try_for_each(check).map_err(|violation| format!("{}: {violation}", node.id))?;
             }
         }

@@ -99,6 +99,16 @@ pub(super) enum Event {
     Durability,
     /// An operator changes where the leaders are wanted.
     Leaders,
+    /// An operator requests a split.
+    Split,
+    /// New maps spread, as quickly as the long polls of real processes spread them.
+    SpreadMaps,
+    /// A fault hits a node between two steps of a split.
+    SplitFault {
+        node: usize,
+    },
+    /// An operator takes the next step of a planned growth.
+    Grow,
     /// The leaders are compared with their tiers.
     LeaderCheck,
     /// The power fails between two steps of a change of the durability.

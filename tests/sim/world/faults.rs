@@ -4,11 +4,16 @@ use super::{Event, World};
 use crate::damage;
 use crate::node::Death;
 use crate::options::{Fault, SECOND};
-use ringfort::log::LogError;
+use ringfort::log::{LogError, stored_id};
 use ringfort::shard::Group;
 use ringfort_wire::GroupId;
 
 impl World {
+    /// Whether faults may be injected now.
+    pub(super) fn has_faults(&self) -> bool {
+        !self.is_healed && !self.options.is_faultless
+    }
+
     pub(super) fn fault(&mut self) -> Result<(), String> {
         if self.is_healed {
             return Ok(());
@@ -50,7 +55,7 @@ impl World {
         (node + 1 + self.rng.index(self.nodes.len() - 1)) % self.nodes.len()
     }
 
-    fn inject(&mut self, fault: Fault, node: usize, length: u64) -> Result<(), String> {
+    pub(super) fn inject(&mut self, fault: Fault, node: usize, length: u64) -> Result<(), String> {
         match fault {
             Fault::Partition => self.partition(length),
             Fault::Cut => {
@@ -299,6 +304,10 @@ impl World {
             return Ok(());
         }
         let Some(map) = self.nodes[node].kept.clone() else { return Ok(()) };
+        // A parent's files are read only after the start, and only if a child needs them.
+        if self.nodes[node].cores().any(|core| core.splits() != map.splits() || core.has_parent_files()) {
+            return Ok(());
+        }
         // Consider only groups that the restart will load: the stored map may be half a second old.
         let id = &self.nodes[node].id;
         let is_seated =
@@ -307,7 +316,7 @@ impl World {
             .workers
             .iter()
             .map(|w| w.core.iter().flat_map(|core| core.groups()).map(Group::id).filter(is_seated))
-            .map(|groups| groups.map(|group| group.0).collect())
+            .map(|groups| groups.map(|group| stored_id(group.0, map.splits())).collect())
             .collect();
         let is_crash = self.options.mix.crash > 0 && self.options.fsync && self.rng.one_in(2);
         let is_doomed = self.nodes[node].doom.is_some();

@@ -146,7 +146,7 @@ impl World {
             return Ok(());
         }
         if !self.is_whole() {
-            let moves_us = if self.options.changes_members() { MOVE_US } else { 0 };
+            let moves_us = if self.options.changes_members() || self.options.splits() { MOVE_US } else { 0 };
             if self.now < self.healed_at + REPLACE_US + moves_us {
                 self.after(100_000, Event::FinalCheck);
                 return Ok(());
@@ -163,12 +163,14 @@ impl World {
             || !self.are_transactions_finished()?
             || !self.are_accepted_writes_verified()?
             || !self.are_pins_gone()?
+            || !self.has_split_ended()?
         {
             self.after(100_000, Event::FinalCheck);
             return Ok(());
         }
+        let map = self.newest_map();
         // All replicas of a group must reach the same index, with equal state.
-        for g in 0..=PARTITIONS {
+        for g in 0..=self.partitions().get() {
             let mut tops = Vec::new();
             let mut expired = Ok(());
             for node in 0..self.nodes.len() {
@@ -177,12 +179,12 @@ impl World {
                         self.invariants.check_digest(node, group)?;
                         tops.push(group.raft().applied_index());
                         expired = expired
-                            .and_then(|()| follows_as_mapped(group, self.newest_map().following()))
+                            .and_then(|()| follows_as_mapped(group, map.following()))
                             .and_then(|()| Invariants::check_expired(group));
                     }
                 }
             }
-            let seats = self.newest_map().group(GroupId(g)).map_or(0, |group| group.seats.len());
+            let seats = map.group(GroupId(g)).map_or(0, |group| group.seats.len());
             if tops.iter().min() != tops.iter().max() || tops.len() != seats || expired.is_err() {
                 // An expiry or eviction may be in flight, so check again before failing.
                 self.checks += 1;
@@ -256,7 +258,7 @@ impl World {
 
     pub(super) fn leaders(&self) -> String {
         let mut text = String::new();
-        for g in 0..=PARTITIONS {
+        for g in 0..=self.partitions().get() {
             for node in &self.nodes {
                 for worker in &node.workers {
                     if let Some(group) = worker.core.as_ref().and_then(|c| c.group(GroupId(g))) {

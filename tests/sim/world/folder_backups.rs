@@ -4,9 +4,8 @@
 
 use super::World;
 use ringfort::log::LastStop;
-use ringfort::shard::backup::internal::{StoredLog, StoredPartitions};
+use ringfort::shard::backup::internal::{StoredLog, StoredPartitions, StoredReplica};
 use ringfort::shard::invariants as laws;
-use ringfort::worker::worker_of;
 use ringfort_wire::GroupId;
 use std::collections::BTreeMap;
 
@@ -17,34 +16,36 @@ impl World {
     }
 
     fn check_folder(&mut self, node: usize) -> Result<(), String> {
-        let (count, is_crash) = (self.map.partitions, self.rng.one_in(2));
+        let Some(map) = self.nodes[node].kept.clone() else { return Ok(()) };
+        let (count, is_crash) = (map.partitions, self.rng.one_in(2));
+        let copies = self.invariants.logs.as_ref().unwrap().after(map.splits());
         let open = |worker: &crate::node::Worker| {
             StoredLog::open(
                 if is_crash { worker.disk.synced() } else { worker.disk.written() },
                 LastStop::Machine,
             )
         };
-        let logs = self.nodes[node].workers.iter().map(open).collect::<Result<Vec<_>, _>>()?;
+        let logs = self.nodes[node].workers.iter().map(open).collect::<Vec<_>>();
         let (mut partitions, mut snapshots) =
             (StoredPartitions::new(count, self.map.implied_tags().clone()), BTreeMap::new());
         for partition in count.iter() {
             let group = GroupId::of(partition);
-            if let Some(replica) = logs[usize::from(worker_of(group, logs.len() as u16))].replica(group)? {
+            if let Some(replica) = StoredReplica::find(&logs, &map, &self.nodes[node].id, group)? {
                 snapshots.insert(partition, replica.snapshot_index);
                 partitions.add(partition, replica)?;
             }
         }
         // The simulated clocks may differ by any amount.
         let cut = partitions.cut(u64::MAX);
-        self.logs().check_stored_cut(&cut, &snapshots).map_err(|violation| violation.to_string())?;
+        copies.check_stored_cut(&cut, &snapshots).map_err(|violation| violation.to_string())?;
         for (&partition, &index) in &cut.indexes {
             let machine = partitions.rebuild(partition, &cut)?;
-            if machine.differing_writes() != 0 || index > self.logs().index(partition) {
+            if machine.differing_writes() != 0 || index > copies.index(partition) {
                 return Err(format!("{partition:?} at {index} has writes that the cluster never made"));
             }
             // Ending a transaction leads to a state that the cluster need not have had.
-            if !self.logs().had_holds_at(partition, index) && self.rng.one_in(8) {
-                let digests = (machine.digest(), self.logs().digest_at(count, partition, index));
+            if !copies.had_holds_at(partition, index) && self.rng.one_in(8) {
+                let digests = (machine.digest(), copies.digest_at(partition, index));
                 laws::exact_backup(0, index, Some(digests)).map_err(|violation| violation.to_string())?;
             }
         }

@@ -22,13 +22,20 @@ impl World {
     pub(super) fn follow_map(&mut self, node: usize) {
         let after = self.rng.range(MAP_EVERY_US / 4, MAP_EVERY_US);
         self.after(after, Event::FollowMap { node });
+        self.store_and_fetch_map(node);
+    }
+
+    /// A node stores its map, and asks a random node for a newer one.
+    pub(super) fn store_and_fetch_map(&mut self, node: usize) {
         let other = self.rng.index(self.nodes.len());
         let Some(own) = self.nodes[node].map() else { return };
         if own.node(&self.nodes[node].id).is_none() {
             self.leave_for_good(node);
             return;
         }
-        self.nodes[node].kept = Some((*own).clone());
+        if self.nodes[node].kept.as_ref().is_none_or(|kept| kept.epoch != own.epoch) {
+            self.nodes[node].kept = Some((*own).clone());
+        }
         if let Some(core) = &self.nodes[node].workers[0].core {
             core.shared().set_kept(own.epoch);
         }
@@ -36,7 +43,7 @@ impl World {
             let others = self.others_in_touch(node);
             self.request_rejoin(node, 0, &others);
         }
-        if self.options.changes_members() {
+        if self.options.changes_members() || self.options.splits() {
             // A real process does this on every tick. A worker without running groups must see the map too.
             for worker in 0..self.nodes[node].workers.len() {
                 self.want_turn(node, worker);
@@ -98,9 +105,9 @@ impl World {
 
     /// The newest map that any node has, running or not.
     pub(super) fn newest_map(&self) -> ClusterMap {
-        let running = self.nodes.iter().filter_map(|n| n.map().map(|m| (*m).clone()));
-        let kept = self.nodes.iter().filter_map(|n| n.kept.clone());
-        running.chain(kept).max_by_key(|m| m.epoch).unwrap_or_else(|| self.map.clone())
+        let running: Vec<_> = self.nodes.iter().filter_map(Node::map).collect();
+        let kept = self.nodes.iter().flat_map(|n| &n.kept);
+        running.iter().map(|map| &**map).chain(kept).max_by_key(|m| m.epoch).unwrap_or(&self.map).clone()
     }
 
     /// Whether every replica that was lost has been replaced.

@@ -23,10 +23,10 @@ impl World {
     pub(super) fn connect_hub(&mut self, conn: usize, hub: u16, worker: u16) {
         let c = &mut self.conns[conn];
         let (from, to) = (c.ends[0], &mut self.nodes[c.ends[1]]);
-        let id = to.id.clone();
+        let (id, workers) = (to.id.clone(), to.workers_len());
         c.number = to.workers[usize::from(worker)].core.as_mut().map_or(0, |core| core.link_open());
         let core = self.nodes[from].workers[usize::from(hub)].core.as_mut();
-        c.hub_link = core.map(|core| (hub, core.hub_link_up(&id, worker, self.options.workers)));
+        c.hub_link = core.map(|core| (hub, core.hub_link_up(&id, worker, workers)));
         self.want_turn(from, hub.into());
     }
 

@@ -5,7 +5,7 @@
 
 use super::{Event, World};
 use crate::node::Death;
-use crate::options::{PARTITIONS, SECOND};
+use crate::options::SECOND;
 use ringfort::shard::Group;
 use ringfort::shard::invariants::internal::{lowest_tier_leads, transfers_end};
 use ringfort_wire::internal::MetaChange;
@@ -55,7 +55,7 @@ impl World {
             2 | 3 => prefer(&node.id.0),
             4 | 5 => prefer(&node.zone),
             6 => MetaWrite::Drain(node.id, !node.is_drained).into(),
-            _ => MetaWrite::Lead(self.rng.below(PARTITIONS.into()) as u16, node.id).into(),
+            _ => MetaWrite::Lead(self.rng.below(self.partitions().get().into()) as u16, node.id).into(),
         };
         self.line(|| format!("all nodes are asked for {change:?}"));
         self.ask_all_nodes(LEADERS, &change.to_json());

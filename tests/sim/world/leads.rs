@@ -38,7 +38,8 @@ impl World {
         if self.now < self.knowledge.checks_at {
             return Ok(());
         }
-        self.knowledge.checks_at = self.now + CHECK_US;
+        self.knowledge.checks_at =
+            self.now + if self.options.growth.is_empty() { CHECK_US } else { 2 * SECOND };
         let mut wrong_since = BTreeMap::new();
         for (&partition, &(leader_term, leader)) in &self.knowledge.latest {
             for host in 0..self.nodes.len() + self.proxies.len() {
@@ -61,16 +62,20 @@ impl World {
     /// If `host` does not know the leader although it should, returns the life of the connection between them.
     fn is_wrong_by(&self, host: Host, partition: PartitionId, leader: usize) -> Option<u64> {
         let (group, node) = (GroupId::of(partition), &self.nodes[leader]);
-        let worker = worker_of(group, self.options.workers);
-        let raft = node.workers[usize::from(worker)].core.as_ref()?.group(group)?.raft();
+        let worker = worker_of(group, node.workers_len());
+        // Only a host with the newest count can know the leaders of its partitions.
+        let splits = self.splits();
+        let raft = node.replica(group, splits)?.raft();
         let (is_named, level, what) = match host.checked_sub(self.nodes.len()) {
             Some(proxy) => {
                 self.link_of(proxy, leader, worker)?;
                 let proxy = &self.proxies[proxy];
+                proxy.core.map().filter(|map| map.splits() == splits)?;
                 (proxy.core.leader_of(partition) == Some(&node.id), proxy.level, Use::Requests { worker })
             }
             None => {
-                let view = View::new(Arc::clone(self.nodes[host].workers[0].core.as_ref()?.shared()));
+                let core = self.nodes[host].cores().next().filter(|core| core.splits() == splits)?;
+                let view = View::new(Arc::clone(core.shared()));
                 view.map()?.node(&node.id)?;
                 (view.leader_of(partition) == Some(&node.id), self.nodes[host].level, Use::Peers)
             }

@@ -77,12 +77,8 @@ impl World {
     /// Whether a group's actual voters, as known to its most advanced replica, keep a majority without the spared
     /// nodes. The map does not show whether a leaving replica ever became a voter.
     pub(super) fn keeps_voters(&self, id: GroupId, is_spared: &impl Fn(&NodeId) -> bool) -> bool {
-        let replicas: Vec<(&NodeId, &Group)> = self
-            .nodes
-            .iter()
-            .flat_map(|n| n.workers.iter().map(move |worker| (&n.id, worker)))
-            .filter_map(|(node, worker)| Some((node, worker.core.as_ref()?.group(id)?)))
-            .collect();
+        let replicas: Vec<(&NodeId, &Group)> =
+            self.nodes.iter().filter_map(|n| Some((&n.id, n.replica(id, self.splits())?))).collect();
         let Some((_, newest)) = replicas.iter().max_by_key(|(_, group)| group.raft().applied_index()) else {
             return true;
         };

@@ -52,7 +52,7 @@ impl World {
 
     /// Connects to a random worker of a node. Returns `None` if the node is down or paused.
     pub(super) fn open_node_client(&mut self, node: usize) -> Option<LocalClient> {
-        let (worker, state) = (self.rng.index(self.options.workers.into()), &mut self.nodes[node]);
+        let (worker, state) = (self.rng.index(self.nodes[node].workers.len()), &mut self.nodes[node]);
         let core = state.workers[worker].core.as_mut().filter(|_| state.paused_until <= self.now)?;
         let id = core.client_open(core.shared().clients.accept(u64::MAX)?, &Address::default());
         let local = LocalClient::Node { node, worker, life: state.life, id };

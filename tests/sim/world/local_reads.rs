@@ -5,13 +5,12 @@
 //! reads are declined.
 
 use super::World;
-use crate::options::PARTITIONS;
 use ringfort::log::MemDisk;
 use ringfort::shard::invariants::current_read;
 use ringfort::worker::WorkerCore;
 use ringfort_proxy::LocalReplicas;
 use ringfort_resp::{Command, ReplyWriter};
-use ringfort_ring::Slot;
+use ringfort_ring::{PartitionCount, Slot};
 use ringfort_session::{Args, ClientCommand, Slots};
 use ringfort_wire::{GroupId, level};
 use std::collections::BTreeMap;
@@ -49,25 +48,25 @@ impl LocalBatches {
 struct CheckedReplicas<'a> {
     core: Option<&'a mut WorkerCore<MemDisk>>,
     batches: &'a mut LocalBatches,
-    commits: [(u32, u64); PARTITIONS as usize],
+    /// The count of the node's worker.
+    count: PartitionCount,
+    commits: Vec<(u32, u64)>,
+    is_splitting: bool,
     report: &'a mut super::Report,
     result: Result<(), String>,
-}
-
-fn group_of(slot: Slot) -> GroupId {
-    GroupId(slot.0 / (ringfort_ring::SLOTS / PARTITIONS) + 1)
 }
 
 impl CheckedReplicas<'_> {
     /// Records the arrival of a read, if the node has added it. A worker must add one whose partitions it leads, or the
     /// read would cause a request.
     fn record_added(&mut self, read: &ClientCommand<'_>, slots: &[Slot], is_added: bool) {
-        let groups = slots.iter().map(|slot| group_of(*slot));
+        let groups = slots.iter().map(|slot| GroupId::of(self.count.of(*slot)));
         let Some(core) = &self.core else { return };
         let is_led = |id| core.group(id).is_some_and(|group| group.raft().is_leader());
         if is_added {
             self.batches.open.extend(groups.map(|id| (id, self.commits[usize::from(id.0 - 1)])));
-        } else if read.spec.feature_level <= level::FIRST && groups.clone().all(is_led) {
+        } else if read.spec.feature_level <= level::FIRST && !self.is_splitting && groups.clone().all(is_led)
+        {
             self.result =
                 Err(format!("{} of {slots:?} goes to the lanes on the leader itself", read.spec.name));
         }
@@ -163,8 +162,16 @@ impl World {
             self.proxies[proxy].core.turn(self.now);
             return Ok(());
         };
-        let mut commits = [(0, 0); PARTITIONS as usize];
-        let cores = self.nodes.iter().flat_map(|node| &node.workers).flat_map(|worker| &worker.core);
+        let own = self.nodes[node].cores().next();
+        let splits = own.map_or(0, WorkerCore::splits);
+        let count = self.nodes[node]
+            .map()
+            .and_then(|map| map.partitions_after(splits))
+            .unwrap_or(self.map.partitions);
+        let is_splitting =
+            self.options.splits() && own.is_some_and(|core| core.groups().any(|group| group.is_sealing()));
+        let mut commits = vec![(0, 0); count.get().into()];
+        let cores = self.nodes.iter().flat_map(|node| node.cores()).filter(|core| core.splits() == splits);
         for group in cores.flat_map(WorkerCore::groups) {
             if let Some(p) = group.id().partition() {
                 let highest = &mut commits[usize::from(p.0)];
@@ -177,8 +184,15 @@ impl World {
         if core.is_none() || std::mem::replace(&mut batches.life, state.life) != state.life {
             batches.lost.extend(std::mem::take(&mut batches.waiting).into_values().map(|(tag, _)| tag));
         }
-        let mut replicas =
-            CheckedReplicas { core, batches, commits, report: &mut self.report, result: Ok(()) };
+        let mut replicas = CheckedReplicas {
+            core,
+            batches,
+            count,
+            commits,
+            is_splitting,
+            report: &mut self.report,
+            result: Ok(()),
+        };
         host.core.turn_with(self.now, &mut replicas);
         let wants_turn = replicas.core.is_some_and(|core| core.wants_turn());
         replicas.result.map_err(|violation| format!("n{}: {violation}", node + 1))?;

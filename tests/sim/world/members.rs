@@ -16,6 +16,14 @@ pub(super) const CHANGES: u64 = 1 << 40;
 /// Minimum number of members, so that a partition can have three replicas.
 const MEMBERS_MIN: usize = 3;
 
+/// Where the ring wants the partitions of `map` among these members.
+pub(super) fn placement(map: &ClusterMap, nodes: &[Member], replicas: u16) -> Vec<Seats> {
+    let specs: Vec<NodeSpec> =
+        nodes.iter().map(|m| NodeSpec { id: m.id.clone(), weight: m.weight, zone: m.zone.clone() }).collect();
+    let now = Placement { partitions: map.groups.iter().map(aim_of).collect() };
+    place(Some(&now), &specs, map.partitions, replicas).expect("there are enough members").partitions
+}
+
 impl World {
     /// Sends a random membership change or an abort to some node. After the last fault, it does so only while the
     /// cluster is waiting for a node that will not return.
@@ -54,6 +62,17 @@ impl World {
         self.nodes.iter().any(is_awaited)
     }
 
+    /// A node as a member of weight 1.
+    pub(super) fn member(&self, node: usize) -> Member {
+        Member {
+            id: self.nodes[node].id.clone(),
+            client: format!("127.0.0.1:{}", 7001 + node),
+            peer: format!("127.0.0.1:{}", 7101 + node),
+            weight: 1,
+            zone: self.options.zone_of(node),
+        }
+    }
+
     fn other_members(&mut self, map: &ClusterMap) -> Option<Apply> {
         // The operator eventually learns which nodes have vanished.
         let knows = self.is_healed || self.rng.one_in(2);
@@ -72,19 +91,8 @@ impl World {
         }
         let nodes: Vec<Member> = numbers
             .into_iter()
-            .map(|n| Member {
-                id: self.nodes[n].id.clone(),
-                client: format!("127.0.0.1:{}", 7001 + n),
-                peer: format!("127.0.0.1:{}", 7101 + n),
-                weight: self.rng.range(1, 3) as u32,
-                zone: self.options.zone_of(n),
-            })
+            .map(|n| Member { weight: self.rng.range(1, 3) as u32, ..self.member(n) })
             .collect();
-        let specs: Vec<NodeSpec> = nodes
-            .iter()
-            .map(|m| NodeSpec { id: m.id.clone(), weight: m.weight, zone: m.zone.clone() })
-            .collect();
-        let now = Placement { partitions: map.groups.iter().map(aim_of).collect() };
         let has_five = has_five && nodes.len() >= 5;
         let replicas = match map.replicas {
             _ if self.is_healed => 3,
@@ -93,8 +101,7 @@ impl World {
             replicas if self.rng.one_in(8) => 4 - replicas,
             replicas => replicas,
         };
-        let placed = place(Some(&now), &specs, map.partitions, replicas);
-        let partitions = placed.expect("there are enough members").partitions;
+        let partitions = placement(map, &nodes, replicas);
         let mut meta: Vec<_> = nodes.iter().map(|m| m.id.clone()).collect();
         while meta.len() > if has_five { 5 } else { MEMBERS_MIN } {
             meta.remove(self.rng.index(meta.len()));

@@ -11,7 +11,6 @@
 use super::World;
 use crate::invariants::COMMAND_BYTES_MAX;
 use crate::net::Use;
-use crate::options::PARTITIONS;
 use ringfort::shard::Group;
 use ringfort::shard::invariants as laws;
 use ringfort::worker::worker_of;
@@ -48,6 +47,8 @@ pub(super) struct Budgets {
     sizes: BTreeMap<GroupId, Size>,
     nodes: Vec<NodeBudget>,
     looks_at: u64,
+    /// The number of splits that the ids in `sizes` and `nodes` refer to.
+    splits: u8,
     /// The most bytes that any partition has held.
     largest_bytes: u64,
     /// The most bytes that the partitions of any node have held together.
@@ -60,12 +61,18 @@ impl World {
         if self.options.memory.is_none() {
             return Ok(());
         }
+        let splits = self.splits();
+        if self.budgets.splits != splits {
+            let Budgets { largest_bytes, fullest_bytes, .. } = self.budgets;
+            self.budgets = Budgets { splits, largest_bytes, fullest_bytes, ..Budgets::default() };
+        }
         if self.budgets.looks_at <= self.now {
             self.budgets.looks_at = self.now + CONTACT_EVERY_US;
             self.look_at_contact();
         }
         let mut has_changed = false;
-        for group in self.nodes[node].workers[worker].core.iter().flat_map(|core| core.groups()) {
+        let core = self.nodes[node].workers[worker].core.iter().filter(|core| core.splits() == splits);
+        for group in core.flat_map(|core| core.groups()) {
             let Some(store) = group.store().filter(|_| !group.is_busy()) else { continue };
             let now = Size { index: group.raft().applied_index(), bytes: store.logical_bytes() };
             let size = self.budgets.sizes.entry(group.id()).or_default();
@@ -90,7 +97,8 @@ impl World {
             (_, true) => budget.tolerated_bytes.max(excess),
             (_, false) => budget.tolerated_bytes,
         };
-        let worker = |id: &GroupId| Some((self.leader_of(*id)?.0, worker_of(*id, self.options.workers)));
+        let worker =
+            |id: &GroupId| self.leader_of(*id).map(|(n, _)| (n, worker_of(*id, self.nodes[n].workers_len())));
         let workers = budget.groups.iter().filter_map(worker).collect::<BTreeSet<_>>().len() as u64;
         laws::within_budget(bytes - tolerated_bytes, budget.bytes, workers * COMMAND_BYTES_MAX)
             .map_err(|v| format!("n{}: {v}, beyond {tolerated_bytes} tolerated; {sizes:?}", node + 1))?;
@@ -107,7 +115,7 @@ impl World {
     fn look_at_contact(&mut self) {
         let maps = self.nodes.iter().filter_map(|node| node.map());
         let Some(map) = maps.max_by_key(|map| map.epoch) else { return };
-        let leaders: Vec<_> = (0..=PARTITIONS).map(|g| self.leader_of(GroupId(g))).collect();
+        let leaders: Vec<_> = (0..=map.partitions.get()).map(|g| self.leader_of(GroupId(g))).collect();
         let mut budgets = Vec::new();
         for (node, state) in self.nodes.iter().enumerate() {
             let seated = map.all_groups().filter(|(_, group)| group.replica_on(&state.id).is_some());
@@ -131,8 +139,7 @@ impl World {
     }
 
     fn replica_on(&self, node: usize, id: GroupId) -> Option<&Group> {
-        let worker = usize::from(worker_of(id, self.options.workers));
-        self.nodes[node].workers[worker].core.as_ref()?.group(id)
+        self.nodes[node].replica(id, self.budgets.splits)
     }
 
     /// The running leader of a group with the highest term, and its node.

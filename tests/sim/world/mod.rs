@@ -13,6 +13,7 @@ mod final_checks;
 mod folder_backups;
 mod folders;
 mod functions;
+mod growth;
 mod hubs;
 mod imports;
 mod leaders;
@@ -32,6 +33,7 @@ mod report;
 mod requests;
 pub(crate) mod scripts;
 mod snapshots;
+mod splits;
 mod upgrades;
 
 pub(crate) use accepted::ACCEPTED_SEEDS;
@@ -103,6 +105,8 @@ pub(crate) struct World {
     pipelines: pipelines::Pipelines,
     transactions: distributed::Transactions,
     budgets: memory::Budgets,
+    splits: splits::Splits,
+    growth: growth::Growth,
     workload: Workload,
     pub(crate) scripts: scripts::Scripts,
     pub(crate) functions: functions::Functions,
@@ -172,7 +176,8 @@ impl World {
             })
             .collect();
         let invariants = Invariants::new(
-            workload::is_in(options.seed).then(|| Logs::new(map.partitions, map.implied_tags())),
+            (workload::is_in(options.seed) || options.splits())
+                .then(|| Logs::new(map.partitions, map.implied_tags())),
         );
         let hosts = options.nodes + options.proxies + options.direct_clients + 1;
         let mut world = Self {
@@ -200,6 +205,8 @@ impl World {
             pipelines: Default::default(),
             transactions: distributed::Transactions::of(&options),
             budgets: Default::default(),
+            splits: splits::Splits::of(&options),
+            growth: Default::default(),
             workload: Workload::of(options.seed),
             scripts: scripts::Scripts::default(),
             functions: Default::default(),
@@ -253,7 +260,7 @@ impl World {
                 local_batches: Default::default(),
             });
             for node in 0..self.nodes.len() {
-                for worker in 0..self.options.workers {
+                for worker in 0..self.nodes[node].workers_len() {
                     let conn = self.add_conn([self.nodes.len() + p, node], Use::Requests { worker });
                     self.proxies[p].conns.insert((node, worker), conn);
                 }
@@ -268,7 +275,7 @@ impl World {
             let mut client = Client::new(Via::Nodes);
             client.is_readonly = d < self.options.replica_clients;
             for node in 0..self.nodes.len() {
-                let worker = self.rng.below(u64::from(self.options.workers)) as u16;
+                let worker = self.rng.below(self.nodes[node].workers_len().into()) as u16;
                 let host = self.nodes.len() + self.options.proxies + d;
                 client.conns.push(self.add_conn([host, node], Use::Client { worker }));
             }
@@ -291,6 +298,13 @@ impl World {
         }
         if self.options.changes_leaders() {
             self.after(5 * SECOND, Event::Leaders);
+        }
+        if self.options.splits() {
+            self.after(0, Event::SpreadMaps);
+            self.after(
+                splits::FIRST_US,
+                if self.options.growth.is_empty() { Event::Split } else { Event::Grow },
+            );
         }
         // A proxy learns from the map that channels, CLIENT ORDER and other databases may be used.
         let has_channels = channels::is_in(self.options.seed);
@@ -352,7 +366,7 @@ impl World {
         while let Some(Reverse((at, _, event))) = self.queue.pop() {
             assert!(self.now <= at, "virtual time went back");
             self.now = at;
-            if EVENTS_MAX < self.trace.events() {
+            if EVENTS_MAX < self.trace.events() && self.options.growth.is_empty() {
                 return Err(format!("more than {EVENTS_MAX} events: something goes round in circles"));
             }
             if let Some((host, until)) = self.paused(event) {
@@ -392,6 +406,7 @@ impl World {
             self.report.evicted += status.evicted_keys;
             self.report.follower_reads += status.activity.follower_reads;
         }
+        self.count_splits();
         self.check_hot_partition()?;
         Ok(self.report.clone())
     }
@@ -447,6 +462,10 @@ impl World {
             | Event::Change
             | Event::Durability
             | Event::Leaders
+            | Event::Split
+            | Event::SpreadMaps
+            | Event::SplitFault { .. }
+            | Event::Grow
             | Event::LeaderCheck
             | Event::PowerLoss { .. }
             | Event::ProxyMaps
@@ -553,6 +572,13 @@ impl World {
                 self.change_leaders();
                 Ok(())
             }
+            Event::Split => {
+                self.request_split();
+                Ok(())
+            }
+            Event::SpreadMaps => self.spread_maps(),
+            Event::SplitFault { node } => self.inject_during_split(node),
+            Event::Grow => self.grow(),
             Event::LeaderCheck => self.check_leaders(),
             Event::PowerLoss { node } => {
                 self.lose_power(node);

@@ -7,6 +7,7 @@ use ringfort_session::clients::Address;
 use ringfort_wire::frame::{self, Kind};
 use ringfort_wire::hello::Channel;
 use ringfort_wire::internal::next_frame;
+use ringfort_wire::internal::split::NOT_EXECUTED;
 use ringfort_wire::request::ReplyPart;
 use ringfort_wire::{Reply, Status};
 use std::cmp::Reverse;
@@ -30,6 +31,11 @@ pub(super) struct Late {
     /// Time by which the last packet is read.
     until: u64,
     packets: VecDeque<Packet>,
+}
+
+/// The connection between two nodes. These are created first, each node's to all nodes before it.
+pub(super) fn peers_conn(a: usize, b: usize) -> usize {
+    a.max(b) * (a.max(b) - 1) / 2 + a.min(b)
 }
 
 impl World {
@@ -165,6 +171,8 @@ impl World {
                             self.line(|| format!("proxy {proxy} <- n{}: {} {text:.80}", node + 1, reply.id));
                         }
                         self.invariants.check_reply(conn, self.conns[conn].life, &reply)?;
+                        self.report.splits.late_writes +=
+                            u64::from(reply.status == Status::Refused(NOT_EXECUTED));
                         // A RESP reply never starts like the answers to a bundle, so this counts only bundles.
                         if let Status::Done(bytes) = reply.status {
                             for answer in ringfort_wire::many::answers(bytes) {
@@ -389,11 +397,11 @@ impl World {
         self.trace.record(self.now, 9, conn as u64, 0);
         let names = (self.host_name(a), self.host_name(b));
         self.line(|| format!("connection {conn} ({}-{}) is up", names.0, names.1));
-        let workers = self.options.workers;
         match self.conns[conn].what {
             Use::Peers => {
                 for (here, there) in [(a, b), (b, a)] {
                     let (id, level) = (self.nodes[there].id.clone(), self.nodes[there].level);
+                    let workers = self.nodes[there].workers_len();
                     for w in &mut self.nodes[here].workers {
                         if let Some(core) = &mut w.core {
                             core.peer_up_at(id.clone(), workers, level);
@@ -403,7 +411,7 @@ impl World {
             }
             Use::Requests { worker } => {
                 let (proxy, now) = (a - self.nodes.len(), self.now);
-                let level = self.proxies[proxy].level;
+                let (level, workers) = (self.proxies[proxy].level, self.nodes[b].workers_len());
                 let core = self.nodes[b].workers[usize::from(worker)].core.as_mut();
                 self.conns[conn].number = core.map_or(0, |core| core.link_open_at(level));
                 if let Some(link) = self.link_of(proxy, b, worker) {

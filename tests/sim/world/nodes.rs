@@ -1,11 +1,12 @@
 //! Drives the nodes' processes: starts, ticks, turns, output, background jobs and deaths.
 
 use super::local_clients::LocalClient;
+use super::network::peers_conn;
 use super::{Event, World, members, upgrades};
 use crate::invariants::Invariants;
 use crate::net::Use;
 use crate::node::{Death, TurnClock};
-use crate::options::{PARTITIONS, SECOND};
+use crate::options::SECOND;
 use crate::trace;
 use ringfort::shard::Group;
 use ringfort::shard::raft::TICK_MS;
@@ -180,6 +181,7 @@ impl World {
         self.check(node, worker)?;
         self.check_leads(node, worker)?;
         self.follow_durability(node)?;
+        self.follow_split(node)?;
         self.check_budgets(node, worker)?;
         self.wake_hosted_proxy(node, worker);
         if wants_turn {
@@ -199,13 +201,13 @@ impl World {
             }
         }
         for group in core.groups() {
-            if self.invariants.check(node, group)? {
-                self.check_leases(node, group)?;
+            if self.invariants.check(node, group, core.splits())? {
+                self.check_leases(node, group, core.splits())?;
             }
             self.invariants.check_equal_share(node, group, &self.options)?;
         }
         if self.turns.is_multiple_of(MATCHING_EVERY) {
-            let id = GroupId(self.rng.below(u64::from(PARTITIONS) + 1) as u16);
+            let id = GroupId(self.rng.below(u64::from(self.partitions().get()) + 1) as u16);
             let replicas: Vec<_> = self
                 .nodes
                 .iter()
@@ -219,15 +221,13 @@ impl World {
     }
 
     /// Checks that while this replica's lease covers reads, no other replica holds a lease or commits in a later term.
-    fn check_leases(&self, node: usize, group: &Group) -> Result<(), String> {
+    fn check_leases(&self, node: usize, group: &Group, splits: u8) -> Result<(), String> {
         if !group.raft().is_leader() {
             return Ok(());
         }
         let covers = |n: usize, g: &Group| g.covers_reads(self.nodes[n].clocks.now(self.now));
         for other in (0..self.nodes.len()).filter(|&other| other != node) {
-            let worker = usize::from(ringfort::worker::worker_of(group.id(), self.options.workers));
-            let core = self.nodes[other].workers[worker].core.as_ref();
-            if let Some(theirs) = core.and_then(|core| core.group(group.id()))
+            if let Some(theirs) = self.nodes[other].replica(group.id(), splits)
                 && theirs.raft().is_leader()
             {
                 Invariants::check_leases((group, covers(node, group)), (theirs, covers(other, theirs)))?;
@@ -257,7 +257,10 @@ impl World {
                 upgrades::LEVELS => {
                     self.report.raises += u64::from(matches!(answer, MetaAnswer::Done(_)));
                 }
-                super::imports::IMPORTS | super::durability::DURABILITY | super::leaders::LEADERS => {}
+                super::imports::IMPORTS
+                | super::durability::DURABILITY
+                | super::leaders::LEADERS
+                | super::splits::SPLITS => {}
                 super::functions::FUNCTIONS => of_functions.push(answer),
                 members::CHANGES.. => {
                     self.report.changes += u64::from(matches!(answer, MetaAnswer::Done(_)));
@@ -267,11 +270,10 @@ impl World {
         }
         if !raft.is_empty() {
             let w = &state.workers[worker];
-            let term_of = |id, index| w.core.as_ref()?.group(id)?.raft().term_at(index);
             let batches = raft.iter().map(|(_, _, bytes)| &bytes[..]);
             let is_fsync = state.kept.as_ref().is_some_and(|map| map.fsync);
             self.invariants
-                .check_promises(batches, &w.disk, is_fsync, term_of)
+                .check_promises(batches, &w.disk, is_fsync, w.core.as_ref().unwrap())
                 .map_err(|e| format!("n{}: {e}", node + 1))?;
         }
         let Some(core) = &mut state.workers[worker].core else { return Ok(()) };
@@ -312,8 +314,7 @@ impl World {
         }
         for (to, to_worker, bytes) in raft {
             let to = self.node_number(&to);
-            let conn =
-                self.find_conn(|c| c.what == Use::Peers && c.ends.contains(&node) && c.ends.contains(&to));
+            let conn = peers_conn(node, to);
             self.send(conn, node, to_worker, bytes);
         }
         for (is_client, number, bytes) in out {

@@ -40,7 +40,11 @@ impl World {
     /// Gives a newly started proxy its first map.
     pub(super) fn prepare_proxy(&mut self, p: usize) {
         self.proxies[p].known.clear();
-        let map = if self.options.changes_members() { self.newest_map() } else { self.map.clone() };
+        let map = if self.options.changes_members() || self.options.splits() {
+            self.newest_map()
+        } else {
+            self.map.clone()
+        };
         self.update_proxy(p, map);
     }
 
@@ -57,7 +61,7 @@ impl World {
             let link = LinkId { node: self.proxies[p].known.len(), worker: 0 };
             self.proxies[p].known.push(node);
             // This teaches the core the node's number of workers. The real links come up one by one.
-            self.proxies[p].core.link_up(link, self.options.workers, self.now);
+            self.proxies[p].core.link_up(link, self.nodes[node].workers_len(), self.now);
             self.proxies[p].core.link_down(link, self.now);
             let conns: Vec<usize> =
                 self.proxies[p].conns.range((node, 0)..=(node, u16::MAX)).map(|(_, &conn)| conn).collect();
@@ -78,16 +82,18 @@ impl World {
     pub(super) fn follow_maps_in_proxies(&mut self) {
         let after = self.rng.range(MAP_EVERY_US / 4, MAP_EVERY_US);
         self.after(after, Event::ProxyMaps);
-        for p in 0..self.proxies.len() {
-            let (host, node) = (self.nodes.len() + p, self.rng.index(self.nodes.len()));
-            let is_well = self.paused_until(host).max(self.nodes[node].paused_until) <= self.now;
-            if is_well
-                && !self.is_blocked(host, node)
-                && !self.is_blocked(node, host)
-                && let Some(map) = self.nodes[node].map()
-            {
-                self.update_proxy(p, (*map).clone());
-            }
+        (0..self.proxies.len()).for_each(|p| self.fetch_map_for_proxy(p));
+    }
+
+    pub(super) fn fetch_map_for_proxy(&mut self, p: usize) {
+        let (host, node) = (self.nodes.len() + p, self.rng.index(self.nodes.len()));
+        let is_well = self.paused_until(host).max(self.nodes[node].paused_until) <= self.now;
+        if is_well
+            && !self.is_blocked(host, node)
+            && !self.is_blocked(node, host)
+            && let Some(map) = self.nodes[node].map()
+        {
+            self.update_proxy(p, (*map).clone());
         }
     }
 

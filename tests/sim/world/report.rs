@@ -1,6 +1,7 @@
 //! Counters of what happened in a run.
 
 use super::Step;
+use super::splits::SplitCounts;
 use crate::distributed::logs::Counts;
 use crate::options::{Fault, SECOND};
 use std::collections::BTreeMap;
@@ -37,6 +38,7 @@ pub(crate) struct Report {
     pub(crate) distributed: Counts,
     /// Transactions that were answered CROSSSLOT, because the feature level was too low.
     pub(crate) distributed_too_early: u64,
+    pub(crate) splits: SplitCounts,
     pub(crate) elections: u64,
     /// Faults drawn, by kind. Some have no effect, because there is nothing to break at that moment.
     pub(crate) faults: BTreeMap<Fault, u64>,
@@ -237,7 +239,13 @@ impl Report {
             .power_losses
             .iter()
             .map(|(step, count)| (format!("power_loss_{step:?}").to_lowercase(), *count));
-        counts.chain(faults).chain(victims).chain(resizes).chain(power_losses).collect()
+        counts
+            .chain(faults)
+            .chain(victims)
+            .chain(resizes)
+            .chain(power_losses)
+            .chain(self.splits.sums())
+            .collect()
     }
 
     /// Adds another run's counters to these.
@@ -264,6 +272,7 @@ impl Report {
         self.distributed.moves += other.distributed.moves;
         self.distributed.searches += other.distributed.searches;
         self.distributed_too_early += other.distributed_too_early;
+        self.splits.add(&other.splits);
         self.elections += other.elections;
         for (&fault, count) in &other.faults {
             *self.faults.entry(fault).or_default() += count;

@@ -3,8 +3,10 @@
 use super::World;
 use crate::net::Use;
 use ringfort::shard::invariants::answered_request;
+use ringfort_wire::hello::Channel;
+use ringfort_wire::internal::{FrameKind, next_frame};
 use ringfort_wire::request::ReplyPart;
-use ringfort_wire::{Kind, Reply, Request, frame};
+use ringfort_wire::{Reply, Request};
 use std::collections::BTreeMap;
 
 /// The arrival time of each unanswered request, by its connection, the life of that connection, and its id.
@@ -17,14 +19,14 @@ impl World {
             return;
         }
         let life = self.conns[conn].life;
-        while let Ok(Some(f)) = frame::next(bytes) {
+        while let Ok(Some(f)) = next_frame(bytes, Channel::Requests) {
             bytes = &bytes[f.consumed..];
             match f.kind {
-                Kind::Request => {
+                FrameKind::Request => {
                     self.unanswered.insert((conn, life, Request::decode(f.body).unwrap().id), self.now)
                 }
-                Kind::Reply => self.unanswered.remove(&(conn, life, Reply::decode(f.body).unwrap().id)),
-                Kind::ReplyPart => {
+                FrameKind::Reply => self.unanswered.remove(&(conn, life, Reply::decode(f.body).unwrap().id)),
+                FrameKind::ReplyPart => {
                     self.unanswered.remove(&(conn, life, ReplyPart::decode(f.body).unwrap().id))
                 }
                 _ => None,

@@ -57,7 +57,7 @@ impl World {
             )
         });
         let is_lost =
-            !self.nodes[to].is_up || self.is_blocked(node, to) || (!self.is_healed && self.rng.one_in(8));
+            !self.nodes[to].is_up || self.is_blocked(node, to) || (self.has_faults() && self.rng.one_in(8));
         self.transfers.insert(number, transfer);
         let after = 4 * self.latency();
         if is_lost {
@@ -70,7 +70,7 @@ impl World {
     pub(super) fn receive_snapshot(&mut self, number: u64) -> Result<(), String> {
         let Some(t) = self.transfers.get(&number) else { return Ok(()) };
         let node = t.to;
-        let worker = usize::from(ringfort::worker::worker_of(t.group, self.options.workers));
+        let worker = usize::from(ringfort::worker::worker_of(t.group, self.nodes[node].workers_len()));
         let is_here = self.nodes[node].is_up && self.nodes[node].life == t.to_life;
         let mut is_taken = false;
         if is_here && let Some(core) = &mut self.nodes[node].workers[worker].core {
@@ -109,7 +109,7 @@ impl World {
     /// Schedules the receiver's report to the sender. A success may be lost, and then looks like a failure.
     pub(super) fn answer_snapshot(&mut self, number: u64, is_durable: bool) {
         let after = self.latency();
-        let is_delivered = is_durable && (self.is_healed || !self.rng.one_in(10));
+        let is_delivered = is_durable && (!self.has_faults() || !self.rng.one_in(10));
         self.after(after, Event::SnapshotReport { number, is_delivered });
     }
 
