@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 mod cli;
 mod confirm;
+mod feed;
 mod first_hour;
 mod implied_tags;
 mod import;

@@ -4,6 +4,7 @@ pub(crate) mod checker;
 pub(crate) mod client;
 pub(crate) mod cluster;
 pub(crate) mod contents;
+pub(crate) mod feed;
 pub(crate) mod machine;
 pub(crate) mod process;
 mod timers;
