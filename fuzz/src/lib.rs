@@ -9,6 +9,7 @@
 //! is a size in bytes.
 
 pub mod acl;
+pub mod feed;
 pub mod frames;
 pub mod input;
 pub mod log;
@@ -23,7 +24,7 @@ pub mod text;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// The fuzz targets in this crate.
-pub const TARGETS: [Target; 9] = [
+pub const TARGETS: [Target; 10] = [
     ("resp", resp::run),
     ("reply", reply::run),
     ("log", log::run),
@@ -33,4 +34,5 @@ pub const TARGETS: [Target; 9] = [
     ("text", text::run),
     ("replication", replication::run),
     ("acl", acl::run),
+    ("feed", feed::run),
 ];

@@ -11,6 +11,7 @@ use ringfort::shard::machine::PartitionMachine;
 use ringfort::shard::membership::{Change, Membership};
 use ringfort_resp::{Command, Keys, Protocol, ReplyWriter, Value, write_command};
 use ringfort_ring::{NodeId, PartitionId};
+use ringfort_wire::distributed::AttemptId;
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::frame::{self, Kind, put_bytes};
 use ringfort_wire::hello::ProbeAck;
@@ -41,6 +42,7 @@ pub(crate) fn all() -> Vec<(&'static str, Seeds)> {
         ("text", of(text())),
         ("replication", of(replication())),
         ("acl", of(acl())),
+        ("feed", of(feed())),
     ]
 }
 
@@ -81,6 +83,34 @@ fn acl() -> Vec<(&'static str, Vec<u8>)> {
             "SORT k LIMIT 0 1 BY w* GET # STORE d\nreset\nallkeys\nresetkeys\n%RW~*k\n+sort\n>a\n<a".into(),
         ),
     ]
+}
+
+fn feed() -> Vec<(&'static str, Vec<u8>)> {
+    use ringfort_wire::feed::{Answer, Effect, Effects, Progress, RecordedEntry, Unit, UnitKind};
+    let attempt = AttemptId::new(1, 2);
+    let reply = |partition: u8, others| {
+        let (mut effects, mut units, mut entries, mut reply) = (vec![], vec![], vec![], vec![]);
+        Effect::put(&mut effects, 1, Command::Copy, ["a", "b", "DB", "2"]);
+        Effect::put(&mut effects, 16, Command::Restore, ["a", "0", "payload"]);
+        for kind in [
+            UnitKind::Granted(attempt),
+            UnitKind::Plain,
+            UnitKind::Expired(attempt),
+            UnitKind::Part { attempt, others },
+        ] {
+            Unit { kind, effects: Effects::new(&effects) }.encode(&mut units);
+        }
+        RecordedEntry { index: 1, time_ms: 1, units: &units }.encode(&mut entries);
+        let progress = Progress { through: 2, unread_since_ms: None, is_leader: true };
+        Answer::Entries { entries: &entries, progress }.encode(&mut reply);
+        with(&[partition], &short(&reply))
+    };
+    let mut replica = vec![0, 3];
+    for line in ["AUTH a b", "REPLCONF listening-port 1 capa eof", "PSYNC ? -1", "REPLCONF ACK 7"] {
+        write_command(&line.split(' ').collect::<Vec<_>>(), &mut replica);
+    }
+    let home = reply(0, Some(vec![PartitionId(1)]));
+    vec![("replica", replica), ("transaction", [vec![1], home, reply(1, None)].concat())]
 }
 
 fn replication() -> Vec<(&'static str, Vec<u8>)> {
