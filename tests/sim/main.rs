@@ -298,6 +298,23 @@ fn backups() {
     run_until_seen(seeds, 2, &events);
 }
 
+/// A feed follows the cluster among the faults, in each mode in turn, and ends with a cut-over; see `world/feed.rs`.
+#[test]
+fn feeds() {
+    use options::{CRASH_SEEDS, MEMORY_SEEDS, MOVING_SEEDS, SPLIT_BIT};
+    let modes = [0, SPLIT_BIT, MOVING_SEEDS, 0, CRASH_SEEDS, SPLIT_BIT, MEMORY_SEEDS];
+    // The remainders by smaller numbers select the workloads.
+    let seeds = seeds_of_mode(options::FEED_BIT, 0).map(|seed| seed + modes[seed as usize % 29 % 7]);
+    let events: [Event; 5] = [
+        ("a reader that was compared with the cluster", |report| report.feed_cuts),
+        ("a feed that continued after its restart", |report| report.feed_restarts),
+        ("a split under a feed", |report| report.feed_splits),
+        ("a gap", |report| report.feed_gaps),
+        ("a cut-over", |report| report.feed_cut_overs),
+    ];
+    run_until_seen(seeds, 6, &events);
+}
+
 /// Under a memory limit, replicas stay equal whatever is evicted, and nodes stay near their budgets; see
 /// `world/memory.rs`. Under `noeviction`, nothing is lost.
 #[test]

@@ -36,6 +36,8 @@ pub(crate) const DURABILITY_BIT: u64 = 1 << 29;
 pub(crate) const LEADERS_BIT: u64 = 1 << 28;
 /// The bit by which a seed of any range splits its partitions, on nodes with different numbers of workers.
 pub(crate) const SPLIT_BIT: u64 = 1 << 27;
+/// The bit by which a seed of any range but that of upgrades has a feed.
+pub(crate) const FEED_BIT: u64 = 1 << 26;
 
 /// Whether this seed runs with a memory limit.
 pub(crate) fn has_memory_limit(seed: u64) -> bool {
@@ -279,6 +281,10 @@ impl Options {
     /// Whether an operator splits the partitions during the run.
     pub(crate) fn splits(&self) -> bool {
         self.seed & SPLIT_BIT != 0
+    }
+
+    pub(crate) fn has_feed(&self) -> bool {
+        self.seed & FEED_BIT != 0 && !self.is_upgrading
     }
 
     /// The number of workers of a node, which is counted from 0.
@@ -555,6 +561,7 @@ impl Options {
             || self.changes_durability()
             || self.changes_leaders()
             || self.splits()
+            || self.has_feed()
             || matches!(self.nodes, 4 | 6)
             || self.is_upgrading
             || (self.mix.crash > 0 && !self.fsync)

@@ -125,6 +125,8 @@ pub(super) enum Event {
     Import,
     /// The tool that takes backups takes a step.
     Backups,
+    /// The feed and its clients take a step.
+    Feed,
     /// Proxies ask for a newer map.
     ProxyMaps,
     /// An operator installs another version on some host.

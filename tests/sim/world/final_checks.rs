@@ -128,7 +128,7 @@ impl World {
     }
 
     pub(super) fn check_liveness(&mut self) -> Result<(), String> {
-        if self.leader_check.has_started() {
+        if self.leader_check.has_started() || self.is_cutting_over() {
             return Ok(());
         }
         if !self.is_answered() {
@@ -246,6 +246,9 @@ impl World {
             if meta.map() != Some(&*map) {
                 return Err(format!("{}: its workers do not see the map of the meta group", node.id));
             }
+        }
+        if self.begin_cut_over() {
+            return Ok(());
         }
         if self.options.changes_leaders() {
             self.start_leader_check();

@@ -95,7 +95,7 @@ impl World {
     }
 
     /// Sends bytes from a local client, or closes its connection if `bytes` is `None`.
-    fn act_as(&mut self, local: LocalClient, bytes: Option<&[u8]>) {
+    pub(super) fn act_as(&mut self, local: LocalClient, bytes: Option<&[u8]>) {
         match local {
             LocalClient::Proxy { proxy, life, id } if self.proxies[proxy].life == life => {
                 match bytes {

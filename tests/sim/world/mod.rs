@@ -9,6 +9,7 @@ mod distributed;
 mod durability;
 mod event;
 mod faults;
+mod feed;
 mod final_checks;
 mod folder_backups;
 mod folders;
@@ -99,6 +100,7 @@ pub(crate) struct World {
     accepted: accepted::AcceptedWrites,
     imports: imports::Imports,
     backups: backups::Backups,
+    feed: Option<Box<feed::FeedHost>>,
     caches: caches::Caches,
     local_clients: local_clients::LocalClients,
     channels: channels::Channels,
@@ -158,6 +160,7 @@ impl World {
         if imports::is_in(&options) {
             map.change_following(imports::BEGIN);
         }
+        let feed = feed::FeedHost::of(&options, &mut map);
         if has_collections(options.seed) {
             // Lower the thresholds, so that collections soon leave their compact encodings.
             let small = [
@@ -176,7 +179,7 @@ impl World {
             })
             .collect();
         let invariants = Invariants::new(
-            (workload::is_in(options.seed) || options.splits())
+            (workload::is_in(options.seed) || feed.is_some() || options.splits())
                 .then(|| Logs::new(map.partitions, map.implied_tags())),
         );
         let hosts = options.nodes + options.proxies + options.direct_clients + 1;
@@ -199,6 +202,7 @@ impl World {
             accepted: Default::default(),
             imports: Default::default(),
             backups: Default::default(),
+            feed,
             caches: Default::default(),
             local_clients: Default::default(),
             channels: Default::default(),
@@ -335,6 +339,9 @@ impl World {
         if backups::is_in(self.options.seed) {
             self.after(0, Event::Backups);
         }
+        if self.feed.is_some() {
+            self.after(0, Event::Feed);
+        }
         if has_channels {
             self.after(0, Event::Channels);
         }
@@ -453,6 +460,7 @@ impl World {
             | Event::AcceptedWrites
             | Event::Import
             | Event::Backups
+            | Event::Feed
             | Event::Setting
             | Event::Caches
             | Event::Channels
@@ -599,6 +607,7 @@ impl World {
             Event::AcceptedWrites => self.use_accepted_writes(),
             Event::Import => self.use_import(),
             Event::Backups => self.use_backups(),
+            Event::Feed => self.use_feed(),
             Event::Fault => self.fault(),
             Event::Block { from, to } => {
                 let names = (self.host_name(from), self.host_name(to));

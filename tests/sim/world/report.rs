@@ -108,6 +108,16 @@ pub(crate) struct Report {
     pub(crate) pinned_snapshots: u64,
     /// Partitions that a backup has rebuilt.
     pub(crate) rebuilt: u64,
+    /// Cuts at which a feed's reader was compared with the cluster.
+    pub(crate) feed_cuts: u64,
+    /// Restarts after which a feed continued its stream.
+    pub(crate) feed_restarts: u64,
+    /// Splits that a feed's reader followed without a new copy.
+    pub(crate) feed_splits: u64,
+    /// Streams of a feed that ended.
+    pub(crate) feed_gaps: u64,
+    /// Cut-overs of a feed.
+    pub(crate) feed_cut_overs: u64,
     /// Parts of transactions that the backup of a folder has completed.
     pub(crate) completed_offline: u64,
     /// Writes that passed the fence of a lock.
@@ -205,6 +215,11 @@ impl Report {
             ("paused_cuts", self.paused_cuts),
             ("pinned_snapshots", self.pinned_snapshots),
             ("rebuilt", self.rebuilt),
+            ("feed_cuts", self.feed_cuts),
+            ("feed_restarts", self.feed_restarts),
+            ("feed_splits", self.feed_splits),
+            ("feed_gaps", self.feed_gaps),
+            ("feed_cut_overs", self.feed_cut_overs),
             ("completed offline", self.completed_offline),
             ("fenced_writes", self.fenced_writes),
             ("old_tokens", self.old_tokens),
@@ -320,6 +335,11 @@ impl Report {
         self.paused_cuts += other.paused_cuts;
         self.pinned_snapshots += other.pinned_snapshots;
         self.rebuilt += other.rebuilt;
+        self.feed_cuts += other.feed_cuts;
+        self.feed_restarts += other.feed_restarts;
+        self.feed_splits += other.feed_splits;
+        self.feed_gaps += other.feed_gaps;
+        self.feed_cut_overs += other.feed_cut_overs;
         self.completed_offline += other.completed_offline;
         self.fenced_writes += other.fenced_writes;
         self.old_tokens += other.old_tokens;
