@@ -179,6 +179,15 @@ fn full_queues_read_only_what_they_await() {
 }
 
 #[test]
+fn a_cut_over_waits_for_what_is_queued() {
+    let mut fixture = Fixture::new();
+    fixture.append(0, &unit(part(1, Some(vec![1])), "0 incr a"));
+    assert!(fixture.text().is_empty() && !fixture.feed.has_sent(&[position(0, 1)]));
+    fixture.append(1, &unit(part(1, None), ""));
+    assert!(!fixture.text().is_empty() && fixture.feed.has_sent(&[position(0, 1)]));
+}
+
+#[test]
 fn libraries_are_sent_when_they_change() {
     let mut fixture = Fixture::new();
     let is_sent = |fixture: &mut Fixture, epoch, code: &str| {
