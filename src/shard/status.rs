@@ -3,6 +3,7 @@
 use super::Group;
 use super::membership::Membership;
 use super::raft::Follower;
+use crate::meta::recover::first_index;
 use ringfort_ring::NodeId;
 use ringfort_store::{Lookups, MemoryLimit, Store};
 use ringfort_wire::GroupId;
@@ -144,10 +145,12 @@ impl Group {
             return Vec::new();
         }
         let last = self.raft.last_index();
+        // After a split or a recovery, the log starts at a huge index, below which there are no entries to count.
+        let first = first_index(self.incarnation);
         let status = |f: &Follower| {
             Some(FollowerStatus {
                 node: self.node_of(f.replica)?.clone(),
-                behind: last.saturating_sub(f.match_index),
+                behind: last.saturating_sub(f.match_index.max(first)),
                 in_sync: self.could_lead(f),
             })
         };

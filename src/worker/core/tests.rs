@@ -10,6 +10,7 @@ mod local_reads;
 mod many;
 mod replay;
 mod scans;
+mod split_elections;
 mod split_ports;
 
 use super::*;
