@@ -30,6 +30,8 @@ const SILENCE: Duration = Duration::from_secs(120);
 /// A feed sends one every second.
 const FEED_SILENCE: Duration = Duration::from_secs(30);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
+/// Most causes that are reported for one break.
+const CAUSES_MAX: usize = 8;
 /// How long a server is tried that has not even begun a copy. After that there is no limit, as for a Redis replica.
 const FIRST_CONNECT_US: u64 = 60_000_000;
 /// Each copy makes the source fork. So the pause between copies doubles up to this, until a stream has lasted that long.
@@ -49,6 +51,8 @@ pub(super) struct Receiver<'a> {
     copy_pause: Duration,
     /// See [`FullCopy::is_unrelated`].
     is_unrelated: bool,
+    /// The causes that were reported since the connection broke.
+    causes: Vec<String>,
 }
 
 /// Why a connection has ended.
@@ -89,6 +93,7 @@ impl<'a> Receiver<'a> {
             copied_at: feed.servers.id().map(|_| uptime()),
             copy_pause: Duration::ZERO,
             is_unrelated: false,
+            causes: Vec::new(),
         }
     }
 
@@ -133,12 +138,18 @@ impl<'a> Receiver<'a> {
     }
 
     /// Reports a broken connection, and returns `error` if it is not tried again.
-    fn note_break(&self, address: &str, error: anyhow::Error) -> anyhow::Result<()> {
+    fn note_break(&mut self, address: &str, error: anyhow::Error) -> anyhow::Result<()> {
+        if self.feed.disconnected_us().is_none() {
+            self.causes.clear();
+        }
+        // The cause that lasts, such as a refused login, is rarely the one that broke the connection.
+        let cause = format!("{error:#}");
+        if !self.is_promoted() && self.causes.len() < CAUSES_MAX && !self.causes.contains(&cause) {
+            self.progress.warn(&format!("the source {address}: {cause}; connecting again"));
+            self.causes.push(cause);
+        }
         let Some(broken_us) = self.feed.disconnected_us() else {
             *self.feed.broken_us.lock() = Some(SystemClock.now().boot_us);
-            if !self.is_promoted() {
-                self.progress.warn(&format!("the source {address}: {error:#}; connecting again"));
-            }
             return Ok(());
         };
         let is_busy = error.is::<Busy>() || error.downcast_ref().is_some_and(is_temporary);
