@@ -144,6 +144,7 @@ fn full_map(config: &Config) -> ClusterMap {
         ringfort_wire::acl::Request::Set("app".to_owned(), Vec::new()).to_change(&map).expect("a new user");
     map.change_users(&user, 1).expect("room for it");
     map.change_following(Change::Fence(1, FenceStep::Begin { version: 0, timeout_ms: 1 }));
+    map.change_following(Change::Fence(1, FenceStep::Renew(1)));
     map.change_following(Change::Fence(1, FenceStep::MakeFinal));
     map.change_following(Change::Begin(1, 3));
     map.change_following(Change::Begin(2, 2));
