@@ -181,6 +181,13 @@ impl Planned {
         if wanted.partitions.get() < map.partitions.get() {
             notes.push(fewer_partitions(wanted.partitions, map.partitions));
             wanted.partitions = map.partitions;
+        } else if wanted.partitions != map.partitions && !config.names_partitions(Path::new(file)) {
+            // A split cannot be undone, so a default must not start one.
+            notes.push(format!(
+                "the file does not set partitions: the cluster keeps its {}",
+                map.partitions.get()
+            ));
+            wanted.partitions = map.partitions;
         }
         let leaders = match leaders {
             Some(name) if !name.is_empty() && map.feature_level < LEADERS => {

@@ -80,7 +80,7 @@ pub const KEYS: [(&str, &[&str]); 6] = [
     ),
 ];
 
-const DEFAULT_PARTITIONS: u16 = 64;
+pub(super) const DEFAULT_PARTITIONS: u16 = 64;
 const DEFAULT_REPLICAS: u16 = 3;
 pub(super) const DEFAULT_MAXMEMORY_BYTES: u64 = 1 << 30;
 

@@ -52,6 +52,10 @@ fn only_apply_splits_and_clients_go_on() {
     run_until(&cluster, "plan", 0, "nothing to do");
     ask_for(&cluster, 16);
     run_until(&cluster, "apply", 0, "only a new cluster gets");
+    let text = fs::read_to_string(cluster.config_path()).expect("the config file");
+    fs::write(cluster.config_path(), text.replace("partitions = 16", "")).expect("it is written");
+    run_until(&cluster, "apply", 0, "does not set partitions: the cluster keeps its 32");
+    fs::write(cluster.config_path(), text).expect("it is written");
     ask_for(&cluster, 128);
     run_until(&cluster, "apply", 1, "first restart n1, n2, n3");
     eventually("the end of the split", START, || match &cluster.status()["split"] {
