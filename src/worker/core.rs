@@ -704,6 +704,7 @@ impl<D: Disk> WorkerCore<D> {
         self.tick_announcements(is_beat, now);
         self.tick_feeds();
         self.tick_split()?;
+        self.retry_founders()?;
         self.remove_ended()?;
         // Retry a write that found the disk full. There may be no round that would do so.
         if self.log_writer.is_failing() {

@@ -25,6 +25,8 @@ pub(super) struct Lifecycle {
     gone: ReplicasByGroup,
     is_log_lost: bool,
     is_starting: bool,
+    /// The tick from which a founder that had no room for its snapshot is started again.
+    pub(super) retry_at: Option<u64>,
 }
 
 /// A group whose replica on this worker has ended. Another replica may start once that is durable.
@@ -42,7 +44,14 @@ pub(super) struct Removal {
 impl Lifecycle {
     /// Creates the state of a worker that is starting.
     pub(super) fn new(is_log_lost: bool) -> Self {
-        Self { removals: Vec::new(), arrived: Vec::new(), gone: Vec::new(), is_log_lost, is_starting: true }
+        Self {
+            removals: Vec::new(),
+            arrived: Vec::new(),
+            gone: Vec::new(),
+            is_log_lost,
+            is_starting: true,
+            retry_at: None,
+        }
     }
 
     /// Whether the whole log was missing at the start although replicas have run on it.

@@ -4,6 +4,7 @@ use super::durability::Durability;
 use super::fast_path::FastPath;
 use super::groups::Groups;
 use super::lifecycle::Lifecycle;
+use super::log_writer::WRITE_RETRY_TICKS;
 use super::members::{ReplicaState, classify_replica, has_left};
 use super::reads::ReadBatch;
 use super::run_queue::RunQueue;
@@ -202,11 +203,7 @@ impl<D: Disk> WorkerCore<D> {
                 && spec.recovery.as_ref().is_some_and(|r| r.is_awaited && r.from.is_none())
         };
         if spec.is_some_and(begins_empty) {
-            // The group restarts empty: all of its data has been given up.
-            self.stage_next_incarnation(map, id, None)?;
-            self.write_durably()?;
-            let founder = self.logged(id.0);
-            return self.start_group(map, id, replica, founder.as_ref());
+            return self.start_empty_incarnation(map, id, replica);
         }
         // A founder without a log has run before. Its log was removed when a map newer than the stored one gave its
         // seat away. The founder of a child has had its log since the split, and must never start empty.
@@ -238,6 +235,34 @@ impl<D: Disk> WorkerCore<D> {
         self.log.borrow_mut().write()?;
         let job = self.log.borrow_mut().sync_job();
         job.map_or(Ok(()), |job| job.run().map_err(anyhow::Error::from))
+    }
+
+    /// Starts the only founder of a group whose data has all been given up. On a full disk, it starts once there is room.
+    fn start_empty_incarnation(&mut self, map: &ClusterMap, id: GroupId, replica: u64) -> anyhow::Result<()> {
+        if let Err(error) = self.stage_next_incarnation(map, id, None) {
+            self.lifecycle.retry_at = Some(self.ticks + WRITE_RETRY_TICKS);
+            return Ok(super::ignore_disk_full(error.downcast()?)?);
+        }
+        let written = self.log.borrow_mut().write();
+        if let Err(error) = written {
+            super::ignore_disk_full(error)?;
+            // The records stay staged, and the founder starts in `finish_removals` once they are durable.
+            self.lifecycle.replace(self.stored_id(id.0));
+            return self.write_log();
+        }
+        self.write_durably()?;
+        let founder = self.logged(id.0);
+        self.start_group(map, id, replica, founder.as_ref())
+    }
+
+    /// Tries again to start the founders that had no room for their snapshots; called at every tick.
+    pub(super) fn retry_founders(&mut self) -> anyhow::Result<()> {
+        if self.lifecycle.retry_at.take_if(|at| *at <= self.ticks).is_some()
+            && let Some(map) = self.ports.map.clone()
+        {
+            self.start_missing(&map)?;
+        }
+        Ok(())
     }
 
     /// Starts a replica from its snapshot and log, or with empty state if it is new.

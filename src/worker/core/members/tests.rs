@@ -6,7 +6,7 @@ use crate::worker::WorkerOptions;
 use crate::worker::core::tests::Still;
 use crate::worker::shared::Shared;
 use ringfort_ring::NodeId;
-use ringfort_wire::map::{MapNode, MapSeat};
+use ringfort_wire::map::{MapGroup, MapNode, MapRecovery, MapSeat};
 use std::sync::Arc;
 
 /// The group whose seats change. Its first members are only on n2 and n3.
@@ -428,5 +428,36 @@ fn a_lost_log_is_no_beginning() {
         let options = WorkerOptions { has_run: true, ..options };
         let error = WorkerCore::new(options, Arc::clone(&shared), map, MemDisk::new()).unwrap_err();
         assert!(error.to_string().contains("its log is missing"), "{error}");
+    }
+}
+
+#[test]
+fn a_group_that_restarts_empty_waits_for_room_on_a_full_disk() {
+    let first = without_n1();
+    let mut next = later(&first, Some(first.next_replica));
+    let group = &mut next.groups[4];
+    *group = MapGroup::new(vec![MapSeat { node: n1(), replica: first.next_replica }], n1());
+    group.incarnation = 2;
+    group.recovery = Some(MapRecovery {
+        at_ms: 1,
+        from: None,
+        heard: 0,
+        suspects: 0,
+        replicas: 2,
+        is_loss_accepted: true,
+        is_awaited: true,
+    });
+    // The room runs out in the snapshot, or in the log.
+    for room in (0..600).step_by(60) {
+        let disk = MemDisk::new();
+        let mut core = start(&first, &disk, false);
+        disk.set_capacity(Some(disk.used_bytes() + room));
+        follow(&mut core, &next);
+        disk.set_capacity(None);
+        let has_started = (0..200).any(|_| {
+            follow(&mut core, &next);
+            replica(&core) == Some(first.next_replica)
+        });
+        assert!(has_started, "with {room} bytes");
     }
 }
