@@ -20,7 +20,6 @@ const ROUND_LEN: u64 = 1000;
 const STREAM_FIELDS: &str = "length last-generated-id max-deleted-entry-id entries-added entries groups name last-delivered-id pel-count pending";
 
 #[test]
-#[expect(clippy::print_stdout, reason = "a failing run is replayed by what it prints")]
 fn a_replica_of_the_feed_has_equal_keys() {
     let Some(replica) = Redis::start(&["--propagation-error-behavior", "panic"]) else { return };
     let (seed, len) = (number("SEED").unwrap_or(20_261_228), number("COMMANDS").unwrap_or(ROUND_LEN / 5));
