@@ -261,7 +261,10 @@ impl World {
             && !self.growth.is_restarting(invoke)
             && (has_failed || has_waited)
         {
-            return Err(format!("a client has noticed a split: {error:?} after {} us", self.now - invoke));
+            return Err(format!(
+                "a client has noticed a split: {error:?}, sent at {invoke}, after {} us",
+                self.now - invoke
+            ));
         }
         Ok(())
     }

@@ -39,14 +39,21 @@ pub(super) fn add(list: &mut List) {
     let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
     let addresses = listeners.each_ref().map(|listener| listener.local_addr().expect("its address"));
     let config = config(&addresses, 3);
-    let (full, plain) = (full_map(&config), first_map(&config, 1, &stores(&config)).expect("a placement"));
+    let (mut full, plain) =
+        (full_map(&config), first_map(&config, 1, &stores(&config)).expect("a placement"));
+    let divided = ask(&plain_node(&full), RingfortQuery::Map);
+    // `ringfort status` refuses a map of 16 partitions that claims to have split.
+    let split = full.split_state_mut();
+    (split.announced, split.former_counts, split.parents) =
+        (ringfort_ring::PartitionCount::new(32), Vec::new(), None);
     let nodes = || [full_node(&full), plain_node(&plain)];
     let told = |query| nodes().map(|node| ask(&node, query));
     let mut importing = plain.clone();
     importing.change_following(Change::Begin(1, 1));
     importing.change_leader_preference(|preference| preference.name = "auto".to_owned());
     let first_import = ask(&plain_node(&importing), RingfortQuery::Map);
-    Fields::of(told(RingfortQuery::Map).into_iter().chain([first_import])).add_to(list, "RINGFORT MAP");
+    Fields::of(told(RingfortQuery::Map).into_iter().chain([first_import, divided]))
+        .add_to(list, "RINGFORT MAP");
     Fields::of(told(RingfortQuery::Node)).add_to(list, "RINGFORT NODE");
     Fields::of(told(RingfortQuery::Digest)).add_to(list, "RINGFORT DIGEST");
     let answers = [None, Some("it reads its data")].map(|reason| parse(health("up", reason).body.as_bytes()));
@@ -126,7 +133,13 @@ fn full_map(config: &Config) -> ClusterMap {
         announced: Some(partitions),
         cancelled: Some("n1 is down".to_owned()),
         former_counts: vec![partitions],
-        parents: Some(Parents { number: 1, partitions, groups: Vec::new(), incarnation: 2, unsettled }),
+        parents: Some(Parents {
+            number: 1,
+            partitions,
+            groups: map.groups.clone(),
+            incarnation: 2,
+            unsettled,
+        }),
         needs_placement: true,
     };
     // Only the second prefix is in partition 0, which has a leader.
