@@ -40,7 +40,7 @@ pub struct Backlog<D: Disk> {
 /// Where an earlier process has left off.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Recovered {
-    /// That of the last whole batch.
+    /// The checkpoint of the last whole batch.
     pub checkpoint: Checkpoint,
     /// The offset after that batch.
     pub offset: u64,

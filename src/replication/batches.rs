@@ -15,9 +15,9 @@ const BYTES_MAX: usize = 4 << 20;
 /// One action of a stream. The same stream always yields the same steps.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Step {
-    /// The offset after its command.
+    /// The stream's offset after the step's command.
     offset: u64,
-    /// Its number among the steps of that command, from 1.
+    /// The step's number within its command, from 1.
     number: u64,
 }
 

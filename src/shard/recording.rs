@@ -128,7 +128,7 @@ impl Recording {
         }
     }
 
-    /// Starts anew after an entry that could not be recorded.
+    /// Restarts the recording after an entry that could not be recorded.
     pub(super) fn restart_after(&mut self, index: u64) {
         self.drop_through(index);
         self.start = index;

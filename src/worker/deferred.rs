@@ -59,7 +59,7 @@ impl DeferredCommand {
 struct Queue {
     returned_writes: VecDeque<DeferredCommand>,
     returned_reads: VecDeque<DeferredCommand>,
-    /// Those that the group has never had.
+    /// The commands that were deferred before they reached the group.
     arrived: VecDeque<DeferredCommand>,
 }
 

@@ -1,7 +1,7 @@
 //! Takes a proxy worker through a split of the partitions (`docs/internals/details/split-proxies.md`).
 //!
 //! While an attempt to split is open, the worker starts nothing new, so that it has nothing open at the seal. That only
-//! saves time: whatever is still open when the new map arrives is [routed anew](reroute).
+//! saves time: whatever is still open when the new map arrives is [rerouted](reroute).
 
 mod reroute;
 #[cfg(test)]
@@ -96,7 +96,7 @@ impl Proxy {
         self.follow_coordinator();
     }
 
-    /// Routes the calls anew that parents are known not to have executed.
+    /// Reroutes the calls that parents are known not to have executed.
     #[cold]
     pub(super) fn reroute_late_calls(&mut self) {
         let mut rerouter = Rerouter::new(&mut self.gatherings);

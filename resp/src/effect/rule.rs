@@ -16,7 +16,7 @@ pub enum EffectRule {
     Databases,
     /// SET, RESTORE or DEL for each key that has an event.
     Values,
-    /// The same for the first argument, with or without an event.
+    /// SET, RESTORE or DEL for the key in the first argument, with or without an event.
     FirstValue,
     /// PEXPIREAT, PERSIST or DEL.
     Expiry,

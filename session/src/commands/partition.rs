@@ -59,7 +59,7 @@ pub(crate) fn classify(
     let selected = selection.partition;
     let slot = match (spec.command, slots_of(spec, args, tags)) {
         (_, Slots::One(_)) if !is_refused => return None,
-        // The same number now names other slots.
+        // After a split, the selected partition number names other slots.
         _ if selection.partitions != partitions => {
             let error = "ERR the partitions have split since RINGFORT SELECT";
             return Some(Dispatch::Error(Some(spec), error.to_owned()));

@@ -196,7 +196,7 @@ impl Hub {
         false
     }
 
-    pub(super) fn attach_anew(&mut self, id: LinkId) {
+    pub(super) fn attach_again(&mut self, id: LinkId) {
         self.detach(id, State::Fresh);
     }
 

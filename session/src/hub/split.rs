@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 
 /// Longest wait for the seals, µs. They were sent before the split was decided, so only a failure delays them this long.
 const SEALS_US: u64 = 1_000_000;
-/// Most bytes of buffered events. A link that sends more is attached anew, and its subscribers are disconnected.
+/// Most bytes of buffered events. A link that sends more is attached again, and its subscribers are disconnected.
 const EARLY_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Debug, Default)]
@@ -145,7 +145,7 @@ impl Hub {
         self.split.early.entry(link).or_default().push(body.to_vec());
         self.split.early_bytes += held_bytes(body);
         if self.split.early_bytes > EARLY_BYTES_MAX {
-            self.attach_anew(link);
+            self.attach_again(link);
         }
     }
 

@@ -412,7 +412,7 @@ fn positions_of(world: &World) -> Vec<Position> {
     logs.count().iter().map(position).collect()
 }
 
-/// Those positions, unless they divide a transaction or a partition has not begun.
+/// The positions from [`positions_of`], unless they divide a transaction or a partition has not begun.
 fn cut_of(world: &World) -> Option<Vec<Position>> {
     let positions = positions_of(world);
     let indexes: Vec<_> = positions.iter().map(|position| position.index).collect();

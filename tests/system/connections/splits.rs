@@ -44,7 +44,7 @@ impl Clients {
     }
 }
 
-/// Follows redirections, because the ring chooses the children's leaders anew.
+/// Follows redirections, because the ring chooses the children's leaders again.
 fn call(client: &mut Client, line: &str) -> String {
     eventually("the leader", START, || {
         let reply = client.call(line);

@@ -10,9 +10,9 @@ pub struct Kept {
     pub workers: u16,
     /// The bytes of units that this worker has.
     pub bytes: u64,
-    /// Its share of `repl-backlog-size`.
+    /// This worker's share of `repl-backlog-size`, in bytes.
     pub bytes_max: u64,
-    /// The bytes that it has recorded since it started.
+    /// The bytes that this worker has recorded since it started.
     pub recorded_bytes: u64,
 }
 

@@ -18,7 +18,7 @@ pub(super) type Contents = BTreeMap<(u8, Vec<u8>), (Option<u64>, Value)>;
 
 pub(super) struct Reader {
     pub(super) id: String,
-    /// Those of the last cut.
+    /// The number of splits at the last cut.
     pub(super) splits: u8,
     store: Store,
     /// The offset of the copy, and all bytes since.
