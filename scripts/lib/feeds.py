@@ -6,7 +6,7 @@ import shutil
 import signal
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from lib.paths import build_release
@@ -25,8 +25,8 @@ def info(client: Client) -> dict[str, str]:
 class Site(Cluster):
     """The feed and the replica are in `processes` too, so that their end fails any wait."""
 
-    def __init__(self, folder: Path) -> None:
-        first_port = find_free_ports(ALL_NODES)
+    def __init__(self, folder: Path, all_nodes: Sequence[str] = ALL_NODES) -> None:
+        first_port = find_free_ports(all_nodes)
         super().__init__(build_release() / "ringfort", folder, "127.0.0.1", first_port)
         # The proxy uses only two of its four ports.
         self.feed_port, self.replica_port = first_port + 2, first_port + 3
