@@ -10,8 +10,8 @@
 //! `Enter` and `Pass` are requests to the leader, which handles them in `src/worker/hubs/blocking.rs`. An *offer* is
 //! the leader's message that a key has an element, and `Pass` gives an offer back.
 //!
-//! An offer is only a hint. The [claim](claims) that follows is an ordinary command, and a waiter waits for one claim
-//! at a time. It therefore gets one element, once, even if offers are lost or repeated.
+//! An offer is only a hint. The [claim](claims) that follows is an ordinary command, and a waiter takes the result of
+//! one claim. It therefore gets one element, once, even if offers are lost or repeated.
 //!
 //! A waiter is processed when an event arrives for it or its timer is due. All waiters are scanned only when a leader
 //! changes.
@@ -228,7 +228,7 @@ impl Hub {
         // element.
         match waiter.claim {
             Some((_, until_us)) if self.now_us < until_us => return Next::Until(until_us),
-            // No claim, or one that is overdue. If an overdue pop returns an element after all, that is put back.
+            // No claim, or one that is overdue. An overdue pop's element is put back if the waiter has ended by then.
             _ => waiter.claim = None,
         }
         match unblocked {

@@ -207,8 +207,7 @@ impl Hub {
                     if let Some(waiter) = waits.waiters.get_mut(&number) {
                         let is_there =
                             clients.session(waiter.caller.client).is_some_and(|session| !session.is_gone());
-                        // Deliver only if the client is still connected and still waits for this very claim.
-                        if is_there && waiter.claim.take_if(|claim| claim.0 == id).is_some() {
+                        if is_there && waiter.end_claim(id, keys.start) {
                             waiter.claimed(keys, answer, self.now_us);
                             continue;
                         }

@@ -41,6 +41,8 @@ pub(super) struct WaitEntry {
     /// Whether the entry's claim is over without a result, and the leader has yet to get the `Pass`.
     pub(super) passes: bool,
     offer: Option<Offer>,
+    /// Whether a pop of this key is in flight, also an overdue one. A second would take the element behind the first's.
+    is_popping: bool,
     /// The key is not claimed before this time, µs.
     retry_us: u64,
     followers: u16,
@@ -151,8 +153,8 @@ impl Waiter {
 
     /// The position of the key to claim next.
     pub(super) fn choice(&self, now_us: u64) -> Option<usize> {
-        let due =
-            self.entries.iter().enumerate().skip(self.next).filter(|(_, entry)| entry.retry_us <= now_us);
+        let unread = self.entries.iter().enumerate().skip(self.next);
+        let due = unread.filter(|(_, entry)| entry.retry_us <= now_us && !entry.is_popping);
         let offers = due.filter_map(|(i, entry)| Some((entry.offer?, i)));
         offers.min().map(|(_, i)| i).filter(|_| self.stream_entries.len() < ENTRIES_BYTES_MAX)
     }
@@ -175,7 +177,18 @@ impl Waiter {
             || self.wait.is_of_streams() && slots.iter().all(|slot| *slot == slots[0]);
         let keys = if is_whole { 0..slots.len() } else { position..position + 1 };
         self.entries[keys.clone()].iter_mut().for_each(|entry| entry.offer = None);
+        self.entries[keys.start].is_popping = matches!(self.wait.goal, Goal::Pop(_));
         keys
+    }
+
+    /// Ends the claim `id` of the key at `position`, and returns whether the waiter still wants its reply.
+    ///
+    /// An overdue pop is wanted, because later elements would overtake one that is put back. An overdue lock is not,
+    /// because its lease may be over.
+    pub(super) fn end_claim(&mut self, id: u64, position: usize) -> bool {
+        let is_awaited = self.claim.take_if(|claim| claim.0 == id).is_some();
+        let is_pop = core::mem::take(&mut self.entries[position].is_popping);
+        (is_awaited || is_pop) && self.reply.is_none()
     }
 
     pub(super) fn pass(&mut self, keys: Range<usize>) {
@@ -200,8 +213,10 @@ impl Waiter {
             _ if self.wait.timeout != Timeout::AtOnce
                 && ErrorClass::of(&answer) == Some(ErrorClass::TryAgain) =>
             {
+                // No retry follows the timeout: two keys that refuse slowly would take turns for ever.
+                let offer = (now_us < self.end_us).then_some(Offer::Found);
                 for entry in &mut self.entries[keys] {
-                    (entry.offer, entry.retry_us) = (Some(Offer::Found), now_us + RETRY_US);
+                    (entry.offer, entry.retry_us) = (offer, now_us + RETRY_US);
                 }
             }
             Some((Item::Array(count) | Item::Map(count), start)) if self.wait.is_of_streams() => {
@@ -217,7 +232,9 @@ impl Waiter {
     /// Ends the wait with a redirection, because another node leads the partition. WAIT replies with its count instead.
     pub(super) fn send_away(&mut self, error: Vec<u8>) {
         let is_counting = matches!(self.wait.goal, Goal::Followers { .. });
-        self.reply = Some(if is_counting { self.last_reply() } else { error });
+        let reply = if is_counting { self.last_reply() } else { error };
+        // An overdue pop may have just brought an element, which would be lost.
+        self.reply.get_or_insert(reply);
     }
 
     pub(super) fn has_stream_entries(&self) -> bool {

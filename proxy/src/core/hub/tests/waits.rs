@@ -47,6 +47,16 @@ impl Bench {
         let (command, args) = (Command::from_u16(body.command)?, body.args().unwrap().join(&b' '));
         Some(format!("{command:?} {}", args.escape_ascii()))
     }
+
+    /// Answers the commands of a lane that may be backing off, and returns them.
+    fn execute_for_a_second(&mut self, reply: &[u8]) -> Vec<String> {
+        let mut executed = Vec::new();
+        for _ in 0..10 {
+            executed.extend(self.execute(reply));
+            self.wait(100_000, &[0]);
+        }
+        executed
+    }
 }
 
 #[test]
@@ -98,12 +108,53 @@ fn a_pop_outlives_its_waiter_and_holds_no_other_write_up() {
     bench.wait(3 * SECOND_US, &[0]);
     assert_eq!(bench.proxy.client_output(client), b"*-1\r\n");
     assert!(bench.read(other).starts_with("-CLUSTERDOWN"));
-    let mut executed = Vec::new();
-    for _ in 0..10 {
-        executed.extend(bench.execute(POPPED));
-        bench.wait(100_000, &[0]);
-    }
-    assert_eq!(executed, ["BLPop c 0.1", "PutBack lpush c x"]);
+    assert_eq!(bench.execute_for_a_second(POPPED), ["BLPop c 0.1", "PutBack lpush c x"]);
+}
+
+#[test]
+fn an_overdue_pop_is_neither_repeated_nor_put_back_while_its_client_waits() {
+    let (mut bench, client) = Bench::with_waiter("BLPOP c 0");
+    bench.send_events(0, &[OFFER]);
+    bench.wait(3 * SECOND_US, &[0]);
+    bench.send_events(0, &[HubEvent::Farewell { partition: P }, new_term(P, 2, 1, false)]);
+    bench.send_events(0, &[entered(PLACE, true, b"")]);
+    assert_eq!(bench.execute_for_a_second(POPPED), ["BLPop c 0"]);
+    assert_eq!(bench.read(client), "c x");
+    assert!(!bench.proxy.has_claims());
+}
+
+#[test]
+fn a_key_is_claimed_again_after_its_overdue_pop_has_found_nothing() {
+    let (mut bench, client) = Bench::with_waiter("BLPOP c 0");
+    bench.send_events(0, &[OFFER]);
+    bench.wait(3 * SECOND_US, &[0]);
+    assert_eq!(bench.execute_for_a_second(b"*-1\r\n"), ["BLPop c 0"]);
+    assert_eq!(bench.entries(0), ["pass"]);
+    bench.send_events(0, &[OFFER]);
+    bench.execute(POPPED);
+    assert_eq!(bench.read(client), "c x");
+}
+
+#[test]
+fn of_an_overdue_pop_and_that_of_another_key_the_later_is_put_back() {
+    let mut bench = Bench::new();
+    let client = bench.open("BLPOP c {c}2 0.1");
+    bench.send_events(0, &[entered(PLACE + 1, true, b"")]);
+    // Drive the hub alone, so that both replies reach it in one turn.
+    let (hub, mut clients) = bench.proxy.hub();
+    let mut event = Vec::new();
+    entered(PLACE, true, b"").encode(&mut event);
+    hub.handle_event(link(0), &event[frame::FRAME_HEADER_BYTES..], 0, &mut clients).unwrap();
+    hub.turn(0, &mut clients);
+    let first = hub.take_internal_commands().pop().unwrap();
+    hub.turn(2 * SECOND_US, &mut clients);
+    let second = hub.take_internal_commands().pop().unwrap();
+    hub.internal_command_done(first.ticket, POPPED.to_vec());
+    hub.internal_command_done(second.ticket, b"*2\r\n$4\r\n{c}2\r\n$1\r\ny\r\n".to_vec());
+    hub.turn(2 * SECOND_US, &mut clients);
+    let put_back = hub.take_internal_commands().pop().unwrap();
+    assert_eq!(CommandBody::decode(&put_back.body).unwrap().args().unwrap().join(&b' '), b"lpush {c}2 y");
+    assert_eq!(bench.read(client), "c x");
 }
 
 #[test]
@@ -213,6 +264,18 @@ fn a_held_slot_delays_neither_the_other_keys_nor_the_timeout() {
     bench.execute(HELD);
     bench.now_us = 50_000;
     bench.turn();
+    assert_eq!(bench.proxy.client_output(client), b"*-1\r\n");
+}
+
+#[test]
+fn two_keys_that_refuse_slowly_do_not_outlast_the_timeout() {
+    let mut bench = Bench::new();
+    let client = bench.open("BLPOP {c}1 c 0.05");
+    bench.send_events(0, &[entered(PLACE, true, b""), entered(PLACE + 1, true, b"")]);
+    for _ in 0..2 {
+        bench.wait(100_000, &[0]);
+        assert!(bench.execute(HELD).is_some());
+    }
     assert_eq!(bench.proxy.client_output(client), b"*-1\r\n");
 }
 
