@@ -116,6 +116,11 @@ impl Hub {
     /// Returns whether an event is to be handled now, and makes the partition of an `Office` plain. An event of a newer
     /// count is buffered. An older `Office` is dropped, so that the events of its term belong to no feed.
     pub(super) fn admit_event(&mut self, link: LinkId, event: &mut HubEvent<'_>, body: &[u8]) -> bool {
+        // The worker sends nothing after `Forgot`. If that were dropped with the buffer of a silent link, the hub would
+        // never attach again.
+        if matches!(event, HubEvent::Forgot {}) {
+            return true;
+        }
         let mut splits = self.split.splits;
         if let HubEvent::Office { partition, .. } = event {
             splits = splits_of(*partition);

@@ -86,3 +86,39 @@ fn a_parents_leader_is_not_taken_for_that_of_the_child_with_its_number() {
     bench.open("SPUBLISH c a");
     assert_eq!(bench.serve(2), [""; 0]);
 }
+
+#[test]
+fn a_late_hub_that_a_worker_has_forgotten_attaches_again() {
+    let mut bench = Bench::new();
+    bench.send_events(1, &[child_term(CHILD_TERM), HubEvent::Forgot {}]);
+    bench.wait(6 * SECOND_US, &[0, 2]);
+    bench.decide();
+    let is_attach = |body: &Vec<u8>| matches!(HubRequest::decode(body), Ok(HubRequest::Attach { .. }));
+    assert!(bench.take(1, Kind::Watch).iter().any(is_attach));
+}
+
+#[test]
+fn a_waiter_enters_at_the_child_once_in_any_order_of_events() {
+    let farewell: fn(&mut Bench) = |bench| bench.send_events(0, &[HubEvent::Farewell { partition: P }]);
+    let child: fn(&mut Bench) = |bench| {
+        let office = LeaderTerm { incarnation: 2, term: CHILD_TERM + 1 };
+        let partition = with_splits(2 * P, 1);
+        bench.send_events(
+            1,
+            &[HubEvent::Office { partition, office, previous_term: CHILD_TERM, has_told: false }],
+        );
+    };
+    let entered = |body: &Vec<u8>| match HubRequest::decode(body).unwrap() {
+        HubRequest::Enter { partition, .. } => Some(partition),
+        _ => None,
+    };
+    let steps = [farewell, child, Bench::decide];
+    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+        let mut bench = Bench::new();
+        bench.open("BLPOP c 0");
+        bench.seal(ATTEMPT);
+        order.into_iter().for_each(|step| steps[step](&mut bench));
+        let partitions: Vec<_> = bench.take(1, Kind::Watch).iter().filter_map(entered).collect();
+        assert_eq!(partitions, [2 * P], "{order:?}");
+    }
+}
