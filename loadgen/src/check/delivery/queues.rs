@@ -12,9 +12,10 @@ use super::link::{Answer, CallError, Link};
 use super::round::{FOREIGN, Round, Topic, draw_timeout, text};
 use crate::rng::Rng;
 
-/// A proxy delays a nil reply by a second while a pop is in flight. So a nil that is less late than this has left no
-/// pop behind.
-const NIL_LATE: Duration = Duration::from_millis(900);
+/// A proxy waits for a pop in flight until a second after the command's timeout. This is a little less.
+const POP_LATE: Duration = Duration::from_millis(900);
+/// Whatever the timeout, a proxy waits 5 s for a pop before it tries the other keys. This is a little less.
+const POP_WAIT_MAX: Duration = Duration::from_millis(4_500);
 /// In the hang-up workload, the client disconnects during one blocking command in this many.
 const HANG_UP_ONE_IN: u64 = 4;
 /// Longest time that a client stays blocked before it disconnects, in milliseconds.
@@ -43,11 +44,11 @@ pub(super) async fn pop(round: &Round, own: &Topic, link: &mut Link<'_>, rng: &m
         link.wait(&line, timeout).await
     };
     let error = match answer {
-        Ok(Value::Null) if Duration::from_nanos(span.ended - span.begun) < timeout + NIL_LATE => return,
+        Ok(Value::Null) if !may_have_abandoned_a_pop(span, timeout) => return,
         Ok(Value::Null) => CallError::Refused,
         Ok(reply) => {
             let (topic, item) = job(&reply, &topics).unwrap_or((own, FOREIGN));
-            return topic.history.borrow_mut().taken.push((item, span));
+            return record_job(&topics, topic, item, span, timeout);
         }
         Err(error) => error,
     };
@@ -60,6 +61,23 @@ pub(super) async fn pop(round: &Round, own: &Topic, link: &mut Link<'_>, rng: &m
         history.abandoned_pops.push(span);
         history.unknown_pops.extend((error != CallError::Refused).then_some(span));
     }
+}
+
+/// Records that a blocking pop on `topics` has returned `item` of `served`.
+pub(super) fn record_job(topics: &[&Topic], served: &Topic, item: usize, span: Span, timeout: Duration) {
+    served.history.borrow_mut().taken.push((item, span));
+    if may_have_abandoned_a_pop(span, timeout) {
+        // A command pops at most one job from each key, so it has put none back into the key that served it.
+        for other in topics.iter().filter(|topic| topic.name != served.name) {
+            other.history.borrow_mut().abandoned_pops.push(span);
+        }
+    }
+}
+
+/// Whether a command has taken so long that its proxy may have answered it with a pop still in flight.
+fn may_have_abandoned_a_pop(span: Span, timeout: Duration) -> bool {
+    let taken = Duration::from_nanos(span.ended - span.begun);
+    taken >= POP_WAIT_MAX || !timeout.is_zero() && taken >= timeout + POP_LATE
 }
 
 /// Sends the blocking command `line` on a separate connection, closes that for writing, and keeps reading, so that a

@@ -1,6 +1,10 @@
 //! Histories that the delivery checker must accept or reject.
 
+use std::time::Duration;
+
 use super::history::{FinalState, HungWait, PASSED_MAX, Span, Subscription, TopicHistory, WriteOutcome};
+use super::queues::record_job;
+use super::round::Topic;
 use crate::check::history::{Time, Violations};
 
 const GRACE: Time = 1000;
@@ -95,6 +99,20 @@ fn jobs_keep_their_order_unless_put_back() {
         ("send; send; left 1 0", STALE),
         ("send; send; send; abandon; take 2; left 0 1", STALE),
     ]);
+}
+
+#[test]
+fn only_a_late_job_excuses_a_put_back_and_only_in_the_other_keys() {
+    for (timeout_ms, taken_ms, excuses) in [(100, 900, 0), (100, 1_100, 1), (0, 4_000, 0), (0, 5_000, 1)] {
+        let [slow, served] = ["slow", "served"].map(|name| Topic {
+            name: name.to_owned(),
+            history: Default::default(),
+            closed: Default::default(),
+        });
+        let span = Span { begun: 0, ended: taken_ms * 1_000_000 };
+        record_job(&[&slow, &served], &served, 0, span, Duration::from_millis(timeout_ms));
+        assert_eq!([slow, served].map(|topic| topic.history.into_inner().abandoned_pops.len()), [excuses, 0]);
+    }
 }
 
 #[test]
