@@ -6,11 +6,12 @@
 //!   A client that disconnects loses none.
 //! - In queues where jobs are never put back, no job is delivered after one that was pushed later.
 //! - No command returns nil before its timeout.
-//! - After the last fault, consumers without a timeout drain every queue. Once they disconnect, no wait queue remains.
+//! - After the last fault, consumers without a timeout drain every queue, and each of them is served. Once they
+//!   disconnect, no wait queue remains.
 
 use super::local_clients::LocalClient;
 use super::{Event, World};
-use crate::options::{SECOND, has_memory_limit};
+use crate::options::{SECOND, SPLIT_BIT, has_memory_limit};
 use ringfort_resp::reply::Value;
 
 /// Remainder and modulus of the seeds that run this workload.
@@ -18,8 +19,9 @@ pub(crate) const QUEUE_SEEDS: (u64, u64) = (8, 13);
 const QUEUES: usize = 5;
 const MOVED: usize = 3;
 const STREAM: usize = 4;
-/// The queue of each consumer that waits without a timeout. 0 stands for all the BLPOP lists.
-const STEADY: [usize; 5] = [0, MOVED, MOVED, STREAM, STREAM];
+/// The queue of each consumer that waits without a timeout. 0 stands for all the BLPOP lists. The consumer of
+/// list 1 has no other key that would wake it, and so hide a lost wait entry.
+const STEADY: [usize; 6] = [0, 1, MOVED, MOVED, STREAM, STREAM];
 /// Number of consumers. Those beyond `STEADY` pop with timeouts, disconnect at random, and stop when the faults are
 /// healed.
 const WORKERS: usize = STEADY.len() + 3;
@@ -27,7 +29,10 @@ const WORKERS: usize = STEADY.len() + 3;
 const DONE_US: u64 = 30 * SECOND;
 
 pub(super) fn is_in(seed: u64) -> bool {
-    seed % (1 << 31) % QUEUE_SEEDS.1 == QUEUE_SEEDS.0 && !has_memory_limit(seed)
+    let remainder = seed % (1 << 31) % QUEUE_SEEDS.1;
+    // A run has many failovers but few splits, so waiters need more runs to meet those.
+    let is_for_splits = seed & SPLIT_BIT != 0 && matches!(remainder, 2 | 4 | 10);
+    (remainder == QUEUE_SEEDS.0 || is_for_splits) && !has_memory_limit(seed)
 }
 
 /// Returns a queue's family. Queues that are waited on together share one count of excused losses.
@@ -60,6 +65,8 @@ pub(super) struct Queues {
     excused: [usize; QUEUES],
     /// For each queue, whether a job pushed after healing has been delivered.
     is_drained: [bool; QUEUES],
+    /// For each consumer without a timeout, whether it has got such a job.
+    is_served: [bool; STEADY.len()],
     is_done: bool,
 }
 
@@ -67,6 +74,12 @@ impl Queues {
     /// Excuses the jobs that a dead process may have popped. It had `commands` commands in flight.
     pub(super) fn lose_claims(&mut self, commands: usize) {
         self.excused[0] += commands.max(WORKERS);
+    }
+
+    /// Whether a queue, or one of its consumers, has yet to deliver a job that was pushed after healing.
+    fn needs_jobs(&self, queue: usize) -> bool {
+        !self.is_drained[queue]
+            || STEADY.iter().zip(self.is_served).any(|(of, is_served)| *of == queue && !is_served)
     }
 
     /// Returns the missing jobs of the first family that has lost more than is excused.
@@ -101,7 +114,8 @@ impl World {
                 None => self.open_local_client().map(|local| self.ask_for_job(w, local)),
             };
         }
-        self.queues.is_done |= self.queues.is_drained == [true; QUEUES] && self.queues.lost().is_none();
+        self.queues.is_done |=
+            !(0..QUEUES).any(|queue| self.queues.needs_jobs(queue)) && self.queues.lost().is_none();
         self.push_job()
     }
 
@@ -129,7 +143,7 @@ impl World {
             self.close_local_client(local);
         }
         let (queue, number) = (self.rng.index(QUEUES), self.queues.jobs.len());
-        self.queues.pusher = if self.queues.is_drained[queue] { None } else { self.open_local_client() };
+        self.queues.pusher = if self.queues.needs_jobs(queue) { self.open_local_client() } else { None };
         let Some(local) = self.queues.pusher else { return Ok(()) };
         if !self.queues.has_group {
             self.send_as(local, &format!("XGROUP CREATE q{STREAM} g 0 MKSTREAM"));
@@ -148,7 +162,8 @@ impl World {
         let line = match STEADY.get(w) {
             Some(&MOVED) => format!("BLMOVE q{MOVED} {{q{MOVED}}}taken LEFT RIGHT 0"),
             Some(&STREAM) => format!("XREADGROUP GROUP g w{w} COUNT 1 BLOCK 0 STREAMS q{STREAM} >"),
-            Some(_) => "BLPOP q0 q1 q2 0".to_owned(),
+            Some(0) => "BLPOP q0 q1 q2 0".to_owned(),
+            Some(queue) => format!("BLPOP q{queue} 0"),
             None => {
                 // On a node's port, all keys of a command must be in one slot.
                 let most = if matches!(local, LocalClient::Node { .. }) { 1 } else { 4 };
@@ -162,7 +177,7 @@ impl World {
     }
 
     fn work(&mut self, w: usize, call: Call) -> Result<Option<Call>, String> {
-        let (local, of) = (call.local, STEADY.get(w).copied().unwrap_or(0));
+        let (local, of) = (call.local, STEADY.get(w).copied().map_or(0, family));
         let reply = self.local_clients.read(local)?;
         if let Some(reply) = &reply {
             self.line(|| format!("{local:?} <- {reply:?}"));
@@ -190,7 +205,7 @@ impl World {
             }
             Some(Value::Null) => {}
             Some(reply) => {
-                self.deliver_job(number_in(reply).ok_or("queues: a reply without a job")?, of, call)?;
+                self.deliver_job(number_in(reply).ok_or("queues: a reply without a job")?, w, of, call)?;
                 if !self.has_stopped(w) {
                     return Ok(Some(self.ask_for_job(w, local)));
                 }
@@ -200,7 +215,7 @@ impl World {
         Ok(None)
     }
 
-    fn deliver_job(&mut self, number: usize, of: usize, call: Call) -> Result<(), String> {
+    fn deliver_job(&mut self, number: usize, w: usize, of: usize, call: Call) -> Result<(), String> {
         let broken = |law: &str| Err(format!("queues: {:?} gets job {number} {law}", call.local));
         let Some([job, later @ ..]) = self.queues.jobs.get_mut(number..) else { return broken("unpushed") };
         let has_passed =
@@ -212,7 +227,11 @@ impl World {
         } else if of != 0 && job.is_acknowledged && later.iter().any(has_passed) {
             return broken("after one that was pushed later");
         }
-        self.queues.is_drained[job.queue] |= self.is_healed && self.healed_at + SECOND < job.sent_us;
+        let is_after_faults = self.is_healed && self.healed_at + SECOND < job.sent_us;
+        self.queues.is_drained[job.queue] |= is_after_faults;
+        if let Some(is_served) = self.queues.is_served.get_mut(w) {
+            *is_served |= is_after_faults;
+        }
         self.report.jobs += 1;
         Ok(())
     }
@@ -226,7 +245,9 @@ impl World {
         if is_done || self.now < self.healed_at + DONE_US {
             return Ok(is_done);
         }
-        let (drained, lost) = (self.queues.is_drained, self.queues.lost());
-        Err(format!("queues: drained {drained:?}, lost {lost:?}, lines left: {has_blocked_clients}"))
+        let (drained, served, lost) = (self.queues.is_drained, self.queues.is_served, self.queues.lost());
+        Err(format!(
+            "queues: drained {drained:?}, served {served:?}, lost {lost:?}, lines left: {has_blocked_clients}"
+        ))
     }
 }
