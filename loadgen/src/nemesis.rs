@@ -269,7 +269,7 @@ impl Run {
     }
 
     /// Injects a fault, and heals it when its time is up. Returns whether the check ended in the meantime.
-    async fn inject(&self, fault: &Fault, stopped: &mut oneshot::Receiver<()>) -> io::Result<bool> {
+    async fn inject(&mut self, fault: &Fault, stopped: &mut oneshot::Receiver<()>) -> io::Result<bool> {
         let limit = millis(fault.length + GRACE);
         match &fault.action {
             Action::Kill(nodes) => {
@@ -284,8 +284,7 @@ impl Run {
             }
             Action::Transfer(moves) => {
                 for &(number, replica) in moves {
-                    let Some((partition, node)) = self.cluster.replica(number, replica) else { continue };
-                    call(&node.client, &["RINGFORT", "TRANSFER", &partition.to_string(), &node.id]).await?;
+                    self.cluster.transfer(number, replica).await?;
                 }
             }
             Action::Pause(nodes) => {

@@ -31,7 +31,7 @@ pub(super) struct Cluster {
     placement: Vec<Placement>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, PartialEq, Eq)]
 struct Placement {
     replicas: Vec<String>,
 }
@@ -120,8 +120,24 @@ impl Cluster {
         })
     }
 
+    /// Makes the [chosen replica](Self::replica) its partition's preferred leader. A split renumbers the partitions and
+    /// then moves replicas, so a refusal counts only if the placement has not changed.
+    pub(super) async fn transfer(&mut self, partition: u16, replica: usize) -> io::Result<()> {
+        while let Some((partition, node)) = self.replica(partition, replica) {
+            let reply = call(&node.client, &["RINGFORT", "TRANSFER", &partition.to_string(), &node.id]).await;
+            let map: MapReply = json(&node.client, &["RINGFORT", "MAP"]).await?;
+            let is_final = reply.is_ok() || map.placement == self.placement;
+            self.partitions = map.partitions;
+            self.placement = map.placement;
+            if is_final {
+                return reply.map(drop);
+            }
+        }
+        Ok(())
+    }
+
     /// Picks a partition and one of the nodes that hold it. Both arguments are taken modulo the available choices.
-    pub(super) fn replica(&self, partition: u16, replica: usize) -> Option<(u16, &Node)> {
+    fn replica(&self, partition: u16, replica: usize) -> Option<(u16, &Node)> {
         let partition = partition.checked_rem(self.partitions)?;
         let replicas = &self.placement.get(usize::from(partition))?.replicas;
         let id = replicas.get(replica.checked_rem(replicas.len())?)?;
