@@ -1,10 +1,15 @@
 //! Leadership transfer (Ongaro's thesis, 3.10). A leader transfers when an operator asks, when it must leave or stop,
 //! when its disk is degraded or its node drained, or when another replica is preferred.
 
-use super::Group;
-use super::raft::Follower;
+use super::memory::Change;
+use super::raft::{Follower, TICK_MS};
+use super::{Access, Group, Origin, Ports};
 use crate::meta::leaders::Tier;
 use core::cmp::Reverse;
+use ringfort_wire::request::Status;
+
+/// Longest that a former leader waits for its transferee to commit the entries that were in flight (2 s).
+pub(super) const HANDED_OVER_TICKS: u64 = 2000 / TICK_MS;
 
 impl Group {
     /// Whether a follower is a voter that responds, needs no snapshot, and is close to the end of the log.
@@ -117,5 +122,48 @@ impl Group {
         self.transfer_to(|transferee| {
             is_transferee(transferee.replica) && (transferee.is_fit || is_disk_degraded)
         })
+    }
+
+    /// Whether this replica can execute a command, or name the node that does.
+    #[inline]
+    pub(crate) fn can_serve_or_redirect(&self, access: Access) -> bool {
+        self.raft.is_leader()
+            || !self.leader_hint().is_empty()
+            || access == Access::ReadReplica && self.known_leader != 0
+    }
+
+    /// Answers `Retry` to the writes of a past term, which may or may not commit under the next leader. Returns the changes
+    /// of their entries.
+    ///
+    /// A client of the node's own port cannot retry safely. So after a transfer, whose target has the whole log, its write
+    /// stays in flight until this replica applies it.
+    #[cold]
+    pub(super) fn give_up_proposals(&mut self, ports: &mut impl Ports) -> Vec<Change> {
+        // Entries that are committed and only wait to be applied are still answered, whoever leads.
+        let held = self.inflight.partition_point(|inflight| inflight.index <= self.long.last_held());
+        let has_handed_over = self.handed_over_ticks != 0;
+        let stays = |origin: &Origin| {
+            has_handed_over && matches!(origin, Origin::Client { .. } | Origin::Gather { .. })
+        };
+        let mut changes = Vec::new();
+        for mut entry in self.inflight.split_off(held) {
+            for origin in entry.origins.iter_mut().filter(|origin| !stays(origin)) {
+                ports.reply(std::mem::replace(origin, Origin::None), Status::Retry);
+            }
+            changes.push(std::mem::take(&mut entry.change));
+            if entry.origins.iter().any(stays) {
+                self.inflight.push_back(entry);
+            }
+        }
+        changes
+    }
+
+    /// Lets time pass for the writes that stayed in flight at a transfer, and gives them up in the end.
+    #[inline]
+    pub(super) fn age_handed_over_writes(&mut self, ticks: u64, ports: &mut impl Ports) {
+        if self.handed_over_ticks != 0 {
+            self.handed_over_ticks = self.handed_over_ticks.saturating_sub(ticks);
+            self.give_up_proposals(ports);
+        }
     }
 }

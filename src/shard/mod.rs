@@ -362,6 +362,8 @@ pub struct Group {
     known_leader: u64,
     /// Target of the current leadership transfer. Clients are redirected there until the new leader is known.
     transferee: Option<u64>,
+    /// Ticks for which a leader that has handed over still expects to apply its entries in flight.
+    handed_over_ticks: u64,
     activity: Activity,
     /// Proposal times (µs) of this leader's applied entries. Drained every turn, so it stays short.
     applied_proposals: SmallVec<[u64; 2]>,
@@ -432,6 +434,7 @@ impl Group {
             retry_ticks: 0,
             known_leader: 0,
             transferee: None,
+            handed_over_ticks: 0,
             activity: Activity::default(),
             applied_proposals: SmallVec::new(),
             times: timing::Times::default(),
@@ -616,6 +619,7 @@ impl Group {
         }
         if !self.raft.is_leader() {
             (self.hand_overs, self.retry_ticks) = (0, 0);
+            self.age_handed_over_writes(ticks, ports);
         } else if !self.raft.is_transferring() {
             self.transferee = None; // the transfer has timed out
         }
@@ -723,6 +727,7 @@ impl Group {
 
     #[cold]
     fn change_role(&mut self, led_term: u64, ports: &mut impl Ports) {
+        let has_handed_over = led_term == 0 && self.transferee.is_some();
         if let Some(leader) = self.raft.leader().filter(|leader| *leader != self.known_leader) {
             self.activity.leader_changes += u64::from(self.known_leader != 0);
             self.known_leader = leader;
@@ -737,14 +742,9 @@ impl Group {
             self.sealing = split::Sealing::default();
             self.expiry = expiry::Expiry::default();
             self.reads.forget_rounds();
-            // Entries that are committed and only wait to be applied are still answered, whoever leads. The rest may or
-            // may not commit under the next leader, so their senders must retry.
-            let held = self.inflight.partition_point(|inflight| inflight.index <= self.long.last_held());
-            let lost = self.inflight.split_off(held);
-            for origin in lost.iter().flat_map(|inflight| &inflight.origins) {
-                ports.reply(*origin, Status::Retry);
-            }
-            self.reset_memory_for_new_term(lost.into_iter().map(|inflight| inflight.change));
+            self.handed_over_ticks = if has_handed_over { handover::HANDED_OVER_TICKS } else { 0 };
+            let changes = self.give_up_proposals(ports);
+            self.reset_memory_for_new_term(changes.into_iter());
         }
     }
 

@@ -57,6 +57,7 @@ mod hubs;
 mod jobs;
 mod kept_replies;
 mod largest_keys;
+mod leader_wait;
 mod lifecycle;
 mod links;
 mod local_hub;

@@ -1,4 +1,4 @@
-//! The commands of the node's own port that wait for a split: their partition is sealed, or is a child without a leader.
+//! The commands of the node's own port that wait because their partition is sealed for a split, or between two leaders.
 //!
 //! A proxy keeps each request until it is answered, and can resend it. On this port nobody else has a copy.
 
@@ -101,7 +101,7 @@ impl DeferredCommands {
         self.queues.entry(to).or_default().arrived.push_back(command);
     }
 
-    /// Adds a command that its group had taken before the seal. The group's own limits bound these.
+    /// Adds a command that its group, or the batch of reads, had taken already. Their own limits bound these.
     pub(super) fn push_returned(&mut self, to: Destination, command: DeferredCommand) {
         self.bytes += command.bytes();
         let queue = self.queues.entry(to).or_default();
@@ -119,15 +119,17 @@ impl DeferredCommands {
         commands
     }
 
-    /// Drops the commands that have waited too long, and returns their origins.
-    pub(super) fn expire(&mut self, now_us: u64) -> Vec<Origin> {
+    /// Drops the commands that have waited too long, and returns their groups and origins.
+    pub(super) fn expire(&mut self, now_us: u64) -> Vec<(GroupId, Origin)> {
         let mut expired = Vec::new();
-        for part in self.queues.values_mut().flat_map(Queue::parts) {
+        for (to, part) in self.queues.iter_mut().flat_map(|(to, queue)| queue.parts().map(|part| (to, part)))
+        {
             while let Some(late) = part.pop_front_if(|command| command.since_us + WAIT_US <= now_us) {
                 self.bytes -= late.bytes();
-                expired.push(late.origin);
+                expired.push((to.group, late.origin));
             }
         }
+        self.queues.retain(|_, queue| queue.parts().iter().any(|part| !part.is_empty()));
         expired
     }
 }

@@ -15,6 +15,8 @@ const LIFE: u8 = 15;
 /// Remaining lifetime once the announcing node has stopped leading. During a leadership transfer that node knows best
 /// where to redirect.
 const LIFETIME_AFTER_CLOSE: u8 = 3;
+/// Calls of [`Leaders::age`] for which a partition without a known leader is expected to get one (2 s, several elections).
+const CHANGE_AGE_MAX: u8 = 20;
 
 /// The known leader of each partition, shared by a node's workers.
 #[derive(Debug)]
@@ -32,6 +34,8 @@ struct Known {
     announced: Option<(LeaderTerm, NodeId)>,
     /// Remaining lifetime of the announcement, counting down from [`LIFE`]; 0 once it has expired.
     life: u8,
+    /// Calls of [`Leaders::age`] since the last one that found a leader.
+    leaderless_age: u8,
     has_replica: bool,
     /// Whether the local replica is still replaying its log after a restart.
     is_replaying: bool,
@@ -49,9 +53,12 @@ impl Known {
     }
 
     fn leader(&self) -> Option<&NodeId> {
+        self.latest().map(|(_, node)| node)
+    }
+
+    fn latest(&self) -> Option<&(LeaderTerm, NodeId)> {
         let announced = self.announced.as_ref().filter(|_| self.life != 0);
-        let latest = if self.announced < self.followed { self.followed.as_ref() } else { announced };
-        latest.map(|(_, node)| node)
+        if self.announced < self.followed { self.followed.as_ref() } else { announced }
     }
 }
 
@@ -108,6 +115,27 @@ impl Leaders {
     /// The node to which a client is redirected: the partition's leader, unless that is unknown or this node.
     pub(crate) fn elsewhere<'a>(&self, partition: PartitionId, map: &'a ClusterMap) -> Option<&'a NodeId> {
         self.of(partition, map).filter(|node| **node != self.own)
+    }
+
+    /// Whether a partition that is not led here has no leader to redirect to, but will probably have one soon. `own_term` is
+    /// that of the local replica, if there is one.
+    pub(super) fn is_changing(
+        &self,
+        partition: PartitionId,
+        own_term: Option<LeaderTerm>,
+        map: &ClusterMap,
+    ) -> bool {
+        let all = self.known.read();
+        let Some(known) = all.get(usize::from(partition.0)).filter(|_| map.splits() == self.splits()) else {
+            // The worker is about to follow a split.
+            return true;
+        };
+        match known.latest() {
+            _ if known.is_replaying || map.feature_level < leads::LEVEL => false,
+            // The leader of an earlier term would send the client straight back to its transferee.
+            Some((term, node)) => *node == self.own || Some(*term) < own_term || map.node(node).is_none(),
+            None => known.leaderless_age < CHANGE_AGE_MAX,
+        }
     }
 
     /// Records the announcement of a worker of this or another node.
@@ -182,8 +210,12 @@ impl Leaders {
 
     /// Ages the announcements of other nodes. Called every 100 ms.
     pub(super) fn age(&self) {
-        for known in self.known.write().iter_mut().filter(|known| !known.is_announced_by(&self.own)) {
-            known.life = known.life.saturating_sub(1);
+        for known in self.known.write().iter_mut() {
+            if !known.is_announced_by(&self.own) {
+                known.life = known.life.saturating_sub(1);
+            }
+            known.leaderless_age =
+                if known.leader().is_some() { 0 } else { known.leaderless_age.saturating_add(1) };
         }
     }
 
@@ -250,6 +282,9 @@ mod tests {
             leaders.receive(&said, 0);
             end(&leaders);
             assert_eq!(leaders.of(P, &map), None);
+            assert!(leaders.is_changing(P, None, &map));
+            (0..CHANGE_AGE_MAX).for_each(|_| leaders.age());
+            assert!(!leaders.is_changing(P, None, &map));
             leaders.receive(&said, 0);
             assert_eq!(leaders.of(P, &map), Some(&said.node));
         }

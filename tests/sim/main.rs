@@ -433,8 +433,7 @@ fn growth() {
         replicas: 3,
         workers: 1,
         is_hot: false,
-        // The run allows no error, and only a proxy waits for the next leader of a partition that moves.
-        direct_clients: 0,
+        direct_clients: 3,
         faults_us: u64::MAX / 4,
         reconnect_us: 300_000,
         ..Options::of(options::SPLIT_BIT + GROWTH_SEED).without_faults()

@@ -295,7 +295,7 @@ impl<D: Disk> WorkerCore<D> {
             let item = Item::Command { origin, group: to.encode(), access, is_after_queued };
             return self.ports.workers.put(owner, item, body);
         }
-        if self.must_defer(to) && !is_backup_request(body) {
+        if self.must_defer(to, access, is_after_queued) && !is_backup_request(body) {
             return self.defer(to, DeferredCommand::new(origin, access, body, now.boot_us));
         }
         let submission = Submission { origin, session: 0, seq: 0, acked: 0, is_after_queued, body };
@@ -322,11 +322,15 @@ impl<D: Disk> WorkerCore<D> {
         if splits != self.splits() || self.are_children_starting() {
             return self.execute_on_children(origin, splits, command, protocol, body, now);
         }
-        let led: Vec<GroupId> = self
+        // The client's earlier commands may wait for an election that this node wins, and must not be overtaken.
+        let may_lead = |g: &Group| {
+            g.raft().is_leader() || self.ports.deferred.has(Destination { splits, group: g.id() })
+        };
+        let led: Vec<(GroupId, bool)> = self
             .groups
             .iter()
-            .filter(|g| g.id() != GroupId::META && g.raft().is_leader())
-            .map(Group::id)
+            .filter(|g| g.id() != GroupId::META && may_lead(g))
+            .map(|g| (g.id(), g.raft().is_leader()))
             .collect();
         let join = Join::everywhere(command, self.random.next(), true);
         if led.is_empty() {
@@ -335,9 +339,26 @@ impl<D: Disk> WorkerCore<D> {
         }
         let gather = self.ports.gather(Gather::new(join, protocol, led.len()), origin);
         let access = if command.spec().is_write { Access::Write } else { Access::Read };
-        for group in led {
-            self.execute(gather, group, access, true, body, now);
+        for (group, is_leader) in led {
+            let part = self.part_of_led(gather, command, protocol, is_leader);
+            self.execute(part, group, access, true, body, now);
         }
+    }
+
+    /// The origin for one part of a command on all that this node leads. A read leaves out a partition that another node
+    /// takes over meanwhile. A write is redirected if the partition `was_led` here, because OK would hide that a FLUSHALL
+    /// has missed keys.
+    pub(super) fn part_of_led(
+        &mut self,
+        gather: Origin,
+        command: Command,
+        protocol: Protocol,
+        was_led: bool,
+    ) -> Origin {
+        if was_led && command.spec().is_write {
+            return gather;
+        }
+        self.ports.part_if_led(gather, Gather::empty(Join::everywhere(command, 0, true), protocol))
     }
 
     /// The bytes to send to a client, and whether its connection ends after them. Report what was sent with

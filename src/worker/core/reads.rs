@@ -62,6 +62,12 @@ struct BatchedRead {
     location: Option<KeyLocation>,
 }
 
+impl BatchedRead {
+    fn access(&self) -> Access {
+        if self.allows_follower { Access::ReadReplica } else { Access::Read }
+    }
+}
+
 impl<D: Disk> WorkerCore<D> {
     /// Queues a read of one of this worker's partitions, to be executed by the next turn at the latest. If
     /// `allows_follower`, a follower may answer it.
@@ -115,8 +121,7 @@ impl<D: Disk> WorkerCore<D> {
     /// Takes the reads of the node's own port out of the batch, because their groups are about to be divided.
     pub(super) fn defer_batched_reads(&mut self) {
         for read in self.batch.reads.extract_if(.., |read| !matches!(read.origin, Origin::Link { .. })) {
-            let access = if read.allows_follower { Access::ReadReplica } else { Access::Read };
-            self.ports.refuse_sealed(read.group, read.origin, access, &self.batch.bodies[read.body]);
+            self.ports.refuse_sealed(read.group, read.origin, read.access(), &self.batch.bodies[read.body]);
         }
     }
 
@@ -149,7 +154,9 @@ impl<D: Disk> WorkerCore<D> {
                 }
                 if !may_use_fast_path || self.answer_on_fast_path(read, &submission, now).is_none() {
                     let arrival = if read.allows_follower { Arrival::ForReplica } else { Arrival::ForLeader };
-                    self.submit_read(read.group, submission, arrival, now);
+                    if !self.defer_leaderless_read(read.group, &submission, read.access()) {
+                        self.submit_read(read.group, submission, arrival, now);
+                    }
                 }
             }
         }

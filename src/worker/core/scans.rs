@@ -1,7 +1,6 @@
 //! Runs a client's [`Scan`] over the partitions that this node leads, and keeps the partitions' cursors short.
 
 use super::WorkerCore;
-use super::split_ports::SPLITTING;
 use crate::clock::Now;
 use crate::log::Disk;
 use crate::shard::{Access, Group, Origin, Submission};
@@ -9,6 +8,8 @@ use crate::worker::deferred::Destination;
 use crate::worker::ports::{LOADING, PortTable, count_part, is_not_led};
 use crate::worker::shared::View;
 use ringfort_proxy::scan::{Scan, ScanStep};
+use ringfort_resp::Cursor;
+use ringfort_ring::Slot;
 use ringfort_session::internal::HeldBytes;
 use ringfort_session::slab::Slab;
 use ringfort_session::{ClientCommand, Host as _, Ticket};
@@ -31,6 +32,12 @@ pub(super) struct ClientScan {
 /// Starts a SCAN over the partitions that the client's port serves. Returns `None` without a cluster map.
 pub(super) fn start(command: &ClientCommand<'_>, view: &View) -> Option<(Scan, ScanStep)> {
     Some(Scan::start(command, view.map()?, |partition| view.leads(partition)))
+}
+
+/// The reply to SCAN of a partition that has no more keys up to its `last` slot.
+pub(super) fn empty_batch(last: Slot) -> Vec<u8> {
+    let cursor = Cursor::slot_start(last.0 + 1).number().to_string();
+    format!("*2\r\n${}\r\n{cursor}\r\n*0\r\n", cursor.len()).into_bytes()
 }
 
 /// Makes a leader with keys log an entry without effect if its log has not reached [`level::internal::SCAN_BOUNDS`], which the map has.
@@ -67,11 +74,7 @@ impl<D: Disk> WorkerCore<D> {
         if self.shared.leaders.is_any_loading() {
             return self.ports.client_reply(client, ticket, format!("-{LOADING}\r\n").as_bytes());
         }
-        // Once the node's table of leaders has a newer count, no parent seems to be led here.
         let splits = self.splits();
-        if splits != self.shared.leaders.splits() {
-            return self.ports.client_reply(client, ticket, SPLITTING);
-        }
         let Some(state) = self.ports.clients.get_mut(client) else { return };
         state.session.await_reply(ticket);
         let key = self.scans.insert(ClientScan { client, ticket, scan, splits, held: HeldBytes::default() });
@@ -83,13 +86,9 @@ impl<D: Disk> WorkerCore<D> {
     pub(super) fn continue_scans(&mut self, now: Now) {
         for (key, part, reply) in std::mem::take(&mut self.ports.scan_replies) {
             let Some(state) = self.scans.get_mut(key) else { continue };
-            // A scan is never redirected. It leaves out a partition that another node has taken over, but not a parent
-            // for the sake of one child.
-            let reply = match is_not_led(&reply) {
-                true => (state.splits != self.shared.leaders.splits()).then_some(SPLITTING),
-                false => Some(&reply[..]),
-            };
-            let reply = reply.map(|reply| count_part(&mut state.held, self.clients.all(), reply));
+            // A scan is never redirected. It leaves out a partition that another node has taken over.
+            let reply =
+                (!is_not_led(&reply)).then(|| count_part(&mut state.held, self.clients.all(), &reply));
             if let Some(step) = state.scan.answer(part, reply) {
                 self.take_scan_step(key, step, now);
             }

@@ -8,7 +8,7 @@
 //! - A command for a parent reaches the child through the parent's worker, behind those that wait there. Its client starts
 //!   nothing under the new count until it is answered. So the commands of one client and slot keep their order.
 
-use super::WorkerCore;
+use super::{WorkerCore, scans};
 use crate::clock::Now;
 use crate::log::Disk;
 use crate::shard::backup::is_backup_request;
@@ -30,8 +30,7 @@ use ringfort_wire::{ClusterMap, GroupId};
 const PAUSE_US: u64 = 2_000_000;
 
 /// The reply to a command that has waited for a split in vain.
-pub(super) const SPLITTING: &[u8] =
-    b"-TRYAGAIN The partition is being split; the command was not executed\r\n";
+const SPLITTING: &[u8] = b"-TRYAGAIN The partition is being split; the command was not executed\r\n";
 
 /// The pause of the sessions for the last attempt that the worker has seen.
 #[derive(Debug, Default)]
@@ -121,8 +120,11 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Whether a command for one of this worker's groups must be [deferred](WorkerCore::defer).
     #[inline]
-    pub(super) fn must_defer(&self, to: Destination) -> bool {
-        self.is_in_split(to.group) || self.ports.deferred.has(to)
+    pub(super) fn must_defer(&self, to: Destination, access: Access, is_after_queued: bool) -> bool {
+        self.is_in_split(to.group)
+            || self.awaits_leader(to.group, access)
+            // A read that needs no leader waits only for the commands of its own client.
+            || self.ports.deferred.has(to) && (access != Access::ReadReplica || is_after_queued)
     }
 
     #[cold]
@@ -148,7 +150,10 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     fn can_release(&self, to: Destination) -> bool {
-        to.splits < self.splits() || to.splits == self.splits() && !self.is_in_split(to.group)
+        to.splits < self.splits()
+            || to.splits == self.splits()
+                && !self.is_in_split(to.group)
+                && !self.awaits_leader(to.group, Access::Write)
     }
 
     #[cold]
@@ -163,8 +168,11 @@ impl<D: Disk> WorkerCore<D> {
                 }
             }
         }
-        for origin in self.ports.deferred.expire(now.boot_us) {
-            self.ports.reply_bytes(origin, SPLITTING);
+        for (group, origin) in self.ports.deferred.expire(now.boot_us) {
+            match self.is_in_split(group) {
+                true => self.ports.reply_bytes(origin, SPLITTING),
+                false => self.ports.reply(origin, Status::NotHere(self.shared.epoch())),
+            }
         }
     }
 
@@ -178,20 +186,32 @@ impl<D: Disk> WorkerCore<D> {
         // After RINGFORT SELECT, a client's DBSIZE or FLUSHDB concerns the whole partition.
         let is_of_partition = matches!(command, Command::DbSize | Command::FlushDb)
             && unsharded_slot(head.database()).is_none();
-        let slot = match origin {
-            Origin::Client { client, slot, .. } if client == HUB_CLIENT || !is_of_partition => Some(slot),
+        let single = match origin {
+            Origin::Client { client, slot, .. } if client == HUB_CLIENT || !is_of_partition => {
+                Some((origin, slot))
+            }
             // The child stops at its own end, and the client continues from there.
-            _ if command == Command::Scan => Some(Slot(ScanArgs::parse(&args).ok()?.cursor?.slot())),
+            _ if command == Command::Scan => {
+                let slot = Slot(ScanArgs::parse(&args).ok()?.cursor?.slot());
+                let (_, last) = new.slots(new.of(slot));
+                Some((self.ports.part_if_led(origin, scans::empty_batch(last)), slot))
+            }
             _ => None,
         };
-        if let Some(slot) = slot {
+        if let Some((origin, slot)) = single {
             self.execute(origin, GroupId::of(new.of(slot)), access, true, body, now);
             return Some(());
         }
         let children = children_of(parent.group.partition()?, old, new);
         let join = Join::everywhere(command, self.random.next(), true);
         let gather = self.ports.gather(Gather::new(join, head.protocol, children.clone().count()), origin);
-        children.for_each(|child| self.execute(gather, GroupId::of(child), access, true, body, now));
+        for child in children {
+            let part = match origin {
+                Origin::Gather { .. } => self.part_of_led(gather, command, head.protocol, true),
+                _ => gather,
+            };
+            self.execute(part, GroupId::of(child), access, true, body, now);
+        }
         Some(())
     }
 

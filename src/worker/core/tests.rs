@@ -6,6 +6,7 @@ mod disk_space;
 mod durability;
 mod feeds;
 mod hubs;
+mod leader_wait;
 mod local_reads;
 mod many;
 mod replay;

@@ -149,6 +149,7 @@ impl<D: Disk> WorkerCore<D> {
             || self.log.borrow().is_rewriting()
             || self.lifecycle.has_removals()
             || !self.paused_clients.is_empty()
+            || !self.ports.deferred.is_empty()
             || self.snapshots.has_received()
             || !self.groups.iter().all(Group::is_quiescent);
         if is_active {

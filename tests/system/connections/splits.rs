@@ -48,15 +48,9 @@ impl Clients {
 fn call(client: &mut Client, line: &str) -> String {
     eventually("the leader", START, || {
         let reply = client.call(line);
-        if let Some(address) = moved_to(&reply) {
-            *client = Client::connect(address);
-        }
-        // A cluster port has no leader to name in the middle of a transfer.
-        if moved_to(&reply).is_some() || reply.starts_with("-CLUSTERDOWN The partition has no leader now") {
-            Err(reply)
-        } else {
-            Ok(reply)
-        }
+        let Some(address) = moved_to(&reply) else { return Ok(reply) };
+        *client = Client::connect(address);
+        Err(reply)
     })
 }
 
