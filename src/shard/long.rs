@@ -113,6 +113,12 @@ impl Group {
         !self.long.backlog.is_empty() || self.long.read.is_some() || self.is_trying()
     }
 
+    /// Whether a long read of the node's own port is running. Unlike a proxy's, it cannot be repeated: later reads of its
+    /// client may have been answered, with older data.
+    pub(crate) fn has_unrepeatable_read(&self) -> bool {
+        self.long.read.as_ref().is_some_and(|read| !matches!(read.origin, Origin::Link { .. }))
+    }
+
     /// Whether this replica has the log to lead but could not serve yet, because it is still applying what others may
     /// have finished.
     pub(super) fn is_lagging(&self) -> bool {

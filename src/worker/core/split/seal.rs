@@ -131,13 +131,15 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// The partitions that have a seat on this worker whose replica does not run, or has not applied the seal `number`.
+    /// The partitions that have a seat on this worker whose replica does not run, has not applied the seal `number`, or
+    /// must finish a read first.
     fn unsealed(&self, number: u64) -> impl Iterator<Item = u16> {
         let all = self.ports.map.iter().flat_map(|map| map.all_groups());
         all.filter(|(id, _)| worker_of(*id, self.shared.workers) == self.options.worker).filter_map(
             move |(id, spec)| {
                 let (partition, replica) = (id.partition()?, spec.replica_on(&self.options.node)?);
                 let group = self.groups.get(id.0).filter(|group| group.raft().replica() == replica);
+                let group = group.filter(|group| !group.has_unrepeatable_read());
                 group.and_then(Group::seal).is_none_or(|seal| seal.number != number).then_some(partition.0)
             },
         )

@@ -183,6 +183,34 @@ fn commands_under_way_are_executed_once_and_in_order() {
 }
 
 #[test]
+fn a_node_reports_its_seals_only_after_a_long_read() {
+    let (mut node, set) = (Node::new(), key(0));
+    let members: String = (0..6000).map(|n| format!(" m{n}")).collect();
+    let reader = node.open(&format!("SADD {set}{members}\nSADD {{{set}}}2{members}"));
+    for _ in 0..1000 {
+        node.turn(0);
+    }
+    assert_eq!(node.read(reader), ":6000 :6000");
+    let read = format!("SINTERCARD 6{}\n", format!(" {set} {{{set}}}2").repeat(3));
+    node.workers[0].client_data(reader, read.as_bytes(), at(node.now_us));
+    node.turn(0);
+    node.announce();
+    let mut has_read_under_seal = false;
+    for round in 0..30_000 {
+        node.turn(round % 3);
+        let parent = node.workers[0].group(GroupId(1)).unwrap();
+        has_read_under_seal |= parent.is_sealed() && parent.has_long_work();
+        // This returns whether the other two workers are ready.
+        if node.workers[0].shared.splits.sealed.record(1, 1) {
+            break;
+        }
+    }
+    node.step(&DECIDE);
+    node.run(100);
+    assert_eq!((node.read(reader).as_str(), has_read_under_seal), (":6000", true));
+}
+
+#[test]
 fn a_parents_flush_reaches_all_its_children_and_no_other_partition() {
     let mut node = Node::new();
     assert_eq!(node.call(&[1, 2, 3].map(|child| format!("SET {} v", key(child))).join("\n")), "+OK +OK +OK");
