@@ -65,16 +65,28 @@ const SESSION_RENEW_US: u64 = 300_000_000;
 
 /// The deadline of a write that never times out.
 pub(crate) const NO_DEADLINE: u64 = u64::MAX;
+/// In place of a deadline, marks an [accepted] write, which neither times out nor can be refused.
+const ACCEPTED: u64 = NO_DEADLINE - 1;
 
 /// An encoded command, with its deadline and the recipient of its reply.
 #[derive(Debug)]
 pub(crate) struct Call<O> {
     /// The recipient of the reply.
     pub(crate) origin: O,
-    /// The time at which the lane stops retrying, or [`NO_DEADLINE`].
+    /// The time at which the lane stops retrying, or [`NO_DEADLINE`] or [`ACCEPTED`].
     pub(crate) deadline_us: u64,
     /// The encoded command.
     pub(crate) body: Vec<u8>,
+}
+
+impl<O> Call<O> {
+    fn has_deadline(&self) -> bool {
+        self.deadline_us < ACCEPTED
+    }
+
+    fn is_accepted(&self) -> bool {
+        self.deadline_us == ACCEPTED
+    }
 }
 
 /// A write's position in its lane, counted from 1. Unlike its seq, it stays the same when the session is replaced.
@@ -116,9 +128,9 @@ enum WriteState<O> {
 }
 
 impl<O> WriteState<O> {
-    /// Turns the write into a skip and returns its call. Returns `None` if it is not open, or if a copy is in doubt.
+    /// Turns the write into a skip and returns its call. Returns `None` if it is not open, is accepted, or has a copy in doubt.
     fn refuse(&mut self) -> Option<Call<O>> {
-        if !matches!(self, Self::Open { in_doubt: 0, .. }) {
+        if !matches!(self, Self::Open { call, in_doubt: 0 } if !call.is_accepted()) {
             return None;
         }
         match core::mem::replace(self, Self::Skipped) {
@@ -671,7 +683,7 @@ impl<O> Lane<O> {
     ///
     /// Returns the calls of all writes of which no copy is in doubt. They should get the error.
     pub(crate) fn refuse_all(&mut self, resume_us: u64) -> Vec<Call<O>> {
-        self.refuse_where(resume_us, |_| true)
+        self.refuse_where(resume_us, |call| !call.is_accepted())
     }
 
     fn refuse_where(&mut self, resume_us: u64, is_refused: impl Fn(&Call<O>) -> bool) -> Vec<Call<O>> {
@@ -775,7 +787,7 @@ impl<O> Lane<O> {
         // stops at the first one that is not due.
         for write in &mut self.sent {
             match &write.state {
-                WriteState::Open { call, .. } if call.deadline_us == NO_DEADLINE => continue,
+                WriteState::Open { call, .. } if !call.has_deadline() => continue,
                 WriteState::Open { call, .. } if now_us < call.deadline_us => break,
                 WriteState::Open { .. } => {}
                 WriteState::Skipped | WriteState::Answered => continue,
@@ -791,7 +803,7 @@ impl<O> Lane<O> {
         // Writes without a seq are certainly not executed. Step over those that have no deadline.
         let mut patient = 0;
         while let Some((_, call)) = self.waiting.get(patient) {
-            if call.deadline_us == NO_DEADLINE {
+            if !call.has_deadline() {
                 patient += 1;
             } else if call.deadline_us <= now_us {
                 self.queued_bytes -= call.body.len();

@@ -11,7 +11,7 @@
 //! working on and those whose large replies are in transit. Instead the lane *rewinds*: it moves its cursor back to the
 //! first write that was rejected.
 
-use super::{Call, Lane, NO_DEADLINE, Write, WriteNumber, WriteState};
+use super::{Call, Lane, Write, WriteNumber, WriteState};
 use ringfort_wire::request::SESSION_WINDOW;
 
 /// A lane's flow-control state for a slow leader.
@@ -126,6 +126,6 @@ impl<O> Lane<O> {
     /// Returns the writes of which no copy is in doubt, which should get an error. Writes without a deadline stay
     /// queued, because they carry popped elements that would be lost.
     pub(crate) fn refuse_unsent(&mut self, resume_us: u64) -> Vec<Call<O>> {
-        self.refuse_where(resume_us, |call| call.deadline_us != NO_DEADLINE)
+        self.refuse_where(resume_us, Call::has_deadline)
     }
 }
