@@ -231,9 +231,9 @@ impl Transaction {
         tags: &ImpliedTags,
     ) -> Result<bool, String> {
         let commands_end = self.bytes.len();
-        // A watched key need only share the transaction's partition, not its slot. But a read of two slots would have to wait
-        // until no other transaction holds either, so it takes its turn with holds of its own.
-        let partitions = partitions.filter(|_| self.is_write || !self.can_be_distributed);
+        // Where nothing can be distributed, a watched key need only share the transaction's partition. Other hosts do not
+        // rely on that, because a split may separate the two slots before the EXEC is executed.
+        let partitions = partitions.filter(|_| !self.can_be_distributed);
         for watched_key in watched.watched_keys() {
             self.join_database(watched_key.database)?;
             self.join(tags.slot_in(watched_key.database, watched_key.key), watched_key.key, |slot| {

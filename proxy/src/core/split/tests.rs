@@ -225,6 +225,15 @@ fn an_accepted_write_goes_on_to_the_children() {
 }
 
 #[test]
+fn a_watched_key_is_checked_in_the_sibling_that_it_goes_to() {
+    let mut bench = Bench::new();
+    bench.send("WATCH @0");
+    bench.done("Watch 0/0", "*1 :4");
+    bench.send("MULTI;INCR @1;EXEC");
+    assert_eq!(bench.split(), "Hold 1/0, Hold 1/1");
+}
+
+#[test]
 fn a_deferred_read_goes_to_its_child() {
     let mut bench = Bench::new();
     bench.proxy.deferred.set_limits(&Limits { lane_bytes: 0, ..Limits::default() });

@@ -155,8 +155,8 @@ fn only_a_transaction_that_needs_it_is_distributed() {
         ("MULTI;MSET a 1 b 2;EXEC", Some(true)),
         ("WATCH a;MULTI;INCR b;EXEC", Some(true)),
         (&format!("MULTI;RENAME {x} {y};EXEC"), Some(true)),
-        // A logged EXEC waits for the slots of its watched keys by itself.
-        (&format!("WATCH {x};MULTI;INCR {y};EXEC"), Some(false)),
+        // A split may separate two slots of one partition.
+        (&format!("WATCH {x};MULTI;INCR {y};EXEC"), Some(true)),
         (&format!("WATCH {x};MULTI;GET {y};EXEC"), Some(true)),
         ("MULTI;RENAME a b;EXEC", Some(true)),
         ("MULTI;BLMOVE a b LEFT LEFT 0;EXEC", Some(true)),
