@@ -18,7 +18,7 @@ use crate::shard::backpressure::may_return_data;
 use crate::shard::machine::out_of_memory::{decode_limit, may_amplify};
 use crate::shard::machine::{PartitionMachine, parse};
 use ringfort_resp::Command;
-use ringfort_store::{KEY_BYTES_MAX, MemoryLimit, VALUE_BYTES_MAX};
+use ringfort_store::{KEY_BYTES_MAX, MemoryLimit, Name, Store, VALUE_BYTES_MAX};
 use ringfort_wire::distributed::step_of;
 use ringfort_wire::entry::{Op, OpKind};
 use ringfort_wire::level;
@@ -117,7 +117,7 @@ impl EntryForecast<'_> {
         if may_amplify(op.body) {
             self.forecast.amplifying_index = self.index;
         }
-        let is_ok = op.kind == OpKind::Command && is_always_ok(op.body);
+        let is_ok = op.kind == OpKind::Command && is_always_ok(op.body, self.machine.store());
         let is_undisturbed = self.forecast.unsure_until <= self.applied
             && self.machine.queues().is_empty()
             && self.has_memory()
@@ -180,8 +180,8 @@ impl SessionState {
 
 /// Whether an encoded command answers OK whatever its keys hold. Rare spellings that would, such as a repeated option, do
 /// not count.
-fn is_always_ok(command: &[u8]) -> bool {
-    let Some((_, command, args)) = parse(command) else { return false };
+fn is_always_ok(command: &[u8], store: &Store) -> bool {
+    let Some((body, command, args)) = parse(command) else { return false };
     let fits = |key: &[u8], value: &[u8]| key.len() <= KEY_BYTES_MAX && value.len() <= VALUE_BYTES_MAX;
     let is = |arg: &[u8], option: &str| arg.eq_ignore_ascii_case(option.as_bytes());
     let is_expiry = |number: &[u8]| matches!(number, [b'1'..=b'9', rest @ ..] if rest.len() < EXPIRY_DIGITS_MAX && rest.iter().all(u8::is_ascii_digit));
@@ -195,7 +195,9 @@ fn is_always_ok(command: &[u8]) -> bool {
         }
         (Command::SetEx | Command::PSetEx, [key, number, value]) => fits(key, value) && is_expiry(number),
         (Command::MSet, [_, ..]) => {
-            args.chunks(2).all(|pair| matches!(pair, [key, value] if fits(key, value)))
+            // After RINGFORT SELECT, an MSET from before a split may have keys of another child.
+            let is_here = |key: &[u8]| store.key_location(Name { key, database: body.database() }).is_some();
+            args.chunks(2).all(|pair| matches!(pair, [key, value] if fits(key, value) && is_here(key)))
         }
         _ => false,
     }

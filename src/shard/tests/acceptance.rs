@@ -97,6 +97,17 @@ fn only_marked_writes_that_always_answer_ok_are_accepted() {
 }
 
 #[test]
+fn a_child_accepts_no_mset_with_a_key_of_its_sibling() {
+    let mut trio = Trio::new();
+    for group in &mut trio.groups {
+        group.machine = Machine::Partition(Box::new(PartitionMachine::new(0, 8191)));
+    }
+    let mut trio = trio.with_distant_followers();
+    assert!(trio.accepts(&marked("MSET b 1 c 2")));
+    assert!(!trio.accepts(&marked("MSET b 1 a 2")));
+}
+
+#[test]
 fn reads_wait_for_the_accepted_writes_of_their_slots() {
     let mut trio = Trio::new().with_distant_followers();
     assert!(trio.accepts(&marked("MSET a 1 b 2")));
