@@ -6,6 +6,7 @@
 //! | `log-SEQUENCE.seg` | a segment; the sequence has ten digits |
 //! | `snap-GROUP-INDEX.snap` | a complete snapshot |
 //! | `snap-GROUP-NUMBER.tmp` | a snapshot that is being written |
+//! | `recordings-WORKER` | what a feed had not read at a planned stop |
 //! | any of these plus `.NUMBER.removed` | a file that is waiting for deletion in the background |
 
 use crate::files::parse_number;
@@ -33,7 +34,7 @@ pub(crate) fn is_log_file(name: &str) -> bool {
 }
 
 pub(super) fn is_in_use(name: &str) -> bool {
-    is_segment(name) || parse_snapshot_name(name).is_some() || is_temporary(name)
+    is_segment(name) || parse_snapshot_name(name).is_some() || is_temporary(name) || is_recordings(name)
 }
 
 pub(super) fn segment_name(sequence: u32) -> String {
@@ -68,6 +69,14 @@ pub(super) fn is_temporary(name: &str) -> bool {
     name.strip_suffix(".tmp").and_then(parse_group_and_number).is_some()
 }
 
+pub(crate) fn recordings_name(worker: u16) -> String {
+    format!("recordings-{worker}")
+}
+
+pub(crate) fn is_recordings(name: &str) -> bool {
+    name.strip_prefix("recordings-").and_then(parse_number::<u16>).is_some()
+}
+
 pub(super) fn removed_name(name: &str, number: u64) -> String {
     format!("{name}.{number}.removed")
 }
@@ -93,7 +102,7 @@ mod tests {
 
     #[test]
     fn foreign_names_are_not_log_files() {
-        for name in [segment_name(1), snapshot_name(0, 9), temporary_name(3, 0)] {
+        for name in [segment_name(1), snapshot_name(0, 9), temporary_name(3, 0), recordings_name(0)] {
             assert!(is_log_file(&name) && is_log_file(&removed_name(&name, 7)), "{name}");
             for foreign in [format!("{name}~"), format!(".{name}.swp"), format!("{name}.removed")] {
                 assert!(!is_log_file(&foreign), "{foreign}");

@@ -22,7 +22,7 @@ pub(crate) use stopped::StoppedFolder;
 
 use crate::failpoint::{self, Point};
 use crate::files::{self, PathContext as _};
-use crate::log::names::{is_segment, parse_snapshot_name};
+use crate::log::names::{is_recordings, is_segment, parse_snapshot_name};
 use crate::log::{FsDisk, LastStop, Log, LogError, LogOptions, parse_stored_id};
 use anyhow::Context as _;
 use layout::{BOOT_FILE, LOCK_FILE, MAP_FILE, NODE_FILE};
@@ -333,6 +333,13 @@ impl Folder {
                 target.write()?;
                 copy_snapshots(&from, to, group.group)?;
                 failpoint::hit(Point::RehomeCopied)?;
+            }
+            // Each new worker picks its own recordings. A failure costs a feed at most a gap.
+            for name in files::list(&from, is_recordings)? {
+                let source = from.join(&name);
+                for to in targets.iter().map(|(_, to)| to.join(&name)).filter(|to| !to.exists()) {
+                    let _ = fs::hard_link(&source, &to).or_else(|_| fs::copy(&source, &to).map(drop));
+                }
             }
         }
         // Sync all copies before `node.json` points to them. Writing that file is the atomic switch.

@@ -43,7 +43,7 @@ struct Chunk {
 }
 
 impl Recording {
-    pub(super) fn new(start: u64, account: Arc<RecordingAccount>) -> Self {
+    pub(crate) fn new(start: u64, account: Arc<RecordingAccount>) -> Self {
         Self { start, chunks: VecDeque::new(), account }
     }
 
@@ -63,9 +63,9 @@ impl Recording {
         self.account.node_bytes_max.load(Relaxed).min(1 << 30) as usize
     }
 
-    /// Adds an encoded entry, and leaves `entry` empty.
+    /// Adds an encoded entry, or several of which the last has this index, and leaves `entry` empty.
     #[inline]
-    pub(super) fn push(&mut self, index: u64, time_ms: u64, entry: &mut Vec<u8>) {
+    pub(crate) fn push(&mut self, index: u64, time_ms: u64, entry: &mut Vec<u8>) {
         match self.chunks.back_mut().filter(|chunk| chunk.bytes.capacity() - chunk.bytes.len() >= entry.len())
         {
             Some(chunk) => {
@@ -161,6 +161,11 @@ impl Recording {
             last_index = entry.index;
         }
         Answer::Entries { entries: &entries, progress }.encode(out);
+    }
+
+    /// All encoded entries, in chunks that divide none.
+    pub(crate) fn chunks(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+        self.chunks.iter().map(|chunk| &chunk.bytes[..])
     }
 
     /// The entries above `index`, each with its encoding.

@@ -72,7 +72,8 @@ pub struct ShellOptions {
 /// The worker's data cannot be read, or the worker cannot continue. The process must stop.
 pub fn run(options: ShellOptions, ready: impl FnOnce()) -> anyhow::Result<()> {
     let disk = FsDisk::open(&options.folder)?;
-    let mut core = WorkerCore::new(options.core.clone(), Arc::clone(&options.shared), &options.map, disk)?;
+    let mut core =
+        WorkerCore::new(options.core.clone(), Arc::clone(&options.shared), &options.map, disk.clone())?;
     core.enable_timings();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let worker = options.core.worker;
@@ -113,6 +114,9 @@ pub fn run(options: ShellOptions, ready: impl FnOnce()) -> anyhow::Result<()> {
     ready();
     let result = shell.main(&runtime);
     let last_sync = shell.core.borrow_mut().last_sync();
+    if result.is_ok() {
+        shell.core.borrow_mut().save_recordings(&disk);
+    }
     let inbox = Arc::clone(&shell.inbox);
     // Drop the shell, and the tasks that hold it, before joining: the job threads end when their senders are gone.
     drop(shell);

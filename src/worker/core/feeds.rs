@@ -1,29 +1,33 @@
 //! Answers `RINGFORT FEED`, and makes the worker's replicas record while any feed wants it
 //! (`docs/internals/details/recording.md`). [`reads`] serves the units, and [`recordings`] keeps them within their bound.
+//! [`saved`] carries them over a planned stop.
 //!
 //! The cluster map says whether there is a feed, so that a worker which starts also records the replay of its logs. The
 //! leader of the meta group keeps that mark up to date.
 
 mod reads;
 mod recordings;
+mod saved;
 
 use super::WorkerCore;
 use crate::log::Disk;
 use crate::shard::raft::TICK_MS;
-use crate::shard::{Origin, Ports as _, machine};
+use crate::shard::{Group, Origin, Ports as _, machine};
 use crate::worker::WorkerMessage;
 use crate::worker::recording::FeedReport;
 use crate::worker::shared::Shared;
-use recordings::Recordings;
+use recordings::{Recordings, position_of};
 use ringfort_resp::{Protocol, ReplyWriter};
 use ringfort_wire::feed::{BACKLOG_SIZE, FEEDS_MAX, HAS_FEED, KEEP_MS, Kept, Position, Request};
-use ringfort_wire::internal::{MetaChange, split};
+use ringfort_wire::internal::MetaChange;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Ticks for which a worker that has heard of one feed still keeps all units for others. Each calls every 2 s.
 const OTHER_FEEDS_TICKS: u64 = 5000 / TICK_MS;
+/// Ticks for which the removal of a node waits for a feed that is behind. That outlasts the feed's restart.
+const DEPARTURE_TICKS: u64 = 10_000 / TICK_MS;
 
 /// The feeds of one worker.
 #[derive(Debug)]
@@ -35,6 +39,8 @@ pub(super) struct Feeds {
     is_in_map: bool,
     pub(super) recordings: Recordings,
     polls: Vec<reads::Poll>,
+    /// The position that the feeds must reach before a node may leave, and the tick at which the wait for it ends.
+    departure: Option<(Position, u64)>,
 }
 
 #[derive(Debug)]
@@ -55,6 +61,7 @@ impl Feeds {
             is_in_map: false,
             recordings,
             polls: Vec::new(),
+            departure: None,
         };
         feeds.follow_map(map, 0);
         feeds
@@ -69,6 +76,28 @@ impl Feeds {
             self.awaited_until = Some(ticks + KEEP_MS / TICK_MS);
         }
         self.is_in_map = map.has_feed();
+        self.recordings.follow_split(map);
+    }
+
+    /// Whether a feed needs units from before those of this `leader`. Then the group's former replicas must stay in the map,
+    /// because a feed reads no node that has left the cluster. A feed that stands still delays a worker only once.
+    pub(super) fn delays_departure(&mut self, leader: &Group, map: &ClusterMap, ticks: u64) -> bool {
+        let (Some(end), Some((recording, _))) = (position_of(leader, map.splits()), leader.recording())
+        else {
+            return false;
+        };
+        let start = Position { index: recording.start(), ..end };
+        self.departure = self.departure.filter(|(awaited, _)| self.is_any_before(awaited));
+        map.nodes.iter().any(|node| node.is_leaving)
+            && self.is_any_before(&start)
+            && ticks < self.departure.get_or_insert((start, ticks + DEPARTURE_TICKS)).1
+    }
+
+    /// Whether a feed may still need units up to this position. One that has not called yet may need all.
+    fn is_any_before(&self, position: &Position) -> bool {
+        let is_before =
+            |feed: &Feed| !feed.positions.is_empty() && feed.released_index(position) < Some(position.index);
+        self.known.is_empty() || self.known.values().any(is_before)
     }
 
     /// Whether a turn must call [`WorkerCore::serve_feeds`].
@@ -198,22 +227,9 @@ impl<D: Disk> WorkerCore<D> {
         });
     }
 
-    /// Keeps the units of the parents of a split, which are about to end.
-    pub(super) fn split_feed(&mut self, old: &ClusterMap, new: &ClusterMap) {
-        let parents = new.parents().filter(|parents| parents.partitions == old.partitions);
-        for group in self.groups.iter_mut() {
-            // A parent that still replays its log has not recorded all up to its seal.
-            let parents =
-                parents.filter(|parents| group.seal().is_some_and(|seal| seal.number == parents.number));
-            let first_child = parents.zip(group.id().partition()).and_then(|(parents, parent)| {
-                Some(Position {
-                    splits: new.splits(),
-                    partition: split::children_of(parent, old.partitions, new.partitions).next()?,
-                    incarnation: parents.incarnation,
-                    index: crate::meta::recover::first_index(parents.incarnation),
-                })
-            });
-            self.feeds.recordings.end(group, old.splits(), first_child);
-        }
+    /// Keeps the units of all replicas, which are about to split or stop.
+    pub(super) fn end_recordings(&mut self) {
+        let splits = self.splits();
+        self.groups.iter_mut().for_each(|group| self.feeds.recordings.end(group, splits));
     }
 }

@@ -77,7 +77,7 @@ impl<D: Disk> WorkerCore<D> {
         let mut group = self.groups.remove(id)?;
         self.retire(&group);
         let splits = self.splits();
-        self.feeds.recordings.end(&mut group, splits, None);
+        self.feeds.recordings.end(&mut group, splits);
         self.abandon_work(&mut group);
         Some(group)
     }
@@ -170,7 +170,13 @@ impl<D: Disk> WorkerCore<D> {
                     let members = group.raft().membership();
                     let left: Vec<u64> = left.filter(|&replica| !members.contains(replica)).collect();
                     let is_awaited = spec.and_then(|s| s.recovery.as_ref()).is_some_and(|r| r.is_awaited);
-                    if !left.is_empty() || is_awaited {
+                    let is_delayed = !left.is_empty()
+                        && self
+                            .ports
+                            .map
+                            .iter()
+                            .any(|map| self.feeds.delays_departure(group, map, self.ticks));
+                    if !left.is_empty() && !is_delayed || is_awaited {
                         gone.push((id, left));
                     }
                 }

@@ -538,7 +538,7 @@ impl<D: Disk> WorkerCore<D> {
         let splits = self.splits();
         let Some(group) = self.groups.get_mut(id) else { return Ok(()) };
         group.snapshot_abort();
-        self.feeds.recordings.end(group, splits, None);
+        self.feeds.recordings.end(group, splits);
         self.jobs.push(Job::Free(Box::new(group.install(machine))));
         self.feeds.recordings.begin(group, index);
         // The snapshot was synced before Raft saw it, so the log may drop its entries.

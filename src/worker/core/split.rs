@@ -113,7 +113,7 @@ impl<D: Disk> WorkerCore<D> {
         }
         self.split_ports(&old, new, now);
         self.split_links(&old, new, now);
-        self.split_feed(&old, new);
+        self.end_recordings();
         let parents = self.stop_parents();
 
         let starts_until = self.ticks + START_TICKS;

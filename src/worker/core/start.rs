@@ -53,7 +53,7 @@ impl<D: Disk> WorkerCore<D> {
             "the log is from after a split that the data folder's map does not know: copy the file cluster.json from another \
              node's folder"
         );
-        let snapshots = SnapshotFiles::load(disk)?;
+        let snapshots = SnapshotFiles::load(disk.clone())?;
         let log = Rc::new(RefCell::new(log));
         let mut ports = PortTable::new(options.worker, options.limits, Arc::clone(&shared.leaders));
         ports.all_clients = Some(Arc::clone(&shared.clients));
@@ -135,6 +135,7 @@ impl<D: Disk> WorkerCore<D> {
         core.lifecycle.finish_start();
         core.begin_replay();
         core.write_durably()?;
+        core.load_recordings(&disk, map);
         core.publish();
         Ok(core)
     }

@@ -1,6 +1,6 @@
 //! All recordings of a worker: those of its running replicas, and those that have outlived theirs.
 //!
-//! A recording ends when its replica leaves, splits or installs a snapshot. It stays until the feeds have read it, because
+//! A recording ends when its replica leaves, splits, stops or installs a snapshot. It stays until the feeds have read it, because
 //! no other node need have those units.
 //!
 //! # Invariants
@@ -10,7 +10,9 @@ use crate::shard::Group;
 use crate::shard::recording::{Recording, RecordingAccount};
 use crate::worker::core::groups::Groups;
 use crate::worker::shared::Shared;
+use ringfort_wire::ClusterMap;
 use ringfort_wire::feed::Position;
+use ringfort_wire::internal::split;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
@@ -36,6 +38,8 @@ pub(super) struct Ended {
     pub(super) recording: Recording,
     /// The last entry that its replica has applied.
     pub(super) end: Position,
+    /// The attempt to split that has sealed the replica, until its outcome is known.
+    pub(super) seal: Option<u64>,
     /// Where the feed goes on, if the partition has split there.
     pub(super) first_child: Option<Position>,
 }
@@ -53,19 +57,42 @@ impl Recordings {
     }
 
     /// Takes over the recording of a replica whose state is about to go.
-    pub(in crate::worker::core) fn end(
-        &mut self,
-        group: &mut Group,
-        splits: u8,
-        first_child: Option<Position>,
-    ) {
+    pub(in crate::worker::core) fn end(&mut self, group: &mut Group, splits: u8) {
         if let Some(end) = position_of(group, splits)
             && let Some(recording) = group.recorded_machine().and_then(|machine| machine.stop_recording())
         {
-            if self.ended.len() == ENDED_MAX {
-                self.ended.pop_front();
+            self.keep(Ended {
+                recording,
+                end,
+                seal: group.seal().map(|seal| seal.number),
+                first_child: None,
+            });
+        }
+    }
+
+    pub(super) fn keep(&mut self, ended: Ended) {
+        if self.ended.len() == ENDED_MAX {
+            self.ended.pop_front();
+        }
+        self.ended.push_back(ended);
+    }
+
+    /// Gives the recordings that end at a seal the outcome of its attempt, once `map` has that.
+    pub(super) fn follow_split(&mut self, map: &ClusterMap) {
+        let closed = map.last_split_number().saturating_sub(u64::from(map.split_attempt().is_some()));
+        for ended in &mut self.ended {
+            if let Some(number) = ended.seal.take_if(|number| *number <= closed)
+                && let Some(parents) = map.parents().filter(|parents| parents.number == number)
+            {
+                let first =
+                    split::children_of(ended.end.partition, parents.partitions, map.partitions).next();
+                ended.first_child = first.map(|partition| Position {
+                    splits: map.splits(),
+                    partition,
+                    incarnation: parents.incarnation,
+                    index: crate::meta::recover::first_index(parents.incarnation),
+                });
             }
-            self.ended.push_back(Ended { recording, end, first_child });
         }
     }
 
@@ -99,7 +126,8 @@ impl Recordings {
             let Some(index) = released_index(&ended.end) else { return true };
             ended.recording.drop_through(index);
             // A feed that has all units of a parent may still need to learn that they were the last.
-            index < if ended.first_child.is_some() { u64::MAX } else { ended.end.index }
+            index
+                < if ended.seal.is_some() || ended.first_child.is_some() { u64::MAX } else { ended.end.index }
         });
     }
 
@@ -165,7 +193,7 @@ fn recording_of(group: &mut Group) -> Option<&mut Recording> {
 }
 
 /// How far a replica has recorded; `None` if it does not record.
-fn position_of(group: &Group, splits: u8) -> Option<Position> {
+pub(super) fn position_of(group: &Group, splits: u8) -> Option<Position> {
     let (partition, incarnation) = (group.id().partition()?, group.incarnation());
     Some(Position { splits, partition, incarnation, index: group.recording()?.1.through })
 }

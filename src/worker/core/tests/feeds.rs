@@ -2,6 +2,7 @@
 
 use super::clients::group;
 use super::*;
+use crate::log::DiskFile as _;
 use ringfort_session::clients::Address;
 use ringfort_wire::feed::{Answer, BACKLOG_SIZE, Cursor, HAS_FEED, Kept, Position, RecordedEntry, Request};
 
@@ -144,4 +145,45 @@ fn units_outlive_their_replica_and_return_with_the_replay_of_its_log() {
     cluster.nodes[0] = start(1, map, &disk, true);
     cluster.nodes[0].replay(at(cluster.now_us)).unwrap();
     assert_eq!(read(cluster, first), "k");
+}
+
+#[test]
+fn units_before_a_snapshot_survive_a_planned_stop_unless_their_file_is_damaged() {
+    let disk = MemDisk::new();
+    let (cluster, map) = &mut serving(&[(HAS_FEED, "yes")], &disk);
+    let first = position(cluster);
+    write(cluster, "SET k unread");
+    cluster.nodes[0].snapshots.request(group().0);
+    cluster.run(200_000, |_| false);
+    for expected in ["k", "k", "Lacks"] {
+        cluster.nodes[0].save_recordings(&disk);
+        if expected == "Lacks" {
+            let file = disk.open("recordings-0").unwrap();
+            let mut bytes = vec![0; file.bytes().unwrap() as usize];
+            file.read_at(0, &mut bytes).unwrap();
+            let at = bytes.windows(6).position(|it| it == b"unread").unwrap();
+            bytes[at] ^= 1;
+            disk.create("recordings-0").unwrap().write_at(0, &bytes).unwrap();
+        }
+        cluster.nodes[0] = start(1, map, &disk, true);
+        cluster.nodes[0].replay(at(cluster.now_us)).unwrap();
+        assert_eq!(read(cluster, first), expected);
+        assert!(disk.open("recordings-0").is_err());
+    }
+}
+
+#[test]
+fn a_node_leaves_once_the_feed_can_do_without_it_or_has_had_its_time() {
+    let (cluster, map) = &mut serving(&[], &MemDisk::new());
+    map.nodes[2].is_leaving = true;
+    let early = position(cluster);
+    write(cluster, "SET k v");
+    let late = position(cluster);
+    for (kept, ticks, is_delayed) in
+        [(early, 0, true), (late, 1, false), (early, 5000, true), (early, 9000, false)]
+    {
+        keep(cluster, 1, &[kept]);
+        let WorkerCore { feeds, groups, .. } = &mut cluster.nodes[0];
+        assert_eq!(feeds.delays_departure(groups.get(group().0).unwrap(), map, ticks), is_delayed, "{ticks}");
+    }
 }

@@ -1,0 +1,135 @@
+//! Carries a worker's recordings over a planned stop. The replay of the logs records only what follows the snapshots, and
+//! nothing of a split's parents, so a feed that is behind would lose its units in a rolling restart.
+//!
+//! The file is a row of records, each with its length (4) and its CRC-32C (4). A recording is one record for its head, and
+//! one for each chunk of entries:
+//!
+//! | size | field of a head, little-endian |
+//! | --- | --- |
+//! | 15, 8 | the position of the recording's end; its start |
+//! | 8, 4 | the number of its seal, or 0; the number of its chunks |
+//! | 15 or 0 | the position of its first child |
+//!
+//! Units of committed entries stay true, so an old file does no harm. A failure costs at most a gap, and never stops a node.
+
+use super::recordings::Ended;
+use crate::log::names::{is_recordings, recordings_name};
+use crate::log::{Disk, DiskFile};
+use crate::shard::recording::{Recording, RecordingAccount};
+use crate::worker::core::WorkerCore;
+use crate::worker::worker_of;
+use anyhow::Context as _;
+use ringfort_wire::feed::{Position, RecordedEntry};
+use ringfort_wire::frame::Reader;
+use ringfort_wire::{ClusterMap, GroupId};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+const HEADER_BYTES: u64 = 8;
+
+/// A file that is written or read from its start.
+struct RecordFile<F> {
+    file: F,
+    offset: u64,
+}
+
+impl<D: Disk> WorkerCore<D> {
+    /// Ends all recordings, and writes them for the next process. No turn may follow.
+    #[doc(hidden)]
+    pub fn save_recordings(&mut self, disk: &D) {
+        self.end_recordings();
+        let (recordings, name) = (&self.feeds.recordings, recordings_name(self.options.worker));
+        if recordings.ended.is_empty() {
+            return;
+        }
+        let write = || {
+            // The other workers may still need room for the end of their logs.
+            if disk.free_bytes()? / 2 < self.shared.feeds.bytes() {
+                return Err(io::ErrorKind::StorageFull.into());
+            }
+            let mut out = RecordFile { file: disk.create(&name)?, offset: 0 };
+            recordings.ended.iter().try_for_each(|ended| out.write_recording(ended))?;
+            out.file.sync()?;
+            disk.sync_folder()
+        };
+        if let Err(error) = write() {
+            let bytes = recordings.account.bytes.load(Relaxed);
+            tracing::warn!(%error, bytes, "the changes that a feed has not read are not saved");
+            drop(disk.remove(&name));
+        }
+    }
+
+    /// Takes over what the last process has saved, and removes its files.
+    pub(in crate::worker::core) fn load_recordings(&mut self, disk: &D, map: &ClusterMap) {
+        for name in disk.list().unwrap_or_default().iter().filter(|name| is_recordings(name)) {
+            let loaded = self.load_recordings_from(disk, name);
+            if let Err(error) = loaded.and(disk.remove(name).map_err(anyhow::Error::from)) {
+                tracing::warn!(file = %name, %error, "some changes that were saved for a feed may be missing");
+            }
+        }
+        self.feeds.recordings.follow_split(map);
+    }
+
+    fn load_recordings_from(&mut self, disk: &D, name: &str) -> anyhow::Result<()> {
+        let mut input = RecordFile { file: disk.open(name)?, offset: 0 };
+        let recordings = &mut self.feeds.recordings;
+        while recordings.is_on && input.offset < input.file.bytes()? {
+            let ended = input.read_recording(&recordings.account)?;
+            // After a change of their number, each worker has the files of all earlier ones.
+            if worker_of(GroupId::of(ended.end.partition), self.shared.workers) == self.options.worker {
+                recordings.keep(ended);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<F: DiskFile> RecordFile<F> {
+    fn write_recording(&mut self, Ended { recording, end, seal, first_child }: &Ended) -> io::Result<()> {
+        let mut head = Vec::new();
+        end.encode(&mut head);
+        head.extend_from_slice(&recording.start().to_le_bytes());
+        head.extend_from_slice(&seal.unwrap_or(0).to_le_bytes());
+        head.extend_from_slice(&(recording.chunks().len() as u32).to_le_bytes());
+        first_child.iter().for_each(|position| position.encode(&mut head));
+        self.write(&head)?;
+        recording.chunks().try_for_each(|chunk| self.write(chunk))
+    }
+
+    /// Returns a recording only if it is whole, because a feed would skip the entries that it lacks.
+    fn read_recording(&mut self, account: &Arc<RecordingAccount>) -> anyhow::Result<Ended> {
+        let head = self.read()?;
+        let head = &mut Reader::new(&head, "saved recording");
+        let end = Position::decode(head)?;
+        let mut recording = Recording::new(head.u64()?, Arc::clone(account));
+        let seal = Some(head.u64()?).filter(|number| *number != 0);
+        for _ in 0..head.u32()? {
+            let mut chunk = self.read()?;
+            let last = RecordedEntry::decode_all(&chunk).try_fold(None, |_, entry| entry.map(Some))?;
+            let RecordedEntry { index, time_ms, .. } = last.context("a chunk is empty")?;
+            recording.push(index, time_ms, &mut chunk);
+        }
+        Ok(Ended { recording, end, seal, first_child: Position::decode(head).ok() })
+    }
+
+    fn write(&mut self, body: &[u8]) -> io::Result<()> {
+        let header = [body.len() as u32, crc32c::crc32c(body)].map(u32::to_le_bytes);
+        self.file.write_at(self.offset, header.as_flattened())?;
+        self.file.write_at(self.offset + HEADER_BYTES, body)?;
+        self.offset += HEADER_BYTES + body.len() as u64;
+        Ok(())
+    }
+
+    fn read(&mut self) -> anyhow::Result<Vec<u8>> {
+        let mut header = [[0; 4]; 2];
+        self.file.read_at(self.offset, header.as_flattened_mut())?;
+        let [len, sum] = header.map(u32::from_le_bytes);
+        anyhow::ensure!(u64::from(len) < self.file.bytes()?, "the file is cut short");
+        let mut body = vec![0; len as usize];
+        self.file.read_at(self.offset + HEADER_BYTES, &mut body)?;
+        anyhow::ensure!(crc32c::crc32c(&body) == sum, "the file is damaged");
+        self.offset += HEADER_BYTES + u64::from(len);
+        Ok(body)
+    }
+}
