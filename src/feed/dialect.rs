@@ -105,6 +105,11 @@ impl Dialect {
         }
     }
 
+    /// Whether XTRIM takes ACKED.
+    pub(super) fn has_acked_trims(&self) -> bool {
+        matches!(self.server, Server::Redis8_8 | Server::Ringfort)
+    }
+
     /// The database that a copy must name even if it is empty. A replica without it then refuses the copy, whereas it would
     /// ignore a SELECT in the stream, and write to the wrong database.
     pub fn last_database(&self) -> Option<u8> {

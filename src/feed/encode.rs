@@ -17,11 +17,13 @@ pub(super) struct Encoder {
     out: Vec<u8>,
     /// `None` until the batch has a SELECT. A copy may belong to the end of any batch, and selects no database.
     selected: Option<u8>,
+    /// Whether a trim with ACKED was left out, and the XSETID that ends its substitute is still to come.
+    is_imitating_trim: bool,
 }
 
 impl Encoder {
     pub(super) fn new(dialect: Dialect) -> Self {
-        Self { dialect, out: Vec::new(), selected: None }
+        Self { dialect, out: Vec::new(), selected: None, is_imitating_trim: false }
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -138,12 +140,19 @@ impl Encoder {
         }
         match command {
             Command::Move | Command::Copy | Command::Restore => self.translate(effect, key)?,
+            Command::XTrim if effect.args().nth(3).is_some() && !self.dialect.has_acked_trims() => {
+                self.is_imitating_trim = true;
+            }
+            Command::XSetId if self.is_imitating_trim => {
+                self.is_imitating_trim = false;
+                self.translate(effect, key)?;
+            }
             _ => effect.write_command(&mut self.out),
         }
         Ok(())
     }
 
-    /// Appends a command whose arguments have a database or a payload.
+    /// Appends a command whose arguments depend on the target.
     fn translate(&mut self, effect: Effect<'_>, key: &[u8]) -> Result<(), Lacking> {
         let mut words = vec![Cow::Borrowed(effect.command.spec().name.as_bytes())];
         for (nth, arg) in effect.args().enumerate() {
@@ -158,6 +167,9 @@ impl Encoder {
                 )
             } else if (effect.command, nth) == (Command::Restore, 2) {
                 self.dialect.convert(effect.database, key, arg)?
+            } else if (effect.command, nth) == (Command::XSetId, 5) && arg == b"0-0" {
+                // XDEL has raised the greatest deleted ID. XSETID ignores 0-0, so the next ID stands in.
+                Some(b"0-1".to_vec())
             } else {
                 None
             };

@@ -69,3 +69,17 @@ fn payloads_get_the_version_of_their_target() {
         assert_eq!(values.each_ref().map(version), versions, "{server:?}");
     }
 }
+
+#[test]
+fn a_trim_with_acked_is_imitated_only_where_the_target_lacks_it() {
+    let (trim, counters) = ("xtrim x MINID 2-1 ACKED", "xsetid x 3-0 ENTRIESADDED 3 MAXDELETEDID");
+    for (server, expected) in [
+        (Server::Redis8_8, format!("{trim}, xdel x 2-0, {counters} 0-0")),
+        (Server::Valkey9, format!("xdel x 2-0, {counters} 0-1")),
+    ] {
+        let mut fixture = Fixture::with(Dialect::new(server, None, &[]).unwrap(), QUEUED_BYTES_MAX);
+        let effects = format!("0 {trim}, 0 xdel x 2-0, 0 {counters} 0-0, 0 {counters} 0-0");
+        fixture.append(0, &unit(UnitKind::Plain, &effects));
+        assert_eq!(fixture.text(), format!("MULTI, SELECT 0, {expected}, {counters} 0-0, EXEC"));
+    }
+}

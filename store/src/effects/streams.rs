@@ -52,9 +52,9 @@ impl<'a> Finished<'a> {
         if let (Command::XSetId, [key, ..]) = (self.command, self.args) {
             return match self.stream(key).filter(|stream| stream.last_id != StreamId::MIN) {
                 Some(stream) => {
-                    write_counters(key, stream, stream.max_deleted_id, &mut log.writer(self.database))
+                    write_counters(key, stream, stream.entries_added, &mut log.writer(self.database))
                 }
-                // The stream is empty, and the reader may refuse this ID after a trim; see `Journal::write`.
+                // The stream is empty, and a reader that has imitated a trim may refuse this ID; see `Journal::write`.
                 None => self.record_value(log, key),
             };
         }
@@ -72,13 +72,13 @@ impl<'a> Finished<'a> {
 
     pub(super) fn record_group(&self, log: &mut EffectLog) {
         let [verb, key, name, ..] = *self.args else { return };
-        match self.stream(key).and_then(|stream| stream.groups.group(name)) {
-            Some(group) if is_option(verb, "create") || is_option(verb, "setid") => {
+        match self.stream(key).and_then(|stream| Some((stream, stream.groups.group(name)?))) {
+            Some((stream, group)) if is_option(verb, "create") || is_option(verb, "setid") => {
                 let mut out = log.writer(self.database);
                 if is_option(verb, "create") {
                     out.put(Command::XGroup, [&b"CREATE"[..], key, name, b"0", b"MKSTREAM"]);
                 }
-                write_position(key, name, &group, &mut out);
+                write_position(key, stream, name, &group, &mut out);
             }
             // The other subcommands edit the stream only if they change it.
             _ if log.journals.is_empty() => {}
@@ -130,7 +130,7 @@ impl Journal {
                 out.put(Command::XGroup, [&b"CREATECONSUMER"[..], key, name, consumer]);
             }
             if self.has_group_moved {
-                write_position(key, name, &group, out);
+                write_position(key, stream, name, &group, out);
             }
         }
         for (number, id) in &self.pending {
@@ -138,27 +138,39 @@ impl Journal {
                 out.paced(pace, |out| write_pending(key, stream, *group, *id, out)).await;
             }
         }
+        // A feed leaves this trim out if its target lacks ACKED. For any other, the effects after it change nothing.
+        match self.deleted.last().filter(|_| self.is_trim).map(|last| last.successor()) {
+            Some(Some(kept)) => out.put(Command::XTrim, [key, b"MINID", &decimal(kept), b"ACKED"]),
+            Some(None) => out.put(Command::XTrim, [key, b"MAXLEN", b"0", b"ACKED"]),
+            None => {}
+        }
         for id in &self.deleted {
             out.paced(pace, |out| out.put(Command::XDel, [key, &decimal(id)])).await;
         }
         if self.is_trim {
-            // XDEL has raised the reader's greatest deleted ID. No command sets that to 0-0, so 0-1 stands in.
-            write_counters(key, stream, stream.max_deleted_id.max(StreamId { ms: 0, seq: 1 }), out);
+            // Unlike a trim, XDEL raises the greatest deleted ID.
+            write_counters(key, stream, stream.entries_added, out);
         }
     }
 }
 
-fn write_counters(key: &[u8], stream: &Stream, max_deleted_id: StreamId, out: &mut EffectWriter<'_>) {
-    let (last, added) = (decimal(stream.last_id), decimal(stream.entries_added.min(i64::MAX as u64)));
-    out.put(
-        Command::XSetId,
-        [key, &last, b"ENTRIESADDED", &added, b"MAXDELETEDID", &decimal(max_deleted_id)],
-    );
+fn write_counters(key: &[u8], stream: &Stream, entries_added: u64, out: &mut EffectWriter<'_>) {
+    let [last, deleted] = [stream.last_id, stream.max_deleted_id].map(decimal);
+    let added = decimal(entries_added.min(i64::MAX as u64));
+    out.put(Command::XSetId, [key, &last, b"ENTRIESADDED", &added, b"MAXDELETEDID", &deleted]);
 }
 
-fn write_position(key: &[u8], name: &[u8], group: &Group, out: &mut EffectWriter<'_>) {
+fn write_position(key: &[u8], stream: &Stream, name: &[u8], group: &Group, out: &mut EffectWriter<'_>) {
+    // Newer servers lower the count to that of the entries added, so that one is raised for a moment.
+    let raised = group.entries_read.filter(|read| *read > stream.entries_added);
+    if let Some(added) = raised {
+        write_counters(key, stream, added, out);
+    }
     let read = decimal(group.entries_read.and_then(|read| i64::try_from(read).ok()).unwrap_or(-1));
     out.put(Command::XGroup, [&b"SETID"[..], key, name, &decimal(group.last_id), b"ENTRIESREAD", &read]);
+    if raised.is_some() {
+        write_counters(key, stream, stream.entries_added, out);
+    }
 }
 
 fn write_pending(

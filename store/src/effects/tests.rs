@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringfort_rdb::{StreamId, Value, payload::restore_extended};
+use ringfort_rdb::{Value, payload::restore_extended};
 use ringfort_resp::internal::{EffectRule, Effects};
 use ringfort_resp::{Command, Protocol, ReplyWriter, commands};
 use ringfort_testing::Rng;
@@ -41,7 +41,7 @@ const SORTED_SETS: &str = "ZADD Z N N N N N N N N; ZADD Z GT CH N N N N N N; ZAD
 const STREAMS: &str = "XADD X J f N; XADD X J f N; XADD X J f N; XADD X J f N; XADD X MAXLEN ~ N 1-* f N; \
     XADD X DELREF MAXLEN N J f N; XADD X ACKED MAXLEN N J f N; XTRIM X MINID I; XTRIM X MAXLEN 0 ACKED; XDEL X I I; \
     XSETID X J; XGROUP CREATE X g 0 MKSTREAM; XGROUP CREATE X g 0; XGROUP CREATE X h $; XGROUP DESTROY X h; \
-    XGROUP SETID X g I ENTRIESREAD 0; XGROUP CREATECONSUMER X g N; XGROUP DELCONSUMER X g N; \
+    XGROUP SETID X g I ENTRIESREAD T; XGROUP CREATECONSUMER X g N; XGROUP DELCONSUMER X g N; \
     XREADGROUP GROUP g N COUNT N STREAMS X >; XREADGROUP GROUP g N STREAMS X X > 0; XREADGROUP GROUP h N STREAMS X >; \
     XREADGROUP GROUP g N NOACK COUNT 1 STREAMS X >; XREADGROUP GROUP g N CLAIM N STREAMS X >; XACK X g I I I; \
     XCLAIM X g N N I I IDLE N FORCE LASTID I; XAUTOCLAIM X g N N -; XNACK X g SILENT IDS 2 I I FORCE; \
@@ -207,7 +207,6 @@ fn comparable(value: Value) -> Value {
             Value::Set(texts.collect())
         }
         Value::Stream(mut stream) => {
-            stream.max_deleted_id = stream.max_deleted_id.max(StreamId { ms: 0, seq: 1 });
             for group in &mut stream.groups {
                 group.consumers.iter_mut().for_each(|it| (it.seen_ms, it.active_ms) = (0, None));
             }

@@ -12,16 +12,22 @@ use crate::support::contents::contents;
 use crate::support::feed::Feed;
 use crate::support::redis::Redis;
 use crate::support::wait::eventually;
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 /// Commands between two comparisons. A later write could hide a difference.
 const ROUND_LEN: u64 = 1000;
-const STREAM_FIELDS: &str = "length last-generated-id max-deleted-entry-id entries-added entries groups name last-delivered-id pel-count pending";
+/// All but the consumers' times, which a replica of Redis takes from its own clock too, and the lag, which follows from these.
+const STREAM_FIELDS: &str = "length last-generated-id max-deleted-entry-id entries-added recorded-first-entry-id entries \
+    groups name last-delivered-id entries-read pel-count pending empty-consumers";
+/// A trim from the middle of a stream, a group that has read more than was added, and a RESTORE above the replica's limits.
+const RARE_WRITES: &str = "XGROUP CREATE rare g 0 MKSTREAM; XADD rare 1 f v; XADD rare 2 f v; XADD rare 3 f v; \
+    XREADGROUP GROUP g c COUNT 2 STREAMS rare >; XACK rare g 2; XTRIM rare MAXLEN 0 ACKED; \
+    XGROUP CREATE rare h 1 ENTRIESREAD 3; XREADGROUP GROUP h c NOACK STREAMS rare >; SORT {large} ALPHA STORE {large}";
 
 #[test]
 fn a_replica_of_the_feed_has_equal_keys() {
-    let Some(replica) = Redis::start(&["--propagation-error-behavior", "panic"]) else { return };
+    let flags = "--propagation-error-behavior panic --proto-max-bulk-len 1mb --client-query-buffer-limit 1mb";
+    let Some(replica) = Redis::start(&flags.split(' ').collect::<Vec<_>>()) else { return };
     let (seed, len) = (number("SEED").unwrap_or(20_261_228), number("COMMANDS").unwrap_or(ROUND_LEN / 5));
     let cluster = Cluster::start(Options { nodes: 1, replicas: 1, workers: 2, ..Options::default() });
     let target = match *VERSION {
@@ -41,6 +47,11 @@ fn a_replica_of_the_feed_has_equal_keys() {
         });
     };
     catch_up(0);
+    ours.call_words(&words(&format!("RPUSH {{large}} {0} {0}", "v".repeat(550_000))));
+    RARE_WRITES.split("; ").for_each(|line| assert!(!ours.call(line).starts_with('-'), "{line}"));
+    catch_up(1);
+    compare(cluster.proxy_address, replica.address, &target, seed);
+    ours.call("DEL rare {large}");
     let mut generator = Generator::among_others(seed, ["{0}", "1:"].map(str::to_owned).into());
     let (mut sent, mut keys) = (0, 0);
     while sent < len {
@@ -52,7 +63,7 @@ fn a_replica_of_the_feed_has_equal_keys() {
             sent += all.len() as u64;
         }
         catch_up(sent);
-        keys += compare(cluster.proxy_address, replica.address, seed);
+        keys += compare(cluster.proxy_address, replica.address, &target, seed);
     }
     let info = Client::connect(address).call("INFO");
     assert!(info.contains("sync_full:1\r"), "a second copy would hide differences: {}", feed.output());
@@ -72,14 +83,14 @@ fn step(generator: &mut Generator) -> Vec<Words> {
 }
 
 /// Returns the number of keys, once they are equal. The writes of other partitions may arrive after the mark.
-fn compare(ours: SocketAddr, theirs: SocketAddr, seed: u64) -> usize {
+fn compare(ours: SocketAddr, theirs: SocketAddr, target: &str, seed: u64) -> usize {
     eventually("equal data", START, || {
-        let [ours, theirs]: [BTreeMap<_, _>; 2] = [ours, theirs].map(|address| {
-            let mut all = contents(&mut Client::connect(address), STREAM_FIELDS);
-            // See `docs/internals/details/recording.md`.
-            all.values_mut().flatten().for_each(|text| *text = text.replace("entry-id 0-1", "entry-id 0-0"));
-            all
-        });
+        let [ours, mut theirs] =
+            [ours, theirs].map(|address| contents(&mut Client::connect(address), STREAM_FIELDS));
+        // A server without ACKED cannot reach the state after that trim; see `docs/internals/details/recording.md`.
+        for text in theirs.get_mut("0 rare").filter(|_| target != "redis-8.8").into_iter().flatten() {
+            *text = text.replace("deleted-entry-id 0-1", "deleted-entry-id 0-0");
+        }
         match ours.keys().chain(theirs.keys()).find(|key| ours.get(*key) != theirs.get(*key)) {
             None => Ok(ours.len()),
             Some(key) => Err(format!(

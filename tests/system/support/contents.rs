@@ -26,7 +26,7 @@ fn text(reply: &Value) -> String {
 }
 
 /// Reads all libraries, and all keys of the types that Ringfort has, with ordinary commands. Of a stream, only
-/// the fields of XINFO STREAM FULL count that `compared` names.
+/// the fields of XINFO STREAM FULL count that `compared` names, and consumers without entries if it has `empty-consumers`.
 pub(crate) fn contents(client: &mut Client, compared: &str) -> BTreeMap<String, Vec<String>> {
     let mut all = BTreeMap::new();
     for library in elements(&call(client, "FUNCTION LIST", b"WITHCODE", &[])) {
@@ -86,8 +86,11 @@ fn stream_fields(info: &Value, compared: &str) -> Vec<String> {
         name if name == "groups" || name == "consumers" => {
             let all = elements(&pair[1]).iter().map(|it| stream_fields(it, compared));
             // A primary does not tell its replicas of a consumer that a claim has created and given nothing.
-            let is_compared =
-                |it: &Vec<String>| name == "groups" || !it.iter().any(|text| text == "pel-count Integer(0)");
+            let is_compared = |it: &Vec<String>| {
+                name == "groups"
+                    || compared.contains("empty-consumers")
+                    || !it.iter().any(|text| text == "pel-count Integer(0)")
+            };
             Some(format!("{name} {:?}", all.filter(is_compared).collect::<Vec<_>>()))
         }
         name => compared.split(' ').any(|known| known == name).then(|| format!("{name} {}", text(&pair[1]))),

@@ -3,7 +3,7 @@
 use ringfort::feed::{BacklogReader, Extent};
 use ringfort::log::MemDisk;
 use ringfort_rdb::write::file::{self, Format};
-use ringfort_rdb::{Dialect, FileLimits, FileReader, Record, StreamId, Value};
+use ringfort_rdb::{Dialect, FileLimits, FileReader, Record, Value};
 use ringfort_resp::{Command, Protocol, ReplyWriter, commands, reply};
 use ringfort_ring::SLOTS;
 use ringfort_store::{ApplyContext, Exported, Store};
@@ -160,7 +160,6 @@ fn comparable(value: &Value) -> Value {
             Value::Hash(sorted)
         }
         Value::Stream(mut stream) => {
-            stream.max_deleted_id = stream.max_deleted_id.max(StreamId { ms: 0, seq: 1 });
             for consumer in stream.groups.iter_mut().flat_map(|group| &mut group.consumers) {
                 (consumer.seen_ms, consumer.active_ms) = (0, None);
             }
