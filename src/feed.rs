@@ -39,7 +39,12 @@ enum Gap {
         "FLUSHDB, FLUSHALL or SWAPDB ran partition by partition, as it does on a cluster port: send it to a proxy"
     )]
     PartialFlush,
-    #[error("too many changes have waited for a transaction that does not finish")]
+    #[error(
+        "one write in partition {partition} has changed {mib} MiB, which is more than a feed passes on: store such a value \
+         in smaller steps"
+    )]
+    TooLarge { partition: u16, mib: u32 },
+    #[error("too many changes have waited for a transaction that is very large or does not finish")]
     Overflow,
     #[error("a transaction lacks a part at a split")]
     MissingPart,

@@ -62,6 +62,13 @@ impl Sources {
         self.0.iter().map(|source| source.pieces.len()).sum()
     }
 
+    /// The partitions with an incomplete entry, each after the bytes that it has of it.
+    pub(super) fn incomplete(&self) -> impl Iterator<Item = (usize, PartitionId)> {
+        let all =
+            self.0.iter().zip(0..).map(|(source, partition)| (source.pieces.len(), PartitionId(partition)));
+        all.filter(|(bytes, _)| *bytes != 0)
+    }
+
     /// Returns the cursor that continues a partition `after` a position, if `node` should be asked for it now.
     pub(super) fn cursor(
         &mut self,

@@ -232,6 +232,12 @@ impl Feed {
             .filter(|after| !is_full || merge.awaits(after.partition))
             .filter_map(|after| sources.cursor(&self.map, node, after, now))
             .collect();
+        if is_full {
+            // Large entries that arrive side by side could overflow, although each of them fits.
+            let furthest = sources.incomplete().filter(|(_, partition)| merge.awaits(*partition)).max();
+            let furthest = furthest.map(|(_, partition)| partition);
+            cursors.retain(|cursor| cursor.offset == 0 || Some(cursor.after.partition) == furthest);
+        }
         // The bytes of a reply go to its first cursors. Counting would let workers that take turns always start alike.
         self.reads += 1;
         let first = XxHash3_64::oneshot(&self.reads.to_le_bytes()) as usize % cursors.len().max(1);
@@ -255,6 +261,11 @@ impl Feed {
                 sources.fail(&self.map, node, cursor.after, now);
                 return Ok(());
             };
+            if let Answer::Piece { total, .. } = *answer
+                && total as usize > 2 * self.queued_bytes_max
+            {
+                return Err(Gap::TooLarge { partition: cursor.after.partition.0, mib: total >> 20 }.into());
+            }
             sources.handle(&self.map, merge, node, (*cursor, *answer), now)
         });
         if let Err(failure) = handled {

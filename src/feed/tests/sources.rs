@@ -44,6 +44,23 @@ fn the_pieces_of_an_entry_come_from_one_node() {
 }
 
 #[test]
+fn large_entries_take_turns_and_one_beyond_the_bound_is_a_gap_at_once() {
+    let mut fixture = Fixture::with(Fixture::new().dialect, 5000);
+    let whole = entry(1, &unit(UnitKind::Plain, &format!("0 set k {}", "v".repeat(4000))));
+    let mut sent = 0;
+    for partition in (0..4).cycle().take(200) {
+        if let Some(asked) = fixture.asked(partition).filter(|(_, cursor)| cursor.after.index == 0) {
+            let bytes = whole[asked.1.offset as usize..].chunks(500).next().unwrap();
+            fixture.reply(asked, Answer::Piece { bytes, total: whole.len() as u32 });
+            sent += fixture.text().matches("set k").count();
+        }
+    }
+    assert_eq!(sent, 4);
+    fixture.answer(5, Answer::Piece { bytes: b"first", total: 3 << 20 });
+    fixture.assert_gap(&Gap::TooLarge { partition: 5, mib: 3 });
+}
+
+#[test]
 fn a_gap_needs_all_nodes_to_lack_the_units_or_a_long_time() {
     for (starting, expected) in [(None, 3..4), (Some(1), 60..70)] {
         let (mut fixture, mut reads) = (Fixture::new(), 0);
