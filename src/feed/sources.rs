@@ -95,6 +95,13 @@ impl Sources {
         }
     }
 
+    /// Drops all pieces from a node that may have restarted, also those of partitions that were not being read.
+    pub(super) fn drop_pieces_of(&mut self, node: &NodeId) {
+        for source in self.0.iter_mut().filter(|source| source.node.as_ref() == Some(node)) {
+            source.pieces = Vec::new();
+        }
+    }
+
     /// Takes a node's answer for a cursor at which `merge` still stands. The node may have been given up meanwhile.
     pub(super) fn handle(
         &mut self,

@@ -250,6 +250,9 @@ impl Feed {
     /// Takes a node's reply to a read of `cursors`, or `None` if the read has failed.
     pub fn handle_reply(&mut self, node: &NodeId, cursors: &[Cursor], reply: Option<&[u8]>, now: Now) {
         let Some(Stream { merge, sources, .. }) = &mut self.stream else { return };
+        if reply.is_none() {
+            sources.drop_pieces_of(node);
+        }
         let answers = reply.and_then(|reply| Answer::decode_all(reply).ok());
         let answers = answers.filter(|answers| answers.len() == cursors.len()).unwrap_or_default();
         let handled = cursors.iter().enumerate().try_for_each(|(nth, cursor)| {

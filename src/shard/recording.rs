@@ -128,10 +128,10 @@ impl Recording {
         }
     }
 
-    /// Restarts the recording after an entry that could not be recorded.
-    pub(super) fn restart_after(&mut self, index: u64) {
+    /// Restarts the recording after an entry that could not be recorded, or that another recording has.
+    pub(crate) fn restart_after(&mut self, index: u64) {
         self.drop_through(index);
-        self.start = index;
+        self.start = self.start.max(index);
     }
 
     /// Appends the answer to a cursor that is not before the start, and takes its entries' bytes off `room`. `progress` is

@@ -30,13 +30,15 @@ fn the_late_answer_of_a_silent_node_doubles_nothing() {
 }
 
 #[test]
-fn the_pieces_of_an_entry_come_from_one_node() {
+fn the_pieces_of_an_entry_come_from_one_process() {
     let mut fixture = Fixture::new();
     let whole = entry(1, &unit(UnitKind::Plain, "0 incr a"));
     let total = whole.len() as u32;
     fixture.answer(0, Answer::Piece { bytes: b"other", total });
     fixture.answer(0, Answer::NoReplica);
     fixture.now.boot_us += SECOND_US / 10;
+    let restarted = fixture.answer(0, Answer::Piece { bytes: b"older", total });
+    fixture.feed.handle_reply(&map().nodes[restarted].id, &[], None, fixture.now);
     for bytes in whole.chunks(5) {
         fixture.answer(0, Answer::Piece { bytes, total });
     }

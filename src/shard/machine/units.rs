@@ -149,7 +149,9 @@ impl PartitionMachine {
         let (Some(recorder), Some(mut log)) = (&mut self.recorder, self.store.end_effects()) else { return };
         debug_assert_eq!(log.bytes.len(), recorder.effects_start, "no effect is outside a unit");
         log.bytes.truncate(recorder.unit_start);
-        if let Some((header, units @ [_, ..])) = log.bytes.split_first_chunk_mut() {
+        if let Some((header, units @ [_, ..])) = log.bytes.split_first_chunk_mut()
+            && self.index > recorder.recording.start()
+        {
             *header = RecordedEntry::header(self.index, self.log_time_ms, units.len());
             recorder.recording.push(self.index, self.log_time_ms, &mut log.bytes);
         } else {

@@ -53,6 +53,20 @@ impl Recordings {
     pub(in crate::worker::core) fn begin(&self, group: &mut Group, applied: u64) {
         if let Some(machine) = group.recorded_machine().filter(|_| self.is_on) {
             machine.start_recording(applied, &self.account);
+            self.skip_recorded(group);
+        }
+    }
+
+    /// Keeps a replay from recording what the last process has saved. That would take the memory twice, and a feed might
+    /// join the pieces of two encodings of one entry.
+    pub(super) fn skip_recorded(&self, group: &mut Group) {
+        // A child's incarnation is above those of all parents.
+        let is_own = |end: &Position| {
+            Some(end.partition) == group.id().partition() && end.incarnation == group.incarnation()
+        };
+        let last = self.ended.iter().map(|ended| ended.end).filter(is_own).max();
+        if let (Some(last), Some(recording)) = (last, recording_of(group)) {
+            recording.restart_after(last.index);
         }
     }
 

@@ -69,6 +69,7 @@ impl<D: Disk> WorkerCore<D> {
             }
         }
         self.feeds.recordings.follow_split(map);
+        self.groups.iter_mut().for_each(|group| self.feeds.recordings.skip_recorded(group));
     }
 
     fn load_recordings_from(&mut self, disk: &D, name: &str) -> anyhow::Result<()> {
