@@ -56,6 +56,9 @@ const META_WRITE_BYTES_MAX: usize = 3 * ringfort_wire::functions::LIBRARIES_BYTE
 const MAP_WAIT: Duration = Duration::from_secs(1);
 /// Number of map requests that a member of the meta group sends to one node before it tries another.
 const MEMBER_QUERIES: u32 = 4;
+/// Failed polls for the map after which the next member is asked at once. So many may be down while clients wait for this
+/// node to learn of a cut-over's fence.
+const QUICK_RETRIES: u64 = 2;
 const _: () = assert!(MAP_WAIT.as_millis() <= MAP_WAIT_MS_MAX as u128);
 /// Minimum time between two writes of the map to disk. Moving partitions produces dozens of maps per second, and each
 /// write syncs twice. A slightly old map is enough, because other nodes report newer ones.
@@ -529,10 +532,10 @@ impl Control {
 
     /// Keeps this node's map current by polling the members of the meta group, which get new maps first.
     ///
-    /// A member polls only occasionally, in case its own replica lags. After a failure any node is asked, because the
-    /// meta group may have moved.
+    /// A member polls only occasionally, in case its own replica lags. After failures any node is asked,
+    /// because the meta group may have moved.
     pub(super) async fn follow_map(self: Rc<Self>) {
-        let (mut turn, mut followed) = (0, true);
+        let (mut turn, mut failures) = (0, 0);
         loop {
             let Some(map) = self.shared.map() else { return };
             // A store id of 0 means that this node left the cluster and was added again. It must join like a new node.
@@ -543,15 +546,18 @@ impl Control {
             if is_member {
                 tokio::time::sleep(MAP_WAIT).await;
             }
-            let may_query = |id: &NodeId| *id != self.node && (!followed || map.meta.nodes().contains(&id));
+            let is_searching = failures > if is_member { 0 } else { QUICK_RETRIES };
+            let may_query =
+                |id: &NodeId| *id != self.node && (is_searching || map.meta.nodes().contains(&id));
             let others: Vec<_> = map.nodes.iter().filter(|node| may_query(&node.id)).collect();
             let other = others.get(turn % others.len().max(1));
             turn += 1;
-            followed = match other {
+            let has_followed = match other {
                 Some(other) => self.follow_from(&map, &other.id, is_member).await.is_ok(),
                 None => false,
             };
-            if !followed {
+            failures = if has_followed { 0 } else { failures + 1 };
+            if failures > QUICK_RETRIES {
                 tokio::time::sleep(MAP_WAIT).await;
             }
         }

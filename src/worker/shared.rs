@@ -303,7 +303,10 @@ impl Shared {
         if let Some(old) = current.as_ref().filter(|old| old.splits() != map.splits()) {
             self.splits.hold_back(old, map, self.kept_epoch());
         }
-        let is_urgent = current.as_ref().is_some_and(|old| old.split_attempt() != map.split_attempt());
+        let is_urgent = current.as_ref().is_some_and(|old| {
+            old.split_attempt() != map.split_attempt()
+                || old.following().version() != map.following().version()
+        });
         *current = Some(Arc::new(map.clone()));
         self.clients.follow(map);
         self.leaders.follow_map(map);
@@ -312,7 +315,7 @@ impl Shared {
         self.epoch.store(map.epoch, Ordering::Release);
         drop(current);
         self.epochs.send_replace(map.epoch);
-        // Clients wait during a split, and an idle worker would sleep for up to 100 ms.
+        // Clients wait during a split or a cut-over, and an idle worker would sleep for up to 100 ms.
         if is_urgent {
             self.clients.wake_workers();
         }

@@ -18,7 +18,7 @@ pub(in crate::cli) struct Fence {
 }
 
 impl Fence {
-    /// Enters a new fence in the map. The partitions apply it a moment later.
+    /// Enters a new fence in the map, unless that has a final one. The partitions apply it a moment later.
     ///
     /// # Errors
     /// Also if the cluster has another fence, or an import.
@@ -29,19 +29,15 @@ impl Fence {
             map.feature_level >= level::internal::FENCES,
             "a cut-over needs a higher feature level: run `ringfort upgrade --finish`"
         );
+        if let Some(entry) = whole_fence(&map).filter(|entry| entry.is_final) {
+            return Ok(Self { registry, entry, map });
+        }
         let id = ringfort_net::system::random() as u32;
         let map = registry.change("FENCE", &[id, map.following().version() as u32, millis(timeout)])?;
         let entry = map.following().fence();
         let entry = entry.context("an import is writing the cluster: end it by `ringfort promote` first")?;
         anyhow::ensure!(entry.id == id, "another cut-over has fenced the cluster: see `ringfort status`");
         Ok(Self { registry, entry, map })
-    }
-
-    /// Returns the cluster's fence, whoever has begun it.
-    pub(in crate::cli) fn current(target: &Target) -> anyhow::Result<Option<Self>> {
-        let mut registry = Registry::find(target)?;
-        let map = registry.map()?;
-        Ok(whole_fence(&map).map(|entry| Self { registry, entry, map }))
     }
 
     /// The version of the following databases from which a partition refuses writes.

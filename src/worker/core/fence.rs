@@ -1,12 +1,13 @@
-//! Lifts the fence of a cut-over whose owner has fallen silent, so that a tool which dies does not stop writes for good.
+//! Begins the fence of a cut-over in the partitions, and lifts it if its owner falls silent, so that a tool which dies does
+//! not stop writes for good.
 
 use super::WorkerCore;
 use crate::log::Disk;
 use crate::shard::raft::TICK_MS;
-use ringfort_wire::GroupId;
 use ringfort_wire::following::Change;
 use ringfort_wire::following::internal::{Fence, FenceStep};
 use ringfort_wire::internal::MetaChange;
+use ringfort_wire::{ClusterMap, GroupId};
 
 /// The map's fence, with the tick at which this worker first saw its latest renewal.
 #[derive(Debug, Default)]
@@ -22,6 +23,20 @@ impl FenceTimer {
 }
 
 impl<D: Disk> WorkerCore<D> {
+    /// Has the leaders log the fence of a new map at once. Ticks would do so too, but writes are refused from the first
+    /// partition on, and the cut-over waits for the last.
+    pub(super) fn propose_fence(&mut self, map: &ClusterMap) {
+        if map.following().fence().is_none() || self.log_writer.is_failing() {
+            return;
+        }
+        for (id, _) in map.all_groups() {
+            if let Some(group) = self.groups.get_mut(id.0) {
+                group.follow_imports(map.following());
+                self.schedule(id.0);
+            }
+        }
+    }
+
     /// Runs every second. Followers of the meta group count too, so that an election does not prolong the fence.
     pub(super) fn expire_fence(&mut self) {
         let fence = self.ports.map.as_ref().and_then(|map| map.following().fence());

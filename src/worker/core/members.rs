@@ -67,6 +67,7 @@ impl<D: Disk> WorkerCore<D> {
                 self.end_replica(id)?;
             }
         }
+        self.propose_fence(&map);
         self.follow_quarantined(&map)?;
         // Start new replicas last: a group's old replica must be marked for removal before its successor is considered.
         self.start_missing(&map)

@@ -184,11 +184,14 @@ fn fence(shared: &Shared, mut partitions: Partitions, length: Duration) -> anyho
         });
         Ok(probed.ok().filter(|(_, applied)| *applied >= version).map(|(positions, _)| positions))
     })?;
+    tracing::info!("all partitions have applied the fence");
     nodes::ask_any(shared, |mut client| {
         anyhow::ensure!(nodes::fetch_map(shared, &mut client)? >= epoch, "it lacks the last functions");
         Ok(())
     })?;
-    Ok(Fenced { version, at: shared.reach(&id, &positions, deadline, |_| {})? })
+    let at = shared.reach(&id, &positions, deadline, |_| {})?;
+    tracing::info!(offset = at.offset, "the stream has all writes");
+    Ok(Fenced { version, at })
 }
 
 /// Begins or renews the fence. Returns its version, and the epoch of a map that has it.
@@ -200,8 +203,7 @@ fn raise(shared: &Shared, length: Duration) -> anyhow::Result<(u64, u64)> {
     {
         return Ok(describe(fence));
     }
-    let fence = Fence::current(target)?.filter(Fence::is_final);
-    let fence = fence.map_or_else(|| Fence::begin(target, length), Ok)?;
+    let fence = Fence::begin(target, length)?;
     tracing::info!("the cluster refuses writes, for a cut-over");
     Ok(describe(own.insert(fence)))
 }
