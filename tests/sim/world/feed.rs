@@ -8,15 +8,19 @@
 //! | `stable_offsets` | A restart takes back no offset, and the backlog returns the same bytes from any offset. |
 //! | `unseen_feed` | All other laws hold, and the replicas have the digests of those copies, which record nothing. |
 //! | `lossless_cut_over` | No write that is ever acknowledged comes after the fence's offset. |
+//! | `unbroken_fence` | A lifted fence never returns, a silent owner's is lifted, and a final one holds in every partition. |
+//! | `needless_gap` | Each gap has its fault; see [`losses`]. In half of the runs, the nodes' kills are planned stops. |
 //!
 //! Cuts and copies are taken directly from the simulator's partitions, since `backups.rs` checks how a tool gets them.
 
+mod losses;
 mod reader;
 
 use super::local_clients::LocalClient;
 use super::{Event, World};
-use crate::node::Clocks;
+use crate::node::{Clocks, Death};
 use crate::options::{Options, SECOND};
+use losses::Losses;
 use reader::{Contents, DATABASE, Reader};
 use ringfort::feed::{Backlog, Batch, Checkpoint, Dialect, Feed, QUEUED_BYTES_MAX, Server, WAIT_MS};
 use ringfort::log::MemDisk;
@@ -25,7 +29,7 @@ use ringfort_testing::Rng;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::feed::{Cursor, HAS_FEED, Position, Request};
 use ringfort_wire::following::Change;
-use ringfort_wire::following::internal::FenceStep;
+use ringfort_wire::following::internal::{Fence, FenceStep};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -36,7 +40,6 @@ const CUT_OVER_US: u64 = 50 * SECOND;
 /// The number of the feed's own clients, and of the keys for which they contend.
 const WRITERS: usize = 3;
 const KEYS: u64 = 12;
-const FENCE: u32 = 77;
 
 /// The feed's machine, its reader and its clients.
 pub(super) struct FeedHost {
@@ -51,6 +54,12 @@ pub(super) struct FeedHost {
     cut_over: CutOver,
     /// When the other workloads had ended.
     cut_over_at: Option<u64>,
+    /// The ids of the fences so far. Each is the version that its owner has read.
+    fences: BTreeSet<u32>,
+    losses: Losses,
+    has_planned_stops: bool,
+    /// Whether the feed's machine has lost its power since the last batch.
+    has_crashed: bool,
 }
 
 struct Process {
@@ -61,6 +70,7 @@ struct Process {
     /// By node and worker.
     links: BTreeMap<(usize, u16), Link>,
     copy: CopyStep,
+    has_small_queues: bool,
 }
 
 struct Link {
@@ -79,10 +89,10 @@ enum CopyStep {
 
 enum CutOver {
     NotBegun,
-    /// All partitions have applied the fence by these positions.
-    Fenced(Vec<Position>),
-    /// The reader has stopped at the fence's offset, and clients go on trying until this time.
-    Switched(u64),
+    /// All partitions have applied the fence of this version by these positions.
+    Fenced(u64, Vec<Position>),
+    /// The fence is final. The reader has stopped, and clients go on trying until this time.
+    Switched(Fence, u64),
     Lifting,
     Done,
 }
@@ -95,6 +105,7 @@ impl FeedHost {
             map.settings.insert(HAS_FEED.to_owned(), "yes".to_owned());
         }
         Some(Box::new(Self {
+            has_planned_stops: rng.one_in(2),
             rng,
             disk: MemDisk::new(),
             process: None,
@@ -104,10 +115,14 @@ impl FeedHost {
             acknowledged: BTreeSet::new(),
             cut_over: CutOver::NotBegun,
             cut_over_at: None,
+            fences: BTreeSet::new(),
+            losses: Losses::default(),
+            has_crashed: false,
         }))
     }
 
     fn step(&mut self, world: &mut World) -> Result<(), String> {
+        self.losses.observe(world);
         self.write(world)?;
         let mut process = match self.process.take() {
             Some(process) => process,
@@ -133,7 +148,12 @@ impl FeedHost {
         }
         if is_dying || matches!(self.cut_over, CutOver::Done) {
             process.links.into_values().for_each(|link| close(world, link.local));
-            if self.rng.one_in(2) { self.disk.kill() } else { self.disk.crash(self.rng.next_u64()) }
+            if self.rng.one_in(2) {
+                self.disk.kill();
+            } else {
+                self.disk.crash(self.rng.next_u64());
+                self.has_crashed = true;
+            }
         } else {
             self.process = Some(process);
         }
@@ -146,11 +166,19 @@ impl FeedHost {
         world.line(|| format!("the feed starts with {recovered:?}"));
         let durable = recovered.checkpoint.clone();
         let dialect = Dialect::new(Server::Ringfort, None, &[])?;
-        let bytes_max = if self.rng.one_in(4) { 64 << 10 } else { QUEUED_BYTES_MAX };
+        let has_small_queues = self.rng.one_in(4);
+        let bytes_max = if has_small_queues { 64 << 10 } else { QUEUED_BYTES_MAX };
         let feed = Feed::new(Arc::new(world.newest_map()), dialect, recovered, bytes_max);
         world.report.feed_restarts += u64::from(feed.id().is_some());
-        let process =
-            Process { feed, backlog, durable, unwritten: None, links: BTreeMap::new(), copy: CopyStep::Idle };
+        let process = Process {
+            feed,
+            backlog,
+            durable,
+            unwritten: None,
+            links: BTreeMap::new(),
+            copy: CopyStep::Idle,
+            has_small_queues,
+        };
         self.follow(&process).map(|()| process)
     }
 
@@ -172,17 +200,29 @@ impl FeedHost {
             let cause = &batch.checkpoint.last_gap;
             world.line(|| format!("the feed has a gap: {cause}"));
             world.report.feed_gaps += 1;
-            if !["no node has", "FLUSHDB", "too many", "the backlog"].iter().any(|it| cause.starts_with(it)) {
-                return Err(format!("the feed's stream has ended without a fault: {cause}"));
-            }
+            self.check_gap(world, process, cause)?;
         }
+        self.has_crashed = false;
+        self.losses.note_checkpoint(world, &batch.checkpoint);
         process.durable = batch.checkpoint;
         Ok(true)
     }
 
+    fn check_gap(&self, world: &World, process: &Process, cause: &str) -> Result<(), String> {
+        if cause.starts_with("no node has") {
+            let partition = cause.split([' ', ':']).find_map(|word| word.parse::<usize>().ok());
+            let at = partition.and_then(|partition| process.durable.positions().get(partition).copied());
+            return at.map_or(Ok(()), |at| self.losses.check_gap(world, at));
+        }
+        let is_explained = cause.starts_with("FLUSHDB")
+            || cause.starts_with("the backlog") && self.has_crashed
+            || ["too many", "one write"].iter().any(|it| cause.starts_with(it)) && process.has_small_queues;
+        if is_explained { Ok(()) } else { Err(format!("needless_gap: {cause}")) }
+    }
+
     /// Lets the reader take what is durable.
     fn follow(&mut self, process: &Process) -> Result<(), String> {
-        if matches!(self.cut_over, CutOver::Switched(_) | CutOver::Lifting) {
+        if matches!(self.cut_over, CutOver::Switched(..) | CutOver::Lifting) {
             return Ok(());
         }
         self.reader.take_if(|reader| Some(&*reader.id) != process.feed.id());
@@ -238,35 +278,85 @@ impl FeedHost {
         }
         let following = feed.map().following().clone();
         let logs = world.logs();
-        let applied = logs.count().iter().map(|p| logs.machine(p).following_version()).min();
+        let applied: BTreeSet<_> = logs.count().iter().map(|p| logs.machine(p).following_version()).collect();
+        let holds = |fence: &Fence| applied.iter().eq([&fence.version]);
+        if let Some(fence) = following.fence() {
+            self.disturb_fence(world, fence)?;
+        }
         match (&self.cut_over, following.fence(), &self.reader) {
             (CutOver::Lifting, None, _) => self.cut_over = CutOver::Done,
-            (CutOver::Lifting, ..) => world.change_imports(Change::Fence(FENCE, FenceStep::Remove)),
+            (CutOver::Lifting, Some(fence), _) => {
+                world.change_imports(Change::Fence(fence.id, FenceStep::Remove))
+            }
+            (CutOver::Switched(fence, _), mapped, _) if mapped != Some(*fence) || !holds(fence) => {
+                return Err(format!(
+                    "unbroken_fence: {fence:?} has become {mapped:?}, and {applied:?} in the logs"
+                ));
+            }
             (.., None) => self.cut_over = CutOver::NotBegun,
             (CutOver::NotBegun, None, _) if self.rng.one_in(16) => {
                 // The workload of imports may have left its second one.
                 world.change_imports(Change::Forget(2));
-                let begin = FenceStep::Begin { version: following.version() as u32, timeout_ms: 60_000 };
-                world.change_imports(Change::Fence(FENCE, begin));
+                let timeout_ms = if self.fences.len() < 2 { self.rng.spread(1, 1000) as u32 } else { 60_000 };
+                // Late copies of the earlier requests come first.
+                for version in self.fences.iter().copied().chain([following.version() as u32]) {
+                    world.change_imports(Change::Fence(version, FenceStep::Begin { version, timeout_ms }));
+                }
             }
-            (CutOver::NotBegun, Some(fence), _) if applied >= Some(fence.version) => {
+            (CutOver::NotBegun, Some(fence), _) if holds(&fence) => {
                 let positions = positions_of(world);
                 // Every transaction has ended before the fence, so these positions are a cut.
                 if !feed.stop_at(&positions) || cut_of(world).is_none() {
                     return Err("lossless_cut_over: the fence divides a transaction".to_owned());
                 }
                 *copy = CopyStep::Reaching(positions.clone(), contents_of(world), self.writes);
-                self.cut_over = CutOver::Fenced(positions);
+                self.cut_over = CutOver::Fenced(fence.version, positions);
             }
-            (CutOver::Fenced(positions), ..) if feed.has_sent(positions) => {
-                self.cut_over = CutOver::Switched(world.now + SECOND / 2);
+            (CutOver::Fenced(version, _), fence, _) if fence.is_none_or(|it| it.version != *version) => {
+                self.cut_over = CutOver::NotBegun;
             }
-            (CutOver::Switched(until), _, Some(reader)) if world.now > *until && self.writers.is_empty() => {
+            (CutOver::Fenced(_, positions), Some(fence), _) if feed.has_sent(positions) => {
+                // Some owners die here, and only the timeout ends their fence.
+                let is_alive = !fence.timeout_ms.is_multiple_of(3) || fence.timeout_ms > 1000;
+                if fence.is_final {
+                    self.cut_over = CutOver::Switched(fence, world.now + SECOND / 2);
+                } else if is_alive && self.rng.one_in(8) {
+                    let steps = [
+                        FenceStep::MakeFinal,
+                        FenceStep::MakeFinal,
+                        FenceStep::Renew(fence.timeout_ms),
+                        FenceStep::Lift,
+                    ];
+                    let step = steps[self.rng.index(if self.fences.len() < 3 { 4 } else { 3 })];
+                    world.change_imports(Change::Fence(fence.id, step));
+                }
+            }
+            (CutOver::Switched(_, until), _, Some(reader))
+                if world.now > *until && self.writers.is_empty() =>
+            {
                 reader.check_acknowledged(&self.acknowledged)?;
+                reader.compare(&contents_of(world))?;
                 world.report.feed_cut_overs += 1;
                 self.cut_over = CutOver::Lifting;
             }
             _ => {}
+        }
+        Ok(())
+    }
+
+    /// May kill a node under a new fence, and sends a final one the steps that come too late.
+    fn disturb_fence(&mut self, world: &mut World, fence: Fence) -> Result<(), String> {
+        if fence.version != u64::from(fence.id) + 1 {
+            return Err(format!("unbroken_fence: {fence:?} has returned"));
+        }
+        if self.fences.insert(fence.id) && !world.options.is_faultless && self.rng.one_in(2) {
+            let node = self.rng.index(world.nodes.len());
+            let die = Event::Die { node, life: world.nodes[node].life, is_crash: false };
+            world.after(self.rng.spread(1, SECOND / 2), die);
+        }
+        if fence.is_final && self.rng.one_in(8) {
+            let step = [FenceStep::Lift, FenceStep::Expire(fence.renewals)][self.rng.index(2)];
+            world.change_imports(Change::Fence(fence.id, step));
         }
         Ok(())
     }
@@ -290,8 +380,8 @@ impl FeedHost {
             }
         }
         let is_wanted = match self.cut_over {
-            CutOver::NotBegun | CutOver::Fenced(_) => !world.is_healed || self.cut_over_at.is_some(),
-            CutOver::Switched(until) => world.now <= until,
+            CutOver::NotBegun | CutOver::Fenced(..) => !world.is_healed || self.cut_over_at.is_some(),
+            CutOver::Switched(_, until) => world.now <= until,
             CutOver::Lifting | CutOver::Done => false,
         };
         // A cut needs a moment at which no transaction is half done.
@@ -382,6 +472,27 @@ impl World {
             self.feed = Some(host);
         }
         Ok(())
+    }
+
+    /// Called before a node's process ends.
+    pub(super) fn stop_recording(&mut self, node: usize, death: Death) {
+        let Some(mut host) = self.feed.take() else { return };
+        let state = &mut self.nodes[node];
+        if host.has_planned_stops && death == Death::Kill && state.doom.is_none() && !state.is_full {
+            for worker in &mut state.workers {
+                worker.core.iter_mut().for_each(|core| core.save_recordings(&worker.disk));
+            }
+        } else {
+            host.losses.note_loss(self, node);
+        }
+        self.feed = Some(host);
+    }
+
+    /// Called when a node has received a snapshot.
+    pub(super) fn skip_recording(&mut self, node: usize) {
+        let Some(mut host) = self.feed.take() else { return };
+        host.losses.note_snapshot(self, node);
+        self.feed = Some(host);
     }
 
     /// Begins the cut-over, which no other workload would stand. Returns false if there is no feed, or it has ended.

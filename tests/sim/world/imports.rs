@@ -1,6 +1,9 @@
 //! Checks `changed_by_import_alone`: an import increments counters that are long past their expiry, while clients try to
 //! change them. A second database begins and ends to follow all the time, so that `Follow` meets holds and faults.
 //!
+//! It checks `exact_place` too: each transaction stores its number both in a key and as its place, and the next one must find
+//! the two equal. One with a command that fails must be discarded.
+//!
 //! Each request has a connection of its own. After the faults the import is promoted, and the final checks demand that every
 //! partition learns of that and removes the counters.
 
@@ -164,7 +167,13 @@ impl World {
                 let len = 1 + self.rng.index(COUNTERS.len());
                 self.imports.sent[..len].iter_mut().for_each(|sent| *sent += 1);
                 let writes = COUNTERS.map(|key| format!("INCR {key}\r\nPEXPIREAT {key} 1\r\n"));
-                let lines = format!("MULTI\r\n{}EXEC", writes[..len].concat());
+                let (number, key) = (self.imports.sent[0], COUNTERS[len - 1]);
+                let failing = if self.rng.one_in(8) { "LPUSH lock wrong\r\n" } else { "" };
+                let lines = format!(
+                    "MULTI\r\n{}{failing}SET {{lock}}{key} {number} GET PXAT 1\r\nRINGFORT IMPORT PLACE {key}\r\n\
+                     RINGFORT IMPORT PLACE {key} {number}\r\nEXEC",
+                    writes[..len].concat()
+                );
                 return Ok(Some(self.send_import_call(call.local, Action::Increment(len), &lines)));
             }
             (Action::Increment(len), Some(Value::Array(replies))) => {
@@ -173,6 +182,10 @@ impl World {
                     changed_by_import_alone(counter, self.imports.seen[n] + 1..=self.imports.sent[n])
                         .map_err(|violation| violation.to_string())?;
                     self.imports.seen[n] = counter;
+                }
+                match &replies[2 * len..] {
+                    [last, place, _] if Some(last.as_bytes().unwrap_or_default()) == place.as_bytes() => {}
+                    _ => return Err(format!("exact_place: an import's transaction is answered {replies:?}")),
                 }
                 self.report.imported_writes += 1;
             }

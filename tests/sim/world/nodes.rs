@@ -74,6 +74,7 @@ impl World {
         if self.nodes[node].workers.iter().flat_map(|worker| &worker.core).any(|core| core.has_claims()) {
             self.queues.lose_claims(0);
         }
+        self.stop_recording(node, death);
         self.nodes[node].stop(death, now, seed);
         self.invariants.forget(node);
         for conn in 0..self.conns.len() {
@@ -393,6 +394,7 @@ impl World {
         w.is_job_running = !w.jobs.is_empty();
         let has_more = w.is_job_running;
         if let Some((number, is_durable)) = answer {
+            self.skip_recording(node);
             self.answer_snapshot(number, is_durable);
         }
         self.line(|| format!("n{} job done: {}", node + 1, text.unwrap_or_default()));
