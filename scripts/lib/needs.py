@@ -44,10 +44,15 @@ def macos_rust() -> dict[str, str]:
     return {"MACOS_RUST_BIN": str(installed("MACOS_RUST_BIN", "macos-rust-1.96", "cargo", packages))}
 
 
+def actionlint() -> dict[str, str]:
+    return {"ACTIONLINT_BIN": str(installed("ACTIONLINT_BIN", "actionlint-1.7", "actionlint", ["actionlint=1.7"]))}
+
+
 NEEDS: dict[str, Callable[[], dict[str, str]]] = {
     "binaries": lambda: {"RINGFORT_BIN": str(build_release())},
     "redis-8": lambda: server("REDIS_8_BIN", "redis", "8.8"),
     "valkey-9": lambda: server("VALKEY_9_BIN", "valkey", "9.1"),
     "kubernetes": kubernetes,
     "macos-rust": macos_rust,
+    "actionlint": actionlint,
 }

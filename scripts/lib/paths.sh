@@ -19,3 +19,6 @@ build_release() { [ -n "${RINGFORT_BIN:-}" ] || (cd "$top" && cargo build --rele
 
 # Prints the folder of what outlasts `cargo clean`: builds of releases, installed servers, verdicts of the release check.
 cache_folder() { realpath -m "${XDG_CACHE_HOME:-$HOME/.cache}/ringfort"; }
+
+# Prints the version of the workspace, which the names of the downloads contain.
+workspace_version() { sed -n 's/^version = "\(.*\)"/\1/p' "$top/Cargo.toml" | head -n 1; }
