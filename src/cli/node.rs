@@ -21,7 +21,7 @@ use super::{default_data_dir, page, process};
 #[command(after_help = "\
 Examples:
   ringfort node --config configs/local.toml --id n1
-  ringfort node --config prod.toml --id cache-1 --data-dir /var/lib/ringfort
+  ringfort node --config prod.toml --id cache-1 --data-dir /var/lib/ringfort/cache-1
   ringfort node --config prod.toml --id cache-1 --workers 8 --log-format json")]
 pub(super) struct Args {
     /// The file that describes the cluster; the same on every node

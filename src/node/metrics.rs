@@ -138,7 +138,7 @@ impl Metrics {
         out.single(
             "ringfort_last_backup_timestamp_seconds",
             Kind::Gauge,
-            "The moment that the cluster's last complete backup shows, in Unix time; 0 if there has been none.",
+            "When the cluster's last successful backup began, in Unix time; 0 if there has been none.",
             shared.map().map_or(0, |map| map.last_backup_s()),
         );
         write_feeds(shared, &mut out);

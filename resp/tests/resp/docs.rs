@@ -176,7 +176,7 @@ const PARTLY: &[(&str, &str)] = &[
         "restore",
         "payloads up to the largest value, of Redis up to 8.8 and Valkey up to 9.1; see [DUMP and RESTORE](../internals/details/commands.md#dump-and-restore)",
     ),
-    ("role", "always a master without replicas, because roles belong to partitions; see `ringfort status`"),
+    ("role", "a master, unless Sentinel lists it as a replica, because roles belong to partitions"),
     (
         "scan",
         "a proxy scans the whole cluster, and a node the partitions that it leads; a pattern has at most 1,024 bytes, so that matching one key is quick",
@@ -208,7 +208,7 @@ const PARTLY: &[(&str, &str)] = &[
         "srandmember",
         "a negative count is limited to -1048576, because the elements are drawn before the reply is written",
     ),
-    ("swapdb", "through a proxy only; not atomic across partitions"),
+    ("swapdb", "through a proxy only; not atomic across partitions without a feed"),
     ("touch", "not atomic across partitions"),
     ("unlink", "not atomic across partitions"),
     (

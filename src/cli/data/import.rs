@@ -77,7 +77,7 @@ pub(in crate::cli) struct Args {
     /// Only read the source, and print what it holds, what would stop an import, and how its settings differ; needs no cluster
     #[arg(long)]
     check: bool,
-    /// Copy once by SCAN and DUMP, for a server that refuses PSYNC; its writes must rest meanwhile
+    /// Copy once by SCAN and DUMP, for a server that refuses PSYNC; stop its writers first
     #[arg(long)]
     scan: bool,
     #[command(flatten)]
