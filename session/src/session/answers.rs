@@ -194,6 +194,10 @@ impl Session {
 
     #[cold]
     fn log_slow(&self, asked: &CommandInfo, us: u64) {
+        // A feed's requests wait for writes, many times a second, and would push all other entries out.
+        if asked.spec.name == "ringfort|feed" {
+            return;
+        }
         let (clients, mut slot) = (&self.connection.clients, None);
         let mark = clients.slow_mark();
         self.connection.log_slow(us, || {

@@ -32,6 +32,8 @@ fn a_replica_follows_from_its_copy_to_the_cut_over() {
     site.wait_until_equal();
 
     site.continues_after_a_restart_and_flushes();
+    let slow_log = site.cluster.node_client(0).call("SLOWLOG GET -1");
+    assert!(!slow_log.to_uppercase().contains("FEED\r\n"), "{slow_log}");
     site.judges_its_readers();
     site.stops_at_what_the_replica_lacks();
     site.pauses_and_cuts_over();
