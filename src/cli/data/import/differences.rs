@@ -4,6 +4,7 @@ use anyhow::Context as _;
 use ringfort_loadgen::conn::login;
 use ringfort_loadgen::terminal::escape;
 use ringfort_wire::acl::DEFAULT_USER;
+use ringfort_wire::feed::BACKLOG_SIZE;
 use ringfort_wire::settings::{MAXMEMORY, PROTECTED_MODE, SENTINEL_NAMES};
 use serde_json::json;
 
@@ -15,8 +16,9 @@ use crate::cli::data::load::{Setup, list_settings};
 use crate::cli::settings::{self, SettingValues};
 use crate::cli::terminal::progress::Progress;
 
-/// These depend on where a server runs.
-const NOT_COMPARED: [&str; 2] = [PROTECTED_MODE, SENTINEL_NAMES];
+/// The first two depend on where a server runs. Redis's backlog of 1 MiB only bridges a broken link, but here every write
+/// waits in it for a feed.
+const NOT_COMPARED: [&str; 3] = [PROTECTED_MODE, SENTINEL_NAMES, BACKLOG_SIZE];
 
 /// Returns what `args` asks to take over from the source's first primary. Compares the rest with the cluster, or with the
 /// defaults if no cluster answers.

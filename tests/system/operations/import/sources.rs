@@ -163,4 +163,5 @@ fn an_import_lists_settings_and_users_or_takes_them_over() {
     for line in ["CONFIG GET maxmemory-policy", "CONFIG GET notify-keyspace-events", "ACL USERS"] {
         assert_eq!(pair.cluster.node_client(0).call(line), pair.source.call(line));
     }
+    assert!(pair.cluster.node_client(0).call("CONFIG GET repl-backlog-size").contains("268435456"));
 }
