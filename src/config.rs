@@ -29,6 +29,7 @@ mod write;
 pub use hosts::Hosts;
 pub(crate) use leaders::LEADERS_AUTO;
 pub use place::Place;
+pub(crate) use read::DEFAULT_MAXMEMORY_BYTES;
 pub use read::KEYS;
 pub(crate) use secret::read as read_peer_secret;
 

@@ -22,6 +22,7 @@ use crate::cli::process::pause;
 use crate::cli::settings::{self, SettingChange, SettingValues, compare, connect_to_newest};
 use crate::cli::status::{Status, fetch_status};
 use crate::cli::terminal::progress::Progress;
+use crate::config::DEFAULT_MAXMEMORY_BYTES;
 
 /// Time for the partitions to follow their node's map, which they read every 100 ms.
 const PARTITIONS_DELAY: Duration = Duration::from_millis(300);
@@ -193,7 +194,9 @@ pub(in crate::cli) fn list_settings(
     present: Option<&SettingValues>,
     progress: &Progress,
 ) {
-    let (changes, refusals) = compare(wanted, present.unwrap_or(&SettingValues::new()), FEATURE_LEVEL);
+    // The table of settings has no limit, but a cluster forms with that of its config file.
+    let defaults = SettingValues::from([(MAXMEMORY.to_owned(), DEFAULT_MAXMEMORY_BYTES.to_string())]);
+    let (changes, refusals) = compare(wanted, present.unwrap_or(&defaults), FEATURE_LEVEL);
     refusals.iter().for_each(|refusal| progress.warn(refusal));
     for change in changes {
         let difference =
