@@ -1,6 +1,6 @@
 //! Maps keys to partitions and partitions to nodes. Everything here is a pure function without I/O.
 //!
-//! A key's [`slot`] and [`PartitionId`] never change. Only the nodes of a partition do ([`placement`]).
+//! A key's [`slot`] never changes, and its [`PartitionId`] only when the partitions split. [`placement`] chooses the nodes.
 //!
 //! Read in this order: [`slot`], [`ring`], [`placement`] with its solver `flow`, and [`mod@plan`].
 

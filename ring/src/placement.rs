@@ -104,7 +104,7 @@ pub enum PlaceError {
         weight: u32,
     },
     /// The previous placement has a different number of partitions.
-    #[error("the previous placement has {previous} partitions, not {partitions}: the number never changes")]
+    #[error("the previous placement has {previous} partitions, not {partitions}")]
     PartitionsDiffer {
         /// Number of partitions in the previous placement.
         previous: usize,
