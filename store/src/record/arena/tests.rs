@@ -40,6 +40,10 @@ fn only_whole_empty_pages_of_the_kernel_are_released() {
                 "a part of a page of {kernel_page_bytes} bytes is released"
             );
         }
+        // The portable advice leaves the content in place, so a released page looks like any other.
+        if ringfort_resp::internal::is_portable() {
+            continue;
+        }
         let resident = (0..PAGES).filter(|page| !is_released(&arena, *page)).count();
         assert!(resident <= arena.kept * count || count > CHUNK_PAGES, "{kernel_page_bytes}: {resident}");
     }
