@@ -271,6 +271,13 @@ pub struct Submission<'a> {
     pub body: &'a [u8],
 }
 
+impl<'a> Submission<'a> {
+    /// A command that is never resent, and that waits for no earlier write of its sender.
+    pub(crate) fn without_session(origin: Origin, body: &'a [u8]) -> Self {
+        Self { origin, session: 0, seq: 0, acked: 0, is_after_queued: false, body }
+    }
+}
+
 /// What the cluster map says of a group's replicas.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Seats {

@@ -560,7 +560,7 @@ impl Group {
         // A follower's request is served as a read, so that a deposed leader cannot return a stale index.
         for (replica, round) in std::mem::take(&mut self.reads.follower_requests) {
             let origin = Origin::Follower { replica, round };
-            let ask = Submission { origin, session: 0, seq: 0, acked: 0, is_after_queued: false, body: &[] };
+            let ask = Submission::without_session(origin, &[]);
             self.read(ask, now, ports, executed);
         }
         self.refuse_if_sealed(ports);

@@ -55,8 +55,7 @@ impl Group {
     /// Ends the pause, and queues the steps that it has held back.
     pub(crate) fn resume_commits(&mut self, ports: &mut impl Ports) {
         for (origin, body) in self.transactions.pause.take().into_iter().flat_map(|pause| pause.steps) {
-            let step =
-                Submission { origin, session: 0, seq: 0, acked: 0, is_after_queued: false, body: &body };
+            let step = Submission::without_session(origin, &body);
             self.write(OpKind::Command, step, ports);
         }
     }

@@ -257,14 +257,7 @@ impl<D: Disk> WorkerCore<D> {
         let Some(group) = self.groups.get_mut(GroupId::META.0) else { return };
         let is_known = matches!(group.machine(), Machine::Meta(m) if m.map().is_some());
         if group.raft().is_leader() && is_known {
-            let submission = Submission {
-                origin: Origin::None,
-                session: 0,
-                seq: 0,
-                acked: 0,
-                is_after_queued: false,
-                body,
-            };
+            let submission = Submission::without_session(Origin::None, body);
             group.write(OpKind::Command, submission, &mut self.ports);
             self.schedule(GroupId::META.0);
         }

@@ -114,14 +114,7 @@ impl<D: Disk> WorkerCore<D> {
             && let Some(map) = self.shared.map()
         {
             let body = Change { expected_epoch: 0, map: (*map).clone() }.encode();
-            let submission = Submission {
-                origin: Origin::None,
-                session: 0,
-                seq: 0,
-                acked: 0,
-                is_after_queued: false,
-                body: &body,
-            };
+            let submission = Submission::without_session(Origin::None, &body);
             group.write(OpKind::Command, submission, &mut self.ports);
             self.schedule(GroupId::META.0);
         }

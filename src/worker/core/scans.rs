@@ -48,14 +48,7 @@ pub(super) fn follow_level(group: &mut Group, map_level: u16, ports: &mut PortTa
     let is_behind =
         group.machine().level() < level::internal::SCAN_BOUNDS && level::internal::SCAN_BOUNDS <= map_level;
     if is_behind && group.takes_writes() && group.store().is_some_and(|store| store.logical_bytes() != 0) {
-        let nothing = Submission {
-            origin: Origin::None,
-            session: 0,
-            seq: 0,
-            acked: 0,
-            is_after_queued: false,
-            body: &[],
-        };
+        let nothing = Submission::without_session(Origin::None, &[]);
         group.write(OpKind::Expire, nothing, ports);
     }
 }

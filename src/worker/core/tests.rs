@@ -304,14 +304,7 @@ fn a_leader_whose_disk_stalls_has_others_lead_and_leads_again_when_it_is_quick()
     // Submit a write that changes nothing: the key does not exist.
     let led = cluster.nodes[0].groups().find(|group| group.raft().is_leader()).unwrap().id();
     let body = [&[0; 8][..], b"k"].concat();
-    let write = Submission {
-        origin: Origin::None,
-        session: 0,
-        seq: 0,
-        acked: 0,
-        is_after_queued: false,
-        body: &body,
-    };
+    let write = Submission::without_session(Origin::None, &body);
     cluster.nodes[0].submit_write(led, OpKind::Expire, write);
     let now = at(cluster.now_us);
     cluster.settle(0, now);

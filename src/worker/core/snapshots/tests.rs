@@ -162,14 +162,7 @@ impl Trio {
             let mut body = Vec::new();
             let args: [&[u8]; 2] = [&key, VALUE];
             CommandBody::encode(&mut body, Command::Set as u16, Protocol::Resp2, args.iter());
-            let write = Submission {
-                origin: Origin::None,
-                session: 0,
-                seq: 0,
-                acked: 0,
-                is_after_queued: false,
-                body: &body,
-            };
+            let write = Submission::without_session(Origin::None, &body);
             let core = &mut self.cores[leader];
             let group = core.groups.get_mut(GROUP.0).expect("it leads");
             group.write(OpKind::Command, write, &mut core.ports);

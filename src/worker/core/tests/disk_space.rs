@@ -65,14 +65,7 @@ impl Bench {
             [&[key.as_bytes()], more].concat().iter(),
         );
         for n in 0..3 {
-            let write = Submission {
-                origin: Origin::None,
-                session: 0,
-                seq: 0,
-                acked: 0,
-                is_after_queued: false,
-                body: &body,
-            };
+            let write = Submission::without_session(Origin::None, &body);
             self.cluster.nodes[n].submit_write(id, OpKind::Command, write);
             self.cluster.settle(n, at(self.cluster.now_us));
         }

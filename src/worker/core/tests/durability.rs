@@ -75,8 +75,7 @@ impl Nodes {
         let is_led = |group: &&Group| group.raft().is_leader() && group.id() != GroupId::META;
         let led = self.cluster.nodes[0].groups().find(is_led).unwrap().id();
         let body = &[&[0; 8][..], b"k"].concat();
-        let write =
-            Submission { origin: Origin::None, session: 0, seq: 0, acked: 0, is_after_queued: false, body };
+        let write = Submission::without_session(Origin::None, body);
         self.cluster.nodes[0].submit_write(led, OpKind::Expire, write);
         self.run(100_000);
     }

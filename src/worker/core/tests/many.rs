@@ -48,8 +48,7 @@ impl Linked {
 
     fn set(&mut self, args: &[&str]) {
         let body = &body(Command::Set, args);
-        let write =
-            Submission { origin: Origin::None, session: 0, seq: 0, acked: 0, is_after_queued: false, body };
+        let write = Submission::without_session(Origin::None, body);
         self.cluster.nodes[self.leader].submit_write(GroupId::of(self.partition), OpKind::Command, write);
         self.cluster.settle(self.leader, at(self.cluster.now_us));
         self.cluster.run(5_000, |_| false);

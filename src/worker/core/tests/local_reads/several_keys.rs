@@ -26,8 +26,7 @@ impl Hosted {
     /// Commits a step of a transaction in the partition of `key`, which `node` leads.
     fn log_step(&mut self, node: usize, key: &str, body: &[u8]) {
         let (id, core) = (self.group_of(node, key).id(), &mut self.cluster.nodes[node]);
-        let step =
-            Submission { origin: Origin::None, session: 0, seq: 0, acked: 0, is_after_queued: false, body };
+        let step = Submission::without_session(Origin::None, body);
         core.groups.get_mut(id.0).unwrap().write(OpKind::Command, step, &mut core.ports);
         core.schedule(id.0);
         (0..5).for_each(|_| self.step(|_| false));
