@@ -210,21 +210,26 @@ impl Generator {
         }
     }
 
+    /// Adds `option`, and nearly always its time if it takes one.
+    fn option_with_time(&mut self, option: &str, words: &mut Words) {
+        words.push(self.cased(option));
+        let number = match option {
+            "EX" => self.relative(1),
+            "PX" => self.relative(1000),
+            "EXAT" => self.absolute(1),
+            "PXAT" => self.absolute(1000),
+            _ => return,
+        };
+        if self.random(50) != 0 {
+            words.push(number);
+        }
+    }
+
     fn set_options(&mut self, words: &mut Words) {
         for _ in 0..self.one_of(&[0, 0, 0, 1, 1, 1, 1, 2, 2, 3]) {
             let option =
                 self.one_of(&["NX", "XX", "GET", "EX", "PX", "EXAT", "PXAT", "KEEPTTL", "PERSIST", "BAD"]);
-            words.push(self.cased(option));
-            let number = match option {
-                "EX" => self.relative(1),
-                "PX" => self.relative(1000),
-                "EXAT" => self.absolute(1),
-                "PXAT" => self.absolute(1000),
-                _ => continue,
-            };
-            if self.random(50) != 0 {
-                words.push(number);
-            }
+            self.option_with_time(option, words);
         }
         self.spoil(words);
     }
@@ -262,17 +267,7 @@ impl Generator {
             let option = self.one_of(&[
                 "EX", "PX", "EXAT", "PXAT", "EX", "PX", "EXAT", "PXAT", "PERSIST", "KEEPTTL", "NX",
             ]);
-            words.push(self.cased(option));
-            let number = match option {
-                "EX" => self.relative(1),
-                "PX" => self.relative(1000),
-                "EXAT" => self.absolute(1),
-                "PXAT" => self.absolute(1000),
-                _ => continue,
-            };
-            if self.random(50) != 0 {
-                words.push(number);
-            }
+            self.option_with_time(option, words);
         }
         self.spoil(words);
     }
