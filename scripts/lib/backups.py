@@ -35,7 +35,7 @@ def running_cluster(folder: Path, partitions: int) -> Iterator[Cluster]:
     try:
         for name in [*cluster.nodes, "proxy"]:
             cluster.start(name)
-        cluster.wait_until("the cluster serves", lambda: cluster.connect("proxy").call("DBSIZE") == b":0\r\n")
+        cluster.wait_until_formed()
         yield cluster
     finally:
         cluster.stop(signal.SIGKILL)

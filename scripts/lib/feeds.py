@@ -75,7 +75,7 @@ def running(cluster_section: str, workers: int = 1) -> Iterator[Site]:
         site.write_config(cluster_section)
         for name in *site.nodes, "proxy":
             site.start(name, workers=workers)
-        site.wait_until("the cluster serves", lambda: site.connect("proxy").call("DBSIZE") == b":0\r\n")
+        site.wait_until_formed()
         yield site
     finally:
         for name in {"feed", "replica"} & set(site.processes):

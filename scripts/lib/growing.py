@@ -111,7 +111,7 @@ def three_nodes(nodes_max: int, keys: int, flags: argparse.Namespace) -> Iterato
     try:
         cluster.describe(3, 16)
         cluster.start("proxy")
-        cluster.wait_until("the cluster serves", lambda: cluster.connect("proxy").call("DBSIZE") == b":0\r\n")
+        cluster.wait_until_formed()
         cluster.fill(keys)
         cluster.wait_until_healthy()
         yield cluster

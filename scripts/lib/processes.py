@@ -93,6 +93,10 @@ class Cluster:
             raise ConnectionError(f"{node} answers {reply!r}")
         return json.loads(reply.split(b"\r\n", 1)[1])
 
+    def wait_until_formed(self) -> None:
+        """Waits until the proxy reaches all partitions of a new, empty cluster."""
+        self.wait_until("the cluster serves", lambda: self.connect("proxy").call("DBSIZE") == b":0\r\n")
+
     def wait_until(self, what: str, condition: Callable[[], bool]) -> None:
         deadline = time.monotonic() + WAIT_SECONDS
         while not self.ended() and time.monotonic() < deadline:

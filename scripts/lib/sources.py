@@ -21,6 +21,11 @@ TAGS = ("{b}", "{c}", "{a}")
 SLOTS = ((0, 5460), (5461, 10922), (10923, 16383))
 
 
+def demand(condition: object, failure: str) -> None:
+    if not condition:
+        raise SystemExit(failure)
+
+
 def wait_until(what: str, condition: Callable[[], object]) -> None:
     deadline = time.monotonic() + WAIT_SECONDS
     while time.monotonic() < deadline:
@@ -86,7 +91,7 @@ class Bench:
         self.cluster.write_config('name = "import"\npartitions = 16')
         for name in *NODES, "proxy":
             self.cluster.start(name)
-        self.cluster.wait_until("the cluster serves", lambda: self.target().call("DBSIZE") == b":0\r\n")
+        self.cluster.wait_until_formed()
         config = f'save ""\nrepl-diskless-sync-delay 0\nbusy-reply-threshold 50\nuser copy on >secret {RIGHTS}\n'
         if self.kind == "cluster":
             config += "cluster-enabled yes\ncluster-node-timeout 3000\ncluster-allow-replica-migration no\n"
