@@ -2,21 +2,15 @@
 
 import contextlib
 import random
-import sys
 import threading
 import time
 from collections.abc import Callable
 
 from lib.resp import Client
-from lib.sources import wait_until
+from lib.sources import demand, wait_until
 
 ACCOUNTS = [f"account:{number}" for number in range(40)]
 BALANCE = 1000
-
-
-def demand(condition: object, failure: str) -> None:
-    if not condition:
-        sys.exit(failure)
 
 
 def balances(client: Client) -> list[int]:
