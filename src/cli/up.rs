@@ -99,6 +99,8 @@ struct Plan {
     file: PathBuf,
     /// The file's metadata when it was read, to detect later changes.
     stamp: follow::Stamp,
+    /// The value of `partitions` in the user's file, if it has the key.
+    named_partitions: Option<u16>,
     data_dir: PathBuf,
     /// The offset added to the ports of the user's file.
     offset: PortOffset,
@@ -133,6 +135,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let data_dir = args.data_dir.unwrap_or_else(|| default_data_dir(&config.cluster.name));
     // Take the lock before reading the nodes' maps or writing any file, so that two `up`s cannot share a folder.
     let _lock = prepare::lock(&data_dir)?;
+    let named_partitions = config.named_partitions(&file);
     let decide::Start { file: config, running, ignored } = start(config, &file, &data_dir)?;
     ports::check_ports(&running, &file)?;
     if args.log.format(&config.log) == Format::Json {
@@ -156,6 +159,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
         running,
         file,
         stamp,
+        named_partitions,
         data_dir,
         offset,
         has_log_files,
@@ -373,6 +377,7 @@ mod tests {
             config,
             file: "f.toml".into(),
             stamp: None,
+            named_partitions: None,
             offset: PortOffset::NONE,
             has_log_files: false,
             data_dir: "d".into(),

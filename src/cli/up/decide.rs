@@ -96,14 +96,18 @@ fn keep_name(name: &str, new: &mut ClusterConfig) -> Vec<Ignored> {
     Vec::from_iter((wanted != name).then_some((Place::Cluster("name"), text)))
 }
 
-/// Resets the partitions in `new` at a start. A split cannot be undone, and the file may only be another version's.
-fn keep_partitions(map: &ClusterMap, new: &mut ClusterConfig) -> Option<Ignored> {
+/// Resets the partitions in `new`, which are those of the file at the start. A split cannot be undone, and the file may
+/// only be another version's.
+pub(super) fn keep_partitions(map: &ClusterMap, new: &mut ClusterConfig) -> Option<Ignored> {
     let wanted = std::mem::replace(&mut new.partitions, map.partitions);
     let (is, was) = (wanted.get(), map.partitions.get());
     let text = if is < was {
         fewer_partitions(wanted, map.partitions)
     } else {
-        format!("partitions is {is}, the cluster has {was}: a start splits nothing, but saving the file will")
+        format!(
+            "partitions is {is}, the cluster has {was}: a start splits nothing; to split, run `ringfort apply` or \
+             change that number"
+        )
     };
     (is != was).then_some((Place::Cluster("partitions"), text))
 }

@@ -78,6 +78,10 @@ pub(super) struct Reconciler<'a> {
     noted_level: Option<u16>,
     /// `Set` from a save of the file until the cluster has its settings.
     settings_mode: SettingsMode,
+    /// The value of `partitions` in the last valid file, if it has the key.
+    named_partitions: Option<u16>,
+    /// Whether a save has changed that value. A split cannot be undone, so an edit of another key must not start one.
+    can_split: bool,
 }
 
 /// The progress of applying the file.
@@ -148,6 +152,8 @@ impl<'a> Reconciler<'a> {
             has_announced_draft: false,
             noted_level: None,
             settings_mode: SettingsMode::Note,
+            named_partitions: up.named_partitions,
+            can_split: false,
         }
     }
 
@@ -191,6 +197,7 @@ impl<'a> Reconciler<'a> {
             self.up.offset.apply(config)
         };
         let config = read();
+        let named_partitions = config.as_ref().ok().and_then(|config| config.named_partitions(path));
         if self.watch.has_changed() {
             return; // the file was being written, so the read may be partial
         }
@@ -210,8 +217,12 @@ impl<'a> Reconciler<'a> {
         self.last_obstacle.clear();
         let (file, ignored) = decide::keep(&self.running, config);
         report_ignored(path, ignored);
+        let has_new_partitions = named_partitions != self.named_partitions;
+        self.named_partitions = named_partitions;
+        self.can_split |= has_new_partitions;
         // CONFIG SET may have changed the cluster, so the settings of an unchanged file are compared again.
         if file == self.file
+            && !has_new_partitions
             && file.settings().is_empty()
             && matches!(self.state, State::Settled { is_refused: false })
         {
@@ -334,10 +345,15 @@ impl<'a> Reconciler<'a> {
             return self.readdress(node, view).await;
         }
         let State::Due { attempts, is_shown, is_first } = self.state else { return };
-        let (config, name) = (self.file.clone(), self.file_name());
+        let (mut config, name) = (self.file.clone(), self.file_name());
+        // The plan itself keeps the partitions if the file lacks the key.
+        let ignored = match self.named_partitions {
+            Some(_) if !self.can_split => decide::keep_partitions(&view.0, &mut config.cluster),
+            _ => None,
+        };
         let mode = self.settings_mode;
         let planned = blocking(move || Ok(Planned::new(config, mode, &name, view))).await;
-        let planned = match planned {
+        let mut planned = match planned {
             Ok(Ok(planned)) => planned,
             Ok(Err(refusals)) => {
                 // A refusal that points at no key of the file is caused by the cluster's state, and may clear.
@@ -350,6 +366,7 @@ impl<'a> Reconciler<'a> {
             }
             Err(error) => return self.refused(&format!("{error:#}")),
         };
+        planned.notes.extend(ignored.map(|(_, note)| note));
         self.noted_level = (!planned.notes.is_empty()).then_some(planned.map.feature_level);
         if planned.plan.is_empty() {
             self.settings_mode = SettingsMode::Note;

@@ -321,7 +321,7 @@ fn files_that_are_wrong_change_nothing() {
 }
 
 #[test]
-fn saving_the_file_splits_and_a_start_does_not() {
+fn only_a_save_that_changes_the_number_splits() {
     let mut up = Up::start(Options { nodes: 1, replicas: 1, ..Options::default() });
     let count = |up: &Up| up.status()["partitions"].as_array().map(Vec::len);
     assert_eq!(up.cluster.client().call("SET key kept"), "+OK\r\n");
@@ -329,10 +329,15 @@ fn saving_the_file_splits_and_a_start_does_not() {
     up.save(&up.text().replace("partitions = 16", "partitions = 32"));
     up.start_again();
     up.says("FILE:3: partitions is 32, the cluster has 16: a start splits nothing");
-    assert_eq!(count(&up), Some(16));
-    up.save(&up.text());
-    up.says("~ cluster  partitions 16 -> 32");
+    up.save(&up.text().replace("replicas = 1", "replicas = 1\nmoves_at_once = 3"));
     up.says("[up] done in ");
+    assert_eq!(count(&up), Some(16));
+    up.says("says, except for the notes");
+    up.save(&up.text().replace("partitions = 32", ""));
+    up.says("the file does not set partitions");
+    up.save(&up.text().replace("replicas = 1", "replicas = 1\npartitions = 32"));
+    up.says("~ cluster  partitions 16 -> 32");
+    up.says_times("[up] done in ", 2);
     assert_eq!((count(&up), up.cluster.client().call("GET key").as_str()), (Some(32), "$4\r\nkept\r\n"));
     up.process.stop();
 }
