@@ -2,6 +2,7 @@
 //! change.
 
 mod split;
+mod steps;
 
 use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
@@ -21,6 +22,7 @@ use super::terminal::confirm::Consent;
 use super::terminal::output::{ColorChoice, Style, bar, bytes, cut, out, out_in_place, width};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
+use steps::PlanSteps;
 
 /// Part of the meta group's error reply to a plan that was made from an outdated map.
 pub(super) const PLAN_AGAIN: &str = "plan again";
@@ -40,7 +42,8 @@ struct MapProbe {
 /// Apply a config file to the running cluster.
 ///
 /// Prints the plan, submits it to the cluster and shows the progress until it is done. Clients are served throughout.
-/// You can interrupt the command: the cluster continues by itself, and running the command again shows the progress.
+/// You can interrupt the command once it shows progress: the cluster continues by itself. Running the command again
+/// submits whatever is missing, and shows the progress.
 /// Applying a different file replaces the change in progress; `ringfort abort` reverts it, except for `partitions`,
 /// `durability` and the settings.
 ///
@@ -185,11 +188,13 @@ fn loss(map: &ClusterMap, replicas: u16, removed: &[&str]) -> Option<String> {
 /// The peer secret cannot be read.
 pub(super) fn propose(planned: &Planned) -> anyhow::Result<Result<u64, String>> {
     let meta_group = MetaGroup::of(&planned.config, "apply")?;
+    let write = |map: &ClusterMap, change: &MetaChange| meta_group.write(map, change);
+    let mut steps = PlanSteps::new(&write);
     let mut request = planned.plan.request(&planned.map, &planned.wanted);
     // The split goes first, so that nothing has changed if it is cancelled.
     if planned.wanted.partitions != planned.map.partitions {
         let epoch =
-            split::run(&meta_group, &planned.map, planned.wanted.partitions).map(|map| map.planned_epoch);
+            split::run(&mut steps, &planned.map, planned.wanted.partitions).map(|map| map.planned_epoch);
         match epoch {
             Ok(epoch) if planned.plan.changes.len() > 1 => request.planned_epoch = epoch,
             // Without another change, the cluster places the children itself once their snapshots are written.
@@ -200,21 +205,21 @@ pub(super) fn propose(planned: &Planned) -> anyhow::Result<Result<u64, String>> 
     // The settings precede the moves, which the plan has judged by the new memory limit.
     let values = settings::values_of(&planned.settings.changes);
     if !values.is_empty() {
-        let map = meta_group.write(&planned.map, &MetaChange::Set(values));
+        let map = steps.write(&planned.map, &MetaChange::Set(values));
         if map.is_err() || !planned.changes_members {
             return Ok(map.map(|map| map.planned_epoch));
         }
     }
-    let map = meta_group.write(&planned.map, &change).and_then(|map| match planned.wanted.fsync {
+    let map = steps.write(&planned.map, &change).and_then(|map| match planned.wanted.fsync {
         fsync if fsync == planned.map.wants_fsync() => Ok(map),
         fsync => {
             let request = DurabilityStep::Request { fsync, planned_epoch: map.planned_epoch };
-            meta_group.write(&map, &MetaChange::Durability(request))
+            steps.write(&map, &MetaChange::Durability(request))
         }
     });
     // This follows the members, so that an abort of their change restores the leaders too.
     let map = map.and_then(|map| match planned.changes_leaders() {
-        true => meta_group.write(
+        true => steps.write(
             &map,
             &MetaChange::Leaders { name: planned.leaders.name.clone(), planned_epoch: map.planned_epoch },
         ),

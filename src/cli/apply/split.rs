@@ -9,7 +9,7 @@ use ringfort_wire::internal::MetaChange;
 use ringfort_wire::internal::split::SplitStep;
 
 use super::PLAN_AGAIN;
-use crate::cli::access::meta_group::MetaGroup;
+use super::steps::PlanSteps;
 use crate::cli::process::pause;
 use crate::meta::plan::Wanted;
 use crate::meta::split::needs_placement;
@@ -28,7 +28,7 @@ const POLLS_MAX: usize = 100;
 /// # Errors
 /// A text that names what was in the way, or the meta group's error reply.
 pub(super) fn run(
-    meta_group: &MetaGroup,
+    steps: &mut PlanSteps<'_>,
     planned: &ClusterMap,
     count: PartitionCount,
 ) -> Result<ClusterMap, String> {
@@ -37,7 +37,7 @@ pub(super) fn run(
         if earlier > 0 {
             pause(RETRY_DELAY);
         }
-        map = attempt(meta_group, &map, count)?;
+        map = attempt(steps, &map, count)?;
         // The rest of the plan would undo the change of another operator.
         let partitions = if map.partitions == count { count } else { planned.partitions };
         if Wanted::of_map(&map) != (Wanted { partitions, ..Wanted::of_map(planned) }) {
@@ -53,7 +53,7 @@ pub(super) fn run(
 
 /// Opens the next attempt, and returns a map in which it has ended.
 fn attempt(
-    meta_group: &MetaGroup,
+    steps: &mut PlanSteps<'_>,
     map: &ClusterMap,
     partitions: PartitionCount,
 ) -> Result<ClusterMap, String> {
@@ -61,7 +61,7 @@ fn attempt(
         MetaChange::Split(SplitStep::Announce { number: map.last_split_number() + 1, partitions });
     for _ in 0..POLLS_MAX {
         // Client ports wait during a split. Repeating the announcement changes nothing, and returns the leader's map.
-        let map = meta_group.write(map, &announcement)?;
+        let map = steps.write(map, &announcement)?;
         if map.split_attempt().is_none() {
             return Ok(map);
         }
