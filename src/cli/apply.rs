@@ -12,13 +12,13 @@ use ringfort_wire::ClusterMap;
 use ringfort_wire::internal::MetaChange;
 use ringfort_wire::map::{DurabilityStep, MapGroup};
 
-use super::access::find::{Proposal, Target, address_of, connect, query_json};
+use super::access::find::{Proposal, Target, address_of, connect, description, query_json};
 use super::access::meta_group::MetaGroup;
 use super::access::poller::Poller;
 use super::plan::{Planned, fetch_cluster};
 use super::settings;
 use super::status::{Moves, durability_sentence, split_progress};
-use super::terminal::confirm::Consent;
+use super::terminal::confirm::{Consent, announcement};
 use super::terminal::output::{ColorChoice, Style, bar, bytes, cut, out, out_in_place, width};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
@@ -54,7 +54,7 @@ Examples:
   ringfort apply configs/local.toml
   ringfort apply configs/local.toml --no-wait
   ringfort apply fewer-nodes.toml --at 127.0.0.1:7001 --yes")]
-#[command(mut_arg("yes", |yes| yes.help("Do not ask before copies are deleted or keys evicted, and allow the removal of more than one node")))]
+#[command(mut_arg("yes", |yes| yes.help("Do not ask before copies are deleted, keys evicted or partitions split, and allow the removal of more than one node")))]
 pub(super) struct Args {
     #[command(flatten)]
     proposal: Proposal,
@@ -113,9 +113,9 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
             removed.join(", ")
         );
         // The new plan of a retry may delete more than was confirmed.
-        if let Some(loss) = loss_of(&planned).filter(|loss| confirmed.as_ref() != Some(loss)) {
-            args.consent.confirm(&loss)?;
-            confirmed = Some(loss);
+        if let Some(warning) = warning_of(&planned).filter(|warning| confirmed.as_ref() != Some(warning)) {
+            args.consent.confirm_announcement(&warning)?;
+            confirmed = Some(warning);
         }
         match propose(&planned)? {
             Ok(epoch) => break (planned, epoch),
@@ -153,6 +153,20 @@ pub(super) fn abort(args: AbortArgs) -> anyhow::Result<()> {
         return Ok(());
     }
     wait(&config, &target, map.planned_epoch, true)
+}
+
+/// Announces the parts of a plan that need consent: a split, and deletions.
+fn warning_of(planned: &Planned) -> Option<String> {
+    let loss = loss_of(planned);
+    if planned.wanted.partitions == planned.map.partitions {
+        return loss.as_deref().map(announcement);
+    }
+    let loss = loss.map(|loss| format!(", and will lose {loss}")).unwrap_or_default();
+    Some(format!(
+        "{} will split into {} partitions for good{loss}",
+        description(),
+        planned.wanted.partitions.get()
+    ))
 }
 
 /// Says which copies and keys a plan deletes. `None` if it only adds copies, or moves them between nodes that stay.

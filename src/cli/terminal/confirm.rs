@@ -46,7 +46,15 @@ impl Consent {
     /// # Errors
     /// The answer is not yes.
     pub(in crate::cli) fn confirm(self, what: &str) -> anyhow::Result<()> {
-        let warning = labelled("warning: ", &announcement(what), stderr());
+        self.confirm_announcement(&announcement(what))
+    }
+
+    /// Like [`Self::confirm`], with a whole sentence about any change that cannot be undone.
+    ///
+    /// # Errors
+    /// The answer is not yes.
+    pub(in crate::cli) fn confirm_announcement(self, announcement: &str) -> anyhow::Result<()> {
+        let warning = labelled("warning: ", announcement, stderr());
         err(&warning);
         self.ask((!stderr().is_terminal()).then_some(&warning))
     }

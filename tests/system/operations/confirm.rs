@@ -122,6 +122,18 @@ fn an_answer_counts_only_for_the_cluster_that_was_named() {
 }
 
 #[test]
+fn apply_asks_before_a_split() {
+    let mut cluster = one_node();
+    cluster.options.partitions = 32;
+    fs::write(cluster.config_path(), cluster.config_text()).expect("the file is written");
+    let mut apply = on_terminal(&cluster, "$RF apply cluster.toml");
+    apply.wait_until_it_says(QUESTION);
+    apply.send("n\n");
+    assert!(!apply.exit_status(START).success() && apply.output().contains("will split into 32 partitions"));
+    assert_eq!(cluster.map_json()["partitions"], 16);
+}
+
+#[test]
 fn apply_and_abort_ask_before_copies_go() {
     let mut cluster = Cluster::start(Options::default());
     cluster.wait_for_preferred_leaders();
