@@ -17,11 +17,12 @@ use super::access::meta_group::MetaGroup;
 use super::access::poller::Poller;
 use super::plan::{Planned, fetch_cluster};
 use super::settings;
-use super::status::{Moves, durability_sentence, split_progress};
+use super::status::{Moves, NodeState, Status, durability_sentence, split_progress};
 use super::terminal::confirm::{Consent, announcement};
 use super::terminal::output::{ColorChoice, Style, bar, bytes, cut, out, out_in_place, width};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
+use crate::meta::plan::split::listed;
 use steps::PlanSteps;
 
 /// Part of the meta group's error reply to a plan that was made from an outdated map.
@@ -117,7 +118,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
             args.consent.confirm_announcement(&warning)?;
             confirmed = Some(warning);
         }
-        match propose(&planned)? {
+        match propose(&planned, |line| _ = out(line))? {
             Ok(epoch) => break (planned, epoch),
             Err(error) if error.contains(PLAN_AGAIN) && attempt < ATTEMPTS => attempt += 1,
             Err(error) => anyhow::bail!(error),
@@ -197,18 +198,19 @@ fn loss(map: &ClusterMap, replicas: u16, removed: &[&str]) -> Option<String> {
 }
 
 /// Submits a plan to the meta group. Returns the epoch at which it was accepted, or the text of the error reply.
+/// `report` prints a line about each delay.
 ///
 /// # Errors
 /// The peer secret cannot be read.
-pub(super) fn propose(planned: &Planned) -> anyhow::Result<Result<u64, String>> {
+pub(super) fn propose(planned: &Planned, report: fn(&str)) -> anyhow::Result<Result<u64, String>> {
     let meta_group = MetaGroup::of(&planned.config, "apply")?;
     let write = |map: &ClusterMap, change: &MetaChange| meta_group.write(map, change);
     let mut steps = PlanSteps::new(&write);
     let mut request = planned.plan.request(&planned.map, &planned.wanted);
     // The split goes first, so that nothing has changed if it is cancelled.
     if planned.wanted.partitions != planned.map.partitions {
-        let epoch =
-            split::run(&mut steps, &planned.map, planned.wanted.partitions).map(|map| map.planned_epoch);
+        let epoch = split::run(&mut steps, &planned.map, planned.wanted.partitions, report)
+            .map(|map| map.planned_epoch);
         match epoch {
             Ok(epoch) if planned.plan.changes.len() > 1 => request.planned_epoch = epoch,
             // Without another change, the cluster places the children itself once their snapshots are written.
@@ -270,7 +272,7 @@ fn wait(config: &Config, target: &Target, epoch: u64, is_new: bool) -> anyhow::R
         if !is_old {
             let moves = &status.moves;
             let first = *bytes_first.get_or_insert(moves.bytes_left);
-            let line = progress_of(&map, moves, first.saturating_sub(moves.bytes_left), seconds, width());
+            let line = progress_of(&map, &status, first.saturating_sub(moves.bytes_left), seconds, width());
             if is_terminal {
                 out_in_place(&line);
             } else if line != last {
@@ -328,12 +330,22 @@ pub(super) fn is_changing(map: &ClusterMap) -> bool {
 }
 
 /// Formats the progress of the moves or, once they are done, of the change to `fsync` or the split.
-pub(super) fn progress_of(map: &ClusterMap, moves: &Moves, sent: u64, seconds: f64, width: usize) -> String {
+pub(super) fn progress_of(
+    map: &ClusterMap,
+    status: &Status,
+    sent: u64,
+    seconds: f64,
+    width: usize,
+) -> String {
+    let silent = status.nodes.iter().filter(|node| node.state == NodeState::Down).map(|node| &node.id);
+    let silent = listed(silent).map(|nodes| format!("no answer from {nodes}; ")).unwrap_or_default();
     match durability_sentence(map.durability_change().awaited())
         .or_else(|| split_progress(map.split_state()?))
     {
-        Some(sentence) if map.change.is_none() => cut(&sentence, width.saturating_sub(1)),
-        _ => progress(moves, sent, seconds, &waits(map), width),
+        Some(sentence) if map.change.is_none() => {
+            cut(&format!("{silent}{sentence}"), width.saturating_sub(1))
+        }
+        _ => progress(&status.moves, sent, seconds, &waits(map), width),
     }
 }
 

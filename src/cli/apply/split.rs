@@ -24,6 +24,7 @@ const POLL: Duration = Duration::from_millis(100);
 const POLLS_MAX: usize = 100;
 
 /// Splits the partitions of `planned`, the map that the plan is based on. Returns a map that has the new count.
+/// `report` is told why an attempt is repeated.
 ///
 /// # Errors
 /// A text that names what was in the way, or the meta group's error reply.
@@ -31,10 +32,12 @@ pub(super) fn run(
     steps: &mut PlanSteps<'_>,
     planned: &ClusterMap,
     count: PartitionCount,
+    report: fn(&str),
 ) -> Result<ClusterMap, String> {
     let mut map = planned.clone();
     for earlier in 0..ATTEMPTS {
         if earlier > 0 {
+            report(&format!("the split was cancelled, and is tried again: {}", obstacle(&map)));
             pause(RETRY_DELAY);
         }
         map = attempt(steps, &map, count)?;
@@ -47,8 +50,16 @@ pub(super) fn run(
             return Ok(map);
         }
     }
-    let reason = map.split_state().and_then(|state| state.cancelled.as_deref()).unwrap_or_default();
-    Err(format!("the split was cancelled {ATTEMPTS} times, and nothing has changed: {}", escape(reason)))
+    Err(format!(
+        "the split was cancelled {ATTEMPTS} times, and nothing has changed: {}. Try again when `ringfort status` shows no \
+         problem, and no long script or transaction runs",
+        obstacle(&map)
+    ))
+}
+
+/// Says why the last attempt was cancelled.
+fn obstacle(map: &ClusterMap) -> String {
+    escape(map.split_state().and_then(|state| state.cancelled.as_deref()).unwrap_or_default())
 }
 
 /// Opens the next attempt, and returns a map in which it has ended.

@@ -147,6 +147,8 @@ fn totals(plan: &Plan, moving: Moving) -> Vec<(&'static str, String)> {
         match plan.cost.handovers {
             0 if splits => SPLIT_PAUSE.to_owned(),
             0 => "none".to_owned(),
+            1 if splits => format!("{SPLIT_PAUSE}; then about {} ms for 1 partition", plan.cost.pause_ms),
+            1 => format!("about {} ms for 1 partition", plan.cost.pause_ms),
             count if splits => {
                 format!("{SPLIT_PAUSE}; then about {} ms for each of {count} partitions", plan.cost.pause_ms)
             }

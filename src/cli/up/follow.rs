@@ -400,7 +400,7 @@ impl<'a> Reconciler<'a> {
         if let Some(loss) = apply::loss_of(&planned).filter(|_| !is_shown) {
             report(&format!("warning: {}", announcement(&loss)));
         }
-        match blocking(move || apply::propose(&planned)).await {
+        match blocking(move || apply::propose(&planned, report)).await {
             Ok(Ok(epoch)) => {
                 self.settings_mode = SettingsMode::Note;
                 self.epoch = self.epoch.max(epoch);
@@ -530,8 +530,11 @@ impl<'a> Reconciler<'a> {
             "{id} moves from {} to {} (peer {} to {}): it is stopped, the map is updated, and it is restarted",
             old.client, node.client, old.peer, node.peer
         ));
-        let submit =
-            || blocking(move || if planned.plan.is_empty() { Ok(Ok(0)) } else { apply::propose(&planned) });
+        let submit = || {
+            blocking(
+                move || if planned.plan.is_empty() { Ok(Ok(0)) } else { apply::propose(&planned, report) },
+            )
+        };
         let submitted = match submits_first {
             true => {
                 let submitted = submit().await;
@@ -590,7 +593,7 @@ impl<'a> Reconciler<'a> {
         }
         *bytes = (*bytes).max(status.moves.bytes_left);
         let sent = bytes.saturating_sub(status.moves.bytes_left);
-        let line = apply::progress_of(map, &status.moves, sent, seconds, width().saturating_sub(LABEL.len()));
+        let line = apply::progress_of(map, status, sent, seconds, width().saturating_sub(LABEL.len()));
         if line != *shown && *shown_us + PROGRESS_US <= now_us {
             report(&line);
             (*shown, *shown_us) = (line, now_us);

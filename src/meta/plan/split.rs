@@ -147,7 +147,8 @@ fn check_health(
         groups.filter(|(_, (group, seen))| group.seats.iter().any(|it| !seen.live.contains(&it.node)));
     let behind: Vec<u16> = behind.map(|(partition, _)| partition).collect();
     let (why, may_pass) = if let Some(silent) = silent {
-        (format!("nobody answers on {silent}; start every node, or remove it before you split"), false)
+        let cure = format!("start every node, or first remove it with partitions = {}", map.partitions.get());
+        (format!("nobody answers on {silent}; {cure}"), false)
     } else if map.split_attempt().is_some() || map.parents().is_some() {
         ("an earlier split has not finished; see `ringfort status`".to_owned(), true)
     } else if let Some(obstacle) = split::obstacle(map) {
@@ -172,7 +173,8 @@ fn check_rooms(
     let spent = listed(rooms.iter().filter(|(_, room)| room.factor_max < factor).map(|(id, _)| id));
     let restart = spent.map(|nodes| {
         format!(
-            "partitions can grow fourfold between two starts of a node: first restart {nodes}, one at a time"
+            "partitions can grow fourfold between two starts of a node: first restart {nodes}, one at a time, or the \
+             `ringfort up` that runs them"
         )
     });
     let full = rooms.iter().filter_map(|(id, room)| {
@@ -180,8 +182,10 @@ fn check_rooms(
             map.groups.iter().zip(&observed.partitions).filter(|(group, _)| group.replica_on(id).is_some());
         let need: u64 = held.map(|(_, seen)| seen.snapshot_bytes()).sum();
         let lack_mib = need.checked_sub(room.disk_bytes)? / (1 << 20) + 1;
+        // A node does not report by how much its disk is below the limit for writes.
+        let beyond = if room.disk_bytes == 0 { " more than it needs to accept writes again" } else { "" };
         Some(format!(
-            "the disk of {id} has no room for one more snapshot of its data: free at least {lack_mib} MiB"
+            "the disk of {id} has no room for one more snapshot of its data: free at least {lack_mib} MiB{beyond}"
         ))
     });
     let refusals =
@@ -235,6 +239,8 @@ mod tests {
             (plan(128, |_, seen, _| drop(seen.partitions[5].live.pop_last())), "replicas of partition 5"),
             (plan(256, |_, _, room| room.factor_max = 2), "first restart n2, one"),
             (plan(128, |_, _, room| room.disk_bytes = 60 << 20), "the disk of n2"),
+            (plan(128, |_, _, room| room.disk_bytes = 0), "MiB more than it needs to accept writes"),
+            (plan(128, |_, seen, _| drop(seen.nodes.pop_last())), "remove it with partitions = 64"),
         ] {
             let refusals = refused.unwrap_err();
             assert!(refusals.len() == 1 && refusals[0].text.contains(part), "{part}: {refusals:?}");
