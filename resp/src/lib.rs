@@ -26,6 +26,7 @@ pub mod glob;
 pub mod level;
 pub mod lock;
 mod platform;
+mod read_only;
 pub mod reply;
 pub mod scan;
 mod sort;
@@ -47,5 +48,6 @@ pub mod internal {
         DISCARDED, ErrorClass, NOTHING_CHANGED, Rejection, discard_cause, parse_moved, parse_redirect,
     };
     pub use crate::platform::is_portable;
+    pub use crate::read_only::read_only_error;
     pub use crate::sort::{SortOption, SortPattern, sort_leaves_slot, sort_options};
 }

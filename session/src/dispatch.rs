@@ -16,7 +16,7 @@ use crate::connection::{Connection, NO_UNSHARDED_DATABASES, integer};
 use crate::session::NO_MAP;
 use crate::{Args, Host, Mode, Slots};
 use distributed::can_distribute;
-use ringfort_resp::commands::{READ_ONLY_ERROR, unknown_command_error};
+use ringfort_resp::commands::unknown_command_error;
 use ringfort_resp::scan::check_cursor;
 use ringfort_resp::{Command, CommandSpec, ScanArgs, Scope};
 use ringfort_ring::internal::ImpliedTags;
@@ -170,8 +170,8 @@ pub(crate) fn classify(mode: Mode, args: Args<'_>, connection: &mut Connection, 
         return Dispatch::Error(Some(spec), "ERR Replica can't interact with the keyspace".to_owned());
     }
     // The partitions refuse every other write. A blocking one would reach them only after its wait.
-    if import::waits_in_vain(spec, args.database, host) {
-        return Dispatch::Error(Some(spec), READ_ONLY_ERROR.to_owned());
+    if let Some(error) = import::refusal_before_wait(spec, args.database, host) {
+        return Dispatch::Error(Some(spec), error.to_owned());
     }
     if spec.command.is_function_call() {
         return function::classify_call(spec, args, host);

@@ -310,6 +310,9 @@ pub(crate) enum CommandError {
     /// A client writes to a following database.
     #[error("{}", crate::Store::READ_ONLY)]
     ReadOnly,
+    /// A client writes while all databases are following.
+    #[error("{}", ringfort_resp::internal::read_only_error(u32::MAX, u16::MAX))]
+    ReadOnlyCluster,
     /// An import writes to a database that is not following.
     #[error("ERR the database is not following an import")]
     NotFollowing,

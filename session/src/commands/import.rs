@@ -4,6 +4,7 @@
 use crate::dispatch::{Dispatch, slots_of};
 use crate::session::NO_MAP;
 use crate::{Args, Host, Mode, Session, Slots};
+use ringfort_resp::internal::read_only_error;
 use ringfort_resp::{Command, CommandSpec, parse_i64};
 use ringfort_wire::following::Change;
 use ringfort_wire::following::internal::{Completed, FenceStep};
@@ -80,9 +81,12 @@ impl Session {
     }
 }
 
-/// Whether a blocking command would wait for a write that a following database refuses.
-pub(crate) fn waits_in_vain(spec: &CommandSpec, database: u8, host: &dyn Host) -> bool {
-    spec.is_blocking
-        && spec.is_write
-        && host.map().is_some_and(|map| map.following().databases() >> database & 1 == 1)
+/// The error of a blocking command that would wait for a write that a following database refuses.
+pub(crate) fn refusal_before_wait(spec: &CommandSpec, database: u8, host: &dyn Host) -> Option<&'static str> {
+    if !spec.is_blocking || !spec.is_write {
+        return None;
+    }
+    let map = host.map()?;
+    let following = map.following().databases();
+    (following >> database & 1 == 1).then(|| read_only_error(following, map.feature_level))
 }

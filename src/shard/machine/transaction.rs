@@ -150,7 +150,7 @@ impl PartitionMachine {
                     && !Store::is_read(command)
                     && !command.is_script() =>
                 {
-                    return Err(Store::READ_ONLY);
+                    return Err(ringfort_resp::internal::read_only_error(self.store.following(), self.level));
                 }
                 true if command.is_function_call()
                     && self.level >= level::internal::FUNCTIONS_IN_EXEC

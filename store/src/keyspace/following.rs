@@ -7,6 +7,7 @@
 //! - Nothing but the import changes a following database: no client, no expiry and no eviction.
 //! - The import changes no other database.
 
+use ringfort_resp::internal::read_only_error;
 use ringfort_resp::{Command, parse_i64};
 
 use crate::{Store, commands::CopyOptions, error::CommandError};
@@ -75,7 +76,10 @@ impl Store {
         };
         match self.is_importing {
             true if written & !self.following() != 0 => Err(CommandError::NotFollowing),
-            false if written & self.following() != 0 => Err(CommandError::ReadOnly),
+            false if written & self.following() != 0 => match read_only_error(self.following(), self.level) {
+                Self::READ_ONLY => Err(CommandError::ReadOnly),
+                _ => Err(CommandError::ReadOnlyCluster),
+            },
             _ => Ok(()),
         }
     }
