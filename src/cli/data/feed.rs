@@ -9,6 +9,7 @@ mod connection;
 mod copies;
 mod cut_over;
 mod folder;
+mod losses;
 mod nodes;
 mod readers;
 mod report;

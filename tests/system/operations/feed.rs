@@ -36,6 +36,7 @@ fn a_replica_follows_from_its_copy_to_the_cut_over() {
     assert!(!slow_log.to_uppercase().contains("FEED\r\n"), "{slow_log}");
     site.judges_its_readers();
     site.stops_at_what_the_replica_lacks();
+    site.refuses_a_replica_that_has_lost_writes();
     site.pauses_and_cuts_over();
     site.serves_no_second_cluster();
 }
@@ -90,6 +91,17 @@ impl Site {
         self.wait_until_equal();
     }
 
+    fn refuses_a_replica_that_has_lost_writes(&self) {
+        let mut replica = self.replica();
+        replica.call("CONFIG SET propagation-error-behavior ignore replica-ignore-maxmemory no maxmemory 1");
+        self.write("SET dropped 1");
+        self.refuses("--cut-over", "unexpected_error_replies:");
+        replica.call("CONFIG SET maxmemory-policy allkeys-random");
+        replica.call("CONFIG SET maxmemory 0");
+        self.refuses("--cut-over", "evicted_keys:");
+        assert_eq!(replica.call("CONFIG RESETSTAT"), OK);
+    }
+
     fn pauses_and_cuts_over(&self) {
         let (mut control, mut client) = (Client::connect(self.feed.address), self.cluster.client());
         assert_eq!(control.call("CLIENT PAUSE 60000 WRITE"), OK);
@@ -107,6 +119,8 @@ impl Site {
         assert_eq!(self.replica().call("REPLICAOF NO ONE"), OK);
         assert_eq!((self.replica().call("INCRBY n 0"), increment()), (last, None));
         assert!(control.call("CLIENT UNPAUSE").contains("final"));
+        self.feed.wait_for("connected_slaves:0");
+        self.refuses("--cut-over", "is final already");
     }
 
     fn serves_no_second_cluster(&mut self) {

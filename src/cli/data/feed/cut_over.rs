@@ -17,7 +17,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 
 use super::shared::{Deadline, Shared, StreamOffset};
-use super::{folder, nodes};
+use super::{folder, losses, nodes};
 use crate::cli::data::backup::copies::Partitions;
 use crate::cli::data::fence::Fence;
 use crate::cli::process::pause;
@@ -96,11 +96,14 @@ fn answer(shared: &Shared, mut socket: &UnixStream) -> io::Result<()> {
 }
 
 fn cut_over(shared: &Shared, deadline: Deadline, is_wanted: &dyn Fn() -> bool) -> anyhow::Result<String> {
-    let (partitions, replicas) = catch_up(shared, deadline, is_wanted)
-        .context("the cut-over has not begun, and has changed nothing")?;
+    const NOT_BEGUN: &str = "the cut-over has not begun, and has changed nothing";
+    let (partitions, replicas) = catch_up(shared, deadline, is_wanted).context(NOT_BEGUN)?;
+    // Clients must not wait for a replica that cannot be asked, so only the others are asked again behind the fence.
+    let mut checked = check_losses(shared, replicas.values()).context(NOT_BEGUN)?;
     let started_us = SystemClock.now().boot_us;
     let fenced = fence(shared, partitions, FENCE_TIMEOUT).and_then(|fenced| {
         await_acks(shared, &replicas, &fenced.at, Deadline::after(FENCE_TIMEOUT / 2))?;
+        checked = check_losses(shared, checked.iter())?;
         anyhow::ensure!(is_wanted(), "it was interrupted");
         Ok(fenced)
     });
@@ -110,12 +113,32 @@ fn cut_over(shared: &Shared, deadline: Deadline, is_wanted: &dyn Fn() -> bool) -
     })?;
     make_final(shared, &fenced).context("do not switch, but run this again")?;
     let ms = (SystemClock.now().boot_us - started_us) / 1000;
+    let caveat = match checked.len() == replicas.len() {
+        true => "",
+        false => {
+            "the feed cannot ask a replica whether it has refused writes: first check that its INFO shows \
+                  unexpected_error_replies:0\n"
+        }
+    };
     let replicas: Vec<_> = replicas.values().map(SocketAddr::to_string).collect();
     Ok(format!(
-        "switch now: send REPLICAOF NO ONE to {}, which has every write, and point the clients there\n\
+        "{caveat}switch now: send REPLICAOF NO ONE to {}, which has received every write, and point the clients there\n\
          the cut-over took {ms} ms; the cluster refuses writes until `ringfort promote --force`",
         replicas.join(" or ")
     ))
+}
+
+/// Fails if one of the replicas has lost writes. Returns those that could be asked.
+fn check_losses<'a>(
+    shared: &Shared,
+    replicas: impl Iterator<Item = &'a SocketAddr>,
+) -> anyhow::Result<Vec<SocketAddr>> {
+    let id = shared.stream_id()?;
+    let mut checked = Vec::new();
+    for &address in replicas {
+        checked.extend(losses::check(address, &id)?.then_some(address));
+    }
+    Ok(checked)
 }
 
 /// Waits until all replicas are so close behind that clients will hardly wait for them.
@@ -129,6 +152,11 @@ fn catch_up(
         let mut replicas: Replicas =
             shared.readers.lock().all.iter().map(|(n, it)| (*n, it.address)).collect();
         replicas.retain(|_, address| address.port() != 0);
+        // The advice below would replace the data of the new primary.
+        anyhow::ensure!(
+            !replicas.is_empty() || !is_final(shared),
+            "an earlier cut-over is final already, and no replica follows any more"
+        );
         anyhow::ensure!(
             !replicas.is_empty() || shared.feed.lock().stopped().is_some(),
             "no replica follows this feed: send REPLICAOF to one, or run `ringfort promote` at a second site"
@@ -146,6 +174,12 @@ fn catch_up(
         allowed = (allowed + allowed / 10).min(CAUGHT_UP_MAX);
         pause(RETRY_PAUSE);
     }
+}
+
+fn is_final(shared: &Shared) -> bool {
+    // The feed's own map may be older than the fence. Without an answer, it is the best that there is.
+    drop(nodes::ask_any(shared, |mut client| nodes::fetch_map(shared, &mut client)));
+    shared.map().following().fence().is_some_and(|fence| fence.is_final)
 }
 
 fn await_acks(
