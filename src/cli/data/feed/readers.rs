@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
 /// Most readers of one feed.
 pub(super) const READERS_MAX: usize = 16;
+/// Longest wait of a replica whose copies keep failing.
+const COPY_DELAY_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct Readers {
@@ -19,6 +22,8 @@ pub(super) struct Readers {
     pub(super) continued: u64,
     /// The highest offset at which the backlog could not be read.
     pub(super) unreadable: Option<u64>,
+    /// How many copies each replica has got since its last acknowledgement.
+    unloaded_copies: BTreeMap<SocketAddr, u32>,
 }
 
 #[derive(Debug, Clone)]
@@ -43,6 +48,29 @@ pub(super) enum Phase {
 pub(super) struct Registration<'a> {
     readers: &'a Mutex<Readers>,
     number: u64,
+}
+
+impl Readers {
+    /// How long a reader must wait for a copy. A replica that cannot load one asks for the next at once, and each reads the
+    /// whole cluster.
+    pub(super) fn copy_delay(&self, address: SocketAddr) -> Option<Duration> {
+        let copies = self.unloaded_copies.get(&address).filter(|copies| **copies > 1)?;
+        Some(Duration::from_secs(2_u64.saturating_pow(copies - 1)).min(COPY_DELAY_MAX))
+    }
+
+    pub(super) fn count_copy(&mut self, address: SocketAddr) {
+        self.copied += 1;
+        if address.port() != 0 {
+            *self.unloaded_copies.entry(address).or_default() += 1;
+        }
+        if self.unloaded_copies.len() > READERS_MAX {
+            self.unloaded_copies.retain(|other, _| *other == address);
+        }
+    }
+
+    pub(super) fn note_loaded(&mut self, address: SocketAddr) {
+        self.unloaded_copies.remove(&address);
+    }
 }
 
 impl Reader {
@@ -89,5 +117,23 @@ impl<'a> Registration<'a> {
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
         self.readers.lock().all.remove(&self.number);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_replica_that_loads_no_copy_waits_for_the_next() {
+        let [tool, replica] = [0, 6379].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let mut readers = Readers::default();
+        for seconds in [0, 2, 4, 8, 16, 32, 60] {
+            readers.count_copy(tool);
+            readers.count_copy(replica);
+            assert_eq!(readers.copy_delay(replica).unwrap_or_default().as_secs(), seconds);
+        }
+        readers.note_loaded(replica);
+        assert_eq!([tool, replica].map(|address| readers.copy_delay(address)), [None; 2]);
     }
 }

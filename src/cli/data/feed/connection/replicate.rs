@@ -87,6 +87,7 @@ impl Replication<'_> {
             _ => "it has nothing of this stream",
         };
         tracing::info!(%reader, "a reader needs a copy, because {why}");
+        self.delay_copy().await?;
         let mut order = shared.orders.add();
         let copy = loop {
             match timeout(NEWLINE_INTERVAL, &mut order).await.ok().transpose()? {
@@ -96,7 +97,7 @@ impl Replication<'_> {
             }
         };
         let at = copy.at.clone();
-        shared.readers.lock().copied += 1;
+        shared.readers.lock().count_copy(reader);
         self.enter(Phase::Copying, &at);
         if request != ReaderRequest::Sync {
             self.send(format!("+FULLRESYNC {} {}\r\n", at.id, at.offset).as_bytes()).await?;
@@ -104,6 +105,18 @@ impl Replication<'_> {
         self.send_copy(copy).await?;
         self.enter(Phase::Streaming, &at);
         if is_copy_only { Ok(()) } else { self.send_stream(at).await }
+    }
+
+    async fn delay_copy(&self) -> anyhow::Result<()> {
+        let Connection { shared, address: reader, .. } = *self.connection;
+        let Some(delay) = shared.readers.lock().copy_delay(reader) else { return Ok(()) };
+        tracing::warn!(%reader, ?delay, "a replica has not loaded its last copies: see its log, and check --for");
+        let until = Instant::now() + delay;
+        while Instant::now() < until {
+            sleep(NEWLINE_INTERVAL).await;
+            self.send(b"\n").await?;
+        }
+        Ok(())
     }
 
     fn enter(&self, phase: Phase, at: &StreamOffset) {
@@ -175,6 +188,7 @@ impl Replication<'_> {
         loop {
             while let Some(request) = input.decoder.next_request()? {
                 let ReaderRequest::Ack(offset) = request else { continue };
+                self.connection.shared.readers.lock().note_loaded(self.connection.address);
                 self.registration.update(|reader| {
                     if reader.phase != Phase::AwaitingCopy && offset <= reader.sent {
                         reader.acknowledged = Some(offset);
