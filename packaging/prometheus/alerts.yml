@@ -181,6 +181,13 @@ groups:
         annotations:
           summary: "A feed of {{ $labels.cluster }} has stopped, or it or a reader is far behind. `ringfort status` says why."
 
+      - alert: RingfortImportBehind
+        expr: min by (cluster) (ringfort_import_lag_seconds) > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The second site {{ $labels.cluster }} is over a minute behind. Check its `ringfort import`, and the feed."
+
       - alert: RingfortFeedGap
         expr: >
           max by (cluster) (ringfort_feed_gaps_total)

@@ -264,3 +264,16 @@ tests:
       - expr: count by (cluster, instance) (ALERTS{alertname="RingfortFeedReaderGone", alertstate="firing"})
         eval_time: 28m
         exp_samples: [{labels: '{cluster="c"}', value: 1}]
+
+  - name: a second site whose import misses one node, and then dies
+    interval: 1m
+    input_series:
+      - {series: 'ringfort_import_lag_seconds{cluster="c", instance="n1"}', values: 0+60x20}
+      - {series: 'ringfort_import_lag_seconds{cluster="c", instance="n2"}', values: 0x9 0+60x10}
+    promql_expr_test:
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortImportBehind", alertstate="firing"})
+        eval_time: 8m
+        exp_samples: []
+      - expr: count by (cluster, instance) (ALERTS{alertname="RingfortImportBehind", alertstate="firing"})
+        eval_time: 18m
+        exp_samples: [{labels: '{cluster="c"}', value: 1}]

@@ -4,6 +4,7 @@ mod acknowledge;
 mod feeds;
 mod health;
 mod implied_tags;
+mod imports;
 mod leaders;
 mod lookups;
 mod memory;

@@ -5,6 +5,7 @@ use super::settle::{LOADING, Unsettled};
 use crate::clock::{Clock as _, SystemClock};
 use crate::shard::GroupStatus;
 use crate::worker::feed_reports::FeedStatus;
+use crate::worker::import_reports::ImportStatus;
 use crate::worker::shared::{NodeState, Shared};
 use crate::worker::status::{Durations, WorkerStatus};
 use crate::worker::totals::Totals;
@@ -152,7 +153,7 @@ impl Metrics {
         out.family(
             "ringfort_snapshot_bytes_total",
             Kind::Counter,
-            "Bytes of snapshots that were sent to other nodes and received from them; the rate of moves counts these.",
+            "Bytes of snapshots sent and received; the rate of moves counts these.",
         );
         out.sample(&[("direction", "sent")], shared.sending.bytes());
         out.sample(&[("direction", "received")], shared.receiving.bytes());
@@ -199,6 +200,12 @@ fn write_feeds(shared: &Shared, out: &mut Exposition) {
         Kind::Gauge,
         "How long a feed may be away; 0 is unknown.",
         feeds.iter().filter_map(|feed| feed.margin_s).min().unwrap_or(0),
+    );
+    out.single(
+        "ringfort_import_lag_seconds",
+        Kind::Gauge,
+        "How far a second site is behind.",
+        shared.feeds.imports.lock().all().iter().map(ImportStatus::lag_ms).max().unwrap_or(0) as f64 / 1e3,
     );
     out.single(
         "ringfort_fenced",

@@ -8,6 +8,7 @@ mod deferred;
 mod exchange;
 pub(crate) mod feed_reports;
 mod hubs;
+pub(crate) mod import_reports;
 mod largest_keys;
 mod leaders;
 mod out_of_memory;

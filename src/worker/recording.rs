@@ -1,5 +1,6 @@
 //! What a node's workers know together about feeds: the memory of their recordings, and the feeds' reports.
 
+use super::import_reports::ImportReports;
 use crate::shard::recording::RecordingAccount;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -12,6 +13,8 @@ pub(crate) struct SharedFeeds {
     accounts: Vec<Arc<RecordingAccount>>,
     /// As worker 0 has last published them.
     pub(super) reports: Mutex<Vec<FeedReport>>,
+    /// The imports that read the feed of another cluster, or another server.
+    pub(crate) imports: Mutex<ImportReports>,
 }
 
 /// What a feed has last said of itself.
@@ -26,7 +29,7 @@ pub(crate) struct FeedReport {
 impl SharedFeeds {
     pub(super) fn new(workers: u16) -> Self {
         let accounts = (0..workers.max(1)).map(|_| Arc::default()).collect();
-        Self { accounts, reports: Mutex::default() }
+        Self { accounts, reports: Mutex::default(), imports: Mutex::default() }
     }
 
     pub(super) fn account(&self, worker: u16) -> Arc<RecordingAccount> {

@@ -780,6 +780,9 @@ impl View {
         if let feeds @ [_, ..] = &super::feed_reports::FeedStatus::all(&self.shared)[..] {
             json["feeds"] = serde_json::json!(feeds);
         }
+        if let imports @ [_, ..] = &self.shared.feeds.imports.lock().all()[..] {
+            json["imports"] = serde_json::json!(imports);
+        }
         json["is_out_of_memory"] = self.shared.is_out_of_memory().into();
         for problem in ringfort_net::resolver().problems() {
             json["lookup_problems"][problem.host] = problem.text.into();

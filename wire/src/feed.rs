@@ -1,6 +1,6 @@
 //! What `ringfort feed` asks of a node's workers, and their answers (`docs/internals/details/recording.md`).
 //!
-//! A request is `RINGFORT FEED KEEP|READ|DROP worker fields`, on a node's own port. The fields are one binary argument,
+//! A request is `RINGFORT FEED KEEP|READ|DROP|LAG worker fields`, on a node's own port. The fields are one binary argument,
 //! and so is the reply. With W workers, partition p is recorded by worker p mod W.
 
 mod reply;
@@ -80,6 +80,13 @@ pub enum Request {
         /// The feed.
         feed: u64,
     },
+    /// From an import with `--state`, for the status and the metrics of its own cluster. It makes nothing record.
+    Lag {
+        /// The number of the import's folder.
+        state: u32,
+        /// How far the cluster is behind the import's source.
+        lag_ms: u64,
+    },
 }
 
 impl ClusterMap {
@@ -126,6 +133,8 @@ impl Request {
             Ok(Self::Read { wait_ms, bytes, cursors })
         } else if verb.eq_ignore_ascii_case(b"DROP") {
             Ok(Self::Drop { feed: r.u64()? })
+        } else if verb.eq_ignore_ascii_case(b"LAG") {
+            Ok(Self::Lag { state: r.u32()?, lag_ms: r.u64()? })
         } else {
             Err(r.malformed())
         }
@@ -153,6 +162,11 @@ impl Request {
             Self::Drop { feed } => {
                 fields.extend_from_slice(&feed.to_le_bytes());
                 "DROP"
+            }
+            Self::Lag { state, lag_ms } => {
+                fields.extend_from_slice(&state.to_le_bytes());
+                fields.extend_from_slice(&lag_ms.to_le_bytes());
+                "LAG"
             }
         };
         ["RINGFORT".into(), "FEED".into(), verb.into(), worker.to_string().into(), fields]
@@ -188,6 +202,7 @@ mod tests {
             Request::Keep { feed: 1, positions: vec![POSITION], report: b"{}".to_vec() },
             Request::Read { wait_ms: 1, bytes: 2, cursors: vec![Cursor { after: POSITION, offset: 5 }] },
             Request::Drop { feed: 1 },
+            Request::Lag { state: 1, lag_ms: 2 },
         ] {
             let [_, _, verb, worker, fields] = request.words(7);
             assert_eq!(Request::parse(&[&verb, &worker, &fields]), Some((7, request)));

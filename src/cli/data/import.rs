@@ -14,6 +14,7 @@ mod flush;
 mod hold;
 mod inspect;
 mod kept_spool;
+mod lag;
 mod large_keys;
 mod libraries;
 mod live;

@@ -20,7 +20,7 @@ pub(super) fn sentences(feeds: &[FeedStatus]) -> Vec<String> {
         let state = if feed.is_away() { "not reporting" } else { &feed.state };
         let mut lines = vec![
             format!(
-                "{state} for {}, {:.1} s behind, gaps {}",
+                "{state} (--for {}), {:.1} s behind, gaps {}",
                 feed.target,
                 feed.lag_ms as f64 / 1e3,
                 grouped(feed.gaps)
@@ -64,8 +64,8 @@ mod tests {
             "problem": "key \u001b"}"#;
         let [old, new] = [9000, 1000].map(|age_ms| FeedStatus::parse(7, age_ms, report));
         let feeds = latest([&old, &new].into_iter());
-        assert_eq!(sentences(&feeds)[0], "h:1: stopped for ringfort, 0.5 s behind, gaps 2");
+        assert_eq!(sentences(&feeds)[0], "h:1: stopped (--for ringfort), 0.5 s behind, gaps 2");
         assert!(matches!(&problems(&feeds).collect::<Vec<_>>()[..], [only] if !only.contains('\x1b')));
-        assert_eq!(sentences(&[old])[0], "h:1: not reporting for ringfort, 9.5 s behind, gaps 2");
+        assert_eq!(sentences(&[old])[0], "h:1: not reporting (--for ringfort), 9.5 s behind, gaps 2");
     }
 }

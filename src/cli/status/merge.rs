@@ -23,6 +23,7 @@ use crate::meta::moves::{aim_of, received};
 use crate::meta::plan::split::{Demand, SplitRoom};
 use crate::shard::scripts::LongScript;
 use crate::worker::feed_reports::FeedStatus;
+use crate::worker::import_reports::ImportStatus;
 use ringfort_wire::internal::LeaderPreference;
 use ringfort_wire::internal::split::SplitState;
 use ringfort_wire::map::{DurabilityChange, MapChange, MapGroup, Moving};
@@ -151,6 +152,8 @@ pub(super) struct NodeAnswer {
     lookup_problems: lookups::Problems,
     #[serde(default)]
     feeds: Vec<FeedStatus>,
+    #[serde(default)]
+    imports: Vec<ImportStatus>,
     /// An older node does not report its transactions.
     #[serde(default)]
     transactions: Transactions,
@@ -251,6 +254,8 @@ pub(in crate::cli) struct Status {
     pub(in crate::cli) fence: Option<Fence>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) feeds: Vec<FeedStatus>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) imports: Vec<ImportStatus>,
     pub(in crate::cli) leadership: Leadership,
     pub(in crate::cli) split: SplitStatus,
     /// The prefixes of `implied_tags`.
@@ -530,6 +535,8 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
         .extend(up.iter().filter_map(|answer| lookups::of_node(map, &answer.id, &answer.lookup_problems)));
     let feeds = super::feeds::latest(up.iter().flat_map(|answer| &answer.feeds));
     problems.extend(super::feeds::problems(&feeds));
+    let imports = super::imports::latest(up.iter().flat_map(|answer| &answer.imports));
+    problems.extend(super::imports::problems(&imports));
     let fence = map.meta.following.fence();
     let health = Health::of(&partitions, &problems);
     // Partitions that have restarted on their survivors have fewer seats than they should.
@@ -558,6 +565,7 @@ pub(super) fn merge(map: &ClusterMap, answers: Vec<anyhow::Result<NodeAnswer>>) 
             .collect(),
         fence,
         feeds,
+        imports,
         leadership: Leadership::new(&map.meta.leaders, &succession, &nodes),
         implied_tags: implied_tags::locate(&map.meta.implied_tags, count, &partitions),
         meta_leader,

@@ -98,7 +98,14 @@ pub(super) fn sections(status: &Status) -> Vec<Section> {
     vec![
         ("partitions", status.split.sentences.clone()),
         ("leaders", status.leadership.sentences.clone()),
-        ("import", crate::cli::data::promote::sentences(&status.following)),
+        (
+            "import",
+            [
+                crate::cli::data::promote::sentences(&status.following),
+                super::imports::sentences(&status.imports),
+            ]
+            .concat(),
+        ),
         ("feeds", super::feeds::sentences(&status.feeds)),
         ("fence", super::feeds::fence_sentences(status.fence)),
         ("durability", Vec::from_iter(durability_sentence(&status.awaited_for_fsync))),

@@ -150,6 +150,10 @@ impl<D: Disk> WorkerCore<D> {
                 feeds.awaited_until =
                     feeds.awaited_until.map(|until| until.min(self.ticks + OTHER_FEEDS_TICKS));
             }
+            Request::Lag { state, lag_ms } => {
+                self.shared.feeds.imports.lock().record(state, lag_ms);
+                return self.ports.reply_bytes(origin, b"+OK\r\n");
+            }
             Request::Drop { feed } => drop(feeds.known.remove(&feed)),
         }
         self.follow_feeds();
@@ -181,8 +185,14 @@ impl<D: Disk> WorkerCore<D> {
         self.feeds.recordings.bound(&mut self.groups, &self.shared, has_long_work);
     }
 
-    /// Forgets silent feeds, and ends the reads that have waited long enough.
+    /// Ages the imports' reports, forgets silent feeds, and ends the reads that have waited long enough.
     pub(super) fn tick_feeds(&mut self) {
+        if self.options.worker == 0
+            && self.ticks.is_multiple_of(super::PUBLISH_TICKS)
+            && let Some(map) = self.shared.map()
+        {
+            self.shared.feeds.imports.lock().tick(map.following(), super::PUBLISH_TICKS * TICK_MS);
+        }
         let feeds = &mut self.feeds;
         if !feeds.is_recording() && !feeds.is_in_map {
             return;

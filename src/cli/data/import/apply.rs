@@ -111,7 +111,7 @@ impl<'a> Applier<'a> {
         let (mut reader, mut buffer) = (StreamReader::new(stream.start), vec![0; READ_BYTES]);
         self.live.check_no_recovery()?;
         let mut once = stream.kept.as_ref().map(|kept| Once::start(self.live, kept.id)).transpose()?;
-        *self.feed.complete_until_ms.lock() = Some(stream.start.source_ms);
+        self.feed.set_complete_until(stream.start.source_ms);
         let (mut saved, mut saved_at) = (stream.start, uptime());
         while !self.live.is_over() {
             // A stream that has ended is still applied to its end, in case the new copy is refused.
@@ -185,7 +185,7 @@ impl<'a> Applier<'a> {
                 .try_for_each(|action| self.take(action))?;
             self.end_schedule()?;
         }
-        *self.feed.complete_until_ms.lock() = Some(source_ms);
+        self.feed.set_complete_until(source_ms);
         live.commands.fetch_add(len, SeqCst);
         self.feed.keys.fetch_max(len.min(1), SeqCst);
         Ok(())

@@ -41,6 +41,8 @@ pub(super) struct Feed<'a> {
     /// The [time of the source](Checkpoint::source_ms) that the cluster has reached. `None` while it may have a part of a copy
     /// or of a transaction.
     pub(super) complete_until_ms: Mutex<Option<u64>>,
+    /// The last such time that was known.
+    pub(super) reached_ms: Mutex<Option<u64>>,
 }
 
 /// An RDB file, with the stream that follows it.
@@ -93,11 +95,18 @@ impl<'a> Feed<'a> {
             needed_copies,
             deletions,
             complete_until_ms: Mutex::default(),
+            reached_ms: Mutex::default(),
         }
     }
 
     pub(super) fn stream(&self) -> Arc<Stream> {
         self.stream.lock().clone()
+    }
+
+    /// Records that the cluster has whole transactions up to `source_ms`, which is 0 if the source has told no time.
+    pub(super) fn set_complete_until(&self, source_ms: u64) {
+        *self.complete_until_ms.lock() = Some(source_ms);
+        *self.reached_ms.lock() = (source_ms != 0).then_some(source_ms);
     }
 
     /// Ends the stream, and starts another at `start`.

@@ -22,6 +22,7 @@ use super::apply::Applier;
 use super::claim::Claims;
 use super::cluster::{Cluster, Promotion, TakenAway};
 use super::feed::{Feed, Stream};
+use super::lag::{self, Lag};
 use super::libraries::Libraries;
 use super::receive::Receiver;
 use super::refusal::Refusal;
@@ -140,6 +141,7 @@ impl<'a> Live<'a> {
     fn import<'s>(&'s self, threads: &'s Threads<'s, '_>) -> anyhow::Result<()> {
         // The import is listed already, and others would take it for dead if it did not answer during the copy.
         self.spawn(threads, || self.watch())?;
+        self.spawn(threads, || lag::report(self))?;
         let mut announced = if self.take_over()? { None } else { Some(self.announce()?) };
         self.progress.phase("receiving", Total::Unknown);
         if let Some(offset) = self.feeds[0].applied() {
@@ -434,19 +436,15 @@ impl<'a> Live<'a> {
                 Err(_) if self.is_promoted.load(SeqCst) => {}
                 Err(error) => return Err(error),
             }
-            let lags = self.feeds.iter().map(|feed| feed.stream().lag());
-            let (lag_bytes, lag_us) = lags.fold((0, 0), |all, lag| (all.0 + lag.0, all.1.max(lag.1)));
-            // Nothing waits to be applied while the source is out of reach, but it may still be taking writes.
-            let disconnected_us = self.feeds.iter().filter_map(Feed::disconnected_us).max();
-            let lag_us = lag_us.max(disconnected_us.unwrap_or(0));
-            let (commands, lag_s) = (self.commands.load(SeqCst), lag_us as f64 / 1e6);
+            let lag = Lag::of(&self.feeds);
+            let (commands, lag_s) = (self.commands.load(SeqCst), lag.time_us as f64 / 1e6);
             if self.progress.is_in("following") {
                 let text = format!(
                     "{} commands applied, {lag_s:.1} s behind ({})",
                     grouped(commands),
-                    if disconnected_us.is_some() { "not connected".to_owned() } else { bytes(lag_bytes) }
+                    if lag.is_connected { bytes(lag.bytes) } else { "not connected".to_owned() }
                 );
-                let fields = json!({ "commands": commands, "lag_seconds": lag_s, "lag_bytes": lag_bytes });
+                let fields = json!({ "commands": commands, "lag_seconds": lag_s, "lag_bytes": lag.bytes });
                 self.progress.detail(text, fields);
             }
             pause(POLL);

@@ -1,0 +1,80 @@
+//! What the imports with `--state` have last told this node, for the status and the metrics.
+//!
+//! The reports are not in the cluster map, because each change of that is sent to every process.
+
+use ringfort_wire::following::Following;
+use serde::{Deserialize, Serialize};
+
+/// Silence from which an import counts as away. It reports every two seconds, and a dead node may delay that.
+const AWAY_MS: u64 = 15_000;
+
+/// One entry for each import of the map that has a folder and databases.
+#[derive(Debug, Default)]
+pub(crate) struct ImportReports(Vec<ImportStatus>);
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ImportStatus {
+    /// The number of the import's folder, which outlasts its restarts.
+    pub(crate) state: u32,
+    /// `None` until this node has had a report.
+    pub(crate) reported_lag_ms: Option<u64>,
+    /// The time since the report, or since this node has learned of the import.
+    pub(crate) age_ms: u64,
+}
+
+impl ImportReports {
+    pub(crate) fn all(&self) -> Vec<ImportStatus> {
+        self.0.clone()
+    }
+
+    pub(super) fn tick(&mut self, following: &Following, elapsed_ms: u64) {
+        let listed = following.imports().iter().filter(|import| import.state != 0 && import.databases != 0);
+        let aged = listed.map(|import| {
+            let known = self.0.iter().find(|known| known.state == import.state).copied().unwrap_or_default();
+            ImportStatus { state: import.state, age_ms: known.age_ms + elapsed_ms, ..known }
+        });
+        self.0 = aged.collect();
+    }
+
+    pub(super) fn record(&mut self, state: u32, lag_ms: u64) {
+        if let Some(known) = self.0.iter_mut().find(|known| known.state == state) {
+            *known = ImportStatus { state, reported_lag_ms: Some(lag_ms), age_ms: 0 };
+        }
+    }
+}
+
+impl ImportStatus {
+    pub(crate) fn is_away(&self) -> bool {
+        self.age_ms >= AWAY_MS
+    }
+
+    /// How far the cluster is behind the source. That grows while the import is away.
+    pub(crate) fn lag_ms(&self) -> u64 {
+        self.reported_lag_ms.unwrap_or(0).saturating_add(if self.is_away() { self.age_ms } else { 0 })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringfort_wire::following::Change;
+
+    #[test]
+    fn silence_is_lag_until_the_promotion() {
+        let mut following = Following::default();
+        following.apply(Change::Resume { id: 1, state: 7, version: 0 });
+        following.apply(Change::Begin(1, u32::MAX));
+        let mut reports = ImportReports::default();
+        reports.tick(&following, AWAY_MS);
+        reports.record(8, 1);
+        assert!(matches!(reports.all()[..], [only] if only.is_away()));
+        reports.record(7, 500);
+        assert_eq!(reports.all()[0].lag_ms(), 500);
+        reports.tick(&following, AWAY_MS);
+        assert_eq!(reports.all()[0].lag_ms(), AWAY_MS + 500);
+        following.apply(Change::Promote(1));
+        reports.tick(&following, 1);
+        assert!(reports.all().is_empty());
+    }
+}
