@@ -35,6 +35,8 @@ pub enum ReaderRequest {
     },
     /// REPLCONF ACK, with the offset that the replica has applied. It gets no reply.
     Ack(u64),
+    /// `REPLCONF SITE number`, by which a second site names itself before it pauses the cluster.
+    Site(u16),
     /// SYNC.
     Sync,
     /// PSYNC, with the replication id and the offset up to which the reader has the stream, if it has any.
@@ -103,6 +105,7 @@ impl ReaderRequest {
                 Self::PSync(offset.map(|offset| (id.to_vec(), offset)))
             }
             (b"replconf", [verb, offset, ..]) if is(verb, "ack") => Self::Ack(number(offset)?),
+            (b"replconf", [verb, site]) if is(verb, "site") => Self::Site(number(site)?),
             (b"replconf", _) => Self::options(args)?,
             (b"client", [verb, ms, mode]) if is(verb, "pause") && is(mode, "write") => {
                 Self::Pause(number(ms)?)

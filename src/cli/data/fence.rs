@@ -9,6 +9,27 @@ use ringfort_wire::{ClusterMap, level};
 use super::import::Registry;
 use crate::cli::access::find::Target;
 
+/// The error of a cut-over to one successor after that to another.
+pub(in crate::cli) const OTHER_SUCCESSOR: &str = "a cut-over to another site or replica is final";
+
+/// Who takes the writes after a cut-over. It is the upper half of the fence's id, so that only the same successor can repeat
+/// a final cut-over, through any feed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::cli) struct Successor(pub(in crate::cli) u16);
+
+impl Successor {
+    /// Any replica, which the operator chooses.
+    pub(in crate::cli) const REPLICA: Self = Self(0);
+
+    pub(in crate::cli) fn site(cluster_id: u128) -> Self {
+        Self((cluster_id % u128::from(u16::MAX)) as u16 + 1)
+    }
+
+    fn of(fence: internal::Fence) -> Self {
+        Self((fence.id >> 16) as u16)
+    }
+}
+
 /// One fence. Its methods fail if access is denied or the cluster fails for long, and their outcome is then unknown.
 pub(in crate::cli) struct Fence {
     registry: Registry,
@@ -22,7 +43,11 @@ impl Fence {
     ///
     /// # Errors
     /// Also if the cluster has another fence, or an import.
-    pub(in crate::cli) fn begin(target: &Target, timeout: Duration) -> anyhow::Result<Self> {
+    pub(in crate::cli) fn begin(
+        target: &Target,
+        successor: Successor,
+        timeout: Duration,
+    ) -> anyhow::Result<Self> {
         let mut registry = Registry::find(target)?;
         let map = registry.map()?;
         anyhow::ensure!(
@@ -30,9 +55,10 @@ impl Fence {
             "a cut-over needs a higher feature level: run `ringfort upgrade --finish`"
         );
         if let Some(entry) = whole_fence(&map).filter(|entry| entry.is_final) {
+            anyhow::ensure!(Successor::of(entry) == successor, OTHER_SUCCESSOR);
             return Ok(Self { registry, entry, map });
         }
-        let id = ringfort_net::system::random() as u32;
+        let id = u32::from(successor.0) << 16 | u32::from(ringfort_net::system::random() as u16);
         let map = registry.change("FENCE", &[id, map.following().version() as u32, millis(timeout)])?;
         let entry = map.following().fence();
         let entry = entry.context("an import is writing the cluster: end it by `ringfort promote` first")?;
@@ -48,6 +74,10 @@ impl Fence {
     /// A map with the fence, and so with the last function libraries.
     pub(in crate::cli) fn map(&self) -> &ClusterMap {
         &self.map
+    }
+
+    pub(in crate::cli) fn successor(&self) -> Successor {
+        Successor::of(self.entry)
     }
 
     pub(in crate::cli) fn is_final(&self) -> bool {

@@ -16,6 +16,7 @@ use super::cut_over::{self, Fenced};
 use super::report;
 use super::rights::{self, Login, Verdict};
 use super::shared::Shared;
+use crate::cli::data::fence::Successor;
 use crate::feed::{ReaderRequest, RequestDecoder};
 
 /// Time in which a connection must show the rights of a reader.
@@ -36,6 +37,7 @@ struct Connection<'a> {
     /// When the login was last accepted, and whether it may pause the cluster.
     accepted: Option<(Instant, bool)>,
     is_copy_only: bool,
+    successor: Successor,
     /// What the last CLIENT PAUSE of this connection has achieved.
     fenced: Option<Fenced>,
 }
@@ -56,6 +58,7 @@ pub(super) async fn serve(shared: &Arc<Shared>, stream: &ClientStream, peer: Soc
         login: Login { auth: Vec::new(), is_loopback: ip.is_loopback() },
         accepted: None,
         is_copy_only: false,
+        successor: Successor::REPLICA,
         fenced: None,
     };
     let input =
@@ -146,9 +149,15 @@ impl Connection<'_> {
                 self.is_copy_only |= is_copy_only;
                 out.ok();
             }
+            ReaderRequest::Site(number) => {
+                self.successor = Successor(number);
+                out.ok();
+            }
             ReaderRequest::Pause(ms @ 1..) => {
+                let successor = self.successor;
                 self.fenced = None;
-                self.fenced = Some(self.blocking(move |shared| cut_over::pause_writes(shared, ms)).await?);
+                self.fenced =
+                    Some(self.blocking(move |shared| cut_over::pause_writes(shared, successor, ms)).await?);
                 out.ok();
             }
             ReaderRequest::PauseFinal => {

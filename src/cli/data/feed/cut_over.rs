@@ -19,7 +19,7 @@ use anyhow::Context as _;
 use super::shared::{Deadline, Shared, StreamOffset};
 use super::{folder, losses, nodes};
 use crate::cli::data::backup::copies::Partitions;
-use crate::cli::data::fence::Fence;
+use crate::cli::data::fence::{Fence, Successor};
 use crate::cli::process::pause;
 use crate::cli::terminal::output;
 use crate::clock::{Clock as _, SystemClock};
@@ -101,7 +101,7 @@ fn cut_over(shared: &Shared, deadline: Deadline, is_wanted: &dyn Fn() -> bool) -
     // Clients must not wait for a replica that cannot be asked, so only the others are asked again behind the fence.
     let mut checked = check_losses(shared, replicas.values()).context(NOT_BEGUN)?;
     let started_us = SystemClock.now().boot_us;
-    let fenced = fence(shared, partitions, FENCE_TIMEOUT).and_then(|fenced| {
+    let fenced = fence(shared, Successor::REPLICA, partitions, FENCE_TIMEOUT).and_then(|fenced| {
         await_acks(shared, &replicas, &fenced.at, Deadline::after(FENCE_TIMEOUT / 2))?;
         checked = check_losses(shared, checked.iter())?;
         anyhow::ensure!(is_wanted(), "it was interrupted");
@@ -201,15 +201,20 @@ fn await_acks(
 }
 
 /// Fences the cluster for `ms` from now, and waits until the stream has all its writes.
-pub(super) fn pause_writes(shared: &Shared, ms: u64) -> anyhow::Result<Fenced> {
-    fence(shared, Partitions::of(&shared.map()), Duration::from_millis(ms))
+pub(super) fn pause_writes(shared: &Shared, successor: Successor, ms: u64) -> anyhow::Result<Fenced> {
+    fence(shared, successor, Partitions::of(&shared.map()), Duration::from_millis(ms))
         // The caller takes an error for a cluster that is not paused. If lifting fails too, the timeout does it.
         .inspect_err(|_| drop(lift(shared)))
 }
 
-fn fence(shared: &Shared, mut partitions: Partitions, length: Duration) -> anyhow::Result<Fenced> {
+fn fence(
+    shared: &Shared,
+    successor: Successor,
+    mut partitions: Partitions,
+    length: Duration,
+) -> anyhow::Result<Fenced> {
     let id = shared.stream_id()?;
-    let (version, epoch) = raise(shared, length)?;
+    let (version, epoch) = raise(shared, successor, length)?;
     let deadline = Deadline::after(length.min(COVER_TIMEOUT));
     let positions = deadline.wait("a partition has not stopped its writes: see `ringfort status`", || {
         let probed = partitions.probe().inspect_err(|_| {
@@ -229,15 +234,16 @@ fn fence(shared: &Shared, mut partitions: Partitions, length: Duration) -> anyho
 }
 
 /// Begins or renews the fence. Returns its version, and the epoch of a map that has it.
-fn raise(shared: &Shared, length: Duration) -> anyhow::Result<(u64, u64)> {
+fn raise(shared: &Shared, successor: Successor, length: Duration) -> anyhow::Result<(u64, u64)> {
     let (mut own, target) = (shared.fence.lock(), &shared.setup.target);
     let describe = |fence: &Fence| (fence.version(), fence.map().epoch);
     if let Some(fence) = &mut *own
+        && fence.successor() == successor
         && fence.renew(length)?
     {
         return Ok(describe(fence));
     }
-    let fence = Fence::begin(target, length)?;
+    let fence = Fence::begin(target, successor, length)?;
     tracing::info!("the cluster refuses writes, for a cut-over");
     Ok(describe(own.insert(fence)))
 }

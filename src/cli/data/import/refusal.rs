@@ -36,6 +36,18 @@ pub(in crate::cli) enum Refusal {
          as it is"
     )]
     Incomplete = 9,
+    #[error(
+        "the first site is not lost, so both would take writes: `ringfort promote` without --source-lost fences it; if that \
+         fails, stop its feed first"
+    )]
+    SourceAlive = 10,
+    #[error(
+        "the first site has cut over to another site or replica, which may be taking writes: add --source-lost only if that \
+         one is lost"
+    )]
+    OtherSuccessor = 11,
+    #[error("the import's user may not fence the first site: give it +ringfort|import there")]
+    Rights = 12,
 }
 
 impl Refusal {
@@ -51,6 +63,9 @@ impl Refusal {
             Self::Functions,
             Self::Fence,
             Self::Incomplete,
+            Self::SourceAlive,
+            Self::OtherSuccessor,
+            Self::Rights,
         ];
         all.into_iter().find(|refusal| *refusal as u32 == number)
     }

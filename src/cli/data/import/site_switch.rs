@@ -6,6 +6,8 @@
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use ringfort_loadgen::terminal::escape;
+use ringfort_resp::internal::ErrorClass;
 use serde_json::json;
 
 use super::cut_over;
@@ -15,12 +17,15 @@ use super::live::{Live, uptime};
 use super::members::unavailable;
 use super::refusal::Refusal;
 use crate::cli::access::client::Client;
+use crate::cli::data::fence::{OTHER_SUCCESSOR, Successor};
 use crate::cli::data::promote::missing_since;
 
 /// Time after which the first site's nodes lift the fence, if this import dies.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The fence begins once catching up has taken less than this. Each miss adds a tenth, for a source that is never that close.
 const CLOSE: Duration = Duration::from_millis(200);
+/// A feed with less lag than this has just heard from the leaders of all its cluster's partitions.
+const ALIVE_LAG_MS: u64 = 2000;
 
 /// Cuts over from a feed.
 ///
@@ -28,6 +33,8 @@ const CLOSE: Duration = Duration::from_millis(200);
 /// After a [`Refusal`] the import can go on. Any other error is final.
 pub(super) fn planned(live: &Live<'_>) -> anyhow::Result<()> {
     let mut feed = live.source.connect(&live.feeds[0].servers.primary()).map_err(unavailable)?;
+    let Successor(site) = Successor::site(live.cluster.map()?.cluster_id);
+    feed.call(&["REPLCONF", "SITE", &site.to_string()]).map_err(unavailable)?;
     let mut close = CLOSE;
     while catch_up(live, &mut feed, Duration::MAX)? > close {
         close += close / 10;
@@ -48,7 +55,15 @@ pub(super) fn planned(live: &Live<'_>) -> anyhow::Result<()> {
 /// Returns once the cluster has all writes of a first site whose fence is final.
 fn fence(live: &Live<'_>, feed: &mut Client) -> anyhow::Result<()> {
     let refused = |error: anyhow::Error| Refusal::Fence.because(error.context("the feed"));
-    feed.call(&["CLIENT", "PAUSE", &FENCE_TIMEOUT.as_millis().to_string(), "WRITE"]).map_err(refused)?;
+    let pause = ["CLIENT", "PAUSE", &FENCE_TIMEOUT.as_millis().to_string(), "WRITE"];
+    if let Err(reply) = feed.try_call(&pause).map_err(refused)? {
+        let refusal = match ErrorClass::of_text(&reply) {
+            ErrorClass::NoPerm => Refusal::Rights,
+            _ if reply.strip_prefix("ERR ") == Some(OTHER_SUCCESSOR) => Refusal::OtherSuccessor,
+            _ => Refusal::Fence,
+        };
+        return Err(refusal.because(format!("the feed answers: {}", escape(&reply))));
+    }
     catch_up(live, feed, FENCE_TIMEOUT)?;
     live.with_connection(|connection| live.libraries.lock().restore_missing(live, connection))
         .map_err(|error| Refusal::Functions.because(error))?;
@@ -82,6 +97,7 @@ fn catch_up(live: &Live<'_>, connection: &mut Client, timeout: Duration) -> anyh
 /// # Errors
 /// See [`planned`].
 pub(super) fn without_source(live: &Live<'_>) -> anyhow::Result<()> {
+    anyhow::ensure!(!is_first_site_alive(live), Refusal::SourceAlive);
     for feed in &live.feeds {
         let stream = feed.stream();
         let received = stream.received.load(SeqCst);
@@ -104,6 +120,21 @@ pub(super) fn without_source(live: &Live<'_>) -> anyhow::Result<()> {
     live.cluster.complete(databases, u32::MAX, until_s)?;
     live.progress.finish("keep clients away from the source if it returns", counts(live));
     Ok(())
+}
+
+/// Whether the source is a feed whose cluster evidently takes writes.
+fn is_first_site_alive(live: &Live<'_>) -> bool {
+    let feed = &live.feeds[0];
+    if !live.source.is_feed() || feed.disconnected_us().is_some() {
+        return false;
+    }
+    let connection = live.source.connect_without_waiting(&feed.servers.primary());
+    connection.and_then(|mut connection| Info::of(&mut connection, "feed")).is_ok_and(|info| {
+        live.source.check_same_cluster(&info).is_ok()
+            && info.get("feed_state") == Some("streaming")
+            && info.get("feed_fence") != Some("final")
+            && info.number("feed_lag_ms").is_some_and(|lag_ms| lag_ms < ALIVE_LAG_MS)
+    })
 }
 
 fn counts(live: &Live<'_>) -> serde_json::Value {

@@ -1,8 +1,44 @@
-//! `--state`, a lost source, the fence and flushes. `scripts/checks/second-site` has them with a feed, and under faults.
+//! `--state`, a lost source, the fence and flushes. `scripts/checks/second-site` has them under faults.
 
 use ringfort_wire::feed::Request;
 
 use super::{Pair, START, Signal, ends, eventually, wait_for};
+use crate::support::client::Client;
+use crate::support::cluster::{Cluster, Options};
+use crate::support::feed::Feed;
+
+#[test]
+fn a_second_site_shows_its_lag_and_never_takes_writes_beside_another() {
+    let Some(mut second) = Pair::start() else { return };
+    let first = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let mut feed = Feed::start(&first, "--for ringfort");
+    first.client().call("ACL SETUSER site on >secret +psync %R~*");
+    let mut client = second.cluster.client();
+    let state = second.cluster.folder.0.join("state");
+    let import = second.spawn(&format!(
+        "import redis://site:secret@{} --replace --state {}",
+        feed.address,
+        state.display()
+    ));
+    import.wait_until_it_says("following the source");
+    let mut node = second.cluster.node_client(0);
+    eventually("a report", START, || match node.call("RINGFORT NODE") {
+        json if json.contains("reported_lag_ms") && !json.contains(r#""reported_lag_ms":null"#) => Ok(()),
+        json => Err(json),
+    });
+    second.expect("status", true, "s behind its source");
+    second.expect("promote --source-lost", false, "is not lost");
+    second.expect("promote", false, "give it +ringfort|import");
+    first.client().call("ACL SETUSER site +ringfort|import");
+    second.expect("promote", true, "switch now");
+    assert_eq!(client.call("SET k v"), "+OK\r\n");
+
+    let pause = |feed: &Feed| Client::connect(feed.address).call("CLIENT PAUSE 9000 WRITE");
+    assert!(pause(&feed).contains("another site"));
+    feed.restart(&first, "--for ringfort");
+    feed.wait_for("feed_state:streaming");
+    assert!(pause(&feed).contains("another site"));
+}
 
 #[test]
 fn a_killed_import_applies_each_write_once_and_never_returns_after_its_promotion() {
