@@ -390,7 +390,7 @@ impl<'a> Loader<'a> {
         // Count again, since clients could write while the files were checked.
         let existing = self.check_announced(&databases)?;
         // The functions go first, because the cluster may still refuse them.
-        self.install_functions(plan, changed)?;
+        self.install_functions(plan, changed, plan.scope)?;
         self.delete_keys(&existing)
     }
 

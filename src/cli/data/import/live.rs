@@ -204,8 +204,7 @@ impl<'a> Live<'a> {
     fn announce(&self) -> anyhow::Result<BTreeSet<u64>> {
         let mut sources = self.source.databases()?;
         // A second site takes no write at all, and keeps no key that the first site lacks.
-        let is_whole = self.args.load.only.is_none() && self.args.load.databases.is_empty();
-        if self.source.is_feed() && self.state.is_some() && is_whole {
+        if self.is_second_site() {
             sources.extend(0..u64::from(DATABASES));
         }
         if self.filter.databases(&sources).is_empty() {
@@ -219,6 +218,11 @@ impl<'a> Live<'a> {
         self.claims.lock().check(set_of(&databases), self.progress)?;
         self.loader.announce(&databases, Scope::Written)?;
         Ok(sources)
+    }
+
+    fn is_second_site(&self) -> bool {
+        let is_whole = self.args.load.only.is_none() && self.args.load.databases.is_empty();
+        self.source.is_feed() && self.state.is_some() && is_whole
     }
 
     /// Loads the copies that are complete, and starts to apply their streams. `announced` has the source's databases if these
@@ -285,7 +289,8 @@ impl<'a> Live<'a> {
         let plan = self.loader.check(files, Scope::Written)?;
         sources.extend(plan.survey.source_databases());
         self.prepare(&sources, &mut self.sources.lock(), || {
-            let before = self.loader.install_functions(&plan, &self.filter.databases(&sources))?;
+            let scope = if self.is_second_site() { Scope::Cluster } else { Scope::Written };
+            let before = self.loader.install_functions(&plan, &self.filter.databases(&sources), scope)?;
             *self.libraries.lock() = Libraries::new(plan.codes(), &before);
             self.libraries.lock().save(self)
         })?;

@@ -26,7 +26,7 @@ impl Plan {
 
 impl Loader<'_> {
     /// Installs the functions of files that go into `databases`. Returns the libraries that the cluster had before, or none
-    /// if there is nothing to add to them.
+    /// if there is nothing to add to them. `scope` is what `--replace` deletes.
     ///
     /// # Errors
     /// The functions conflict with those of the cluster, or the cluster fails for long.
@@ -34,8 +34,9 @@ impl Loader<'_> {
         &self,
         plan: &Plan,
         databases: &BTreeSet<u8>,
+        scope: Scope,
     ) -> anyhow::Result<Codes> {
-        let is_flushed = self.options.replace && plan.scope == Scope::Cluster;
+        let is_flushed = self.options.replace && scope == Scope::Cluster;
         let codes = plan.codes();
         if codes.is_empty() && !is_flushed {
             return Ok(Codes::new());

@@ -2,7 +2,7 @@
 
 use ringfort_wire::feed::Request;
 
-use super::{Pair, START, Signal, ends, eventually, wait_for};
+use super::{LIBRARY, Pair, START, Signal, ends, eventually, wait_for};
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options};
 use crate::support::feed::Feed;
@@ -14,6 +14,7 @@ fn a_second_site_shows_its_lag_and_never_takes_writes_beside_another() {
     let mut feed = Feed::start(&first, "--for ringfort");
     first.client().call("ACL SETUSER site on >secret +psync %R~*");
     let mut client = second.cluster.client();
+    assert_eq!(client.call_words(&[&b"FUNCTION"[..], b"LOAD", LIBRARY])[0], b'$');
     let state = second.cluster.folder.0.join("state");
     let import = second.spawn(&format!(
         "import redis://site:secret@{} --replace --state {}",
@@ -21,6 +22,7 @@ fn a_second_site_shows_its_lag_and_never_takes_writes_beside_another() {
         state.display()
     ));
     import.wait_until_it_says("following the source");
+    wait_for(&mut client, "FUNCTION LIST", "*0\r\n");
     let mut node = second.cluster.node_client(0);
     eventually("a report", START, || match node.call("RINGFORT NODE") {
         json if json.contains("reported_lag_ms") && !json.contains(r#""reported_lag_ms":null"#) => Ok(()),
