@@ -58,7 +58,7 @@ use setup::SetupChanges;
 pub(in crate::cli) use setup::{Setup, list_settings};
 pub(in crate::cli) use size::EVICTION_RATIO;
 use size::Sizes;
-pub(in crate::cli) use survey::Survey;
+pub(in crate::cli) use survey::{Survey, utc};
 pub(in crate::cli) use writer::Writer;
 
 /// The arguments that say how data is loaded.

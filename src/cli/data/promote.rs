@@ -10,6 +10,7 @@ use ringfort_wire::ClusterMap;
 use ringfort_wire::following::{Following, Import, databases_in};
 
 use super::import::{Registry, has_claims};
+use super::load::utc;
 use crate::cli::access::find::Target;
 use crate::cli::process::pause;
 use crate::cli::terminal::output::{err, out};
@@ -177,7 +178,10 @@ pub(super) fn missing_since(until_s: u32) -> String {
         return "the source's latest writes may be missing, and it has not told their time".to_owned();
     }
     let ago = duration((SystemClock.now().wall_ms / 1000).saturating_sub(until_s.into()) as f64);
-    format!("the source's writes since Unix time {until_s} ({ago} ago) may be missing")
+    format!(
+        "the source's writes since Unix time {until_s} ({}, {ago} ago) may be missing",
+        utc(until_s.into())
+    )
 }
 
 /// Says what to do about an import that has died with databases.

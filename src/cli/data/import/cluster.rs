@@ -64,8 +64,8 @@ impl Cluster {
                 Ok(connection) => break connection,
                 Err(_) if SystemClock.now().boot_us < until_us => pause(RETRY_PAUSE),
                 Err(error) => anyhow::bail!(
-                    "following a server needs the nodes' peer ports, and their secret by --config or --peer-secret-file \
-                     ({error:#})"
+                    "following a server needs the nodes' peer ports, and their secret by --config or --peer-secret-file, \
+                     so `up --single` can take only a file or --scan ({error:#})"
                 ),
             }
         };

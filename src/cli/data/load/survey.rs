@@ -329,7 +329,7 @@ impl Survey {
 }
 
 /// Formats a Unix time, as in `2026-03-01 04:30 UTC`.
-fn utc(unix_s: u64) -> String {
+pub(in crate::cli) fn utc(unix_s: u64) -> String {
     // Years are counted from March, so that the leap day is the last of its year. An era has 400 years.
     let days = unix_s / 86_400 + 719_468;
     let (era, of_era) = (days / 146_097, days % 146_097);
