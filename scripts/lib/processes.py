@@ -97,8 +97,8 @@ class Cluster:
         """Waits until the proxy reaches all partitions of a new, empty cluster."""
         self.wait_until("the cluster serves", lambda: self.connect("proxy").call("DBSIZE") == b":0\r\n")
 
-    def wait_until(self, what: str, condition: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + WAIT_SECONDS
+    def wait_until(self, what: str, condition: Callable[[], bool], seconds: float = WAIT_SECONDS) -> None:
+        deadline = time.monotonic() + seconds
         while not self.ended() and time.monotonic() < deadline:
             try:
                 if condition():

@@ -1,10 +1,12 @@
-// BullMQ at a low rate through a proxy, without a hash tag: PORT. Prints a line for each job that runs.
+// BullMQ at a low rate through a proxy: PORT. Prints a line for each job that runs.
 // After SIGTERM it ends as soon as every job that was added has run, so a lost job keeps it from ending.
 "use strict";
 const { setTimeout: sleep } = require("node:timers/promises");
 const { Queue, Worker } = require("bullmq");
 
-const PAUSE_MS = 1000;
+const PAUSE_MS = 500;
+// Without a hash tag, each script is a transaction over many slots, which costs many times as much.
+const UNTAGGED_ONE_IN = 30;
 const WAITING_MAX = 10;
 const connection = { host: "127.0.0.1", port: Number(process.argv[2]), retryStrategy: () => 200 };
 const added = [];
@@ -17,14 +19,22 @@ async function work(job) {
   console.log(`ran ${job.data.n}`);
 }
 
-async function main() {
-  const queue = new Queue("steady", { connection, streams: { events: { maxLen: 200 } } });
+const report = (error) => console.log(`error: ${error.message}`);
+
+function start(name) {
+  const queue = new Queue(name, { connection, streams: { events: { maxLen: 200 } } });
   // A job whose reply was lost with a proxy counts as stalled, and BullMQ hands it out again.
-  const worker = new Worker("steady", work, { connection, concurrency: 2, maxStalledCount: 100, runRetryDelay: 500 });
-  const report = (error) => console.log(`error: ${error.message}`);
+  const worker = new Worker(name, work, { connection, drainDelay: 20, maxStalledCount: 100, runRetryDelay: 500 });
   for (const part of [queue, worker]) part.on("error", report);
+  return { queue, worker };
+}
+
+async function main() {
+  const tagged = start("{steady}");
+  const untagged = start("steady");
   for (let n = 0; !isOver; n++) {
-    const options = { attempts: 5, priority: n % 3, delay: n % 5 === 0 ? 300 : 0, removeOnComplete: 50 };
+    const { queue } = n % UNTAGGED_ONE_IN === 1 ? untagged : tagged;
+    const options = { attempts: 5, priority: n % 4, delay: n % 5 === 0 ? 300 : 0, removeOnComplete: 50 };
     await queue.add("job", { n }, options).then(() => added.push(n), report);
     do await sleep(PAUSE_MS);
     while (!isOver && added.length - done.size > WAITING_MAX);
@@ -33,7 +43,7 @@ async function main() {
     if (!done.has(n)) console.log(`waiting for job ${n}`);
     while (!done.has(n)) await sleep(PAUSE_MS);
   }
-  await worker.close();
+  for (const { worker } of [tagged, untagged]) await worker.close();
   console.log(`all ${added.length} jobs have run`);
 }
 

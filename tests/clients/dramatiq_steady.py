@@ -15,7 +15,7 @@ from dramatiq.brokers.redis import RedisBroker
 from steps import until
 
 URL = f"redis://127.0.0.1:{sys.argv[1]}/16"
-PAUSE_SECONDS = 0.25
+PAUSE_SECONDS = 1
 sent: set[int] = set()
 done: set[int] = set()
 
