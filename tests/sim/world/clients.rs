@@ -77,18 +77,18 @@ impl World {
                     .map
                     .partitions
                     .of(self.map.implied_tags().slot_of(ask.key().name(self.options.is_hot).as_bytes()));
-                let c = &mut self.clients[client];
                 // Sometimes pick a random node, to test that a deposed leader notices by itself. A READONLY client
                 // always does, and so mostly reaches followers.
                 let is_settled = is_last_phase && self.options.is_liveness;
-                let is_curious = !is_settled && (self.rng.one_in(5) || c.is_readonly);
-                let any = self.rng.index(self.nodes.len());
+                let is_curious = !is_settled && (self.rng.one_in(5) || self.clients[client].is_readonly);
+                let any = self.draw_known_node();
+                let c = &mut self.clients[client];
                 let node = if is_curious { any } else { c.guess[usize::from(partition.0)] };
                 let conn = c.conns[node];
                 c.node = node;
                 if !self.conns[conn].knows[0] {
                     // There is no connection, so guess another leader.
-                    let guess = self.rng.index(self.nodes.len());
+                    let guess = self.draw_known_node();
                     self.clients[client].guess[usize::from(partition.0)] = guess;
                     return Ok(());
                 }
@@ -162,7 +162,7 @@ impl World {
                     .of(self.map.implied_tags().slot_of(ask.key().name(self.options.is_hot).as_bytes()));
                 if let Some(error) = error {
                     let guess = moved_to(error).filter(|n| *n < self.nodes.len());
-                    let other = self.rng.index(self.nodes.len());
+                    let other = self.draw_known_node();
                     self.clients[client].guess[usize::from(partition.0)] = guess.unwrap_or(other);
                 }
             }
@@ -269,7 +269,7 @@ impl World {
             let node = self.clients[client].node;
             for p in 0..self.clients[client].guess.len() {
                 if self.clients[client].guess[p] == node {
-                    self.clients[client].guess[p] = self.rng.index(self.nodes.len());
+                    self.clients[client].guess[p] = self.draw_known_node();
                 }
             }
             let conn = self.clients[client].conns[node];

@@ -27,7 +27,7 @@ impl World {
 
     /// A node stores its map, and asks a random node for a newer one.
     pub(super) fn store_and_fetch_map(&mut self, node: usize) {
-        let other = self.rng.index(self.nodes.len());
+        let other = self.draw_known_node();
         let Some(own) = self.nodes[node].map() else { return };
         if own.node(&self.nodes[node].id).is_none() {
             self.leave_for_good(node);

@@ -34,6 +34,15 @@ impl Growth {
 }
 
 impl World {
+    /// Draws a node to ask. While a cluster grows, most nodes are no members yet, and nobody knows their addresses.
+    pub(super) fn draw_known_node(&mut self) -> usize {
+        let known = match self.options.growth {
+            [] => self.nodes.len(),
+            _ => self.invariants.map().map_or(self.options.members, |map| map.nodes.len()),
+        };
+        self.rng.index(known)
+    }
+
     pub(super) fn grow(&mut self) -> Result<(), String> {
         let Some(&(partitions, members)) = self.options.growth.get(self.growth.done) else {
             return self.heal();

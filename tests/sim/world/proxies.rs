@@ -86,7 +86,7 @@ impl World {
     }
 
     pub(super) fn fetch_map_for_proxy(&mut self, p: usize) {
-        let (host, node) = (self.nodes.len() + p, self.rng.index(self.nodes.len()));
+        let (host, node) = (self.nodes.len() + p, self.draw_known_node());
         let is_well = self.paused_until(host).max(self.nodes[node].paused_until) <= self.now;
         if is_well
             && !self.is_blocked(host, node)
