@@ -384,7 +384,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(2000))]
+        #![proptest_config(ProptestConfig::with_cases(ringfort_testing::repetitions(2000) as u32))]
         #[test]
         fn no_assignment_is_cheaper(problem in (3..=5_usize, 1..=4_usize, 1..=3_usize)
             .prop_flat_map(|(nodes, partitions, seats)| problem(nodes, partitions, seats)))

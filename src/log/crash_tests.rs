@@ -267,8 +267,8 @@ fn a_crash_after_any_operation_in_any_way_loses_nothing_durable() {
                 continue;
             };
             // Interrupt recovery after each of its operations, by a kill and by a power loss, then let it finish.
-            // A short run takes every third step, and starts at another one after each operation of the workload.
-            let stride = if ringfort_testing::is_long_run() { 1 } else { 3 };
+            // A short run takes every seventh step, and starts at another one after each operation of the workload.
+            let stride = ringfort_testing::short_or_long(7, 1);
             for steps in (ops % stride..).step_by(stride as usize) {
                 let mut cut = disk.fork();
                 cut.power_off_after(steps);

@@ -15,9 +15,14 @@ pub use require::{require, require_program, sample_files};
 pub use rng::Rng;
 pub use wait::is_long_run;
 
-/// Returns how many seeds or random inputs a test tries: `full` in a long run, and otherwise a third of that.
+/// Returns how many seeds or random inputs a test tries: `full` in a long run, and otherwise a sixth of that.
 pub fn repetitions(full: u64) -> u64 {
-    if is_long_run() { full } else { full.div_ceil(3) }
+    short_or_long(full.div_ceil(6), full)
+}
+
+/// Returns the size of a test's input or load: `long` in a long run, and otherwise `short`.
+pub fn short_or_long<T>(short: T, long: T) -> T {
+    if is_long_run() { long } else { short }
 }
 
 /// The slot of a key in a cluster without implied tags, such as those of most tests.

@@ -4,6 +4,7 @@ use crate::failures::failpoints::{
     Load, arm, arm_running, control, disarm, finish, prepare, restart, wait_for_snapshots,
     wait_until_control_is_read,
 };
+use crate::support::checker::paced_rate;
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
 use crate::support::wait::eventually;
 use ringfort::failpoint::Point;
@@ -100,7 +101,8 @@ fn a_follower_gets_a_snapshot_when_the_entries_that_it_needs_cannot_be_read() {
     (0..3).for_each(|n| control(&cluster, n, ""));
     cluster.start_all();
     cluster.kill(2);
-    let options = check::Options { clients: 6, ..cluster.check_options(Duration::from_secs(2)) };
+    let options =
+        check::Options { clients: 6, rate: paced_rate(), ..cluster.check_options(Duration::from_secs(2)) };
     assert_clean(&check::run(&options).expect("the check can run"));
     // After a restart, these two nodes have the entries only on disk, not in memory.
     for n in 0..2 {
@@ -129,7 +131,8 @@ fn a_node_that_cannot_read_what_it_must_apply_gets_a_snapshot() {
     let mut cluster = Cluster::prepare(Options { failpoints: true, ..Options::default() });
     (0..3).for_each(|n| control(&cluster, n, ""));
     cluster.start_all();
-    let options = check::Options { clients: 6, ..cluster.check_options(Duration::from_secs(2)) };
+    let options =
+        check::Options { clients: 6, rate: paced_rate(), ..cluster.check_options(Duration::from_secs(2)) };
     assert_clean(&check::run(&options).expect("the check can run"));
     cluster.kill(2);
     control(&cluster, 2, "log.read=eio\n");

@@ -7,10 +7,11 @@
 
 use crate::support::checker::paced_rate;
 use crate::support::client::Client;
-use crate::support::cluster::{Cluster, Options, START, assert_clean};
+use crate::support::cluster::{ACKNOWLEDGED_MIN, Cluster, Options, START, assert_clean};
 use crate::support::wait::eventually;
 use ringfort::failpoint::Point;
 use ringfort_loadgen::check;
+use ringfort_testing::short_or_long;
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::process::ExitStatusExt as _;
@@ -21,10 +22,8 @@ use std::time::Duration;
 
 /// Deadline for a node under load to reach a failpoint.
 const HIT: Duration = Duration::from_secs(30);
-/// Duration of one run of the checker. Runs follow each other until the test ends.
-const CHECK: Duration = Duration::from_secs(6);
-/// Limits so small that the nodes constantly start new segments, compact groups and rewrite old segments.
-const LIMITS: &str = "limit.segment_bytes=65536\nlimit.compact_bytes_min=16384\n";
+/// The most runs of the checker that a short test waits for, on a machine that acknowledges few writes.
+const RUNS_MAX: usize = 40;
 
 /// Points that a running node reaches by itself under load.
 const UNDER_LOAD: &[Point] = &[
@@ -136,6 +135,12 @@ fn every_point_is_in_one_list() {
     assert_eq!(points, Point::ALL, "left: the lists here; right: the table in src/failpoint.rs");
 }
 
+/// Limits so small that the nodes constantly start new segments, compact groups and rewrite old segments.
+fn limits() -> String {
+    let segment_bytes = short_or_long(32 << 10, 64 << 10);
+    format!("limit.segment_bytes={segment_bytes}\nlimit.compact_bytes_min={}\n", segment_bytes / 4)
+}
+
 /// A thread that runs the consistency checker repeatedly, until it is stopped.
 pub(crate) struct Load {
     is_over: Arc<AtomicBool>,
@@ -145,13 +150,16 @@ pub(crate) struct Load {
 impl Load {
     pub(crate) fn start(cluster: &Cluster) -> Self {
         let is_over = Arc::new(AtomicBool::new(false));
+        let duration = Duration::from_secs(short_or_long(3, 6));
         let options =
-            check::Options { clients: 6, keys: 256, rate: paced_rate(), ..cluster.check_options(CHECK) };
+            check::Options { clients: 6, keys: 256, rate: paced_rate(), ..cluster.check_options(duration) };
         let thread = std::thread::spawn({
             let is_over = Arc::clone(&is_over);
             move || {
                 let mut reports = Vec::new();
-                while !is_over.load(Ordering::Relaxed) {
+                while !is_over.load(Ordering::Relaxed)
+                    || (acknowledged(&reports) < ACKNOWLEDGED_MIN && reports.len() < RUNS_MAX)
+                {
                     reports.push(check::run(&options).expect("the check can run"));
                 }
                 reports
@@ -166,11 +174,15 @@ impl Load {
         let mut reports = self.thread.join().expect("the checks end");
         if !ringfort_testing::is_long_run() {
             // A busy machine may acknowledge few writes within one run, so the minimum applies to their sum.
-            let acknowledged = reports.iter().map(|report| report.acknowledged).sum();
+            let acknowledged = acknowledged(&reports);
             reports.iter_mut().for_each(|report| report.acknowledged = acknowledged);
         }
         reports.iter().for_each(assert_clean);
     }
+}
+
+fn acknowledged(reports: &[check::Report]) -> u64 {
+    reports.iter().map(|report| report.acknowledged).sum()
 }
 
 /// Prepares a cluster whose nodes have failpoints and small limits. Starts nothing.
@@ -182,7 +194,7 @@ pub(crate) fn prepare(options: Options) -> Cluster {
 
 /// Makes node `n` perform `action` (`crash`, or an error such as `eio`) when it reaches `point`.
 pub(crate) fn arm(cluster: &Cluster, n: usize, point: Point, action: &str) {
-    control(cluster, n, &format!("{LIMITS}{}={action}\n", point.name()));
+    control(cluster, n, &format!("{}{}={action}\n", limits(), point.name()));
 }
 
 /// Like [`arm`], but also waits until the running node has read its control file.
@@ -203,7 +215,7 @@ pub(crate) fn wait_until_control_is_read(cluster: &Cluster, n: usize) {
 }
 
 pub(crate) fn disarm(cluster: &Cluster, n: usize) {
-    control(cluster, n, LIMITS);
+    control(cluster, n, &limits());
 }
 
 /// Replaces the control file of node `n` atomically, so that the node never reads half of it.

@@ -1,5 +1,6 @@
 //! RINGFORT FAULT, which cuts links and makes disks full or slow in processes that were started with `--faults`.
 
+use crate::support::checker::paced_rate;
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
 use crate::support::wait::eventually;
 use ringfort_loadgen::check;
@@ -140,7 +141,7 @@ fn a_follower_on_a_full_disk_holds_up_nobody_and_catches_up() {
     let mut client = cluster.client();
     assert_eq!(client.call("SET k before"), "+OK\r\n");
     let follower = (cluster.leader_of("k") + 1) % 3;
-    let load = cluster.check_options(Duration::from_secs(3));
+    let load = check::Options { rate: paced_rate(), ..cluster.check_options(Duration::from_secs(3)) };
     let checking = std::thread::spawn(move || check::run(&load));
     assert!(cluster.node_client(follower).call("RINGFORT FAULT DISK-FULL 60000").starts_with('$'));
     // The node transfers its leaderships of other partitions.
@@ -174,7 +175,7 @@ fn a_leader_whose_disk_stalls_hands_over_and_loses_nothing() {
     let mut client = cluster.client();
     assert_eq!(client.call("SET k before"), "+OK\r\n");
     let leader = cluster.leader_of("k");
-    let load = cluster.check_options(Duration::from_secs(3));
+    let load = check::Options { rate: paced_rate(), ..cluster.check_options(Duration::from_secs(3)) };
     let checking = std::thread::spawn(move || check::run(&load));
     // With this delay, no sync finishes before the test heals the fault.
     assert!(cluster.node_client(leader).call("RINGFORT FAULT DISK-SLOW 600000 600000").starts_with('$'));

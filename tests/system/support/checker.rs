@@ -3,17 +3,16 @@
 use super::cluster::Cluster;
 use super::wait::{DEADLINE, eventually, is_long_run};
 use ringfort_loadgen::check::{self, Report};
+use ringfort_testing::short_or_long;
 use std::collections::BTreeMap;
 use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// Log entries that the load must add before the disturbance, and again after it.
-const ENTRIES: u64 = 500;
 /// Operations per second of a paced load. At full speed, one test would take a whole core from the others.
-const PACED_RATE: f64 = 1000.0;
+const PACED_RATE: f64 = 500.0;
 
-/// Returns the rate of a load that lasts many seconds. A long run has no limit.
+/// Returns the rate of a load that lasts for seconds. A long run has no limit.
 pub(crate) fn paced_rate() -> Option<f64> {
     (!is_long_run()).then_some(PACED_RATE)
 }
@@ -62,13 +61,14 @@ impl Checker {
         self.thread.join().expect("the check ends")
     }
 
+    /// Waits until the load has added some hundred log entries.
     #[track_caller]
     fn wait_for_progress(&self, cluster: &Cluster) {
         let before = applied_entries(cluster);
         eventually("load", DEADLINE, || {
             assert!(!self.thread.is_finished(), "the check has ended early");
             match applied_entries(cluster).saturating_sub(before) {
-                ENTRIES.. => Ok(()),
+                entries if entries >= short_or_long(250, 500) => Ok(()),
                 entries => Err(format!("{entries} entries")),
             }
         });

@@ -25,6 +25,8 @@ pub(crate) const START: Duration = Duration::from_secs(30);
 pub(crate) const HAND_OVER: Duration = Duration::from_secs(60);
 /// Deadline for the replicas to converge after the last write.
 const SETTLE: Duration = Duration::from_secs(30);
+/// The fewest acknowledged writes with which a clean check means something.
+pub(crate) const ACKNOWLEDGED_MIN: u64 = 100;
 
 /// The size and settings of a test cluster.
 #[derive(Clone)]
@@ -670,7 +672,7 @@ impl Cluster {
 pub(crate) fn assert_clean(report: &Report) {
     assert!(report.is_clean(), "{report}\n{:#?}\nkeys unread {}", report.violations, report.keys_unread);
     assert!(
-        report.acknowledged >= 100,
+        report.acknowledged >= ACKNOWLEDGED_MIN,
         "only {} writes were acknowledged: {:?}",
         report.acknowledged,
         report.errors

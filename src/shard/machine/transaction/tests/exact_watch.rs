@@ -226,7 +226,7 @@ fn compare_with_model(seed: u64) -> [usize; 2] {
 
 #[test]
 fn exec_fails_exactly_when_the_model_says_so() {
-    for seed in 1..=3 {
+    for seed in 1..=ringfort_testing::repetitions(3) {
         let [succeeded, failed] = compare_with_model(seed);
         assert!(succeeded > 50 && failed > 20, "seed {seed}: {succeeded} succeeded, {failed} failed");
     }
