@@ -483,9 +483,9 @@ mod tests {
             let mut evictor = Evictor::new(1);
             for i in 0..2000 {
                 if i % 4 == 0 {
-                    session.run(&format!("SET used{} v", i / 4 % 50));
+                    session.fill(&format!("SET used{} v", i / 4 % 50));
                 }
-                session.run(&format!("SET {i} v"));
+                session.fill(&format!("SET {i} v"));
                 while 100 < session.store.len() {
                     let victim = session.store.victims(&mut evictor, 1, 1).remove(0);
                     assert!(session.store.evict(victim.name(), victim.digest));
@@ -503,7 +503,7 @@ mod tests {
         for policy in [Policy::AllKeysLru, Policy::AllKeysLfu, Policy::VolatileLru] {
             let mut session = session(policy);
             for i in 0..500 {
-                session.run(&format!("SET {i} v EX 1000"));
+                session.fill(&format!("SET {i} v EX 1000"));
                 (0..4).for_each(|_| drop(session.read(&format!("GET {i}"))));
             }
             // Like a replica that has just become leader, this evictor has examined none of the keys.

@@ -371,7 +371,22 @@ pub(super) mod testing {
             String::from_utf8(reply).unwrap().trim_end().replace("\r\n", "|")
         }
 
+        /// Applies one of many commands that prepare a test. Only a long run checks the whole store after each of them.
+        pub(crate) fn fill(&mut self, line: &str) {
+            let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+            self.run_unchecked(command(line), &words[1..]);
+            if self.seed.is_multiple_of(ringfort_testing::short_or_long(25, 1)) {
+                self.store.check_invariants();
+            }
+        }
+
         pub(crate) fn run_args(&mut self, command: Command, args: &[&[u8]]) -> Vec<u8> {
+            let reply = self.run_unchecked(command, args);
+            self.store.check_invariants();
+            reply
+        }
+
+        fn run_unchecked(&mut self, command: Command, args: &[&[u8]]) -> Vec<u8> {
             let mut out = Vec::new();
             self.seed += 1;
             let ctx = ApplyContext { log_time_ms: self.now_ms, seed: self.seed };
@@ -380,7 +395,6 @@ pub(super) mod testing {
                 Command::LockAcquire => self.store.acquire_lock(&ctx, args, reply),
                 _ => self.store.apply(&ctx, command, args, reply),
             }
-            self.store.check_invariants();
             out
         }
 

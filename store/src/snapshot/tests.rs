@@ -23,7 +23,7 @@ fn restore(bytes: &[u8]) -> Store {
 fn flushall_freezes_tables_and_serialises_nothing() {
     let mut session = Session::new();
     for i in 0..1000 {
-        session.run(&format!("SET {i} v"));
+        session.fill(&format!("SET {i} v"));
     }
     let digest = session.store.digest();
     session.store.snapshot_begin_at(3);
@@ -48,7 +48,7 @@ fn flushall_freezes_tables_and_serialises_nothing() {
 fn parts_are_whole_slots_of_about_the_size_asked_for() {
     let mut session = Session::new();
     for i in 0..500 {
-        session.run(&format!("SET {i} 0123456789"));
+        session.fill(&format!("SET {i} 0123456789"));
     }
     session.store.snapshot_begin_at(3);
     let mut bytes = vec![];
@@ -90,8 +90,8 @@ fn equal_content_gives_equal_bytes() {
 fn snapshot_bytes_predicts_the_size() {
     let mut session = Session::new();
     for i in 0..1000 {
-        session.run(&format!("SET {{t}}{i} {} EX 1000", "v".repeat(i)));
-        session.run(&format!("SET {{t}}long{i} v"));
+        session.fill(&format!("SET {{t}}{i} {} EX 1000", "v".repeat(i)));
+        session.fill(&format!("SET {{t}}long{i} v"));
     }
     let mut bytes = Vec::new();
     session.store.snapshot_begin_at(3);

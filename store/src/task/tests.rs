@@ -44,27 +44,32 @@ fn split(line: &str) -> (Command, Vec<&[u8]>) {
     (lookup(words.next().unwrap()).unwrap().command, words.collect())
 }
 
-fn filled() -> Store {
+/// Returns a store with large keys of every type. A short run builds only those that `args` name.
+fn filled(args: &[&[u8]]) -> Store {
     let mut store = Session::new().store;
-    let entries = (0..LEN / 10).map(|n| format!("XADD x {} field value", LEN / 2 - 20 + n));
-    let groups = ["XGROUP CREATE x g 0", "XREADGROUP GROUP g a COUNT 60 STREAMS x >"].map(String::from);
-    for line in [
-        format!("SADD s {}", numbers(|n| n.to_string())),
-        format!("SADD t {}", numbers(|n| (2 * n).to_string())),
-        format!("HSET h {}", numbers(|n| format!("{n} value"))),
-        format!("RPUSH l {} {0}", numbers(|n| (n * 7 % 10).to_string())),
-        format!("ZADD z {}", numbers(|n| format!("{} {n}", n % 17))),
-        format!("ZADD y {}", numbers(|n| format!("{n}.5 {}", 3 * n))),
-        format!("MSET {}", numbers(|n| format!("{{s}}{n} {}", n * 31 % 100))),
-        "SETBIT bits 2000000 1".to_owned(),
-        "EXPIRE s 100".to_owned(),
-    ]
-    .into_iter()
-    .chain(entries)
-    .chain(groups)
-    {
-        let (command, args) = split(&line);
-        apply(&mut store, command, &args);
+    let has_pattern = args.iter().any(|arg| arg.starts_with(b"{s}") || arg.starts_with(b"*"));
+    let is_named = |key: &str| args.contains(&key.as_bytes()) || (key == "{s}*" && has_pattern);
+    let stream = || {
+        let entries: String =
+            (0..LEN / 10).map(|n| format!("XADD x {} field value; ", LEN / 2 - 20 + n)).collect();
+        entries + "XGROUP CREATE x g 0; XREADGROUP GROUP g a COUNT 60 STREAMS x >"
+    };
+    let keys: [(&str, &dyn Fn() -> String); 9] = [
+        ("s", &|| format!("SADD s {}; EXPIRE s 100", numbers(|n| n.to_string()))),
+        ("t", &|| format!("SADD t {}", numbers(|n| (2 * n).to_string()))),
+        ("h", &|| format!("HSET h {}", numbers(|n| format!("{n} value")))),
+        ("l", &|| format!("RPUSH l {} {0}", numbers(|n| (n * 7 % 10).to_string()))),
+        ("z", &|| format!("ZADD z {}", numbers(|n| format!("{} {n}", n % 17)))),
+        ("y", &|| format!("ZADD y {}", numbers(|n| format!("{n}.5 {}", 3 * n)))),
+        ("{s}*", &|| format!("MSET {}", numbers(|n| format!("{{s}}{n} {}", n * 31 % 100)))),
+        ("bits", &|| "SETBIT bits 2000000 1".to_owned()),
+        ("x", &stream),
+    ];
+    for (_, lines) in keys.iter().filter(|(key, _)| ringfort_testing::is_long_run() || is_named(key)) {
+        for line in lines().split("; ") {
+            let (command, args) = split(line);
+            apply(&mut store, command, &args);
+        }
     }
     store
 }
@@ -82,7 +87,8 @@ fn finish(task: Option<Task>, store: &mut Store) -> Vec<u8> {
 
 /// Applies a command to one store at once and to another in turns, and checks that the results are equal.
 fn compare(command: Command, args: &[&[u8]]) -> Store {
-    let (mut whole, mut sliced, mut expected, mut early) = (filled(), filled(), Vec::new(), Vec::new());
+    let (mut whole, mut sliced, mut expected, mut early) =
+        (filled(args), filled(args), Vec::new(), Vec::new());
     whole.record_changes(u16::MAX);
     sliced.record_changes(u16::MAX);
     whole.apply(&CONTEXT, command, args, &mut ReplyWriter::new(&mut expected, Protocol::Resp3));
@@ -127,7 +133,7 @@ fn read(store: &Store, line: &str, steps: usize) -> (Vec<u8>, Option<Task>) {
 #[test]
 fn dumped_values_are_restored_in_turns() {
     for key in ["l", "s", "h", "z", "x"] {
-        let (dumped, _) = read(&filled(), &format!("DUMP {key}"), usize::MAX);
+        let (dumped, _) = read(&filled(&[key.as_bytes()]), &format!("DUMP {key}"), usize::MAX);
         let (payload, _) = reply::parse(&dumped).unwrap().unwrap();
         let store = compare(Command::Restore, &[b"to", b"0", payload.as_bytes().unwrap()]);
         assert!(read(&store, "DUMP to", usize::MAX).0 == dumped, "{key}");
@@ -137,7 +143,8 @@ fn dumped_values_are_restored_in_turns() {
 #[test]
 fn a_long_read_sees_the_moment_at_which_it_began() {
     for line in READS.split("; ") {
-        let (mut store, (expected, _)) = (filled(), read(&filled(), line, usize::MAX));
+        let (_, args) = split(line);
+        let (mut store, (expected, _)) = (filled(&args), read(&filled(&args), line, usize::MAX));
         let (_, task) = read(&store, line, STEPS);
         assert!(task.as_ref().is_some_and(|task| !task.needs_keyspace()), "{line}");
         for write in ["SPOP s 900", "LSET l 5 x", "ZADD z -1 7", "HDEL h 1", "XDEL x 1100", "FLUSHALL"] {
@@ -147,7 +154,10 @@ fn a_long_read_sees_the_moment_at_which_it_began() {
         assert!(finish(task, &mut store) == expected, "{line}");
     }
     for line in KEYSPACE_READS.split("; ") {
-        assert!(read(&filled(), line, STEPS).1.is_some_and(|task| task.needs_keyspace()), "{line}");
+        assert!(
+            read(&filled(&split(line).1), line, STEPS).1.is_some_and(|task| task.needs_keyspace()),
+            "{line}"
+        );
     }
 }
 

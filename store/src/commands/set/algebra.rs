@@ -322,10 +322,10 @@ mod tests {
         let mut session = Session::new();
         for first in (0..5000).step_by(100) {
             let members: String = (first..first + 100).map(|n| format!(" {n:0100}")).collect();
-            session.run(&format!("SADD a{members}"));
+            session.fill(&format!("SADD a{members}"));
         }
         for _ in 0..50 {
-            session.run("SUNIONSTORE b a");
+            session.fill("SUNIONSTORE b a");
         }
         assert!(!session.store.reclaim(20), "the leaves of one set at most are left, not of fifty");
     }
