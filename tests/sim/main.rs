@@ -71,6 +71,8 @@ const MOVING_LIVENESS_SEEDS_LEN: u64 = 4;
 const GROWTH_SEED: u64 = 5;
 /// The most seeds that a test adds to its default number while it waits for a rare event.
 const EXTRA_SEEDS_MAX: u64 = 60;
+/// Virtual seconds with faults in a short run.
+const SHORT_FAULT_SECONDS: u64 = 12;
 /// Default number of trace lines to print for a failure. The variable LINES overrides it.
 const LINES: u64 = 200;
 
@@ -78,9 +80,26 @@ fn variable(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is no number")))
 }
 
+/// The limit on the virtual time with faults. Without the variable FAULT_SECONDS, only a short run of the default seeds has one.
+fn fault_seconds() -> Option<u64> {
+    let is_full =
+        ringfort_testing::is_long_run() || ["SEED", "SEEDS"].into_iter().any(|name| variable(name).is_some());
+    variable("FAULT_SECONDS").or_else(|| (!is_full).then_some(SHORT_FAULT_SECONDS))
+}
+
+fn options_of(seed: u64) -> Options {
+    let mut options = Options::of(seed);
+    // These changes take many steps, each of which waits for a healthy moment.
+    let needs_time = options.is_upgrading || options.changes_durability() || options.changes_members();
+    if let Some(seconds) = fault_seconds().filter(|_| !needs_time) {
+        options.faults_us = options.faults_us.min(seconds * options::SECOND);
+    }
+    options
+}
+
 /// Runs one seed, and returns its result and its trace. The trace is empty unless `is_traced`.
 fn run(seed: u64, is_traced: bool) -> (Result<Report, String>, Vec<String>) {
-    let mut world = World::new(Options::of(seed), is_traced);
+    let mut world = World::new(options_of(seed), is_traced);
     let result = catch_unwind(AssertUnwindSafe(|| world.run())).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("?");
@@ -91,7 +110,7 @@ fn run(seed: u64, is_traced: bool) -> (Result<Report, String>, Vec<String>) {
 
 /// Prints why a seed failed and how to replay it.
 fn explain(seed: u64, why: &str) {
-    eprintln!("\nSEED={seed} failed: {why}\n{}", Options::of(seed));
+    eprintln!("\nSEED={seed} failed: {why}\n{}", options_of(seed));
     let (_, lines) = run(seed, true);
     let last = variable("LINES").unwrap_or(LINES) as usize;
     for line in &lines[lines.len().saturating_sub(last)..] {
@@ -101,7 +120,8 @@ fn explain(seed: u64, why: &str) {
 }
 
 fn replay_command(seed: u64) -> String {
-    format!("replay: SEED={seed} cargo test -p ringfort --test sim -- --nocapture --exact replay")
+    let limit = fault_seconds().map_or_else(String::new, |seconds| format!("FAULT_SECONDS={seconds} "));
+    format!("replay: {limit}SEED={seed} cargo test -p ringfort --test sim -- --nocapture --exact replay")
 }
 
 fn run_all(seeds: &[u64]) -> Report {
@@ -164,8 +184,9 @@ fn run_until_seen(mut seeds: impl Iterator<Item = u64>, len: u64, events: &[Even
     while let Some((name, _)) = events.iter().find(|(_, count)| count(&report) == 0) {
         assert!(done < len + EXTRA_SEEDS_MAX, "no run had {name}");
         println!("no run has had {name} yet");
-        report.add(&run_next(2));
-        done += 2;
+        let more = ringfort_testing::short_or_long(1, 2);
+        report.add(&run_next(more));
+        done += more;
     }
 }
 
@@ -374,7 +395,7 @@ fn changing_replicas() {
         ("a partition that grew to five", |report| report.resizes.get(&(3, 5)).copied().unwrap_or(0)),
         ("a partition that shrank to three", |report| report.resizes.get(&(5, 3)).copied().unwrap_or(0)),
     ];
-    run_until_seen(seeds_of_mode(options::MOVING_SEEDS + options::FIVE_BIT, 1), 1, &events);
+    run_until_seen(seeds_of_mode(options::MOVING_SEEDS + options::FIVE_BIT, 2), 1, &events);
 }
 
 /// The durability changes both ways, and the power fails between every two steps; see `world/durability.rs`.
@@ -502,7 +523,7 @@ fn replay() {
     let Some(seed) = variable("SEED") else { return };
     let (result, lines) = run(seed, true);
     let last = variable("LINES").map_or(lines.len(), |n| n as usize);
-    println!("{}", Options::of(seed));
+    println!("{}", options_of(seed));
     for line in &lines[lines.len().saturating_sub(last)..] {
         println!("{line}");
     }
@@ -515,7 +536,7 @@ fn replay() {
 /// Returns the full text of a run: its options, every event, and the result.
 fn text(seed: u64) -> String {
     let (result, lines) = run(seed, true);
-    format!("{}\n{}\n{result:?}\n", Options::of(seed), lines.join("\n"))
+    format!("{}\n{}\n{result:?}\n", options_of(seed), lines.join("\n"))
 }
 
 #[test]
