@@ -199,8 +199,12 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn sample_map() -> ClusterMap {
-        let stores: Vec<_> = config().nodes.iter().zip(10..).map(|(n, s)| (n.id.clone(), s)).collect();
-        first_map(&config(), 1, &stores).unwrap()
+        // Some tests ask thousands of times, and the config and the placement take milliseconds.
+        static MAP: std::sync::LazyLock<ClusterMap> = std::sync::LazyLock::new(|| {
+            let stores: Vec<_> = config().nodes.iter().zip(10..).map(|(n, s)| (n.id.clone(), s)).collect();
+            first_map(&config(), 1, &stores).unwrap()
+        });
+        MAP.clone()
     }
 
     fn empty(id: &str, store_id: u128) -> (NodeId, Option<ProbeAck>) {
