@@ -22,6 +22,8 @@ use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::reason;
 
+/// How long one change may take. A process gives up on the meta group before that, and says why.
+pub(in crate::cli) const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest wait of one [`Client::read_bytes`], so that its caller can do other things in between.
 const POLL_TIMEOUT: Duration = Duration::from_millis(200);
 /// Commands of up to this size fit into a socket's buffer, even if the server does not read.
@@ -192,6 +194,19 @@ impl Client {
     /// The connection broke, or the reply is late, too long, malformed or an error reply.
     pub(in crate::cli) fn call(&mut self, args: &[impl AsRef<[u8]>]) -> anyhow::Result<Value> {
         self.try_call(args)?.map_err(|text| self.explain(&text))
+    }
+
+    /// Like [`Client::call`], for a command that the meta group must commit. An election or a slow disk can make that
+    /// take longer than any query.
+    ///
+    /// # Errors
+    /// Those of [`Client::call`]. Without a reply, the error says that the outcome is unknown.
+    pub(in crate::cli) fn change(mut self, args: &[&str]) -> anyhow::Result<Value> {
+        self.set_timeout(CHANGE_TIMEOUT);
+        match self.try_call(args) {
+            Ok(reply) => reply.map_err(|text| self.explain(&text)),
+            Err(error) => Err(error.context("the change may or may not have been made; repeat the command")),
+        }
     }
 
     fn explain(&self, error_reply: &str) -> anyhow::Error {
@@ -451,6 +466,18 @@ mod tests {
         const DENIAL: &[&[u8]] = &[b"-NOAUTH log in\r\n"];
         assert!(Client::connect(server(DENIAL)).unwrap().call(&["PING"]).unwrap_err().is::<AccessDenied>());
         assert_eq!(source(DENIAL).call(&["PING"]).unwrap_err().to_string(), "it answers: NOAUTH log in");
+    }
+
+    #[test]
+    fn a_change_has_its_own_timeout_and_is_unknown_without_a_reply() {
+        let change = |pieces: &'static [&'static [u8]]| {
+            let mut client = source(pieces);
+            client.set_timeout(Duration::ZERO);
+            client.change(&["RINGFORT", "UPGRADE", "8"]).map_err(|error| error.to_string())
+        };
+        assert_eq!(change(&[b":1\r\n"]), Ok(Value::Integer(1)));
+        assert_eq!(change(&[b"-ERR no\r\n"]).unwrap_err(), "it answers: ERR no");
+        assert!(change(&[]).unwrap_err().contains("may or may not"));
     }
 
     #[test]

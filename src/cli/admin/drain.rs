@@ -93,7 +93,7 @@ fn send_command(target: &Target, command: &str, node: &str) -> anyhow::Result<St
     let status = fetch_status(target)?;
     check_node_exists(&status.nodes, node)?;
     let serving = status.nodes.iter().find(|node| node.state == NodeState::Up).context("no node is up")?;
-    connect(&serving.client)?.call(&["RINGFORT", command, node])?;
+    connect(&serving.client)?.change(&["RINGFORT", command, node])?;
     Ok(status)
 }
 

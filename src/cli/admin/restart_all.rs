@@ -125,7 +125,7 @@ impl Cluster {
         let id = node.id.0.as_str();
         self.wait_until(check_settled)?;
         out(&format!("{id}: draining"));
-        connect(&node.client)?.call(&["RINGFORT", "DRAIN", id])?;
+        connect(&node.client)?.change(&["RINGFORT", "DRAIN", id])?;
         let restarted = self.restart_drained(node, command);
         if node.drained {
             out(&format!("{id}: stays drained, as it was before; `ringfort undrain {id}` ends that"));
@@ -135,7 +135,7 @@ impl Cluster {
         let undrained = self.wait_until(|status| {
             let serving =
                 status.nodes.iter().find(|node| node.state == NodeState::Up).context("no node is up")?;
-            connect(&serving.client)?.call(&["RINGFORT", "UNDRAIN", id]).map(drop)
+            connect(&serving.client)?.change(&["RINGFORT", "UNDRAIN", id]).map(drop)
         });
         restarted.and(undrained)
     }

@@ -42,7 +42,7 @@ pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
     let before = check_transfer(&status, number, node)?;
     let addresses = status.nodes.iter().filter(|node| node.state == NodeState::Up).map(|node| &node.client);
     let address = addresses.clone().next().context("no node is up")?;
-    connect(address)?.call(&["RINGFORT", "TRANSFER", &number.to_string(), node])?;
+    connect(address)?.change(&["RINGFORT", "TRANSFER", &number.to_string(), node])?;
     let started_us = SystemClock.now().boot_us;
     loop {
         let waited_us = SystemClock.now().boot_us.saturating_sub(started_us);

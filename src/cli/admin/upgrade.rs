@@ -119,7 +119,7 @@ fn draft_warning(level: u16) -> String {
 /// No node is up, or the meta group's leader knows of a process that does not support the level.
 pub(in crate::cli) fn raise(status: &Status, level: u16) -> anyhow::Result<()> {
     let serving = status.nodes.iter().find(|node| node.state == NodeState::Up).context("no node is up")?;
-    connect(&serving.client)?.call(&["RINGFORT", "UPGRADE", &level.to_string()])?;
+    connect(&serving.client)?.change(&["RINGFORT", "UPGRADE", &level.to_string()])?;
     Ok(())
 }
 

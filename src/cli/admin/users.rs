@@ -7,7 +7,6 @@ mod reset;
 use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_loadgen::internal::Login;
@@ -15,7 +14,7 @@ use ringfort_loadgen::terminal::escape;
 use ringfort_resp::{Value, commands};
 use ringfort_wire::acl::{DEFAULT_USER, OPEN_LINE, USERS_BYTES_MAX, USERS_MAX, User, check_name};
 
-use crate::cli::access::client::{AccessDenied, Client};
+use crate::cli::access::client::{AccessDenied, CHANGE_TIMEOUT, Client};
 use crate::cli::access::find::{IS_IT_RUNNING, Process, Target};
 use crate::cli::terminal::confirm::Consent;
 use crate::cli::terminal::output::{err, out};
@@ -23,9 +22,6 @@ use crate::config::{FILE_BYTES_MAX, reason};
 
 /// The auxiliary field of a backup that holds its users, as the text of an ACL file.
 pub(in crate::cli) const AUX_NAME: &str = "ringfort-users";
-
-/// How long one change may take. A process gives up on the meta group before that, and says why.
-pub(in crate::cli) const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Give the cluster the users of a Redis ACL file.
 ///

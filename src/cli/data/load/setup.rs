@@ -16,8 +16,8 @@ use ringfort_wire::settings::{MAXMEMORY, PROTECTED_MODE};
 use serde_json::json;
 
 use super::{Loader, Plan};
-use crate::cli::access::client::Client;
-use crate::cli::admin::users::{self, CHANGE_TIMEOUT, Users};
+use crate::cli::access::client::{CHANGE_TIMEOUT, Client};
+use crate::cli::admin::users::{self, Users};
 use crate::cli::process::pause;
 use crate::cli::settings::{self, SettingChange, SettingValues, compare, connect_to_newest};
 use crate::cli::status::{Status, fetch_status};
