@@ -62,8 +62,14 @@ class Site(Cluster):
     def catch_up(self) -> None:
         """Waits until the replica has a new write of every partition."""
         keys, mark = [f"mark:{n}" for n in range(500)], os.urandom(8).hex()
-        write = ["MSET", *(word for key in keys for word in (key, mark))]
-        self.wait_until("the cluster takes writes", lambda: self.connect("proxy").call(*write) == b"+OK\r\n")
+
+        def write() -> bool:
+            # Under `atomic-multikey` an MSET would hold every partition, and disturb the other clients.
+            client = self.connect("proxy")
+            client.send(*(["SET", key, mark] for key in keys))
+            return {client.reply() for _ in keys} == {b"+OK\r\n"}
+
+        self.wait_until("the cluster takes writes", write)
         self.wait_until("the replica has caught up", lambda: self.replica().call("MGET", *keys).count(mark.encode()) == len(keys))
 
 
