@@ -79,7 +79,8 @@ fn writes_are_turned_away() {
 
 #[test]
 fn disks_are_full() {
-    run_seeds(30, |_| Chaos { full: 4, leader: 20, ..Chaos::default() });
+    // A seed takes about thirty times as long as in the other tests.
+    run_seeds(ringfort_testing::short_or_long(12, 30), |_| Chaos { full: 4, leader: 20, ..Chaos::default() });
 }
 
 #[test]
