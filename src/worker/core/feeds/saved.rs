@@ -64,7 +64,8 @@ impl<D: Disk> WorkerCore<D> {
     pub(in crate::worker::core) fn load_recordings(&mut self, disk: &D, map: &ClusterMap) {
         for name in disk.list().unwrap_or_default().iter().filter(|name| is_recordings(name)) {
             let loaded = self.load_recordings_from(disk, name);
-            if let Err(error) = loaded.and(disk.remove(name).map_err(anyhow::Error::from)) {
+            let removed = disk.remove(name).map_err(anyhow::Error::from);
+            if let Err(error) = loaded.and(removed) {
                 tracing::warn!(file = %name, %error, "some changes that were saved for a feed may be missing");
             }
         }
