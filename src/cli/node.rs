@@ -21,8 +21,8 @@ use super::{default_data_dir, page, process};
 #[command(after_help = "\
 Examples:
   ringfort node --config configs/local.toml --id n1
-  ringfort node --config prod.toml --id cache-1 --data-dir /var/lib/ringfort/cache-1
-  ringfort node --config prod.toml --id cache-1 --workers 8 --log-format json")]
+  ringfort node --config prod.toml --id n1 --data-dir /var/lib/ringfort/n1
+  ringfort node --config prod.toml --id n1 --workers 8 --log-format json")]
 pub(super) struct Args {
     /// The file that describes the cluster; the same on every node
     #[arg(long, value_name = "FILE")]
