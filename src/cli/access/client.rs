@@ -200,7 +200,7 @@ impl Client {
     /// take longer than any query.
     ///
     /// # Errors
-    /// Those of [`Client::call`]. Without a reply, the error says that the outcome is unknown.
+    /// Fails if the node refuses the command or does not reply. Without a reply, the error says that the outcome is unknown.
     pub(in crate::cli) fn change(mut self, args: &[&str]) -> anyhow::Result<Value> {
         self.set_timeout(CHANGE_TIMEOUT);
         match self.try_call(args) {
