@@ -29,14 +29,32 @@ pub fn of_replicas(map: &ClusterMap, replicas: usize) -> u64 {
 /// While the members change, a node has the budget for all partitions that it held before the change or will hold after
 /// it. Otherwise a large partition that arrives first, or leaves last, would be evicted down to one share.
 pub fn of_node(map: &ClusterMap, node: &NodeId) -> u64 {
-    let holds = |group: &&MapGroup| {
-        group.seats.iter().chain(&group.leaving).any(|seat| seat.node == *node)
-            || group.before.iter().chain(&group.target).any(|seats| seats.replicas.contains(node))
-    };
-    of_replicas(map, map.groups.iter().filter(holds).count())
+    of_replicas(map, map.groups.iter().filter(|group| holders(group).any(|holder| holder == node)).count())
+}
+
+/// The nodes whose budgets include `group`, some of them more than once.
+fn holders(group: &MapGroup) -> impl Iterator<Item = &NodeId> {
+    let current = group.seats.iter().chain(&group.leaving).map(|seat| &seat.node);
+    current.chain(group.before.iter().chain(&group.target).flat_map(|seats| &seats.replicas))
 }
 
 /// Whether a node whose replicas hold `used_bytes` is reported as full.
 pub fn is_full(used_bytes: u64, budget_bytes: u64) -> bool {
     budget_bytes != 0 && budget_bytes - budget_bytes / FULL_RATIO <= used_bytes
+}
+
+#[doc(hidden)]
+pub mod internal {
+    use super::{ClusterMap, NodeId, holders, of_replicas};
+    use std::collections::{BTreeMap, BTreeSet};
+
+    /// The budget of each member that has one. Every worker needs these for every map, so the groups are read only once.
+    pub fn of_members(map: &ClusterMap) -> BTreeMap<NodeId, u64> {
+        let mut replicas: BTreeMap<_, _> = map.nodes.iter().map(|node| (&node.id, 0)).collect();
+        for holder in map.groups.iter().flat_map(|group| holders(group).collect::<BTreeSet<_>>()) {
+            replicas.entry(holder).and_modify(|count| *count += 1);
+        }
+        let budgets = replicas.into_iter().map(|(node, count)| (node.clone(), of_replicas(map, count)));
+        budgets.filter(|(_, bytes)| *bytes != 0).collect()
+    }
 }

@@ -100,8 +100,7 @@ impl Budget {
 
     /// Takes the settings of `node`, which has `workers` workers, from the map.
     pub(crate) fn follow_map(&self, map: &ClusterMap, node: &NodeId, workers: u16) {
-        let budgets = map.nodes.iter().map(|node| (node.id.clone(), budget::of_node(map, &node.id)));
-        self.set(share(map), budgets.filter(|(_, bytes)| *bytes != 0).collect(), node, workers);
+        self.set(share(map), budget::internal::of_members(map), node, workers);
     }
 
     pub(in crate::shard) fn set(
