@@ -288,7 +288,7 @@ impl World {
                 core.link_sent(link, count, now);
                 core.link_let_bulk(link);
             }
-            out.push((false, link, bytes));
+            out.push((false, link, bytes, false));
         }
         for client in core.take_touched_clients(now) {
             let mut bytes = Vec::new();
@@ -298,7 +298,8 @@ impl World {
                 core.client_sent(client, count, now);
             }
             self.local_clients.take(LocalClient::Node { node, worker, life, id: client }, &bytes);
-            out.push((true, client, bytes));
+            let is_over = core.client_output(client).is_some_and(|(_, is_over)| is_over);
+            out.push((true, client, bytes, is_over));
         }
         let wants_turn = core.wants_turn();
         let w = &mut state.workers[worker];
@@ -318,7 +319,7 @@ impl World {
             let conn = peers_conn(node, to);
             self.send(conn, node, to_worker, bytes);
         }
-        for (is_client, number, bytes) in out {
+        for (is_client, number, bytes, is_over) in out {
             let conn = self.conns.iter().position(|c| {
                 c.ends[1] == node
                     && c.knows[1]
@@ -331,10 +332,13 @@ impl World {
                         Use::Client { worker: w } => is_client && usize::from(w) == worker,
                     }
             });
-            if let Some(conn) = conn
-                && !bytes.is_empty()
-            {
+            let Some(conn) = conn else { continue };
+            if !bytes.is_empty() {
                 self.send_to(conn, 0, 0, bytes);
+            }
+            // The client was idle for longer than the setting `timeout`, and the shell closes its socket.
+            if is_over {
+                self.break_conn(conn);
             }
         }
         self.flush_hub(node, worker);
