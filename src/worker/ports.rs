@@ -106,8 +106,8 @@ impl Client {
 enum Gathering {
     /// A command from `parent` that is answered once all its parts have been.
     Joined { gather: Gather, parent: Origin, held: HeldBytes },
-    /// A part for `parent` that counts as `empty` unless this node leads its partition.
-    IfLed { parent: Origin, empty: Vec<u8> },
+    /// A part for `parent` whose reply is `otherwise` unless this node leads its partition.
+    IfLed { parent: Origin, otherwise: Vec<u8> },
     /// One read of a client's SCAN.
     ScanPart { scan: u64, part: usize },
     /// A write of a client of `worker`, which was answered when it was accepted.
@@ -243,8 +243,8 @@ impl PortTable {
     }
 
     /// Returns the origin for a part whose partition may turn out to be led by another node.
-    pub(super) fn part_if_led(&mut self, parent: Origin, empty: Vec<u8>) -> Origin {
-        let gather = self.gathers.insert(Gathering::IfLed { parent, empty });
+    pub(super) fn part_if_led(&mut self, parent: Origin, otherwise: Vec<u8>) -> Origin {
+        let gather = self.gathers.insert(Gathering::IfLed { parent, otherwise });
         Origin::Gather { worker: self.worker, gather }
     }
 
@@ -419,10 +419,10 @@ impl PortTable {
                 self.gathers.remove(gather);
                 self.reply_bytes(parent, &joined);
             }
-            Some(Gathering::IfLed { parent, empty }) => {
-                let (parent, empty) = (*parent, std::mem::take(empty));
+            Some(Gathering::IfLed { parent, otherwise }) => {
+                let (parent, otherwise) = (*parent, std::mem::take(otherwise));
                 self.gathers.remove(gather);
-                self.reply_bytes(parent, if is_not_led(bytes) { &empty } else { bytes });
+                self.reply_bytes(parent, if is_not_led(bytes) { &otherwise } else { bytes });
             }
             Some(&mut Gathering::ScanPart { scan, part }) => {
                 self.gathers.remove(gather);

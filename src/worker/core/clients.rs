@@ -25,6 +25,9 @@ use ringfort_wire::request::{CommandBody, Status};
 
 /// Bytes of input waiting for the turn at which a client's socket is no longer read.
 const SCHEDULED_BYTES_MAX: usize = 64 << 10;
+/// No TRYAGAIN, after which a client library would ask only this port again, and get OK.
+const PARTITION_MISSED: &[u8] =
+    b"-ERR a partition has changed its leader and was left out; repeat the command on all primaries\r\n";
 
 impl<D: Disk> WorkerCore<D> {
     /// Registers a new client, and returns its id.
@@ -346,8 +349,8 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// The origin for one part of a command on all that this node leads. A read leaves out a partition that another node
-    /// takes over meanwhile. A write is redirected if the partition `was_led` here, because OK would hide that a FLUSHALL
-    /// has missed keys.
+    /// takes over meanwhile. A write fails if the partition `was_led` here, because OK would hide that a FLUSHALL has
+    /// missed keys. A redirection would hide it too: it names one port, and the partitions may have gone to several.
     pub(super) fn part_of_led(
         &mut self,
         gather: Origin,
@@ -356,7 +359,7 @@ impl<D: Disk> WorkerCore<D> {
         was_led: bool,
     ) -> Origin {
         if was_led && command.spec().is_write {
-            return gather;
+            return self.ports.part_if_led(gather, PARTITION_MISSED.to_vec());
         }
         self.ports.part_if_led(gather, Gather::empty(Join::everywhere(command, 0, true), protocol))
     }

@@ -178,5 +178,6 @@ fn a_scan_and_a_count_leave_out_the_children_that_another_node_leads() {
     for reply in [t.output(scanner), t.output(late_scanner)] {
         assert!(reply.starts_with("*2 ") && reply.ends_with(" *0"), "{reply}");
     }
-    assert!(t.output(flusher).starts_with("-MOVED"), "the key is left, so OK would be false");
+    // The key is left, so OK would be false. So might be the OK of the one port that a redirection names.
+    assert!(t.output(flusher).starts_with("-ERR a partition has changed its leader"));
 }
