@@ -53,6 +53,10 @@ impl PrefetchedKeys {
         for (position, op) in (position..position + PREFETCH_OPS).zip(ops) {
             let location = if op.kind == OpKind::Command { locate_key(store, op.body) } else { None };
             if let Some(location) = location {
+                // With many groups most entries have one key, so the other stripes would be fetched in vain.
+                if position == 0 {
+                    store.prefetch_stripe(location);
+                }
                 store.prefetch(location, PrefetchStage::Slot);
                 visit(location);
             }

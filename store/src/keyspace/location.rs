@@ -89,11 +89,20 @@ impl Store {
         true
     }
 
-    /// Prefetches the part of database 0 that every key's lookup reads.
+    /// Prefetches the part of database 0 with which every key's lookup begins.
     #[inline]
     pub fn prefetch_database(&self) {
         if let Some(database) = self.databases.get(0) {
-            database.stripes.iter().for_each(|stripe| crate::prefetch(&raw const stripe.tables, 1));
+            database.stripes.iter().for_each(|stripe| stripe.tables.prefetch_head());
+        }
+    }
+
+    /// Prefetches what a key's lookup shares with the others in its stripe.
+    #[doc(hidden)]
+    #[inline]
+    pub fn prefetch_stripe(&self, KeyLocation(place): KeyLocation) {
+        if let Some(tables) = self.tables(place) {
+            crate::prefetch(tables, 1);
         }
     }
 

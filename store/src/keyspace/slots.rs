@@ -239,6 +239,12 @@ impl SlotTables {
         self.slots[slot].segment_ids(&self.segments, from).map(|id| self.records_of_segment(id))
     }
 
+    /// Prefetches what the first stage of a lookup reads.
+    #[inline]
+    pub(crate) fn prefetch_head(&self) {
+        crate::prefetch(&raw const self.slots, 1);
+    }
+
     /// Prefetches one stage of the lookup of a hash; see [`PrefetchStage`].
     #[inline(always)]
     pub(crate) fn prefetch(&self, slot: usize, hash: u64, stage: PrefetchStage) {
@@ -547,7 +553,7 @@ impl SlotTables {
         self.free_item(at.item);
     }
 
-    #[inline]
+    #[inline(always)]
     fn run(&self, segment: &Segment) -> &[Bucket] {
         if segment.buckets == 0 {
             &[]

@@ -49,7 +49,7 @@ impl Remains {
 
 impl SplitState {
     /// Drops the oldest remains if their time is over by the sessions' idle clock.
-    #[inline]
+    #[inline(always)]
     pub(in crate::shard::machine) fn forget_old_remains(&mut self, now_ms: u64) {
         if self.remains.first().is_some_and(|oldest| oldest.until_ms < now_ms) {
             self.remains.remove(0);

@@ -18,6 +18,7 @@ use crate::{
 
 /// `SET key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET]
 /// [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]`.
+#[inline]
 pub(crate) fn set(store: &mut Store, now_ms: u64, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
     let [key, value, options @ ..] = args else { return Err(CommandError::Arity("set")) };
     let options = SetOptions::parse(options, store.level)?;
