@@ -82,7 +82,7 @@ enum ReplyTimeout {
 
 impl Limits {
     /// For questions about the cluster. The map of 256 nodes and 1024 partitions takes about 200 KB.
-    const QUERIES: Self = Self {
+    pub(in crate::cli) const QUERIES: Self = Self {
         connect_timeout: Duration::from_secs(2),
         write_timeout: Duration::from_secs(2),
         reply_timeout: ReplyTimeout::Total(Duration::from_secs(2)),

@@ -51,7 +51,10 @@ Examples:
   ringfort feed --dir feed --for redis-7.0 --listen 127.0.0.1:6390
   redis-cli -p 6400 replicaof 127.0.0.1 6390
   redis-cli -p 6390 --rdb cluster.rdb
-  ringfort feed --dir feed --cut-over")]
+  ringfort feed --dir feed --cut-over
+
+Environment:
+  RINGFORT_REPLICA_PASSWORD  the password for --replica, unless its URL has one")]
 pub(in crate::cli) struct Args {
     /// The folder for the backlog and the copies; with another one, all readers copy afresh
     #[arg(long, value_name = "DIR")]
@@ -87,6 +90,8 @@ pub(in crate::cli) struct Args {
     #[arg(long, value_name = "FILE", requires = "listen_cert", help_heading = "TLS for readers")]
     listen_cacert: Option<PathBuf>,
     #[command(flatten)]
+    replica: losses::ReplicaFlags,
+    #[command(flatten)]
     target: Target,
     #[command(flatten)]
     log: LogArgs,
@@ -94,7 +99,7 @@ pub(in crate::cli) struct Args {
 
 pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {
     let Some(server) = args.server.filter(|_| !args.cut_over) else {
-        return cut_over::ask(&args.dir, args.timeout);
+        return cut_over::ask(&args.dir, args.timeout, args.replica);
     };
     let dialect = Dialect::new(server, args.databases, &args.database).map_err(anyhow::Error::msg)?;
     args.log.start(&LogConfig::default())?;

@@ -96,6 +96,18 @@ impl Site {
         replica.call("CONFIG SET propagation-error-behavior ignore replica-ignore-maxmemory no maxmemory 1");
         self.write("SET dropped 1");
         self.refuses("--cut-over", "unexpected_error_replies:");
+        assert_eq!(replica.call("CONFIG SET requirepass secret"), OK);
+        self.refuses("--cut-over", "no replica can be asked");
+        for (login, text) in
+            [("", "NOAUTH"), (":wrong@", "refuses the user"), (":secret@", "unexpected_error_replies:")]
+        {
+            self.refuses(&format!("--cut-over --replica redis://{login}{}", self.redis.address), text);
+        }
+        self.refuses(
+            &format!("--cut-over --replica redis://{}", self.cluster.proxy_address),
+            "does not follow",
+        );
+        assert_eq!([replica.call("AUTH secret"), replica.call("ACL SETUSER default nopass")], [OK; 2]);
         replica.call("CONFIG SET maxmemory-policy allkeys-random");
         replica.call("CONFIG SET maxmemory 0");
         self.refuses("--cut-over", "evicted_keys:");

@@ -8,7 +8,7 @@
 //! - Only the very fence for which the offset was found becomes final. Any other may have had writes before it.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::SocketAddr;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
@@ -16,8 +16,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 
+use super::losses::ReplicaFlags;
 use super::shared::{Deadline, Shared, StreamOffset};
-use super::{folder, losses, nodes};
+use super::{folder, nodes};
 use crate::cli::data::backup::copies::Partitions;
 use crate::cli::data::fence::{Fence, Successor};
 use crate::cli::process::pause;
@@ -36,6 +37,14 @@ const CAUGHT_UP_MAX: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The first byte of an answer to `--cut-over` that is no error.
 const SUCCESS: char = '+';
+const REQUEST_BYTES_MAX: u64 = 1 << 20;
+
+/// What `--cut-over` sends to the running feed, as one line of JSON.
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Request {
+    timeout_s: u16,
+    flags: ReplicaFlags,
+}
 
 /// A fence, and the offset up to which a reader needs the stream to have all writes before it.
 #[derive(Debug, Clone)]
@@ -48,7 +57,8 @@ pub(super) struct Fenced {
 type Replicas = BTreeMap<u64, SocketAddr>;
 
 /// Asks the feed in `folder` for a cut-over, and prints its answer.
-pub(super) fn ask(folder: &Path, timeout_s: u16) -> anyhow::Result<()> {
+pub(super) fn ask(folder: &Path, timeout_s: u16, flags: ReplicaFlags) -> anyhow::Result<()> {
+    let request = serde_json::to_string(&Request { timeout_s, flags: flags.resolved()? })? + "\n";
     let mut socket = folder::connect(folder).map_err(|error| {
         anyhow::anyhow!(
             "no feed answers in {}: {}; run this beside the feed, as its user",
@@ -57,8 +67,7 @@ pub(super) fn ask(folder: &Path, timeout_s: u16) -> anyhow::Result<()> {
         )
     })?;
     let mut answer = String::new();
-    let exchanged =
-        socket.write_all(&timeout_s.to_le_bytes()).and_then(|()| socket.read_to_string(&mut answer));
+    let exchanged = socket.write_all(request.as_bytes()).and_then(|()| socket.read_to_string(&mut answer));
     anyhow::ensure!(
         exchanged.is_ok() && answer.ends_with('\n'),
         "the feed has ended during the cut-over: do not switch, but start it and run this again"
@@ -78,14 +87,15 @@ pub(super) fn serve(shared: &Shared, listener: &UnixListener) {
 }
 
 fn answer(shared: &Shared, mut socket: &UnixStream) -> io::Result<()> {
-    let mut timeout_s = [0; 2];
+    let mut line = String::new();
     socket.set_read_timeout(Some(FENCE_TIMEOUT))?;
-    socket.read_exact(&mut timeout_s)?;
+    BufReader::new(socket.take(REQUEST_BYTES_MAX)).read_line(&mut line)?;
+    let Request { timeout_s, flags } = serde_json::from_str(&line)?;
     socket.set_nonblocking(true)?;
-    let deadline = Deadline::after(Duration::from_secs(u16::from_le_bytes(timeout_s).into()));
+    let deadline = Deadline::after(Duration::from_secs(timeout_s.into()));
     let is_wanted =
         move || { socket }.read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
-    let text = match cut_over(shared, deadline, &is_wanted) {
+    let text = match cut_over(shared, &flags, deadline, &is_wanted) {
         Ok(text) => format!("{SUCCESS}{text}\n"),
         Err(error) => {
             tracing::warn!("{error:#}");
@@ -95,15 +105,19 @@ fn answer(shared: &Shared, mut socket: &UnixStream) -> io::Result<()> {
     socket.write_all(text.as_bytes())
 }
 
-fn cut_over(shared: &Shared, deadline: Deadline, is_wanted: &dyn Fn() -> bool) -> anyhow::Result<String> {
+fn cut_over(
+    shared: &Shared,
+    flags: &ReplicaFlags,
+    deadline: Deadline,
+    is_wanted: &dyn Fn() -> bool,
+) -> anyhow::Result<String> {
     const NOT_BEGUN: &str = "the cut-over has not begun, and has changed nothing";
-    let (partitions, replicas) = catch_up(shared, deadline, is_wanted).context(NOT_BEGUN)?;
-    // Clients must not wait for a replica that cannot be asked, so only the others are asked again behind the fence.
-    let mut checked = check_losses(shared, replicas.values()).context(NOT_BEGUN)?;
+    let (partitions, replicas, reached) = catch_up(shared, deadline, is_wanted).context(NOT_BEGUN)?;
+    let mut checked = flags.connect(replicas.values(), &reached).context(NOT_BEGUN)?;
     let started_us = SystemClock.now().boot_us;
     let fenced = fence(shared, Successor::REPLICA, partitions, FENCE_TIMEOUT).and_then(|fenced| {
         await_acks(shared, &replicas, &fenced.at, Deadline::after(FENCE_TIMEOUT / 2))?;
-        checked = check_losses(shared, checked.iter())?;
+        checked.iter_mut().try_for_each(|replica| replica.check(&fenced.at))?;
         anyhow::ensure!(is_wanted(), "it was interrupted");
         Ok(fenced)
     });
@@ -113,40 +127,26 @@ fn cut_over(shared: &Shared, deadline: Deadline, is_wanted: &dyn Fn() -> bool) -
     })?;
     make_final(shared, &fenced).context("do not switch, but run this again")?;
     let ms = (SystemClock.now().boot_us - started_us) / 1000;
-    let caveat = match checked.len() == replicas.len() {
-        true => "",
-        false => {
-            "the feed cannot ask a replica whether it has refused writes: first check that its INFO shows \
-                  unexpected_error_replies:0\n"
-        }
+    let (when, replicas): (_, Vec<_>) = match flags.unchecked {
+        false => ("switch now", checked.into_iter().map(|replica| replica.address).collect()),
+        true => (
+            "switch only if the replica's INFO shows unexpected_error_replies:0 and evicted_keys:0",
+            replicas.values().map(SocketAddr::to_string).collect(),
+        ),
     };
-    let replicas: Vec<_> = replicas.values().map(SocketAddr::to_string).collect();
     Ok(format!(
-        "{caveat}switch now: send REPLICAOF NO ONE to {}, which has received every write, and point the clients there\n\
+        "{when}: send REPLICAOF NO ONE to {}, which has received every write, and point the clients there\n\
          the cut-over took {ms} ms; the cluster refuses writes until `ringfort promote --force`",
         replicas.join(" or ")
     ))
 }
 
-/// Fails if one of the replicas has lost writes. Returns those that could be asked.
-fn check_losses<'a>(
-    shared: &Shared,
-    replicas: impl Iterator<Item = &'a SocketAddr>,
-) -> anyhow::Result<Vec<SocketAddr>> {
-    let id = shared.stream_id()?;
-    let mut checked = Vec::new();
-    for &address in replicas {
-        checked.extend(losses::check(address, &id)?.then_some(address));
-    }
-    Ok(checked)
-}
-
-/// Waits until all replicas are so close behind that clients will hardly wait for them.
+/// Waits until all replicas are so close behind that clients will hardly wait for them. Returns an offset that all have.
 fn catch_up(
     shared: &Shared,
     deadline: Deadline,
     is_wanted: &dyn Fn() -> bool,
-) -> anyhow::Result<(Partitions, Replicas)> {
+) -> anyhow::Result<(Partitions, Replicas, StreamOffset)> {
     let mut allowed = CAUGHT_UP;
     loop {
         let mut replicas: Replicas =
@@ -166,10 +166,10 @@ fn catch_up(
         let outcome = partitions
             .probe()
             .and_then(|(positions, _)| shared.reach(&id, &positions, soon, |_| {}))
-            .and_then(|at| await_acks(shared, &replicas, &at, soon));
+            .and_then(|at| await_acks(shared, &replicas, &at, soon).map(|()| at));
         anyhow::ensure!(is_wanted(), "it was interrupted");
         if outcome.is_ok() || deadline.is_over() {
-            return outcome.map(|()| (partitions, replicas));
+            return outcome.map(|at| (partitions, replicas, at));
         }
         allowed = (allowed + allowed / 10).min(CAUGHT_UP_MAX);
         pause(RETRY_PAUSE);
