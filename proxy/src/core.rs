@@ -527,7 +527,6 @@ impl Proxy {
             Status::Done(bytes) | Status::Refused(bytes) => bytes,
             _ => &[],
         };
-        let answer = || pieces.map_or(Answer::Copied(bytes), |pieces| Answer::Shared(pieces.to_vec()));
         match outcome {
             Outcome::Nothing => {}
             Outcome::Deliver(origin) => {
@@ -535,14 +534,18 @@ impl Proxy {
                     self.record_author(link, reply.id, origin);
                 }
                 let mark = self.shared.slow_mark();
-                self.deliver(origin, answer());
+                let answer = match pieces {
+                    None => Answer::Copied(bytes),
+                    Some(pieces) => Answer::Shared(pieces.to_vec()),
+                };
+                self.deliver(origin, answer);
                 if mark != self.shared.slow_mark() {
                     self.trace_slow(mark, link, PartitionId(p), origin);
                 }
             }
             Outcome::Roams(origin, body) => self.answer_roaming(origin, &body),
             Outcome::DeliverAll(origins) => {
-                origins.into_iter().for_each(|origin| self.deliver(origin, answer()))
+                origins.into_iter().for_each(|origin| self.deliver(origin, Answer::Copied(bytes)))
             }
             Outcome::Lost(origins) => {
                 origins.into_iter().for_each(|origin| self.deliver_failure(p, origin, Failure::Unknown));

@@ -407,6 +407,7 @@ impl<O> Lane<O> {
     }
 
     /// Picks the next request and moves it from its queue to `sent` or `reads_sent`.
+    #[inline(always)]
     fn choose(&mut self, now_us: u64, has_room: impl Fn(usize) -> bool) -> Option<What> {
         let has_writes =
             (self.cursor < self.sent.len() || !self.waiting.is_empty() || self.detached.has_unsent())
