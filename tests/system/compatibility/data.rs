@@ -119,7 +119,8 @@ fn open(folder: &Path) {
             let done = ringfort(&["promote", "--force", "--at", &cluster.proxy_address.to_string()]);
             assert!(done.status.success(), "{done:?}");
         }
-        split(&mut cluster, 32);
+        let doubled = 2 * cluster.options.partitions;
+        split(&mut cluster, doubled);
         assert_contents(&mut cluster.client(), &contents);
     }
     let mut client = cluster.client();

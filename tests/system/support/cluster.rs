@@ -164,7 +164,11 @@ impl Cluster {
             addresses: config.nodes.iter().map(node).collect(),
             proxy_address: proxy.listen,
             proxy_metrics: proxy.metrics.expect("metrics of the proxy"),
-            options: Options { nodes: config.nodes.len(), ..Options::default() },
+            options: Options {
+                nodes: config.nodes.len(),
+                partitions: config.cluster.partitions.get(),
+                ..Options::default()
+            },
             data: folder.0.clone(),
             folder,
         };
