@@ -341,3 +341,27 @@ fn a_long_command_reports_its_refusal_only_if_it_was_applied() {
     assert!(finish(applied.unwrap(), &mut store).starts_with(b"-ERR the reply is too large"));
     assert_eq!(store.take_refusal(), Some(Limit::Reply));
 }
+
+#[test]
+fn a_flush_is_undone_whether_a_running_snapshot_goes_on_or_is_aborted() {
+    for is_aborted in [false, true] {
+        let mut store = Session::of_tag().store;
+        apply(&mut store, "SET {t}key v");
+        let digest = store.digest();
+        store.snapshot_begin();
+        store.undo_begin();
+        apply(&mut store, "FLUSHDB");
+        if is_aborted {
+            store.snapshot_abort();
+        }
+        roll_back(&mut store, 100);
+        assert_eq!((store.len(), store.digest()), (1, digest));
+        if !is_aborted {
+            let (mut bytes, mut restorer) =
+                (Vec::new(), Store::restorer(store.first_slot(), store.last_slot()));
+            while !store.snapshot_next(usize::MAX, &mut bytes) {}
+            restorer.push(&bytes).unwrap();
+            assert_eq!(restorer.finish().unwrap().digest(), digest);
+        }
+    }
+}

@@ -122,3 +122,24 @@ fn a_waiter_enters_at_the_child_once_in_any_order_of_events() {
         assert_eq!(partitions, [2 * P], "{order:?}");
     }
 }
+
+#[test]
+fn the_worker_of_a_future_child_gets_the_subscriptions_before_the_split() {
+    let mut bench = Bench::new();
+    // Of two workers, the first has no replica of `P`, but will have its first child.
+    bench.proxy.link_down(link(1), 0);
+    assert!(bench.proxy.link_up_at(link(1), 2, FEATURE_LEVEL, 0));
+    bench.open("SSUBSCRIBE {c}sharded");
+    let is_subscribed = |bench: &mut Bench| {
+        bench.take(1, Kind::Watch).iter().any(|body| String::from_utf8_lossy(body).contains("{c}sharded"))
+    };
+    assert!(!is_subscribed(&mut bench));
+
+    let mut map = bench.proxy.map().unwrap().clone();
+    map.epoch += 1;
+    map.split_state_mut().announced = Some(testing::map(3, 32).partitions);
+    map.split_state_mut().number = ATTEMPT;
+    assert!(bench.proxy.update_map(map));
+    bench.turn();
+    assert!(is_subscribed(&mut bench));
+}
