@@ -70,7 +70,7 @@ pub(crate) use succession::separate_successor;
 /// Invariants for the simulator that are not offered to other programs.
 #[doc(hidden)]
 pub mod internal {
-    pub use super::distributed::{held_digest, one_moment, renewed_holds_live};
+    pub use super::distributed::{held_digest, one_moment, renewed_holds_live, waiting_writes};
     pub use super::leaders::{lowest_tier_leads, transfers_end};
     pub use super::splits::{durable_child, one_owner, split_ends, whole_children};
 }

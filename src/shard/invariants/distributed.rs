@@ -48,6 +48,12 @@ pub fn held_digest(machine: &PartitionMachine, hold: &HoldView, slot: u16) -> u6
         .digest_keys(slot, |key| has(HoldName::of_slot(slot)) || has(HoldName::of_key(Slot(slot), key)))
 }
 
+/// The number of writes that wait for held slots.
+pub fn waiting_writes(machine: &PartitionMachine) -> usize {
+    let queues = machine.queues();
+    queues.waiting_len() - queues.hold_views().filter(|hold| hold.granted_ms.is_none()).count()
+}
+
 /// While a hold is granted, only its `Run` changes its keys and slots. `before` and `now` are their digests. The deletion
 /// of what had expired at the grant does not count.
 ///

@@ -391,7 +391,8 @@ impl Partition {
             let digest = self.digest_of(&hold, &slots);
             resting.push((hold, digest, slots));
         }
-        let digest = has_only_scripts(ops).then(|| self.machine.store().digest());
+        let before = has_only_scripts(ops)
+            .then(|| (self.machine.store().digest(), laws::internal::waiting_writes(&self.machine)));
         let (mut answers, mut turns) = (vec![None; ops.len()], Turns::new(usize::MAX));
         loop {
             let answer = |position: usize, status: Status<'_>| {
@@ -409,7 +410,10 @@ impl Partition {
             laws::held_slots_rest(hold, *before, self.digest_of(hold, slots))?;
         }
         let mut commands = ops.iter().zip(&answers).filter(|(op, _)| op.kind == OpKind::Command);
-        if let Some(before) = digest
+        // An entry's time alone can dismiss a member behind a stuck hold. The writes that waited only for that member then
+        // run in the entry too.
+        if let Some((before, waiting_writes)) = before
+            && waiting_writes == laws::internal::waiting_writes(&self.machine)
             && commands.all(|(_, answer)| answer.as_deref().is_some_and(has_roamed))
         {
             laws::unchanged_elsewhere(before, self.machine.store().digest())?;
