@@ -183,6 +183,7 @@ impl Group {
             ledger.subtract(place);
             self.first += 1;
         }
+        self.places.shrink_to(2 * self.places.len());
         // The snapshot point may be beyond the last entry, so the loop alone may not get this far.
         self.first = mark.index + 1;
         if self.places.is_empty() {

@@ -46,8 +46,8 @@ const NO_MEMORY_FOR_PARTS: &[u8] =
 /// them.
 pub const PEER_BYTES_MAX: usize = 64 << 20;
 
-/// Capacity that the buffer for one worker of a peer keeps between turns.
-const PEER_BYTES_KEPT: usize = 1 << 20;
+/// Capacity that each empty buffer of a link keeps, so that one large value or stalled peer does not cost memory for good.
+pub(super) const LINK_BYTES_KEPT: usize = 1 << 20;
 
 /// A proxy's link.
 #[derive(Debug, Default)]
@@ -336,7 +336,7 @@ impl PortTable {
             for (worker, buffer) in (0..).zip(&mut peer.buffers).filter(|(_, buffer)| !buffer.is_empty()) {
                 send(node, worker, buffer);
                 buffer.clear();
-                buffer.shrink_to(PEER_BYTES_KEPT);
+                buffer.shrink_to(LINK_BYTES_KEPT);
             }
         }
     }

@@ -10,7 +10,7 @@ use crate::shard::functions::may_call;
 use crate::shard::reads::Arrival;
 use crate::shard::{Group, Origin, Ports as _, Submission};
 use crate::worker::hubs::HubRoute;
-use crate::worker::ports::Link;
+use crate::worker::ports::{LINK_BYTES_KEPT, Link};
 use crate::worker::replies::ParkedRead;
 use ringfort_resp::Command;
 use ringfort_ring::PartitionId;
@@ -64,6 +64,9 @@ impl<D: Disk> WorkerCore<D> {
         } else {
             input.extend_from_slice(bytes);
             input.drain(..self.requests(link, &input, now)?);
+            if input.is_empty() {
+                input.shrink_to(LINK_BYTES_KEPT);
+            }
         }
         if let Some(state) = self.ports.links.get_mut(link) {
             state.input = input;

@@ -1,6 +1,6 @@
 //! Links to and from other nodes, which carry Raft messages and meta requests.
 
-use super::super::ports::PEER_BYTES_MAX;
+use super::super::ports::{LINK_BYTES_KEPT, PEER_BYTES_MAX};
 use super::refusals::Refusals;
 use super::{LARGE_READ_BYTES, READ_BYTES, Shell};
 use crate::clock::{Clock as _, SystemClock};
@@ -37,7 +37,8 @@ impl Shell {
     /// Opens the link to one worker of a peer, unless it exists. It is kept for as long as the peer is a member.
     fn open_peer(self: &Rc<Self>, node: &NodeId, worker: u16) {
         self.peers.borrow_mut().entry((node.clone(), worker)).or_insert_with(|| {
-            let link = Rc::new(OutgoingLink::new(PEER_BYTES_MAX));
+            // The link buffers only what a full socket leaves over, so it keeps no capacity.
+            let link = Rc::new(OutgoingLink::new(0));
             spawn_local(Rc::clone(self).keep_peer(node.clone(), worker, Rc::clone(&link)));
             link
         });
@@ -159,6 +160,9 @@ impl Shell {
                 }
             }
             input.drain(..start);
+            if input.is_empty() {
+                input.shrink_to(LINK_BYTES_KEPT);
+            }
             failpoint::pass(Point::PeerReceived);
             self.inbox.turns.request();
             if is_large {

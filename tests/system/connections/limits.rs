@@ -7,6 +7,7 @@ use crate::support::wait::eventually;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io::Write as _;
 use std::net::SocketAddr;
+use std::process::Command;
 use std::time::Duration;
 
 const MIB: usize = 1 << 20;
@@ -34,6 +35,33 @@ fn insist(cluster: &Cluster, is_by_proxy: bool, args: &[&[u8]]) -> Result<String
             reply => Ok(reply),
         }
     })
+}
+
+#[test]
+fn no_link_keeps_the_memory_of_a_large_value() {
+    let mut cluster = Cluster::prepare(Options { has_slow_requests: true, ..Options::default() });
+    let nodes = [0, 1, 2].map(|n| {
+        let id = format!("n{}", n + 1);
+        let mut command = Command::new(Process::binary());
+        command.args(["node", "--parent-pipe", "--workers", "1", "--id", &id]);
+        command.arg("--config").arg(cluster.config_path()).arg("--data-dir").arg(cluster.node_folder(n));
+        // Otherwise the allocator returns free memory only in the course of later allocations.
+        Process::spawn(command.env("MIMALLOC_PURGE_DELAY", "0"), &cluster.folder.0.join(id + ".log"))
+    });
+    cluster.restart_proxy();
+    let before = nodes.each_ref().map(Process::rss);
+    // With XX the value passes through all links, but is not stored.
+    assert_eq!(
+        insist(&cluster, true, &[b"SET", b"k", &vec![b'v'; 31 * MIB], b"XX"]).as_deref(),
+        Ok("$-1\r\n")
+    );
+    cluster.wait_until_digests_are_equal();
+    for (node, before) in nodes.iter().zip(before) {
+        eventually("the memory's return", Duration::from_secs(60), || {
+            let grown = node.rss().saturating_sub(before);
+            if grown < 24 * MIB { Ok(()) } else { Err(format!("{} MiB are left", grown / MIB)) }
+        });
+    }
 }
 
 pub(crate) fn large_values_pass_and_too_large_ones_do_not() {
