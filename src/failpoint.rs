@@ -44,15 +44,15 @@ pub const CONTROL: &str = "RINGFORT_FAILPOINTS";
 pub const HOSTS: &str = "RINGFORT_FAILPOINTS_HOSTS";
 
 macro_rules! points {
-    ($($(#[$attribute:meta])* $point:ident $name:literal $what:literal,)*) => {
-        /// A step at which a test can make a node fail.
+    ($(#[$attribute:meta])* $kind:ident: $($point:ident $name:literal $what:literal,)*) => {
+        $(#[$attribute])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Point {
-            $(#[doc = $what] $(#[$attribute])* $point,)*
+        pub enum $kind {
+            $(#[doc = $what] $point,)*
         }
 
         #[cfg(debug_assertions)]
-        impl Point {
+        impl $kind {
             /// Every failpoint.
             pub const ALL: &[Self] = &[$(Self::$point,)*];
 
@@ -68,6 +68,8 @@ macro_rules! points {
 }
 
 points! {
+    /// A step at which a test can make a node fail.
+    Point:
     // The log: src/log/mod.rs, recover.rs, sync.rs, rewrite.rs.
     LogSegmentCreate "log.segment.create" "A new segment is about to be created.",
     LogSegmentTorn "log.segment.torn" "Half of a new segment's header and first write is in its file.",
@@ -142,17 +144,33 @@ points! {
     ClientAccept "client.accept" "A client of the node's own port was accepted.",
     ClientReceive "client.receive" "Bytes from a client have arrived.",
     ClientReplyTorn "client.reply.torn" "Half of the replies to a client are sent.",
-    // Splits: src/worker/core/split.rs, split/, src/node/control.rs.
-    #[doc(hidden)] SplitQuiet "split.quiet" "A worker's leaders are about to propose their seals.",
-    #[doc(hidden)] SplitSealed "split.sealed" "A worker's replicas have applied their seals, and its log is not synced.",
-    #[doc(hidden)] SplitSynced "split.synced" "A worker's seals are durable, and not reported.",
-    #[doc(hidden)] SplitDecided "split.decided" "The node knows the map of a split, and has not stored it.",
-    #[doc(hidden)] SplitStored "split.stored" "The map of a split is on disk, and a worker is about to divide its parents.",
-    #[doc(hidden)] SplitChild "split.child" "A child without a snapshot has started.",
-    #[doc(hidden)] SplitInherit "split.inherit" "A parent is about to be rebuilt from its files.",
-    #[doc(hidden)] SplitSaved "split.saved" "A child has its first snapshot, and has not released its parent.",
-    #[doc(hidden)] SplitRemove "split.remove" "The files of a parent are about to be removed.",
-    #[doc(hidden)] SplitSettled "split.settled" "No file of a parent is left, and the node has not reported that.",
+}
+
+/// Failpoints that are newer than the released enum [`Point`], which cannot get more variants.
+#[doc(hidden)]
+pub mod internal {
+    points! {
+        /// A step of a split (`src/worker/core/split.rs`, `src/node/control.rs`).
+        SplitPoint:
+        Quiet "split.quiet" "A worker's leaders are about to propose their seals.",
+        Sealed "split.sealed" "A worker's replicas have applied their seals, and its log is not synced.",
+        Synced "split.synced" "A worker's seals are durable, and not reported.",
+        Decided "split.decided" "The node knows the map of a split, and has not stored it.",
+        Stored "split.stored" "The map of a split is on disk, and a worker is about to divide its parents.",
+        Child "split.child" "A child without a snapshot has started.",
+        Inherit "split.inherit" "A parent is about to be rebuilt from its files.",
+        Saved "split.saved" "A child has its first snapshot, and has not released its parent.",
+        Remove "split.remove" "The files of a parent are about to be removed.",
+        Settled "split.settled" "No file of a parent is left, and the node has not reported that.",
+    }
+
+    impl SplitPoint {
+        /// Like [`super::pass`].
+        pub(crate) fn pass(self) {
+            #[cfg(debug_assertions)]
+            let _ = super::armed::hit_by_name(self.name());
+        }
+    }
 }
 
 #[cfg(debug_assertions)]
@@ -233,6 +251,7 @@ pub fn pass(point: Point) {
 
 #[cfg(debug_assertions)]
 mod armed {
+    use super::internal::SplitPoint;
     use super::{CONTROL, Point};
     use crate::clock::{Clock as _, SystemClock};
     use parking_lot::Mutex;
@@ -256,10 +275,14 @@ mod armed {
         Fail(Errno),
     }
 
+    fn names() -> impl Iterator<Item = &'static str> {
+        Point::ALL.iter().map(|point| point.name()).chain(SplitPoint::ALL.iter().map(|point| point.name()))
+    }
+
     /// The parsed control file.
     #[derive(Debug, Default, PartialEq, Eq)]
     pub(super) struct Settings {
-        pub(super) actions: BTreeMap<Point, Action>,
+        pub(super) actions: BTreeMap<&'static str, Action>,
         pub(super) limits: BTreeMap<String, u64>,
     }
 
@@ -273,7 +296,7 @@ mod armed {
                     settings.limits.insert(limit.to_owned(), value.parse().map_err(|_| bad())?);
                     continue;
                 }
-                let point = Point::ALL.iter().find(|point| point.name() == name).ok_or_else(bad)?;
+                let name = names().find(|known| *known == name).ok_or_else(bad)?;
                 let action = match value {
                     "crash" => Action::Crash,
                     "eio" => Action::Fail(Errno::IO),
@@ -281,7 +304,7 @@ mod armed {
                     "eacces" => Action::Fail(Errno::ACCESS),
                     _ => return Err(bad()),
                 };
-                settings.actions.insert(*point, action);
+                settings.actions.insert(name, action);
             }
             Ok(settings)
         }
@@ -357,15 +380,15 @@ mod armed {
         Ok(())
     }
 
-    fn action(point: Point) -> Option<(Action, &'static Watched)> {
+    fn action(name: &str) -> Option<(Action, &'static Watched)> {
         let watched = WATCHED.get()?;
-        watched.record_hit(point.name().to_owned());
-        let action = watched.settings.lock().actions.get(&point).copied()?;
+        watched.record_hit(name.to_owned());
+        let action = watched.settings.lock().actions.get(name).copied()?;
         Some((action, watched))
     }
 
-    fn act(point: Point, action: Action, watched: &Watched) -> io::Result<()> {
-        watched.record_hit(format!("{}!", point.name()));
+    fn act(name: &str, action: Action, watched: &Watched) -> io::Result<()> {
+        watched.record_hit(format!("{name}!"));
         match action {
             Action::Crash => {
                 let _ = kill_process(getpid(), Signal::KILL);
@@ -383,8 +406,12 @@ mod armed {
     /// # Errors
     /// The error that the test injects.
     pub fn hit(point: Point) -> io::Result<()> {
-        match action(point) {
-            Some((action, watched)) => act(point, action, watched),
+        hit_by_name(point.name())
+    }
+
+    pub(super) fn hit_by_name(name: &str) -> io::Result<()> {
+        match action(name) {
+            Some((action, watched)) => act(name, action, watched),
             None => Ok(()),
         }
     }
@@ -408,9 +435,9 @@ mod armed {
     /// # Errors
     /// `write` fails, or the test injects an error.
     pub fn torn<T>(point: Point, bytes: &[u8], write: impl FnOnce(&[u8]) -> io::Result<T>) -> io::Result<T> {
-        let Some((action, watched)) = action(point) else { return write(bytes) };
+        let Some((action, watched)) = action(point.name()) else { return write(bytes) };
         let written = write(&bytes[..bytes.len() / 2])?;
-        act(point, action, watched).map(|()| written)
+        act(point.name(), action, watched).map(|()| written)
     }
 
     /// Returns the control file's override for the constant `name`, or `default`.
@@ -461,7 +488,7 @@ mod armed {
             assert_eq!(settings.limits["segment_bytes"], 9);
             assert_eq!(
                 settings.actions.into_iter().collect::<Vec<_>>(),
-                [(Point::LogAppend, Action::Fail(Errno::NOSPC)), (Point::BootFileRename, Action::Crash)]
+                [("boot.rename", Action::Crash), ("log.append", Action::Fail(Errno::NOSPC))]
             );
             for bad in ["log.append", "log.append=burn", "no.such=crash", "limit.x=y"] {
                 assert!(Settings::parse(bad).unwrap_err().contains(bad));
@@ -470,10 +497,10 @@ mod armed {
 
         #[test]
         fn every_name_is_given_once() {
-            let mut names: Vec<_> = Point::ALL.iter().map(|point| point.name()).collect();
+            let mut names: Vec<_> = names().collect();
             names.sort_unstable();
             names.dedup();
-            assert_eq!(names.len(), Point::ALL.len());
+            assert_eq!(names.len(), Point::ALL.len() + SplitPoint::ALL.len());
         }
 
         #[test]

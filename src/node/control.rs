@@ -8,6 +8,7 @@ use super::presence::PeerAddress;
 use super::settle::{LOADING, Unsettled};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
+use crate::failpoint::internal::SplitPoint;
 use crate::failpoint::{self, Point};
 use crate::meta::form::{self, NOT_FORMED, NOT_JOINED, Own, Step};
 use crate::worker::WorkerMessage;
@@ -620,7 +621,7 @@ impl Control {
                 tracing::info!(node = %self.node, "this node has left the cluster: it can be stopped");
             }
             if map.splits() != kept.splits() {
-                failpoint::pass(Point::SplitDecided);
+                SplitPoint::Decided.pass();
             }
             match self.folder.keep_map(&map) {
                 Ok(()) => {

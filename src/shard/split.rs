@@ -3,7 +3,7 @@
 //!
 //! # Invariants
 //! - A leader proposes nothing behind its own `Seal` until that is applied, and nothing but `Seal` and `Unseal` while it is
-//!   sealed. So it never [accepts](super::acceptance) a write that a seal keeps from being executed.
+//!   sealed. So it never accepts a write that a seal keeps from being executed.
 //! - A sealed replica executes no read, and confirms no follower's.
 //! - Requests are refused in their order: entries in flight, then queued writes, then waiting reads.
 

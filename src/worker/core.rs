@@ -95,8 +95,6 @@ use ringfort_wire::internal::FrameKind;
 use run_queue::RunQueue;
 use snapshots::Snapshots;
 pub use snapshots::{Restore, SnapshotReceive, SnapshotSend};
-#[doc(hidden)]
-pub use split::{InheritJob, Inherited};
 
 use super::hubs::HubService;
 use super::ports::PortTable;
@@ -636,8 +634,7 @@ impl<D: Disk> WorkerCore<D> {
                 return Err(error);
             }
             JobDone::Snapshot(id, header, result) => self.snapshot_synced(id, header, result)?,
-            JobDone::Freed => {}
-            JobDone::Inherited(done) => self.parent_rebuilt(done)?,
+            JobDone::Freed => self.take_rebuilt_parent()?,
             JobDone::Received(id, header, message, result) => {
                 self.received_synced(id, header, message, result)?
             }

@@ -48,9 +48,6 @@ pub enum WorkerMessage {
     },
     /// A report to the meta group ([`ringfort_wire::MetaWrite`] as JSON).
     Meta(Vec<u8>),
-    /// A `RINGFORT FEED` command that names the receiver.
-    #[doc(hidden)]
-    Feed { origin: Origin, body: Vec<u8> },
     /// An answer for a client of the receiver.
     ClientReply {
         /// The client.
@@ -104,8 +101,10 @@ pub(super) enum Item {
     LocalReads { worker: u16, batch: u64 },
     /// The item's bytes are the sender's replies for the receiver's `batch`.
     LocalReplies { batch: u64 },
-    /// A step in handing a child over after a split.
-    Child(Box<super::splits::ChildMessage>),
+    /// The item's bytes are a `RINGFORT FEED` command that names the receiver.
+    Feed { origin: Origin },
+    /// A step in handing a child over after a split. The mutex is never locked: it keeps the released [`Batch`] `Sync`.
+    Child(Box<std::sync::Mutex<super::splits::ChildMessage>>),
     /// A rare or large message.
     Message(Box<WorkerMessage>),
 }

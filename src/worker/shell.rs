@@ -254,7 +254,6 @@ impl Shell {
                 | Job::Write { .. }
                 | Job::Snapshot { .. }
                 | Job::Received { .. }
-                | Job::Inherit(_)
                 | Job::Free(_) => self.snapshots.send(job),
             };
         }

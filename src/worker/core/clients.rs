@@ -449,7 +449,6 @@ impl<D: Disk> WorkerCore<D> {
                 self.ports.client_reply(client, ticket, &reply)
             }
             WorkerMessage::Meta(body) => self.propose_meta_write(&body),
-            WorkerMessage::Feed { origin, body } => self.serve_feed(origin, &body),
             WorkerMessage::GatherReply { gather, reply } => self.ports.gather_reply(gather, &reply),
         }
     }
@@ -488,7 +487,8 @@ impl<D: Disk> WorkerCore<D> {
                 }
                 Item::LocalReads { worker, batch } => self.take_crossing_reads(worker, batch, bytes),
                 Item::LocalReplies { batch } => self.take_crossing_replies(batch, bytes),
-                Item::Child(message) => self.take_child_message(*message),
+                Item::Feed { origin } => self.serve_feed(origin, bytes),
+                Item::Child(message) => self.take_child_message(message.into_inner().expect("never locked")),
                 Item::Message(message) => self.worker_message(*message, now),
             }
         }

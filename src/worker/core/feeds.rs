@@ -13,7 +13,7 @@ use super::WorkerCore;
 use crate::log::Disk;
 use crate::shard::raft::TICK_MS;
 use crate::shard::{Group, Origin, Ports as _, machine};
-use crate::worker::WorkerMessage;
+use crate::worker::exchange::Item;
 use crate::worker::recording::FeedReport;
 use crate::worker::shared::Shared;
 use recordings::{Recordings, position_of};
@@ -129,7 +129,7 @@ impl<D: Disk> WorkerCore<D> {
             return self.ports.reply_bytes(origin, b"-ERR this node has no such worker\r\n");
         };
         if worker != self.options.worker {
-            return self.ports.workers.send(worker, WorkerMessage::Feed { origin, body: command.to_vec() });
+            return self.ports.workers.put(worker, Item::Feed { origin }, command);
         }
         let feeds = &mut self.feeds;
         match request {

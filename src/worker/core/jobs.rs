@@ -1,7 +1,6 @@
 //! Blocking work that the core hands to the shell's background threads.
 
 use super::snapshots::{Restore, RestorePermit};
-use super::split::{InheritJob, Inherited};
 use crate::log::{
     CHUNK_BYTES_MAX, Disk, LogError, RewriteJob, RewriteRead, SnapshotHeader, SnapshotJob, SnapshotWriter,
     SyncJob,
@@ -46,11 +45,8 @@ pub enum Job<D: Disk> {
         /// `Some` if the state was restored as the bytes arrived. `None` if it must still be read from the file.
         place: Option<RestorePermit>,
     },
-    /// Drop a value off the worker's thread, because freeing many keys takes long.
+    /// Drop a value off the worker's thread, because its destructor takes long: it frees many keys, or reads files.
     Free(Box<dyn std::fmt::Debug + Send>),
-    /// Rebuild the children of a partition that has split from its files.
-    #[doc(hidden)]
-    Inherit(Box<InheritJob<D>>),
 }
 
 /// Outcome of a [`Job`].
@@ -66,11 +62,8 @@ pub enum JobDone<D: Disk> {
     Snapshot(u16, SnapshotHeader, Result<(), LogError>),
     /// A received snapshot is durable, and this is its restored state.
     Received(u16, SnapshotHeader, Message, anyhow::Result<Machine>),
-    /// A value was dropped. There is nothing to do.
+    /// A value was dropped.
     Freed,
-    /// The first states of the children of a partition that has split.
-    #[doc(hidden)]
-    Inherited(Inherited),
 }
 
 impl<D: Disk> Job<D> {
@@ -100,7 +93,6 @@ impl<D: Disk> Job<D> {
                 let machine = restored.and_then(|machine| Ok(job.run().map(|()| machine)?));
                 JobDone::Received(group, header, message, machine)
             }
-            Self::Inherit(job) => JobDone::Inherited(job.run()),
             Self::Free(garbage) => {
                 drop(garbage);
                 JobDone::Freed

@@ -13,11 +13,9 @@ mod inherit;
 mod parents;
 mod seal;
 
-pub use inherit::{InheritJob, Inherited};
-
 use super::WorkerCore;
 use crate::clock::Now;
-use crate::failpoint::{self, Point};
+use crate::failpoint::internal::SplitPoint;
 use crate::log::{Disk, stored_id};
 use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
@@ -107,7 +105,7 @@ impl<D: Disk> WorkerCore<D> {
     #[cold]
     fn change_count(&mut self, new: &Arc<ClusterMap>, now: Now) -> anyhow::Result<()> {
         let Some(old) = self.view.cluster_map().cloned() else { return Ok(()) };
-        failpoint::pass(Point::SplitStored);
+        SplitPoint::Stored.pass();
         if self.options.worker == 0 {
             tracing::info!(from = old.partitions.get(), to = new.partitions.get(), "the partitions split");
         }
@@ -195,7 +193,7 @@ impl<D: Disk> WorkerCore<D> {
             && self.options.worker == 0
             && self.ticks.is_multiple_of(super::REPORT_TICKS)
         {
-            failpoint::pass(Point::SplitSettled);
+            SplitPoint::Settled.pass();
             let report = SplitStep::Settled { number: parents.number, node: node.clone() };
             self.report_to_meta(&MetaChange::Split(report));
         }
@@ -226,7 +224,7 @@ impl<D: Disk> WorkerCore<D> {
         let message = ChildMessage { splits: self.split.splits, child, step };
         match worker_of(to, self.shared.workers) {
             worker if worker == self.options.worker => self.take_child_message(message),
-            worker => self.ports.workers.put(worker, Item::Child(Box::new(message)), &[]),
+            worker => self.ports.workers.put(worker, Item::Child(Box::new(message.into())), &[]),
         }
     }
 

@@ -112,24 +112,9 @@ const WHEN_SEEDING: &[Point] = &[Point::SnapshotSend, Point::SnapshotSent];
 /// Points of the node that forms a new cluster, in the order in which they are reached.
 const WHEN_FORMED: &[Point] = &[Point::ClusterFormed, Point::NodeMapKept, Point::NodeStarted];
 
-/// Points of a split, which [`super::splits`] visits.
-pub(super) const WHEN_SPLIT: &[Point] = &[
-    Point::SplitQuiet,
-    Point::SplitSealed,
-    Point::SplitSynced,
-    Point::SplitDecided,
-    Point::SplitStored,
-    Point::SplitChild,
-    Point::SplitInherit,
-    Point::SplitSaved,
-    Point::SplitRemove,
-    Point::SplitSettled,
-];
-
 #[test]
 fn every_point_is_in_one_list() {
-    let lists =
-        [UNDER_LOAD, AT_START, AT_STOP, AT_REHOME, WHEN_SEEDED, WHEN_SEEDING, WHEN_FORMED, WHEN_SPLIT];
+    let lists = [UNDER_LOAD, AT_START, AT_STOP, AT_REHOME, WHEN_SEEDED, WHEN_SEEDING, WHEN_FORMED];
     let mut points = lists.concat();
     points.sort_unstable();
     assert_eq!(points, Point::ALL, "left: the lists here; right: the table in src/failpoint.rs");

@@ -2,13 +2,13 @@
 //!
 //! A cluster splits only a few times, so each step gets a new one. A short run tries one step, without the checker.
 
-use super::failpoints::{Load, WHEN_SPLIT, control, prepare};
+use super::failpoints::{Load, control, prepare};
 use super::power::lose_power_now;
 use crate::membership::moves::command;
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
 use crate::support::wait::eventually;
-use ringfort::failpoint::Point;
+use ringfort::failpoint::internal::SplitPoint;
 use ringfort::log::parse_stored_id;
 use ringfort_testing::is_long_run;
 use std::fs;
@@ -29,31 +29,32 @@ enum Fault {
 
 #[test]
 fn a_crash_at_any_step_of_a_split_loses_nothing() {
-    at_each_step(Fault::Kill, &[Point::SplitChild]);
+    at_each_step(Fault::Kill, &[SplitPoint::Child]);
 }
 
 #[test]
 fn a_loss_of_power_at_any_step_of_a_split_loses_nothing() {
-    at_each_step(Fault::PowerLossEverywhere, &[Point::SplitRemove]);
+    at_each_step(Fault::PowerLossEverywhere, &[SplitPoint::Remove]);
     at_each_step(Fault::PowerLoss, &[]);
 }
 
-fn at_each_step(fault: Fault, sample: &[Point]) {
-    for (i, &point) in if is_long_run() { WHEN_SPLIT } else { sample }.iter().enumerate() {
+fn at_each_step(fault: Fault, sample: &[SplitPoint]) {
+    for (i, &point) in if is_long_run() { SplitPoint::ALL } else { sample }.iter().enumerate() {
         split_with(fault, i % 3, point);
     }
 }
 
 #[expect(clippy::print_stdout, reason = "names the step of a failure")]
-fn split_with(fault: Fault, n: usize, point: Point) {
+fn split_with(fault: Fault, n: usize, point: SplitPoint) {
     println!("{fault:?} of n{} at {}", n + 1, point.name());
     let durability = if fault == Fault::PowerLossEverywhere { "fsync" } else { "buffered" };
     let workers = if is_long_run() { 2 } else { 1 };
     let mut cluster = prepare(Options { durability, workers, ..Options::default() });
     // Only a node that has lost its parents from memory reads their files.
-    let first_point = if point == Point::SplitInherit { Point::SplitStored } else { point };
-    let arm =
-        |cluster: &Cluster, point: Point| control(cluster, n, &format!("{CONTROL}{}=crash\n", point.name()));
+    let first_point = if point == SplitPoint::Inherit { SplitPoint::Stored } else { point };
+    let arm = |cluster: &Cluster, point: SplitPoint| {
+        control(cluster, n, &format!("{CONTROL}{}=crash\n", point.name()))
+    };
     (0..3).for_each(|n| control(&cluster, n, CONTROL));
     arm(&cluster, first_point);
     cluster.start_all();

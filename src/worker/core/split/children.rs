@@ -7,7 +7,7 @@
 //! - A child's founder never starts empty.
 //! - A child releases its parent only when its own files are durable, or their removal is.
 
-use crate::failpoint::{self, Point};
+use crate::failpoint::internal::SplitPoint;
 use crate::log::{Disk, HardState, Identity, LogError, SnapshotPoint, Standing};
 use crate::meta::recover::first_index;
 use crate::shard::machine::PartitionMachine;
@@ -151,7 +151,7 @@ impl<D: Disk> WorkerCore<D> {
 
     /// Completes the start of an unsaved child, which is among the running replicas by now.
     pub(in crate::worker::core) fn start_child(&mut self, id: GroupId) {
-        failpoint::pass(Point::SplitChild);
+        SplitPoint::Child.pass();
         // A follower that needs a snapshot then makes it write one.
         self.groups.get_mut(id.0).into_iter().for_each(Group::snapshot_lost);
         self.begin_replay_of(id);
@@ -164,7 +164,7 @@ impl<D: Disk> WorkerCore<D> {
         let (written, synced) = (self.log.borrow().written(), self.log.borrow().synced());
         let saved = self.split.children.unsaved.keys().copied().filter(|&id| !self.is_unsaved_child(id));
         for id in saved.collect::<Vec<_>>() {
-            failpoint::pass(Point::SplitSaved);
+            SplitPoint::Saved.pass();
             if let Some(FirstState::Arrived(state)) = self.split.children.unsaved.remove(&id) {
                 self.jobs.push(Job::Free(state));
             }

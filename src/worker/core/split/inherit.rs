@@ -3,13 +3,16 @@
 //! This serves whenever the sealed parent is not in memory: after a restart, if it was quarantined or still replaying,
 //! and if a child without a snapshot becomes a recovery source. It changes no file, so a crash does it no harm.
 
-use crate::failpoint::{self, Point};
+use crate::failpoint::internal::SplitPoint;
 use crate::log::{Disk, Pinned, PinnedDecoder, PinnedPart, stored_id};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::raft::ENTRY_NORMAL;
 use crate::shard::split::Division;
+use crate::worker::Job;
 use crate::worker::core::snapshots::cause;
+use parking_lot::Mutex;
 use ringfort_wire::GroupId;
+use std::sync::{Arc, Weak};
 
 /// Bytes of the files that are read at a time.
 const READ_BYTES: usize = 64 << 10;
@@ -17,9 +20,8 @@ const READ_BYTES: usize = 64 << 10;
 const RECLAIM_STEPS: usize = 64;
 
 /// Reads a parent's files, and divides its state. It can run on any thread, and blocks on the disk.
-#[doc(hidden)]
 #[derive(Debug)]
-pub struct InheritJob<D: Disk> {
+pub(super) struct InheritJob<D: Disk> {
     pub(super) parent: GroupId,
     pub(super) division: Division,
     pub(super) files: Pinned<D>,
@@ -28,22 +30,43 @@ pub struct InheritJob<D: Disk> {
 }
 
 /// The outcome of an [`InheritJob`].
-#[doc(hidden)]
 #[derive(Debug)]
-pub struct Inherited {
+pub(super) struct Inherited {
     pub(super) parent: GroupId,
-    /// The number of splits that led to the children.
-    pub(super) splits: u8,
     /// In the order of their slots.
     pub(super) children: Result<Vec<PartitionMachine>, String>,
 }
 
+/// Where an [`InheritJob`] leaves its outcome.
+pub(super) type Outcome = Mutex<Option<Inherited>>;
+
+/// Runs an [`InheritJob`] as a [`Job::Free`], because the released enum cannot get another variant.
+#[derive(Debug)]
+struct RunOnDrop<D: Disk> {
+    job: Option<InheritJob<D>>,
+    outcome: Weak<Outcome>,
+}
+
+impl<D: Disk> Drop for RunOnDrop<D> {
+    fn drop(&mut self) {
+        // After a stop or another split, nobody waits for the outcome.
+        if let Some((job, outcome)) = self.job.take().zip(self.outcome.upgrade()) {
+            let inherited = job.run();
+            *outcome.lock() = Some(inherited);
+        }
+    }
+}
+
 impl<D: Disk> InheritJob<D> {
-    pub(in crate::worker::core) fn run(self) -> Inherited {
-        failpoint::pass(Point::SplitInherit);
+    pub(super) fn into_job(self, outcome: &Arc<Outcome>) -> Job<D> {
+        Job::Free(Box::new(RunOnDrop { job: Some(self), outcome: Arc::downgrade(outcome) }))
+    }
+
+    fn run(self) -> Inherited {
+        SplitPoint::Inherit.pass();
         let (parent, division) = (self.parent, self.division);
         let children = self.sealed_state().map(|state| state.divide(&division));
-        Inherited { parent, splits: division.splits + 1, children }
+        Inherited { parent, children }
     }
 
     fn sealed_state(self) -> Result<PartitionMachine, String> {

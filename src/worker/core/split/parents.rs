@@ -6,8 +6,8 @@
 //! # Invariants
 //! - A parent's files stay until the worker of each of its children has released them, whatever the map says.
 
-use super::inherit::{InheritJob, Inherited};
-use crate::failpoint::{self, Point};
+use super::inherit::{InheritJob, Outcome};
+use crate::failpoint::internal::SplitPoint;
 use crate::log::{Disk, parse_stored_id, stored_id};
 use crate::shard::Group;
 use crate::shard::machine::PartitionMachine;
@@ -19,6 +19,7 @@ use anyhow::Context as _;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 /// What a worker owes to the children of its parents. All ids are group ids.
 #[derive(Debug, Default)]
@@ -33,6 +34,7 @@ pub(super) struct Parents {
     states: BTreeMap<u16, Box<PartitionMachine>>,
     /// Whether an [`InheritJob`] is in flight. One at a time bounds the memory of states that nobody wants.
     is_inheriting: bool,
+    inherited: Arc<Outcome>,
 }
 
 impl Parents {
@@ -90,7 +92,7 @@ impl<D: Disk> WorkerCore<D> {
             let parent = parents.parent_of(child);
             let job = self.inherit_job(parent).map_err(|error| cannot_inherit(parent, error))?;
             self.split.parents.is_inheriting = job.is_some();
-            self.jobs.extend(job.map(|job| Job::Inherit(Box::new(job))));
+            self.jobs.extend(job.map(|job| job.into_job(&self.split.parents.inherited)));
         }
         Ok(())
     }
@@ -113,15 +115,12 @@ impl<D: Disk> WorkerCore<D> {
         Ok(Some(InheritJob { parent, division, files, empty }))
     }
 
-    /// Handles the result of an [`InheritJob`].
+    /// Handles the outcome of an [`InheritJob`], if there is one.
     ///
     /// # Errors
     /// A child needs the parent's files, and they are damaged. The node must stop, as with any damage at its start.
-    pub(in crate::worker::core) fn parent_rebuilt(&mut self, done: Inherited) -> anyhow::Result<()> {
-        if done.splits != self.split.splits {
-            self.jobs.push(Job::Free(Box::new(done)));
-            return Ok(());
-        }
+    pub(in crate::worker::core) fn take_rebuilt_parent(&mut self) -> anyhow::Result<()> {
+        let Some(done) = self.split.parents.inherited.lock().take() else { return Ok(()) };
         self.split.has_news = true;
         let parents = &mut self.split.parents;
         parents.is_inheriting = false;
@@ -157,7 +156,7 @@ impl<D: Disk> WorkerCore<D> {
             let is_needed = splits + 1 == self.split.splits
                 && parents.children_of(parent).any(|child| parents.unreleased.contains(&child));
             if !is_needed && !self.lifecycle.is_removing(id) {
-                failpoint::pass(Point::SplitRemove);
+                SplitPoint::Remove.pass();
                 // The map without this parent is stored already.
                 self.lifecycle.remove(id, 0);
             }

@@ -5,7 +5,7 @@
 //! - A node reports an attempt only when the seal is durable in the files of each of its replicas, in every mode.
 //! - Only a map that shows the cancellation lifts a seal, never a timer.
 
-use crate::failpoint::{self, Point};
+use crate::failpoint::internal::SplitPoint;
 use crate::log::Disk;
 use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
@@ -73,7 +73,7 @@ impl<D: Disk> WorkerCore<D> {
         if let Phase::Quiescing { until } = phase
             && (self.ticks >= until || self.are_links_quiet(number) && self.are_ports_quiet(number))
         {
-            failpoint::pass(Point::SplitQuiet);
+            SplitPoint::Quiet.pass();
             self.request_in_all(|group| group.request_seal(number));
             phase = Phase::Sealing;
         }
@@ -81,7 +81,7 @@ impl<D: Disk> WorkerCore<D> {
             self.write_log()?;
             // On a full disk, an entry may be applied and yet be missing from the file.
             if !self.log.borrow().has_staged() {
-                failpoint::pass(Point::SplitSealed);
+                SplitPoint::Sealed.pass();
                 phase = Phase::Syncing { write: self.log.borrow().written() };
             }
         }
@@ -89,7 +89,7 @@ impl<D: Disk> WorkerCore<D> {
             if self.log.borrow().synced() < write {
                 self.sync();
             } else {
-                failpoint::pass(Point::SplitSynced);
+                SplitPoint::Synced.pass();
                 self.report_sealed(number);
                 phase = Phase::Synced;
             }
