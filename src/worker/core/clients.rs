@@ -488,7 +488,11 @@ impl<D: Disk> WorkerCore<D> {
                 Item::LocalReads { worker, batch } => self.take_crossing_reads(worker, batch, bytes),
                 Item::LocalReplies { batch } => self.take_crossing_replies(batch, bytes),
                 Item::Feed { origin } => self.serve_feed(origin, bytes),
-                Item::Child(message) => self.take_child_message(message.into_inner().expect("never locked")),
+                Item::Child(message) => {
+                    self.take_child_message(
+                        message.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner),
+                    );
+                }
                 Item::Message(message) => self.worker_message(*message, now),
             }
         }

@@ -62,7 +62,7 @@ pub enum JobDone<D: Disk> {
     Snapshot(u16, SnapshotHeader, Result<(), LogError>),
     /// A received snapshot is durable, and this is its restored state.
     Received(u16, SnapshotHeader, Message, anyhow::Result<Machine>),
-    /// A value was dropped.
+    /// A value was dropped. Report this too, because a split may wait for what the destructor has read.
     Freed,
 }
 
