@@ -111,18 +111,6 @@ pub enum Step<'a> {
         /// The slots, ascending.
         slots: Vec<Slot>,
     },
-    /// Like `Hold`, but asks for single keys too. It needs feature level 8.
-    #[doc(hidden)]
-    HoldKeys {
-        id: AttemptId,
-        number: u8,
-        home: PartitionId,
-        may_wait: bool,
-        known_fence: u64,
-        growth: u64,
-        /// The encoded names, normalized.
-        names: &'a [[u8; HoldName::BYTES]],
-    },
     /// Executes commands on the held slots, and undoes them.
     Try {
         /// The attempt.
@@ -175,6 +163,18 @@ pub enum Step<'a> {
     KeepAlive {
         /// The attempts.
         ids: Vec<AttemptId>,
+    },
+    /// Like `Hold`, but asks for single keys too. It needs feature level 8.
+    #[doc(hidden)]
+    HoldKeys {
+        id: AttemptId,
+        number: u8,
+        home: PartitionId,
+        may_wait: bool,
+        known_fence: u64,
+        growth: u64,
+        /// The encoded names, normalized.
+        names: &'a [[u8; HoldName::BYTES]],
     },
     /// Restarts the time after which the granted holds of some attempts are stuck.
     #[doc(hidden)]
