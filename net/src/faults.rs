@@ -31,6 +31,8 @@ pub const FAULT_MAX: Duration = Duration::from_secs(600);
 pub const PROXY: &str = "proxy";
 /// Number of remembered remote addresses of accepted links at which the closed ones are forgotten.
 const GREETED_MAX: usize = 4096;
+const NO_FILTERS: &str =
+    "ERR RINGFORT FAULT CUT needs the socket filters of Linux, which some kernels allow only to root";
 
 static FAULTS: OnceLock<Faults> = OnceLock::new();
 
@@ -183,7 +185,7 @@ pub async fn greeted(stream: &TcpStream, name: &str) {
 /// Executes RINGFORT FAULT, and returns the active faults as JSON.
 ///
 /// # Errors
-/// The text of the error reply: faults are not enabled, or the arguments are invalid.
+/// The text of the error reply: faults are not enabled, the arguments are invalid, or the process cannot cut links.
 pub fn command(args: &[&[u8]]) -> Result<String, String> {
     let faults = FAULTS.get().ok_or(FAULTS_NOT_ENABLED)?;
     let is = |word: &[u8], name: &str| word.eq_ignore_ascii_case(name.as_bytes());
@@ -208,9 +210,6 @@ pub fn command(args: &[&[u8]]) -> Result<String, String> {
             let slow = (time(longer)?, until(millis)?);
             faults.change(&mut state, |state| state.disk_slow = Some(slow));
         }
-        [word, ..] if is(word, "cut") && !can_cut() => {
-            return Err("ERR RINGFORT FAULT CUT needs the socket filters of Linux".to_owned());
-        }
         [word, name, millis] if is(word, "cut") => {
             let name = String::from_utf8_lossy(name).into_owned();
             if name != PROXY && !state.nodes.values().any(|node| *node == name) {
@@ -220,6 +219,9 @@ pub fn command(args: &[&[u8]]) -> Result<String, String> {
                 ));
             }
             let until = until(millis)?;
+            if !can_cut() {
+                return Err(NO_FILTERS.to_owned());
+            }
             faults.change(&mut state, |state| {
                 state.cuts.insert(name, until);
             });

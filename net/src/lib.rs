@@ -53,7 +53,7 @@ pub use ringfort_resolver::{
 pub mod internal {
     pub use crate::leader_contact::LeaderContact;
     pub use crate::link::outgoing::{LinkHandler, OutgoingLink};
-    pub use crate::platform::{limit_unacknowledged, sysctl};
+    pub use crate::platform::{can_cut, limit_unacknowledged, sysctl};
 
     /// Sends the log to `file` instead of stderr. Call it before the log is started.
     pub fn log_to_file(file: std::fs::File) {

@@ -21,9 +21,9 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time that a probe may take. TCP repeats a lost SYN after one second.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Whether the system can drop the packets of a socket.
-pub(crate) fn can_cut() -> bool {
-    !is_portable()
+/// Whether this process can drop the packets of a socket. Some kernels let only a privileged process filter TCP sockets.
+pub fn can_cut() -> bool {
+    !is_portable() && tokio::net::TcpSocket::new_v4().and_then(|socket| cut(&socket, true)).is_ok()
 }
 
 /// Creates an io_uring, if the system has and allows that.
@@ -96,6 +96,9 @@ mod tests {
         probe(address, long).await.expect("a refusal is an answer");
         let listener = socket.listen(8).unwrap();
         probe(address, long).await.expect("the process need not accept");
+        if !ringfort_testing::require("the right to filter sockets", can_cut()) {
+            return;
+        }
         cut(&listener, true).unwrap();
         assert_eq!(probe(address, Duration::from_millis(20)).await.unwrap_err().kind(), ErrorKind::TimedOut);
     }

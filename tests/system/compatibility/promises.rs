@@ -84,6 +84,10 @@ fn settings_stay() {
 
 #[test]
 fn what_programs_are_told_stays() {
+    // Only a cut shows all JSON fields of RINGFORT FAULT.
+    if !crate::failures::faults::require_cuts() {
+        return;
+    }
     let mut json = List::new("json");
     simulated::add(&mut json);
     reports::add(&mut json);

@@ -1,7 +1,7 @@
 //! A process that has missed a change of the password either refuses clients, or revokes their access once it learns of
 //! it.
 
-use crate::failures::faults::{cut_between, prepared};
+use crate::failures::faults::{cut_between, prepared, require_cuts};
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
@@ -49,6 +49,9 @@ fn a_restarted_node_never_admits_by_the_password_that_it_has_stored() {
 
 #[test]
 fn a_node_that_was_cut_off_revokes_whom_it_admitted_after_the_change() {
+    if !require_cuts() {
+        return;
+    }
     let mut cluster = prepared(Options { workers: 2, ..Options::default() });
     let (mut admin, mut operator) = (cluster.client(), [0, 1, 2].map(|n| cluster.node_client(n)));
     (1..3).for_each(|other| cut_between(&cluster, 0, other));
@@ -86,6 +89,9 @@ fn a_node_that_was_cut_off_revokes_whom_it_admitted_after_the_change() {
 
 #[test]
 fn a_proxy_that_was_cut_off_revokes_whom_it_admitted_after_the_change() {
+    if !require_cuts() {
+        return;
+    }
     let mut cluster = Cluster::start(Options::default());
     cluster.stop_proxy();
     let config = cluster.config_path().display().to_string();

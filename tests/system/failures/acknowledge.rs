@@ -1,6 +1,6 @@
 //! `acknowledge leader`: what its writes survive through a proxy and on a node's port, and how they are counted.
 
-use super::faults::prepared;
+use super::faults::{prepared, require_cuts};
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::eventually;
@@ -58,6 +58,9 @@ fn cluster() -> Cluster {
 
 #[test]
 fn a_proxy_keeps_a_write_whose_leader_is_killed_even_while_it_stops() {
+    if !require_cuts() {
+        return;
+    }
     let mut cluster = cluster();
     assert_eq!(info(&mut cluster.client(), "acknowledge"), "leader");
     let (leader, client) = write_to_the_leader_alone(&cluster, "k", |_| cluster.client());
@@ -75,6 +78,9 @@ fn a_proxy_keeps_a_write_whose_leader_is_killed_even_while_it_stops() {
 
 #[test]
 fn on_a_nodes_port_a_write_is_lost_with_its_leader_and_wait_says_so() {
+    if !require_cuts() {
+        return;
+    }
     let cluster = cluster();
     let (leader, mut client) = write_to_the_leader_alone(&cluster, "k", |leader| cluster.node_client(leader));
     let reply = client.call("WAIT 1 0");

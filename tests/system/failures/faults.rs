@@ -20,6 +20,11 @@ pub(crate) fn prepared(options: Options) -> Cluster {
     cluster
 }
 
+/// Whether the kernel lets the test's processes cut links. Reports a skip otherwise.
+pub(crate) fn require_cuts() -> bool {
+    ringfort_testing::require("the right to filter sockets", ringfort_net::internal::can_cut())
+}
+
 /// Cuts the links between two nodes in both directions, for longer than a test runs.
 pub(crate) fn cut_between(cluster: &Cluster, one: usize, other: usize) {
     for (at, from) in [(one, other), (other, one)] {
@@ -33,6 +38,16 @@ fn faults_must_be_enabled() {
     let cluster = Cluster::start(Options::default());
     let reply = cluster.node_client(0).call("RINGFORT FAULT CUT n2 1000");
     assert!(reply.starts_with("-ERR faults are for tests") && reply.contains("--faults"), "{reply}");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_cut_succeeds_only_if_the_kernel_allows_it() {
+    let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
+    let drop_all = socket2::SockFilter::new(0x06, 0, 0, 0);
+    let cluster = prepared(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let reply = cluster.node_client(0).call("RINGFORT FAULT CUT proxy 1000");
+    assert_eq!(reply.starts_with('$'), socket.attach_filter(&[drop_all]).is_ok(), "{reply}");
 }
 
 #[test]
@@ -57,6 +72,9 @@ fn wrong_faults_are_refused() {
 
 #[test]
 fn a_node_that_is_cut_off_leads_no_more_and_comes_back() {
+    if !require_cuts() {
+        return;
+    }
     let cluster = cluster();
     let mut client = cluster.client();
     assert_eq!(client.call("SET k before"), "+OK\r\n");
@@ -87,6 +105,9 @@ fn a_node_that_is_cut_off_leads_no_more_and_comes_back() {
 
 #[test]
 fn one_direction_is_cut_until_its_time_is_over() {
+    if !require_cuts() {
+        return;
+    }
     let cluster = cluster();
     let mut client = cluster.client();
     assert_eq!(client.call("SET k before"), "+OK\r\n");

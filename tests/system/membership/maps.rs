@@ -1,6 +1,6 @@
 //! The cluster map reaches a node even if the nodes that it would ask first are unreachable or out of date.
 
-use crate::failures::faults::{cut_between, prepared};
+use crate::failures::faults::{cut_between, prepared, require_cuts};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::eventually;
 
@@ -17,6 +17,9 @@ fn cluster() -> Cluster {
 
 #[test]
 fn an_empty_node_joins_while_the_first_of_its_file_has_an_old_map() {
+    if !require_cuts() {
+        return;
+    }
     let mut cluster = cluster();
     cluster.kill(LAST);
     (1..LAST).for_each(|other| cut_between(&cluster, 0, other));
@@ -30,6 +33,9 @@ fn an_empty_node_joins_while_the_first_of_its_file_has_an_old_map() {
 
 #[test]
 fn a_node_that_reaches_none_of_the_meta_group_gets_the_map_from_another() {
+    if !require_cuts() {
+        return;
+    }
     let cluster = cluster();
     META.into_iter().for_each(|member| cut_between(&cluster, LAST, member));
     assert_eq!(cluster.client().call("CONFIG SET timeout 77"), "+OK\r\n");

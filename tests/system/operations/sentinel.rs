@@ -2,7 +2,7 @@
 
 use super::metrics::ask;
 use super::status::wait_for_status;
-use crate::failures::faults::cut_between;
+use crate::failures::faults::{cut_between, require_cuts};
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, HAND_OVER, Options, free_ports};
 use crate::support::wait::eventually;
@@ -32,6 +32,9 @@ fn wait_for_health(address: SocketAddr, path: &str, expected: u16) {
 
 #[test]
 fn a_process_that_is_cut_off_is_unready_and_sends_sentinels_clients_away() {
+    if !require_cuts() {
+        return;
+    }
     let mut cluster = Cluster::prepare(Options::default());
     let sentinels = free_ports(3);
     let mut text = cluster.config_text();
