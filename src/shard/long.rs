@@ -108,6 +108,17 @@ impl Group {
         !self.long.backlog.is_empty() || self.long.is_keyspace_read() || self.is_trying()
     }
 
+    /// Adds a committed entry to the backlog.
+    pub(super) fn hold_entry(&mut self, entry: &LogEntry) {
+        self.time_held_entry(entry.index);
+        self.long.hold(entry.clone());
+    }
+
+    /// The steps that the group spent when it last applied entries.
+    pub(crate) fn applied_steps(&self) -> usize {
+        self.long.turns.spent
+    }
+
     /// Whether [`Group::resume`] has something to do.
     pub fn has_long_work(&self) -> bool {
         !self.long.backlog.is_empty() || self.long.read.is_some() || self.is_trying()

@@ -470,6 +470,7 @@ impl PartitionMachine {
                         0 => self.execute(&op, op_context, &mut reply),
                         _ => self.apply_in_session(&op, op_context, &mut reply),
                     };
+                    turns.spent += self.store.take_spent();
                     match outcome {
                         Outcome::Replied => answers.answer(position, Status::Done(&reply)),
                         Outcome::Refused(status) => answers.answer(position, status),
@@ -481,7 +482,6 @@ impl PartitionMachine {
                             return Ok(());
                         }
                     }
-                    turns.spent += self.store.take_spent();
                     reply.clear();
                 }
             }

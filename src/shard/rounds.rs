@@ -162,6 +162,18 @@ impl Group {
         );
     }
 
+    /// Moves a partition's taken entries to its empty backlog. Returns whether it did. [`Group::apply_taken`] must still follow.
+    #[cold]
+    pub(crate) fn postpone_taken(&mut self) -> bool {
+        if self.store().is_none() || self.holds_entries() || self.taken.committed.is_empty() {
+            return false;
+        }
+        let committed = std::mem::take(&mut self.taken.committed);
+        committed.iter().for_each(|entry| self.hold_entry(entry));
+        self.raft.keep_cached(&committed);
+        true
+    }
+
     /// Applies the committed entries that [`Group::take_ready`] took, and answers their writes.
     ///
     /// # Errors

@@ -313,10 +313,7 @@ impl Group {
             // Once one entry is held, all later ones must queue behind it.
             match !self.holds_entries() && self.apply_entry(entry, ports)? {
                 true => applied = Some(entry.index),
-                false => {
-                    self.time_held_entry(entry.index);
-                    self.long.hold(entry.clone());
-                }
+                false => self.hold_entry(entry),
             }
         }
         applied.into_iter().for_each(|index| self.raft.applied(index));

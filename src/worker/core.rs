@@ -517,6 +517,7 @@ impl<D: Disk> WorkerCore<D> {
     /// Gives this turn's share of time to the work that takes several turns.
     #[inline]
     fn resume_long_work(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
+        self.apply_postponed(now)?;
         // `continue_replay` runs the slices of long commands too.
         if !self.replays.is_empty() {
             self.continue_replay(clock, now)?;

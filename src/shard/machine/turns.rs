@@ -25,7 +25,7 @@ pub struct Turns {
     /// Steps per slice.
     pub(super) steps: usize,
     /// Steps spent in this turn so far.
-    pub(super) spent: usize,
+    pub(in crate::shard) spent: usize,
     pub(super) stopped: Option<Stopped>,
     pub(super) prefetched: RefCell<PrefetchedKeys>,
     /// Whether the worker has memory for another run of a script.

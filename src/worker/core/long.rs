@@ -1,4 +1,7 @@
 //! Schedules the slices of long commands ([`crate::shard::long`]), so that they get a bounded share of a worker's time.
+//!
+//! Short commands in many groups can add up to a long turn too. So a turn has a budget for applying, beyond which groups are
+//! *postponed*. They have the first claim on the next turn's budget, in their order.
 
 use super::WorkerCore;
 use super::groups::Groups;
@@ -7,11 +10,14 @@ use super::script_memory::ScriptMemory;
 use crate::clock::{Clock, Now};
 use crate::log::Disk;
 use crate::shard::Group;
+use crate::shard::limits::Limits;
 use crate::worker::ports::PortTable;
 use std::collections::VecDeque;
 
 /// Most slices of one turn.
 const SLICES_MAX: usize = 16;
+/// The budget of all groups for applying entries in one turn, in slices. It is four times that of one group.
+const APPLIED_SLICES_MAX: usize = 256;
 
 /// The groups that have long work, served round-robin.
 #[derive(Debug, Default)]
@@ -19,6 +25,10 @@ pub(super) struct LongWork {
     groups: VecDeque<u16>,
     /// When the last slice ended, µs. `None` if no work was left then.
     paused_us: Option<u64>,
+    /// Those of `groups` that have been postponed.
+    postponed: VecDeque<u16>,
+    /// Steps that applying has taken in this turn.
+    applied_steps: usize,
     pub(super) scripts: ScriptMemory,
 }
 
@@ -37,6 +47,31 @@ impl LongWork {
         }
         self.scripts.add(group);
         self.scripts.update();
+    }
+
+    /// Whether the turn's budget for applying is spent.
+    #[inline]
+    fn is_spent(&self, limits: &Limits) -> bool {
+        limits.turn_steps < self.applied_steps / APPLIED_SLICES_MAX
+    }
+
+    /// Applies the committed entries that a group has taken, or postpones them. What does not finish is queued.
+    #[inline]
+    pub(super) fn apply_taken(
+        &mut self,
+        group: &mut Group,
+        ports: &mut PortTable,
+        limits: &Limits,
+    ) -> Result<(), String> {
+        if self.is_spent(limits) && group.postpone_taken() {
+            self.postponed.push_back(group.id().0);
+        }
+        // Applying pauses before a script for which the worker lacks memory.
+        group.admit_scripts(self.scripts.admits_new_runs());
+        group.apply_taken(ports)?;
+        self.applied_steps = self.applied_steps.saturating_add(group.applied_steps());
+        self.enqueue(group);
+        Ok(())
     }
 
     /// Takes the next group that may have a slice. Paused groups keep their places.
@@ -78,24 +113,7 @@ impl<D: Disk> WorkerCore<D> {
         let share_us = self.long.paused_us.take().map_or(0, |us| now.boot_us.saturating_sub(us) / 2);
         for _ in 0..SLICES_MAX {
             let Some(id) = self.long.take_next(&self.groups, &self.ports) else { break };
-            let Some(group) = self.groups.get_mut(id) else { continue };
-            if let Some(hub_service) = &mut self.hub_service {
-                hub_service.before_apply(group, &mut self.ports);
-            }
-            group.admit_scripts(self.long.scripts.admits_new_runs());
-            group.time_turn(now);
-            let has_finished = group.resume(&mut self.ports).map_err(anyhow::Error::msg)?;
-            if let Some(hub_service) = &mut self.hub_service {
-                hub_service.after_apply(group, &mut self.ports);
-            }
-            // An unfinished group goes to the back of the queue.
-            self.long.enqueue(group);
-            // If the oldest script has ended, `can_run_long_work` must see that the younger ones are no longer paused.
-            self.long.scripts.update();
-            if KeptReplies::counts(group) {
-                self.kept_replies.bound(id, &mut self.groups);
-            }
-            self.mark_active();
+            let Some(has_finished) = self.run_slice(id, now)? else { continue };
             let after = clock.now();
             self.long.paused_us = self.has_long_work().then_some(after.boot_us);
             if has_finished {
@@ -108,6 +126,57 @@ impl<D: Disk> WorkerCore<D> {
             }
         }
         Ok(())
+    }
+
+    /// Renews the budget for applying, and spends it on the postponed groups.
+    #[inline]
+    pub(super) fn apply_postponed(&mut self, now: Now) -> anyhow::Result<()> {
+        self.long.applied_steps = 0;
+        let mut has_finished = false;
+        while !self.long.is_spent(&self.options.limits)
+            && let Some(id) = self.long.postponed.pop_front()
+        {
+            // The group may have had a slice meanwhile, and so be finished or paused.
+            let Some(position) = self.long.groups.iter().position(|&queued| queued == id) else { continue };
+            if self.long.is_paused(id, &self.groups, &self.ports) {
+                continue;
+            }
+            self.long.groups.remove(position);
+            if self.run_slice(id, now)? == Some(true) {
+                self.schedule(id);
+                has_finished = true;
+            }
+            let steps = self.groups.get(id).map_or(0, Group::applied_steps);
+            self.long.applied_steps = self.long.applied_steps.saturating_add(steps);
+            self.long.paused_us.take_if(|_| self.long.groups.is_empty());
+        }
+        if has_finished {
+            self.begin_long_reads(now);
+        }
+        Ok(())
+    }
+
+    /// Runs one slice of a group that has left the queue. Returns whether anything finished, or `None` if the group is gone.
+    fn run_slice(&mut self, id: u16, now: Now) -> anyhow::Result<Option<bool>> {
+        let Some(group) = self.groups.get_mut(id) else { return Ok(None) };
+        if let Some(hub_service) = &mut self.hub_service {
+            hub_service.before_apply(group, &mut self.ports);
+        }
+        group.admit_scripts(self.long.scripts.admits_new_runs());
+        group.time_turn(now);
+        let has_finished = group.resume(&mut self.ports).map_err(anyhow::Error::msg)?;
+        if let Some(hub_service) = &mut self.hub_service {
+            hub_service.after_apply(group, &mut self.ports);
+        }
+        // An unfinished group goes to the back of the queue.
+        self.long.enqueue(group);
+        // If the oldest script has ended, `can_run_long_work` must see that the younger ones are no longer paused.
+        self.long.scripts.update();
+        if KeptReplies::counts(group) {
+            self.kept_replies.bound(id, &mut self.groups);
+        }
+        self.mark_active();
+        Ok(Some(has_finished))
     }
 
     /// Reports to the proxies which of their requests are still being worked on. Otherwise they would take the silence

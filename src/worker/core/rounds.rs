@@ -150,14 +150,12 @@ impl<D: Disk> WorkerCore<D> {
             if let Some(hub_service) = &mut self.hub_service {
                 hub_service.before_apply(group, &mut self.ports);
             }
-            // Applying pauses before a script for which the worker lacks memory.
-            group.admit_scripts(self.long.scripts.admits_new_runs());
-            group.apply_taken(&mut self.ports).map_err(anyhow::Error::msg)?;
+            self.long
+                .apply_taken(group, &mut self.ports, &self.options.limits)
+                .map_err(anyhow::Error::msg)?;
             if let Some(hub_service) = &mut self.hub_service {
                 hub_service.after_apply(group, &mut self.ports);
             }
-            // An entry that did not finish continues in slices, in later turns.
-            self.long.enqueue(group);
             let has_work = group.has_work();
             if KeptReplies::counts(group) {
                 self.kept_replies.bound(id, &mut self.groups);

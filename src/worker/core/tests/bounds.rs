@@ -395,3 +395,26 @@ fn scripts_in_many_partitions_share_one_bound_on_memory() {
     let replies = leader.take_replies();
     assert_eq!(replies.iter().filter(|(_, reply)| reply.contains("exceeded its memory")).count(), keys.len());
 }
+
+#[test]
+fn the_partitions_of_a_worker_share_one_budget_for_applying() {
+    let mut leader = Leader::new(&sample_map());
+    let keys = leader.led_keys();
+    assert!(keys.len() > 2);
+    keys.iter().for_each(|key| leader.set(&[key, &"v".repeat(50_000)]));
+    // Each of the following writes spends the whole budget.
+    leader.node().options.limits.turn_steps = 1;
+    for (number, key) in (1..).zip(&keys) {
+        leader.submit(number, key, RequestKind::Write, &encode(Command::GetDel, &[key]));
+    }
+    let (n, clock) = (leader.n, At(leader.now()));
+    let [node, follower] = leader.cluster.nodes.get_disjoint_mut([n, (n + 1) % 3]).unwrap();
+    node.turn(&clock).unwrap();
+    deliver(node, follower);
+    follower.turn(&clock).unwrap();
+    deliver(follower, node);
+    node.turn(&clock).unwrap();
+    assert_eq!(node.groups.iter().filter(|group| group.has_inflight()).count(), keys.len() - 1);
+    let answered: Vec<_> = leader.take_replies().into_iter().map(|(id, _)| id).collect();
+    assert_eq!(answered, Vec::from_iter(1..=keys.len() as u64));
+}
