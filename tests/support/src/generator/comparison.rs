@@ -11,6 +11,8 @@ use super::{VERSION, Words, fields::IS_FIELDS_RUN, streams};
 pub struct Comparison {
     /// Redis's previous reply.
     before: Vec<u8>,
+    /// The sets that may have been filled from a hash table. In Redis their order differs from one start to the next.
+    unordered_sets: BTreeSet<Vec<u8>>,
 }
 
 impl Comparison {
@@ -18,7 +20,34 @@ impl Comparison {
     /// replies in their choice of elements.
     pub fn is_equal(&mut self, words: &Words, ours: &[u8], theirs: &[u8], slack_s: i64) -> bool {
         let before = core::mem::replace(&mut self.before, theirs.to_vec());
-        ours == theirs || is_explained(words, &before, ours, theirs, slack_s)
+        self.track_unordered_sets(words, theirs);
+        ours == theirs
+            || is_explained(words, &before, ours, theirs, slack_s)
+            || before == b"$8\r\nlistpack\r\n" && self.is_same_unordered_set(words, ours, theirs)
+    }
+
+    fn track_unordered_sets(&mut self, words: &Words, theirs: &[u8]) {
+        let sets = &mut self.unordered_sets;
+        match (words[0].to_ascii_lowercase().as_slice(), &words[1..]) {
+            (b"sunionstore" | b"sinterstore" | b"sdiffstore", [key, ..]) => sets.insert(key.clone()),
+            (b"copy" | b"rename" | b"renamenx", [from, to, ..]) if sets.contains(from) => {
+                sets.insert(to.clone())
+            }
+            (b"type", [key]) if theirs == b"+none\r\n" => sets.remove(key),
+            _ => false,
+        };
+    }
+
+    fn is_same_unordered_set(&self, words: &Words, ours: &[u8], theirs: &[u8]) -> bool {
+        words.get(1).is_some_and(|key| self.unordered_sets.contains(key))
+            && match words[0].to_ascii_lowercase().as_slice() {
+                b"smembers" => {
+                    ours[0] == theirs[0]
+                        && sorted(ours, 1).is_some_and(|ours| Some(ours) == sorted(theirs, 1))
+                }
+                b"sscan" => is_same_scan(words, ours, theirs),
+                _ => false,
+            }
     }
 }
 

@@ -125,7 +125,9 @@ impl Generator {
             "LINDEX" => words.extend([key, self.place()]),
             "LSET" => {
                 let mut items = self.items();
-                words.extend([key, self.place()]);
+                // At the index `i64::MIN`, Redis 8.8 overwrites the first element, where its LINDEX finds none.
+                let index = Some(self.place()).filter(|index| index != i64::MIN.to_string().as_bytes());
+                words.extend([key, index.unwrap_or_else(|| (-i64::MAX).to_string().into_bytes())]);
                 words.extend(items.pop());
             }
             "LINSERT" => {
