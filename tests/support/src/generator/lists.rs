@@ -43,6 +43,15 @@ impl Generator {
         }
     }
 
+    /// Returns an index for LSET. Redis 8.8 cuts a larger one to 32 bits, and so overwrites an element where 7.0 refuses.
+    fn index_of_32_bits(&mut self) -> Vec<u8> {
+        let index = self.place();
+        match String::from_utf8_lossy(&index).parse::<i64>() {
+            Ok(number) if i32::try_from(number).is_err() => i32::MIN.to_string().into_bytes(),
+            _ => index,
+        }
+    }
+
     /// Returns a number other than `i64::MIN`, for which Redis 7.0 lacks the check that 7.2 has.
     fn long(&mut self) -> Vec<u8> {
         loop {
@@ -125,9 +134,7 @@ impl Generator {
             "LINDEX" => words.extend([key, self.place()]),
             "LSET" => {
                 let mut items = self.items();
-                // At the index `i64::MIN`, Redis 8.8 overwrites the first element, where its LINDEX finds none.
-                let index = Some(self.place()).filter(|index| index != i64::MIN.to_string().as_bytes());
-                words.extend([key, index.unwrap_or_else(|| (-i64::MAX).to_string().into_bytes())]);
+                words.extend([key, self.index_of_32_bits()]);
                 words.extend(items.pop());
             }
             "LINSERT" => {
