@@ -43,11 +43,13 @@ impl Generator {
         }
     }
 
-    /// Returns an index for LSET. Redis 8.8 cuts a larger one to 32 bits, and so overwrites an element where 7.0 refuses.
-    fn index_of_32_bits(&mut self) -> Vec<u8> {
+    /// Returns an index for LSET. Redis 8.8 cuts it to 32 bits, and so overwrites an element where 7.0 refuses.
+    fn lset_index(&mut self) -> Vec<u8> {
         let index = self.place();
         match String::from_utf8_lossy(&index).parse::<i64>() {
-            Ok(number) if i32::try_from(number).is_err() => i32::MIN.to_string().into_bytes(),
+            Ok(number) if *super::VERSION >= (8, 0) && i32::try_from(number).is_err() => {
+                i32::MIN.to_string().into_bytes()
+            }
             _ => index,
         }
     }
@@ -134,7 +136,7 @@ impl Generator {
             "LINDEX" => words.extend([key, self.place()]),
             "LSET" => {
                 let mut items = self.items();
-                words.extend([key, self.index_of_32_bits()]);
+                words.extend([key, self.lset_index()]);
                 words.extend(items.pop());
             }
             "LINSERT" => {
