@@ -25,8 +25,8 @@ pub(super) struct LongWork {
     groups: VecDeque<u16>,
     /// When the last slice ended, µs. `None` if no work was left then.
     paused_us: Option<u64>,
-    /// Those of `groups` that have been postponed.
-    postponed: VecDeque<u16>,
+    /// The groups whose committed entries did not fit into a turn's budget for applying, oldest first and each once.
+    pub(super) postponed: VecDeque<u16>,
     /// Steps that applying has taken in this turn.
     applied_steps: usize,
     pub(super) scripts: ScriptMemory,
@@ -63,7 +63,8 @@ impl LongWork {
         ports: &mut PortTable,
         limits: &Limits,
     ) -> Result<(), String> {
-        if self.is_spent(limits) && group.postpone_taken() {
+        // A group that an ordinary slice has finished may still have its place among the postponed ones.
+        if self.is_spent(limits) && group.postpone_taken() && !self.postponed.contains(&group.id().0) {
             self.postponed.push_back(group.id().0);
         }
         // Applying pauses before a script for which the worker lacks memory.

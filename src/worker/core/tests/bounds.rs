@@ -418,3 +418,26 @@ fn the_partitions_of_a_worker_share_one_budget_for_applying() {
     let answered: Vec<_> = leader.take_replies().into_iter().map(|(id, _)| id).collect();
     assert_eq!(answered, Vec::from_iter(1..=keys.len() as u64));
 }
+
+#[test]
+fn a_lasting_overload_postpones_each_partition_only_once() {
+    let mut leader = Leader::new(&sample_map());
+    let keys = leader.led_keys();
+    keys.iter().for_each(|key| leader.set(&[key, &"v".repeat(50_000)]));
+    leader.node().options.limits.turn_steps = 1;
+    let mut longest = 0;
+    for _ in 0..30 {
+        for key in &keys {
+            let copy = encode(Command::Copy, &[key, &format!("{{{key}}}copy"), "REPLACE"]);
+            leader.submit(0, key, RequestKind::Write, &copy);
+        }
+        let (n, clock) = (leader.n, At(leader.now()));
+        let [node, follower] = leader.cluster.nodes.get_disjoint_mut([n, (n + 1) % 3]).unwrap();
+        node.turn(&clock).unwrap();
+        deliver(node, follower);
+        follower.turn(&clock).unwrap();
+        deliver(follower, node);
+        longest = longest.max(node.long.postponed.len());
+    }
+    assert!((1..=keys.len()).contains(&longest), "{longest} places for {} partitions", keys.len());
+}
