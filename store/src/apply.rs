@@ -16,6 +16,9 @@ use crate::{
 const RECLAIM_PER_ARG: usize = 8;
 /// An applied command frees one more piece of garbage for each this many bytes of its arguments.
 const RECLAIM_BYTES: usize = 512;
+/// It takes one more round for each this many bytes, half a chunk, where each argument counts [`RECLAIM_ARG_BYTES`] more.
+const RECLAIM_ROUND_BYTES: usize = 128 << 10;
+const RECLAIM_ARG_BYTES: usize = 64;
 
 /// The inputs that a log entry provides in addition to its commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -160,8 +163,24 @@ impl Store {
         self.stamp = ctx.seed;
         self.changes.cause = Cause::Command(command);
         if !self.garbage.is_empty() {
-            let bytes: usize = args.iter().map(|arg| arg.len()).sum();
-            self.reclaim_for_command((1 + args.len()) * RECLAIM_PER_ARG + bytes / RECLAIM_BYTES);
+            self.reclaim_before(command, args);
+        }
+    }
+
+    /// Frees more garbage than a command can turn into new garbage.
+    #[inline(never)]
+    fn reclaim_before(&mut self, command: Command, args: &[&[u8]]) {
+        // A flush is charged next to nothing, so it frees garbage only in return for the tables that it discards.
+        if matches!(command, Command::FlushAll | Command::FlushDb) && self.databases().iter().next().is_none()
+        {
+            return;
+        }
+        let bytes: usize = args.iter().map(|arg| arg.len()).sum();
+        let pieces = (1 + args.len()) * RECLAIM_PER_ARG + bytes / RECLAIM_BYTES;
+        // A round frees at most one chunk of short records, and a large MSET fills many.
+        let rounds = 1 + (bytes + args.len() * RECLAIM_ARG_BYTES) / RECLAIM_ROUND_BYTES;
+        for _ in 0..rounds {
+            self.reclaim_for_command(pieces.div_ceil(rounds));
         }
     }
 

@@ -153,4 +153,18 @@ mod tests {
         }
         assert!((0..8).any(|_| !session.store.reclaim(8)), "flushed tables pile up");
     }
+
+    #[test]
+    fn large_writes_between_flushes_free_garbage_as_fast_as_they_make_it() {
+        let keys: Vec<_> = (0..33_000).map(|n| format!("{n:040}")).collect();
+        let pairs: Vec<_> = keys.iter().flat_map(|key| [key.as_bytes(); 2]).collect();
+        for flush in [Command::FlushAll, Command::FlushDb] {
+            let mut session = unsharded();
+            apply(&mut session.store, Command::MSet, &pairs);
+            apply(&mut session.store, flush, &[]);
+            assert!(!session.store.garbage.is_empty(), "{flush:?} has freed all at once");
+            apply(&mut session.store, Command::MSet, &pairs);
+            assert!(session.store.garbage.is_empty(), "the tables of {flush:?} pile up");
+        }
+    }
 }

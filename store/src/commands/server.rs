@@ -13,6 +13,8 @@ const FLUSH_STEPS: usize = 256;
 /// Rounds of freeing garbage after a FLUSHDB, and the pieces of each. They suffice for the tables of a few keys.
 const FLUSH_RECLAIM_ROUNDS: usize = 4 * crate::keyspace::databases::STRIPES_MAX;
 const FLUSH_RECLAIM_PIECES: usize = 8;
+/// The writes of more keys than this have freed that much garbage themselves.
+const FLUSH_RECLAIM_KEYS_MAX: usize = 32_768;
 
 /// `DBSIZE`: the number of keys in this partition. As in Redis, expired keys count until they are removed.
 pub(super) fn dbsize(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Done {
@@ -70,12 +72,16 @@ pub(super) fn flush(
 /// Removes the keys of the selected database.
 fn flush_selected(store: &mut Store) -> Done {
     store.slots_of(store.database)?;
+    let keys = store.databases().totals(store.database).keys;
+    let is_allocated = store.databases().get(store.database).is_some();
     store.flush(store.database);
     // A script may fill and flush its database in a loop. It must pay for new tables each time, and must not leave
     // old ones behind faster than they are freed.
     store.count_work(FLUSH_STEPS + store.databases().slots_len());
-    for _ in 0..FLUSH_RECLAIM_ROUNDS {
-        store.garbage.step(FLUSH_RECLAIM_PIECES);
+    if is_allocated && keys <= FLUSH_RECLAIM_KEYS_MAX {
+        for _ in 0..FLUSH_RECLAIM_ROUNDS {
+            store.reclaim_for_command(FLUSH_RECLAIM_PIECES);
+        }
     }
     Ok(())
 }
