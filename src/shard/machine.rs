@@ -65,6 +65,8 @@ const IDLE_CLOCK_STEP_MS: u64 = 60 * 1000;
 
 /// Capacity of the reply buffer that is retained between entries.
 const REPLY_KEPT_BYTES: usize = 1 << 10;
+/// Size from which a session keeps the buffer of a reply instead of a copy.
+const MOVED_REPLY_BYTES: usize = 64 << 10;
 
 /// The state machine of a partition's Raft group.
 #[derive(Debug)]
@@ -131,6 +133,8 @@ struct OpContext {
 enum Outcome {
     /// The reply was appended.
     Replied,
+    /// A large reply was appended. The caller must give its buffer to the operation's session, which saves a copy.
+    RepliedLarge,
     /// The operation was not executed, for this reason.
     Refused(Status<'static>),
     /// The operation needs more turns.
@@ -473,6 +477,11 @@ impl PartitionMachine {
                     turns.spent += self.store.take_spent();
                     match outcome {
                         Outcome::Replied => answers.answer(position, Status::Done(&reply)),
+                        Outcome::RepliedLarge => {
+                            answers.answer(position, Status::Done(&reply));
+                            let kept = KeptReply::of_buffer(std::mem::take(&mut reply));
+                            self.sessions.keep(op.session, op.seq, kept, self.level);
+                        }
                         Outcome::Refused(status) => answers.answer(position, status),
                         Outcome::Deferred => answers.answer(position, self.defer(&op, turns)),
                         Outcome::Waiting(id) => answers.postpone(position, id),
@@ -559,6 +568,7 @@ impl PartitionMachine {
             KeptReply::Skipped
         } else {
             match self.execute(op, op_context, reply) {
+                Outcome::Replied if MOVED_REPLY_BYTES <= reply.len() => return Outcome::RepliedLarge,
                 Outcome::Replied => KeptReply::of(reply),
                 waiting @ Outcome::Waiting(_) => {
                     self.sessions.keep(op.session, op.seq, KeptReply::Waiting, self.level);

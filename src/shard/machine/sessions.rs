@@ -99,6 +99,16 @@ impl KeptReply {
         if reply == OK { Self::Ok } else { Self::Bytes(reply.into()) }
     }
 
+    /// Like [`Self::of`], but without a copy if the buffer is nearly full. Shrinking it may not free its spare bytes, which
+    /// no bound counts.
+    #[inline(never)]
+    pub(super) fn of_buffer(reply: Vec<u8>) -> Self {
+        match reply != OK && reply.capacity() - reply.len() <= reply.len() / 16 {
+            true => Self::Bytes(reply.into_boxed_slice()),
+            false => Self::of(&reply),
+        }
+    }
+
     /// The bytes that the reply counts towards its session's bound, and the bytes that it occupies on this replica.
     #[inline]
     fn sizes(&self) -> (usize, usize) {

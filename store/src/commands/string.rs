@@ -85,6 +85,8 @@ pub(super) fn mget(reader: &mut Reader<'_>, args: &[&[u8]], reply: &mut ReplyWri
             return Err(CommandError::ReplyTooLong);
         }
         reply.array(values.len());
+        // A buffer that grew by doubling would copy a large reply twice more. The spare bytes are those that `bulk` asks for.
+        reply.reserve(bytes + 16);
         for value in values {
             write_value(value, reply);
         }
