@@ -72,7 +72,7 @@ struct Client {
     /// Whether decoding waits for room in a full lane. This is unrelated to blocking commands such as BLPOP.
     is_blocked: bool,
     /// Whether the client's next command is a write that must wait for one of its earlier reads, or follows a command
-    /// that waits for a long hold. Any reply ends that.
+    /// that waits for a long hold or [crowds the lanes](Upstream::is_crowded_by). Any reply ends that.
     is_held: bool,
     /// Whether the client's next commands wait for [local reads](local_reads).
     has_run: bool,
@@ -750,6 +750,7 @@ impl Proxy {
         client.forget_answered_writes();
         self.upstream.import_mark = client.session.import_mark();
         while !client.is_blocked
+            && !client.is_held
             && let Some(command) = client.session.next(&self.upstream)
         {
             self.turn_args += command.args.len();
@@ -786,7 +787,7 @@ impl Proxy {
                 self.upstream.block(p, id);
             }
             // The rest of a pipeline waits in the client's input, where it takes no room from other clients.
-            if self.coordinator.held_slots.delays(&command) {
+            if self.coordinator.held_slots.delays(&command) || self.upstream.is_crowded_by(&command) {
                 client.is_held = true;
                 break;
             }

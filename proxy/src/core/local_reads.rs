@@ -278,6 +278,7 @@ impl Client {
             self.is_blocked = true;
             upstream.block(p, id);
         }
+        self.is_held |= upstream.is_crowded_by(&command);
         true
     }
 

@@ -10,6 +10,7 @@ use ringfort_ring::{PartitionId, Slot};
 use ringfort_session::hub::{HUB_CLIENT, InternalCommand};
 use ringfort_session::slab::Slab;
 use ringfort_session::{ClientCommand, Slots};
+use ringfort_wire::request::CREDIT_REQUESTS;
 use ringfort_wire::request::CommandBody;
 
 /// The client whose command is submitted.
@@ -63,6 +64,13 @@ impl Upstream {
                 self.submit_parts(gather, command, &keys, sender)
             }
         }
+    }
+
+    /// Whether a command is a split read, and more calls are unanswered than a link carries at once. A deeper pipeline would
+    /// gain nothing then, and its parts would stand in front of the reads of other clients in every lane.
+    #[inline]
+    pub(crate) fn is_crowded_by(&self, command: &ClientCommand<'_>) -> bool {
+        self.calls > CREDIT_REQUESTS && matches!(command.slots, Slots::Many) && !command.spec.is_write
     }
 
     /// Whether a client's write that may change `slot` may still be in its lane.

@@ -152,3 +152,18 @@ fn more_reads_than_credit_are_answered_in_turn() {
         assert_eq!(replies, vec!["$-1\r\n"; PIPELINE_MAX]);
     }
 }
+
+#[test]
+fn pipelines_of_split_reads_do_not_fill_the_lanes() {
+    let (crowd, depth) = (50, 32);
+    let mut quiet = Quiet::new(crowd);
+    let keys: Vec<_> = (0..40).map(|n| format!("key{n}")).collect();
+    let pipeline = format!("MGET {}\r\n", keys.join(" ")).repeat(depth);
+    (0..crowd).for_each(|client| quiet.say(client, &pipeline));
+    quiet.0.turn();
+    let (calls, most) = (quiet.0.proxy.unanswered(), CREDIT_REQUESTS + crowd * usize::from(PARTITIONS));
+    assert!((CREDIT_REQUESTS..=most).contains(&calls), "{calls}");
+    for client in 0..crowd {
+        assert_eq!(quiet.replies(client, 100_000).len(), depth);
+    }
+}
