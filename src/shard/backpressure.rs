@@ -16,7 +16,7 @@ use ringfort_store::{Name, REPLY_BYTES_MAX, Store};
 use ringfort_wire::request::CommandBody;
 use ringfort_wire::transaction::Commands;
 
-/// Most commands of an EXEC, and most keys of a command, whose sizes are looked up.
+/// Most commands of an EXEC, and most keys of a command, whose sizes are looked up. The others count with their mean.
 const EXAMINED_MAX: usize = 64;
 
 impl Group {
@@ -24,15 +24,14 @@ impl Group {
     pub(crate) fn returnable_bytes(&self, command: &[u8]) -> usize {
         let is_large = |store: &&Store| store.logical_bytes() > self.limits.large_reply_bytes as u64;
         let Some(store) = self.store().filter(is_large) else { return 0 };
-        let bytes = if command.starts_with(&(Command::Exec as u16).to_le_bytes())
+        if command.starts_with(&(Command::Exec as u16).to_le_bytes())
             && let Some((_, _, args)) = parse(command)
             && let [_, commands] = args[..]
         {
-            Commands(commands).take(EXAMINED_MAX).map(|command| key_bytes(store, command)).sum()
+            estimated_sum(Commands(commands), |command| key_bytes(store, command))
         } else {
             key_bytes(store, command)
-        };
-        bytes.min(REPLY_BYTES_MAX)
+        }
     }
 
     /// The number of the batch that holds the write which was queued last.
@@ -80,10 +79,17 @@ pub(crate) fn may_return_data(command: &[u8]) -> bool {
         && body.args().is_ok_and(|args| args.iter().skip(2).any(|option| option.eq_ignore_ascii_case(b"get")))
 }
 
-/// About the most bytes that an encoded command other than EXEC returns from its first keys.
+/// About the most bytes that an encoded command other than EXEC returns from its keys.
 fn key_bytes(store: &Store, command: &[u8]) -> usize {
     let Some((body, command, args)) = parse(command) else { return 0 };
     let arg = |i: usize| i.checked_sub(1).and_then(|i| args.get(i)).copied().unwrap_or_default();
-    let keys = command.spec().keys_among(args.len() + 1, arg).take(EXAMINED_MAX);
-    keys.map(|key| returnable_bytes(store, Name { key: arg(key), database: body.database() })).sum()
+    let keys = command.spec().keys_among(args.len() + 1, arg);
+    estimated_sum(keys, |key| returnable_bytes(store, Name { key: arg(key), database: body.database() }))
+}
+
+/// The sum of `bytes` over all items, extrapolated from the first [`EXAMINED_MAX`] and limited to the largest reply.
+fn estimated_sum<T>(items: impl Iterator<Item = T>, bytes: impl Fn(T) -> usize) -> usize {
+    let mut items = items.fuse();
+    let examined: usize = items.by_ref().take(EXAMINED_MAX).map(bytes).sum();
+    (examined / EXAMINED_MAX).saturating_mul(items.count()).saturating_add(examined).min(REPLY_BYTES_MAX)
 }

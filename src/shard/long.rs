@@ -29,6 +29,9 @@ const READ_TOO_LONG: &[u8] =
 /// Steps of long work that count as one log byte towards the next snapshot. 64 MiB then correspond to about 10 s.
 const STEPS_PER_LOG_BYTE: u64 = 4;
 
+/// Ticks for which one entry must hold up the backlog before its group counts as stalled.
+const STALLED_TICKS: u64 = 300 / TICK_MS;
+
 /// A group's long-running work.
 #[derive(Debug)]
 pub(super) struct Long {
@@ -38,6 +41,8 @@ pub(super) struct Long {
     backlog_bytes: usize,
     /// Counts the replica's ticks.
     ticks: u64,
+    /// The value of `ticks` when an entry of the backlog was last completed.
+    applied_tick: u64,
     /// Steps spent on slices since the last snapshot started. A restart would have to repeat them.
     pub(super) logged_steps: u64,
     pub(super) read: Option<LongRead>,
@@ -67,6 +72,7 @@ impl Long {
             backlog: VecDeque::new(),
             backlog_bytes: 0,
             ticks: 0,
+            applied_tick: 0,
             logged_steps: 0,
             read: None,
         }
@@ -106,6 +112,15 @@ impl Group {
     /// Whether an entry that is committed now must wait.
     pub(super) fn holds_entries(&self) -> bool {
         !self.long.backlog.is_empty() || self.long.is_keyspace_read() || self.is_trying()
+    }
+
+    /// Whether this leader has been at the same entry for so long that nobody can tell when a new write would be answered.
+    /// Behind an overdue script it gets BUSY at once.
+    pub(crate) fn is_stalled(&self) -> bool {
+        let Long { backlog, ticks, applied_tick, .. } = &self.long;
+        backlog.front().is_some_and(|(_, since)| STALLED_TICKS <= ticks - since.max(applied_tick))
+            && self.raft.is_leader()
+            && self.overdue_script().is_none()
     }
 
     /// Adds a committed entry to the backlog.
@@ -195,6 +210,7 @@ impl Group {
                 break;
             }
             self.raft.applied(entry.index);
+            self.long.applied_tick = self.long.ticks;
             self.long.backlog_bytes -= entry.data.len();
             bytes_left = bytes_left.saturating_sub(entry.data.len() as u64);
         }

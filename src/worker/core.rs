@@ -731,11 +731,13 @@ impl<D: Disk> WorkerCore<D> {
         if is_moving || publishes {
             self.reconcile();
         }
+        if self.is_work_report_due() {
+            self.report_working();
+        }
         if self.ticks.is_multiple_of(PUBLISH_TICKS) {
             self.process_quarantined()?;
             self.record_commits()?;
             self.advance_durability();
-            self.report_working();
             self.finish_transactions(PUBLISH_TICKS * TICK_MS, now);
             self.ports.check_progress();
             self.start_digests();

@@ -296,7 +296,7 @@ impl LinkReplies {
     pub(super) fn take_waiting(&mut self) -> Vec<u64> {
         let mut ids: Vec<_> =
             self.parked_small.drain(..).chain(self.parked_large.drain(..)).map(|read| read.id).collect();
-        while let Some((_, writes)) = self.admission.take_delayed() {
+        while let Some((_, writes)) = self.admission.take_delayed(|_| false) {
             ids.extend(writes.iter().map(|write| write.id));
         }
         self.admission.end_reservations(|_, _| true);

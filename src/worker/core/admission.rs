@@ -3,7 +3,7 @@
 use super::WorkerCore;
 use crate::log::Disk;
 use crate::shard::backpressure::may_return_data;
-use crate::shard::{Origin, Ports as _, Submission};
+use crate::shard::{Group, Origin, Ports as _, Submission};
 use crate::worker::replies::admission::DelayedWrite;
 use ringfort_wire::GroupId;
 use ringfort_wire::entry::OpKind;
@@ -27,7 +27,16 @@ impl<D: Disk> WorkerCore<D> {
             {
                 return self.submit_write(group, kind, write);
             }
-            if !has_delayed && self.ports.admits_writes(link) {
+            let would_expire = |group: &Group| {
+                group.is_stalled()
+                    && replies
+                        .admission
+                        .expects_large_reply(group.returnable_bytes(write.body), &self.ports.limits)
+            };
+            if !has_delayed
+                && self.ports.admits_writes(link)
+                && !self.groups.get(group.0).is_some_and(would_expire)
+            {
                 return self.submit_with_reservation(link, group, write);
             }
         }
@@ -49,7 +58,10 @@ impl<D: Disk> WorkerCore<D> {
         state.replies.admission.end_reservations(is_done);
         while self.ports.admits_writes(link)
             && let Some(state) = self.ports.links.get_mut(link)
-            && let Some((group, writes)) = state.replies.admission.take_delayed()
+            && let Some((group, writes)) = state
+                .replies
+                .admission
+                .take_delayed(|id| self.groups.get(id.0).is_some_and(Group::is_stalled))
         {
             self.mark_active();
             for DelayedWrite { id, kind, session, seq, acked, body } in writes {
@@ -66,7 +78,9 @@ impl<D: Disk> WorkerCore<D> {
     #[inline(never)]
     fn submit_with_reservation(&mut self, link: u64, id: GroupId, write: Submission<'_>) {
         self.submit_write(id, OpKind::Command, write);
-        if let Some((state, group)) = self.ports.links.get_mut(link).zip(self.groups.get(id.0)) {
+        // Behind an overdue script the write was refused.
+        let group = self.groups.get(id.0).filter(|group| group.overdue_script().is_none());
+        if let Some((state, group)) = self.ports.links.get_mut(link).zip(group) {
             let key_bytes = group.returnable_bytes(write.body);
             state.replies.admission.reserve(id, group.last_batch(), key_bytes, &self.ports.limits);
         }

@@ -1,5 +1,8 @@
 //! Schedules the slices of long commands ([`crate::shard::long`]), so that they get a bounded share of a worker's time.
 //!
+//! Scripts that have passed `busy-reply-threshold` have a share of their own. Otherwise a runaway script in each of many
+//! partitions would leave almost no time to the other long commands, whose clients get no BUSY and keep waiting.
+//!
 //! Short commands in many groups can add up to a long turn too. So a turn has a budget for applying, beyond which groups are
 //! *postponed*. They have the first claim on the next turn's budget, in their order.
 
@@ -14,8 +17,10 @@ use crate::shard::limits::Limits;
 use crate::worker::ports::PortTable;
 use std::collections::VecDeque;
 
-/// Most slices of one turn.
-const SLICES_MAX: usize = 16;
+/// The longest share of one turn, µs. A stall of the process must not be followed by a long turn.
+const SHARE_US_MAX: u64 = 10_000;
+/// Most slices of one share that are too short for the clock to measure.
+const UNMEASURED_SLICES_MAX: usize = 15;
 /// The budget of all groups for applying entries in one turn, in slices. It is four times that of one group.
 const APPLIED_SLICES_MAX: usize = 256;
 
@@ -23,8 +28,8 @@ const APPLIED_SLICES_MAX: usize = 256;
 #[derive(Debug, Default)]
 pub(super) struct LongWork {
     groups: VecDeque<u16>,
-    /// When the last slice ended, µs. `None` if no work was left then.
-    paused_us: Option<u64>,
+    /// When the last slice of an ordinary long command ended, and that of an overdue script, µs. `None` if no work was left then.
+    paused_us: [Option<u64>; 2],
     /// The groups whose committed entries did not fit into a turn's budget for applying, oldest first and each once.
     pub(super) postponed: VecDeque<u16>,
     /// Steps that applying has taken in this turn.
@@ -75,11 +80,26 @@ impl LongWork {
         Ok(())
     }
 
-    /// Takes the next group that may have a slice. Paused groups keep their places.
-    fn take_next(&mut self, groups: &Groups, ports: &PortTable) -> Option<u16> {
+    /// Takes the next group with or without an overdue script that may have a slice. Paused groups keep their places.
+    fn take_next(&mut self, is_overdue: bool, groups: &Groups, ports: &PortTable) -> Option<u16> {
         self.scripts.update();
-        let position = self.groups.iter().position(|&id| !self.is_paused(id, groups, ports))?;
+        // No client waits for a postponed follower, so it leaves these slices to the leaders and keeps to its own queue.
+        let can_wait = |id| {
+            self.postponed.contains(&id) && groups.get(id).is_some_and(|group| !group.raft().is_leader())
+        };
+        let position = self.groups.iter().position(|&id| {
+            groups.get(id).and_then(Group::overdue_script).is_some() == is_overdue
+                && !self.is_paused(id, groups, ports)
+                && !can_wait(id)
+        })?;
         self.groups.remove(position)
+    }
+
+    /// Time without long work earns no share.
+    fn forget_pauses_if_done(&mut self) {
+        if self.groups.is_empty() {
+            self.paused_us = [None; 2];
+        }
     }
 
     /// Whether a group waits for the memory of scripts, or for room on a proxy's link.
@@ -108,25 +128,40 @@ impl<D: Disk> WorkerCore<D> {
         self.long.groups.iter().any(|&id| !self.long.is_paused(id, &self.groups, &self.ports))
     }
 
-    /// Runs one slice of long work. Under load it runs more, for up to half the time that other work has taken since
-    /// the last slice.
+    /// Gives the ordinary long commands their share of this turn, and then the overdue scripts.
     pub(super) fn run_long_slices(&mut self, clock: &dyn Clock, now: Now) -> anyhow::Result<()> {
-        let share_us = self.long.paused_us.take().map_or(0, |us| now.boot_us.saturating_sub(us) / 2);
-        for _ in 0..SLICES_MAX {
-            let Some(id) = self.long.take_next(&self.groups, &self.ports) else { break };
+        let now = self.run_share(false, clock, now)?;
+        self.run_share(true, clock, now)?;
+        self.long.forget_pauses_if_done();
+        Ok(())
+    }
+
+    /// Runs one slice. Under load it runs more, for up to half the time that other work has taken since the last slice of
+    /// this share. Returns the time at which it stopped.
+    fn run_share(&mut self, is_overdue: bool, clock: &dyn Clock, start: Now) -> anyhow::Result<Now> {
+        let share = usize::from(is_overdue);
+        let other_us = self.long.paused_us[share].take().map_or(0, |us| start.boot_us.saturating_sub(us));
+        let (end_us, mut now) = (start.boot_us + SHARE_US_MAX.min(other_us / 2), start);
+        let mut unmeasured = 0;
+        while unmeasured < UNMEASURED_SLICES_MAX
+            && let Some(id) = self.long.take_next(is_overdue, &self.groups, &self.ports)
+        {
             let Some(has_finished) = self.run_slice(id, now)? else { continue };
-            let after = clock.now();
-            self.long.paused_us = self.has_long_work().then_some(after.boot_us);
+            let before = std::mem::replace(&mut now, clock.now());
+            unmeasured += usize::from(now.boot_us == before.boot_us);
+            self.long.paused_us[share] = Some(now.boot_us);
             if has_finished {
                 self.schedule(id);
-                self.begin_long_reads(after);
+                self.begin_long_reads(now);
             }
+            // A group serves its reads before it begins its next long entry.
+            let must_serve = has_finished && self.long.groups.contains(&id);
             // Also stop if the clock has not advanced: the share could not be measured then.
-            if has_finished || after.boot_us == now.boot_us || now.boot_us + share_us <= after.boot_us {
+            if must_serve || now.boot_us == start.boot_us || end_us <= now.boot_us {
                 break;
             }
         }
-        Ok(())
+        Ok(now)
     }
 
     /// Renews the budget for applying, and spends it on the postponed groups.
@@ -149,7 +184,7 @@ impl<D: Disk> WorkerCore<D> {
             }
             let steps = self.groups.get(id).map_or(0, Group::applied_steps);
             self.long.applied_steps = self.long.applied_steps.saturating_add(steps);
-            self.long.paused_us.take_if(|_| self.long.groups.is_empty());
+            self.long.forget_pauses_if_done();
         }
         if has_finished {
             self.begin_long_reads(now);

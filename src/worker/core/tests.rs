@@ -262,6 +262,19 @@ fn idle_nodes_wake_rarely_keep_their_leaders_and_detect_one_that_is_gone() {
 }
 
 #[test]
+fn a_leader_with_long_turns_sends_its_heartbeats_in_time() {
+    let mut cluster = Cluster::new(&sample_map(), 1_000_000);
+    cluster.run(500_000, |_| false);
+    let terms = cluster.led_terms(&[0, 1, 2]);
+    for _ in 0..15 {
+        cluster.nodes.iter_mut().for_each(WorkerCore::mark_active);
+        cluster.run(198_000, |n| n == 0);
+        cluster.run(2_000, |_| false);
+    }
+    assert_eq!(cluster.led_terms(&[0, 1, 2]), terms);
+}
+
+#[test]
 fn idle_nodes_wake_at_the_same_time_whenever_they_were_started() {
     let mut cluster = Cluster::new(&sample_map(), 1_003_000);
     cluster.run(34_000, |n| n > 0);

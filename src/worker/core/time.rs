@@ -10,6 +10,7 @@
 //!   message is handled (see [`WorkerCore::peer_frame`]), so a voter that has just heard from its leader supports it
 //!   for as long as the lease assumes ([`crate::shard::lease`]).
 //! - Ticks never burst: after a stall, no more are counted than the worker meant to sleep through.
+//! - Heartbeats and work reports keep to the clock even then, because their recipients' timeouts do.
 //! - A worker is idle only while all its replicas are [quiescent](Group::is_quiescent). A follower that misses its
 //!   leader counts every tick, so idling does not delay elections.
 
@@ -26,6 +27,8 @@ const _: () = assert!(2 * IDLE_TICKS < ELECTION_TICKS_MIN as u64, "an answer tha
 const ACTIVE_TICKS: u64 = 200 / TICK_MS;
 /// For this many ticks before it would become idle, a worker checks for ongoing work.
 const NOTICE_TICKS: u64 = 5;
+/// Ticks between two work reports (100 ms).
+const WORK_REPORT_TICKS: u64 = 100 / TICK_MS;
 const TICK_US: u64 = TICK_MS * 1000;
 const IDLE_MS: u64 = IDLE_TICKS * TICK_MS;
 
@@ -45,6 +48,9 @@ pub(super) struct Time {
     align_at: u64,
     /// Whether heartbeats have become due since messages were last sent.
     is_beat: bool,
+    /// Ticks that have elapsed, including the dropped ones, since the last heartbeats and since the last work reports.
+    since_beat: u64,
+    since_report: u64,
     /// An error from a tick, which the next turn returns.
     failure: Option<anyhow::Error>,
 }
@@ -69,6 +75,8 @@ impl<D: Disk> WorkerCore<D> {
         // are read.
         let is_late = ticks < passed;
         self.time.ticked_us = if is_late { now.boot_us } else { self.time.ticked_us + ticks * TICK_US };
+        self.time.since_beat += passed;
+        self.time.since_report += passed;
         if let Err(error) = self.tick(ticks, now) {
             self.fail(error);
         }
@@ -161,9 +169,14 @@ impl<D: Disk> WorkerCore<D> {
     /// peer.
     pub(super) fn is_beat(&mut self) -> bool {
         let every = if self.is_idle() { IDLE_TICKS } else { HEARTBEAT_TICKS as u64 };
-        let is_beat = self.ticks.is_multiple_of(every);
+        let is_beat = is_due(self.ticks, &mut self.time.since_beat, every);
         self.time.is_beat |= is_beat;
         is_beat
+    }
+
+    /// Whether the proxies are told in this tick which of their requests are still being worked on.
+    pub(super) fn is_work_report_due(&mut self) -> bool {
+        is_due(self.ticks, &mut self.time.since_report, WORK_REPORT_TICKS)
     }
 
     /// Whether answers to heartbeats are held back until this worker's own next heartbeats.
@@ -171,4 +184,14 @@ impl<D: Disk> WorkerCore<D> {
         let was_beat = std::mem::take(&mut self.time.is_beat);
         self.is_idle() && !was_beat
     }
+}
+
+/// Whether a message with a period of `every` ticks is due, by the `counted` ticks or by those `elapsed` since the last one.
+/// A worker with long turns counts only one tick for each turn.
+fn is_due(counted: u64, elapsed: &mut u64, every: u64) -> bool {
+    let is_due = counted.is_multiple_of(every) || every < *elapsed;
+    if is_due {
+        *elapsed = 0;
+    }
+    is_due
 }

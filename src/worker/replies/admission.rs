@@ -7,8 +7,12 @@
 //! data has one *reservation*, for the largest of them. It counts with the size of that write's keys, or with the size of
 //! the link's recent replies if that is more, because a script can return what no key holds.
 //!
+//! A write that needs a reservation also waits while a long command has stalled its partition. Its reservation would expire
+//! there, and the replies of many such partitions could then come at once.
+//!
 //! # Invariants
-//! - The writes of a partition leave in the order of their arrival, and the partitions in the order of their first writes.
+//! - The writes of a partition leave in the order of their arrival. Partitions that are not stalled leave in the order of
+//!   their first writes.
 //! - A link without replies and reservations has room, and every reservation expires.
 
 use crate::shard::limits::Limits;
@@ -48,6 +52,8 @@ struct Reservation {
     /// The batch of the partition's last write that may return data.
     batch: u64,
     key_bytes: usize,
+    /// How often the proxy has sent the writes again while they were delayed.
+    further_copies: usize,
     checks: u8,
 }
 
@@ -91,7 +97,15 @@ impl WriteAdmission {
     /// The expected size of the replies to the writes in flight.
     pub(in crate::worker) fn reserved_bytes(&self, limits: &Limits) -> usize {
         let recent = self.recent_bytes(limits);
-        self.reservations.values().map(|reservation| reservation.key_bytes.max(recent)).sum()
+        self.reservations
+            .values()
+            .map(|reservation| reservation.key_bytes.max(recent) * (1 + reservation.further_copies))
+            .sum()
+    }
+
+    /// Whether a write whose keys hold `key_bytes` needs a reservation.
+    pub(in crate::worker) fn expects_large_reply(&self, key_bytes: usize, limits: &Limits) -> bool {
+        key_bytes.max(self.recent_bytes(limits)) > limits.large_reply_bytes
     }
 
     /// Reserves room for the reply to a write in `batch`, whose keys hold `key_bytes`, unless it is expected to be small.
@@ -102,7 +116,7 @@ impl WriteAdmission {
         key_bytes: usize,
         limits: &Limits,
     ) {
-        if key_bytes.max(self.recent_bytes(limits)) > limits.large_reply_bytes {
+        if self.expects_large_reply(key_bytes, limits) {
             let reservation = self.reservations.entry(group).or_default();
             reservation.batch = batch;
             reservation.key_bytes = reservation.key_bytes.max(key_bytes);
@@ -158,9 +172,18 @@ impl WriteAdmission {
         true
     }
 
-    /// Takes the writes of the group that has waited longest.
-    pub(in crate::worker) fn take_delayed(&mut self) -> Option<(GroupId, Vec<DelayedWrite>)> {
-        let (group, writes) = self.delayed.pop_front()?;
+    /// Takes the writes of the group that has waited longest and is not stalled, up to where the proxy began to send them again.
+    pub(in crate::worker) fn take_delayed(
+        &mut self,
+        is_stalled: impl Fn(GroupId) -> bool,
+    ) -> Option<(GroupId, Vec<DelayedWrite>)> {
+        let position = self.delayed_groups().position(|group| !is_stalled(group))?;
+        let (group, mut writes) = self.delayed.remove(position)?;
+        // Each copy of a write gets the whole reply, so the next copies need room of their own.
+        if let Some(last) = writes.windows(2).position(|pair| pair[1].seq <= pair[0].seq) {
+            self.delayed.insert(position, (group, writes.split_off(last + 1)));
+            self.reservations.entry(group).or_default().further_copies += 1;
+        }
         self.delayed_bytes -= writes.iter().map(|write| write.body.len()).sum::<usize>();
         Some((group, writes))
     }

@@ -4,6 +4,7 @@ use super::super::shared::LinkPermit;
 use super::{LARGE_READ_BYTES, READ_BYTES, Shell, WRITE_BYTES};
 use crate::clock::{Clock as _, Now};
 use crate::failpoint::{self, Point};
+use crate::shard::limits::Limits;
 use ringfort_net::link::{DetachedLink, Link};
 use ringfort_net::pace::Pass;
 use ringfort_net::stream;
@@ -19,6 +20,8 @@ use tokio::task::spawn_local;
 
 /// Size of a link's kernel send buffer. It bounds the bytes that a small reply can be stuck behind.
 const REPLY_BUFFER_BYTES: usize = 256 << 10;
+/// A pass covers one part of a bulk reply for each this many µs since the link's last pass.
+const BULK_PART_US: u64 = 2_000;
 
 /// A proxy's link. The turn writes its output; bytes that the socket does not accept stay in the core.
 #[derive(Debug)]
@@ -71,6 +74,7 @@ impl Shell {
         let mut buffer = vec![0; READ_BYTES];
         // `Some` while a bulk reply waits for a pass from the pacer.
         let mut next_pass = None;
+        let mut last_pass_us = 0;
         while !connection.is_broken.get() {
             let (wants_input, has_output, has_bulk) = {
                 let mut core = self.core.borrow_mut();
@@ -82,7 +86,7 @@ impl Shell {
             let ready = tokio::select! {
                 ready = ready(&connection, wants_input, has_output) => ready,
                 pass = poll_fn(|cx| poll_pass(&mut next_pass, cx)) => {
-                    self.flush_link(id, Some(&pass), self.clock.now());
+                    self.send_bulk(id, &pass, &mut last_pass_us);
                     drop(pass);
                     tokio::task::yield_now().await;
                     continue;
@@ -121,6 +125,16 @@ impl Shell {
         }
         self.links.borrow_mut().remove(&id);
         self.core.borrow_mut().link_close(id);
+    }
+
+    /// Sends one part of a bulk reply, or after a long turn as many as the proxy may leave unacknowledged. A link gets at
+    /// most one pass between two turns, so a busy worker would otherwise need seconds for each reply.
+    fn send_bulk(&self, id: u64, pass: &Pass, last_pass_us: &mut u64) {
+        let now = self.clock.now();
+        let waited_us = now.boot_us.saturating_sub(std::mem::replace(last_pass_us, now.boot_us));
+        for _ in 0..(waited_us / BULK_PART_US).clamp(1, Limits::USUAL.parts_ahead as u64) {
+            self.flush_link(id, Some(pass), now);
+        }
     }
 
     /// Writes up to [`WRITE_BYTES`] of a link's output, and wakes its task to send the rest. Bulk replies are sent only

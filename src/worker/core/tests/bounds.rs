@@ -1,5 +1,7 @@
 //! Tests of the order of a connection's reads, and of the limits that all partitions of a worker share.
 
+mod overload;
+
 use super::*;
 use ringfort_resp::{Command, Protocol};
 use ringfort_ring::PartitionId;
@@ -120,6 +122,9 @@ impl Leader {
                     self.replies.push((id, String::from_utf8_lossy(reply).into()))
                 }
                 Reply { id, status: Status::Opened(session) } => self.replies.push((id, session.to_string())),
+                Reply { id, status: Status::Refused([b'-', b'B', ..]) } => {
+                    self.replies.push((id, "busy".to_owned()))
+                }
                 other => panic!("{other:?}"),
             },
             Kind::ReplyPart => {
@@ -308,6 +313,7 @@ fn assert_slow_link_pauses_nothing(warm_up: u64, write: impl Fn(&str) -> Vec<u8>
     let mut sessions = Vec::new();
     for key in leader.led_keys() {
         leader.set(&[&key, &"v".repeat(100_000)]);
+        leader.set(&[&format!("{{{key}}}small"), &"v".repeat(500)]);
         leader.submit(1, &key, RequestKind::OpenSession, &[]);
         leader.run(5_000);
         sessions.push((key, leader.take_replies().pop().unwrap().1.parse::<u64>().unwrap()));
@@ -353,6 +359,12 @@ fn the_writes_of_a_slow_link_wait_outside_the_log() {
     assert_slow_link_pauses_nothing(6, |key| encode(Command::Set, &[key, "new", "get"]));
     assert_slow_link_pauses_nothing(6, |key| {
         encode(Command::Eval, &["return redis.call('GET', KEYS[1])", "1", key])
+    });
+    // Only the first keys of a command are looked up, and those alone are small.
+    assert_slow_link_pauses_nothing(6, |key| {
+        let small = format!("{{{key}}}small");
+        let head = ["return redis.call('MGET', unpack(KEYS))", "200"];
+        encode(Command::Eval, &[&head[..], &[&small[..]; 200]].concat())
     });
     // No key shows the size of this reply, but the link has not had many small ones yet.
     assert_slow_link_pauses_nothing(2, |key| {

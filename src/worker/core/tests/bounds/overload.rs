@@ -1,0 +1,143 @@
+//! Tests of a worker whose turns are long, or whose partitions are held up by scripts.
+
+use super::*;
+use std::cell::Cell;
+
+const LONG_SCRIPT: &str = "for i = 1, 2e7 do end return 1";
+
+/// A clock that advances by 100 µs at each reading, as if each slice took that long.
+struct Advancing(Cell<u64>);
+
+impl Clock for Advancing {
+    fn now(&self) -> Now {
+        at(self.0.replace(self.0.get() + 100))
+    }
+}
+
+impl Leader {
+    fn with_busy_threshold(ms: u64) -> Self {
+        let mut map = map_without_limit();
+        map.settings.insert("busy-reply-threshold".to_owned(), ms.to_string());
+        Self::new(&map)
+    }
+
+    fn open_session(&mut self, key: &str) -> u64 {
+        self.submit(1, key, RequestKind::OpenSession, &[]);
+        self.run(5_000);
+        self.take_replies().pop().unwrap().1.parse().unwrap()
+    }
+
+    /// Starts a script whose reply is ignored. From now on each turn takes simulated time.
+    fn start_script(&mut self, key: &str, script: &str) {
+        self.cluster.turns_max = 1;
+        self.submit(0, key, RequestKind::Write, &encode(Command::Eval, &[script, "1", key]));
+    }
+
+    /// Sends GETDEL as the first write of a session.
+    fn pop_in_session(&mut self, id: u64, key: &str, session: u64) {
+        let (partition, command) = (partition_of(key), &encode(Command::GetDel, &[key]));
+        self.send(&Request { id, partition, kind: RequestKind::Write, session, seq: 1, acked: 0, command });
+    }
+
+    fn group_of(&mut self, key: &str) -> &Group {
+        self.node().group(GroupId::of(partition_of(key))).unwrap()
+    }
+}
+
+/// A leader with two large values and their sessions. A script holds up the partition of the first.
+fn stalled_leader() -> (Leader, [(String, u64); 2]) {
+    let mut leader = Leader::with_busy_threshold(400);
+    let keys = leader.led_keys();
+    let sessions = [&keys[0], &keys[1]].map(|key| {
+        leader.set(&[key, &"v".repeat(100_000)]);
+        (key.clone(), leader.open_session(key))
+    });
+    leader.start_script(&keys[0], LONG_SCRIPT);
+    leader.run(320_000);
+    assert!(leader.group_of(&keys[0]).is_busy());
+    (leader, sessions)
+}
+
+#[test]
+fn a_write_with_a_large_reply_waits_for_a_long_script_outside_the_log() {
+    let (mut leader, sessions) = stalled_leader();
+    let commits =
+        |leader: &mut Leader| sessions.each_ref().map(|(key, _)| leader.group_of(key).raft().commit_index());
+    let [stalled, free] = commits(&mut leader);
+    for (id, (key, session)) in (1..).zip(&sessions) {
+        leader.pop_in_session(id, key, *session);
+    }
+    leader.run(10_000);
+    assert_eq!(commits(&mut leader), [stalled, free + 1]);
+    leader.drain();
+    leader.run(20_000);
+    assert_eq!(leader.take_replies(), [2, 1].map(|id| (id, "large".to_owned())));
+}
+
+#[test]
+fn the_copies_of_a_delayed_write_do_not_congest_their_link() {
+    let (mut leader, [(key, session), _]) = stalled_leader();
+    leader.node().ports.limits.reply_room_bytes = 250_000 / 32;
+    (1..=6).for_each(|id| leader.pop_in_session(id, &key, session));
+    leader.cluster.turns_max = usize::MAX;
+    let mut replies = Vec::new();
+    for _ in 0..6 {
+        leader.run(50_000);
+        assert_eq!(paused_groups(&mut leader), 0);
+        replies.extend(leader.take_replies());
+    }
+    assert_eq!(replies, Vec::from_iter((1..=6).map(|id| (id, "large".to_owned()))));
+}
+
+#[test]
+fn a_delayed_write_gets_busy_once_the_script_is_overdue() {
+    let (mut leader, [(key, session), _]) = stalled_leader();
+    leader.pop_in_session(1, &key, session);
+    leader.run(200_000);
+    assert_eq!(leader.take_replies(), [(1, "busy".to_owned())]);
+}
+
+#[test]
+fn a_worker_reports_its_work_after_each_long_turn() {
+    let mut leader = Leader::new(&sample_map());
+    leader.set(&["k", &"v".repeat(LARGE_BYTES)]);
+    leader.read(id(1, 1), Command::Get, &["k"]);
+    leader.run(5_000);
+    for _ in 0..10 {
+        leader.cluster.now_us += 200_000;
+        leader.node().mark_active();
+        leader.run(1_000);
+    }
+    leader.drain();
+    assert!(leader.reports.iter().filter(|report| **report == Working::Request(id(1, 1))).count() >= 10);
+}
+
+/// The turns that a script of many slices takes beside `overdue` scripts, if other work takes `other_us` in each turn.
+fn turns_of_a_script(overdue: usize, other_us: u64) -> usize {
+    let mut leader = Leader::with_busy_threshold(100);
+    let keys = leader.led_keys();
+    keys[1..=overdue].iter().for_each(|key| leader.start_script(key, LONG_SCRIPT));
+    leader.run(150_000);
+    assert!(keys[1..=overdue].iter().all(|key| leader.group_of(key).overdue_script().is_some()));
+    leader.start_script(&keys[0], "for i = 1, 3e6 do end");
+    leader.run(5_000);
+    let (clock, mut turns) = (Advancing(Cell::new(leader.cluster.now_us)), 0);
+    while leader.group_of(&keys[0]).is_busy() {
+        clock.0.update(|us| us + other_us);
+        leader.node().turn(&clock).unwrap();
+        turns += 1;
+    }
+    turns
+}
+
+#[test]
+fn long_commands_keep_their_share_of_long_turns() {
+    let [short, long] = [3_200, 16_000].map(|other_us| turns_of_a_script(0, other_us));
+    assert!(0 < long && 3 * long <= short, "{short} short turns, {long} long ones");
+}
+
+#[test]
+fn overdue_scripts_take_no_slices_from_other_long_commands() {
+    let [alone, beside] = [0, 3].map(|overdue| turns_of_a_script(overdue, 1_000));
+    assert!(0 < beside && beside <= alone + 1, "{alone} turns alone, {beside} beside overdue scripts");
+}
