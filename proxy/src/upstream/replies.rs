@@ -75,7 +75,8 @@ impl Upstream {
                     lane.rewind(seq);
                 } else if is_latest {
                     // Another copy may still be executed, so the client cannot be given the error. Retry instead.
-                    self.fail(flight.lane, Next::Later);
+                    // The steps in flight are not sent again: behind a long script their copies would use up the link's credit.
+                    self.fail_at_leader(flight.lane, flight.what, Next::Later);
                 }
                 self.deliver(call, reply.status)
             }

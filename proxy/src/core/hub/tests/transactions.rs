@@ -87,6 +87,33 @@ fn a_hold_is_sent_although_another_lane_has_used_up_the_link() {
 }
 
 #[test]
+fn a_refused_write_that_is_in_doubt_does_not_repeat_the_steps_in_flight() {
+    let (mut bench, client) = Bench::with_lanes("PING");
+    // Returns the ids of the ordinary writes, and whether a `Commit` was sent.
+    let take = |bench: &mut Bench| {
+        let bodies = bench.take(1, Kind::Request);
+        let requests = || bodies.iter().map(|body| Request::decode(body).unwrap());
+        let writes = requests().filter(|request| request.kind == RequestKind::Write && request.session != 0);
+        let has_commit = requests().any(|request| step_of(request.command) == Some(Command::Commit));
+        (Vec::from_iter(writes.map(|request| request.id)), has_commit)
+    };
+    bench.send(client, "MULTI\nINCR b\nINCR c\nEXEC");
+    bench.answer_steps(Command::Hold, StepAnswer::Granted(1));
+    bench.tried(b"*1\r\n:1\r\n");
+    bench.open("DEL b\nDEL b");
+    let (mut writes, mut has_commit) = take(&mut bench);
+    assert!(has_commit && writes.len() == 2);
+    // The first refusal makes the lane send the second write again, so its first copy is in doubt at the next one.
+    for _ in 0..2 {
+        let refusal = Reply { id: writes[0], status: Status::Refused(b"-BUSY\r\n") };
+        bench.proxy.link_reply(link(1), &refusal, bench.now_us);
+        bench.wait(100_000, &[1]);
+        (writes, has_commit) = take(&mut bench);
+        assert!(!has_commit && writes.len() == 1, "{writes:?}");
+    }
+}
+
+#[test]
 fn noloop_hides_only_the_changes_of_the_clients_own_commit_and_run() {
     let (mut bench, client) = Bench::with_lanes("CLIENT TRACKING ON NOLOOP");
     bench.send(client, "MULTI\nGET b\nGET c\nINCR b\nINCR c\nEXEC");
