@@ -83,7 +83,8 @@ fn the_copies_of_a_delayed_write_do_not_congest_their_link() {
     let mut replies = Vec::new();
     for _ in 0..6 {
         leader.run(50_000);
-        assert_eq!(paused_groups(&mut leader), 0);
+        let ports = &leader.node().ports;
+        assert!(ports.links.values().all(|link| !link.replies.is_congested(&ports.limits)));
         replies.extend(leader.take_replies());
     }
     assert_eq!(replies, Vec::from_iter((1..=6).map(|id| (id, "large".to_owned()))));
