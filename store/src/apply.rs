@@ -167,7 +167,7 @@ impl Store {
         }
     }
 
-    /// Frees more garbage than a command can turn into new garbage.
+    /// Frees garbage in proportion to the number and size of a command's arguments.
     #[inline(never)]
     fn reclaim_before(&mut self, command: Command, args: &[&[u8]]) {
         // A flush is charged next to nothing, so it frees garbage only in return for the tables that it discards.

@@ -83,7 +83,7 @@ impl LongWork {
     /// Takes the next group with or without an overdue script that may have a slice. Paused groups keep their places.
     fn take_next(&mut self, is_overdue: bool, groups: &Groups, ports: &PortTable) -> Option<u16> {
         self.scripts.update();
-        // No client waits for a postponed follower, so it leaves these slices to the leaders and keeps to its own queue.
+        // No write waits for a follower to apply, so a postponed one leaves these slices to the leaders.
         let can_wait = |id| {
             self.postponed.contains(&id) && groups.get(id).is_some_and(|group| !group.raft().is_leader())
         };
