@@ -121,7 +121,7 @@ impl Tree<ById> {
     /// Removes the entry with this ID, and returns whether it existed.
     pub(crate) fn remove_id(&mut self, id: StreamId) -> bool {
         let (path, leaf) = self.seek(|inner| child_of(inner, id));
-        let found = InLeaf::new(leaf).position(|entry| entry.id == id);
+        let found = InLeaf::new(leaf).take_while(|entry| entry.id <= id).position(|entry| entry.id == id);
         found.is_some_and(|passed| self.cut(&path, passed, 1))
     }
 

@@ -18,11 +18,15 @@ const REMOVED_AT_ONCE: usize = 16;
 
 /// Iterates over the elements with their indexes, starting at the given end.
 fn numbered(list: List<'_>, from: End) -> impl Iterator<Item = (usize, Element<'_>)> {
-    let (forward, back) = match from {
+    let (mut forward, mut back) = match from {
         End::Left => (Some((0..).zip(list.iter_at(0))), None),
         End::Right => (None, Some((0..list.len()).rev().zip(list.iter_back()))),
     };
-    forward.into_iter().flatten().chain(back.into_iter().flatten())
+    // A chain of the two would copy each element through several adapters, which takes longer than decoding it.
+    core::iter::from_fn(move || match &mut forward {
+        Some(forward) => forward.next(),
+        None => back.as_mut()?.next(),
+    })
 }
 
 /// Returns the index of the next element that equals `text`.
