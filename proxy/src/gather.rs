@@ -6,6 +6,9 @@ use ringfort_resp::{Command, Protocol, ReplyWriter, reply};
 const PARTS_BYTES_MAX: usize = 64 << 20;
 /// Maximum number of bytes reserved for replies that have not arrived yet.
 const GUESSED_BYTES_MAX: usize = 16 << 10;
+/// Size from which a buffer of replies grows no more. The commands of many clients advance in step, so their buffers would
+/// all be copied in the same turn.
+const BUFFER_BYTES: usize = 32 << 10;
 
 /// How the parts' replies become one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,9 +54,14 @@ impl Join {
 pub struct Gather {
     join: Join,
     protocol: Protocol,
-    /// The range of each part's reply in `bytes`; `None` until it arrives.
-    replies: Vec<Option<(usize, usize)>>,
+    /// The buffer of each part's reply, and its range there; `None` until it arrives.
+    replies: Vec<Option<(u32, u32, u32)>>,
     missing: usize,
+    /// The buffers that are full, with the sums of their lengths and of their capacities.
+    full: Vec<Vec<u8>>,
+    full_len: usize,
+    full_capacity: usize,
+    /// The buffer that is being filled. Its number follows those of `full`.
     bytes: Vec<u8>,
     /// Whether the replies exceeded [`PARTS_BYTES_MAX`] and were dropped.
     is_too_large: bool,
@@ -67,6 +75,9 @@ impl Gather {
             protocol,
             replies: vec![None; parts],
             missing: parts,
+            full: Vec::new(),
+            full_len: 0,
+            full_capacity: 0,
             bytes: Vec::new(),
             is_too_large: false,
         }
@@ -74,24 +85,34 @@ impl Gather {
 
     /// Stores the reply of part `i`, ignoring a duplicate. Returns the joined reply once all parts have answered.
     pub(crate) fn answer(&mut self, i: usize, reply: &[u8]) -> Option<Vec<u8>> {
-        let index @ None = self.replies.get_mut(i)? else { return None };
+        if self.replies.get(i)?.is_some() {
+            return None;
+        }
         let is_first_bulk = || self.bytes.is_empty() && matches!(reply, [b'$', b'0'..=b'9', ..]);
         let reply = if matches!(self.join, Join::Found) && !is_first_bulk() { &[] } else { reply };
-        let (start, end) = (self.bytes.len(), self.bytes.len() + reply.len());
-        *index = Some((start, end));
-        self.is_too_large |= PARTS_BYTES_MAX < end;
+        self.is_too_large |= PARTS_BYTES_MAX < self.full_len + self.bytes.len() + reply.len();
         if self.is_too_large {
-            self.bytes = Vec::new();
-        } else {
-            if self.bytes.capacity() < end {
-                // Reserve for the missing replies too, which probably have a similar size.
-                let guessed = end + (reply.len() * self.missing).min(GUESSED_BYTES_MAX);
-                self.bytes.reserve_exact(guessed.max(2 * start).min(PARTS_BYTES_MAX) - start);
-            }
-            self.bytes.extend_from_slice(reply);
+            (self.full, self.full_len, self.full_capacity, self.bytes) = Default::default();
+        } else if self.bytes.capacity() < self.bytes.len() + reply.len() {
+            self.reserve(reply.len());
         }
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(if self.is_too_large { &[] } else { reply });
+        self.replies[i] = Some((self.full.len() as u32, start as u32, self.bytes.len() as u32));
         self.missing -= 1;
         (self.missing == 0).then(|| self.joined())
+    }
+
+    /// Makes room in `bytes` for a reply of `len` bytes.
+    fn reserve(&mut self, len: usize) {
+        if BUFFER_BYTES <= self.bytes.len() {
+            self.full_len += self.bytes.len();
+            self.full_capacity += self.bytes.capacity();
+            self.full.push(core::mem::take(&mut self.bytes));
+        }
+        // Reserve for missing replies too, which probably have a similar size.
+        let guessed = if len <= GUESSED_BYTES_MAX { (len * self.missing).min(GUESSED_BYTES_MAX) } else { 0 };
+        self.bytes.reserve_exact((len + guessed).max(self.bytes.len()));
     }
 
     /// Stores the next reply, for a join in which order does not matter. Returns the joined reply once all have
@@ -102,7 +123,7 @@ impl Gather {
 
     /// The memory of the replies so far, in bytes.
     pub(crate) fn held_bytes(&self) -> usize {
-        self.bytes.capacity()
+        self.full_capacity + self.bytes.capacity()
     }
 
     /// The answer to a command that has no parts.
@@ -111,13 +132,16 @@ impl Gather {
     }
 
     fn joined(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(self.bytes.len());
+        let mut out = Vec::with_capacity(self.full_len + self.bytes.len());
         let writer = &mut ReplyWriter::new(&mut out, self.protocol);
         if self.is_too_large {
             writer.error("ERR the reply is too large; ask for less at once");
             return out;
         }
-        let replies = || self.replies.iter().flatten().map(|&(start, end)| &self.bytes[start..end]);
+        let reply_at = |&(buffer, start, end): &(u32, u32, u32)| {
+            &self.full.get(buffer as usize).unwrap_or(&self.bytes)[start as usize..end as usize]
+        };
+        let replies = || self.replies.iter().flatten().map(reply_at);
         if let Some(error) = replies().find(|reply| reply.starts_with(b"-")) {
             return error.to_vec();
         }
@@ -291,9 +315,29 @@ mod tests {
         let mut gather = Gather::new(Join::Concat, Protocol::Resp2, 3);
         assert_eq!(gather.push(&part), None);
         assert_eq!(gather.push(&part), None);
-        assert_eq!(gather.bytes.capacity(), 0);
+        assert_eq!(gather.held_bytes(), 0);
         let answer = gather.push(b"*0\r\n").unwrap();
         assert_eq!(answer, b"-ERR the reply is too large; ask for less at once\r\n");
+    }
+
+    #[test]
+    fn large_parts_take_only_their_own_size() {
+        let (mut gather, part) = (Gather::new(Join::Concat, Protocol::Resp2, 64), vec![b'x'; 60_000]);
+        for count in 1..64 {
+            assert_eq!(gather.push(&part), None);
+            assert_eq!(gather.held_bytes(), count * part.len());
+        }
+    }
+
+    #[test]
+    fn parts_in_several_buffers_are_joined_in_order() {
+        let values = [3, 70_000, 0, 9000, 20_000, 20_001, 1, BUFFER_BYTES, 2]
+            .map(|len| format!("${len}\r\n{}\r\n", "x".repeat(len)));
+        let parts = values.each_ref().map(|value| format!("*1\r\n{value}"));
+        assert_eq!(
+            join(Join::Concat, &parts.each_ref().map(String::as_str)),
+            format!("*9\r\n{}", values.concat())
+        );
     }
 
     #[test]
