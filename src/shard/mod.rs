@@ -163,6 +163,11 @@ pub trait Ports {
     }
     /// Size in bytes of the largest reply that `origin` can take now. A read with a larger reply is parked.
     fn room(&self, origin: Origin) -> usize;
+    /// Whether `origin` can take the reply to a long read, whose size is not known in advance.
+    #[doc(hidden)]
+    fn has_room_for_long_read(&self, origin: Origin) -> bool {
+        self.room(origin) == usize::MAX
+    }
     /// Whether [`Ports::is_congested`] may be true for any origin. It is asked for every entry, so it must be cheap.
     fn has_congested_links(&self) -> bool {
         false

@@ -114,6 +114,8 @@ struct WaitingRead {
     reply_bytes: usize,
     /// Whether the read turned out to be long, and waits for a permit.
     is_long: bool,
+    /// Whether it has come back from being parked.
+    is_unparked: bool,
 }
 
 /// How a read comes to its group.
@@ -228,6 +230,7 @@ impl Reads {
                 queued,
                 round: 0,
                 reply_bytes: 0,
+                is_unparked: false,
                 is_long,
             },
         );
@@ -330,12 +333,16 @@ impl Group {
                 Attempt::Queued(noted) => queued = Some(noted),
             }
         }
-        // The read must wait. An unparked read goes to the front, since it is the oldest of its connection.
-        if self.reads.has_room(s.body.len()) {
-            let position = if arrival == Arrival::Unparked { 0 } else { usize::MAX };
-            self.reads.keep(position, read, is_long, queued);
-        } else {
+        if !self.reads.has_room(s.body.len()) {
             self.answer_read(s.origin, Status::Busy, ports);
+        } else if arrival == Arrival::Unparked {
+            // The read goes to the front, since it is the oldest of its connection. But it stays behind those that were
+            // unparked before it, or they might find no room again and again.
+            let position = self.reads.waiting.iter().take_while(|other| other.is_unparked).count();
+            self.reads.keep(position, read, is_long, queued);
+            self.reads.waiting[position].is_unparked = true;
+        } else {
+            self.reads.keep(usize::MAX, read, is_long, queued);
         }
     }
 
@@ -510,7 +517,7 @@ impl Group {
         let value_bytes = value.as_ref().map_or(0, |value| value.as_ref().len() + b"\r\n".len());
         let reply_bytes = reply.1 - reply.0 + value_bytes;
         // The reply does not fit. Discard it, and execute the read again when there is room.
-        if room < reply_bytes {
+        if room < reply_bytes && !is_long {
             scratch.truncate(start);
             self.restore_lookup_counts(lookups);
             return park(self.id, read, reply_bytes, ports, executed);
@@ -542,7 +549,7 @@ impl Group {
 
     /// Whether a long read may start. Its reply size is not known in advance, so `origin` must have unlimited room.
     fn has_long_read_permit(&self, origin: Origin, ports: &impl Ports, executed: &ExecutedReads) -> bool {
-        self.long.read.is_none() && executed.has_long_read_permit() && ports.room(origin) == usize::MAX
+        self.long.read.is_none() && executed.has_long_read_permit() && ports.has_room_for_long_read(origin)
     }
 
     /// Arrival time (µs) of the first long read that waits for a permit, if any.

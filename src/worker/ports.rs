@@ -742,8 +742,9 @@ impl Ports for PortTable {
 
     fn room(&self, origin: Origin) -> usize {
         match origin {
-            Origin::Link { link, .. } => {
-                let room = self.links.get(link).map_or(usize::MAX, |link| link.replies.room(&self.limits));
+            Origin::Link { link, id } => {
+                let room =
+                    self.links.get(link).map_or(usize::MAX, |link| link.replies.room_for(id, &self.limits));
                 room.min(self.large_room())
             }
             Origin::Client { worker, client: key, ticket, .. }
@@ -758,6 +759,13 @@ impl Ports for PortTable {
             Origin::Gather { .. } => self.large_room(),
             Origin::None | Origin::Meta { .. } | Origin::Follower { .. } => usize::MAX,
         }
+    }
+
+    fn has_room_for_long_read(&self, origin: Origin) -> bool {
+        let Origin::Link { link, .. } = origin else { return self.room(origin) == usize::MAX };
+        // A long read waits in its group, so it would never get its turn among the parked reads.
+        self.large_room() == usize::MAX
+            && self.links.get(link).is_none_or(|link| link.replies.room(&self.limits) == usize::MAX)
     }
 
     fn reserve(&mut self, origin: Origin, bytes: usize) {

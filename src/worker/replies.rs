@@ -18,6 +18,8 @@
 //! - Replies to reads occupy at most `reply_room_bytes`, plus one small and one large reply. The worker's few [long
 //!   reads](crate::shard::long) come on top, and start only when there is room.
 //! - Parked reads count against the link's credit, and wait for as long as the link lasts.
+//! - Parked reads return to their groups only a few at a time. A link without room is not read, so they would otherwise
+//!   keep out all other requests until the last of them was answered.
 //! - Replies to writes are never parked, so writes wait for [admission] to the log. If replies are larger than
 //!   expected, the link may become [congested](LinkReplies::is_congested) nevertheless, and leaders pause the
 //!   writes that would add to it. A link that is too slow to wait for has a limit beyond which a write is answered
@@ -25,11 +27,13 @@
 
 pub(super) mod admission;
 mod delayed;
+mod parked;
 
 use crate::shard::limits::Limits;
 use admission::WriteAdmission;
 use bytes::Bytes;
 use delayed::DelayedReads;
+use parked::ParkedReads;
 use ringfort_net::pace::BULK_BYTES;
 use ringfort_wire::GroupId;
 use ringfort_wire::request::{Reply, ReplyPart, Status};
@@ -39,6 +43,8 @@ use std::collections::{BTreeSet, VecDeque};
 /// Most reads with large replies that are parked on one link. This is an eighth of its credit, which leaves most of it
 /// to other clients.
 pub(super) const PARKED_LARGE_MAX: usize = 1024;
+/// While reads with small replies are parked, their replies are queued up to this multiple of `large_reply_bytes`: 256 KiB.
+pub(super) const UNPARKED_PARTS: usize = 4;
 /// Most bytes of large replies queued on one link: enough for a few megabytes from each of 64 partitions.
 const LARGE_BYTES_MAX: usize = 512 << 20;
 /// A link is congested when its large replies are this many times `reply_room_bytes`: 256 MiB by default.
@@ -55,6 +61,11 @@ const KEPT_BYTES: usize = 1 << 20;
 /// client.
 const BULK_PARTS: usize = 16;
 const _: () = assert!(BULK_PARTS * Limits::USUAL.large_reply_bytes == BULK_BYTES);
+
+/// The largest reply whose read need not queue behind the parked ones: 1 KiB by default.
+fn passing_bytes(limits: &Limits) -> usize {
+    limits.large_reply_bytes.div_ceil(64)
+}
 
 /// A read that waits for room for its reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -120,8 +131,10 @@ pub(super) struct LinkReplies {
     /// Room reserved for the replies to reads that were executed in this turn.
     reserved_bytes: usize,
     is_large_reserved: bool,
-    parked_small: VecDeque<ParkedRead>,
-    parked_large: VecDeque<ParkedRead>,
+    /// The parked reads with replies of up to [`passing_bytes`], with other small replies, and with large ones.
+    parked_passing: ParkedReads,
+    parked_small: ParkedReads,
+    parked_large: ParkedReads,
     delayed: DelayedReads,
     progress: Progress,
     pub(super) admission: WriteAdmission,
@@ -145,6 +158,23 @@ impl LinkReplies {
             true if is_large_free => usize::MAX,
             true => limits.large_reply_bytes,
         }
+    }
+
+    /// Like [`Self::room`], but read `id` queues behind the parked reads, unless it has been parked itself.
+    #[inline]
+    pub(super) fn room_for(&self, id: u64, limits: &Limits) -> usize {
+        match self.has_unparked_enough(limits) && !self.delayed.contains(id) {
+            true => self.room(limits).min(passing_bytes(limits)),
+            false => self.room(limits),
+        }
+    }
+
+    /// Whether parked reads wait although there may be room. The buffer that is being sent does not count, so that they
+    /// advance with every buffer.
+    #[inline]
+    fn has_unparked_enough(&self, limits: &Limits) -> bool {
+        !self.parked_small.is_empty()
+            && limits.large_reply_bytes <= (self.small.len() + self.reserved_bytes) / UNPARKED_PARTS
     }
 
     /// Reserves room for a reply until the end of the turn, by when the reply is queued.
@@ -282,20 +312,23 @@ impl LinkReplies {
     pub(super) fn park(&mut self, read: ParkedRead, limits: &Limits) -> bool {
         self.delayed.insert(read.id, read.group);
         if read.reply_bytes <= limits.large_reply_bytes {
-            self.parked_small.push_back(read);
+            match read.reply_bytes <= passing_bytes(limits) {
+                true => self.parked_passing.push(read),
+                false => self.parked_small.push(read),
+            }
             return true;
         }
         let has_place = self.parked_large.len() < PARKED_LARGE_MAX;
         if has_place {
-            self.parked_large.push_back(read);
+            self.parked_large.push(read);
         }
         has_place
     }
 
     /// Removes the parked reads and the delayed writes, and returns their ids for the caller to answer.
     pub(super) fn take_waiting(&mut self) -> Vec<u64> {
-        let mut ids: Vec<_> =
-            self.parked_small.drain(..).chain(self.parked_large.drain(..)).map(|read| read.id).collect();
+        let parked = [&mut self.parked_passing, &mut self.parked_small, &mut self.parked_large];
+        let mut ids: Vec<_> = parked.into_iter().flat_map(ParkedReads::take_ids).collect();
         while let Some((_, writes)) = self.admission.take_delayed(|_| false) {
             ids.extend(writes.iter().map(|write| write.id));
         }
@@ -305,14 +338,18 @@ impl LinkReplies {
 
     /// Whether reads wait for room.
     pub(super) fn has_parked(&self) -> bool {
-        !self.parked_small.is_empty() || !self.parked_large.is_empty()
+        !self.parked_passing.is_empty() || !self.parked_small.is_empty() || !self.parked_large.is_empty()
     }
 
-    /// Takes the next parked read whose reply now has room and is at most `most` bytes. Small replies go first.
+    /// Takes the next parked read whose reply now has room and is at most `most` bytes.
     pub(super) fn take_parked(&mut self, most: usize, limits: &Limits) -> Option<ParkedRead> {
         let room = self.room(limits).min(most);
-        let has_room = |read: &mut ParkedRead| read.reply_bytes <= room;
-        self.parked_small.pop_front_if(has_room).or_else(|| self.parked_large.pop_front_if(has_room))
+        let small_room = if self.has_unparked_enough(limits) { 0 } else { room };
+        // A large reply takes no room from the small ones, whereas they might leave none for it.
+        self.parked_large
+            .pop(room)
+            .or_else(|| self.parked_passing.pop(room))
+            .or_else(|| self.parked_small.pop(small_room))
     }
 
     /// Bytes of small replies that have not been sent.
@@ -542,7 +579,7 @@ mod tests {
     }
 
     #[test]
-    fn a_parked_read_goes_on_when_its_reply_has_room_small_ones_first() {
+    fn a_parked_read_goes_on_when_its_reply_has_room() {
         let mut replies = LinkReplies::default();
         put(&mut replies, 1, 50);
         for (id, bytes) in [(2, 50), (3, 5), (4, 50)] {
@@ -558,6 +595,25 @@ mod tests {
         replies.end_turn();
         assert_eq!(replies.take_parked(usize::MAX, &LIMITS), Some(parked(4, 50)));
         assert!(!replies.has_parked());
+    }
+
+    #[test]
+    fn many_parked_reads_leave_room_for_the_shortest_replies_and_for_a_large_one() {
+        let (mut replies, limits) = (LinkReplies::default(), &Limits::USUAL);
+        for (id, bytes) in (0..1000).map(|id| (id, 60_000)).chain([(1000, 4 << 20), (1001, 5)]) {
+            assert!(replies.park(parked(id, bytes), limits));
+        }
+        for expected in [&[1000, 1001, 0, 1, 2, 3, 4][..], &[5, 6, 7, 8, 9]] {
+            let mut taken = Vec::new();
+            while let Some(ParkedRead { id, reply_bytes, .. }) = replies.take_parked(usize::MAX, limits) {
+                replies.put(&Reply { id, status: Status::Done(&vec![0; reply_bytes]) }, limits);
+                taken.push(id);
+            }
+            assert_eq!(taken, expected);
+            assert_eq!([2000, 999].map(|id| replies.room_for(id, limits)), [1 << 10, 64 << 10]);
+            let buffer_bytes = replies.output(limits).0.len();
+            replies.sent(buffer_bytes);
+        }
     }
 
     #[test]

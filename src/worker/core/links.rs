@@ -11,7 +11,7 @@ use crate::shard::reads::Arrival;
 use crate::shard::{Group, Origin, Ports as _, Submission};
 use crate::worker::hubs::HubRoute;
 use crate::worker::ports::{LINK_BYTES_KEPT, Link};
-use crate::worker::replies::ParkedRead;
+use crate::worker::replies::{ParkedRead, UNPARKED_PARTS};
 use ringfort_resp::Command;
 use ringfort_ring::PartitionId;
 use ringfort_session::Host as _;
@@ -259,11 +259,17 @@ impl<D: Disk> WorkerCore<D> {
     /// Executes the parked reads and submits the delayed writes of a link whose replies now have room.
     fn unpark(&mut self, link: u64, now: Now) {
         self.ports.now_us = now.boot_us;
-        while let most = self.ports.large_room()
+        // A read that has to wait for its group takes no room yet, so room alone would not end this loop. If no read
+        // gives a reply, the next tick goes on.
+        let small_bytes = self.options.limits.large_reply_bytes;
+        let mut unparked_bytes = 0;
+        while unparked_bytes / UNPARKED_PARTS <= small_bytes
+            && let most = self.ports.large_room()
             && let Some(state) = self.ports.links.get_mut(link)
             && let Some(parked) = state.replies.take_parked(most, &self.options.limits)
         {
-            let ParkedRead { id, group, session, seq, body, .. } = parked;
+            let ParkedRead { id, group, session, seq, body, reply_bytes } = parked;
+            unparked_bytes += reply_bytes.min(small_bytes);
             let origin = Origin::Link { link, id };
             let read = Submission { origin, session, seq, acked: 0, is_after_queued: false, body: &body };
             self.submit_read(group, read, Arrival::Unparked, now);

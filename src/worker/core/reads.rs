@@ -16,7 +16,7 @@ use crate::shard::fast_path::FastRead;
 use crate::shard::machine::{fetch_records, has_further_keys, locate_key, parse, prefetch_further_keys};
 use crate::shard::reads::Arrival;
 use crate::shard::{Access, Group, Origin, Ports as _, Submission};
-use ringfort_resp::{ReplyWriter, Scope};
+use ringfort_resp::{Command, ReplyWriter, Scope};
 use ringfort_session::Host as _;
 use ringfort_store::{KeyLocation, PrefetchStage, Store};
 use ringfort_wire::request::Status;
@@ -188,6 +188,10 @@ impl<D: Disk> WorkerCore<D> {
             command.spec().scope == Scope::Slot && !command.spec().is_write && !body.is_no_touch;
         let group = self.groups.get_mut(read.group.0)?;
         let (room, small_bytes) = (self.ports.room(read.origin), self.options.limits.large_reply_bytes);
+        // Only the general path checks the size of the values before it copies them.
+        if room < small_bytes || room < usize::MAX && command == Command::MGet {
+            return None;
+        }
         // The fast path replies at once, so the read must not overtake a write or an earlier read of its connection.
         if !is_eligible
             || !self.executed.has_room()

@@ -142,3 +142,47 @@ fn overdue_scripts_take_no_slices_from_other_long_commands() {
     let [alone, beside] = [0, 3].map(|overdue| turns_of_a_script(overdue, 1_000));
     assert!(0 < beside && beside <= alone + 1, "{alone} turns alone, {beside} beside overdue scripts");
 }
+
+#[test]
+fn parked_reads_keep_no_other_request_from_their_link() {
+    let mut leader = Leader::new(&sample_map());
+    leader.set(&["k", &"v".repeat(60_000)]);
+    let list: Vec<_> = ["{k}list"].into_iter().chain(["e"; 3000]).collect();
+    leader.submit(0, "k", RequestKind::Write, &encode(Command::RPush, &list));
+    leader.read(0, Command::Exists, &["k"]);
+    leader.run(5_000);
+    leader.drain();
+    (1..=600).for_each(|connection| leader.read(id(connection, 1), Command::Get, &["k"]));
+    let (link, now) = (leader.link, leader.now());
+    leader.cluster.settle(leader.n, now);
+    assert!(!leader.node().link_wants_input(link));
+    let sent = leader.node().link_output(link).0.len();
+    leader.node().link_sent(link, sent, now);
+    for _ in 0..100 {
+        leader.node().take_touched_links(now);
+        leader.cluster.settle(leader.n, now);
+    }
+    assert!(leader.node().link_wants_input(link));
+
+    let (short, long) = (id(601, 1), id(602, 1));
+    leader.read(short, Command::Exists, &["k"]);
+    leader.read(long, Command::LPos, &["{k}list", "absent"]);
+    leader.drain();
+    let ids: Vec<_> = leader.replies.iter().map(|(id, _)| *id).collect();
+    assert!(ids[..20].contains(&short) && ids[..20].contains(&long));
+    assert_eq!(ids.last(), Some(&id(600, 1)));
+}
+
+#[test]
+fn parked_reads_keep_their_order_while_the_lease_is_renewed() {
+    let mut leader = Leader::new(&sample_map());
+    leader.set(&["k", &"v".repeat(100_000)]);
+    let ids: Vec<_> = (1..=8).map(|connection| id(connection, 1)).collect();
+    ids.iter().for_each(|id| leader.read(*id, Command::Get, &["k"]));
+    // The lease runs out while each reply waits for the link.
+    for _ in 0..2 * ids.len() {
+        leader.run(1_000_000);
+        leader.drain();
+    }
+    assert_eq!(leader.replies.iter().map(|(id, _)| *id).collect::<Vec<_>>(), ids);
+}
