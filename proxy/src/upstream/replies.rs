@@ -13,8 +13,9 @@ use ringfort_wire::{Kind, Reply, Status, WireError, carried, frame};
 
 /// Maximum number of command buffers that are kept for reuse.
 const SPARES_MAX: usize = 1024;
-/// Maximum capacity of a command buffer that is kept for reuse, in bytes.
-const SPARE_BYTES_MAX: usize = 1 << 10;
+/// Maximum capacity of a command buffer that is kept for reuse, in bytes. It covers a value of 1 KiB or a short MSET, for
+/// which the allocator may otherwise set up and free a whole page each time.
+const SPARE_BYTES_MAX: usize = 2 << 10;
 
 impl Upstream {
     /// Handles a reply from a link, and returns its partition and its outcome. Duplicate and late replies are ignored.
