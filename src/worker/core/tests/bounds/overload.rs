@@ -147,7 +147,7 @@ fn overdue_scripts_take_no_slices_from_other_long_commands() {
 fn parked_reads_keep_no_other_request_from_their_link() {
     let mut leader = Leader::new(&sample_map());
     leader.set(&["k", &"v".repeat(60_000)]);
-    let list: Vec<_> = ["{k}list"].into_iter().chain(["e"; 3000]).collect();
+    let list: Vec<_> = ["{k}list"].into_iter().chain(vec!["e"; 70_000]).collect();
     leader.submit(0, "k", RequestKind::Write, &encode(Command::RPush, &list));
     leader.read(0, Command::Exists, &["k"]);
     leader.run(5_000);
@@ -167,6 +167,8 @@ fn parked_reads_keep_no_other_request_from_their_link() {
     let (short, long) = (id(601, 1), id(602, 1));
     leader.read(short, Command::Exists, &["k"]);
     leader.read(long, Command::LPos, &["{k}list", "absent"]);
+    leader.node().turn(&At(now)).unwrap();
+    assert!(leader.node().has_long_work());
     leader.drain();
     let ids: Vec<_> = leader.replies.iter().map(|(id, _)| *id).collect();
     assert!(ids[..20].contains(&short) && ids[..20].contains(&long));
