@@ -2,7 +2,8 @@
 //!
 //! A stalled disk reports no error. Heartbeats continue, so nobody would elect another leader, and every write to the
 //! partitions led here would wait. Time is counted in ticks, so that a pause of the whole process is not blamed on the
-//! disk.
+//! disk. But a slow disk also stalls the worker's own writes, again and again, and a stalled worker drops ticks. So a part
+//! of each stall counts too.
 
 use crate::shard::raft::TICK_MS;
 
@@ -14,12 +15,17 @@ const COOLDOWN_MS: u64 = 10_000;
 
 const SLOW_TICKS: u64 = SLOW_MS / TICK_MS;
 const COOLDOWN_TICKS: u64 = COOLDOWN_MS / TICK_MS;
+/// Most dropped ticks that count for one stall. The worker learns of a quick sync's end within three turns, however long
+/// those are, so three stalls must stay well below the limit.
+const STALL_TICKS_MAX: u64 = SLOW_TICKS / 5;
 
 /// Times the syncs of one log.
 #[derive(Debug, Default)]
 pub(super) struct DiskHealth {
     /// Tick at which the sync in flight started.
     since: Option<u64>,
+    /// The dropped ticks that count towards that sync.
+    dropped: u64,
     /// Tick until which the disk counts as slow.
     slow_until: u64,
     is_slow: bool,
@@ -33,6 +39,12 @@ impl DiskHealth {
     /// Records the start of a sync.
     pub(super) fn sync_started(&mut self, ticks: u64) {
         self.since = Some(ticks);
+        self.dropped = 0;
+    }
+
+    /// Records a stall after which the worker has dropped so many ticks.
+    pub(super) fn count_stall(&mut self, dropped: u64) {
+        self.dropped += dropped.min(STALL_TICKS_MAX);
     }
 
     /// Records the end of the sync.
@@ -43,10 +55,8 @@ impl DiskHealth {
     /// Updates whether the disk is slow, and returns the new value if it has changed. Call it at every tick. Unless
     /// `is_waited_for`, no sync counts as slow.
     pub(super) fn update(&mut self, ticks: u64, is_waited_for: bool) -> Option<bool> {
-        if self
-            .since
-            .is_some_and(|since| since + crate::failpoint::limit("slow_sync_ticks", SLOW_TICKS) < ticks)
-        {
+        let limit = || crate::failpoint::limit("slow_sync_ticks", SLOW_TICKS);
+        if self.since.is_some_and(|since| ticks + self.dropped > since + limit()) {
             self.slow_until = ticks + COOLDOWN_TICKS;
         }
         let is_slow = is_waited_for && ticks < self.slow_until;

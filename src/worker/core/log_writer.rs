@@ -135,6 +135,11 @@ impl LogWriter {
         self.health.is_slow()
     }
 
+    /// Records a stall of the worker, which lengthens the sync in flight although its ticks are dropped.
+    pub(super) fn count_stall(&mut self, dropped_ticks: u64) {
+        self.health.count_stall(dropped_ticks);
+    }
+
     /// Updates [`Self::is_disk_slow`]; called at every tick. A slow sync counts only if acknowledgements wait for it (`is_fsync`).
     pub(super) fn check_sync_time(&mut self, ticks: u64, is_fsync: bool) {
         match self.health.update(ticks, is_fsync) {

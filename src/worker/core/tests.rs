@@ -314,19 +314,52 @@ fn a_leader_whose_disk_stalls_has_others_lead_and_leads_again_when_it_is_quick()
     cluster.stalled = Some((0, Vec::new()));
     cluster.run(2_000_000, |_| false);
     assert_eq!(cluster.led_terms(&[0]).len(), own, "nothing waits for the disk");
-    // Submit a write that changes nothing: the key does not exist.
-    let led = cluster.nodes[0].groups().find(|group| group.raft().is_leader()).unwrap().id();
-    let body = [&[0; 8][..], b"k"].concat();
-    let write = Submission::without_session(Origin::None, &body);
-    cluster.nodes[0].submit_write(led, OpKind::Expire, write);
-    let now = at(cluster.now_us);
-    cluster.settle(0, now);
+    write_to_first_node(&mut cluster);
     cluster.run(1_000_000, |_| false);
     assert_eq!(cluster.led_terms(&[1, 2]).len(), all, "within a second the others lead all");
     let (_, held) = cluster.stalled.take().unwrap();
     finish(&mut cluster.nodes[0], held);
     cluster.run(30_000_000, |_| false);
     assert_eq!(cluster.led_terms(&[0]).len(), own);
+}
+
+/// A cluster under `fsync` whose first node has begun a sync that does not end.
+fn with_an_endless_sync() -> Cluster {
+    let mut cluster = Cluster::new(&ClusterMap { fsync: true, ..sample_map() }, 1_000_000);
+    cluster.run(1_000_000, |_| false);
+    cluster.stalled = Some((0, Vec::new()));
+    write_to_first_node(&mut cluster);
+    cluster
+}
+
+/// Submits a write that changes nothing: the key does not exist.
+fn write_to_first_node(cluster: &mut Cluster) {
+    let led = cluster.nodes[0].groups().find(|group| group.raft().is_leader()).unwrap().id();
+    let body = [&[0; 8][..], b"k"].concat();
+    cluster.nodes[0].submit_write(led, OpKind::Expire, Submission::without_session(Origin::None, &body));
+    let now = at(cluster.now_us);
+    cluster.settle(0, now);
+}
+
+#[test]
+fn a_leader_whose_disk_stalls_its_turns_too_has_others_lead() {
+    let mut cluster = with_an_endless_sync();
+    let all = cluster.led_terms(&[0, 1, 2]).len();
+    // The heartbeats come in time, so nobody campaigns.
+    for _ in 0..20 {
+        cluster.run(95_000, |n| n == 0);
+        cluster.run(5_000, |_| false);
+    }
+    assert_eq!(cluster.led_terms(&[1, 2]).len(), all);
+}
+
+#[test]
+fn pauses_of_the_process_during_a_sync_are_not_blamed_on_the_disk() {
+    let mut cluster = with_an_endless_sync();
+    for pause in 1..=3 {
+        cluster.nodes[0].pass_time(at(cluster.now_us + pause * 5_000_000));
+    }
+    assert!(!cluster.nodes[0].log_writer.is_disk_slow());
 }
 
 #[test]

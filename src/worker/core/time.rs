@@ -77,6 +77,7 @@ impl<D: Disk> WorkerCore<D> {
         self.time.ticked_us = if is_late { now.boot_us } else { self.time.ticked_us + ticks * TICK_US };
         self.time.since_beat += passed;
         self.time.since_report += passed;
+        self.log_writer.count_stall(passed - ticks);
         if let Err(error) = self.tick(ticks, now) {
             self.fail(error);
         }
