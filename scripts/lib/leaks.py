@@ -3,6 +3,9 @@
 Use rises and falls with failures, snapshots and backups, while a leak raises the level to which it falls back. So the *level* of
 a period is the lower quartile of its samples, and two periods with the same work must have nearly the same. A restart would hide
 a leak, so the samples are those of one process id.
+
+A connection counts for the process that has opened it, and for the other one only once the opener has left. Clients and proxies
+choose their nodes by chance and after failures, so their number at one node varies by more than a leak may.
 """
 
 import contextlib
@@ -14,20 +17,31 @@ from pathlib import Path
 from lib.servers import resident_bytes
 
 MIB = 1 << 20
+# The states of a socket in /proc/net/tcp.
+ESTABLISHED, LISTEN = "01", "0A"
 # By how much a level may rise. A log grows and shrinks by segments of 64 MiB, so it would hide a leak of other files.
 RISE_MAX = {"memory MiB": 8, "open files": 3, "log MiB": 256, "other disk MiB": 4}
 # By the name of a process, and a key of RISE_MAX.
 Levels = dict[tuple[str, str], float]
 
 
+def accepted_connections(pid: int) -> set[str]:
+    """The TCP connections that somebody has opened to a listener, and still keeps open. They are named as in /proc/PID/fd."""
+    rows = [line.split() for line in Path(f"/proc/{pid}/net/tcp").read_text().splitlines()[1:]]
+    listeners = {row[1] for row in rows if row[3] == LISTEN}
+    inodes = {(row[1], row[2]): row[9] for row in rows if row[3] == ESTABLISHED}
+    return {f"socket:[{inode}]" for (own, other), inode in inodes.items() if own in listeners and (other, own) in inodes}
+
+
 def sample(pid: int, folder: Path) -> dict[str, float]:
     use = dict.fromkeys(RISE_MAX, 0.0)
     use["memory MiB"] = resident_bytes([pid]) / MIB
     files = [Path(parent, name) for parent, _, names in os.walk(folder) for name in names]
+    accepted = accepted_connections(pid)
     for descriptor in Path(f"/proc/{pid}/fd").iterdir():
         with contextlib.suppress(FileNotFoundError):
             target = descriptor.readlink()
-            use["open files"] += 1
+            use["open files"] += target.name not in accepted
             if target.name.endswith(" (deleted)"):
                 files.append(descriptor)
     for file in files:
