@@ -615,7 +615,8 @@ impl Group {
     /// Advances the clock by `ticks`. A leader sends heartbeats if `is_beat` is set. Returns whether the group has work
     /// to do.
     pub fn tick(&mut self, ticks: u64, is_beat: bool, ports: &mut impl Ports) -> bool {
-        self.raft.tick(ticks, is_beat);
+        // An election cannot end before this replica's vote, or its request for votes, has left.
+        self.raft.tick(if self.has_unsent_vote() { 0 } else { ticks }, is_beat);
         self.age_long_read(ticks, ports);
         self.age_script(ticks);
         self.tick_memory(ticks);

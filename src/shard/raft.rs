@@ -3,6 +3,7 @@
 //! The crate is a pure state machine. This wrapper adds:
 //! - election timeouts from our own seed (`set_timeout`), so that a simulated run repeats to the byte, and
 //!   staggered by rank, so that two followers of a dead leader do not split the vote;
+//! - longer timeouts after failed elections, whose votes may wait for slow disks;
 //! - a restarted voter that withholds its vote for one election timeout, since a leader's lease may still rely on it;
 //! - our own codec for messages (the crate's protobuf parser never sees outside bytes);
 //! - a driver that lends entries and keeps its buffers (`rounds`), in place of the crate's `RawNode`;
@@ -133,6 +134,7 @@ pub struct Raft {
     ranks: usize,
     /// This replica's election timeout in ticks, and the term for which it was drawn.
     timeout: (usize, u64),
+    backoff: timing::Backoff,
     /// Ticks for which a restarted voter still ignores vote requests.
     silent_ticks: usize,
     /// The membership at the applied index.
@@ -242,6 +244,7 @@ impl Raft {
             rank: start.rank,
             ranks: start.membership.voters.len(),
             timeout: (0, 0), // drawn below, whatever the term
+            backoff: timing::Backoff::default(),
             silent_ticks,
             membership: start.membership,
             changed_at: 0,

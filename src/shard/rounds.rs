@@ -144,6 +144,11 @@ impl Group {
         !self.unpersisted.messages.is_empty()
     }
 
+    /// Whether an election is open, and this replica's term or vote in it waits for the disk.
+    pub(super) fn has_unsent_vote(&self) -> bool {
+        self.unpersisted.hard_state_round.is_some() && self.raft.leader().is_none()
+    }
+
     /// The committed entries that [`Group::apply_taken`] is about to apply.
     pub(super) fn taken_entries(&self) -> &[LogEntry] {
         &self.taken.committed

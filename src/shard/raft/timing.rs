@@ -11,6 +11,31 @@ const WINDOWS_OF_THREE: [(usize, usize); 3] = [(43, 7), (53, 7), (63, 8)];
 /// The windows of a larger group. They lie within the same time, so that it fails over as quickly.
 const WINDOWS_OF_FIVE: [(usize, usize); 5] = [(43, 4), (49, 4), (55, 4), (61, 4), (67, 4)];
 
+/// How often an election's timeout may double. At eight times 700 ms, a vote may wait for two syncs of about 2 s.
+const DOUBLINGS_MAX: u32 = 3;
+
+/// Doubles the time of an election after each one that has failed.
+///
+/// A vote is sent only after a sync. If that takes longer than the timeout, every candidate would give up before its votes
+/// arrive. Voters back off too, or they would start the next election meanwhile.
+#[derive(Debug, Default)]
+pub(super) struct Backoff {
+    /// How often the term has risen since a leader was last known.
+    elections: u32,
+    /// The ticks that the slowed timer has not counted yet.
+    remainder: u64,
+}
+
+impl Backoff {
+    /// Returns how many of `ticks` the timer of an election counts.
+    fn slow_down(&mut self, ticks: u64) -> u64 {
+        let factor = 1 << self.elections.saturating_sub(1).min(DOUBLINGS_MAX);
+        let ticks = self.remainder + ticks;
+        self.remainder = ticks % factor;
+        ticks / factor
+    }
+}
+
 impl Raft {
     /// Overrides the crate's random election timeout. Call it after anything that may have made the crate draw a new
     /// one.
@@ -20,6 +45,7 @@ impl Raft {
         if term == self.engine.term {
             self.engine.set_randomized_election_timeout(timeout);
         } else {
+            self.backoff.elections = self.backoff.elections.saturating_add(1);
             self.draw_timeout();
         }
     }
@@ -68,6 +94,7 @@ impl Raft {
         if !self.is_leader() {
             self.recently_active.clear();
         }
+        let ticks = self.back_off(ticks);
         #[cfg(debug_assertions)]
         let ticks = self.slow_down(ticks);
         for _ in self.skip_idle_ticks(ticks)..ticks {
@@ -91,6 +118,19 @@ impl Raft {
             let _ = self.engine.request_snapshot();
         }
         self.set_timeout();
+    }
+
+    /// Returns how many of `ticks` count under the [`Backoff`].
+    fn back_off(&mut self, ticks: u64) -> u64 {
+        if self.leader().is_some() {
+            self.backoff = Backoff::default();
+            ticks
+        } else if self.engine.state == StateRole::PreCandidate {
+            // Asking again voids no pre-vote, and the voters may have been unreachable until now.
+            ticks
+        } else {
+            self.backoff.slow_down(ticks)
+        }
     }
 
     /// Returns how many of `ticks` the election timer counts: all, unless the failpoint `limit.election_ticks` stretches

@@ -170,6 +170,10 @@ struct Cluster {
     wakes: [u64; 3],
     /// A node whose disk is stalled, and the jobs that wait for it.
     stalled: Option<(usize, Vec<Job<MemDisk>>)>,
+    /// How long the jobs of each node take, such as its syncs.
+    job_us: [u64; 3],
+    /// The jobs that take time, with their node and their end.
+    slow_jobs: Vec<(usize, u64, Job<MemDisk>)>,
     /// Most turns that a node runs per wake-up. With 1, long work takes simulated time.
     turns_max: usize,
 }
@@ -178,7 +182,16 @@ impl Cluster {
     /// Creates three nodes that have just started.
     fn new(map: &ClusterMap, now_us: u64) -> Self {
         let nodes = (1..=3).map(|n| start(n, map, &MemDisk::new(), false)).collect();
-        Self { nodes, now_us, wall_ahead_ms: 0, wakes: [0; 3], stalled: None, turns_max: usize::MAX }
+        Self {
+            nodes,
+            now_us,
+            wall_ahead_ms: 0,
+            wakes: [0; 3],
+            stalled: None,
+            job_us: [0; 3],
+            slow_jobs: Vec::new(),
+            turns_max: usize::MAX,
+        }
     }
 
     /// Advances time by `us`. Nodes for which `is_off` holds neither run nor receive messages.
@@ -229,7 +242,12 @@ impl Cluster {
         let jobs = self.nodes[n].take_jobs();
         match &mut self.stalled {
             Some((stalled, held)) if *stalled == n => held.extend(jobs),
-            _ => jobs.into_iter().for_each(|job| self.nodes[n].job_done(job.run()).unwrap()),
+            _ => self.slow_jobs.extend(jobs.into_iter().map(|job| (n, self.now_us + self.job_us[n], job))),
+        }
+        for (_, _, job) in
+            self.slow_jobs.extract_if(.., |(node, end_us, _)| *node == n && *end_us <= self.now_us)
+        {
+            self.nodes[n].job_done(job.run()).unwrap();
         }
     }
 
@@ -351,6 +369,21 @@ fn a_leader_whose_disk_stalls_its_turns_too_has_others_lead() {
         cluster.run(5_000, |_| false);
     }
     assert_eq!(cluster.led_terms(&[1, 2]).len(), all);
+}
+
+#[test]
+fn leaders_are_elected_although_each_vote_waits_longer_than_the_timeout() {
+    for job_us in [[0, 700_000, 0], [0, 700_000, 700_000], [0, 2_000_000, 2_000_000]] {
+        let mut cluster = Cluster::new(&ClusterMap { fsync: true, ..sample_map() }, 1_000_000);
+        cluster.run(1_000_000, |_| false);
+        let all = cluster.led_terms(&[0, 1, 2]).len();
+        cluster.job_us = job_us;
+        let is_led = (0..60).any(|_| {
+            cluster.run(1_000_000, |n| n == 0);
+            cluster.led_terms(&[1, 2]).len() == all
+        });
+        assert!(is_led, "{job_us:?}: {:?}", cluster.led_terms(&[1, 2]));
+    }
 }
 
 #[test]
