@@ -622,7 +622,10 @@ impl PortTable {
     /// Copying a value of several megabytes stalls all other clients for milliseconds. So after a large reply, the next
     /// one waits twice as long as this turn took.
     pub(super) fn end_turn(&mut self, now_us: u64, took_us: u64) {
-        if std::mem::take(&mut self.is_large_read_executed) {
+        /// The shortest turn that is followed by a pause. Without other traffic only the next tick ends a pause, which
+        /// would allow 100 replies a second however quick they are.
+        const STALL_US_MIN: u64 = 1_000;
+        if std::mem::take(&mut self.is_large_read_executed) && took_us >= STALL_US_MIN {
             self.next_large_us = now_us + 2 * took_us;
         }
         for link in std::mem::take(&mut self.reserved_links) {

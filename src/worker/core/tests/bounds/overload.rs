@@ -176,6 +176,20 @@ fn parked_reads_keep_no_other_request_from_their_link() {
 }
 
 #[test]
+fn large_replies_that_are_quick_to_copy_do_not_wait_for_ticks() {
+    let mut leader = Leader::new(&sample_map());
+    leader.set(&["k", &"v".repeat(100_000)]);
+    leader.read(0, Command::Exists, &["k"]);
+    leader.run(5_000);
+    leader.drain();
+    (1..=2).for_each(|connection| leader.read(id(connection, 1), Command::Get, &["k"]));
+    let clock = Advancing(Cell::new(leader.cluster.now_us));
+    leader.node().turn(&clock).unwrap();
+    leader.cluster.now_us = clock.0.get();
+    assert_eq!(leader.take_replies(), [1, 2].map(|connection| (id(connection, 1), "large".to_owned())));
+}
+
+#[test]
 fn parked_reads_keep_their_order_while_the_lease_is_renewed() {
     let mut leader = Leader::new(&sample_map());
     leader.set(&["k", &"v".repeat(100_000)]);
