@@ -201,6 +201,7 @@ impl Proxy {
             client.session.set_key(id);
             client.session.set_pipeline_max(self.pipeline_max);
         }
+        self.upstream.add_client(id);
         ClientId(id)
     }
 

@@ -13,6 +13,7 @@
 
 mod announcements;
 mod bundles;
+mod connections;
 mod host;
 mod memory;
 mod replies;
@@ -212,6 +213,7 @@ enum Next {
 #[derive(Debug)]
 pub(crate) struct Upstream {
     random: Random,
+    connections: connections::ConnectionNumbers,
     /// How long a command may take, in µs. This is a duration, unlike the deadline of a call.
     deadline_us: u64,
     /// No deadline is postponed beyond this time.
@@ -260,6 +262,7 @@ impl Upstream {
     pub(crate) fn new(seed: u64, deadline_us: u64) -> Self {
         Self {
             random: Random::new(seed),
+            connections: connections::ConnectionNumbers::default(),
             deadline_us,
             postponable_until_us: u64::MAX,
             now_us: 0,

@@ -19,18 +19,18 @@ struct Sender<'a> {
     last_writes: &'a mut LastWrites,
 }
 
-impl<'a> Sender<'a> {
-    fn new(client: u64, last_writes: &'a mut LastWrites) -> Self {
-        // The low bits of a client's key are its slab index, which is unique among open connections. 0 means none.
-        Self { connection: (client as u16).saturating_add(1), last_writes }
-    }
-
+impl Sender<'_> {
     fn order(&self, p: u16) -> ReadOrder {
         ReadOrder { after: self.last_writes.get(p), connection: self.connection }
     }
 }
 
 impl Upstream {
+    /// Registers a new client, before its first command.
+    pub(crate) fn add_client(&mut self, client: u64) {
+        self.connections.assign(client);
+    }
+
     /// Routes a client's command and queues it. Returns a partition whose lane is now full, if any; the caller should
     /// then [block](Self::block) the client.
     #[inline]
@@ -44,7 +44,7 @@ impl Upstream {
         if command.spec.is_write {
             last_writes.add_slots(command);
         }
-        let sender = &mut Sender::new(client, last_writes);
+        let sender = &mut Sender { connection: self.connections.of(client), last_writes };
         match route(command, self.map.as_ref()?.partitions) {
             Route::One(partition) => {
                 let body = encode_whole(command, self.spares.pop().unwrap_or_default());
@@ -122,7 +122,8 @@ impl Upstream {
     pub(crate) fn submit_read(&mut self, client: u64, last_writes: &mut LastWrites, read: WithdrawnRead) {
         let WithdrawnRead { partition: p, origin, body } = read;
         let call = Call { origin, deadline_us: self.now_us + self.deadline_us, body };
-        self.partitions[usize::from(p)].lane.push_read(call, Sender::new(client, last_writes).order(p));
+        let sender = Sender { connection: self.connections.of(client), last_writes };
+        self.partitions[usize::from(p)].lane.push_read(call, sender.order(p));
         self.calls += 1;
         self.make_ready(p);
     }

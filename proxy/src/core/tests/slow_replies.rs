@@ -113,6 +113,24 @@ fn a_write_whose_client_is_gone_is_settled_and_acknowledged_at_the_first_part_of
 }
 
 #[test]
+fn the_reads_of_a_new_client_do_not_follow_those_of_one_that_has_left() {
+    let mut quiet = Quiet::new(0);
+    let (proxy, now_us) = (&mut quiet.0.proxy, quiet.0.now_us);
+    let [first, second] = [(); 2].map(|()| {
+        let permit = proxy.shared.all().accept(10).unwrap();
+        let client = proxy.client_open(permit, &Address::default());
+        proxy.client_data(client, b"GET k1\r\n");
+        proxy.turn(now_us);
+        proxy.client_close(client);
+        let (link, mut bytes) = (proxy.links_with_output()[0], Vec::new());
+        proxy.take_link_output(link, &mut bytes);
+        let request = Request::decode(frame::next(&bytes).unwrap().unwrap().body).unwrap();
+        ringfort_wire::request::connection_of(request.id).unwrap()
+    });
+    assert_ne!(first, second);
+}
+
+#[test]
 fn of_a_large_reply_no_more_is_sent_when_its_client_is_gone() {
     for ask in ["GET k1\r\n", "MGET k1\r\n"] {
         let mut quiet = Quiet::new(2);
