@@ -391,7 +391,11 @@ impl<'a> Loader<'a> {
         let existing = self.check_announced(&databases)?;
         // The functions go first, because the cluster may still refuse them.
         self.install_functions(plan, changed, plan.scope)?;
-        self.delete_keys(&existing)
+        let has_new_functions = plan.scope == Scope::Cluster || !plan.codes().is_empty();
+        self.delete_keys(&existing).map_err(|error| match has_new_functions {
+            true => error.context("the functions are already replaced"),
+            false => error,
+        })
     }
 
     /// Fails if one of `databases` follows an import. It would refuse its first write, after others were emptied.

@@ -202,6 +202,19 @@ fn replace_and_merge_touch_what_they_promise() {
 }
 
 #[test]
+fn a_user_who_may_not_delete_the_keys_replaces_no_function() {
+    let cluster = one_node();
+    let mut client = cluster.client();
+    restore(&cluster, &File::new().library(LIBRARY).string("a", "1").end(), "").unwrap();
+    assert_eq!(client.call("ACL SETUSER default -flushdb"), "+OK\r\n");
+    cluster.wait_until_the_map_has_spread();
+    let refusal = restore(&cluster, &File::new().string("b", "2").end(), "--replace").unwrap_err();
+    assert!(refusal.contains("'flushdb'"), "{refusal}");
+    cluster.wait_until_the_map_has_spread();
+    assert_eq!([client.call("FCALL seven 0"), client.call("GET a")], [":7\r\n", "$1\r\n1\r\n"]);
+}
+
+#[test]
 fn a_file_that_just_fits_is_loaded() {
     let cluster = one_node();
     let mut hash = Hash::default();

@@ -1,4 +1,4 @@
-//! Finds out whether the user may write a file's keys, before `--replace` deletes the cluster's own.
+//! Finds out whether the user may delete the cluster's keys and write a file's, before `--replace` changes anything.
 //!
 //! ACL DRYRUN is for administrators. But a server also judges each command that is queued after MULTI, and DISCARD then
 //! executes none.
@@ -60,7 +60,7 @@ fn first_command(record: &KeyRecord) -> Command {
 }
 
 impl Loader<'_> {
-    /// Checks the right to send the `needed` commands for all keys of `files`, and leaves each file at its start.
+    /// Checks the right to send FLUSHDB, and the `needed` commands for all keys of `files`. Leaves each file at its start.
     ///
     /// # Errors
     /// A right is missing, or no node answers.
@@ -80,6 +80,11 @@ impl Loader<'_> {
             return Ok(());
         }
         let mut queue = Queue { client, batch: Batch::default() };
+        // The functions are replaced before the deletion, so it must not be refused either.
+        queue.batch.command(Command::FlushDb, &[])?;
+        if let Some(denial) = queue.first_denial()? {
+            anyhow::bail!("the existing keys could not be deleted: {denial}");
+        }
         needed.0.values().try_for_each(|(command, _)| queue.push(*command, UNUSUAL_KEY))?;
         if queue.first_denial()?.is_none() {
             return Ok(());
