@@ -78,7 +78,7 @@ pub(super) struct Args {
     single: bool,
     #[command(flatten)]
     single_args: single::Args,
-    /// Let `ringfort check --nemesis` simulate broken links and full disks; for tests only
+    /// Let `ringfort check --nemesis` simulate broken links and failing disks; for tests only
     #[arg(long)]
     faults: bool,
     #[command(flatten)]
