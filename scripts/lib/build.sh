@@ -24,7 +24,8 @@ binaries() { # REVISION_OR_FOLDER
     git -C "$top" worktree add --quiet --force --detach "$tree" "$commit" >&2 || return
     # The next revision finds most of its dependencies built.
     target=$(target_folder)/revisions
-    if CARGO_TARGET_DIR=$target cargo build --release --quiet --workspace --bins --manifest-path "$tree/Cargo.toml" >&2; then
+    if CARGO_TARGET_DIR=$target cargo build --release --quiet --workspace --bin ringfort --bin ringfort-loadgen \
+      --manifest-path "$tree/Cargo.toml" >&2; then
       # An interrupted copy must not pass for a build.
       partial=$revisions/$commit.$$
       mkdir -p "$partial"
