@@ -23,6 +23,11 @@ const STREAM_FIELDS: &str = "length last-generated-id max-deleted-entry-id entri
 const RARE_WRITES: &str = "XGROUP CREATE rare g 0 MKSTREAM; XADD rare 1 f v; XADD rare 2 f v; XADD rare 3 f v; \
     XREADGROUP GROUP g c COUNT 2 STREAMS rare >; XACK rare g 2; XTRIM rare MAXLEN 0 ACKED; \
     XGROUP CREATE rare h 1 ENTRIESREAD 3; XREADGROUP GROUP h c NOACK STREAMS rare >; SORT {large} ALPHA STORE {large}";
+/// Raises a greatest deleted ID of 0-0 to 0-1, as a trim from the middle of a stream does on a server without ACKED.
+const RAISE_DELETED_ID: &str = "local info, fields = redis.pcall('XINFO', 'STREAM', KEYS[1]), {} \
+    for i = 1, #info, 2 do fields[info[i]] = info[i + 1] end \
+    if fields['max-deleted-entry-id'] == '0-0' then \
+    redis.pcall('XSETID', KEYS[1], fields['last-generated-id'], 'MAXDELETEDID', '0-1') end";
 
 #[test]
 fn a_replica_of_the_feed_has_equal_keys() {
@@ -58,7 +63,9 @@ fn a_replica_of_the_feed_has_equal_keys() {
         let end = len.min(sent + ROUND_LEN);
         while sent < end {
             let mut all = step(&mut generator);
-            all.retain(|words| target == "redis-8.8" || !words[0].eq_ignore_ascii_case(b"xnack"));
+            if target != "redis-8.8" {
+                all = all.into_iter().flat_map(without_redis_8_states).collect();
+            }
             all.iter().for_each(|words| drop(ours.call_words(words)));
             sent += all.len() as u64;
         }
@@ -80,6 +87,21 @@ fn step(generator: &mut Generator) -> Vec<Words> {
         _ => generator.step(),
     };
     if generator.random(4) == 0 { [vec![words("MULTI")], all, vec![words("EXEC")]].concat() } else { all }
+}
+
+/// Keeps the cluster out of the two states of a stream that only Redis 8.8 can reach; see
+/// `docs/internals/details/recording.md`. [`RARE_WRITES`] checks what becomes of the trim's state on other servers.
+fn without_redis_8_states(command: Words) -> Vec<Words> {
+    let is_named = |name: &str| command[0].eq_ignore_ascii_case(name.as_bytes());
+    let has_acked = command.iter().skip(2).any(|word| word.eq_ignore_ascii_case(b"acked"));
+    if is_named("xnack") {
+        Vec::new()
+    } else if has_acked && (is_named("xtrim") || is_named("xadd")) {
+        let raise = vec![b"EVAL".into(), RAISE_DELETED_ID.into(), b"1".into(), command[1].clone()];
+        vec![command, raise]
+    } else {
+        vec![command]
+    }
 }
 
 /// Returns the number of keys, once they are equal. The writes of other partitions may arrive after the mark.
