@@ -10,10 +10,10 @@ from lib.leaks import sample
 
 
 class OpenFiles(unittest.TestCase):
-    def test_an_accepted_connection_counts_once_its_opener_has_left(self):
+    def test_an_accepted_connection_counts_once_its_opener_has_left(self) -> None:
         with tempfile.TemporaryDirectory() as folder, socket.create_server(("127.0.0.1", 0)) as listener:
 
-            def open_files():
+            def open_files() -> float:
                 return sample(os.getpid(), Path(folder))["open files"]
 
             before = open_files()
