@@ -3,7 +3,7 @@
 use crate::operations::backup::folder::back_up_folder;
 use crate::operations::operator::ringfort;
 use crate::support::client::{Client, encode_line};
-use crate::support::cluster::{Cluster, Options, START, assert_clean};
+use crate::support::cluster::{ACKNOWLEDGED_MIN, Cluster, Options, START, assert_clean};
 use crate::support::wait::eventually;
 use ringfort_loadgen::check;
 use ringfort_testing::slot_of;
@@ -39,7 +39,15 @@ fn keys_keep_their_slot_in_one_cluster_and_find_theirs_in_another() {
     a_node_serves_them_or_answers_ask(&cluster);
     let mut options = cluster.check_options(Duration::from_millis(200));
     options.is_cluster = true;
-    assert_clean(&check::run_with(&options, &Default::default(), core::future::pending()).unwrap().report);
+    assert_clean(&eventually("a run with enough writes", START, || {
+        let report = check::run_with(&options, &Default::default(), core::future::pending()).unwrap().report;
+        options.duration *= 2;
+        if report.is_clean() && report.acknowledged < ACKNOWLEDGED_MIN {
+            Err(report.to_string())
+        } else {
+            Ok(report)
+        }
+    }));
     assert_eq!(cluster.status()["implied_tags"][0]["partition"], slot_of(b"job:").0 / 1024);
 
     let (other, file) = (single(&["other:"]), cluster.folder.0.join("backup.rdb").display().to_string());
