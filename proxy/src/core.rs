@@ -436,6 +436,9 @@ impl Proxy {
         now_us: u64,
     ) -> Result<Option<Vec<Bytes>>, WireError> {
         self.defer_without_room(link, part.id, part.whole_len as usize);
+        if !self.departed.is_empty() {
+            self.defer_for_departed(link, part.id);
+        }
         self.upstream.delay_large_replies(ClientMemory(self.shared.all()).delays_large_replies(now_us));
         let has_client = |origin| match origin {
             Origin::Whole { client, .. } => client == HUB_CLIENT || self.clients.get(client).is_some(),

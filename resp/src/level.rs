@@ -141,6 +141,9 @@ pub mod internal {
     /// Nodes report overdue scripts, single requests and timings to proxies.
     pub const WORK_REPORTS: u16 = BOUNDS;
 
+    /// A proxy of this level repeats a read that a node has refused because of large replies.
+    pub const DEFERRED_READS: u16 = 8;
+
     /// From this level on, RESTORE reads both widths of a listpack entry's trailing length.
     pub const LISTPACK_WIDTHS: u16 = 8;
 

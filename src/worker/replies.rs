@@ -39,6 +39,7 @@ use ringfort_wire::GroupId;
 use ringfort_wire::request::{Reply, ReplyPart, Status};
 use ringfort_wire::working::Working;
 use std::collections::{BTreeSet, VecDeque};
+use std::num::NonZeroU16;
 
 /// Most reads with large replies that are parked on one link. This is an eighth of its credit, which leaves most of it
 /// to other clients.
@@ -302,6 +303,11 @@ impl LinkReplies {
         self.delayed.holds_up(id, group)
     }
 
+    /// The groups in which a connection has a read that is parked, takes long or has a large reply.
+    pub(super) fn delayed_groups_of(&self, connection: NonZeroU16) -> BTreeSet<GroupId> {
+        self.delayed.of(connection).map(|(_, group)| group).collect()
+    }
+
     /// Takes a group whose reads may have been waiting for a reply that has now been sent.
     #[inline]
     pub(super) fn take_released(&mut self) -> Option<GroupId> {
@@ -334,6 +340,11 @@ impl LinkReplies {
         }
         self.admission.end_reservations(|_, _| true);
         ids
+    }
+
+    /// Removes a connection's parked reads with large replies, and returns their ids for the caller to answer.
+    pub(super) fn take_parked_large_of(&mut self, connection: NonZeroU16) -> Vec<u64> {
+        self.parked_large.take_ids_of(connection)
     }
 
     /// Whether reads wait for room.

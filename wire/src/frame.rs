@@ -35,7 +35,8 @@ pub enum Kind {
     /// `parts_ahead`), so a small reply never queues behind many bytes.
     PartTaken = 13,
     /// Cancels the rest of a large reply, because its client is gone or it has timed out. The body is the request id (8
-    /// bytes). Both sides treat the request as answered, and parts in transit are acknowledged as usual.
+    /// bytes). Both sides treat the request as answered, and parts in transit are acknowledged as usual. The node may
+    /// refuse the other reads of the same connection.
     RestUnwanted = 14,
     /// A node is working on requests that it has not answered ([`crate::working`]).
     Working = 15,

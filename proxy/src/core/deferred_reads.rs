@@ -84,6 +84,10 @@ impl DeferredReads {
         bytes > UNCHECKED_BYTES.min(self.client_bytes_max) || !self.is_empty()
     }
 
+    fn has_permit(&self, id: u64, ticket: Ticket) -> bool {
+        matches!(self.by_client.get(&id), Some(ClientReads { resent: Some((resent, _)), .. }) if *resent == ticket)
+    }
+
     /// Whether a reply of `bytes` bytes to a read must be discarded.
     #[inline(never)]
     pub(super) fn must_defer(
@@ -163,6 +167,20 @@ impl Proxy {
     #[inline(never)]
     pub(super) fn defer_without_room(&mut self, link: LinkId, request: u64, bytes: usize) {
         let must_defer = |origin| self.deferred.must_defer(origin, bytes, &self.clients, &self.gatherings);
+        if let Some(read) = self.upstream.withdraw_answered(link, request, must_defer) {
+            self.deferred.add(read, &mut self.clients, &self.gatherings);
+        }
+    }
+
+    /// Defers a read with a large reply if its client's connection is closed. The node then refuses the client's other
+    /// reads, so that they too wait for a permit, and not in front of the clients that are still there.
+    #[cold]
+    pub(super) fn defer_for_departed(&mut self, link: LinkId, request: u64) {
+        let must_defer = |origin| {
+            command_of(origin, &self.gatherings).is_some_and(|(id, ticket)| {
+                !self.deferred.has_permit(id, ticket) && self.departed.contains(&id)
+            })
+        };
         if let Some(read) = self.upstream.withdraw_answered(link, request, must_defer) {
             self.deferred.add(read, &mut self.clients, &self.gatherings);
         }

@@ -65,6 +65,22 @@ impl Group {
             || ports.has_delayed_read(self.id, origin)
     }
 
+    /// Removes the waiting reads of the connection of `origin`, and returns their origins for the caller to answer.
+    pub(crate) fn take_reads_of_connection(&mut self, origin: Origin) -> Vec<Origin> {
+        let Some(connection) = Connection::of(origin) else { return Vec::new() };
+        let (reads, mut taken) = (&mut self.reads, Vec::new());
+        reads.connections.0.remove(&connection);
+        reads.waiting.retain(|read| {
+            let is_taken = Connection::of(read.origin) == Some(connection);
+            if is_taken {
+                reads.waiting_bytes -= read.body.len();
+                taken.push(read.origin);
+            }
+            !is_taken
+        });
+        taken
+    }
+
     /// Whether a waiting read must stay behind an earlier one. The reads ahead of it must already be registered in
     /// `connections`.
     pub(super) fn is_held_by_earlier_read(&self, origin: Origin, ports: &impl Ports) -> bool {

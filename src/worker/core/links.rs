@@ -1,6 +1,7 @@
 //! Decodes the requests on proxy links, and submits reads and writes to their groups.
 
 mod split;
+mod unwanted;
 
 use super::WorkerCore;
 use super::disk_space::may_use_reserve;
@@ -90,7 +91,7 @@ impl<D: Disk> WorkerCore<D> {
                 FrameKind::RestUnwanted => {
                     let id =
                         frame.body.try_into().map_err(|_| WireError::Malformed("id of an unwanted reply"))?;
-                    self.ports.drop_rest(link, u64::from_le_bytes(id));
+                    self.drop_unwanted(link, u64::from_le_bytes(id));
                 }
                 _ => {}
             }

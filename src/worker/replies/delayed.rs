@@ -6,6 +6,7 @@
 use ringfort_wire::GroupId;
 use ringfort_wire::request::{CONNECTION_SHIFT, connection_of};
 use std::collections::BTreeMap;
+use std::num::NonZeroU16;
 
 /// The reads of one link that are parked, take long or have a large reply. Each stays here until its reply has left.
 #[derive(Debug, Default)]
@@ -37,9 +38,14 @@ impl DelayedReads {
     #[inline]
     pub(super) fn holds_up(&self, id: u64, group: GroupId) -> bool {
         let Some(connection) = connection_of(id).filter(|_| !self.groups.is_empty()) else { return false };
+        self.of(connection).any(|(other, other_group)| other != id && other_group == group)
+    }
+
+    /// The id and the group of each read of a connection.
+    #[inline]
+    pub(super) fn of(&self, connection: NonZeroU16) -> impl Iterator<Item = (u64, GroupId)> {
         let first = u64::from(connection.get()) << CONNECTION_SHIFT;
-        let mut own = self.groups.range(first..=first | ((1 << CONNECTION_SHIFT) - 1));
-        own.any(|(&other, &other_group)| other != id && other_group == group)
+        self.groups.range(first..=first | ((1 << CONNECTION_SHIFT) - 1)).map(|(id, group)| (*id, *group))
     }
 
     pub(super) fn groups(&self) -> impl Iterator<Item = GroupId> {

@@ -9,6 +9,7 @@ use super::ParkedRead;
 use ringfort_wire::GroupId;
 use ringfort_wire::request::{CONNECTION_SHIFT, CREDIT_REQUESTS};
 use std::collections::BTreeMap;
+use std::num::NonZeroU16;
 
 /// Parked reads of one link.
 #[derive(Debug, Default)]
@@ -45,11 +46,27 @@ impl ParkedReads {
     pub(super) fn pop(&mut self, room: usize) -> Option<ParkedRead> {
         let read = self.current.first_entry().filter(|first| first.get().reply_bytes <= room)?.remove();
         self.served.insert(connection_and_group(&read), read.id);
+        self.end_empty_round();
+        Some(read)
+    }
+
+    fn end_empty_round(&mut self) {
         if self.current.is_empty() {
             self.current = std::mem::take(&mut self.next);
             self.served.clear();
         }
-        Some(read)
+    }
+
+    /// Removes the reads of one connection, and returns their ids.
+    pub(super) fn take_ids_of(&mut self, connection: NonZeroU16) -> Vec<u64> {
+        let own = (connection.get().into(), 0)..=(connection.get().into(), u64::MAX);
+        let rounds = [&mut self.current, &mut self.next].into_iter();
+        let ids = rounds
+            .flat_map(|round| round.extract_if(own.clone(), |_, _| true))
+            .map(|(_, read)| read.id)
+            .collect();
+        self.end_empty_round();
+        ids
     }
 
     /// Removes all reads, and returns their ids.
@@ -86,5 +103,15 @@ mod tests {
         let rest: Vec<_> = std::iter::from_fn(|| parked.pop(10)).collect();
         assert_eq!(rest, [read(1, 1, 1), read(2, 1, 0), read(2, 2, 2), read(1, 2, 4)]);
         assert!(parked.is_empty() && parked.served.is_empty());
+    }
+
+    #[test]
+    fn the_next_round_starts_when_the_last_connection_of_this_one_is_removed() {
+        let mut parked = ParkedReads::default();
+        [read(1, 1, 0), read(2, 1, 1)].into_iter().for_each(|read| parked.push(read));
+        assert_eq!(parked.pop(10), Some(read(1, 1, 0)));
+        parked.push(read(1, 1, 2));
+        assert_eq!(parked.take_ids_of(NonZeroU16::new(2).unwrap()), [read(2, 1, 1).id]);
+        assert_eq!(parked.pop(10), Some(read(1, 1, 2)));
     }
 }

@@ -193,3 +193,22 @@ fn commands_in_a_full_lane_count_although_their_clients_are_gone() {
     bench.turn();
     assert!(bench.clients.held() >= VALUE_BYTES);
 }
+
+#[test]
+fn the_large_reads_of_a_client_that_has_left_go_one_at_a_time_and_its_write_follows() {
+    let mut bench = Bench::new(many::LEVEL);
+    let client = bench.open("GET a\r\nGET a\r\nSET a newest\r\n");
+    let [(link, first), second] = bench.requests()[..] else { panic!("the write waits") };
+    bench.proxy.client_close(client);
+    let part = |id| ReplyPart { id, whole_len: 6, bytes: b"+old\r\n" };
+    assert_eq!(bench.proxy.link_part(link, &part(first), bench.now_us), Ok(None));
+    assert!(bench.frames(link).contains(&(Kind::RestUnwanted, first.to_le_bytes().to_vec())));
+    bench.answer(second, Status::Refused(TOO_MANY_LARGE));
+    for _ in 0..2 {
+        let [(_, again)] = bench.requests()[..] else { panic!("one read at a time") };
+        assert!(bench.proxy.link_part(link, &part(again), bench.now_us).unwrap().is_some());
+    }
+    let open = bench.requests()[0];
+    bench.answer(open, Status::Opened(1));
+    assert_eq!(bench.requests().len(), 1);
+}

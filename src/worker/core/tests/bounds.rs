@@ -6,6 +6,7 @@ use super::*;
 use ringfort_resp::{Command, Protocol};
 use ringfort_ring::PartitionId;
 use ringfort_session::clients::Address;
+use ringfort_session::internal::TOO_MANY_LARGE;
 use ringfort_testing::slot_of;
 use ringfort_wire::frame;
 use ringfort_wire::request::{CONNECTION_SHIFT, CommandBody, Reply, ReplyPart, Request, RequestKind, Status};
@@ -124,6 +125,9 @@ impl Leader {
                 Reply { id, status: Status::Opened(session) } => self.replies.push((id, session.to_string())),
                 Reply { id, status: Status::Refused([b'-', b'B', ..]) } => {
                     self.replies.push((id, "busy".to_owned()))
+                }
+                Reply { id, status: Status::Refused(TOO_MANY_LARGE) } => {
+                    self.replies.push((id, "refused".to_owned()))
                 }
                 other => panic!("{other:?}"),
             },

@@ -202,3 +202,35 @@ fn parked_reads_keep_their_order_while_the_lease_is_renewed() {
     }
     assert_eq!(leader.replies.iter().map(|(id, _)| *id).collect::<Vec<_>>(), ids);
 }
+
+/// The sorted replies to two connections that each read three large values in two partitions, if a proxy of this level
+/// cancels the first reply.
+fn replies_after_a_cancellation(level: u16) -> Vec<String> {
+    let (mut leader, mut cancellation) = (Leader::new(&sample_map()), Vec::new());
+    leader.link = leader.node().link_open_at(level);
+    let keys = leader.led_keys();
+    keys[..2].iter().for_each(|key| leader.set(&[key, &"v".repeat(100_000)]));
+    for connection in 1..=2 {
+        for (number, key) in (1..=6).zip(keys[..2].iter().cycle()) {
+            leader.read(id(connection, number), Command::Get, &[key]);
+        }
+        leader.run(5_000);
+    }
+    frame::put(&mut cancellation, Kind::RestUnwanted, |out| out.extend(id(1, 1).to_le_bytes()));
+    let (link, now) = (leader.link, leader.now());
+    leader.node().link_data(link, &cancellation, now).unwrap();
+    for _ in 0..12 {
+        leader.run(10_000);
+        leader.drain();
+    }
+    assert_eq!(leader.node().ports.links.get(link).unwrap().unanswered, 0);
+    leader.replies.sort();
+    leader.replies.into_iter().map(|(_, reply)| reply).collect()
+}
+
+#[test]
+fn a_cancelled_reply_ends_the_reads_behind_it_if_the_proxy_can_repeat_them() {
+    let level = ringfort_wire::level::internal::DEFERRED_READS;
+    assert_eq!(replies_after_a_cancellation(level), [&["refused"; 5][..], &["large"; 6]].concat());
+    assert_eq!(replies_after_a_cancellation(level - 1), ["large"; 11]);
+}

@@ -1,0 +1,43 @@
+//! Stops working for a client whose large reply the proxy has cancelled.
+//!
+//! That client has left or has no room, so the proxy would discard the replies to its other reads too. Those reads would
+//! still be executed one large reply at a time, and hold credit that other clients wait for. So the node refuses them. If
+//! the client is still there, the proxy sends them again, one command at a time.
+
+use crate::log::Disk;
+use crate::shard::{Origin, Ports as _};
+use crate::worker::core::WorkerCore;
+use ringfort_session::internal::TOO_MANY_LARGE;
+use ringfort_wire::level;
+use ringfort_wire::request::{Status, connection_of};
+
+impl<D: Disk> WorkerCore<D> {
+    /// Drops the rest of large reply `id`, and refuses the reads of its connection that wait because of large replies.
+    #[cold]
+    pub(super) fn drop_unwanted(&mut self, link: u64, id: u64) {
+        // This comes first, because a dropped reply no longer shows which group has reads behind it.
+        self.refuse_delayed_reads(link, id);
+        self.ports.drop_rest(link, id);
+    }
+
+    fn refuse_delayed_reads(&mut self, link: u64, id: u64) {
+        let (Some(state), Some(connection)) = (self.ports.links.get_mut(link), connection_of(id)) else {
+            return;
+        };
+        // An older proxy would pass the refusal on to its client.
+        if state.level < level::internal::DEFERRED_READS {
+            return;
+        }
+        let (groups, refusal) =
+            (state.replies.delayed_groups_of(connection), Status::Refused(TOO_MANY_LARGE));
+        for id in state.replies.take_parked_large_of(connection) {
+            self.ports.reply(Origin::Link { link, id }, refusal);
+        }
+        for group in groups {
+            let Some(group) = self.groups.get_mut(group.0) else { continue };
+            for origin in group.take_reads_of_connection(Origin::Link { link, id }) {
+                self.ports.reply(origin, refusal);
+            }
+        }
+    }
+}
