@@ -214,7 +214,7 @@ impl Plan {
     /// No process answers, access is denied, or nobody could change the users afterwards.
     pub(in crate::cli) fn new(target: &Target, mut wanted: Users, source: Source) -> anyhow::Result<Self> {
         let connections = target.connect_all()?;
-        let own = Login::current().map_or_else(|| DEFAULT_USER.to_owned(), |login| login.user);
+        let own = own_user();
         let mut failure = anyhow::anyhow!("the cluster has no address");
         for (Process { address, .. }, client) in connections {
             match client.and_then(|mut client| Ok((current_list(&mut client, &own)?, client))) {
@@ -245,6 +245,17 @@ impl Plan {
             }
         }
         Err(failure)
+    }
+
+    /// Checks the right to create and change users, if the plan needs it. Changes nothing.
+    ///
+    /// # Errors
+    /// The right is missing, or the cluster does not answer.
+    pub(in crate::cli) fn check_right(mut self) -> anyhow::Result<()> {
+        if self.edits.iter().any(|edit| edit.wanted.is_some()) {
+            self.client.call(&["ACL", "SETUSER", &own_user()]).context("the users could not be changed")?;
+        }
+        Ok(())
     }
 
     /// Whether `default` needs no password after the changes.
@@ -296,6 +307,10 @@ impl Plan {
         let [new, changed, deleted] = [(false, true), (true, true), (true, false)].map(count);
         format!("users: {new} {}, {changed} {}, {deleted} {}", words[0], words[1], words[2])
     }
+}
+
+fn own_user() -> String {
+    Login::current().map_or_else(|| DEFAULT_USER.to_owned(), |login| login.user)
 }
 
 /// Returns the reply to ACL LIST, once the process has all committed changes. One that is cut off lists the users as they

@@ -40,6 +40,12 @@ impl File {
         self
     }
 
+    fn users(mut self, acl_file: &str) -> Self {
+        self.0.push(250);
+        ["ringfort-users", acl_file].iter().for_each(|text| write::text(text.as_bytes(), &mut self.0));
+        self
+    }
+
     fn key(mut self, key: &str, value: &Value, expires_ms: Option<u64>) -> Self {
         self.0.extend(expires_ms.into_iter().flat_map(|at| [252].into_iter().chain(at.to_le_bytes())));
         let payload = ringfort_rdb::dump(value, Dialect::Redis);
@@ -212,6 +218,20 @@ fn a_user_who_may_not_delete_the_keys_replaces_no_function() {
     assert!(refusal.contains("'flushdb'"), "{refusal}");
     cluster.wait_until_the_map_has_spread();
     assert_eq!([client.call("FCALL seven 0"), client.call("GET a")], [":7\r\n", "$1\r\n1\r\n"]);
+}
+
+#[test]
+fn a_user_who_may_not_change_the_users_replaces_no_key() {
+    let cluster = one_node();
+    let mut client = cluster.client();
+    assert_eq!(client.call("SET a 1"), "+OK\r\n");
+    assert_eq!(client.call("ACL SETUSER admin on >sesame +@all"), "+OK\r\n");
+    assert_eq!(client.call("ACL SETUSER default -acl|setuser"), "+OK\r\n");
+    cluster.wait_until_the_map_has_spread();
+    let file = File::new().users("user app on nopass +get").string("a", "2").end();
+    let refusal = restore(&cluster, &file, "--replace --users").unwrap_err();
+    assert!(refusal.contains("'acl|setuser'"), "{refusal}");
+    assert_eq!(client.call("GET a"), "$1\r\n1\r\n");
 }
 
 #[test]

@@ -84,7 +84,7 @@ impl Loader<'_> {
             let file = setup.users.as_deref().context("the file has no users: leave out --users")?;
             let wanted = Users::parse(file, "the file's users")?;
             // Meet a refusal before any key is changed.
-            users::Plan::new(self.target, wanted.clone(), users::Source::Backup)?;
+            users::Plan::new(self.target, wanted.clone(), users::Source::Backup)?.check_right()?;
             changes.users = Some(wanted);
         } else if let Some(file) = setup.users.as_deref().filter(|file| !file.is_empty()) {
             let present = connect_to_newest(status).and_then(|mut client| Users::read(&mut client));
