@@ -435,10 +435,7 @@ impl Proxy {
         part: &ReplyPart<'_>,
         now_us: u64,
     ) -> Result<Option<Vec<Bytes>>, WireError> {
-        self.defer_without_room(link, part.id, part.whole_len as usize);
-        if !self.departed.is_empty() {
-            self.defer_for_departed(link, part.id);
-        }
+        self.defer_large(link, part);
         self.upstream.delay_large_replies(ClientMemory(self.shared.all()).delays_large_replies(now_us));
         let has_client = |origin| match origin {
             Origin::Whole { client, .. } => client == HUB_CLIENT || self.clients.get(client).is_some(),
@@ -604,6 +601,8 @@ impl Proxy {
             self.send_kept_output();
         }
         if !self.deferred.is_empty() {
+            // This discards the output of departed clients, whose next read would otherwise wait for another turn.
+            self.process_departed_clients();
             self.resume_deferred_reads();
         }
         if self.coordinator.has_paused() {

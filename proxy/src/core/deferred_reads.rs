@@ -20,6 +20,7 @@ use ringfort_session::internal::{ClientMemory, PermitUse, ReplyPermit, ReplyRoom
 use ringfort_session::link::LinkId;
 use ringfort_session::slab::Slab;
 use ringfort_wire::ClusterMap;
+use ringfort_wire::request::ReplyPart;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Size up to which a reply starts no deferral, bytes. It takes little more memory than its request has.
@@ -86,6 +87,14 @@ impl DeferredReads {
 
     fn has_permit(&self, id: u64, ticket: Ticket) -> bool {
         matches!(self.by_client.get(&id), Some(ClientReads { resent: Some((resent, _)), .. }) if *resent == ticket)
+    }
+
+    /// Whether a read's client has deferred reads, and this is not its oldest read.
+    fn is_behind_oldest(&self, origin: Origin, clients: &Slab<Client>, gatherings: &Slab<Gathering>) -> bool {
+        command_of(origin, gatherings).is_some_and(|(id, ticket)| {
+            self.by_client.contains_key(&id)
+                && clients.get(id).is_some_and(|client| client.has_read_before(ticket))
+        })
     }
 
     /// Whether a reply of `bytes` bytes to a read must be discarded.
@@ -172,17 +181,22 @@ impl Proxy {
         }
     }
 
-    /// Defers a read with a large reply if its client's connection is closed. The node then refuses the client's other
-    /// reads, so that they too wait for a permit, and not in front of the clients that are still there.
-    #[cold]
-    pub(super) fn defer_for_departed(&mut self, link: LinkId, request: u64) {
-        let must_defer = |origin| {
-            command_of(origin, &self.gatherings).is_some_and(|(id, ticket)| {
-                !self.deferred.has_permit(id, ticket) && self.departed.contains(&id)
-            })
+    /// Like [`Self::defer_without_room`], for each part of a large reply.
+    pub(super) fn defer_large(&mut self, link: LinkId, part: &ReplyPart<'_>) {
+        let is_first = !self.upstream.has_parts_of(link, part.id);
+        let Self { deferred, clients, gatherings, departed, .. } = self;
+        // A node then refuses the other reads of a departed client, so that they wait for a permit instead of holding credit.
+        let is_departed = |(id, ticket)| departed.contains(&id) && !deferred.has_permit(id, ticket);
+        let must_defer = |origin| match is_first {
+            true => {
+                deferred.must_defer(origin, part.whole_len as usize, clients, gatherings)
+                    || command_of(origin, gatherings).is_some_and(is_departed)
+            }
+            // The first part may have overtaken the refusal of an earlier read, which will be repeated and see newer values.
+            false => deferred.is_behind_oldest(origin, clients, gatherings),
         };
-        if let Some(read) = self.upstream.withdraw_answered(link, request, must_defer) {
-            self.deferred.add(read, &mut self.clients, &self.gatherings);
+        if let Some(read) = self.upstream.withdraw_answered(link, part.id, must_defer) {
+            deferred.add(read, clients, gatherings);
         }
     }
 
@@ -202,12 +216,8 @@ impl Proxy {
         if !self.deferred.has_new {
             return;
         }
-        let reads = self.upstream.withdraw_queued(|origin| {
-            command_of(origin, &self.gatherings).is_some_and(|(id, ticket)| {
-                self.deferred.by_client.contains_key(&id)
-                    && self.clients.get(id).is_some_and(|client| client.has_read_before(ticket))
-            })
-        });
+        let is_discarded = |origin| self.deferred.is_behind_oldest(origin, &self.clients, &self.gatherings);
+        let reads = self.upstream.withdraw_queued(is_discarded);
         for read in reads {
             self.deferred.add(read, &mut self.clients, &self.gatherings);
         }

@@ -24,16 +24,18 @@ impl WithdrawnRead {
 }
 
 impl Upstream {
-    /// Takes the read with this request id out of its lane, if `is_taken` accepts it and its reply is just starting to arrive.
+    /// Whether some parts of the large reply to this request have arrived already.
+    pub(crate) fn has_parts_of(&mut self, link: LinkId, request: u64) -> bool {
+        self.link_mut(link).and_then(|link| link.large.as_ref()).is_some_and(|large| large.id() == request)
+    }
+
+    /// Takes the read with this request id out of its lane, if `is_taken` accepts it.
     pub(crate) fn withdraw_answered(
         &mut self,
         link: LinkId,
         request: u64,
         is_taken: impl FnOnce(Origin) -> bool,
     ) -> Option<WithdrawnRead> {
-        if self.link_mut(link)?.large.as_ref().is_some_and(|large| large.id() == request) {
-            return None;
-        }
         let flight = self.flights.get(flight_key(request)).filter(|flight| flight.link == link)?;
         let What::Read(key) = flight.what else { return None };
         let call =

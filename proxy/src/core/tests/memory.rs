@@ -200,7 +200,8 @@ fn the_large_reads_of_a_client_that_has_left_go_one_at_a_time_and_its_write_foll
     let client = bench.open("GET a\r\nGET a\r\nSET a newest\r\n");
     let [(link, first), second] = bench.requests()[..] else { panic!("the write waits") };
     bench.proxy.client_close(client);
-    let part = |id| ReplyPart { id, whole_len: 6, bytes: b"+old\r\n" };
+    let large = vec![b'+'; 2 << 20];
+    let part = |id| ReplyPart { id, whole_len: large.len() as u32, bytes: &large };
     assert_eq!(bench.proxy.link_part(link, &part(first), bench.now_us), Ok(None));
     assert!(bench.frames(link).contains(&(Kind::RestUnwanted, first.to_le_bytes().to_vec())));
     bench.answer(second, Status::Refused(TOO_MANY_LARGE));
@@ -211,4 +212,20 @@ fn the_large_reads_of_a_client_that_has_left_go_one_at_a_time_and_its_write_foll
     let open = bench.requests()[0];
     bench.answer(open, Status::Opened(1));
     assert_eq!(bench.requests().len(), 1);
+}
+
+#[test]
+fn a_large_reply_that_has_overtaken_the_refusal_of_an_earlier_read_is_discarded() {
+    let mut bench = Bench::new(many::LEVEL);
+    let client = bench.open("GET a\r\nGET a\r\n");
+    let [first, (link, id)] = bench.requests()[..] else { panic!("both are sent") };
+    let part = |bytes| ReplyPart { id, whole_len: 6, bytes };
+    bench.proxy.link_part(link, &part(b"+ol"), bench.now_us).unwrap();
+    bench.answer(first, Status::Refused(TOO_MANY_LARGE));
+    bench.proxy.link_part(link, &part(b"d\r\n"), bench.now_us).unwrap();
+    for _ in 0..2 {
+        let [again] = bench.requests()[..] else { panic!("one read at a time") };
+        bench.answer(again, Status::Done(b"+new\r\n"));
+        assert_eq!(bench.read(client), b"+new\r\n");
+    }
 }

@@ -1,8 +1,8 @@
 //! Stops working for a client whose large reply the proxy has cancelled.
 //!
-//! That client has left or has no room, so the proxy would discard the replies to its other reads too. Those reads would
-//! still be executed one large reply at a time, and hold credit that other clients wait for. So the node refuses them. If
-//! the client is still there, the proxy sends them again, one command at a time.
+//! That client has usually left or has no room, so the proxy would discard the replies to its other reads too. Those reads
+//! would still be executed one large reply at a time, and hold credit that other clients wait for. So the node refuses them.
+//! If the client is still there, the proxy sends them again, one command at a time.
 
 use crate::log::Disk;
 use crate::shard::{Origin, Ports as _};
@@ -12,7 +12,8 @@ use ringfort_wire::level;
 use ringfort_wire::request::{Status, connection_of};
 
 impl<D: Disk> WorkerCore<D> {
-    /// Drops the rest of large reply `id`, and refuses the reads of its connection that wait because of large replies.
+    /// Drops the rest of large reply `id`, and refuses the reads of its connection that are parked with a large reply, or
+    /// wait in a group behind a delayed read.
     #[cold]
     pub(super) fn drop_unwanted(&mut self, link: u64, id: u64) {
         // This comes first, because a dropped reply no longer shows which group has reads behind it.
