@@ -214,7 +214,7 @@ impl Plan {
     /// No process answers, access is denied, or nobody could change the users afterwards.
     pub(in crate::cli) fn new(target: &Target, mut wanted: Users, source: Source) -> anyhow::Result<Self> {
         let connections = target.connect_all()?;
-        let own = own_user();
+        let own = Login::current().map_or_else(|| DEFAULT_USER.to_owned(), |login| login.user);
         let mut failure = anyhow::anyhow!("the cluster has no address");
         for (Process { address, .. }, client) in connections {
             match client.and_then(|mut client| Ok((current_list(&mut client, &own)?, client))) {
@@ -250,12 +250,16 @@ impl Plan {
     /// Checks the right to create and change users, if the plan needs it. Changes nothing.
     ///
     /// # Errors
-    /// The right is missing, or the cluster does not answer.
+    /// The right is missing.
     pub(in crate::cli) fn check_right(mut self) -> anyhow::Result<()> {
-        if self.edits.iter().any(|edit| edit.wanted.is_some()) {
-            self.client.call(&["ACL", "SETUSER", &own_user()]).context("the users could not be changed")?;
+        if self.edits.iter().all(|edit| edit.wanted.is_none()) {
+            return Ok(());
         }
-        Ok(())
+        // A server checks the right before it reads the rules, so an invalid rule shows the right and changes nothing.
+        match self.client.call(&["ACL", "SETUSER", DEFAULT_USER, "?"]) {
+            Err(error) if error.is::<AccessDenied>() => Err(error.context("the users could not be changed")),
+            _ => Ok(()),
+        }
     }
 
     /// Whether `default` needs no password after the changes.
@@ -307,10 +311,6 @@ impl Plan {
         let [new, changed, deleted] = [(false, true), (true, true), (true, false)].map(count);
         format!("users: {new} {}, {changed} {}, {deleted} {}", words[0], words[1], words[2])
     }
-}
-
-fn own_user() -> String {
-    Login::current().map_or_else(|| DEFAULT_USER.to_owned(), |login| login.user)
 }
 
 /// Returns the reply to ACL LIST, once the process has all committed changes. One that is cut off lists the users as they
