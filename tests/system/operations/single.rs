@@ -142,7 +142,8 @@ fn save_says_that_a_temporary_server_keeps_nothing() {
 fn a_new_server_always_starts_with_its_password() {
     for _ in 0..8 {
         let place = Place::new();
-        let _server = place.start("requirepass a", "");
-        assert!(place.connect().call("PING").starts_with("-NOAUTH"));
+        let server = place.start("requirepass a", "");
+        let reply = place.connect().try_call("PING");
+        assert!(reply.as_ref().is_ok_and(|it| it.starts_with("-NOAUTH")), "{reply:?}\n{}", server.output());
     }
 }

@@ -14,7 +14,7 @@ use rustix::process::Signal;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -94,9 +94,18 @@ fn number() -> u32 {
 pub(crate) fn free_ports(count: usize) -> Vec<SocketAddr> {
     let [_, _, high, low] = std::process::id().to_be_bytes();
     let host = Ipv4Addr::new(127, 1 + high % 250, low, number() as u8);
-    let listeners: Vec<_> =
-        (0..count).map(|_| TcpListener::bind((IpAddr::V4(host), 0)).expect("a free port")).collect();
-    listeners.iter().map(|listener| listener.local_addr().expect("its address")).collect()
+    // A process that another test is just starting keeps copies of these sockets for a moment. So they must neither take a
+    // connection nor keep the port from its server.
+    let bind = || {
+        let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None)?;
+        socket.bind(&SocketAddr::new(IpAddr::V4(host), 0).into())?;
+        socket.set_reuse_address(true).map(|()| socket)
+    };
+    let sockets: Vec<_> = (0..count).map(|_| bind().expect("a free port")).collect();
+    sockets
+        .iter()
+        .map(|socket| socket.local_addr().ok().and_then(|it| it.as_socket()).expect("its address"))
+        .collect()
 }
 
 /// The processes of a test cluster (its nodes and one standalone proxy), with their config file and data.
