@@ -283,7 +283,8 @@ fn a_stopped_proxy_answers_what_it_read_by_tls() {
 
 #[test]
 fn a_tls_client_may_end_its_side_or_die() {
-    let tls = TlsCluster::start_with(Options { nodes: 1, replicas: 1, ..Options::default() }, "");
+    let options = Options { nodes: 1, replicas: 1, has_slow_requests: true, ..Options::default() };
+    let tls = TlsCluster::start_with(options, "");
     let value = vec![b'v'; 16 * MIB];
     let mut plain = tls.cluster.client();
     plain.send(&encode(&[b"SET", b"{t}v", &value])).expect("sent");
