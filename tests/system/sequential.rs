@@ -27,6 +27,11 @@ fn everything_too_much_at_once_loses_nothing_and_stays_in_bounds() {
 }
 
 #[test]
+fn no_link_keeps_the_memory_of_a_large_value() {
+    alone(connections::limits::no_link_keeps_the_memory_of_a_large_value);
+}
+
+#[test]
 fn large_values_pass_by_tls() {
     alone(connections::tls::large_values_pass_by_tls);
 }

@@ -37,8 +37,7 @@ fn insist(cluster: &Cluster, is_by_proxy: bool, args: &[&[u8]]) -> Result<String
     })
 }
 
-#[test]
-fn no_link_keeps_the_memory_of_a_large_value() {
+pub(crate) fn no_link_keeps_the_memory_of_a_large_value() {
     let mut cluster = Cluster::prepare(Options { has_slow_requests: true, ..Options::default() });
     let nodes = [0, 1, 2].map(|n| {
         let id = format!("n{}", n + 1);
