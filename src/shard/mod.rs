@@ -194,6 +194,9 @@ pub trait Ports {
     /// Records that the reply to a read of `group` will leave late, because it is large or slow to compute. Later reads
     /// of the connection must not overtake it.
     fn delay_later_reads(&mut self, _group: GroupId, _origin: Origin) {}
+    /// Undoes [`Ports::delay_later_reads`] for a read that must be executed again.
+    #[doc(hidden)]
+    fn cancel_delay(&mut self, _origin: Origin) {}
     /// Whether another read of the same connection and group is parked, or has a delayed reply that is still unsent.
     fn has_delayed_read(&self, _group: GroupId, _origin: Origin) -> bool {
         false

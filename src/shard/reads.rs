@@ -411,6 +411,12 @@ impl Group {
         if machine.seal().is_some() {
             return Attempt::After(read.after_batch);
         }
+        // This comes before the read can be parked. An earlier read of its connection may wait for the same write, and a
+        // parked read would pass that one.
+        let is_followers = !self.raft.is_leader();
+        if !is_followers && !machine.is_applied(read.session, read.seq) {
+            return Attempt::After(read.after_batch);
+        }
         let room = ports.room(read.origin);
         if room < usize::MAX {
             // Check the size first, to avoid copying megabytes that would be thrown away.
@@ -419,14 +425,10 @@ impl Group {
                 return park(self.id, read, value_bytes, ports, executed);
             }
         }
-        let is_followers = !self.raft.is_leader();
         let (now_ms, lookups) = (self.floor.time_ms(machine.log_time_ms(), now), self.lookups());
         let mut read_ms = read.time_ms.unwrap_or(now_ms).max(machine.log_time_ms());
-        // The read's place in the queues is behind its client's writes, so those must be applied first.
-        if !is_followers
-            && self.slot_waits_of(read.body).has_queue
-            && machine.is_applied(read.session, read.seq)
-        {
+        // The client's writes are applied by now, so the read's place in the queues is behind them.
+        if !is_followers && self.slot_waits_of(read.body).has_queue {
             let mut noted = None;
             let queued = read.queued.unwrap_or_else(|| noted.insert(machine.queue_read(read.body)));
             let after = (read.seq != 0 || read.after_batch != 0).then_some((read.session, read.seq));
@@ -463,9 +465,6 @@ impl Group {
             _ if is_backup_request(read.body) => {
                 Probe::write(machine, self.incarnation, self.raft.applied_index(), scratch);
                 (ReadOutcome::Done, None)
-            }
-            _ if !is_followers && !machine.is_applied(read.session, read.seq) => {
-                (ReadOutcome::AwaitsWrite, None)
             }
             _ if !is_followers
                 && let Some(outcome) =
@@ -699,6 +698,10 @@ impl Group {
                     may_follow: read.may_follow,
                     queued: None,
                 };
+                // A delayed read holds up all others of its connection, so it and the earlier one would wait for each other.
+                if follows_requeued() {
+                    ports.cancel_delay(read.origin);
+                }
                 // Insert it ahead of the reads that were never executed, which arrived later.
                 self.reads.keep(self.reads.requeued, again, read.is_long, None);
                 self.reads.requeued += 1;

@@ -803,6 +803,14 @@ impl Ports for PortTable {
         }
     }
 
+    fn cancel_delay(&mut self, origin: Origin) {
+        if let Origin::Link { link, id } = origin
+            && let Some(state) = self.links.get_mut(link)
+        {
+            state.replies.cancel_delay(id);
+        }
+    }
+
     #[inline]
     fn has_delayed_read(&self, group: GroupId, origin: Origin) -> bool {
         let Origin::Link { link, id } = origin else { return false };

@@ -297,6 +297,11 @@ impl LinkReplies {
         self.delayed.insert(id, group);
     }
 
+    /// Undoes [`Self::delay_later_reads`].
+    pub(super) fn cancel_delay(&mut self, id: u64) {
+        self.delayed.release(id);
+    }
+
     /// Whether read `id` of a group has to wait for another read of its connection.
     #[inline]
     pub(super) fn has_delayed_read(&self, id: u64, group: GroupId) -> bool {

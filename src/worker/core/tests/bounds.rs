@@ -1,6 +1,7 @@
 //! Tests of the order of a connection's reads, and of the limits that all partitions of a worker share.
 
 mod overload;
+mod read_order;
 
 use super::*;
 use ringfort_resp::{Command, Protocol};
@@ -93,6 +94,12 @@ impl Leader {
     fn set(&mut self, args: &[&str]) {
         self.submit(0, args[0], RequestKind::Write, &encode(Command::Set, args));
         self.run(5_000);
+    }
+
+    fn open_session(&mut self, key: &str) -> u64 {
+        self.submit(1, key, RequestKind::OpenSession, &[]);
+        self.run(5_000);
+        self.take_replies().pop().unwrap().1.parse().unwrap()
     }
 
     /// Reads the link until the node has nothing more to send.

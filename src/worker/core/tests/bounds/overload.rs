@@ -21,12 +21,6 @@ impl Leader {
         Self::new(&map)
     }
 
-    fn open_session(&mut self, key: &str) -> u64 {
-        self.submit(1, key, RequestKind::OpenSession, &[]);
-        self.run(5_000);
-        self.take_replies().pop().unwrap().1.parse().unwrap()
-    }
-
     /// Starts a script whose reply is ignored. From now on each turn takes simulated time.
     fn start_script(&mut self, key: &str, script: &str) {
         self.cluster.turns_max = 1;
