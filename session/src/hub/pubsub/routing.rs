@@ -76,6 +76,19 @@ impl Routing {
         !matches!(self.stage, Stage::BySlot | Stage::LastPartition)
     }
 
+    /// Whether the switch has begun, and the leader of `partition` may still publish by slot.
+    pub(in crate::hub) fn is_unaware(&self, partition: u16) -> bool {
+        self.unaware.contains(&partition)
+    }
+
+    /// The serial that the leader of `partition` must confirm before a new subscriber gets any message; 0 for none.
+    ///
+    /// Once the hub has stopped waiting for a leader, nothing else keeps that leader's messages ahead of later ones.
+    pub(in crate::hub) fn overdue_serial(&self, partition: u16) -> u64 {
+        let is_waiting = matches!(self.stage, Stage::AwaitingLeaders { .. });
+        if !is_waiting && self.is_unaware(partition) { self.serial } else { 0 }
+    }
+
     pub(in crate::hub) fn has_held_messages(&self) -> bool {
         !self.held.is_empty()
     }

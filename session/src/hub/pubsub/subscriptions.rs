@@ -131,7 +131,8 @@ impl Hub {
         change.places.iter().find_map(|&place| {
             let mut partitions = if place == EVERYWHERE { self.all_partitions() } else { place..place + 1 };
             partitions.find(|&p| {
-                self.leader(p).is_none_or(|(link, _)| self.links.synced(link, place) < change.serial)
+                let serial = change.serial.max(self.routing.overdue_serial(p));
+                self.leader(p).is_none_or(|(link, _)| self.links.synced(link, place) < serial)
             })
         })
     }

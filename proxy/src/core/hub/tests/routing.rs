@@ -28,6 +28,15 @@ impl Bench {
         self.turn();
     }
 
+    /// Takes a node's requests without answering them, and returns the first serial that it is asked to confirm.
+    fn take_serial(&mut self, node: usize) -> u64 {
+        let serial = |body: &Vec<u8>| match HubRequest::decode(body).unwrap() {
+            HubRequest::Sync { serial } => Some(serial),
+            _ => None,
+        };
+        self.take(node, Kind::Watch).iter().find_map(serial).unwrap()
+    }
+
     /// Like [`Bench::serve`], but returns the publications with their partitions, and `level` for each request that
     /// passes the level on.
     fn routes(&mut self, node: usize) -> Vec<String> {
@@ -71,11 +80,7 @@ fn patterns_and_queries_need_only_the_last_partition() {
 fn a_new_subscription_is_not_overtaken_by_an_older_one() {
     let mut bench = Bench::new();
     bench.send(bench.subscriber, "SUBSCRIBE d");
-    let serial = |body: &Vec<u8>| match HubRequest::decode(body).unwrap() {
-        HubRequest::Sync { serial } => Some(serial),
-        _ => None,
-    };
-    let serial = bench.take(0, Kind::Watch).iter().find_map(serial).unwrap();
+    let serial = bench.take_serial(0);
     let ids = &[(1u64 << 32 | 1).to_le_bytes()];
     let first =
         HubEvent::Message { partition: LAST, publisher: 5, number: 1, ids, channel: b"d", payload: b"x" };
@@ -122,6 +127,24 @@ fn a_client_that_subscribes_during_the_switch_gets_a_held_message_once() {
     bench.serve(2);
     bench.send_events(2, &[new_term(0, 2, 1, false)]);
     assert_eq!(bench.read(client), "subscribe c :1 message c x");
+}
+
+#[test]
+fn a_client_that_subscribes_during_the_switch_gets_the_messages_by_slot_first() {
+    for is_leader_late in [false, true] {
+        let mut bench = Bench::before_the_switch();
+        let client = bench.open("SUBSCRIBE c");
+        let serial = bench.take_serial(1);
+        bench.serve(0);
+        bench.send_events(0, &[message(5, 2, b"y")]);
+        bench.serve(0);
+        if is_leader_late {
+            bench.wait(SECOND_US, &[0, 1]);
+        }
+        bench.send_events(1, &[HubEvent::Synced { serial }, by_slot(1, b"x")]);
+        bench.serve(1);
+        assert_eq!(bench.read(client), "subscribe c :1 message c x message c y", "{is_leader_late}");
+    }
 }
 
 #[test]
