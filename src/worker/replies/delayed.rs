@@ -1,7 +1,8 @@
 //! Keeps the read replies of one connection in order when one of them is late.
 //!
 //! A read is late if it is parked, runs long, or has a reply that is sent in parts. Later reads of the same connection
-//! and group wait for it. Ids do not show which read is later, so only the oldest unanswered read may be recorded here.
+//! and group wait for it. Ids do not show which read is later, so a read is recorded here only if no earlier one still
+//! waits for its execution. If an earlier one has to be repeated, `cancel_delay` removes the later one.
 
 use ringfort_wire::GroupId;
 use ringfort_wire::request::{CONNECTION_SHIFT, connection_of};

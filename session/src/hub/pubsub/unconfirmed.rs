@@ -3,8 +3,8 @@
 //! A leader counts a subscriber as soon as it knows of it, while the confirmation may still wait for other leaders.
 //! Many clients also publish on another connection without waiting for the confirmation.
 //!
-//! When a message is dropped here, so are all earlier ones of its partition: a subscriber may start later, but never
-//! sees a gap.
+//! When a message is dropped here, so are all earlier ones of its partition: a subscriber may start later, but sees no
+//! gap in the messages of one partition.
 
 use super::deliveries::encode;
 use super::subscribed_names::EVERYWHERE;
