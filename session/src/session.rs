@@ -156,6 +156,7 @@ pub struct Session {
     pub(crate) awaited: Option<Ticket>,
     /// The most recent blocking command. The session is blocked while this equals `awaited`.
     pub(crate) blocked: Option<Ticket>,
+    pops: blocked::PopsInFlight,
     pub(crate) hub_ops: hub_ops::HubOps,
     pub(crate) pushes: pushes::Pushes,
     /// Whether the next command is waiting for the end of CLIENT PAUSE.
@@ -210,6 +211,7 @@ impl Session {
             meta_request: None,
             awaited: None,
             blocked: None,
+            pops: blocked::PopsInFlight::default(),
             hub_ops: Default::default(),
             pushes: Default::default(),
             is_paused: false,
@@ -492,7 +494,8 @@ impl Session {
         self.is_disconnected
             || (is_last
                 && self.replies.unanswered() == usize::from(has_hung_up)
-                && self.replies.output_bytes() == 0)
+                && self.replies.output_bytes() == 0
+                && !self.awaits_put_back())
     }
 }
 

@@ -22,6 +22,7 @@ mod waiter;
 pub use claims::{HUB_CLIENT, InternalCommand};
 
 use super::{Caller, Hub, HubClients};
+use crate::Session;
 use crate::acknowledge::{EarlierWrites, LOST};
 use crate::clients::Unblock;
 use crate::commands::blocking::{Goal, Timeout, Wait};
@@ -184,7 +185,7 @@ impl Hub {
             {
                 Next::error(&session.connection.deny(&rights, &denial))
             }
-            EarlierWrites::Committed => self.decide(&mut waiter, unblocked),
+            EarlierWrites::Committed => self.decide(&mut waiter, unblocked, session),
             EarlierWrites::Unconfirmed => self.await_commits(&mut waiter, unblocked),
             EarlierWrites::Lost => Next::error(LOST),
         };
@@ -219,7 +220,7 @@ impl Hub {
     }
 
     /// Advances a waiter by one step: replies, starts a claim, or says how long to wait.
-    fn decide(&mut self, waiter: &mut Waiter, unblocked: Option<Unblock>) -> Next {
+    fn decide(&mut self, waiter: &mut Waiter, unblocked: Option<Unblock>, session: &mut Session) -> Next {
         if let Some(reply) = waiter.take_reply() {
             return Next::Reply(reply);
         }
@@ -276,7 +277,7 @@ impl Hub {
             // The pause holds back only waiters that were already blocked, not a first attempt or a reply that is half
             // collected.
             if !is_paused || !waiter.is_settled || waiter.has_stream_entries() {
-                return self.claim(waiter, position);
+                return self.claim(waiter, position, session);
             }
             self.waits.paused.insert(waiter.number);
         }

@@ -8,6 +8,15 @@ use crate::{Session, Ticket};
 
 /// Most input buffered behind a blocking command. A client that sends more is disconnected.
 const BEHIND_BYTES_MAX: usize = 64 << 20;
+/// How long after its last pop began the connection of a client that has hung up may stay open, µs.
+const PUT_BACK_WAIT_US: u64 = 5_000_000;
+
+/// The pops for one client whose elements are neither in their key nor with the client's waiter.
+#[derive(Debug, Default)]
+pub(crate) struct PopsInFlight {
+    count: u32,
+    overdue_us: u64,
+}
 
 impl Session {
     /// Marks the command with this ticket as blocking. Until it is answered nothing is decoded, and a client that
@@ -21,10 +30,31 @@ impl Session {
         self.blocked.is_some() && self.blocked == self.awaited
     }
 
-    /// Whether the client has left while blocked. The session is then over once the earlier replies are sent.
+    /// Whether the client has left while blocked. The session is then over once the earlier replies are sent, and
+    /// what was popped for it is put back.
     pub fn has_hung_up(&self) -> bool {
         self.is_blocked()
             && (self.is_input_ended || self.is_closing || BEHIND_BYTES_MAX < self.input.len() - self.start)
+    }
+
+    /// Counts a pop for this client, until [`Self::end_pop`].
+    pub(crate) fn begin_pop(&mut self) {
+        self.pops.count += 1;
+        self.pops.overdue_us = self.connection.clients.now_us() + PUT_BACK_WAIT_US;
+    }
+
+    /// Records that a pop took nothing, or that its element has reached the waiter or was put back.
+    pub(crate) fn end_pop(&mut self) {
+        self.pops.count = self.pops.count.saturating_sub(1);
+    }
+
+    /// Whether a client that has closed its sending side must still wait for the end of the connection. That end tells
+    /// it that no element was taken, which is not certain while this process could die with one.
+    pub(crate) fn awaits_put_back(&self) -> bool {
+        self.pops.count != 0
+            && self.is_input_ended
+            && !self.is_closing
+            && self.connection.clients.now_us() < self.pops.overdue_us
     }
 
     /// Whether a reply would reach nobody.

@@ -7,10 +7,10 @@
 
 use super::waiter::Waiter;
 use super::{NO_LEADER, Next, PATIENCE_US, TOO_MANY};
-use crate::Ticket;
 use crate::commands::blocking::Goal;
 use crate::hub::{Hub, HubClients, SWEEP_US};
 use crate::slab::Slab;
+use crate::{Session, Ticket};
 use core::mem::take;
 use core::ops::Range;
 use ringfort_resp::internal::ErrorClass;
@@ -45,6 +45,8 @@ pub struct InternalCommand {
 
 #[derive(Debug)]
 struct PutBack {
+    /// The client for which the element was popped.
+    client: u64,
     slot: Slot,
     body: Vec<u8>,
     tries: u64,
@@ -54,6 +56,7 @@ struct PutBack {
 enum Purpose {
     /// `lock_name` is empty for other goals than a lock, whose replies name their key.
     Claim {
+        client: u64,
         waiter: u64,
         keys: Range<usize>,
         goal: Goal,
@@ -107,8 +110,8 @@ impl Claims {
     }
 
     /// Handles the reply to a put-back: queues a retry, or logs that the element is lost.
-    fn settle_put_back(&mut self, put_back: PutBack, answer: &[u8]) {
-        let Some(error) = answer.strip_prefix(b"-") else { return };
+    fn settle_put_back(&mut self, put_back: PutBack, answer: &[u8], clients: &mut impl HubClients) {
+        let Some(error) = answer.strip_prefix(b"-") else { return end_pop(put_back.client, clients) };
         let class = ErrorClass::of_text(error);
         // Retrying cannot fix WRONGTYPE, and after an unknown outcome it could insert the element twice.
         let is_final = matches!(class, ErrorClass::WrongType | ErrorClass::OutcomeUnknown);
@@ -118,6 +121,7 @@ impl Claims {
         } else if is_final || PUT_BACK_TRIES <= put_back.tries {
             let (slot, error) = (put_back.slot.0, String::from_utf8_lossy(error.trim_ascii_end()));
             tracing::warn!(slot, %error, "could not put back an element that was popped for a disconnected client");
+            end_pop(put_back.client, clients);
         } else {
             self.refused.push(PutBack { tries: put_back.tries + 1, ..put_back });
         }
@@ -148,7 +152,7 @@ impl Hub {
     }
 
     /// Starts a claim for the offer on the key at `position`.
-    pub(super) fn claim(&mut self, waiter: &mut Waiter, position: usize) -> Next {
+    pub(super) fn claim(&mut self, waiter: &mut Waiter, position: usize, session: &mut Session) -> Next {
         // Abandoned pops pile up while a partition is down, so bound them. A waiter that has read stream entries must
         // not lose them to this error.
         if self.waits.waiters.len() + ORPHANS_MAX <= self.waits.claims.len() && !waiter.has_stream_entries() {
@@ -157,8 +161,8 @@ impl Hub {
         let (keys, wait) = (waiter.use_offer(position), &waiter.wait);
         let (goal, slot, body) = (wait.goal, wait.slots[position], wait.claim(keys.clone()));
         let lock_name = if goal == Goal::Lock { wait.key(0).into() } else { Box::default() };
-        let purpose =
-            Purpose::Claim { waiter: waiter.number, keys, goal, slot, database: wait.database, lock_name };
+        let (client, database) = (waiter.caller.client, wait.database);
+        let purpose = Purpose::Claim { client, waiter: waiter.number, keys, goal, slot, database, lock_name };
         let id = match waiter.is_claim_distributed() {
             true => self.waits.claims.submit_distributed(purpose, body),
             false => self.waits.claims.submit(purpose, slot, wait.is_tls, body),
@@ -166,6 +170,7 @@ impl Hub {
         // Only a pop or the claim of a lock can be abandoned. Any other claim cannot be undone, and the host answers it by its own deadline.
         let until_us = match goal.has_put_back() {
             true => {
+                session.begin_pop();
                 waiter.end_us.max(self.now_us).saturating_add(PATIENCE_US).min(self.now_us + self.deadline_us)
             }
             false => u64::MAX,
@@ -202,23 +207,26 @@ impl Hub {
         let (waits, mut put_backs) = (&mut self.waits, Vec::new());
         for (id, answer) in take(&mut waits.claims.answers) {
             match waits.claims.in_flight.remove(id) {
-                Some(Purpose::Claim { waiter: number, keys, goal, slot, database, lock_name }) => {
+                Some(Purpose::Claim { client, waiter: number, keys, goal, slot, database, lock_name }) => {
                     waits.woken.push(number);
                     if let Some(waiter) = waits.waiters.get_mut(&number) {
                         let is_there =
                             clients.session(waiter.caller.client).is_some_and(|session| !session.is_gone());
                         if is_there && waiter.end_claim(id, keys.start) {
                             waiter.claimed(keys, answer, self.now_us);
+                            if goal.has_put_back() {
+                                end_pop(client, clients);
+                            }
                             continue;
                         }
                         waiter.pass(keys);
                     }
                     // Nobody will receive this reply, so undo the pop.
-                    put_backs.extend(undo(goal, database, &lock_name, &answer).map(|body| PutBack {
-                        slot,
-                        body,
-                        tries: 0,
-                    }));
+                    match undo(goal, database, &lock_name, &answer) {
+                        Some(body) => put_backs.push(PutBack { client, slot, body, tries: 0 }),
+                        None if goal.has_put_back() => end_pop(client, clients),
+                        None => {}
+                    }
                 }
                 Some(Purpose::Probe { waiter: number })
                     if ErrorClass::of(&answer) == Some(ErrorClass::Moved) =>
@@ -228,7 +236,7 @@ impl Hub {
                         waits.woken.push(number);
                     }
                 }
-                Some(Purpose::PutBack(put_back)) => waits.claims.settle_put_back(put_back, &answer),
+                Some(Purpose::PutBack(put_back)) => waits.claims.settle_put_back(put_back, &answer, clients),
                 Some(Purpose::Probe { .. }) | None => {}
             }
         }
@@ -238,6 +246,12 @@ impl Hub {
         }
         // Put back in reverse order, so that the element popped first ends up at the end of the list again.
         put_backs.into_iter().rev().for_each(|put_back| waits.claims.put_back(put_back));
+    }
+}
+
+fn end_pop(client: u64, clients: &mut impl HubClients) {
+    if let Some(session) = clients.session(client) {
+        session.end_pop();
     }
 }
 

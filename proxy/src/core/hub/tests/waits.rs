@@ -81,6 +81,37 @@ fn what_was_popped_for_a_client_that_is_gone_is_put_back() {
 }
 
 #[test]
+fn the_connection_of_a_client_that_has_hung_up_ends_only_after_the_put_back() {
+    for replies in [&[POPPED, b":1\r\n"][..], &[POPPED, b"-WRONGTYPE other\r\n"], &[b"*-1\r\n"]] {
+        let (mut bench, client) = Bench::with_waiter("BLPOP c 0");
+        bench.send_events(0, &[OFFER]);
+        bench.proxy.client_end_input(client);
+        for reply in replies {
+            assert!(!bench.proxy.client_is_over(client));
+            bench.execute(reply).unwrap();
+        }
+        assert!(bench.proxy.client_is_over(client));
+    }
+}
+
+#[test]
+fn a_client_that_has_hung_up_does_not_wait_for_a_delivered_or_overdue_pop() {
+    let (mut bench, client) = Bench::with_waiter("BLPOP c 0");
+    bench.send_events(0, &[OFFER]);
+    bench.execute(POPPED);
+    assert_eq!(bench.read(client), "c x");
+    bench.send(client, "BLPOP c 0");
+    bench.proxy.client_end_input(client);
+    assert!(bench.proxy.client_is_over(client));
+
+    let (mut bench, client) = Bench::with_waiter("BLPOP c 0");
+    bench.send_events(0, &[OFFER]);
+    bench.proxy.client_end_input(client);
+    bench.wait(6 * SECOND_US, &[0]);
+    assert!(bench.proxy.client_is_over(client) && bench.proxy.has_claims());
+}
+
+#[test]
 fn an_unsharded_database_is_waited_for_and_put_back_to_in_its_own_partition() {
     let mut bench = Bench::new();
     let client = bench.open("SELECT 31\nBLPOP b c 0");
