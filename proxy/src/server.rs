@@ -55,6 +55,8 @@ use tokio::sync::{Notify, mpsc, watch};
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long a stopping proxy waits for its clients: the deadline of the last command, plus time to send its reply.
 const STOP_GRACE: Duration = Duration::from_millis(5500);
+/// How long a stopping proxy waits for blocking pops, whose elements only it can put back.
+const POPS_GRACE: Duration = Duration::from_secs(15);
 
 /// How to run a proxy.
 #[derive(Debug, Clone)]
@@ -211,7 +213,7 @@ impl Running {
 
     /// Shuts down gracefully, within 5.5 s. The proxy frees its ports at once, answers every command that it has read,
     /// and closes each connection once its replies are sent. Later commands are not executed, so clients can safely
-    /// resend them elsewhere.
+    /// resend them elsewhere. While a blocking pop is in flight to a stalled partition, it waits for up to 15 s.
     ///
     /// # Cancel safety
     /// Dropping the future only stops the waiting. The threads continue until they are done or the process exits.

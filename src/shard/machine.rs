@@ -663,8 +663,15 @@ impl PartitionMachine {
                             Command::PutBack => {
                                 // The elements were popped before the database began to follow, and must not be lost.
                                 self.store.set_importing(self.store.is_following(body.database()));
-                                self.put_back(context, &args, steps, &mut writer)
+                                self.put_back(context, body.database(), &args, steps, &mut writer)
                             }
+                            _ if put_back::is_blocking_pop(command) => self.pop_for_hub(
+                                context,
+                                (body.database(), command),
+                                &args,
+                                steps,
+                                &mut writer,
+                            ),
                             Command::Follow => {
                                 self.apply_follow(&args, &mut writer);
                                 None

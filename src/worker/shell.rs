@@ -277,8 +277,10 @@ impl Shell {
         for send in sends {
             spawn_local(Rc::clone(self).send_snapshot(send));
         }
-        if self.is_leaving.get() && self.core.borrow().has_left() {
-            self.inbox.has_left.store(true, Ordering::Release);
+        if self.is_leaving.get() {
+            let core = self.core.borrow();
+            self.inbox.are_pops_done.store(!core.has_pops(), Ordering::Release);
+            self.inbox.has_left.fetch_or(core.has_left(), Ordering::Release);
         }
     }
 

@@ -50,6 +50,7 @@ pub mod many;
 pub mod map;
 pub mod meta;
 pub mod monitored;
+mod put_back;
 pub mod read_index;
 pub mod request;
 pub mod script;
@@ -86,6 +87,7 @@ pub mod internal {
         change_cluster_id, has_predecessor, is_stopped, replaces, stop, succeeds,
     };
     pub use crate::meta::change::MetaChange;
+    pub use crate::put_back::{EXPIRING, put_key_expiry, take_key_expiry};
     pub use crate::worker_stats::report::WorkerReport;
 }
 

@@ -107,6 +107,10 @@ impl Proxy {
         self.hub.has_claims()
     }
 
+    pub(crate) fn has_pops(&self) -> bool {
+        self.hub.has_pops()
+    }
+
     /// Whether the client is in a blocking command.
     pub fn client_is_waiting(&self, id: ClientId) -> bool {
         self.clients.get(id.0).is_some_and(|client| client.session.is_blocked())

@@ -1,7 +1,7 @@
 //! One worker: a core, its clients and its links. It has a thread of its own, or shares that of a node's worker.
 
 use super::link::{self, NodeLink};
-use super::{Accepted, STOP_GRACE, Shared, control, random, wall_us};
+use super::{Accepted, POPS_GRACE, STOP_GRACE, Shared, control, random, wall_us};
 use crate::{Proxy, WantedLink};
 use core::cell::{Cell, RefCell, RefMut};
 use core::pin::Pin;
@@ -43,6 +43,8 @@ pub(super) struct Worker {
     pub(super) read_buffer: RefCell<Box<[u8]>>,
     /// When the remaining clients are disconnected, in µs; `None` until the shutdown starts.
     stop_at_us: Cell<Option<u64>>,
+    /// Whether `stop_at_us` was postponed for blocking pops.
+    awaits_pops: Cell<bool>,
     process_info_due_us: Cell<u64>,
 }
 
@@ -111,6 +113,7 @@ impl ProxyWorker {
             local_link: Cell::new(None),
             read_buffer: RefCell::new(vec![0; READ_BYTES].into_boxed_slice()),
             stop_at_us: Cell::new(None),
+            awaits_pops: Cell::new(false),
             process_info_due_us: Cell::new(0),
             shared,
         });
@@ -160,11 +163,15 @@ impl ProxyWorker {
     /// stopped, and the worker should be dropped.
     pub fn send(&mut self, now_us: u64, cx: &mut Context<'_>) -> Poll<()> {
         self.worker.send();
+        // This comes before the timer, because it may postpone the stop.
+        if self.worker.has_stopped(now_us) {
+            return Poll::Ready(());
+        }
         let next_us = self.worker.core.borrow().next_wakeup_us();
         if let Some(at_us) = next_us.into_iter().chain(self.worker.stop_at_us.get()).min() {
             self.wakeup.no_later_than(at_us, now_us, cx);
         }
-        if self.worker.has_stopped(now_us) { Poll::Ready(()) } else { Poll::Pending }
+        Poll::Pending
     }
 }
 
@@ -224,13 +231,21 @@ impl Worker {
     /// Whether the shutdown is complete: all clients are gone, or the grace period is over.
     fn has_stopped(&self, now_us: u64) -> bool {
         let Some(stop_at_us) = self.stop_at_us.get() else { return false };
-        let (clients, is_late) = (self.clients.count(), stop_at_us <= now_us);
+        let (core, clients) = (self.core.borrow(), self.clients.count());
+        let is_late = stop_at_us <= now_us || self.awaits_pops.get() && !core.has_pops();
+        if is_late && core.has_pops() {
+            if !self.awaits_pops.replace(true) {
+                tracing::info!("waiting for blocking pops that are still in flight");
+                self.stop_at_us.set(Some(stop_at_us + (POPS_GRACE - STOP_GRACE).as_micros() as u64));
+                return false;
+            }
+            tracing::warn!("the elements of blocking pops in flight may be lost by the shutdown");
+        }
         if is_late && clients > 0 {
             tracing::warn!(clients, "some clients did not receive all their replies before the shutdown");
         }
         // Also wait for what outlives its client. Exiting now would lose a popped element that has to be put back, or a write
         // that only its leader has, or leave the slots of a transaction held.
-        let core = self.core.borrow();
         let writes = core.unconfirmed_writes();
         if is_late && writes > 0 {
             tracing::warn!(

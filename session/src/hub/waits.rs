@@ -202,7 +202,7 @@ impl Hub {
             Next::Reply(reply) => {
                 session.end_wait();
                 self.dismiss(&waiter);
-                waiter.caller.answer(&reply, clients);
+                waiter.caller.answer(&waiter.unknown_outcome(&reply).unwrap_or(reply), clients);
             }
         }
     }

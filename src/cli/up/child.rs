@@ -27,8 +27,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(5);
 /// A child that ran this long counts as healthy, and its restart delay is reset to [`BACKOFF_MIN`].
 const HEALTHY_AFTER: Duration = Duration::from_secs(10);
 
-/// Time that a child gets after SIGTERM before it is killed. This is twice a node's worst case, in which clients of its
-/// built-in proxy do not read their replies and no other node can take its leaderships.
+/// Time that a child gets after SIGTERM before it is killed. A node's worst case is 18 s: a blocking pop of its built-in
+/// proxy is never answered, and no other node can take its leaderships.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The supervisor's phases, in the order in which they occur.

@@ -8,10 +8,13 @@ use crate::worker::shared::{NodeState, Shared};
 use crate::worker::shell::{Inbox, Input};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::{Sleep, sleep};
 
 /// How long a stopping node waits for its leadership transfers.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often a stopping node checks whether its leadership transfers are done.
+/// How long after the signal a stopping node waits for blocking pops, whose elements only it can put back.
+const POPS_TIMEOUT: Duration = Duration::from_secs(15);
+/// How often a stopping node checks whether its leadership transfers and pops are done.
 const LEAVE_POLL: Duration = Duration::from_millis(10);
 
 pub(super) async fn stop(
@@ -24,11 +27,13 @@ pub(super) async fn stop(
     let shared = &control.shared;
     shared.set_state(NodeState::Leaving);
     let leave = async {
+        let pops_timeout = sleep(POPS_TIMEOUT);
         // Let the built-in proxy answer its pending requests while this node is still the leader.
         if let Some(proxy) = services.proxy {
             proxy.finish().await;
         }
         hand_over(shared, &inboxes).await;
+        await_pops(&inboxes, pops_timeout).await;
     };
     tokio::select! {
         () = leave => {}
@@ -70,13 +75,28 @@ async fn hand_over(shared: &Shared, inboxes: &[Arc<Inbox>]) {
     for inbox in inboxes {
         inbox.push(Input::Leave);
     }
-    let left = async {
-        while !inboxes.iter().all(|inbox| inbox.has_left()) {
-            tokio::time::sleep(LEAVE_POLL).await;
-        }
-    };
+    let left = until(|| inboxes.iter().all(|inbox| inbox.has_left()));
     if tokio::time::timeout(LEAVE_TIMEOUT, left).await.is_err() {
         tracing::warn!(node = %shared.node, "some leaderships could not be handed over, or a blocking pop is still in flight");
+    }
+}
+
+/// Waits until the pops of the cluster port's clients are delivered or put back.
+async fn await_pops(inboxes: &[Arc<Inbox>], timeout: Sleep) {
+    let are_done = || inboxes.iter().all(|inbox| inbox.are_pops_done());
+    if are_done() {
+        return;
+    }
+    tracing::info!("waiting for blocking pops that are still in flight");
+    tokio::select! {
+        () = until(are_done) => {}
+        () = timeout => tracing::warn!("the elements of blocking pops in flight may be lost by the shutdown"),
+    }
+}
+
+async fn until(is_done: impl Fn() -> bool) {
+    while !is_done() {
+        sleep(LEAVE_POLL).await;
     }
 }
 

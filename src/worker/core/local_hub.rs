@@ -200,6 +200,10 @@ impl<D: Disk> WorkerCore<D> {
         self.local_hub.hub.has_claims()
     }
 
+    pub(crate) fn has_pops(&self) -> bool {
+        self.local_hub.hub.has_pops()
+    }
+
     /// Handles the complete frames at the start of `bytes`, received on a hub link. Returns their total length.
     ///
     /// # Errors

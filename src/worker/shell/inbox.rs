@@ -75,6 +75,7 @@ pub struct Inbox {
     pub(super) proxy_reply_bytes: std::sync::atomic::AtomicUsize,
     pub(super) turns: Arc<Turns>,
     pub(super) has_left: std::sync::atomic::AtomicBool,
+    pub(super) are_pops_done: std::sync::atomic::AtomicBool,
 }
 
 impl Inbox {
@@ -111,6 +112,11 @@ impl Inbox {
     /// Whether every leadership has been handed over since [`Input::Leave`].
     pub fn has_left(&self) -> bool {
         self.has_left.load(Ordering::Acquire)
+    }
+
+    /// Whether the worker has seen [`Input::Leave`], and has no blocking pop or put-back in flight.
+    pub(crate) fn are_pops_done(&self) -> bool {
+        self.are_pops_done.load(Ordering::Acquire)
     }
 }
 

@@ -190,6 +190,8 @@ impl World {
             }
             None if self.queues.is_done || STEADY.len() <= w && self.rng.one_in(8) => {}
             None => return Ok(Some(call)),
+            // Only the death of its process excuses a pop that was given up.
+            Some(Value::Error(error)) if error.contains("is put back") => {}
             Some(Value::Error(error)) => {
                 self.queues.excused[of] += usize::from(error.contains("outcome unknown"))
             }

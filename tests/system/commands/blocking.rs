@@ -1,8 +1,9 @@
-//! Blocking commands during a leadership transfer, the death of a leader, and a stop of the proxy.
+//! Blocking commands during a leadership transfer, the death of a leader, and a planned stop.
 
 use crate::support::client::{Client, encode_line, moved_to};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::eventually;
+use rustix::process::Signal;
 
 /// Sends a blocking command, and returns once the process that `witness` is connected to reports `count` blocked
 /// clients.
@@ -96,4 +97,60 @@ fn waiters_keep_their_order_through_a_hand_over_and_a_kill() {
     let mut last = block(cluster.client(), "BLPOP jobs 0", &mut client, 1);
     cluster.stop_proxy();
     assert_eq!(last.rest(), "");
+}
+
+/// Stops the proxy, or else the leading node, while the pop of one of its clients waits for a majority. Returns whether
+/// the process has waited for the pop. On a busy machine the pop may not begin, or the majority may return too late.
+fn stop_during_a_pop(is_of_proxy: bool) -> bool {
+    let mut cluster = Cluster::start(Options::default());
+    cluster.wait_for_preferred_leaders();
+    let leader = cluster.leader_of("jobs");
+    let followers = [1, 2].map(|n| (leader + n) % 3);
+    let connect = |to_proxy| if to_proxy { cluster.client() } else { cluster.node_client(leader) };
+    let (mut near, mut far) = (connect(is_of_proxy), connect(!is_of_proxy));
+    let waiter = block(connect(is_of_proxy), "BLPOP jobs 0", &mut near, 1);
+
+    // The pause keeps the waiter from using its offer until the followers have stopped.
+    assert_eq!(near.call("CLIENT PAUSE 600000 WRITE"), "+OK\r\n");
+    assert_eq!(
+        [far.call("RPUSH jobs x"), far.call("EXPIREAT jobs 9000000000"), near.call("LLEN jobs")],
+        [":1\r\n"; 3]
+    );
+    followers.iter().for_each(|n| cluster.node(*n).signal(Signal::STOP));
+    assert_eq!(near.call("CLIENT UNPAUSE"), "+OK\r\n");
+    // The pop has begun by the time that a later write has failed.
+    assert!(near.call("DEL {jobs}other").starts_with('-'));
+    drop(waiter);
+
+    let process = if is_of_proxy { cluster.proxy() } else { cluster.node(leader) };
+    process.signal(Signal::TERM);
+    let has_waited = eventually("the stop", START, || {
+        let waits = process.output().contains("waiting for blocking pops");
+        (waits || !process.is_running()).then_some(waits).ok_or_else(|| process.output())
+    });
+    followers.iter().for_each(|n| cluster.node(*n).signal(Signal::CONT));
+    let process = if is_of_proxy { cluster.proxy() } else { cluster.node(leader) };
+    assert!(process.exit_status(START).success());
+    if process.output().contains("blocking pops in flight may be lost") {
+        return false;
+    }
+    if is_of_proxy {
+        cluster.start_proxy();
+    } else {
+        cluster.start_node(leader);
+    }
+    cluster.wait_until_serving();
+    let mut client = cluster.client();
+    assert_eq!([client.call("LLEN jobs"), client.call("EXPIRETIME jobs")], [":1\r\n", ":9000000000\r\n"]);
+    has_waited
+}
+
+#[test]
+fn a_stopping_proxy_waits_until_it_has_put_an_element_back() {
+    assert!((0..5).any(|_| stop_during_a_pop(true)));
+}
+
+#[test]
+fn a_stopping_node_waits_until_it_has_put_an_element_back() {
+    assert!((0..5).any(|_| stop_during_a_pop(false)));
 }

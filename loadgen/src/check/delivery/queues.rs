@@ -12,7 +12,7 @@ use super::link::{Answer, CallError, Link};
 use super::round::{FOREIGN, Round, Topic, draw_timeout, text};
 use crate::rng::Rng;
 
-/// A proxy waits for a pop in flight until a second after the command's timeout. This is a little less.
+/// A proxy waits for a pop in flight until at least a second after the command's timeout. This is a little less.
 const POP_LATE: Duration = Duration::from_millis(900);
 /// Whatever the timeout, a proxy waits 5 s for a pop before it tries the other keys. This is a little less.
 const POP_WAIT_MAX: Duration = Duration::from_millis(4_500);

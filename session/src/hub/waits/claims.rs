@@ -16,6 +16,7 @@ use core::ops::Range;
 use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::{Command, Protocol, Value, lock, reply};
 use ringfort_ring::Slot;
+use ringfort_wire::internal::{EXPIRING, take_key_expiry};
 use ringfort_wire::request::CommandBody;
 
 /// The client in whose name a host executes [`InternalCommand`]s; no [`Slab`] has this key.
@@ -70,6 +71,16 @@ enum Purpose {
     PutBack(PutBack),
 }
 
+impl Purpose {
+    fn is_patient(&self) -> bool {
+        match self {
+            Self::Claim { goal, .. } => goal.has_put_back(),
+            Self::PutBack(_) => true,
+            Self::Probe { .. } => false,
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Claims {
     in_flight: Slab<Purpose>,
@@ -88,11 +99,7 @@ impl Claims {
 
     fn submit(&mut self, purpose: Purpose, slot: Slot, is_tls: bool, body: Vec<u8>) -> u64 {
         let is_write = !matches!(purpose, Purpose::Claim { goal: Goal::Read, .. } | Purpose::Probe { .. });
-        let is_patient = match purpose {
-            Purpose::Claim { goal, .. } => goal.has_put_back(),
-            Purpose::PutBack(_) => true,
-            Purpose::Probe { .. } => false,
-        };
+        let is_patient = purpose.is_patient();
         let id = self.in_flight.insert(purpose);
         self.commands.push(InternalCommand { ticket: Ticket(id), slot, is_write, is_patient, is_tls, body });
         id
@@ -151,6 +158,13 @@ impl Hub {
         self.waits.claims.len() != 0
     }
 
+    /// Like [`Hub::has_claims`], but only for the claims that may need a put-back, and for the put-backs.
+    #[doc(hidden)]
+    pub fn has_pops(&self) -> bool {
+        let claims = &self.waits.claims;
+        !claims.refused.is_empty() || claims.in_flight.values().any(Purpose::is_patient)
+    }
+
     /// Starts a claim for the offer on the key at `position`.
     pub(super) fn claim(&mut self, waiter: &mut Waiter, position: usize, session: &mut Session) -> Next {
         // Abandoned pops pile up while a partition is down, so bound them. A waiter that has read stream entries must
@@ -171,7 +185,10 @@ impl Hub {
         let until_us = match goal.has_put_back() {
             true => {
                 session.begin_pop();
-                waiter.end_us.max(self.now_us).saturating_add(PATIENCE_US).min(self.now_us + self.deadline_us)
+                // A pop that is given up ends in an error, so it gets as much time as any other write.
+                let late_us = if goal == Goal::Lock { PATIENCE_US } else { self.deadline_us };
+                let until_us = waiter.end_us.saturating_add(late_us).max(self.now_us + PATIENCE_US);
+                until_us.min(self.now_us + self.deadline_us)
             }
             false => u64::MAX,
         };
@@ -205,9 +222,10 @@ impl Hub {
     /// Handles the replies to internal commands, and puts back the elements that no client will receive.
     pub(super) fn settle_claims(&mut self, clients: &mut impl HubClients) {
         let (waits, mut put_backs) = (&mut self.waits, Vec::new());
-        for (id, answer) in take(&mut waits.claims.answers) {
+        for (id, mut answer) in take(&mut waits.claims.answers) {
             match waits.claims.in_flight.remove(id) {
                 Some(Purpose::Claim { client, waiter: number, keys, goal, slot, database, lock_name }) => {
+                    let expiry = matches!(goal, Goal::Pop(_)).then(|| take_key_expiry(&mut answer)).flatten();
                     waits.woken.push(number);
                     if let Some(waiter) = waits.waiters.get_mut(&number) {
                         let is_there =
@@ -222,7 +240,7 @@ impl Hub {
                         waiter.pass(keys);
                     }
                     // Nobody will receive this reply, so undo the pop.
-                    match undo(goal, database, &lock_name, &answer) {
+                    match undo(goal, database, &lock_name, &answer, expiry) {
                         Some(body) => put_backs.push(PutBack { client, slot, body, tries: 0 }),
                         None if goal.has_put_back() => end_pop(client, clients),
                         None => {}
@@ -255,8 +273,8 @@ fn end_pop(client: u64, clients: &mut impl HubClients) {
     }
 }
 
-/// Builds the command that undoes a claim, given its reply. Returns `None` if nothing was taken.
-fn undo(goal: Goal, database: u8, lock_name: &[u8], answer: &[u8]) -> Option<Vec<u8>> {
+/// Builds the command that undoes a claim, given its reply and its key's expiry. Returns `None` if nothing was taken.
+fn undo(goal: Goal, database: u8, lock_name: &[u8], answer: &[u8], expiry: Option<u64>) -> Option<Vec<u8>> {
     if goal == Goal::Lock {
         let (release, token) = (Command::LockRelease.spec().name, reply::integer(answer)?.to_string());
         return Some(encode_put_back(
@@ -268,7 +286,11 @@ fn undo(goal: Goal, database: u8, lock_name: &[u8], answer: &[u8]) -> Option<Vec
     let mut words = Vec::new();
     flatten(reply::parse(answer).ok()??.0, &mut words);
     let (key, popped) = words.split_first()?;
-    let mut args = vec![push.spec().name.as_bytes(), key];
+    let (name, expiry) = (push.spec().name.as_bytes(), expiry.map(|ms| ms.to_string()));
+    let mut args = match &expiry {
+        Some(expiry) => vec![EXPIRING, key, expiry.as_bytes(), name],
+        None => vec![name, key],
+    };
     if push == Command::ZAdd {
         // Do not overwrite a score that was set in the meantime.
         args.push(b"NX");
