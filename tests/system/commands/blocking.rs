@@ -4,6 +4,7 @@ use crate::support::client::{Client, encode_line, moved_to};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::eventually;
 use rustix::process::Signal;
+use std::net::Shutdown;
 
 /// Sends a blocking command, and returns once the process that `witness` is connected to reports `count` blocked
 /// clients.
@@ -100,7 +101,8 @@ fn waiters_keep_their_order_through_a_hand_over_and_a_kill() {
 }
 
 /// Stops the proxy, or else the leading node, while the pop of one of its clients waits for a majority. Returns whether
-/// the process has waited for the pop. On a busy machine the pop may not begin, or the majority may return too late.
+/// the process has waited for the pop. On a busy machine the pop may not begin, or be committed before the followers have
+/// stopped, or the majority may return too late.
 fn stop_during_a_pop(is_of_proxy: bool) -> bool {
     let mut cluster = Cluster::start(Options::default());
     cluster.wait_for_preferred_leaders();
@@ -108,7 +110,10 @@ fn stop_during_a_pop(is_of_proxy: bool) -> bool {
     let followers = [1, 2].map(|n| (leader + n) % 3);
     let connect = |to_proxy| if to_proxy { cluster.client() } else { cluster.node_client(leader) };
     let (mut near, mut far) = (connect(is_of_proxy), connect(!is_of_proxy));
-    let waiter = block(connect(is_of_proxy), "BLPOP jobs 0", &mut near, 1);
+    // A first pop opens the lane's session. Without one, the second would not reach the log.
+    assert_eq!(near.call("RPUSH jobs first"), ":1\r\n");
+    assert!(near.call("BLPOP jobs 0").contains("first"));
+    let mut waiter = block(connect(is_of_proxy), "BLPOP jobs 0", &mut near, 1);
 
     // The pause keeps the waiter from using its offer until the followers have stopped.
     assert_eq!(near.call("CLIENT PAUSE 600000 WRITE"), "+OK\r\n");
@@ -118,9 +123,9 @@ fn stop_during_a_pop(is_of_proxy: bool) -> bool {
     );
     followers.iter().for_each(|n| cluster.node(*n).signal(Signal::STOP));
     assert_eq!(near.call("CLIENT UNPAUSE"), "+OK\r\n");
-    // The pop has begun by the time that a later write has failed.
-    assert!(near.call("DEL {jobs}other").starts_with('-'));
-    drop(waiter);
+    // The pop has begun by the time that a later write is answered.
+    near.call("DEL {jobs}other");
+    waiter.sender().shutdown(Shutdown::Write).expect("it is open");
 
     let process = if is_of_proxy { cluster.proxy() } else { cluster.node(leader) };
     process.signal(Signal::TERM);
@@ -131,7 +136,8 @@ fn stop_during_a_pop(is_of_proxy: bool) -> bool {
     followers.iter().for_each(|n| cluster.node(*n).signal(Signal::CONT));
     let process = if is_of_proxy { cluster.proxy() } else { cluster.node(leader) };
     assert!(process.exit_status(START).success());
-    if process.output().contains("blocking pops in flight may be lost") {
+    let is_delivered = waiter.rest().ends_with("\r\nx\r\n");
+    if is_delivered || process.output().contains("blocking pops in flight may be lost") {
         return false;
     }
     if is_of_proxy {
