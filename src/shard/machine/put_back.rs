@@ -81,7 +81,7 @@ impl PartitionMachine {
                 if level::internal::PUT_BACK_EXPIRY <= self.level
                     && let Some(push) = push_command(name, rest.len()) =>
             {
-                // A key that exists may have been filled anew, and the old expiry must not delete those elements.
+                // A key that exists may have new elements, and the old expiry must not delete them.
                 let is_new = !self.store.exists_at(Name { database, key }, context.log_time_ms);
                 let task = self.store.apply_begin(&context, push, &[&[key], rest].concat(), steps, reply);
                 if !is_new {
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_was_filled_anew_keeps_its_own_expiry() {
+    fn a_key_that_was_filled_again_keeps_its_own_expiry() {
         check(
             level::NEWEST,
             "RPUSH l b -> :1
