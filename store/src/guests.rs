@@ -94,6 +94,8 @@ pub(crate) fn put(store: &mut Store, args: &[&[u8]], reply: &mut ReplyWriter<'_>
         match decoded {
             // This hold may have a later time than the one that the key comes from. The transaction must still find the key.
             Some(decoded) => decoded.alive_at(now_ms).put(store, place, &key),
+            // As in Redis, the event of a pop precedes the `del` of the key that it has emptied.
+            None if events.len() > 1 => store.remove_emptied(place, &key),
             None => drop(store.remove(place, &key)),
         }
         store.changes.unmute();

@@ -716,7 +716,13 @@ impl Store {
 
     /// Removes a key; returns whether it was there.
     pub(crate) fn remove(&mut self, place: KeyPlace, key: &[u8]) -> bool {
+        self.changes.push_expiry_change(place.name(key));
         self.remove_as(Event::Del, place, key)
+    }
+
+    /// Removes a key whose last element is gone. Unlike after [`Store::remove`], a put-back restores its expiry.
+    pub(crate) fn remove_emptied(&mut self, place: KeyPlace, key: &[u8]) {
+        self.remove_as(Event::Del, place, key);
     }
 
     /// Like [`Store::remove`], but records `event`, such as an expiry or an eviction, instead of a deletion.

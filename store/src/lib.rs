@@ -85,7 +85,7 @@ pub mod internal {
     pub use crate::effects::EffectLog;
     pub use crate::export::Export;
     pub use crate::keyspace::moment::{Moment, named_keys, remove_due};
-    pub use crate::keyspace::poppable::expires_at_ms;
+    pub use crate::keyspace::watch_versions::expiry::{has_expiry_changed, track_expiry};
     pub use crate::reply_size::returnable_bytes;
     pub use crate::types::stream::claimable_len;
 }

@@ -87,7 +87,7 @@ pub mod internal {
         change_cluster_id, has_predecessor, is_stopped, replaces, stop, succeeds,
     };
     pub use crate::meta::change::MetaChange;
-    pub use crate::put_back::{EXPIRING, put_key_expiry, take_key_expiry};
+    pub use crate::put_back::{EXPIRING, KeyExpiry, put_key_expiry, take_key_expiry};
     pub use crate::worker_stats::report::WorkerReport;
 }
 

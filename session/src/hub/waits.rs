@@ -40,6 +40,8 @@ const POSITION_BITS: u32 = 16;
 const TOO_MANY: &str = "TRYAGAIN Too many clients are blocked; the command was not executed";
 const NO_LEADER: &str = "CLUSTERDOWN A partition has no leader now; the command was not executed";
 const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+const POP_IN_FLIGHT: &[u8] =
+    b"-ERR outcome unknown: a pop was not confirmed in time; its element is put back unless this server ends first\r\n";
 
 /// The result of processing a waiter.
 enum Next {
@@ -202,7 +204,9 @@ impl Hub {
             Next::Reply(reply) => {
                 session.end_wait();
                 self.dismiss(&waiter);
-                waiter.caller.answer(&waiter.unknown_outcome(&reply).unwrap_or(reply), clients);
+                // The client must not hear that nothing was taken: the element is put back only if this process lives
+                // long enough.
+                waiter.caller.answer(if waiter.is_popping() { POP_IN_FLIGHT } else { &reply }, clients);
             }
         }
     }
@@ -272,6 +276,10 @@ impl Hub {
         // Start no pop during shutdown: its element would be lost if the process exited before the reply.
         let is_stopped = self.waits.is_stopping && waiter.wait.goal.has_put_back();
         if let Some(position) = choice.filter(|_| !is_stopped) {
+            // A reply with this key's element could not tell of the overdue pop. The client's next command takes it.
+            if waiter.is_popping() {
+                return Next::Reply(POP_IN_FLIGHT.to_vec());
+            }
             let is_paused = self.shared.is_paused_for_split()
                 || self.shared.all().pause().holds(waiter.wait.goal != Goal::Read, self.now_us);
             // The pause holds back only waiters that were already blocked, not a first attempt or a reply that is half

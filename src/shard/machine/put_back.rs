@@ -3,9 +3,9 @@
 
 use super::{MALFORMED, PartitionMachine};
 use ringfort_resp::{Command, Protocol, ReplyWriter, level, lock};
-use ringfort_store::internal::expires_at_ms;
+use ringfort_store::internal::{has_expiry_changed, track_expiry};
 use ringfort_store::{ApplyContext, Name, Store, Task};
-use ringfort_wire::internal::{EXPIRING, put_key_expiry};
+use ringfort_wire::internal::{EXPIRING, KeyExpiry, put_key_expiry};
 
 /// Whether a hub may undo the command by a `PutBack` of elements.
 pub(super) fn is_blocking_pop(command: Command) -> bool {
@@ -38,7 +38,8 @@ impl PartitionMachine {
         let expiry = args
             .get(key_at)
             .filter(|_| level::internal::PUT_BACK_EXPIRY <= self.level)
-            .and_then(|key| expires_at_ms(&self.store, Name { database, key }, context.log_time_ms));
+            .and_then(|key| track_expiry(&mut self.store, Name { database, key }, context.log_time_ms))
+            .map(|at_ms| KeyExpiry { at_ms, index: self.index });
         let task = self.store.apply_begin(&context, command, args, steps, reply);
         let Some(expiry) = expiry else { return task };
         self.finish_with(task, reply, move |_, reply| put_key_expiry(reply, expiry))
@@ -77,14 +78,17 @@ impl PartitionMachine {
             [b"lock.release", _, _, lock::UNDELIVERED] if self.level >= level::internal::LOCKS => {
                 Command::LockRelease
             }
-            [EXPIRING, key, expiry, name, ref rest @ ..]
+            [EXPIRING, key, expiry, index, name, ref rest @ ..]
                 if level::internal::PUT_BACK_EXPIRY <= self.level
+                    && let Ok(Ok(index)) = str::from_utf8(index).map(str::parse)
                     && let Some(push) = push_command(name, rest.len()) =>
             {
                 // A key that exists may have new elements, and the old expiry must not delete them.
                 let is_new = !self.store.exists_at(Name { database, key }, context.log_time_ms);
+                // Nor may it delete anything after a PERSIST, say, or after a DEL has freed the name for another use.
+                let is_outdated = has_expiry_changed(&self.store, Name { database, key }, index);
                 let task = self.store.apply_begin(&context, push, &[&[key], rest].concat(), steps, reply);
-                if !is_new {
+                if !is_new || is_outdated {
                     return task;
                 }
                 let (key, expiry) = (key.to_vec(), expiry.to_vec());
@@ -110,7 +114,7 @@ mod tests {
     use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
     use ringfort_wire::request::{CommandBody, Status};
 
-    /// Applies lines of the form `COMMAND -> REPLY` in database 3, at the time 1000.
+    /// Applies lines of the form `COMMAND -> REPLY` in database 3, at the time 1000. A line's number is its log index.
     fn check(level: u16, script: &str) {
         let mut machine = PartitionMachine::new(0, 16383);
         for (index, line) in (1..).zip(script.lines()) {
@@ -139,24 +143,53 @@ mod tests {
              BRPOP l 0 -> *2|$1|l|$1|b
              PEXPIREAT l 5000 -> :1
              BZPOPMIN l 0 -> -WRONGTYPE Operation against a key holding the wrong kind of value
-             BLPOP l 0 -> *2|:5000|*2|$1|l|$1|a
-             PutBack expiring l 5000 lpush a -> :1
-             BLMPOP 0 1 l LEFT -> *2|:5000|*2|$1|l|*1|$1|a
-             PutBack expiring z 5000 zadd NX 1 m -> :1
-             BZPOPMIN z 0 -> *2|:5000|*3|$1|z|$1|m|$1|1
-             PutBack expiring z 900 zadd NX 1 m -> :1
-             BZPOPMIN z 0 -> *-1",
+             BLPOP l 0 -> *3|:5000|:5|*2|$1|l|$1|a
+             PutBack expiring l 5000 5 lpush a -> :1
+             BLMPOP 0 1 l LEFT -> *3|:5000|:7|*2|$1|l|*1|$1|a
+             PutBack expiring l 5000 7 zadd NX 1 m -> :1
+             BZPOPMIN l 0 -> *3|:5000|:9|*3|$1|l|$1|m|$1|1
+             PutBack expiring l 900 9 zadd NX 1 m -> :1
+             BZPOPMIN l 0 -> *-1",
         );
+    }
+
+    /// Pops the first of two elements, applies the lines of `between`, and puts the element back.
+    fn check_expiry_after(between: &str, length: usize, expiry: i64) {
+        let script = format!(
+            "RPUSH l a b -> :2
+             PEXPIREAT l 5000 -> :1
+             BLPOP l 0 -> *3|:5000|:3|*2|$1|l|$1|a
+             {between}
+             PutBack expiring l 5000 3 lpush a -> :{length}
+             PEXPIRETIME l -> :{expiry}"
+        );
+        check(level::NEWEST, &script);
     }
 
     #[test]
     fn a_key_that_was_filled_again_keeps_its_own_expiry() {
-        check(
-            level::NEWEST,
-            "RPUSH l b -> :1
-             PutBack expiring l 900 lpush a -> :2
-             PEXPIRETIME l -> :-1",
-        );
+        check_expiry_after("LPOP l -> $1|b\nRPUSH l c -> :1", 2, -1);
+    }
+
+    #[test]
+    fn a_key_that_others_have_emptied_gets_its_expiry_back() {
+        check_expiry_after("LPOP l -> $1|b\nRPUSH l c -> :1\nLTRIM l 1 0 -> +OK", 1, 5000);
+        check_expiry_after("BLPOP l 0 -> *3|:5000|:4|*2|$1|l|$1|b", 1, 5000);
+    }
+
+    #[test]
+    fn an_expiry_that_has_changed_since_the_pop_is_not_restored() {
+        for between in [
+            "PERSIST l -> :1\nLPOP l -> $1|b",
+            "PEXPIREAT l 9000 -> :1\nBLPOP l 0 -> *3|:9000|:5|*2|$1|l|$1|b",
+            "SORT l ALPHA STORE l -> :1\nLPOP l -> $1|b",
+            "ZUNIONSTORE l 1 {l}none -> :0",
+            "DEL l -> :1",
+            "RENAME l {l}2 -> +OK",
+            "FLUSHDB -> +OK",
+        ] {
+            check_expiry_after(between, 1, -1);
+        }
     }
 
     #[test]
@@ -165,7 +198,7 @@ mod tests {
             "RPUSH l a -> :1
              PEXPIREAT l 5000 -> :1
              BLPOP l 0 -> *2|$1|l|$1|a
-             PutBack expiring l 5000 lpush a -> -{MALFORMED}"
+             PutBack expiring l 5000 3 lpush a -> -{MALFORMED}"
         );
         check(level::internal::PUT_BACK_EXPIRY - 1, &script);
     }
@@ -173,15 +206,18 @@ mod tests {
     #[test]
     fn a_put_back_and_a_pop_in_slices_keep_the_expiry() {
         let members: String = (0..2000).map(|n| format!(" {n} {n}")).collect();
-        let args = format!("expiring z 5000 zadd NX{members}");
+        let args = format!("expiring z 5000 3 zadd NX{members}");
         let [(sliced, stops), (whole, _)] = [8, usize::MAX].map(|steps| {
             let mut machine = PartitionMachine::new(0, 16383);
+            for (index, line) in (1..).zip(["ZADD z 0 0", "PEXPIREAT z 5000", "BZPOPMIN z 0"]) {
+                machine.apply_whole(index, 1000, steps, OpKind::Command, &command(line));
+            }
             let put_back = encode(Command::PutBack, &args.split(' ').collect::<Vec<_>>());
-            let (_, push_stops) = machine.apply_whole(1, 1000, steps, OpKind::Command, &put_back);
+            let (_, push_stops) = machine.apply_whole(4, 1000, steps, OpKind::Command, &put_back);
             let (reply, pop_stops) =
-                machine.apply_whole(2, 1000, steps, OpKind::Command, &command("BZMPOP 0 1 z MIN COUNT 1999"));
+                machine.apply_whole(5, 1000, steps, OpKind::Command, &command("BZMPOP 0 1 z MIN COUNT 1999"));
             (reply, push_stops.min(pop_stops))
         });
-        assert!(stops > 0 && sliced == whole && whole.starts_with(b"*2\r\n:5000\r\n*2\r\n"));
+        assert!(stops > 0 && sliced == whole && whole.starts_with(b"*3\r\n:5000\r\n:5\r\n*2\r\n"));
     }
 }

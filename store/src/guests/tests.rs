@@ -173,6 +173,23 @@ fn a_large_scratch_store_is_freed_incrementally() {
 }
 
 #[test]
+fn emptying_a_guest_does_not_change_its_expiry_but_replacing_it_does() {
+    use crate::internal::{has_expiry_changed, track_expiry};
+    for (line, is_changed) in
+        [("LMOVE A:l C:to LEFT LEFT", false), ("RENAME A:l C:to", true), ("ZUNIONSTORE A:l 1 C:none", true)]
+    {
+        let (mut pair, key) = (Pair::new(usize::MAX), &split("GET A:l").1[0]);
+        pair.write("RPUSH A:l x");
+        pair.write("EXPIRE A:l 100");
+        pair.stores[0].set_index(7);
+        assert!(track_expiry(&mut pair.stores[0], Name::of_first(key), START_MS).is_some());
+        pair.run(line);
+        assert_eq!(pair.write("EXISTS A:l"), b":0\r\n");
+        assert_eq!(has_expiry_changed(&pair.stores[0], Name::of_first(key), 7), is_changed, "{line}");
+    }
+}
+
+#[test]
 fn a_guest_hides_a_key_of_the_host() {
     let mut pair = Pair::new(usize::MAX);
     pair.write("SET A:k own");

@@ -356,6 +356,8 @@ pub(crate) struct Changes {
     /// Bit mask of the [`EventClass`]es that are recorded.
     wanted: u16,
     watch_versions: Option<Box<WatchVersions>>,
+    /// Whether the feature level has [versions of expiries](crate::keyspace::watch_versions::expiry).
+    pub(crate) has_expiry_versions: bool,
     /// Log index of the entry that is being applied.
     pub(crate) index: u64,
     position: usize,
@@ -373,6 +375,7 @@ impl Default for Changes {
             is_observed: false,
             wanted: 0,
             watch_versions: None,
+            has_expiry_versions: true,
             index: 0,
             position: 0,
             last: (0, 0),
@@ -439,6 +442,16 @@ impl Changes {
         self.push_put(name, is_new);
     }
 
+    /// Records that a key has lost the expiry that it had.
+    #[inline]
+    pub(crate) fn push_expiry_change(&mut self, name: Name<'_>) {
+        if let Some(watch_versions) = &mut self.watch_versions
+            && self.has_expiry_versions
+        {
+            watch_versions.record_expiry_change(name, self.index, |old| self.held.save(old));
+        }
+    }
+
     /// Records that a flush or swap removed all keys of a database. `has_keys`: a swap brought in other keys.
     pub(crate) fn push_reset(&mut self, database: u8, has_keys: bool) {
         if let Some(watch_versions) = &mut self.watch_versions {
@@ -475,6 +488,9 @@ impl Changes {
 
     #[cold]
     fn observe(&mut self, event: Event, name: Name<'_>) {
+        if event.changes_expiry() {
+            self.push_expiry_change(name);
+        }
         self.of_command.push(event, name.key);
         if let Some(watch_versions) = &mut self.watch_versions {
             watch_versions.record_change(name, self.index, |old| self.held.save(old));

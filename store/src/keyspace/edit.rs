@@ -181,13 +181,14 @@ impl Store {
             self.changes.push_written(place.name(key));
         }
         if is_empty {
-            self.remove(place, key);
+            self.remove_emptied(place, key);
         }
         done
     }
 
     /// Replaces a key's value by `collection`, without an expiry. Deletes the key if the collection is empty.
     pub(crate) fn put_collection(&mut self, place: KeyPlace, key: &[u8], collection: impl Collection) {
+        self.changes.push_expiry_change(place.name(key));
         self.put_form(place, self.find_at(place, key), key, collection.close(), None);
     }
 
@@ -201,7 +202,7 @@ impl Store {
         expires_at_ms: Option<u64>,
     ) {
         if form.is_empty() {
-            self.remove(place, key);
+            self.remove_emptied(place, key);
             return self.keep(form);
         }
         match form {

@@ -28,8 +28,3 @@ impl Store {
         }
     }
 }
-
-/// Returns the time at which a key expires, if it has an expiry and is alive at `now_ms`.
-pub fn expires_at_ms(store: &Store, name: Name<'_>, now_ms: u64) -> Option<u64> {
-    store.record_of(name).filter(|record| !record.is_expired(now_ms))?.expires_at_ms()
-}

@@ -12,6 +12,7 @@
 //! The encoding is that of the exact versions, if there are any, and then that of the shared ones, if there are any.
 
 mod exact;
+pub(crate) mod expiry;
 mod shared;
 
 use crate::types::large_hash::SWEPT_MAX;
@@ -154,7 +155,7 @@ impl Store {
         let record = self.record_of(name);
         let presence = Presence { existed, has_record: record.is_some() };
         let last_changes = [
-            exact.as_ref().and_then(|exact| exact.last_change(name, presence)),
+            exact.as_ref().and_then(|exact| exact.last_change(name.database, name.hash(), presence)),
             shared.as_ref().and_then(|shared| shared.last_change(name, presence)),
         ];
         // Expiry changes a key or its fields before the deletion is logged, so the versions alone would miss it.
@@ -212,7 +213,7 @@ impl WatchVersions {
     /// Records that a key changed at log index `index`. `save` gets each version that this alters.
     pub(crate) fn record_change(&mut self, name: Name<'_>, index: u64, mut save: impl FnMut(Overwritten)) {
         if let Some(exact) = &mut self.exact {
-            exact.record_change(name, index, |old| save(Overwritten(old)));
+            exact.record_change(name.hash(), index, |old| save(Overwritten(old)));
         }
         if let Some(shared) = &mut self.shared {
             shared.record_change(name, index, |old| save(Overwritten(old)));

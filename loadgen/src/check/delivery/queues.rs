@@ -14,7 +14,7 @@ use crate::rng::Rng;
 
 /// A proxy waits for a pop in flight until at least a second after the command's timeout. This is a little less.
 const POP_LATE: Duration = Duration::from_millis(900);
-/// Whatever the timeout, a proxy waits 5 s for a pop before it tries the other keys. This is a little less.
+/// Whatever the timeout, a proxy of 0.3.0 waits 5 s for a pop before it tries the other keys. This is a little less.
 const POP_WAIT_MAX: Duration = Duration::from_millis(4_500);
 /// In the hang-up workload, the client disconnects during one blocking command in this many.
 const HANG_UP_ONE_IN: u64 = 4;

@@ -16,7 +16,7 @@ use core::ops::Range;
 use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::{Command, Protocol, Value, lock, reply};
 use ringfort_ring::Slot;
-use ringfort_wire::internal::{EXPIRING, take_key_expiry};
+use ringfort_wire::internal::{EXPIRING, KeyExpiry, take_key_expiry};
 use ringfort_wire::request::CommandBody;
 
 /// The client in whose name a host executes [`InternalCommand`]s; no [`Slab`] has this key.
@@ -274,7 +274,13 @@ fn end_pop(client: u64, clients: &mut impl HubClients) {
 }
 
 /// Builds the command that undoes a claim, given its reply and its key's expiry. Returns `None` if nothing was taken.
-fn undo(goal: Goal, database: u8, lock_name: &[u8], answer: &[u8], expiry: Option<u64>) -> Option<Vec<u8>> {
+fn undo(
+    goal: Goal,
+    database: u8,
+    lock_name: &[u8],
+    answer: &[u8],
+    expiry: Option<KeyExpiry>,
+) -> Option<Vec<u8>> {
     if goal == Goal::Lock {
         let (release, token) = (Command::LockRelease.spec().name, reply::integer(answer)?.to_string());
         return Some(encode_put_back(
@@ -286,9 +292,10 @@ fn undo(goal: Goal, database: u8, lock_name: &[u8], answer: &[u8], expiry: Optio
     let mut words = Vec::new();
     flatten(reply::parse(answer).ok()??.0, &mut words);
     let (key, popped) = words.split_first()?;
-    let (name, expiry) = (push.spec().name.as_bytes(), expiry.map(|ms| ms.to_string()));
+    let name = push.spec().name.as_bytes();
+    let expiry = expiry.map(|expiry| (expiry.at_ms.to_string(), expiry.index.to_string()));
     let mut args = match &expiry {
-        Some(expiry) => vec![EXPIRING, key, expiry.as_bytes(), name],
+        Some((at_ms, index)) => vec![EXPIRING, key, at_ms.as_bytes(), index.as_bytes(), name],
         None => vec![name, key],
     };
     if push == Command::ZAdd {

@@ -19,9 +19,6 @@ const ENTRIES_BYTES_MAX: usize = 48 << 20;
 /// Pause before a key is claimed again after `TRYAGAIN`, µs. A slot that is stuck refuses each claim at once.
 const RETRY_US: u64 = 100_000;
 
-const POP_IN_FLIGHT: &[u8] =
-    b"-ERR outcome unknown: a pop was not confirmed in time; its element is put back unless this server ends first\r\n";
-
 /// Why a key is worth claiming. The smallest offer is claimed first; ties go to the earlier key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Offer {
@@ -190,10 +187,8 @@ impl Waiter {
     /// because its lease may be over.
     pub(super) fn end_claim(&mut self, id: u64, position: usize) -> bool {
         let is_awaited = self.claim.take_if(|claim| claim.0 == id).is_some();
-        let is_pop = self.entries[position].is_popping;
-        // An element that comes too late for the reply is not safe until it has been put back.
-        self.entries[position].is_popping &= self.reply.is_some();
-        (is_awaited || is_pop) && self.reply.is_none()
+        let is_pop = core::mem::take(&mut self.entries[position].is_popping);
+        is_awaited || is_pop
     }
 
     pub(super) fn pass(&mut self, keys: Range<usize>) {
@@ -262,12 +257,9 @@ impl Waiter {
         self.reply.take().or_else(|| is_served.then(|| self.last_reply()))
     }
 
-    /// Returns the error that replaces `reply`, if that has no element although a pop is still in flight. The client must
-    /// not hear that nothing was taken: the element is put back only if this process lives long enough.
-    pub(super) fn unknown_outcome(&self, reply: &[u8]) -> Option<Vec<u8>> {
-        let is_popping = self.entries.iter().any(|entry| entry.is_popping);
-        let has_element = matches!(reply::item(reply, 0), Ok(Some((Item::Array(_), _))));
-        (is_popping && !has_element).then(|| POP_IN_FLIGHT.to_vec())
+    /// Whether a pop is in flight, also an overdue one.
+    pub(super) fn is_popping(&self) -> bool {
+        self.entries.iter().any(|entry| entry.is_popping)
     }
 
     /// Builds the reply from what has been collected so far: WAIT's count, the stream entries, or null.

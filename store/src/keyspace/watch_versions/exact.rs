@@ -80,8 +80,7 @@ impl ExactVersions {
         (!self.old.is_empty()).then_some(self)
     }
 
-    pub(super) fn record_change(&mut self, name: Name<'_>, index: u64, save: impl FnOnce(OldVersion)) {
-        let hash = name.hash();
+    pub(super) fn record_change(&mut self, hash: u64, index: u64, save: impl FnOnce(OldVersion)) {
         if let Some(version) = self.version_mut(hash).filter(|version| **version != index) {
             save(OldVersion::Exact { hash, index: *version });
             *version = index;
@@ -97,9 +96,9 @@ impl ExactVersions {
     }
 
     /// The log index of a key's last change, or of the start of its tracking. `None` if the key is not tracked.
-    pub(super) fn last_change(&self, name: Name<'_>, presence: Presence) -> Option<u64> {
-        let reset = self.resets.get(usize::from(name.database))?;
-        Some(self.version(name.hash())?.max(reset.last_change(presence)))
+    pub(super) fn last_change(&self, database: u8, hash: u64, presence: Presence) -> Option<u64> {
+        let reset = self.resets.get(usize::from(database))?;
+        Some(self.version(hash)?.max(reset.last_change(presence)))
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {

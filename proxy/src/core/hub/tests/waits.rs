@@ -8,7 +8,7 @@ use ringfort_wire::request::CommandBody;
 const PLACE: u64 = 1 << 16;
 const OFFER: HubEvent<'static> = HubEvent::Offer { partition: P, id: PLACE };
 const POPPED: &[u8] = b"*2\r\n$1\r\nc\r\n$1\r\nx\r\n";
-const POPPED_WITH_EXPIRY: &[u8] = b"*2\r\n:5000\r\n*2\r\n$1\r\nc\r\n$1\r\nx\r\n";
+const POPPED_WITH_EXPIRY: &[u8] = b"*3\r\n:5000\r\n:7\r\n*2\r\n$1\r\nc\r\n$1\r\nx\r\n";
 const HELD: &[u8] = b"-TRYAGAIN A transaction holds the slot\r\n";
 
 fn entered(id: u64, is_offered: bool, after: &[u8]) -> HubEvent<'_> {
@@ -66,7 +66,7 @@ fn what_was_popped_for_a_client_that_is_gone_is_put_back() {
         ("BLPOP c 0", POPPED, "lpush c x"),
         ("BLMPOP 0 1 c RIGHT COUNT 2", b"*2\r\n$1\r\nc\r\n*2\r\n$1\r\nz\r\n$1\r\ny\r\n", "rpush c y z"),
         ("BZPOPMIN c 0", b"*3\r\n$1\r\nc\r\n$1\r\nm\r\n,-inf\r\n", "zadd c NX -inf m"),
-        ("BLPOP c 0", POPPED_WITH_EXPIRY, "expiring c 5000 lpush x"),
+        ("BLPOP c 0", POPPED_WITH_EXPIRY, "expiring c 5000 7 lpush x"),
         ("LOCK.ACQUIRE c ann 5000 WAIT 0", b":7\r\n", "lock.release c 7 undelivered"),
     ] {
         let (mut bench, client) = Bench::with_waiter(line);
@@ -185,33 +185,16 @@ fn a_key_is_claimed_again_after_its_overdue_pop_has_found_nothing() {
     assert_eq!(bench.read(client), "c x");
 }
 
-/// Answers an overdue pop with `first_reply`, and then that of another key with an element, which must be put back.
-/// Returns what the client reads.
-fn answer_two_pops(first_reply: &[u8]) -> String {
-    let mut bench = Bench::new();
-    let client = bench.open("BLPOP c {c}2 0.1");
-    bench.send_events(0, &[entered(PLACE + 1, true, b"")]);
-    // Drive the hub alone, so that both replies reach it in one turn.
-    let (hub, mut clients) = bench.proxy.hub();
-    let mut event = Vec::new();
-    entered(PLACE, true, b"").encode(&mut event);
-    hub.handle_event(link(0), &event[frame::FRAME_HEADER_BYTES..], 0, &mut clients).unwrap();
-    hub.turn(0, &mut clients);
-    let first = hub.take_internal_commands().pop().unwrap();
-    hub.turn(2 * SECOND_US, &mut clients);
-    let second = hub.take_internal_commands().pop().unwrap();
-    hub.internal_command_done(first.ticket, first_reply.to_vec());
-    hub.internal_command_done(second.ticket, b"*2\r\n$4\r\n{c}2\r\n$1\r\ny\r\n".to_vec());
-    hub.turn(2 * SECOND_US, &mut clients);
-    let put_back = hub.take_internal_commands().pop().unwrap();
-    assert_eq!(CommandBody::decode(&put_back.body).unwrap().args().unwrap().join(&b' '), b"lpush {c}2 y");
-    bench.read(client)
-}
-
 #[test]
-fn of_an_overdue_pop_and_that_of_another_key_the_later_is_put_back() {
-    assert_eq!(answer_two_pops(POPPED), "c x");
-    assert!(answer_two_pops(b"-WRONGTYPE other\r\n").starts_with("-ERR outcome unknown"));
+fn a_waiter_with_an_overdue_pop_takes_no_element_of_another_key() {
+    let mut bench = Bench::new();
+    let client = bench.open("BLPOP c {c}2 0");
+    bench.send_events(0, &[entered(PLACE, true, b""), entered(PLACE + 1, false, b"")]);
+    bench.wait(3 * SECOND_US, &[0]);
+    assert_eq!(bench.read(client), "");
+    bench.send_events(0, &[HubEvent::Offer { partition: P, id: PLACE + 1 }]);
+    assert!(bench.read(client).starts_with("-ERR outcome unknown"));
+    assert_eq!(bench.execute_for_a_second(POPPED), ["BLPop c 0", "PutBack lpush c x"]);
 }
 
 #[test]
