@@ -101,7 +101,7 @@ pub(crate) mod server {
     /// # Errors
     /// The proxy cannot start; see [`ServerError`].
     pub fn run_with(options: ProxyOptions, front: Front) -> Result<(), ServerError> {
-        ProxyBuilder::new(options).front(front).run()
+        ProxyBuilder::new(options).front(front).run().map(drop)
     }
 
     /// Like [`run_with`], and serves `page` on the metrics port.
@@ -109,7 +109,7 @@ pub(crate) mod server {
     /// # Errors
     /// The proxy cannot start; see [`ServerError`].
     pub fn run_with_page(options: ProxyOptions, front: Front, page: Option<Page>) -> Result<(), ServerError> {
-        ProxyBuilder::new(options).front(front).page(page).run()
+        ProxyBuilder::new(options).front(front).page(page).run().map(drop)
     }
 
     /// Like [`start`](crate::start), with the extra addresses and the advertised address in `front`.

@@ -16,6 +16,7 @@ mod handover;
 mod link;
 mod listen;
 mod readiness;
+mod stop_check;
 mod worker;
 
 pub use listen::listen_among;
@@ -26,6 +27,10 @@ pub use worker::{NewWorker, ProxyWorker};
 pub mod internal {
     pub use super::builder::ProxyBuilder;
     pub use super::handover::Handover;
+    pub use super::stop_check::{StopCheck, UnconfirmedWrites};
+
+    /// How long after the signal a stopping proxy or node waits for blocking pops, whose elements only it can put back.
+    pub const POPS_GRACE: core::time::Duration = core::time::Duration::from_secs(15);
 }
 
 use builder::ProxyBuilder;
@@ -46,6 +51,7 @@ use ringfort_session::metrics::{self, Exposition};
 use ringfort_wire::{ClusterMap, PeerSecret};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::thread::JoinHandle;
 use std::time::Instant;
 use tokio::net::TcpListener;
@@ -55,8 +61,6 @@ use tokio::sync::{Notify, mpsc, watch};
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long a stopping proxy waits for its clients: the deadline of the last command, plus time to send its reply.
 const STOP_GRACE: Duration = Duration::from_millis(5500);
-/// How long a stopping proxy waits for blocking pops, whose elements only it can put back.
-const POPS_GRACE: Duration = Duration::from_secs(15);
 
 /// How to run a proxy.
 #[derive(Debug, Clone)]
@@ -152,6 +156,8 @@ struct Shared {
     directory: Directory,
     /// Kept up to date only if there is a metrics port.
     contact: LeaderContact,
+    /// For each worker, whether it is stopping and could lose data if the process ended now.
+    has_unconfirmed: Box<[AtomicBool]>,
 }
 
 impl page::Process for Shared {
@@ -239,7 +245,7 @@ impl Running {
 /// # Errors
 /// The proxy cannot start; see [`ServerError`].
 pub fn run(options: ProxyOptions) -> Result<(), ServerError> {
-    ProxyBuilder::new(options).run()
+    ProxyBuilder::new(options).run().map(drop)
 }
 
 /// Starts a proxy on threads of its own.

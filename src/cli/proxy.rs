@@ -76,9 +76,10 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let deadline_ms = crate::failpoint::limit("request_deadline_ms", options.deadline.as_millis() as u64);
     let options = ProxyOptions { deadline: Duration::from_millis(deadline_ms), ..options };
     let page = page::new(&config, &args.config, None, args.parent_pipe);
-    ProxyBuilder::new(options)
+    let stop = ProxyBuilder::new(options)
         .front(proxy.named_front())
         .page(Some(page))
         .run()
-        .with_context(|| format!("the proxy of {}", args.config.display()))
+        .with_context(|| format!("the proxy of {}", args.config.display()))?;
+    Ok(stop.result()?)
 }

@@ -217,19 +217,20 @@ async fn run_cluster(plan: &Plan) -> anyhow::Result<()> {
         () = serve => {}
     }
     report("stopping the proxy, then the nodes; Ctrl-C again kills them at once");
-    let mut killed = false;
+    let is_killed = || *phase.borrow() == Phase::Kill;
     // Stop the proxy first, so that the nodes can still answer its requests in flight.
     phase.send_replace(Phase::StopProxy);
-    killed |= ended(vec![proxy], &mut stop_signals, &phase).await;
+    let mut is_clean = ended(vec![proxy], &mut stop_signals, &phase).await;
     // After a kill the phase is already past `StopNodes`, and must not move back.
-    if !killed {
+    if !is_killed() {
         phase.send_replace(Phase::StopNodes);
     }
-    killed |= ended(reconciler.into_children(), &mut stop_signals, &phase).await;
+    is_clean &= ended(reconciler.into_children(), &mut stop_signals, &phase).await;
     anyhow::ensure!(
-        !killed,
+        !is_killed(),
         "killed before all processes had stopped gracefully; acknowledged writes are in the logs"
     );
+    anyhow::ensure!(is_clean, "a process did not stop cleanly; the data is in {}", plan.data_dir.display());
     report(&format!("all stopped; the data is in {}", plan.data_dir.display()));
     Ok(())
 }
@@ -262,21 +263,21 @@ async fn announce<'a>(plan: &Plan, nodes: impl Iterator<Item = &'a Child>) {
     }
 }
 
-/// Waits until all `children` have exited, and kills them if another stop signal arrives. Returns whether they were
-/// killed.
+/// Waits until all `children` have exited, and kills them if another stop signal arrives. Returns whether all have
+/// stopped cleanly.
 async fn ended(children: Vec<Child>, stop_signals: &mut StopSignals, phase: &watch::Sender<Phase>) -> bool {
     let all = async {
+        let mut is_clean = true;
         for child in children {
-            child.ended().await;
+            is_clean &= child.ended_cleanly().await;
         }
+        is_clean
     };
     tokio::pin!(all);
-    let mut killed = false;
     loop {
         tokio::select! {
-            () = &mut all => return killed,
+            is_clean = &mut all => return is_clean,
             () = stop_signals.next() => {
-                killed = true;
                 phase.send_replace(Phase::Kill);
             }
         }

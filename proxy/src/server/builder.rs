@@ -1,6 +1,7 @@
 //! Starts a proxy: binds its ports, and spawns its threads.
 
 use super::listen::listen;
+use super::stop_check::StopCheck;
 use super::{
     Front, NewWorker, ProxyOptions, Running, ServerError, Shared, accept_and_fetch, accept_tls, serve_metrics,
 };
@@ -60,7 +61,7 @@ impl ProxyBuilder {
     ///
     /// # Errors
     /// The proxy cannot start; see [`ServerError`].
-    pub fn run(self) -> Result<(), ServerError> {
+    pub fn run(self) -> Result<StopCheck, ServerError> {
         let runtime = runtime().map_err(ServerError::Start)?;
         runtime.block_on(async {
             use tokio::signal::unix::{SignalKind, signal};
@@ -81,13 +82,14 @@ impl ProxyBuilder {
                 _ = interrupt.recv() => {}
                 never = watch_files => match never {},
             }
+            let check = StopCheck::of(&running);
             tracing::info!("stopping: answering the commands that were already read");
             tokio::select! {
                 () = running.finish() => tracing::info!("stopped"),
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
             }
-            Ok(())
+            Ok(check)
         })
     }
 
@@ -134,6 +136,7 @@ impl ProxyBuilder {
             map_wanted: Notify::new(),
             directory: Directory::default(),
             contact: LeaderContact::default(),
+            has_unconfirmed: (0..options.workers.max(1)).map(|_| false.into()).collect(),
             options,
         });
         // A client may be accepted before a worker has seen the map, and `maxclients` must hold for it.

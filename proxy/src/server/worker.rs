@@ -1,7 +1,8 @@
 //! One worker: a core, its clients and its links. It has a thread of its own, or shares that of a node's worker.
 
+use super::internal::POPS_GRACE;
 use super::link::{self, NodeLink};
-use super::{Accepted, POPS_GRACE, STOP_GRACE, Shared, control, random, wall_us};
+use super::{Accepted, STOP_GRACE, Shared, control, random, wall_us};
 use crate::{Proxy, WantedLink};
 use core::cell::{Cell, RefCell, RefMut};
 use core::pin::Pin;
@@ -19,6 +20,7 @@ use ringfort_wire::{ClusterMap, MetaWrite};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, LocalSet};
 use tokio::time::{Instant, Sleep};
@@ -232,6 +234,10 @@ impl Worker {
     fn has_stopped(&self, now_us: u64) -> bool {
         let Some(stop_at_us) = self.stop_at_us.get() else { return false };
         let (core, clients) = (self.core.borrow(), self.clients.count());
+        let writes = core.unconfirmed_writes();
+        // A second signal may end the process after any turn.
+        self.shared.has_unconfirmed[usize::from(self.number)]
+            .store(core.has_pops() || writes > 0, Ordering::Release);
         let is_late = stop_at_us <= now_us || self.awaits_pops.get() && !core.has_pops();
         if is_late && core.has_pops() {
             if !self.awaits_pops.replace(true) {
@@ -246,7 +252,6 @@ impl Worker {
         }
         // Also wait for what outlives its client. Exiting now would lose a popped element that has to be put back, or a write
         // that only its leader has, or leave the slots of a transaction held.
-        let writes = core.unconfirmed_writes();
         if is_late && writes > 0 {
             tracing::warn!(
                 writes,

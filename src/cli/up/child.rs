@@ -2,6 +2,7 @@
 //! comes or it is dismissed.
 
 use std::ffi::OsString;
+use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -62,6 +63,7 @@ pub(super) struct Child {
     label: String,
     pid: watch::Receiver<Option<u32>>,
     dismissed: watch::Sender<bool>,
+    supervisor: JoinHandle<bool>,
 }
 
 impl Child {
@@ -70,8 +72,8 @@ impl Child {
         let (pid, pids) = watch::channel(None);
         let (dismissed, is_dismissed) = watch::channel(false);
         let label = spec.label.clone();
-        tokio::spawn(supervise(spec, StopCondition { phase, stop_at, is_dismissed }, pid));
-        Self { label, pid: pids, dismissed }
+        let supervisor = tokio::spawn(supervise(spec, StopCondition { phase, stop_at, is_dismissed }, pid));
+        Self { label, pid: pids, dismissed, supervisor }
     }
 
     pub(super) fn label(&self) -> &str {
@@ -96,6 +98,11 @@ impl Child {
         // The supervising task drops the sender when it ends.
         let mut pid = self.pid.clone();
         while pid.changed().await.is_ok() {}
+    }
+
+    /// Like [`Self::ended`], and returns whether the child stopped in time and without an error.
+    pub(super) async fn ended_cleanly(self) -> bool {
+        self.supervisor.await.unwrap_or(false)
     }
 }
 
@@ -125,7 +132,8 @@ impl StopCondition {
     }
 }
 
-async fn supervise(spec: ChildSpec, mut end: StopCondition, pid: watch::Sender<Option<u32>>) {
+/// Returns `false` if the stop of the child failed.
+async fn supervise(spec: ChildSpec, mut end: StopCondition, pid: watch::Sender<Option<u32>>) -> bool {
     let mut backoff = BACKOFF_MIN;
     let mut deaths: u64 = 0;
     while !end.is_met() {
@@ -168,6 +176,7 @@ async fn supervise(spec: ChildSpec, mut end: StopCondition, pid: watch::Sender<O
         }
         backoff = (backoff * 2).min(BACKOFF_MAX);
     }
+    true
 }
 
 /// Waits until the channel's value satisfies `is_wanted`.
@@ -211,27 +220,35 @@ impl Running {
         Ok(Self { process, _stdin, relays })
     }
 
-    /// Sends SIGTERM, then SIGKILL after [`STOP_TIMEOUT`] or when the phase reaches [`Phase::Kill`].
-    async fn stop(mut self, label: &str, end: &mut StopCondition) {
+    /// Sends SIGTERM, then SIGKILL after [`STOP_TIMEOUT`] or when the phase reaches [`Phase::Kill`]. Returns whether the
+    /// process stopped before that, and without an error.
+    async fn stop(mut self, label: &str, end: &mut StopCondition) -> bool {
         // The process is not reaped until `wait` below returns, so its id cannot have been reused.
         let pid = self.process.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         if let Some(pid) = pid {
             let _ = kill_process(pid, Signal::TERM);
         }
-        let in_order = tokio::select! {
-            _ = self.process.wait() => true,
+        let status = tokio::select! {
+            status = self.process.wait() => status.ok(),
             () = sleep(STOP_TIMEOUT) => {
                 report(&format!("{label} did not stop within {}: killing it", readable(STOP_TIMEOUT)));
-                false
+                None
             }
-            () = end.is_kill() => false,
+            () = end.is_kill() => None,
         };
-        if !in_order {
+        if status.is_none() {
             let _ = self.process.start_kill();
             let _ = self.process.wait().await;
         }
         self.drain().await;
-        report(&format!("{label} {}", if in_order { "stopped" } else { "was killed" }));
+        let failure = match status {
+            // A process that has just started has no handler for the signal yet, and nothing to lose.
+            Some(status) if status.success() || status.signal() == Some(Signal::TERM.as_raw()) => None,
+            Some(status) => Some(describe_exit(status)),
+            None => Some("was killed".to_owned()),
+        };
+        report(&format!("{label} {}", failure.as_deref().unwrap_or("stopped")));
+        failure.is_none()
     }
 
     /// Waits until the last output of an exited process has been relayed.
@@ -244,7 +261,6 @@ impl Running {
 }
 
 fn describe_exit(status: ExitStatus) -> String {
-    use std::os::unix::process::ExitStatusExt as _;
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("ended with exit code {code}"),
         (None, Some(signal)) => format!("was killed by signal {signal}"),

@@ -6,14 +6,13 @@ use crate::failpoint::{self, Point};
 use crate::node::control::Control;
 use crate::worker::shared::{NodeState, Shared};
 use crate::worker::shell::{Inbox, Input};
+use ringfort_proxy::server::internal::{POPS_GRACE, StopCheck, UnconfirmedWrites};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Sleep, sleep};
 
 /// How long a stopping node waits for its leadership transfers.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long after the signal a stopping node waits for blocking pops, whose elements only it can put back.
-const POPS_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often a stopping node checks whether its leadership transfers and pops are done.
 const LEAVE_POLL: Duration = Duration::from_millis(10);
 
@@ -26,8 +25,9 @@ pub(super) async fn stop(
     let Workers { inboxes, mut ended } = workers;
     let shared = &control.shared;
     shared.set_state(NodeState::Leaving);
+    let proxy_stop = services.proxy.as_ref().map(StopCheck::of);
     let leave = async {
-        let pops_timeout = sleep(POPS_TIMEOUT);
+        let pops_timeout = sleep(POPS_GRACE);
         // Let the built-in proxy answer its pending requests while this node is still the leader.
         if let Some(proxy) = services.proxy {
             proxy.finish().await;
@@ -63,10 +63,11 @@ pub(super) async fn stop(
             "the cluster map could not be kept: an older one is there"
         );
     }
-    // This comes last, because it tells the next start that everything is synced.
+    // This is the last write, because it tells the next start that everything is synced.
     control.folder.record_clean_stop()?;
     tracing::info!(node = %control.node, "stopped");
-    Ok(())
+    anyhow::ensure!(inboxes.iter().all(|inbox| inbox.are_pops_done()), UnconfirmedWrites);
+    Ok(proxy_stop.iter().try_for_each(StopCheck::result)?)
 }
 
 /// Transfers all leaderships to other nodes, waiting at most [`LEAVE_TIMEOUT`].

@@ -114,7 +114,7 @@ impl Inbox {
         self.has_left.load(Ordering::Acquire)
     }
 
-    /// Whether the worker has seen [`Input::Leave`], and has no blocking pop or put-back in flight.
+    /// Whether the worker has seen [`Input::Leave`] or [`Input::Stop`], and has no blocking pop or put-back in flight.
     pub(crate) fn are_pops_done(&self) -> bool {
         self.are_pops_done.load(Ordering::Acquire)
     }
@@ -158,7 +158,11 @@ impl Shell {
                     self.is_leaving.set(true);
                     self.core.borrow_mut().leave();
                 }
-                Input::Stop => return Ok(true),
+                Input::Stop => {
+                    // After a second signal, no `Leave` may have come first.
+                    self.inbox.are_pops_done.store(!self.core.borrow().has_pops(), Ordering::Release);
+                    return Ok(true);
+                }
             }
         }
         Ok(false)

@@ -100,10 +100,16 @@ fn waiters_keep_their_order_through_a_hand_over_and_a_kill() {
     assert_eq!(last.rest(), "");
 }
 
+#[derive(Clone, Copy, PartialEq)]
+enum Majority {
+    Returns,
+    StaysAway,
+}
+
 /// Stops the proxy, or else the leading node, while the pop of one of its clients waits for a majority. Returns whether
 /// the process has waited for the pop. On a busy machine the pop may not begin, or be committed before the followers have
 /// stopped, or the majority may return too late.
-fn stop_during_a_pop(is_of_proxy: bool) -> bool {
+fn stop_during_a_pop(is_of_proxy: bool, majority: Majority) -> bool {
     let mut cluster = Cluster::start(Options::default());
     cluster.wait_for_preferred_leaders();
     let leader = cluster.leader_of("jobs");
@@ -133,11 +139,25 @@ fn stop_during_a_pop(is_of_proxy: bool) -> bool {
         let waits = process.output().contains("waiting for blocking pops");
         (waits || !process.is_running()).then_some(waits).ok_or_else(|| process.output())
     });
+    if has_waited && majority == Majority::StaysAway {
+        if !ringfort_testing::is_long_run() {
+            // A second signal ends the wait.
+            process.signal(Signal::TERM);
+        }
+        assert_eq!(process.exit_status(START).code(), Some(1), "{}", process.output());
+        assert!(process.output().contains("stopped with unconfirmed writes"), "{}", process.output());
+        return true;
+    }
     followers.iter().for_each(|n| cluster.node(*n).signal(Signal::CONT));
     let process = if is_of_proxy { cluster.proxy() } else { cluster.node(leader) };
-    assert!(process.exit_status(START).success());
-    let is_delivered = waiter.rest().ends_with("\r\nx\r\n");
-    if is_delivered || process.output().contains("blocking pops in flight may be lost") {
+    let has_given_up = !process.exit_status(START).success();
+    assert_eq!(
+        has_given_up,
+        process.output().contains("stopped with unconfirmed writes"),
+        "{}",
+        process.output()
+    );
+    if has_given_up || waiter.rest().ends_with("\r\nx\r\n") {
         return false;
     }
     if is_of_proxy {
@@ -153,10 +173,20 @@ fn stop_during_a_pop(is_of_proxy: bool) -> bool {
 
 #[test]
 fn a_stopping_proxy_waits_until_it_has_put_an_element_back() {
-    assert!((0..5).any(|_| stop_during_a_pop(true)));
+    assert!((0..5).any(|_| stop_during_a_pop(true, Majority::Returns)));
 }
 
 #[test]
 fn a_stopping_node_waits_until_it_has_put_an_element_back() {
-    assert!((0..5).any(|_| stop_during_a_pop(false)));
+    assert!((0..5).any(|_| stop_during_a_pop(false, Majority::Returns)));
+}
+
+#[test]
+fn a_proxy_that_stops_with_a_pop_in_flight_fails() {
+    assert!((0..5).any(|_| stop_during_a_pop(true, Majority::StaysAway)));
+}
+
+#[test]
+fn a_node_that_stops_with_a_pop_in_flight_fails() {
+    assert!((0..5).any(|_| stop_during_a_pop(false, Majority::StaysAway)));
 }

@@ -6,6 +6,7 @@ use crate::failures::failpoints::{
 };
 use crate::support::checker::paced_rate;
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
+use crate::support::process::Process;
 use crate::support::wait::eventually;
 use ringfort::failpoint::Point;
 use ringfort_loadgen::check;
@@ -282,6 +283,19 @@ fn an_error_at_a_file_of_the_folder_is_one_clear_line_and_the_next_start_works()
     disarm(&cluster, 1);
     restart(&mut cluster, 1);
     finish(cluster, load);
+}
+
+#[test]
+fn up_fails_if_the_stop_of_a_node_does() {
+    let cluster = Cluster::prepare(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let (config, control) = (cluster.config_path(), cluster.control_path(0));
+    arm(&cluster, 0, Point::StopNote, "eio");
+    let args = ["up", "--config", config.to_str().unwrap(), "--data-dir", cluster.data.to_str().unwrap()];
+    let mut up = Process::start_with_failpoints(&args, &config.with_file_name("up.log"), &control);
+    up.wait_until_it_says("node pids");
+    up.signal(rustix::process::Signal::TERM);
+    assert_eq!(up.exit_status(START).code(), Some(1), "{}", up.output());
+    assert!(up.output().contains("n1 ended with exit code 1"), "{}", up.output());
 }
 
 #[test]
