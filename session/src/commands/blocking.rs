@@ -190,6 +190,11 @@ impl Session {
         let args = Args::new(&self.decoder, &self.input[start..], database);
         let rest: Vec<&[u8]> = args.rest().collect();
         let shape = shape(spec.command, &rest, self.connection.clients.wall_us() / 1000);
+        if shape.is_none() && is_pop_at_time_zero(spec.command, &rest) {
+            // A partition with an earlier clock would execute the pop, and answer in the form that is meant for a hub.
+            self.refuse(Some(spec), timeout::TimeoutError::OutOfRange.text());
+            return None;
+        }
         let is_distributed = is_distributed(spec, slots, args, host);
         if is_distributed && shape.as_ref().is_none_or(|(.., timeout)| *timeout == Timeout::AtOnce) {
             return Some(Next::Distributed(spec));
@@ -336,6 +341,11 @@ fn shape(command: Command, args: &[&[u8]], now_ms: u64) -> Option<Shape> {
         _ => return None,
     };
     Some((goal, keys, timeout::parse_seconds(timeout, now_ms).ok()?.map_or(Timeout::Never, Timeout::Ms)))
+}
+
+/// Whether the arguments are those of a valid pop at the Unix time 0, which allows the longest timeout.
+fn is_pop_at_time_zero(command: Command, args: &[&[u8]]) -> bool {
+    matches!(shape(command, args, 0), Some((Goal::Pop(_), ..)))
 }
 
 fn push_at(end: &[u8]) -> Option<Command> {

@@ -457,3 +457,16 @@ fn every_fixed_setting_accepts_its_default_and_the_value_that_it_shows() {
         }
     }
 }
+
+#[test]
+fn a_pop_whose_timeout_is_out_of_range_only_by_this_clock_reaches_no_partition() {
+    let mut pair = Pair::new();
+    pair.set_wall(1_800_000_000_000_000);
+    // A partition whose clock is a minute behind would accept this timeout.
+    let seconds = i64::MAX / 1000 - 1_800_000_000 + 30;
+    for line in ["BLPOP a $", "BRPOP a b $", "BZPOPMIN a $", "BLMPOP $ 1 a LEFT", "BZMPOP $ 2 a b MAX"] {
+        let line = line.replace('$', &seconds.to_string());
+        assert_eq!(pair.say(0, &line), "-ERR timeout is out of range\r\n", "{line}");
+    }
+    assert_eq!(pair.say(0, &format!("BLMPOP {seconds} 1 a UP")), "+blmpop\r\n");
+}
