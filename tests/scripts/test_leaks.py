@@ -1,12 +1,14 @@
-"""Tests which sockets lib/leaks.py counts as open files of a process."""
+"""Tests which sockets lib/leaks.py counts as open files of a process, and how it reports a leak."""
 
+import contextlib
+import io
 import os
 import socket
 import tempfile
 import unittest
 from pathlib import Path
 
-from lib.leaks import sample
+from lib.leaks import find_leaks, sample
 
 
 class OpenFiles(unittest.TestCase):
@@ -23,3 +25,16 @@ class OpenFiles(unittest.TestCase):
                 self.assertEqual(accepted.recv(1), b"")
                 self.assertEqual(open_files(), before + 1, "the end that is left over counts")
             self.assertEqual(open_files(), before)
+
+    def test_a_leak_is_reported_with_the_kind_of_its_files(self) -> None:
+        with tempfile.TemporaryDirectory() as folder, socket.create_server(("127.0.0.1", 0)) as listener, contextlib.ExitStack() as stack:
+            periods = []
+            for _ in range(5):
+                use = sample(os.getpid(), Path(folder))
+                periods.append({("n1", what): value for what, value in use.items() if what.startswith("open files")})
+                stack.enter_context(socket.create_connection(listener.getsockname()))
+            with contextlib.redirect_stdout(io.StringIO()) as output:
+                self.assertEqual(find_leaks([periods[0], periods[3]]), [])
+                self.assertEqual(find_leaks([periods[0], periods[4]]), ["open files of n1"])
+            self.assertRegex(output.getvalue(), rf"open files: to port {listener.getsockname()[1]} +0.0 +4.0")
+            self.assertNotIn("on port", output.getvalue(), "the listener has not changed")
