@@ -93,6 +93,8 @@ def find_leaks(periods: list[Levels]) -> list[str]:
 
     Prints all levels that have a limit, and the kinds of open files whose level has changed.
     """
+    if not all(periods):
+        raise SystemExit("a period has no samples")
     leaks = []
     for name, what in sorted(set().union(*periods)):
         levels = [period.get((name, what), 0) for period in periods]

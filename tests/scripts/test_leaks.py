@@ -38,3 +38,7 @@ class OpenFiles(unittest.TestCase):
                 self.assertEqual(find_leaks([periods[0], periods[4]]), ["open files of n1"])
             self.assertRegex(output.getvalue(), rf"open files: to port {listener.getsockname()[1]} +0.0 +4.0")
             self.assertNotIn("on port", output.getvalue(), "the listener has not changed")
+
+    def test_a_period_without_samples_does_not_pass(self) -> None:
+        with self.assertRaisesRegex(SystemExit, "no samples"):
+            find_leaks([{("n1", "open files"): 40}, {}])
