@@ -3,7 +3,7 @@
 //! After a lost link or a change of leader, the proxy cannot know whether a write was executed. So each write carries a
 //! session id and a sequence number (seq), and the partition executes only seq = last + 1 (RIFL, Lee et al. 2015, with
 //! a window). This session belongs to the lane, and is unrelated to a client's `Session`. The partition's side of it is
-//! in `src/shard/machine/sessions.rs`.
+//! in `crates/engine/src/shard/machine/sessions.rs`.
 //!
 //! A lane that is unsure simply resends all unanswered writes, in order and under the same numbers:
 //!

@@ -1,6 +1,6 @@
 //! Cluster maps for tests.
 
-#[path = "../../session/src/testing.rs"]
+#[path = "../../crates/session/src/testing.rs"]
 mod maps;
 
 pub(crate) use maps::map;

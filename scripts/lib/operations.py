@@ -16,7 +16,7 @@ KEYS = 100
 # So many operations are drawn beforehand, and sent again and again.
 DRAWN = 40_000
 BITS = 1 << 20
-UNLOCK = (Path(__file__).resolve().parents[2] / "measure/lua/unlock.lua").read_bytes()
+UNLOCK = (Path(__file__).resolve().parents[2] / "crates/measure/lua/unlock.lua").read_bytes()
 UNLOCK_SHA = hashlib.sha1(UNLOCK).hexdigest()
 
 

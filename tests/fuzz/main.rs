@@ -4,7 +4,7 @@
 //! libFuzzer (`scripts/fuzz`) finds a bug, add the input to the corpus and a unit test to the broken component.
 
 #[expect(unreachable_pub, reason = "the folder fuzz/ is a crate of its own, which exports them")]
-#[path = "../../fuzz/src/lib.rs"]
+#[path = "../../tests/fuzz/src/lib.rs"]
 mod targets;
 
 #[expect(clippy::unwrap_used, reason = "real encodings do not fail")]

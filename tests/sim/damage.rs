@@ -6,7 +6,7 @@
 use ringfort::log::{Disk, DiskFile, LastStop, MemDisk};
 use ringfort_testing::Rng;
 
-/// Sizes of a segment's header and of a write's header; see the tables in `src/log/mod.rs`.
+/// Sizes of a segment's header and of a write's header; see the tables in `crates/engine/src/log/mod.rs`.
 const SEGMENT_HEADER_BYTES: usize = 48;
 const WRITE_HEADER_BYTES: usize = 32;
 /// The unit in which a disk loses a write.

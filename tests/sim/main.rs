@@ -4,8 +4,8 @@
 //! simulated, and the seed decides how they fail. Run it with
 //!
 //! ```text
-//! cargo test -p ringfort --test sim                                SEEDS=n sets how many seeds, FIRST=n the first
-//! SEED=n cargo test -p ringfort --test sim -- --nocapture replay   one seed with its trace (LINES=n: the last n)
+//! cargo test -p ringfort-sim                                SEEDS=n sets how many seeds, FIRST=n the first
+//! SEED=n cargo test -p ringfort-sim -- --nocapture replay   one seed with its trace (LINES=n: the last n)
 //! ```
 //!
 //! Each seed determines the cluster, clients, faults and limits ([`options`]). In *safety mode*, all faults are healed
@@ -121,7 +121,7 @@ fn explain(seed: u64, why: &str) {
 
 fn replay_command(seed: u64) -> String {
     let limit = fault_seconds().map_or_else(String::new, |seconds| format!("FAULT_SECONDS={seconds} "));
-    format!("replay: {limit}SEED={seed} cargo test -p ringfort --test sim -- --nocapture --exact replay")
+    format!("replay: {limit}SEED={seed} cargo test -p ringfort-sim -- --nocapture --exact replay")
 }
 
 fn run_all(seeds: &[u64]) -> Report {

@@ -70,7 +70,7 @@ macro_rules! points {
 points! {
     /// A step at which a test can make a node fail.
     Point:
-    // The log: src/log/mod.rs, recover.rs, sync.rs, rewrite.rs.
+    // The log: crates/engine/src/log/mod.rs, recover.rs, sync.rs, rewrite.rs.
     LogSegmentCreate "log.segment.create" "A new segment is about to be created.",
     LogSegmentTorn "log.segment.torn" "Half of a new segment's header and first write is in its file.",
     LogSegmentWritten "log.segment.written" "A new segment and its first write are in the page cache.",
@@ -92,7 +92,7 @@ points! {
     LogTail "log.tail" "Recovery is about to rewrite the tail that may never have been synced.",
     LogRecovered "log.recovered" "Recovery has synced what it found.",
     LogHardState "log.hard-state" "A term, vote or commit index is about to be staged.",
-    // Snapshots: src/log/snapshot.rs, src/worker/core.
+    // Snapshots: crates/engine/src/log/snapshot.rs, crates/engine/src/worker/core.
     SnapshotCreate "snapshot.create" "The temporary file of a snapshot is about to be created.",
     SnapshotWriteTorn "snapshot.write.torn" "Half of a piece of a snapshot is in its file.",
     SnapshotSync "snapshot.sync" "A snapshot is about to be synced.",
@@ -133,7 +133,7 @@ points! {
     StopLeft "stop.left" "A planned stop has transferred all leaderships.",
     StopSync "stop.sync" "A planned stop is about to sync the log for the last time.",
     StopNote "stop.note" "A planned stop is about to be recorded.",
-    // Links: src/node, src/worker/shell.rs.
+    // Links: src/node, crates/engine/src/worker/shell.rs.
     PeerAccept "peer.accept" "A link to the peer port was accepted.",
     PeerConnected "peer.connected" "A link to a peer has completed its handshake.",
     PeerSendTorn "peer.send.torn" "Half of a peer's frames are sent.",
@@ -150,7 +150,7 @@ points! {
 #[doc(hidden)]
 pub mod internal {
     points! {
-        /// A step of a split (`src/worker/core/split.rs`, `src/node/control.rs`).
+        /// A step of a split (`crates/engine/src/worker/core/split.rs`, `src/node/control.rs`).
         SplitPoint:
         Quiet "split.quiet" "A worker's leaders are about to propose their seals.",
         Sealed "split.sealed" "A worker's replicas have applied their seals, and its log is not synced.",

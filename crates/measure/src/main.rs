@@ -5,7 +5,7 @@
 //! (default 1) is the number of pipelines per turn, and `--pipeline` (default 16) the number of commands in each.
 //!
 //! `ringfort-measure --work [WORD]` compares the work charged for commands with their CPU time, and exits with 1 if one
-//! is out of bounds. `ringfort-measure --charges` prints `measure/work/charges.txt`. See [`ringfort_measure::work`].
+//! is out of bounds. `ringfort-measure --charges` prints `crates/measure/work/charges.txt`. See [`ringfort_measure::work`].
 #![expect(clippy::print_stdout, reason = "what is printed is read by the script")]
 
 use ringfort_measure::requests::{KEYS, PIPELINE, Pipelines, Spread, VALUE, key};

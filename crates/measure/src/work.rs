@@ -1,12 +1,12 @@
 //! Checks that every command is charged for the work that it does.
 //!
-//! Each case of `measure/work/cases.txt` runs on each shape of data.
+//! Each case of `crates/measure/work/cases.txt` runs on each shape of data.
 //!
 //! | checked | by |
 //! | --- | --- |
 //! | Every command that reaches the store has a case. | the tests |
 //! | The charge is the same for any slice size, after a restore, and while a reader shares the value. | the tests |
-//! | The charge at each feature level is the one in `measure/work/charges.txt`. | the tests |
+//! | The charge at each feature level is the one in `crates/measure/work/charges.txt`. | the tests |
 //! | A step takes at most four times the CPU time of a step of LPOS, no slice is long, and the default budget ends loops soon. | [`timing`] |
 //!
 //! `ringfort-measure --charges` prints the charges to record. The charges of a released level must never change: replicas of two
@@ -31,7 +31,7 @@ const LEVELS: [u16; 2] = [level::SCRIPTS, level::BOUNDS];
 /// Number of steps that a node executes in one slice.
 const SLICE_STEPS: usize = 2048;
 
-/// Computes the contents of `measure/work/charges.txt`.
+/// Computes the contents of `crates/measure/work/charges.txt`.
 pub fn charges() -> String {
     let mut text = format!(
         "# Charges at the levels {LEVELS:?}, each for the shapes {:?}. Written by `ringfort-measure --charges`.\n",

@@ -350,7 +350,7 @@ mod tests {
 
     #[test]
     fn the_page_on_configuration_lists_what_can_be_changed() {
-        let page = include_str!("../../docs/reference/configuration.md");
+        let page = include_str!("../../../docs/reference/configuration.md");
         let section = page.split("## Settings of the cluster").nth(1).unwrap().split("\n## ").next().unwrap();
         let rows: Vec<Vec<&str>> = section
             .lines()

@@ -40,7 +40,7 @@ fn command_lines_stay() {
     command_line::add(&ringfort_loadgen::cli::Cli::command(), &mut list);
     command_line::add_variables(
         "ringfort",
-        &["loadgen/src/conn.rs", "src", "session/src", "net/src", "proxy/src"],
+        &["loadgen/src/conn.rs", "src", "crates/session/src", "crates/net/src", "proxy/src"],
         &mut list,
     );
     command_line::add_variables("ringfort-loadgen", &["loadgen/src"], &mut list);

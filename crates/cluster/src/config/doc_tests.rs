@@ -5,9 +5,9 @@ use super::*;
 use ringfort_wire::settings;
 use std::collections::BTreeMap;
 
-const CONFIGURATION: &str = include_str!("../../docs/reference/configuration.md");
-const LIMITS: &str = include_str!("../../docs/reference/limits.md");
-const INTERNAL_LIMITS: &str = include_str!("../../docs/internals/limits.md");
+const CONFIGURATION: &str = include_str!("../../../../docs/reference/configuration.md");
+const LIMITS: &str = include_str!("../../../../docs/reference/limits.md");
+const INTERNAL_LIMITS: &str = include_str!("../../../../docs/internals/limits.md");
 
 /// Returns the cells of each row of the table in one chapter of `page`, without the header row.
 fn rows(page: &'static str, chapter: &str) -> Vec<Vec<&'static str>> {
@@ -111,7 +111,7 @@ fn constants() -> BTreeMap<String, Vec<String>> {
     let mut constants: BTreeMap<String, Vec<String>> = BTreeMap::new();
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let crates =
-        ["src", "session/src", "net/src", "proxy/src", "store/src", "resp/src", "wire/src", "ring/src"];
+        ["src", "crates/session/src", "crates/net/src", "proxy/src", "crates/store/src", "crates/resp/src", "crates/wire/src", "ring/src"];
     let mut folders: Vec<PathBuf> = crates.iter().map(|of| root.join(of)).collect();
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder).unwrap() {

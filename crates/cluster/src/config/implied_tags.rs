@@ -63,9 +63,9 @@ mod tests {
     #[test]
     fn all_shipped_files_have_the_same_list() {
         for text in [
-            include_str!("../../configs/production.toml"),
-            include_str!("../../packaging/compose/cluster.toml"),
-            include_str!("../../packaging/helm/ringfort/templates/_helpers.tpl"),
+            include_str!("../../../../configs/production.toml"),
+            include_str!("../../../../packaging/compose/cluster.toml"),
+            include_str!("../../../../packaging/helm/ringfort/templates/_helpers.tpl"),
         ] {
             assert!(text.lines().any(|line| !line.is_empty() && line == shipped_line()), "{text}");
         }

@@ -103,7 +103,7 @@ sentinel = '127.0.0.1:10'\ntls_sentinel = '127.0.0.1:11'";
     fn the_keys_are_those_for_which_the_manual_asks_for_a_restart() {
         let mut documented = BTreeSet::new();
         let mut section = "";
-        for line in include_str!("../../docs/reference/configuration.md").lines() {
+        for line in include_str!("../../../../docs/reference/configuration.md").lines() {
             let name = line.split('`').nth(1).unwrap_or_default();
             if line.starts_with("| **") {
                 section = name;

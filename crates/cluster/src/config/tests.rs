@@ -58,7 +58,7 @@ fn every_file_under_configs_loads() {
 fn built_in_file_is_a_copy_of_the_local_one() {
     let local = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/configs/local.toml")).unwrap();
     // A user who followed the README has appended a node to the file.
-    assert!(local.starts_with(LOCAL_TOML), "configs/local.toml and src/config/built_in.toml differ");
+    assert!(local.starts_with(LOCAL_TOML), "configs/local.toml and crates/cluster/src/config/built_in.toml differ");
 }
 
 #[test]

@@ -6,7 +6,7 @@
 //! A pause changes no outcome, so followers apply at their own pace.
 //!
 //! A pause delays all clients of the partition, so it is the last resort. The worker proposes a write only when the link
-//! has room for the reply that it expects (`src/worker/replies/admission.rs`).
+//! has room for the reply that it expects (`crates/engine/src/worker/replies/admission.rs`).
 
 use super::machine::{Turns, parse};
 use super::{Group, Origin, Ports};

@@ -9,7 +9,7 @@
 //! A *peer* is another node, a *link* is a proxy's connection, and a *client* is connected to the node's own port. A
 //! *hub* serves the subscribers, caches and blocked clients of one worker of a proxy or a node.
 //!
-//! A proxy's write enters in `core/links.rs`, and is queued at its group at once (`src/shard/writes.rs`).
+//! A proxy's write enters in `core/links.rs`, and is queued at its group at once (`crates/engine/src/shard/writes.rs`).
 //! `core/rounds.rs` proposes and applies it, and its reply leaves through `WorkerCore::link_output`.
 //!
 //! # The turn

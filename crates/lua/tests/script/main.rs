@@ -8,7 +8,7 @@ mod limits;
 mod map;
 mod mutations;
 mod panics;
-#[path = "../../../fuzz/src/script.rs"]
+#[path = "../../../../tests/fuzz/src/script.rs"]
 mod target;
 
 use ringfort_resp::level;

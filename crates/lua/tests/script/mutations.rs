@@ -160,7 +160,7 @@ fn mutated_scripts_run_deterministically() {
 
 #[test]
 fn the_fuzz_target_holds() {
-    let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz");
+    let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz");
     let files = ["seeds/script", "corpus/script"].map(|folder| files(&fuzz.join(folder))).concat();
     let inputs: Vec<_> = files.iter().map(|file| fs::read(file).unwrap()).collect();
     inputs.iter().for_each(|input| target::run(input));

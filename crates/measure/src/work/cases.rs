@@ -1,4 +1,4 @@
-//! Parses `measure/work/cases.txt`, whose header explains the notation.
+//! Parses `crates/measure/work/cases.txt`, whose header explains the notation.
 
 use super::data::{Data, Setup, TAG, short_element};
 use super::replica::{Replica, encode, spec_of};

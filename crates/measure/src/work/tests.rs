@@ -28,7 +28,7 @@ fn every_command_that_reaches_the_store_has_a_case() {
         .filter(|spec| reaches_store(spec) && !covered.contains(spec.name))
         .map(|spec| spec.name)
         .collect();
-    assert!(missing.is_empty(), "add cases for {missing:?} to measure/work/cases.txt");
+    assert!(missing.is_empty(), "add cases for {missing:?} to crates/measure/work/cases.txt");
 }
 
 #[test]
@@ -39,7 +39,7 @@ fn charges_are_the_recorded_ones() {
     assert!(
         now == recorded,
         "the charges of a released feature level must not change; for a new case or level, run \
-         `ringfort-measure --charges > measure/work/charges.txt`. Now and recorded: {:#?}",
+         `ringfort-measure --charges > crates/measure/work/charges.txt`. Now and recorded: {:#?}",
         &changed[..changed.len().min(10)]
     );
 }

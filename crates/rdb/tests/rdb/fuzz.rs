@@ -4,10 +4,10 @@
 //! files that real servers wrote.
 
 #[expect(dead_code, unreachable_pub, reason = "other targets use the rest, from a crate of its own")]
-#[path = "../../../fuzz/src/input.rs"]
+#[path = "../../../../tests/fuzz/src/input.rs"]
 mod input;
 #[expect(unreachable_pub, reason = "the fuzzer uses it from another crate")]
-#[path = "../../../fuzz/src/rdb.rs"]
+#[path = "../../../../tests/fuzz/src/rdb.rs"]
 mod rdb;
 
 use std::{
@@ -21,7 +21,7 @@ fn number(name: &str) -> Option<u64> {
 
 #[test]
 fn the_target_holds() {
-    let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz");
+    let fuzz = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz");
     let mut files: Vec<_> = ["seeds", "corpus"]
         .iter()
         .filter_map(|kind| std::fs::read_dir(fuzz.join(kind).join("rdb")).ok())

@@ -9,7 +9,7 @@
 //! A script that may need more than its slot is a job too, until it is known to stay there; see [`roaming`]. So is one
 //! whose keys are in several slots, which the host runs as a distributed transaction. A pipeline of such scripts is [`joined`].
 //!
-//! On the node, `src/shard/machine/script.rs` runs the script.
+//! On the node, `crates/engine/src/shard/machine/script.rs` runs the script.
 
 mod job;
 pub(crate) mod joined;

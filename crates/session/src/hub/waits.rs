@@ -7,7 +7,7 @@
 //!                      +---- nil: Pass ---+
 //! ```
 //!
-//! `Enter` and `Pass` are requests to the leader, which handles them in `src/worker/hubs/blocking.rs`. An *offer* is
+//! `Enter` and `Pass` are requests to the leader, which handles them in `crates/engine/src/worker/hubs/blocking.rs`. An *offer* is
 //! the leader's message that a key has an element, and `Pass` gives an offer back.
 //!
 //! An offer is only a hint. The [claim](claims) that follows is an ordinary command, and a waiter takes the result of

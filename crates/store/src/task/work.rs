@@ -14,7 +14,7 @@
 //!   replicas, and never enter it.
 //!
 //! Lookups, writes of records, arguments and replies are counted for every command. A command itself counts whatever else grows
-//! with its data. `measure/src/work.rs` checks that for each row of the command table.
+//! with its data. `crates/measure/src/work.rs` checks that for each row of the command table.
 
 mod estimate;
 

@@ -101,7 +101,7 @@ pub(super) fn add_variables(program: &str, folders: &[&str], list: &mut List) {
             let entries = std::fs::read_dir(&path).expect("a folder of the project");
             paths.extend(entries.map(|entry| entry.expect("an entry").path()));
         // The released program has no failpoints.
-        } else if !path.ends_with("src/failpoint.rs") {
+        } else if !path.ends_with("crates/engine/src/failpoint.rs") {
             let text = std::fs::read_to_string(&path).unwrap_or_default();
             // When a line is split at quotes, every second piece is a string literal.
             let quoted = text.lines().flat_map(|line| line.split('"').skip(1).step_by(2));

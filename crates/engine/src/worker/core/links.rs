@@ -178,7 +178,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Queues a write at its group, or refuses it. The path continues in `Group::write` (`src/shard/writes.rs`).
+    /// Queues a write at its group, or refuses it. The path continues in `Group::write` (`crates/engine/src/shard/writes.rs`).
     pub(super) fn submit_write(&mut self, id: GroupId, kind: OpKind, submission: Submission<'_>) {
         self.prefetch_group(id.0);
         let level = self.view.map().map_or(0, |map| map.feature_level);
