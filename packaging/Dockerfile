@@ -1,5 +1,5 @@
 # The binaries of the tarball and the .deb, as an image:
-#   scripts/dist && docker build -t ringfort .
+#   scripts/dist && docker build -f packaging/Dockerfile -t ringfort .
 ARG BASE=debian:13-slim
 FROM ${BASE}
 
