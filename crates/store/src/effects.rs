@@ -1,4 +1,4 @@
-//! Records the [effects](Effect) of applied commands, for a feed (`docs/internals/details/recording.md`).
+//! Records the [effects](Effect) of applied commands, for a feed (`docs/internals/feed.md#recording`).
 //!
 //! The caller lends the store an [`EffectLog`] for the duration of a log entry. Expiry and eviction add their effects at
 //! once. A command adds its own when it has finished, by its [rule](rules), and so after the removal of all that it has

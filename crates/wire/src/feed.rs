@@ -1,4 +1,4 @@
-//! What `ringfort feed` asks of a node's workers, and their answers (`docs/internals/details/recording.md`).
+//! What `ringfort feed` asks of a node's workers, and their answers (`docs/internals/feed.md#recording`).
 //!
 //! A request is `RINGFORT FEED KEEP|READ|DROP|LAG worker fields`, on a node's own port. The fields are one binary argument,
 //! and so is the reply. With W workers, partition p is recorded by worker p mod W.

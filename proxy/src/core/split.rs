@@ -1,4 +1,4 @@
-//! Takes a proxy worker through a split of the partitions (`docs/internals/details/split-proxies.md`).
+//! Takes a proxy worker through a split of the partitions (`docs/internals/splits.md#proxies`).
 //!
 //! While an attempt to split is open, the worker starts nothing new, so that it has nothing open at the seal. That only
 //! saves time: whatever is still open when the new map arrives is [rerouted](reroute).

@@ -1,4 +1,4 @@
-//! What lanes and links do when the partitions split (`docs/internals/details/split-proxies.md`).
+//! What lanes and links do when the partitions split (`docs/internals/splits.md#proxies`).
 //!
 //! The lanes of the old count stay, behind those of the new one, as *parent lanes*. Such a lane keeps only the calls that
 //! its partition may have executed, and sends them unchanged to the first child, which knows. All others move to the

@@ -90,7 +90,7 @@ fn step(generator: &mut Generator) -> Vec<Words> {
 }
 
 /// Keeps the cluster out of the two states of a stream that only Redis 8.8 can reach; see
-/// `docs/internals/details/recording.md`. [`RARE_WRITES`] checks what becomes of the trim's state on other servers.
+/// `docs/internals/feed.md#recording`. [`RARE_WRITES`] checks what becomes of the trim's state on other servers.
 fn without_redis_8_states(command: Words) -> Vec<Words> {
     let is_named = |name: &str| command[0].eq_ignore_ascii_case(name.as_bytes());
     let has_acked = command.iter().skip(2).any(|word| word.eq_ignore_ascii_case(b"acked"));
@@ -109,7 +109,7 @@ fn compare(ours: SocketAddr, theirs: SocketAddr, target: &str, seed: u64) -> usi
     eventually("equal data", START, || {
         let [ours, mut theirs] =
             [ours, theirs].map(|address| contents(&mut Client::connect(address), STREAM_FIELDS));
-        // A server without ACKED cannot reach the state after that trim; see `docs/internals/details/recording.md`.
+        // A server without ACKED cannot reach the state after that trim; see `docs/internals/feed.md#recording`.
         for text in theirs.get_mut("0 rare").filter(|_| target != "redis-8.8").into_iter().flatten() {
             *text = text.replace("deleted-entry-id 0-1", "deleted-entry-id 0-0");
         }

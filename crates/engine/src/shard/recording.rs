@@ -1,4 +1,4 @@
-//! The entries that one replica has recorded for feeds, in memory (`docs/internals/details/recording.md`).
+//! The entries that one replica has recorded for feeds, in memory (`docs/internals/feed.md#recording`).
 //!
 //! # Invariants
 //! A recording has all units of every entry above [`Recording::start`] that its replica has applied. Whatever loses

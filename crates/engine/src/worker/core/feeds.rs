@@ -1,5 +1,5 @@
 //! Answers `RINGFORT FEED`, and makes the worker's replicas record while any feed wants it
-//! (`docs/internals/details/recording.md`). [`reads`] serves the units, and [`recordings`] keeps them within their bound.
+//! (`docs/internals/feed.md#recording`). [`reads`] serves the units, and [`recordings`] keeps them within their bound.
 //! [`saved`] carries them over a planned stop.
 //!
 //! The cluster map says whether there is a feed, so that a worker which starts also records the replay of its logs. The

@@ -1,4 +1,4 @@
-//! The node's end of request links when the partitions split (`docs/internals/details/split-proxies.md`).
+//! The node's end of request links when the partitions split (`docs/internals/splits.md#proxies`).
 //!
 //! # Invariants
 //! - A request is executed only by a group of the count that it names.
