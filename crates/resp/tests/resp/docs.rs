@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 const PARTLY: &[(&str, &str)] = &[
     ("acl|deluser", "as ACL SETUSER"),
     ("acl|load", "always refused, because there is no ACL file; `ringfort users FILE` applies one"),
-    ("acl|log", "only commands sent to the same process"),
+    ("acl|log", "only commands sent to the same port"),
     ("acl|save", "does nothing, because the cluster stores its users itself"),
     (
         "acl|setuser",
@@ -19,10 +19,10 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     ("asking", "does nothing, because slots do not migrate one by one"),
     ("bitfield", "writes only bits below 2^28, the largest value"),
-    ("client|kill", "only connections of the same process"),
+    ("client|kill", "only connections of the same port"),
     (
         "client|list",
-        "only connections of the same process; argv-mem and oll are 0, because there are no such buffers",
+        "only connections of the same port; argv-mem and oll are 0, because there are no such buffers",
     ),
     (
         "client|no-evict",
@@ -34,13 +34,13 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "client|pause",
-        "only clients of the same process; CLIENT UNPAUSE is never paused, so that a pause can always be ended",
+        "only clients of the same port; CLIENT UNPAUSE is never paused, so that a pause can always be ended",
     ),
     (
         "client|tracking",
-        "REDIRECT within the same process; not inside MULTI, because a partition executes the transaction; see [client-side caches](../use/pubsub.md#client-side-caches)",
+        "REDIRECT within the same port; not inside MULTI, because a partition executes the transaction; see [client-side caches](../use/pubsub.md#client-side-caches)",
     ),
-    ("client|unblock", "only connections of the same process"),
+    ("client|unblock", "only connections of the same port"),
     ("cluster|count-failure-reports", "always 0, because each partition detects failures through Raft"),
     ("cluster|links", "direction, node and events only, because there is no cluster bus; a proxy has none"),
     ("cluster|myshardid", "the id of the leading node, because each partition has its own set of nodes"),
@@ -60,7 +60,7 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "hotkeys|start",
-        "only commands sent to the same process; CPU counts the time from decoding to reply; see [hot keys](../operate/monitor.md#hot-keys)",
+        "only commands sent to the same port; CPU counts the time from decoding to reply; see [hot keys](../operate/monitor.md#hot-keys)",
     ),
     (
         "config|get",
@@ -74,10 +74,7 @@ const PARTLY: &[(&str, &str)] = &[
     ("copy", "another database through a proxy only"),
     ("dbsize", "the sum over all partitions; not atomic across partitions"),
     ("del", "not atomic across partitions"),
-    (
-        "dump",
-        "uncompressed, up to the largest reply; see [DUMP and RESTORE](../internals/details/commands.md#dump-and-restore)",
-    ),
+    ("dump", "uncompressed, up to the largest reply; see [DUMP and RESTORE](#dump-and-restore)"),
     (
         "eval",
         "work and memory are limited, because every replica runs the script; see [scripts](../use/scripts.md)",
@@ -117,7 +114,7 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "info",
-        "describes only the process that answers, because each has its own counters; a proxy shows the whole cluster's keys, [memory and hits](../internals/details/metrics.md#info)",
+        "describes only the port that answers, because each has its own counters; a proxy shows the whole cluster's keys, [memory and hits](metrics.md#info)",
     ),
     (
         "keys",
@@ -128,7 +125,7 @@ const PARTLY: &[(&str, &str)] = &[
     ("latency|graph", "there is no latency monitor"),
     (
         "latency|histogram",
-        "only commands sent to the same process; buckets are powers of two in µs, timed from decoding to reply",
+        "only commands sent to the same port; buckets are powers of two in µs, timed from decoding to reply",
     ),
     ("latency|history", "always empty: there is no latency monitor"),
     ("latency|latest", "always empty: there is no latency monitor"),
@@ -150,7 +147,7 @@ const PARTLY: &[(&str, &str)] = &[
     ("mget", "not atomic across partitions"),
     (
         "monitor",
-        "shows only commands sent to the same process; of the commands of one script or transaction the first MiB, because they travel with the reply",
+        "shows only commands sent to the same port; of the commands of one script or transaction the first MiB, because they travel with the reply",
     ),
     ("move", "through a proxy only"),
     ("mset", "not atomic across partitions"),
@@ -174,7 +171,7 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "restore",
-        "payloads up to the largest value, of Redis up to 8.8 and Valkey up to 9.1; see [DUMP and RESTORE](../internals/details/commands.md#dump-and-restore)",
+        "payloads up to the largest value, of Redis up to 8.8 and Valkey up to 9.1; see [DUMP and RESTORE](#dump-and-restore)",
     ),
     ("role", "a master, unless Sentinel lists it as a replica, because roles belong to partitions"),
     (
@@ -197,7 +194,7 @@ const PARTLY: &[(&str, &str)] = &[
     ("setbit", "writes only bits below 2^28, the largest value"),
     (
         "slowlog|get",
-        "only commands sent to the same process; timed from decoding to reply; each worker adds at most 100 entries per second, so that a stall does not slow it further",
+        "only commands sent to the same port; timed from decoding to reply; each worker adds at most 100 entries per second, so that a stall does not slow it further",
     ),
     ("sort", "as SORT_RO, and counted as SORT_RO without STORE"),
     (
@@ -231,7 +228,7 @@ const PARTLY: &[(&str, &str)] = &[
     ),
     (
         "xread",
-        "[not atomic across partitions](../internals/details/blocking.md#differences-from-redis); a reply ends at 44 MiB, below the largest reply, as if COUNT were smaller",
+        "[not atomic across partitions](../use/queues.md#blocking-commands); a reply ends at 44 MiB, below the largest reply, as if COUNT were smaller",
     ),
     (
         "xreadgroup",
@@ -254,7 +251,7 @@ const SHARED_REASONS: &[(&str, &str)] = &[
         "Each partition executes its part of the command on its own, except in a transaction or a script. The setting [`atomic-multikey`](../use/transactions.md#atomic-mset-mget-and-del) makes commands with keys atomic.",
     ),
     ("through a proxy only", "A cluster port behaves like Redis Cluster, which has only database 0."),
-    ("the same process", "Proxies and nodes do not know each other's connections."),
+    ("the same port", "Each proxy and each cluster port knows only its own connections."),
     (
         "the largest value",
         "A value has at most 32 MiB. It is copied in one piece, and a larger one could delay heartbeats.",
@@ -307,8 +304,18 @@ Many notes share a reason:
 const TAIL: &str = "
 SET also takes IFEQ, IFNE, IFDEQ and IFDNE, as DELEX does.
 Further options are KEEPREF, DELREF and ACKED in XADD and XTRIM, XREADGROUP CLAIM, `AGGREGATE COUNT`, and BITOP DIFF, DIFF1, ANDOR and ONE.
+CLAIM applies to every stream that is read with `>`, and MAXLEN with ACKED may remove more acknowledged entries than in Redis.
 
-See also the [details of expiring fields, streams, DUMP and RESTORE](../internals/details/commands.md).
+## DUMP and RESTORE
+
+Valkey and Redis 5.0 or newer can restore what DUMP writes, with these exceptions:
+
+- A hash with expiring fields needs Redis 7.4, and Valkey does not read it.
+- A stream needs Redis 7.0, 7.2 if it has consumers, and 8.8 if XNACK has released entries.
+- Redis 8.8 and Valkey 9.1 encode a stream's element of exactly 16,378 or 2,097,146 bytes differently, so use `ringfort backup --for` there.
+
+RESTORE takes a payload that unpacks to at most 512 MiB.
+It refuses arrays and the values of modules, and drops a stream's idempotent producers.
 ";
 
 fn redis_commands() -> BTreeMap<&'static str, Vec<&'static str>> {

@@ -25,7 +25,7 @@ struct Case {
     database: u8,
     has_changed: bool,
     /// Whether the command added to a sorted set and changed its encoding, which counts as a change
-    /// (docs/internals/details/transactions.md).
+    /// (docs/use/transactions.md#watch).
     is_converted: bool,
     /// Whether the key is absent before and after the command.
     stays_absent: bool,
