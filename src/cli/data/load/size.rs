@@ -22,7 +22,7 @@ use crate::cli::terminal::output::bytes;
 use crate::cli::terminal::progress::Progress;
 
 /// The logical bytes of a key beyond its name and value, and those of its expiry
-/// (docs/internals/details/configuration.md, "Memory").
+/// (docs/reference/configuration.md, "Memory").
 const KEY_BYTES: usize = 32;
 const EXPIRY_BYTES: usize = 8;
 /// More than the overhead of any collection or group, and of any element.

@@ -1,4 +1,4 @@
-//! Estimates the cost of a plan. `docs/internals/details/operations.md` explains these numbers to operators,
+//! Estimates the cost of a plan. `docs/operate/scale.md` explains these numbers to operators,
 //! so keep the two in step.
 
 use super::{ObservedCluster, ObservedGroup, Wanted};
@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// map.
 const STEPS_MS: u64 = 125;
 
-/// Expected time for which a key is unavailable during a leadership transfer. This is the median under load given in
-/// `docs/internals/details/operations.md`.
+/// Expected time for which a key is unavailable during a leadership transfer. This is the median under load, as shown in
+/// `docs/operate/scale.md`.
 const HANDOVER_MS: u64 = 50;
 
 /// What a plan costs.
