@@ -13,17 +13,10 @@
 //! offered to other programs, and may change in any release.
 
 pub mod cli;
-pub mod clock;
-mod compat;
-pub mod config;
-pub mod failpoint;
-#[doc(hidden)]
-pub mod feed;
-mod files;
-pub mod log;
-pub mod meta;
 pub mod node;
 mod platform;
-pub mod replication;
-pub mod shard;
-pub mod worker;
+
+pub use ringfort_cluster::{config, meta};
+#[doc(hidden)]
+pub use ringfort_engine::feed;
+pub use ringfort_engine::{clock, failpoint, log, replication, shard, worker};

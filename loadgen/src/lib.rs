@@ -31,9 +31,10 @@ pub mod routes;
 pub mod serial;
 mod server;
 mod target;
-pub mod terminal;
 pub mod tls;
 mod url;
+
+pub use ringfort_client::terminal;
 
 /// Items for the other crates of Ringfort. They are not offered to other programs.
 #[doc(hidden)]

@@ -22,7 +22,7 @@ use super::terminal::confirm::{Consent, announcement};
 use super::terminal::output::{ColorChoice, Style, bar, bytes, cut, out, out_in_place, width};
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
-use crate::meta::plan::split::listed;
+use ringfort_cluster::internal::split_plan::listed;
 use steps::PlanSteps;
 
 /// Part of the meta group's error reply to a plan that was made from an outdated map.

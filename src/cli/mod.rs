@@ -119,7 +119,7 @@ const EXIT_WRONG_USAGE: u8 = 2;
 /// Runs the selected subcommand, prints its error if it fails, and returns the exit code.
 pub fn run(cli: Cli) -> ExitCode {
     #[cfg(debug_assertions)]
-    crate::failpoint::hosts::install();
+    ringfort_engine::internal::hosts::install();
     let done = |result: anyhow::Result<()>| result.map(|()| ExitCode::SUCCESS);
     let result = match cli.command {
         Command::Up(args) => done(up::run(args)),

@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use ringfort_ring::NodeId;
 
-use crate::config::{Config, StartKeys};
+use crate::config::Config;
 use crate::node::{NodeOptions, run_from_file};
+use ringfort_cluster::internal::StartKeys;
 
 use super::{default_data_dir, page, process};
 
@@ -72,7 +73,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<()> {
     let workers = args.workers.map_or_else(process::default_workers, |workers| workers.get().into());
     let flags = format!("--config {} --data-dir {}", args.config.display(), data_dir.display());
     ringfort_script::before_abort(move || {
-        if let Some(advice) = crate::shard::skip::advice(&flags) {
+        if let Some(advice) = ringfort_engine::internal::skip::advice(&flags) {
             // Bypass the logger: the process aborts before the logging thread could write the line.
             let _ = writeln!(std::io::stderr(), "error: {advice}");
         }

@@ -16,11 +16,11 @@ use super::process::pause;
 use super::status::{self, NodeState, Status, fetch_status_of};
 use super::terminal::output::{ColorChoice, Style, out, width};
 use crate::config::{Config, ConfigError};
-use crate::meta::plan::split::plan_split;
 use crate::meta::plan::{
     ObservedCluster, ObservedGroup, ObservedNode, Plan, Refusal, Wanted, plan, plan_change,
 };
 use restarts::Restarts;
+use ringfort_cluster::internal::split_plan::plan_split;
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::internal::LeaderPreference;

@@ -11,7 +11,8 @@ use anyhow::Context as _;
 use ringfort_proxy::server::internal::{ExpectedCluster, MapSource, ProxyBuilder};
 use ringfort_proxy::server::{ProxyOptions, TlsOptions};
 
-use crate::config::{Config, StartKeys};
+use crate::config::Config;
+use ringfort_cluster::internal::StartKeys;
 
 use super::{page, process};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 use ringfort_resp::reply::Value;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::settings::{CLIENT_OUTPUT_BUFFER_LIMIT, MAXMEMORY, PROTECTED_MODE};
@@ -13,8 +13,8 @@ use super::access::find::{Target, connect, in_parallel, query_json};
 use super::process::pause;
 use super::status::{NodeState, Status, fetch_status};
 use crate::clock::{Clock as _, SystemClock};
-pub(super) use crate::config::settings::SettingValues;
-use crate::config::settings::storable;
+pub(super) use ringfort_cluster::internal::settings::SettingValues;
+use ringfort_cluster::internal::settings::storable;
 
 /// The auxiliary field of a backup that holds its settings, as a JSON object of strings.
 pub(super) const AUX_NAME: &str = "ringfort-settings";

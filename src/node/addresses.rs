@@ -1,7 +1,7 @@
 //! Keeps this node's addresses in the cluster map in line with its config file.
 
 use super::control::Control;
-use crate::meta::addresses::{is_from_member, next_write};
+use ringfort_cluster::internal::addresses::{is_from_member, next_write};
 use ringfort_net::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_wire::internal::MetaChange;
 use ringfort_wire::meta::Addresses;

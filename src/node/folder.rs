@@ -21,11 +21,11 @@ pub(super) use rebuild::set_aside;
 pub(crate) use stopped::StoppedFolder;
 
 use crate::failpoint::{self, Point};
-use crate::files::{self, PathContext as _};
-use crate::log::names::{is_recordings, is_segment, parse_snapshot_name};
 use crate::log::{FsDisk, LastStop, Log, LogError, LogOptions, parse_stored_id};
 use anyhow::Context as _;
 use layout::{BOOT_FILE, LOCK_FILE, MAP_FILE, NODE_FILE};
+use ringfort_engine::internal::files::{self, PathContext as _};
+use ringfort_engine::internal::names::{is_recordings, is_segment, parse_snapshot_name};
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, GroupId};
 use serde::{Deserialize, Serialize};

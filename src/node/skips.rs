@@ -2,10 +2,10 @@
 //! the node reads it at startup.
 
 use super::folder::layout::{NODE_FILE, SKIPS_FILE};
-use crate::files::{self, PathContext as _};
 use crate::meta::recover::INCARNATION_SHIFT;
-use crate::shard::skip::{LogPosition, Skip};
 use anyhow::Context as _;
+use ringfort_engine::internal::files::{self, PathContext as _};
+use ringfort_engine::internal::skip::{LogPosition, Skip};
 use ringfort_ring::NodeId;
 use ringfort_wire::map::MapGroup;
 use std::fs::{self, File, Permissions};

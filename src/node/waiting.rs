@@ -134,7 +134,7 @@ pub(super) fn unless_blocked(result: io::Result<usize>) -> io::Result<Option<usi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::form::tests::sample_map;
+    use ringfort_cluster::internal::samples::sample_map;
     use ringfort_testing::slot_of;
     use ringfort_wire::leads::{LeaderTerm, Leads};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};

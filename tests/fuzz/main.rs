@@ -3,8 +3,8 @@
 //! `FUZZ_INPUTS=n` sets the number of copies per target, and `FUZZ_SEED=n` selects different ones. When this test or
 //! libFuzzer (`scripts/fuzz`) finds a bug, add the input to the corpus and a unit test to the broken component.
 
-#[expect(unreachable_pub, reason = "the folder fuzz/ is a crate of its own, which exports them")]
-#[path = "../../tests/fuzz/src/lib.rs"]
+#[expect(unreachable_pub, reason = "the folder src/ is a crate of its own, which exports them")]
+#[path = "src/lib.rs"]
 mod targets;
 
 #[expect(clippy::unwrap_used, reason = "real encodings do not fail")]
@@ -22,7 +22,7 @@ fn number(name: &str) -> Option<u64> {
 }
 
 fn folder(kind: &str, target: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz").join(kind).join(target)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fuzz").join(kind).join(target)
 }
 
 fn files(folder: &Path) -> Vec<(String, Vec<u8>)> {

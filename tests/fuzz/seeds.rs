@@ -2,13 +2,13 @@
 
 use crate::targets::frames;
 use bytes::Bytes;
-use ringfort::log::{
+use ringfort_cluster::meta::{Change as MapChange, MetaMachine};
+use ringfort_engine::log::{
     Disk, DiskFile, HardState, Identity, Log, LogEntry, LogOptions, MemDisk, SnapshotFiles, SnapshotHeader,
     SnapshotPoint,
 };
-use ringfort::meta::{Change as MapChange, MetaMachine};
-use ringfort::shard::machine::PartitionMachine;
-use ringfort::shard::membership::{Change, Membership};
+use ringfort_engine::shard::machine::PartitionMachine;
+use ringfort_engine::shard::membership::{Change, Membership};
 use ringfort_resp::{Command, Keys, Protocol, ReplyWriter, Value, write_command};
 use ringfort_ring::{NodeId, PartitionId};
 use ringfort_wire::distributed::AttemptId;

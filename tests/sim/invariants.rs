@@ -1,4 +1,4 @@
-//! Checks the invariants of [`ringfort::shard::invariants`] during a run, and keeps the earlier state that they compare
+//! Checks the invariants of [`ringfort_engine::shard::invariants`] during a run, and keeps the earlier state that they compare
 //! against.
 //!
 //! [`Invariants::check`] runs after every turn, on the replicas of the worker that took it.
@@ -6,12 +6,12 @@
 use crate::distributed::logs::Logs;
 use crate::options::Options;
 use crate::order::PrimaryOrder;
-use ringfort::log::{LastStop, Log, LogOptions, MemDisk, Recovered, stored_id};
-use ringfort::shard::invariants::{self as laws, Committed, View};
-use ringfort::shard::membership::{Change, Membership};
-use ringfort::shard::raft::{ENTRY_CHANGE, Message};
-use ringfort::shard::{Group, Machine};
-use ringfort::worker::WorkerCore;
+use ringfort_engine::log::{LastStop, Log, LogOptions, MemDisk, Recovered, stored_id};
+use ringfort_engine::shard::invariants::{self as laws, Committed, View};
+use ringfort_engine::shard::membership::{Change, Membership};
+use ringfort_engine::shard::raft::{ENTRY_CHANGE, Message};
+use ringfort_engine::shard::{Group, Machine};
+use ringfort_engine::worker::WorkerCore;
 use ringfort_testing::Rng;
 use ringfort_wire::frame::{self, Kind, Reader};
 use ringfort_wire::hello::Channel;
@@ -495,7 +495,8 @@ impl Invariants {
         let index = last - rng.below((last - first + 1).min(64));
         // An accepted snapshot that is not installed yet makes the old log unreadable.
         let (Some(ea), Some(eb)) = (ra.entry(index), rb.entry(index)) else { return Ok(()) };
-        let before = |raft: &ringfort::shard::raft::Raft| raft.term_at(index - 1).filter(|_| first < index);
+        let before =
+            |raft: &ringfort_engine::shard::raft::Raft| raft.term_at(index - 1).filter(|_| first < index);
         laws::log_matching((&ea, before(ra)), (&eb, before(rb))).map_err(|v| format!("{v} in {}", a.id()))
     }
 }

@@ -498,7 +498,7 @@ fn an_endless_script_causes_no_election() {
         deadline_us: 20 * SECOND,
         stall_one_in: 0,
         lulls_us: None,
-        limits: ringfort::shard::limits::Limits { turn_steps: 1, ..Default::default() },
+        limits: ringfort_engine::shard::limits::Limits { turn_steps: 1, ..Default::default() },
         ..Options::of(9)
     };
     let mut world = World::new(options, false);

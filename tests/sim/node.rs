@@ -2,12 +2,12 @@
 
 use crate::options::Options;
 use crate::world::Step;
-use ringfort::clock::{Clock, Now};
-use ringfort::log::{LastStop, LogOptions, MemDisk};
-use ringfort::shard::Group;
-use ringfort::shard::limits::Limits;
-use ringfort::shard::raft::TICK_MS;
-use ringfort::worker::{Job, JobDone, Shared, WorkerCore, WorkerMessage, WorkerOptions, worker_of};
+use ringfort_engine::clock::{Clock, Now};
+use ringfort_engine::log::{LastStop, LogOptions, MemDisk};
+use ringfort_engine::shard::Group;
+use ringfort_engine::shard::limits::Limits;
+use ringfort_engine::shard::raft::TICK_MS;
+use ringfort_engine::worker::{Job, JobDone, Shared, WorkerCore, WorkerMessage, WorkerOptions, worker_of};
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::cell::Cell;

@@ -1,7 +1,7 @@
 //! The parameters of a run, all derived from its seed.
 
-use ringfort::shard::limits::Limits;
-use ringfort::shard::raft::ELECTION_TICKS_MAX;
+use ringfort_engine::shard::limits::Limits;
+use ringfort_engine::shard::raft::ELECTION_TICKS_MAX;
 use ringfort_proxy::limits::Limits as ProxyLimits;
 use ringfort_ring::internal::ImpliedTags;
 use ringfort_store::Policy;

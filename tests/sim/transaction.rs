@@ -9,7 +9,7 @@ use crate::history::{Answer, Key, Outcome, Request};
 use crate::options::Options;
 use crate::unsharded;
 use crate::world::scripts;
-use ringfort::shard::invariants as laws;
+use ringfort_engine::shard::invariants as laws;
 use ringfort_resp::reply::Value;
 use ringfort_testing::Rng;
 use ringfort_wire::level;

@@ -6,34 +6,30 @@
 //! configs/local.toml:12: unknown key 'wieght' in [[node]]; did you mean 'weight'?
 //! ```
 
-mod extension;
+pub(crate) mod extension;
 mod hosts;
 pub(crate) mod implied_tags;
-mod leaders;
+pub(crate) mod leaders;
 mod mistakes;
 mod password;
 mod place;
 mod proxies;
-mod read;
-mod secret;
+pub(crate) mod read;
+pub(crate) mod secret;
 mod secret_blanks;
 pub(crate) mod secret_file;
 pub(crate) mod settings;
 pub(crate) mod size;
-mod start_keys;
+pub(crate) mod start_keys;
 mod tls;
 mod values;
 mod warnings;
-mod worker_ports;
+pub(crate) mod worker_ports;
 mod write;
 
 pub use hosts::Hosts;
-pub(crate) use leaders::LEADERS_AUTO;
 pub use place::Place;
-pub(crate) use read::DEFAULT_MAXMEMORY_BYTES;
 pub use read::KEYS;
-pub(crate) use secret::read as read_peer_secret;
-pub(crate) use start_keys::StartKeys;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -119,7 +115,8 @@ pub enum Durability {
 
 impl Durability {
     /// Converts the flag `fsync` of a cluster map.
-    pub(crate) const fn of(fsync: bool) -> Self {
+    #[doc(hidden)]
+    pub const fn of(fsync: bool) -> Self {
         if fsync { Self::Fsync } else { Self::Buffered }
     }
 
@@ -332,7 +329,8 @@ fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
 }
 
 /// Returns the message of an I/O error in lower case, without Rust's `(os error N)`.
-pub(crate) fn reason(error: &std::io::Error) -> String {
+#[doc(hidden)]
+pub fn reason(error: &std::io::Error) -> String {
     let text = error.to_string();
     let cut = text.find(" (os error").unwrap_or(text.len());
     text[..cut].to_lowercase()
@@ -373,16 +371,6 @@ impl core::fmt::Display for ConfigError {
 }
 
 impl std::error::Error for ConfigError {}
-
-/// [`LOCAL_TOML`] with the defaults of `partitions` and `leaders`, and without proxy ports on the nodes.
-#[cfg(test)]
-pub(crate) fn spread_toml() -> String {
-    LOCAL_TOML
-        .replace("partitions = 16", "partitions = 64")
-        .replace("\nimplied_tags =", "\n# implied_tags =")
-        .replace("\nleaders =", "\n# leaders =")
-        .replace("\nproxy =", "\n# proxy =")
-}
 
 #[cfg(test)]
 mod doc_tests;

@@ -166,7 +166,7 @@ pub mod internal {
 
     impl SplitPoint {
         /// Like [`super::pass`].
-        pub(crate) fn pass(self) {
+        pub fn pass(self) {
             #[cfg(debug_assertions)]
             let _ = super::armed::hit_by_name(self.name());
         }

@@ -17,7 +17,7 @@ pub(crate) struct PathError {
 }
 
 /// Adds the operation and the path to an error of the file system.
-pub(crate) trait PathContext {
+pub trait PathContext {
     /// The error becomes "cannot OPERATION PATH: CAUSE" and keeps its kind.
     fn at(self, operation: &'static str, path: &Path) -> Self;
 }
@@ -33,7 +33,7 @@ impl<T> PathContext for io::Result<T> {
 
 /// The sorted names in `folder` that `is_wanted` accepts. Other entries are not even examined, so they may be unreadable.
 /// Ringfort gives no file a name that is not UTF-8, so such names are left out.
-pub(crate) fn list(folder: &Path, is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<String>> {
+pub fn list(folder: &Path, is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(folder).at("list", folder)? {
         names.extend(entry.at("list", folder)?.file_name().into_string().ok().filter(|name| is_wanted(name)));
@@ -43,7 +43,7 @@ pub(crate) fn list(folder: &Path, is_wanted: impl Fn(&str) -> bool) -> io::Resul
 }
 
 /// Reads a whole file; `None` if it does not exist.
-pub(crate) fn read_if_present(path: &Path) -> io::Result<Option<Vec<u8>>> {
+pub fn read_if_present(path: &Path) -> io::Result<Option<Vec<u8>>> {
     match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         read => read.map(Some).at("read", path),
@@ -51,7 +51,7 @@ pub(crate) fn read_if_present(path: &Path) -> io::Result<Option<Vec<u8>>> {
 }
 
 /// Removes a file, unless it does not exist.
-pub(crate) fn remove_if_present(path: &Path) -> io::Result<()> {
+pub fn remove_if_present(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed.at("remove", path),
@@ -59,11 +59,11 @@ pub(crate) fn remove_if_present(path: &Path) -> io::Result<()> {
 }
 
 /// Makes a file, or the names in a folder, durable.
-pub(crate) fn sync(path: &Path) -> io::Result<()> {
+pub fn sync(path: &Path) -> io::Result<()> {
     File::open(path).and_then(|file| file.sync_all()).at("sync", path)
 }
 
 /// Parses a number in a file name, but only in the form in which Ringfort writes it: `7`, not `07` or `+7`.
-pub(crate) fn parse_number<T: std::str::FromStr + ToString>(digits: &str) -> Option<T> {
+pub fn parse_number<T: std::str::FromStr + ToString>(digits: &str) -> Option<T> {
     digits.parse().ok().filter(|number: &T| number.to_string() == digits)
 }

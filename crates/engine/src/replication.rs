@@ -8,7 +8,9 @@
 //! - `AppendOnlyReader` takes the same commands from an append-only file.
 
 mod append_only;
+#[doc(hidden)]
 mod batches;
+#[doc(hidden)]
 mod reader;
 mod rewrite;
 mod round;
@@ -16,11 +18,17 @@ mod schedule;
 mod split;
 mod transfer;
 
-pub(crate) use append_only::AppendOnlyReader;
-pub(crate) use batches::{Batches, Place, Step};
-pub(crate) use reader::{Checkpoint, StreamCommand, StreamReader};
-pub(crate) use rewrite::FIELD_EXPIRY_MS_MAX;
+use internal::{Checkpoint, MoveHalf, StreamCommand, StreamReader};
 pub use rewrite::{Action, Rewriter, StreamError, Write};
 pub use round::Round;
-pub(crate) use schedule::{MoveHalf, Schedule};
 pub use transfer::{Piece, Transfer, TransferError};
+
+/// Items for the other crates of Ringfort. They are not offered to other programs.
+#[doc(hidden)]
+pub mod internal {
+    pub use super::append_only::{AppendOnlyError, AppendOnlyReader};
+    pub use super::batches::{Batches, Place, Step};
+    pub use super::reader::{Checkpoint, StreamCommand, StreamReader};
+    pub use super::rewrite::FIELD_EXPIRY_MS_MAX;
+    pub use super::schedule::{MoveHalf, Schedule};
+}

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use ringfort::log::{Log, LogEntry, LogOptions, MemDisk, SnapshotFiles, SnapshotHeader};
+use ringfort_engine::log::{Log, LogEntry, LogOptions, MemDisk, SnapshotFiles, SnapshotHeader};
 use ringfort_measure::requests::{PIPELINE, Pipelines, Spread};
 use ringfort_measure::{Direct, Proxied};
 use std::time::Duration;

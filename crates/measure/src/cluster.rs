@@ -1,11 +1,11 @@
 //! An in-process cluster: the sans-I/O cores of nodes and of a proxy, with function calls in place of the network.
 
-use ringfort::clock::{Clock, Now};
-use ringfort::config::Config;
-use ringfort::log::{LastStop, LogOptions, MemDisk};
-use ringfort::meta::form::first_map;
-use ringfort::shard::limits::Limits;
-use ringfort::worker::{Shared, WorkerCore, WorkerOptions};
+use ringfort_cluster::config::Config;
+use ringfort_cluster::meta::form::first_map;
+use ringfort_engine::clock::{Clock, Now};
+use ringfort_engine::log::{LastStop, LogOptions, MemDisk};
+use ringfort_engine::shard::limits::Limits;
+use ringfort_engine::worker::{Shared, WorkerCore, WorkerOptions};
 use ringfort_proxy::{ClientId, Proxy};
 use ringfort_ring::NodeId;
 use ringfort_session::clients::{Address, Clients};
@@ -65,7 +65,7 @@ impl Cluster {
         let nodes = stores.iter().map(|(id, store)| start(&map, id, *store)).collect();
         let mut cluster = Self { map, nodes };
         for _ in 0..TICKS_MAX {
-            let is_led = |group: &ringfort::shard::Group| group.raft().is_leader();
+            let is_led = |group: &ringfort_engine::shard::Group| group.raft().is_leader();
             // The first node must lead every partition and the meta group.
             if cluster.nodes[0].groups().filter(|group| is_led(group)).count() > cluster.map.groups.len() {
                 return cluster;

@@ -1,7 +1,7 @@
 //! Measures EVALSHA on a partition, from its operation in the log to its reply.
 
 use crate::requests::{KEYS, PIPELINE, Spread, key};
-use ringfort::shard::machine::{PartitionMachine, Turns};
+use ringfort_engine::shard::machine::{PartitionMachine, Turns};
 use ringfort_resp::{Command, Protocol};
 use ringfort_script::Sha;
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};

@@ -53,7 +53,9 @@ pub use ringfort_resolver::{
 pub mod internal {
     pub use crate::leader_contact::LeaderContact;
     pub use crate::link::outgoing::{LinkHandler, OutgoingLink};
+    pub use crate::logging::target::LogTarget;
     pub use crate::platform::{can_cut, limit_unacknowledged, sysctl};
+    pub use tracing;
 
     /// Sends the log to `file` instead of stderr. Call it before the log is started.
     pub fn log_to_file(file: std::fs::File) {

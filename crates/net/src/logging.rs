@@ -5,6 +5,8 @@
 //!
 //! A JSON line is one object with `timestamp`, `level`, `target` (the module), `message`, and the fields of the event.
 
+pub(crate) mod target;
+
 use parking_lot::Mutex;
 use std::fs::File;
 use std::io::IsTerminal as _;

@@ -8,9 +8,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use ringfort_client::terminal::escape;
 use ringfort_loadgen::conn::{PASSWORD, USER};
 use ringfort_loadgen::internal::Login;
-use ringfort_loadgen::terminal::escape;
 use ringfort_loadgen::tls::Connector;
 use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::{FrameScanner, Value, parse};

@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Once;
 
 use anyhow::Context as _;
+use ringfort_client::terminal::escape;
 use ringfort_loadgen::internal::{Login, install_targets};
-use ringfort_loadgen::terminal::escape;
 use ringfort_loadgen::tls;
 use ringfort_net::{LOOKUP_WAIT_MAX, SLOW_LOOKUP, resolver};
 use ringfort_wire::map::MapNode;

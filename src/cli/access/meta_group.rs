@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 use ringfort_net::{meta, peer};
 use ringfort_wire::hello::{Channel, Hello};
 use ringfort_wire::{ClusterMap, FEATURE_LEVEL, Kind, MetaAnswer, PeerSecret, level};

@@ -60,5 +60,5 @@ fn exchange_levels(mut client: Client, levels: Option<&str>) -> anyhow::Result<S
     }
     let now = client.call(&["RINGFORT", "LOG"])?;
     let levels = String::from_utf8_lossy(now.as_bytes().context("RINGFORT LOG returned no text")?);
-    Ok(ringfort_loadgen::terminal::escape(&levels))
+    Ok(ringfort_client::terminal::escape(&levels))
 }

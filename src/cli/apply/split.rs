@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 use ringfort_ring::PartitionCount;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::internal::MetaChange;
@@ -12,7 +12,7 @@ use super::PLAN_AGAIN;
 use super::steps::PlanSteps;
 use crate::cli::process::pause;
 use crate::meta::plan::Wanted;
-use crate::meta::split::needs_placement;
+use ringfort_cluster::internal::split::needs_placement;
 
 /// Attempts before giving up. Each can make clients wait for a second.
 const ATTEMPTS: usize = 3;

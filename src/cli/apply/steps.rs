@@ -43,7 +43,7 @@ impl<'a> PlanSteps<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::form::tests::sample_map;
+    use ringfort_cluster::internal::samples::sample_map;
 
     #[test]
     fn an_error_does_not_deny_the_earlier_requests() {

@@ -31,9 +31,10 @@ use super::backup::copies::Partitions;
 use super::fence::Fence;
 use crate::cli::access::find::{Target, resolve};
 use crate::cli::process::{self, LogArgs};
-use crate::config::{LogConfig, reason, size};
+use crate::config::{LogConfig, reason};
 use crate::feed::{Backlog, Dialect, Feed, QUEUED_BYTES_MAX, Server};
 use folder::Folder;
+use ringfort_cluster::internal::size;
 use shared::{Setup, Shared};
 
 /// A smaller backlog would not even hold a reader's next batch under load.

@@ -469,6 +469,6 @@ pub(in crate::cli) fn quoted(key: &[u8]) -> String {
     const SHOWN_BYTES_MAX: usize = 200;
     let shown = &key[..key.len().min(SHOWN_BYTES_MAX)];
     let text = str::from_utf8(shown)
-        .map_or_else(|_| shown.escape_ascii().to_string(), ringfort_loadgen::terminal::escape);
+        .map_or_else(|_| shown.escape_ascii().to_string(), ringfort_client::terminal::escape);
     format!("'{text}{}'", if shown.len() < key.len() { "..." } else { "" })
 }

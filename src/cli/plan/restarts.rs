@@ -8,7 +8,8 @@ use ringfort_loadgen::tls;
 use crate::cli::access::client::Client;
 use crate::cli::access::find::{Target, connect, proxy_address, query_json, resolve};
 use crate::cli::status::{NodeState, Status};
-use crate::config::{Config, StartKeys};
+use crate::config::Config;
+use ringfort_cluster::internal::StartKeys;
 
 const HOW_TO_RESTART: &str = "give these processes the file, and restart them: nodes by `ringfort restart-all --with \
                               COMMAND`, proxies one by one; under `ringfort up`, stop it and start it again";

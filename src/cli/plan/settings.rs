@@ -126,9 +126,9 @@ fn excess(plan: &Plan, map: &ClusterMap, is_evicting: bool) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::form::tests::sample_map;
-    use crate::meta::plan::tests::observe;
     use crate::meta::plan::{Wanted, plan};
+    use ringfort_cluster::internal::samples::observe;
+    use ringfort_cluster::internal::samples::sample_map;
 
     #[test]
     fn a_plan_warns_before_keys_are_evicted() {

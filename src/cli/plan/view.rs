@@ -221,9 +221,9 @@ fn duration(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::form::tests::sample_map;
-    use crate::meta::plan::tests::{add, observe};
     use crate::meta::plan::{Wanted, plan};
+    use ringfort_cluster::internal::samples::sample_map;
+    use ringfort_cluster::internal::samples::{add, observe};
 
     fn text(change: impl FnOnce(&mut Wanted), style: Style, width: usize) -> String {
         let map = sample_map();

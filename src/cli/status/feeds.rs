@@ -2,8 +2,8 @@
 
 use crate::cli::data::promote::databases_named;
 use crate::cli::terminal::output::{bytes, grouped};
-use crate::worker::feed_reports::FeedStatus;
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
+use ringfort_engine::internal::feed_reports::FeedStatus;
 use ringfort_wire::feed::KEEP_MS;
 use ringfort_wire::following::internal::Fence;
 

@@ -1,9 +1,9 @@
 //! Says who leads under the key `leaders`, who is next, and when one node is no longer enough. Does no I/O.
 
 use super::merge::{NodeState, NodeStatus};
-use crate::config::LEADERS_AUTO;
-use crate::meta::leaders::Succession;
 use crate::meta::partitions_named;
+use ringfort_cluster::internal::LEADERS_AUTO;
+use ringfort_cluster::internal::leaders::Succession;
 use ringfort_ring::NodeId;
 use ringfort_wire::internal::LeaderPreference;
 use serde::Serialize;

@@ -138,8 +138,8 @@ fn ago(ms: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::form::tests::sample_map;
     use crate::meta::recover::{quarantine_report, record_quarantined};
+    use ringfort_cluster::internal::samples::sample_map;
     use ringfort_wire::QuarantineReport;
 
     #[test]

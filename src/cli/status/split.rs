@@ -1,6 +1,6 @@
 //! Shows how far a split is, and says when the next is due. Does no I/O.
 
-use crate::meta::plan::split::{Shortage, listed};
+use ringfort_cluster::internal::split_plan::{Shortage, listed};
 use ringfort_wire::internal::split::SplitState;
 use serde::Serialize;
 

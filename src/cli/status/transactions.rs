@@ -2,7 +2,7 @@
 
 use crate::cli::terminal::output::grouped;
 use crate::shard::StuckSlots;
-use crate::shard::transactions::announced::ProxyScript;
+use ringfort_engine::internal::ProxyScript;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 

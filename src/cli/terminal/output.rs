@@ -3,7 +3,7 @@
 use std::io::IsTerminal as _;
 use std::os::fd::AsFd;
 
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 
 use super::program;
 

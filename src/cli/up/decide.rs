@@ -224,8 +224,8 @@ pub(super) fn todo(file: &Config, running: &Config, map: &ClusterMap) -> Todo {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::spread_toml;
-    use crate::meta::form::tests::sample_map;
+    use ringfort_cluster::internal::samples::sample_map;
+    use ringfort_cluster::internal::samples::spread_toml;
 
     fn local() -> Config {
         Config::parse(&spread_toml(), "local.toml").unwrap()

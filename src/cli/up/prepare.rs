@@ -11,9 +11,9 @@ use super::follow::{Stamp, stamp};
 use crate::cli::terminal::output::bytes;
 use crate::cli::{built_in_path, config_path};
 use crate::config::{Config, LOCAL_TOML, reason};
-use crate::files;
 use crate::node::{owner, read_map};
 use crate::worker::core::DISK_FREE_MIN;
+use ringfort_engine::internal::files;
 use ringfort_wire::ClusterMap;
 
 /// Loads the named config, else `configs/local.toml`, else the built-in one, which is first written to the data folder

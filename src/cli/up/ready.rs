@@ -15,7 +15,7 @@ use crate::cli::terminal::output::{Paint, Style, wrap};
 use crate::cli::terminal::program::word;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::{Config, Durability, NodeConfig};
-use crate::meta::leaders::Succession;
+use ringfort_cluster::internal::leaders::Succession;
 
 /// Time between two readiness probes.
 const POLL: Duration = Duration::from_millis(50);

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ringfort_loadgen::terminal::{escape, escape_json};
+use ringfort_client::terminal::{escape, escape_json};
 use ringfort_net::logging::{self, Format};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::sync::watch;

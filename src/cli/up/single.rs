@@ -27,7 +27,6 @@ use ringfort_ring::NodeId;
 use crate::cli::process;
 use crate::cli::terminal::output::{err, out};
 use crate::config::Config;
-use crate::files::PathContext as _;
 use crate::node::{self, NodeOptions, StandaloneOptions};
 pub(in crate::cli) use arguments::for_clap;
 use directives::Directive;
@@ -36,6 +35,7 @@ use folder::DataFolder;
 use listen::Listeners;
 use notices::Notices;
 use options::{Defaults, Options};
+use ringfort_engine::internal::files::PathContext as _;
 
 /// The arguments of `up` that only `--single` takes.
 #[derive(Debug, clap::Args)]
@@ -138,7 +138,7 @@ fn node_config(log_level: &str) -> anyhow::Result<Config> {
     // Both are open at once, so that they differ.
     let (client, peer) = (bind()?, bind()?);
     let (client, peer) = (client.local_addr()?, peer.local_addr()?);
-    let implied_tags = crate::config::implied_tags::shipped_line();
+    let implied_tags = ringfort_cluster::internal::implied_tags::shipped_line();
     let text = format!(
         "[cluster]\nname = \"single\"\npartitions = 16\nreplicas = 1\n{implied_tags}\n[log]\nlevel = \"{log_level}\"\n\
          [[node]]\nid = \"n1\"\nclient = \"{client}\"\npeer = \"{peer}\"\n"
@@ -183,7 +183,7 @@ struct RemovedOnDrop(PathBuf);
 
 impl Drop for RemovedOnDrop {
     fn drop(&mut self) {
-        if let Err(error) = crate::files::remove_if_present(&self.0) {
+        if let Err(error) = ringfort_engine::internal::files::remove_if_present(&self.0) {
             tracing::warn!("{error}");
         }
     }

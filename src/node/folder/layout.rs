@@ -7,8 +7,8 @@
 //! - files are removed one by one, and a folder only when it is empty;
 //! - a removal never follows a symbolic link, which might lead to a backup or to the logs in use.
 
-use crate::files::{self, parse_number};
-use crate::log::names::is_log_file;
+use ringfort_engine::internal::files::{self, parse_number};
+use ringfort_engine::internal::names::is_log_file;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -13,10 +13,10 @@
 
 use super::layout::{self, LOCK_FILE, MAP_FILE, NODE_FILE};
 use super::{Identity, lock, read_map};
-use crate::files::{self, PathContext as _};
-use crate::log::names::is_log_file;
 use crate::meta::replace::can_lose;
 use anyhow::Context as _;
+use ringfort_engine::internal::files::{self, PathContext as _};
+use ringfort_engine::internal::names::is_log_file;
 use ringfort_ring::NodeId;
 use rustix::fs::Access;
 use std::collections::BTreeSet;

@@ -2,10 +2,11 @@
 
 use super::layout::{self, BOOT_FILE, LOCK_FILE, MAP_FILE, NODE_FILE};
 use super::{CLEAN, read_identity, read_map};
-use crate::files::{self, PathContext as _};
-use crate::log::{LastStop, ReadOnlyDisk};
-use crate::shard::skip::Skip;
+use crate::log::LastStop;
 use anyhow::Context as _;
+use ringfort_engine::internal::ReadOnlyDisk;
+use ringfort_engine::internal::files::{self, PathContext as _};
+use ringfort_engine::internal::skip::Skip;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use std::fs::File;

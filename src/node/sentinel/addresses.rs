@@ -5,7 +5,7 @@
 //! and may undo a concurrent one. Each node therefore watches its own row, and writes again if that is wrong.
 
 use crate::config::{Config, NodeConfig};
-use crate::meta::addresses::SENTINELS;
+use ringfort_cluster::internal::addresses::SENTINELS;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::internal::MetaChange;
@@ -97,7 +97,7 @@ pub(super) fn next_write(map: &ClusterMap, own: &NodeId, config: &Config) -> Opt
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::meta::form::tests::sample_map;
+    use ringfort_cluster::internal::samples::sample_map;
 
     pub(in crate::node::sentinel) fn id(n: usize) -> NodeId {
         NodeId(format!("n{n}"))

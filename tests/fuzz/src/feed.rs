@@ -4,10 +4,12 @@
 //! - A batch has only whole commands, whatever the nodes have sent.
 //! - Each checkpoint survives its encoding, and a feed can continue from it.
 
-use ringfort::clock::Now;
-use ringfort::config::{Config, LOCAL_TOML};
-use ringfort::feed::{Batch, Checkpoint, Dialect, Feed, ReaderRequest, Recovered, RequestDecoder, Server};
-use ringfort::meta::form::first_map;
+use ringfort_cluster::config::{Config, LOCAL_TOML};
+use ringfort_cluster::meta::form::first_map;
+use ringfort_engine::clock::Now;
+use ringfort_engine::feed::{
+    Batch, Checkpoint, Dialect, Feed, ReaderRequest, Recovered, RequestDecoder, Server,
+};
 use ringfort_resp::ProtocolError;
 use ringfort_resp::reply::frame_len;
 use ringfort_wire::ClusterMap;

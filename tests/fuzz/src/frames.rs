@@ -5,9 +5,9 @@
 //! - Decoding, encoding and decoding again gives the same value.
 //! - A handshake is accepted only with the proof that the peer secret yields.
 
-use ringfort::meta::{Change as MapChange, MetaMachine};
-use ringfort::shard::membership::{Change, Membership};
-use ringfort::shard::raft::Message;
+use ringfort_cluster::meta::{Change as MapChange, MetaMachine};
+use ringfort_engine::shard::membership::{Change, Membership};
+use ringfort_engine::shard::raft::Message;
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_wire::distributed::Step;
 use ringfort_wire::entry::{Entry, EntryBuilder, Op, OpKind};

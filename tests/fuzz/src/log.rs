@@ -6,7 +6,7 @@
 //!   process crash that is the last write. After a machine crash it is the last synced write or a later one.
 
 use bytes::Bytes;
-use ringfort::log::{
+use ringfort_engine::log::{
     Disk, DiskFile, HardState, Identity, LastStop, Log, LogEntry, LogError, LogOptions, MemDisk, Recovered,
     RewriteJob, SnapshotPoint,
 };

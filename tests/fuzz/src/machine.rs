@@ -6,8 +6,8 @@
 //! - A third replica that starts from a snapshot agrees with them on every later entry.
 //! - Reads do not change the digest, and the store's invariants hold.
 
-use ringfort::meta::MetaMachine;
-use ringfort::shard::machine::{PartitionMachine, ReadOutcome};
+use ringfort_cluster::meta::MetaMachine;
+use ringfort_engine::shard::machine::{PartitionMachine, ReadOutcome};
 use ringfort_resp::{Command, Keys, Protocol};
 use ringfort_ring::{PartitionId, slot_of};
 use ringfort_store::{Evictor, MemoryLimit, Name, Policy, Store};

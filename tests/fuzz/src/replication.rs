@@ -4,7 +4,7 @@
 //! - An action is never a command that blocks, runs a script or changes anything but keys and functions.
 //! - Rounds lose no write, and keep the order of each key's writes.
 
-use ringfort::replication::{Action, Piece, Rewriter, Round, Transfer, Write};
+use ringfort_engine::replication::{Action, Piece, Rewriter, Round, Transfer, Write};
 use ringfort_resp::{Limits, commands};
 use std::collections::BTreeMap;
 

@@ -6,9 +6,9 @@
 //! - A corrupted snapshot file is rejected.
 
 use bytes::Bytes;
-use ringfort::log::{Disk, DiskFile, LogError, MemDisk, SnapshotFiles, SnapshotHeader};
-use ringfort::meta::MetaMachine;
-use ringfort::shard::machine::PartitionMachine;
+use ringfort_cluster::meta::MetaMachine;
+use ringfort_engine::log::{Disk, DiskFile, LogError, MemDisk, SnapshotFiles, SnapshotHeader};
+use ringfort_engine::shard::machine::PartitionMachine;
 
 use super::input::{Input, pieces};
 use super::machine::{self, LAST_SLOT};

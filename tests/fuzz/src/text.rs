@@ -4,7 +4,7 @@
 //! - A cursor survives the round trip through a client.
 //! - Every error is a single line, and accepted settings are accepted again in their stored form.
 
-use ringfort::config::Config;
+use ringfort_cluster::config::Config;
 use ringfort_resp::{Cursor, Glob, ScanArgs};
 use ringfort_wire::settings;
 

@@ -6,9 +6,9 @@
 
 mod splits;
 
-use ringfort::shard::backup::internal::StoredCut;
-use ringfort::shard::invariants::{self as laws, HoldView};
-use ringfort::shard::machine::{PartitionMachine, Turns};
+use ringfort_engine::shard::backup::internal::StoredCut;
+use ringfort_engine::shard::invariants::{self as laws, HoldView};
+use ringfort_engine::shard::machine::{PartitionMachine, Turns};
 use ringfort_resp::Command;
 use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{PartitionCount, PartitionId, unsharded_slot};

@@ -7,7 +7,7 @@ use crate::distributed::request::Request;
 use crate::distributed::workload::Workload;
 use crate::distributed::{self, Tags};
 use crate::options::{Options, SECOND};
-use ringfort::shard::invariants as laws;
+use ringfort_engine::shard::invariants as laws;
 use ringfort_wire::distributed::{Step, step_of};
 use ringfort_wire::frame::{self, Kind};
 use ringfort_wire::{GroupId, level};

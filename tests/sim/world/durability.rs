@@ -10,8 +10,8 @@ use crate::invariants::recover;
 use crate::node::Death;
 use crate::options::SECOND;
 use crate::transaction::Pair;
-use ringfort::log::stored_id;
-use ringfort::shard::invariants::synced_under_fsync;
+use ringfort_engine::log::stored_id;
+use ringfort_engine::shard::invariants::synced_under_fsync;
 use ringfort_wire::map::DurabilityStep;
 
 /// The request number of changes of the durability.

@@ -4,8 +4,8 @@ use super::{Event, World};
 use crate::damage;
 use crate::node::Death;
 use crate::options::{Fault, SECOND};
-use ringfort::log::{LogError, stored_id};
-use ringfort::shard::Group;
+use ringfort_engine::log::{LogError, stored_id};
+use ringfort_engine::shard::Group;
 use ringfort_wire::GroupId;
 
 impl World {

@@ -23,9 +23,9 @@ use crate::node::{Clocks, Death};
 use crate::options::{Options, SECOND};
 use losses::Losses;
 use reader::{Contents, DATABASE, Reader};
-use ringfort::feed::{Backlog, Batch, Checkpoint, Dialect, Feed, QUEUED_BYTES_MAX, Server, WAIT_MS};
-use ringfort::log::MemDisk;
-use ringfort::shard::invariants::internal::known_history;
+use ringfort_engine::feed::{Backlog, Batch, Checkpoint, Dialect, Feed, QUEUED_BYTES_MAX, Server, WAIT_MS};
+use ringfort_engine::log::MemDisk;
+use ringfort_engine::shard::invariants::internal::known_history;
 use ringfort_resp::{Value, write_command};
 use ringfort_testing::Rng;
 use ringfort_wire::ClusterMap;
@@ -554,7 +554,7 @@ fn positions_of(world: &World) -> Vec<Position> {
     let logs = world.logs();
     let position = |partition| {
         let index = logs.index(partition);
-        let incarnation = 1 + (index >> ringfort::meta::recover::INCARNATION_SHIFT) as u32;
+        let incarnation = 1 + (index >> ringfort_cluster::meta::recover::INCARNATION_SHIFT) as u32;
         Position { splits: logs.splits(), partition, incarnation, index }
     };
     logs.count().iter().map(position).collect()

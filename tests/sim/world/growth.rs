@@ -6,7 +6,7 @@ use super::members::{CHANGES, placement};
 use super::{Event, World};
 use crate::node::Node;
 use crate::options::SECOND;
-use ringfort::meta::moves::aim_of;
+use ringfort_cluster::meta::moves::aim_of;
 use ringfort_wire::map::Moving;
 use ringfort_wire::{Apply, ClusterMap, MetaWrite};
 

@@ -10,7 +10,7 @@
 use super::local_clients::LocalClient;
 use super::{Event, World};
 use crate::options::{Options, has_memory_limit};
-use ringfort::shard::invariants::{changed_by_import_alone, keeps_its_databases};
+use ringfort_engine::shard::invariants::{changed_by_import_alone, keeps_its_databases};
 use ringfort_resp::reply::Value;
 use ringfort_wire::following::Change;
 use ringfort_wire::following::internal::Completed;

@@ -6,8 +6,8 @@
 use super::{Event, World};
 use crate::node::Death;
 use crate::options::SECOND;
-use ringfort::shard::Group;
-use ringfort::shard::invariants::internal::{lowest_tier_leads, transfers_end};
+use ringfort_engine::shard::Group;
+use ringfort_engine::shard::invariants::internal::{lowest_tier_leads, transfers_end};
 use ringfort_wire::internal::MetaChange;
 use ringfort_wire::map::MapNode;
 use ringfort_wire::{ClusterMap, GroupId, MetaWrite};

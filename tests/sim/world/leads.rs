@@ -4,7 +4,7 @@
 use super::World;
 use crate::net::{Host, Use};
 use crate::options::SECOND;
-use ringfort::worker::{View, worker_of};
+use ringfort_engine::worker::{View, worker_of};
 use ringfort_ring::PartitionId;
 use ringfort_session::Host as _;
 use ringfort_wire::GroupId;

@@ -6,7 +6,7 @@ use super::{Event, World};
 use crate::node::{Death, Node};
 use crate::options::SECOND;
 use crate::settings;
-use ringfort::shard::Group;
+use ringfort_engine::shard::Group;
 use ringfort_ring::NodeId;
 use ringfort_wire::GroupId;
 use ringfort_wire::map::MapSeat;

@@ -5,9 +5,9 @@
 //! reads are declined.
 
 use super::World;
-use ringfort::log::MemDisk;
-use ringfort::shard::invariants::current_read;
-use ringfort::worker::WorkerCore;
+use ringfort_engine::log::MemDisk;
+use ringfort_engine::shard::invariants::current_read;
+use ringfort_engine::worker::WorkerCore;
 use ringfort_proxy::LocalReplicas;
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_ring::{PartitionCount, Slot};

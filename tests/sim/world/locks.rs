@@ -7,7 +7,7 @@
 use super::local_clients::LocalClient;
 use super::{Event, World};
 use crate::options::has_memory_limit;
-use ringfort::shard::invariants::{TokenUse, growing_token};
+use ringfort_engine::shard::invariants::{TokenUse, growing_token};
 use ringfort_resp::reply::Value;
 
 /// The first seed that runs this workload, and the distance to the next. The default seeds of other tests are lower.

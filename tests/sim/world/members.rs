@@ -6,8 +6,8 @@ use super::{Event, World};
 use crate::net::Host;
 use crate::node::{Death, Node};
 use crate::options::{Fault, SECOND};
-use ringfort::meta::moves::aim_of;
-use ringfort::meta::replace::can_lose;
+use ringfort_cluster::meta::moves::aim_of;
+use ringfort_cluster::meta::replace::can_lose;
 use ringfort_ring::{NodeId, NodeSpec, Placement, Seats, place};
 use ringfort_wire::{Apply, ClusterMap, GroupId, Member, MetaWrite};
 

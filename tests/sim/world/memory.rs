@@ -11,9 +11,9 @@
 use super::World;
 use crate::invariants::COMMAND_BYTES_MAX;
 use crate::net::Use;
-use ringfort::shard::Group;
-use ringfort::shard::invariants as laws;
-use ringfort::worker::worker_of;
+use ringfort_engine::shard::Group;
+use ringfort_engine::shard::invariants as laws;
+use ringfort_engine::worker::worker_of;
 use ringfort_wire::{GroupId, budget, level};
 use std::collections::{BTreeMap, BTreeSet};
 

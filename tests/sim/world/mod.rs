@@ -63,8 +63,8 @@ use event::Event;
 use folders::MAP_EVERY_US;
 use network::Late;
 use proxies::ProxyHost;
-use ringfort::config::Config;
-use ringfort::meta::form::first_map;
+use ringfort_cluster::config::Config;
+use ringfort_cluster::meta::form::first_map;
 use ringfort_testing::Rng;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::settings::{

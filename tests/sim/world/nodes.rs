@@ -8,9 +8,9 @@ use crate::net::Use;
 use crate::node::{Death, TurnClock};
 use crate::options::SECOND;
 use crate::trace;
-use ringfort::shard::Group;
-use ringfort::shard::raft::TICK_MS;
-use ringfort::worker::JobDone;
+use ringfort_engine::shard::Group;
+use ringfort_engine::shard::raft::TICK_MS;
+use ringfort_engine::worker::JobDone;
 use ringfort_wire::{FEATURE_LEVEL, GroupId, MetaAnswer};
 use std::cell::Cell;
 

@@ -6,7 +6,7 @@
 
 use super::World;
 use super::local_clients::LocalClient;
-use ringfort::shard::invariants::internal::commit_order;
+use ringfort_engine::shard::invariants::internal::commit_order;
 use ringfort_resp::reply::Value;
 use ringfort_wire::level::internal::MESSAGE_ORDER;
 use std::collections::{BTreeMap, VecDeque};

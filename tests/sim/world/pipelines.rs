@@ -8,7 +8,7 @@ use super::local_clients::LocalClient;
 use super::{Event, World};
 use crate::client::classify_reply;
 use crate::options::has_memory_limit;
-use ringfort::shard::invariants as laws;
+use ringfort_engine::shard::invariants as laws;
 use ringfort_resp::reply::Value;
 use std::collections::VecDeque;
 

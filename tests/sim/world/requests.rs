@@ -2,7 +2,7 @@
 
 use super::World;
 use crate::net::Use;
-use ringfort::shard::invariants::answered_request;
+use ringfort_engine::shard::invariants::answered_request;
 use ringfort_wire::hello::Channel;
 use ringfort_wire::internal::{FrameKind, next_frame};
 use ringfort_wire::request::ReplyPart;

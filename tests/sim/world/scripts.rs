@@ -5,7 +5,7 @@ use super::World;
 use crate::client::{Via, classify_reply};
 use crate::history::{Key, Outcome, Request};
 use crate::options::{SECOND, has_memory_limit};
-use ringfort::shard::invariants as laws;
+use ringfort_engine::shard::invariants as laws;
 use ringfort_resp::{Value, commands, write_command};
 use ringfort_script::Sha;
 use std::collections::{BTreeMap, BTreeSet};

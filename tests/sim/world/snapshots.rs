@@ -1,9 +1,9 @@
 //! Simulates snapshot transfers between nodes.
 
 use super::{Event, World};
-use ringfort::log::MemDisk;
-use ringfort::shard::raft::Message;
-use ringfort::worker::SnapshotSend;
+use ringfort_engine::log::MemDisk;
+use ringfort_engine::shard::raft::Message;
+use ringfort_engine::worker::SnapshotSend;
 use ringfort_wire::GroupId;
 
 /// A snapshot in flight.
@@ -70,7 +70,7 @@ impl World {
     pub(super) fn receive_snapshot(&mut self, number: u64) -> Result<(), String> {
         let Some(t) = self.transfers.get(&number) else { return Ok(()) };
         let node = t.to;
-        let worker = usize::from(ringfort::worker::worker_of(t.group, self.nodes[node].workers_len()));
+        let worker = usize::from(ringfort_engine::worker::worker_of(t.group, self.nodes[node].workers_len()));
         let is_here = self.nodes[node].is_up && self.nodes[node].life == t.to_life;
         let mut is_taken = false;
         if is_here && let Some(core) = &mut self.nodes[node].workers[worker].core {

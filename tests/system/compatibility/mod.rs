@@ -4,6 +4,5 @@ pub(crate) mod data;
 mod promises;
 // The list includes the failpoints, which exist only with debug assertions.
 #[cfg(debug_assertions)]
-mod public_paths;
 mod tools;
 mod upgrade;

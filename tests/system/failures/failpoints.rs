@@ -117,7 +117,11 @@ fn every_point_is_in_one_list() {
     let lists = [UNDER_LOAD, AT_START, AT_STOP, AT_REHOME, WHEN_SEEDED, WHEN_SEEDING, WHEN_FORMED];
     let mut points = lists.concat();
     points.sort_unstable();
-    assert_eq!(points, Point::ALL, "left: the lists here; right: the table in crates/engine/src/failpoint.rs");
+    assert_eq!(
+        points,
+        Point::ALL,
+        "left: the lists here; right: the table in crates/engine/src/failpoint.rs"
+    );
 }
 
 /// Limits so small that the nodes constantly start new segments, compact groups and rewrite old segments.

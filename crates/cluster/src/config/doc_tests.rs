@@ -1,4 +1,4 @@
-//! Checks the manual against the code: config keys, defaults, settings, the values of limits, and links between pages.
+//! Checks the manual against the code: config keys, defaults, settings and the values of limits.
 
 use super::read::KEYS;
 use super::*;
@@ -109,9 +109,19 @@ fn defaults_are_those_of_the_page() {
 /// Maps the name of each constant in the product's crates to the source text of its values.
 fn constants() -> BTreeMap<String, Vec<String>> {
     let mut constants: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let crates =
-        ["src", "crates/session/src", "crates/net/src", "proxy/src", "crates/store/src", "crates/resp/src", "crates/wire/src", "ring/src"];
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let crates = [
+        "src",
+        "crates/engine/src",
+        "crates/cluster/src",
+        "crates/session/src",
+        "crates/net/src",
+        "proxy/src",
+        "crates/store/src",
+        "crates/resp/src",
+        "crates/wire/src",
+        "ring/src",
+    ];
     let mut folders: Vec<PathBuf> = crates.iter().map(|of| root.join(of)).collect();
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder).unwrap() {
@@ -243,39 +253,4 @@ fn settings_have_their_rows_with_their_defaults() {
         };
         assert_eq!(row[2], default, "{}", setting.name);
     }
-}
-
-/// Returns the link anchor that GitHub generates for a heading.
-fn anchor(heading: &str) -> String {
-    let kept = heading.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
-    kept.map(|c| if c == ' ' { '-' } else { c.to_ascii_lowercase() }).collect()
-}
-
-#[test]
-fn links_between_pages_lead_somewhere() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let folders = ["", "use", "operate", "reference", "internals", "internals/details"]
-        .map(|name| std::fs::read_dir(root.join("docs").join(name)).unwrap());
-    let docs = folders.into_iter().flatten().map(|entry| entry.unwrap().path());
-    let pages = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md"].map(|name| root.join(name));
-    let mut links = 0;
-    for page in pages.into_iter().chain(docs.filter(|path| path.extension().is_some_and(|e| e == "md"))) {
-        let text = std::fs::read_to_string(&page).unwrap();
-        for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-            if link.contains("://") || link.contains(' ') {
-                continue;
-            }
-            let (path, heading) = link.split_once('#').unwrap_or((link, ""));
-            let target = if path.is_empty() { page.clone() } else { page.parent().unwrap().join(path) };
-            assert!(target.exists(), "{}: {link} leads nowhere", page.display());
-            if !heading.is_empty() {
-                let target = std::fs::read_to_string(&target).unwrap();
-                let headings = target.lines().filter(|line| line.starts_with('#'));
-                let mut anchors = headings.map(|line| anchor(line.trim_start_matches('#').trim()));
-                assert!(anchors.any(|a| a == heading), "{}: {link} has no such heading", page.display());
-            }
-            links += 1;
-        }
-    }
-    assert!(links > 10, "{links}");
 }

@@ -20,24 +20,24 @@ pub(super) struct ConfigExtension {
 
 /// Further keys that concern the whole cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ClusterKeys {
+pub struct ClusterKeys {
     /// See [`Config::password_file`].
-    pub(crate) password_file: Option<PathBuf>,
+    pub password_file: Option<PathBuf>,
     /// See [`Config::leaders`].
     pub(super) leaders: String,
     /// See [`Config::implied_tags`]. `None` if the file lacks the key.
-    pub(crate) implied_tags: Option<ImpliedTags>,
+    pub implied_tags: Option<ImpliedTags>,
     /// See [`Config::settings`].
-    pub(crate) settings: SettingValues,
+    pub settings: SettingValues,
 }
 
 /// Further keys of `[[node]]`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct NodeKeys {
+pub struct NodeKeys {
     /// The listen address of the Sentinel port.
-    pub(crate) sentinel: Option<SocketAddr>,
+    pub sentinel: Option<SocketAddr>,
     /// The listen address of the Sentinel port for TLS clients.
-    pub(crate) tls_sentinel: Option<SocketAddr>,
+    pub tls_sentinel: Option<SocketAddr>,
 }
 
 impl ClusterKeys {
@@ -51,14 +51,16 @@ impl ClusterKeys {
 }
 
 impl Config {
-    pub(crate) fn keys(&self) -> &ClusterKeys {
+    #[doc(hidden)]
+    pub fn keys(&self) -> &ClusterKeys {
         self.nodes
             .iter()
             .find_map(|node| node.hosts.extension.cluster.as_ref())
             .unwrap_or(ClusterKeys::DEFAULT)
     }
 
-    pub(crate) fn change_keys(&mut self, change: impl FnOnce(&mut ClusterKeys)) {
+    #[doc(hidden)]
+    pub fn change_keys(&mut self, change: impl FnOnce(&mut ClusterKeys)) {
         let mut keys = self.keys().clone();
         change(&mut keys);
         let keys = Some(keys).filter(|keys| keys != ClusterKeys::DEFAULT);
@@ -67,7 +69,8 @@ impl Config {
 }
 
 impl NodeConfig {
-    pub(crate) fn keys(&self) -> NodeKeys {
+    #[doc(hidden)]
+    pub fn keys(&self) -> NodeKeys {
         self.hosts.extension.node
     }
 
@@ -76,7 +79,8 @@ impl NodeConfig {
     }
 
     /// Each key that can name a listen address, with that address if it is set.
-    pub(crate) fn addresses_mut(&mut self) -> [(&'static str, Option<&mut SocketAddr>); 8] {
+    #[doc(hidden)]
+    pub fn addresses_mut(&mut self) -> [(&'static str, Option<&mut SocketAddr>); 8] {
         let NodeKeys { sentinel, tls_sentinel } = &mut self.hosts.extension.node;
         [
             ("client", Some(&mut self.client)),

@@ -29,13 +29,15 @@ impl Hosts {
     }
 
     /// Whether the section listens at exactly the addresses that it has written.
-    pub(crate) fn is_literal(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_literal(&self) -> bool {
         self.bind.is_none() && self.by_key.is_empty()
     }
 
     /// Parses the `HOST:PORT` of a key, remembers its host, and returns the listen address. The error text is meant to
     /// follow the key's name.
-    pub(crate) fn read(&mut self, key: &'static str, text: &str) -> Result<SocketAddr, String> {
+    #[doc(hidden)]
+    pub fn read(&mut self, key: &'static str, text: &str) -> Result<SocketAddr, String> {
         let wrong = |why: &str| format!("is '{}': {why}", super::values::printable(text));
         let malformed = || wrong("write HOST:PORT, for example 127.0.0.1:7001, [::1]:7001 or cache-1:7001");
         let (host, port) = text.rsplit_once(':').ok_or_else(malformed)?;
@@ -61,17 +63,20 @@ impl Hosts {
 
     /// Returns the `HOST:PORT` written for a key that listens at `address`, or `None` if the file gives that IP address
     /// itself.
-    pub(crate) fn named(&self, key: &str, address: SocketAddr) -> Option<String> {
+    #[doc(hidden)]
+    pub fn named(&self, key: &str, address: SocketAddr) -> Option<String> {
         Some(format!("{}:{}", self.by_key.get(key)?, address.port()))
     }
 
     /// Returns the `HOST:PORT` written in the file for a key that listens at `address`.
-    pub(crate) fn written(&self, key: &str, address: SocketAddr) -> String {
+    #[doc(hidden)]
+    pub fn written(&self, key: &str, address: SocketAddr) -> String {
         self.named(key, address).unwrap_or_else(|| address.to_string())
     }
 
     /// Returns the hosts that are written in the section.
-    pub(crate) fn written_hosts(&self) -> impl Iterator<Item = &str> {
+    #[doc(hidden)]
+    pub fn written_hosts(&self) -> impl Iterator<Item = &str> {
         self.by_key.values().map(String::as_str)
     }
 
@@ -85,7 +90,8 @@ impl Hosts {
     }
 
     /// Returns the names, as `HOST:0`, that must be resolved to find the listen addresses.
-    pub(crate) fn names_to_bind(&self) -> impl Iterator<Item = String> {
+    #[doc(hidden)]
+    pub fn names_to_bind(&self) -> impl Iterator<Item = String> {
         let is_bound = |key: &str| self.bind.is_none() && !key.ends_with("announce");
         let bound = self.by_key.iter().filter(move |(key, host)| is_bound(key) && !is_localhost(host));
         bound.map(|(_, host)| format!("{host}:0"))
@@ -116,7 +122,8 @@ impl Hosts {
             let own =
                 own.with_context(|| format!("{host} ('{key}') is not a name of this machine; {advice}"))?;
             if own.ip().is_loopback() {
-                tracing::warn!(
+                ringfort_net::event!(
+                    WARN,
                     "{host} ('{key}') is {} here, which other machines cannot reach; {advice}",
                     own.ip()
                 );
@@ -144,7 +151,8 @@ impl NodeConfig {
     }
 
     /// Returns a copy with the host names resolved to this machine's current listen addresses.
-    pub(crate) fn looked_up(&self) -> anyhow::Result<Self> {
+    #[doc(hidden)]
+    pub fn looked_up(&self) -> anyhow::Result<Self> {
         let mut node = self.clone();
         let keys = node.addresses_mut();
         self.hosts.look_up(keys, "correct the name, or say where to listen with 'bind' in [[node]]")?;
@@ -154,7 +162,8 @@ impl NodeConfig {
 
 impl ProxyConfig {
     /// Returns a copy with the host names resolved to this machine's current listen addresses.
-    pub(crate) fn looked_up(&self) -> anyhow::Result<Self> {
+    #[doc(hidden)]
+    pub fn looked_up(&self) -> anyhow::Result<Self> {
         let mut proxy = self.clone();
         let keys = [
             ("listen", Some(&mut proxy.listen)),

@@ -11,7 +11,8 @@ impl Config {
     }
 
     /// The note for a file that lists other prefixes than its cluster has. A file without the key accepts any list.
-    pub(crate) fn implied_tags_note(&self, map: &ClusterMap) -> Option<String> {
+    #[doc(hidden)]
+    pub fn implied_tags_note(&self, map: &ClusterMap) -> Option<String> {
         let (listed, kept) = (self.keys().implied_tags.as_ref()?, map.implied_tags());
         (listed != kept).then(|| {
             format!(
@@ -23,7 +24,7 @@ impl Config {
 }
 
 /// The key's line in the built-in config.
-pub(crate) fn shipped_line() -> &'static str {
+pub fn shipped_line() -> &'static str {
     super::LOCAL_TOML.lines().find(|line| line.starts_with("implied_tags")).unwrap_or_default()
 }
 

@@ -4,15 +4,17 @@ use super::Config;
 use super::values::printable;
 
 /// The value that names the first node while every node holds every partition, and otherwise spreads the leaders.
-pub(crate) const LEADERS_AUTO: &str = "auto";
+pub const LEADERS_AUTO: &str = "auto";
 
 impl Config {
     /// [`LEADERS_AUTO`], a node or a zone. Empty if the leaders are spread.
-    pub(crate) fn leaders(&self) -> &str {
+    #[doc(hidden)]
+    pub fn leaders(&self) -> &str {
         &self.keys().leaders
     }
 
-    pub(crate) fn set_leaders(&mut self, name: &str) {
+    #[doc(hidden)]
+    pub fn set_leaders(&mut self, name: &str) {
         self.change_keys(|keys| name.clone_into(&mut keys.leaders));
     }
 

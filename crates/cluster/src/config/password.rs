@@ -16,7 +16,8 @@ impl Config {
     ///
     /// # Errors
     /// The file is unreadable or accessible to all users, or does not hold one line of text.
-    pub(crate) fn load_password(&self) -> anyhow::Result<Option<String>> {
+    #[doc(hidden)]
+    pub fn load_password(&self) -> anyhow::Result<Option<String>> {
         let Some(path) = self.password_file() else { return Ok(None) };
         let bytes = secret_file::read(path, "the password", "password_file", PASSWORD_BYTES_MAX)?;
         let password = parse(&bytes).ok_or_else(|| {

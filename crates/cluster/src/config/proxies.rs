@@ -7,14 +7,16 @@ use std::net::SocketAddr;
 
 impl ProxyConfig {
     /// Returns every listen address of the proxy, with its key.
-    pub(crate) fn addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
+    #[doc(hidden)]
+    pub fn addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> {
         let plain = [&self.listen].into_iter().chain(&self.front.more_listen).map(|at| ("listen", *at));
         let tls = self.tls_listen.iter().chain(&self.front.more_tls_listen).map(|at| ("tls_listen", *at));
         plain.chain(tls).chain(self.metrics.map(|at| ("metrics", at)))
     }
 
     /// Returns the proxy's [`Front`]. It advertises the host names that it listens on, unless the file sets `announce`.
-    pub(crate) fn named_front(&self) -> Front {
+    #[doc(hidden)]
+    pub fn named_front(&self) -> Front {
         let mut front = self.front.clone();
         let Advertised { announce, tls_announce, .. } = &mut front.face;
         if announce.is_none() {
@@ -27,7 +29,8 @@ impl ProxyConfig {
 
 impl Config {
     /// Returns the [`Front`] of a node's built-in proxy.
-    pub(crate) fn front_within(&self, node: &NodeConfig) -> Front {
+    #[doc(hidden)]
+    pub fn front_within(&self, node: &NodeConfig) -> Front {
         let face = Advertised {
             announce: node.proxy.and_then(|at| node.hosts.named("proxy", at)),
             tls_announce: node.tls_proxy.and_then(|at| node.hosts.named("tls_proxy", at)),
@@ -38,7 +41,8 @@ impl Config {
 
     /// Returns each process with the address that it advertises to cluster-aware TLS clients, as far as the file
     /// determines it.
-    pub(crate) fn advertised_tls_addresses(&self) -> Vec<(String, String)> {
+    #[doc(hidden)]
+    pub fn advertised_tls_addresses(&self) -> Vec<(String, String)> {
         let of_proxy = |Front { face, .. }, at: SocketAddr| {
             let advertised = face.address(&at.to_string(), true);
             let is_unknown =

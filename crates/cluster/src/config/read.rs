@@ -82,7 +82,8 @@ pub const KEYS: [(&str, &[&str]); 6] = [
 
 pub(super) const DEFAULT_PARTITIONS: u16 = 64;
 const DEFAULT_REPLICAS: u16 = 3;
-pub(crate) const DEFAULT_MAXMEMORY_BYTES: u64 = 1 << 30;
+/// The default of `maxmemory`.
+pub const DEFAULT_MAXMEMORY_BYTES: u64 = 1 << 30;
 
 /// One problem in a config file.
 #[derive(Debug, Clone, PartialEq, Eq)]

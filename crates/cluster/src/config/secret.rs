@@ -22,7 +22,7 @@ impl Config {
 }
 
 /// Reads a peer secret from its file, and the second one from the file beside it.
-pub(crate) fn read(path: &Path) -> anyhow::Result<PeerSecret> {
+pub fn read(path: &Path) -> anyhow::Result<PeerSecret> {
     let secret = read_one(path, "peer_secret_file")?;
     let also = path.with_added_extension(ALSO_EXTENSION);
     // An empty file counts as none, because Compose needs a file for each secret that it mounts.
@@ -31,7 +31,7 @@ pub(crate) fn read(path: &Path) -> anyhow::Result<PeerSecret> {
         return Ok(secret);
     }
     let second = read_one(&also, "beside peer_secret_file")?;
-    tracing::info!(file = %also.display(), "a second peer secret is accepted: remove it once no process uses it");
+    ringfort_net::event!(INFO, file = %also.display(), "a second peer secret is accepted: remove it once no process uses it");
     Ok(secret.accepting(second))
 }
 

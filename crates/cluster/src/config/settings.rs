@@ -19,16 +19,17 @@ const NO_PASSWORDS: &str =
     "the file holds no password: use 'password_file' in [cluster], or `ringfort users`";
 
 /// Values by the names of their settings.
-pub(crate) type SettingValues = BTreeMap<String, String>;
+pub type SettingValues = BTreeMap<String, String>;
 
 /// The settings that a config file or a backup may have: all that can change, except the password and the older names.
-pub(crate) fn storable() -> impl Iterator<Item = &'static Setting> {
+pub fn storable() -> impl Iterator<Item = &'static Setting> {
     settings::ALL.iter().filter(|it| it.fixed.is_none() && it.name == it.kept_as && it.name != REQUIREPASS)
 }
 
 impl Config {
     /// The section `[settings]`, with names and values as CONFIG GET shows them.
-    pub(crate) fn settings(&self) -> &SettingValues {
+    #[doc(hidden)]
+    pub fn settings(&self) -> &SettingValues {
         &self.keys().settings
     }
 
@@ -44,12 +45,14 @@ impl Config {
     }
 
     /// Whether protected mode is on, unless the cluster has that setting.
-    pub(crate) fn is_protected(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_protected(&self) -> bool {
         self.settings().get(PROTECTED_MODE).map_or(self.cluster.protected_mode, |value| value == "yes")
     }
 
     /// The settings that `file` states by a key of `[cluster]`, and that `[settings]` does not override.
-    pub(crate) fn settings_of_cluster_section(&self, file: &Path) -> SettingValues {
+    #[doc(hidden)]
+    pub fn settings_of_cluster_section(&self, file: &Path) -> SettingValues {
         let cluster = &self.cluster;
         let protected = if cluster.protected_mode { "yes" } else { "no" };
         let all = [

@@ -6,7 +6,7 @@ const DECIMALS_MAX: usize = 13;
 /// Returns the bytes, rounded down; `None` if the text is no size, or the size exceeds 64 bits.
 ///
 /// As in Redis, `k` is 1000 and `kb` is 1024, and case does not matter. `ki` and `kib` are 1024 too.
-pub(crate) fn parse(text: &str) -> Option<u64> {
+pub fn parse(text: &str) -> Option<u64> {
     let text = text.trim();
     let (number, unit) = text.split_at(text.bytes().take_while(|b| b.is_ascii_digit() || *b == b'.').count());
     let factor = factor(&unit.trim_start().to_ascii_lowercase())?;

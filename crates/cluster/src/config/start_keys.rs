@@ -8,7 +8,7 @@ use twox_hash::XxHash3_64;
 
 /// What one process takes from the config file when it starts.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(crate) struct StartKeys(Vec<StartKey>);
+pub struct StartKeys(Vec<StartKey>);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct StartKey {
@@ -20,7 +20,7 @@ struct StartKey {
 
 impl StartKeys {
     /// Collects the keys of `node`, or of the separate proxy for `None`. `config` was loaded from `file`.
-    pub(crate) fn of(config: &Config, file: &Path, node: Option<&NodeConfig>) -> Self {
+    pub fn of(config: &Config, file: &Path, node: Option<&NodeConfig>) -> Self {
         let has_tls = match node {
             Some(node) => node.tls_client.is_some() || node.tls_proxy.is_some(),
             None => config.proxy.as_ref().is_some_and(|proxy| proxy.tls_listen.is_some()),
@@ -54,7 +54,7 @@ impl StartKeys {
     }
 
     /// Returns the keys that only one side has, or that have different values.
-    pub(crate) fn differences<'a>(&'a self, other: &'a Self) -> BTreeSet<&'a str> {
+    pub fn differences<'a>(&'a self, other: &'a Self) -> BTreeSet<&'a str> {
         let all = self.0.iter().chain(&other.0);
         all.filter(|key| !self.has(key) || !other.has(key)).map(|key| key.name.as_str()).collect()
     }

@@ -1,4 +1,5 @@
 use super::*;
+use crate::samples::spread_toml;
 use ringfort_testing::TempFolder;
 
 /// A valid file, of which each test changes one line.
@@ -43,7 +44,7 @@ fn lines(text: &str) -> Vec<String> {
 
 #[test]
 fn every_file_under_configs_loads() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("configs");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../configs");
     let mut loaded = 0;
     for entry in std::fs::read_dir(folder).expect("configs/ is there") {
         let path = entry.expect("an entry").path();
@@ -56,9 +57,13 @@ fn every_file_under_configs_loads() {
 
 #[test]
 fn built_in_file_is_a_copy_of_the_local_one() {
-    let local = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/configs/local.toml")).unwrap();
+    let local =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../configs/local.toml")).unwrap();
     // A user who followed the README has appended a node to the file.
-    assert!(local.starts_with(LOCAL_TOML), "configs/local.toml and crates/cluster/src/config/built_in.toml differ");
+    assert!(
+        local.starts_with(LOCAL_TOML),
+        "configs/local.toml and crates/cluster/src/config/built_in.toml differ"
+    );
 }
 
 #[test]

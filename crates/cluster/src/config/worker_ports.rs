@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 
 /// The number of workers for which a node has free ports.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct PortRoom {
-    pub(crate) workers: u16,
+pub struct PortRoom {
+    pub workers: u16,
     /// What limits the number, as text for a message.
-    pub(crate) why: String,
+    pub why: String,
 }
 
 impl NodeConfig {
@@ -23,7 +23,8 @@ impl NodeConfig {
     }
 
     /// Returns every listen address of the node, with its key.
-    pub(crate) fn addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> + use<> {
+    #[doc(hidden)]
+    pub fn addresses(&self) -> impl Iterator<Item = (&'static str, SocketAddr)> + use<> {
         let named = [
             ("client", Some(self.client)),
             ("tls_client", self.tls_client),
@@ -44,7 +45,8 @@ impl NodeConfig {
 impl Config {
     /// Counts the ports available to the workers of `node` before the next address in the file. Returns `None` without
     /// a `worker_port`.
-    pub(crate) fn port_room(&self, node: &NodeConfig) -> Option<PortRoom> {
+    #[doc(hidden)]
+    pub fn port_room(&self, node: &NodeConfig) -> Option<PortRoom> {
         let mut rooms = Vec::new();
         for (key, first) in node.first_worker_addresses() {
             let Some(first) = first else { continue };

@@ -9,15 +9,15 @@ use ringfort_wire::{Apply, ClusterMap, level};
 use std::collections::BTreeMap;
 
 /// The entry of the map's settings in which nodes keep the table of their Sentinel ports. CONFIG does not know it.
-pub(crate) const SENTINELS: &str = "sentinels";
+pub const SENTINELS: &str = "sentinels";
 
 /// Whether a [`MetaChange::Set`] only replaces the table of Sentinel ports.
-pub(crate) fn is_sentinel_report(pairs: &BTreeMap<String, String>) -> bool {
+pub fn is_sentinel_report(pairs: &BTreeMap<String, String>) -> bool {
     pairs.len() == 1 && pairs.contains_key(SENTINELS)
 }
 
 /// Whether the report comes from `node`, running on the data folder that the cluster knows it by.
-pub(crate) fn is_from_member(reported: &Addresses, node: &MapNode) -> bool {
+pub fn is_from_member(reported: &Addresses, node: &MapNode) -> bool {
     node.id == reported.node && format!("{:032x}", node.store_id) == reported.store
 }
 
@@ -42,7 +42,7 @@ pub(super) fn set(map: &mut ClusterMap, reported: Addresses) -> Result<(), &'sta
 
 /// Returns the write that puts this node's addresses into the map, or `None` if they are up to date or cannot be
 /// reported right now.
-pub(crate) fn next_write(map: &ClusterMap, own: &Addresses) -> Option<MetaChange> {
+pub fn next_write(map: &ClusterMap, own: &Addresses) -> Option<MetaChange> {
     let node = map.nodes.iter().find(|node| is_from_member(own, node))?;
     let has_moved = node.client != own.client || node.peer != own.peer;
     if !has_moved && node.tls_client == own.tls_client {
@@ -73,8 +73,8 @@ pub(crate) fn next_write(map: &ClusterMap, own: &Addresses) -> Option<MetaChange
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::form::tests::sample_map;
     use crate::meta::moves;
+    use crate::samples::sample_map;
 
     fn moved(map: &ClusterMap) -> Addresses {
         Addresses {

@@ -1,7 +1,7 @@
 //! Computes where replicas should live while nodes are down for a long time. The functions are pure.
 //!
 //! If the cluster has spare nodes, every node reports once a second that it is alive. The meta group's leader times
-//! these reports with its own clock ([`crate::worker`]), and a new leader starts counting from zero. A node that has
+//! these reports with its own clock (`ringfort::worker`), and a new leader starts counting from zero. A node that has
 //! been silent for `down_after` is *down*. It stays a member, but the placement is computed as if it had left, and is
 //! carried out like any other change ([`super::moves`]). When the node reports again, it gets its share back in the
 //! same way.
@@ -91,9 +91,9 @@ pub use crate::compat::down::*;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::form::tests::sample_map;
     use crate::meta::moves::{abort, advance, arrived, down};
     use crate::meta::replace::left;
+    use crate::samples::sample_map;
     use ringfort_wire::map::MapNode;
 
     fn ids(names: &[&str]) -> BTreeSet<NodeId> {

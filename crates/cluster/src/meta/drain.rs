@@ -79,8 +79,8 @@ pub fn deputize(map: &mut ClusterMap) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::form::tests::sample_map;
     use crate::meta::moves;
+    use crate::samples::sample_map;
 
     fn id(n: usize) -> NodeId {
         NodeId(format!("n{n}"))

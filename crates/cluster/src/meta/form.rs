@@ -19,9 +19,11 @@ use ringfort_wire::level::internal::{IMPLIED_TAGS, LEADERS};
 use ringfort_wire::map::{ClusterMap, MapGroup, MapNode, MapSeat};
 
 /// The start of the error of `RINGFORT MAP` on a node that has found no cluster. The reason follows after a colon.
-pub(crate) const NOT_FORMED: &str = "the cluster has not formed yet";
+#[doc(hidden)]
+pub const NOT_FORMED: &str = "the cluster has not formed yet";
 /// The start of the error of `RINGFORT MAP` on an empty node that has found its cluster.
-pub(crate) const NOT_JOINED: &str = "this node has not joined the cluster yet";
+#[doc(hidden)]
+pub const NOT_JOINED: &str = "this node has not joined the cluster yet";
 
 /// What an empty node does next.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -191,20 +193,12 @@ pub fn first_map(
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
+    use crate::samples::sample_map;
 
     fn config() -> Config {
-        Config::parse(&crate::config::spread_toml(), "configs/local.toml").unwrap()
-    }
-
-    pub(crate) fn sample_map() -> ClusterMap {
-        // Some tests ask thousands of times, and the config and the placement take milliseconds.
-        static MAP: std::sync::LazyLock<ClusterMap> = std::sync::LazyLock::new(|| {
-            let stores: Vec<_> = config().nodes.iter().zip(10..).map(|(n, s)| (n.id.clone(), s)).collect();
-            first_map(&config(), 1, &stores).unwrap()
-        });
-        MAP.clone()
+        Config::parse(&crate::samples::spread_toml(), "configs/local.toml").unwrap()
     }
 
     fn empty(id: &str, store_id: u128) -> (NodeId, Option<ProbeAck>) {

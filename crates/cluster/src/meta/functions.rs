@@ -15,7 +15,7 @@ const RECEIPTS_MAX: usize = 128;
 ///
 /// # Errors
 /// The feature level is too low, or the change is so old that its outcome may already have been dropped.
-pub(super) fn change(map: &mut ClusterMap, change: &Change) -> Result<(), &'static [u8]> {
+pub(crate) fn change(map: &mut ClusterMap, change: &Change) -> Result<(), &'static [u8]> {
     if map.feature_level < level::SCRIPTS {
         return Err(super::MALFORMED);
     }
@@ -90,40 +90,10 @@ fn check(libraries: &[Library]) -> Result<(), String> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
     use crate::meta::MetaMachine;
-    use crate::meta::form::tests::sample_map;
-    use ringfort_session::functions::{examine, named};
-
-    /// Builds a library with two functions: `name`, which is read-only, and `name_w`, which may write.
-    pub(crate) fn library(name: &str, body: &str) -> Library {
-        let code = format!(
-            "#!lua name={name}\nlocal function f(keys) {body} end redis.register_function('{name}_w', f) \
-             redis.register_function{{function_name = '{name}', callback = f, flags = {{'no-writes'}}}}"
-        );
-        let mut library = named(code.as_bytes()).unwrap();
-        examine(core::slice::from_mut(&mut library)).unwrap();
-        library
-    }
-
-    /// Applies a new change, and returns it with its error, if any.
-    pub(crate) fn make(
-        map: &mut ClusterMap,
-        action: Action,
-        libraries: &[Library],
-    ) -> (Change, Option<String>) {
-        let made = Change {
-            id: map.epoch,
-            known_epoch: map.epoch,
-            may_repeat: false,
-            action,
-            libraries: libraries.into(),
-        };
-        change(map, &made).unwrap();
-        let error = map.functions().outcome(made.id).unwrap().error.clone();
-        (made, error)
-    }
+    use crate::samples::{library, make, sample_map};
 
     #[test]
     fn a_change_that_is_sent_again_is_not_made_again() {

@@ -7,7 +7,7 @@
 //! A tier only chooses among replicas that Raft allows to lead, so an outdated one costs nothing but speed.
 
 use super::drain::deputize;
-use crate::config::{LEADERS_AUTO, NAME_BYTES_MAX, ZONE_BYTES_MAX};
+use crate::config::{NAME_BYTES_MAX, ZONE_BYTES_MAX, leaders::LEADERS_AUTO};
 use ringfort_ring::{NodeId, NodeSpec, PartitionId};
 use ringfort_wire::map::{MapGroup, MapNode};
 use ringfort_wire::{ClusterMap, GroupId};
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// How much a replica is wanted as its group's leader. The least is wanted most.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Tier {
+pub enum Tier {
     /// `ringfort transfer` has chosen the replica.
     Transferred,
     /// The position of the replica's node in the [`Succession`].
@@ -29,18 +29,18 @@ pub(crate) enum Tier {
 
 /// The nodes in the order in which they lead.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Succession {
+pub struct Succession {
     /// Whether the entries are zones, whose nodes share the leaders.
-    pub(crate) is_by_zone: bool,
+    pub is_by_zone: bool,
     /// The name of each node or zone, with those of its nodes that hold replicas. Empty if the leaders are spread.
-    pub(crate) entries: Vec<(String, Vec<NodeId>)>,
+    pub entries: Vec<(String, Vec<NodeId>)>,
 }
 
 impl Succession {
     /// Orders `members`: the node or zone `name` first, then those behind it by name, wrapping around.
     ///
     /// A name that is unknown spreads the leaders. The map has one for a moment when the named node is removed.
-    pub(crate) fn new(name: &str, replicas: u16, members: &[NodeSpec]) -> Self {
+    pub fn new(name: &str, replicas: u16, members: &[NodeSpec]) -> Self {
         let holders = || members.iter().filter(|node| node.weight > 0);
         let (first, is_by_zone) = match name {
             "" => return Self::default(),
@@ -60,20 +60,20 @@ impl Succession {
     }
 
     /// The node that is to lead all that it holds; `None` if several nodes share the leaders.
-    pub(crate) fn sole_leader(&self) -> Option<&NodeId> {
+    pub fn sole_leader(&self) -> Option<&NodeId> {
         self.entries.first().and_then(|(_, nodes)| nodes.first().filter(|_| nodes.len() == 1))
     }
 }
 
 /// The tiers under one map.
 #[derive(Debug)]
-pub(crate) struct Tiers {
+pub struct Tiers {
     by_node: BTreeMap<NodeId, Tier>,
     transferred: BTreeSet<u16>,
 }
 
 impl Tiers {
-    pub(crate) fn of(map: &ClusterMap) -> Self {
+    pub fn of(map: &ClusterMap) -> Self {
         let preference = map.leader_preference();
         let spec =
             |node: &MapNode| NodeSpec { id: node.id.clone(), weight: node.weight, zone: node.zone.clone() };
@@ -90,7 +90,7 @@ impl Tiers {
     }
 
     /// The tier of the replica that the group `id` has on `node`.
-    pub(crate) fn of_replica(&self, id: GroupId, group: &MapGroup, node: &NodeId) -> Tier {
+    pub fn of_replica(&self, id: GroupId, group: &MapGroup, node: &NodeId) -> Tier {
         let is_transferred = id.partition().is_some_and(|partition| self.transferred.contains(&partition.0));
         let is_voter = group.replica_on(node).is_some_and(|replica| !group.joining.contains(&replica));
         match self.of_node(node) {

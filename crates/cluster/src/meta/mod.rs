@@ -12,12 +12,14 @@ pub mod down;
 pub mod drain;
 pub mod form;
 pub(crate) mod functions;
+#[doc(hidden)]
 pub(crate) mod leaders;
 pub mod moves;
 pub mod plan;
 pub mod recover;
 pub mod replace;
 pub(crate) mod split;
+#[doc(hidden)]
 pub(crate) mod successor;
 
 use ringfort_ring::{NodeId, PartitionId};
@@ -69,7 +71,8 @@ pub struct MetaMachine {
 
 impl MetaMachine {
     /// Creates a state machine whose committed map is `map`.
-    pub(crate) fn of(map: ClusterMap) -> Self {
+    #[doc(hidden)]
+    pub fn of(map: ClusterMap) -> Self {
         Self { map: Some(map), pending_snapshot: None }
     }
 
@@ -290,7 +293,8 @@ impl MetaMachine {
 }
 
 /// Formats ascending partition numbers for messages: `partition 3`, `partitions 0-3, 7`.
-pub(crate) fn partitions_named(partitions: &[u16]) -> String {
+#[doc(hidden)]
+pub fn partitions_named(partitions: &[u16]) -> String {
     let mut runs: Vec<(u16, u16)> = Vec::new();
     for &number in partitions {
         match runs.last_mut() {
@@ -319,7 +323,7 @@ mod tests {
     use ringfort_wire::map::DurabilityStep;
 
     fn entry(expected_epoch: u64, epoch: u64) -> Vec<u8> {
-        let map = ClusterMap { epoch, ..form::tests::sample_map() };
+        let map = ClusterMap { epoch, ..crate::samples::sample_map() };
         let mut builder = EntryBuilder::default();
         let body = Change { expected_epoch, map }.encode();
         builder.push(&Op { kind: OpKind::Command, database: 0, session: 0, seq: 0, acked: 0, body: &body });
@@ -369,7 +373,7 @@ mod tests {
     #[test]
     fn a_change_of_the_password_is_recorded_once_every_version_knows_of_that() {
         for (feature_level, expected) in [(level::BOUNDS - 1, None), (level::BOUNDS, Some(20))] {
-            let map = ClusterMap { feature_level, epoch: 1, ..form::tests::sample_map() };
+            let map = ClusterMap { feature_level, epoch: 1, ..crate::samples::sample_map() };
             let mut machine = MetaMachine { map: Some(map), pending_snapshot: None };
             for (name, at_ms) in
                 [("timeout", 10), ("requirepass", 20), ("requirepass", 30), ("maxclients", 40)]
@@ -428,7 +432,7 @@ mod tests {
 
     #[test]
     fn a_change_of_a_user_is_made_once_and_only_on_its_base() {
-        let base = form::tests::sample_map();
+        let base = crate::samples::sample_map();
         let mut machine = MetaMachine { map: Some(base.clone()), pending_snapshot: None };
         for _ in 0..2 {
             set_user(&mut machine, &base, "u on >pw (+ringfort|node)").unwrap();
@@ -451,7 +455,7 @@ mod tests {
 
     #[test]
     fn users_beyond_the_limits_change_nothing() {
-        let base = form::tests::sample_map();
+        let base = crate::samples::sample_map();
         let mut machine = MetaMachine { map: Some(base.clone()), pending_snapshot: None };
         let mut add =
             |n: usize| set_user(&mut machine, &base, &format!("u{n} ~{}", "x".repeat(16_000))).is_ok();
@@ -461,7 +465,7 @@ mod tests {
 
     #[test]
     fn requirepass_and_acl_set_the_same_password() {
-        let mut machine = MetaMachine { map: Some(form::tests::sample_map()), pending_snapshot: None };
+        let mut machine = MetaMachine { map: Some(crate::samples::sample_map()), pending_snapshot: None };
         let require = |machine: &mut MetaMachine, password: &str| {
             machine.set([(REQUIREPASS.to_owned(), password.to_owned())].into(), 0).unwrap();
             machine.map().unwrap().clone()
@@ -515,7 +519,7 @@ mod tests {
 
     #[test]
     fn ports_of_workers_are_taken_once_every_version_knows_them() {
-        let map = ClusterMap { feature_level: level::LISTS, ..form::tests::sample_map() };
+        let map = ClusterMap { feature_level: level::LISTS, ..crate::samples::sample_map() };
         let mut machine = MetaMachine::default();
         machine.change(Change { expected_epoch: 0, map }).unwrap();
         let (n2, ports) = (NodeId("n2".into()), Some(WorkerPorts { workers: 2, first: 7, tls_first: None }));

@@ -2,7 +2,7 @@
 //!
 //! There is no coordinator. A group whose replicas are not yet where they belong has a `target` in the map. After every
 //! operation in the meta group's log, [`advance`] gives a bounded number of groups their next seats, based on the map
-//! alone. Each group's leader changes the Raft configuration to match ([`crate::shard::membership`]) and reports the
+//! alone. Each group's leader changes the Raft configuration to match (`ringfort::shard::membership`) and reports the
 //! result, which is the next operation. The plan is thus replicated with the map: a crash cannot interrupt it, and two
 //! leaders of the meta group cannot disagree about it.
 //!

@@ -16,6 +16,7 @@
 mod check;
 mod cost;
 mod leaders;
+#[doc(hidden)]
 pub(crate) mod split;
 
 use super::down::usable_nodes;
@@ -273,7 +274,8 @@ impl Plan {
 ///
 /// # Errors
 /// The reasons why the change is not allowed, or not safe right now.
-pub(crate) fn plan_change(
+#[doc(hidden)]
+pub fn plan_change(
     map: &ClusterMap,
     wanted: &Wanted,
     preference: &LeaderPreference,
@@ -411,6 +413,6 @@ fn differences(now: &Wanted, wanted: &Wanted) -> Vec<Difference> {
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 pub use crate::compat::plan::*;

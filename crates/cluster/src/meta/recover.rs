@@ -74,7 +74,8 @@ pub(super) fn restart_if_reported(
 /// Whether so many replicas are suspect or lost that the rest may not be a majority of the voters.
 ///
 /// During a membership change the voters may still be the old ones: two suspects of three stop a group that is to have five.
-pub(crate) fn lacks_majority(group: &MapGroup, feature_level: u16) -> bool {
+#[doc(hidden)]
+pub fn lacks_majority(group: &MapGroup, feature_level: u16) -> bool {
     group.lacks_majority()
         || feature_level >= level::internal::FIVE_REPLICAS && old_voters_lack_majority(group)
 }
@@ -127,7 +128,8 @@ pub fn has_majority_reported(group: &MapGroup) -> bool {
 
 /// Like [`has_majority_reported`], whichever of the group's new replicas vote already. Otherwise two new replicas and one old
 /// one could restart a group whose other two voters still commit writes.
-pub(crate) fn can_restart_without_the_rest(group: &MapGroup) -> bool {
+#[doc(hidden)]
+pub fn can_restart_without_the_rest(group: &MapGroup) -> bool {
     // In the worst case, exactly those new replicas vote that are not suspect.
     let voters =
         || group.seats.iter().filter(|seat| !group.is_unproven(seat.replica) || !is_suspect(group, seat));
@@ -316,7 +318,7 @@ pub use crate::compat::recover::*;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::form::tests::sample_map;
+    use crate::samples::sample_map;
     use ringfort_wire::map::MapChange;
 
     /// Partition 2 of the sample has three seats.

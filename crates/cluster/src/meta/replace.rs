@@ -140,7 +140,7 @@ pub fn left(map: &mut ClusterMap, gone: &[(u16, Vec<u64>)]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::form::tests::sample_map;
+    use crate::samples::sample_map;
     use ringfort_wire::QuarantineReport;
     use ringfort_wire::map::MapNode;
 

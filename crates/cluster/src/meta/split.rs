@@ -24,7 +24,7 @@ const REASON_CHARS_MAX: usize = 500;
 ///
 /// # Errors
 /// An error reply if an announcement is outdated or has an impossible count, or if the step is not for the log.
-pub(crate) fn apply(map: &mut ClusterMap, step: &SplitStep) -> Result<(), &'static [u8]> {
+pub fn apply(map: &mut ClusterMap, step: &SplitStep) -> Result<(), &'static [u8]> {
     let open = |number: &u64| map.split_attempt().filter(|attempt| attempt.number == *number);
     match step {
         SplitStep::Announce { number, partitions } => return announce(map, *number, *partitions),
@@ -174,7 +174,7 @@ pub(super) fn cancel_all(map: &mut ClusterMap) {
 }
 
 /// Whether the ring has yet to place the children of the last split.
-pub(crate) fn needs_placement(map: &ClusterMap) -> bool {
+pub fn needs_placement(map: &ClusterMap) -> bool {
     map.split_state().is_some_and(|state| state.needs_placement)
 }
 

@@ -21,10 +21,10 @@ use std::collections::BTreeSet;
 
 /// How far the epoch and the replica ids jump. The lost nodes may have committed maps that no survivor has seen, and a
 /// proxy that has one of them must still find the successor's map newer.
-pub(crate) const JUMP: u64 = 1_000_000;
+pub const JUMP: u64 = 1_000_000;
 
 /// Builds the first map of the cluster that succeeds that of `old`. Returns `None` if no survivor is a member.
-pub(crate) fn first_map(
+pub fn first_map(
     old: &ClusterMap,
     survivors: &BTreeSet<NodeId>,
     cluster_id: u128,
@@ -96,7 +96,7 @@ pub(super) fn restart_empty(group: &mut MapGroup, node: &NodeId, next_replica: &
 
 /// What the survivors have of a group, as far as the map knows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Remains {
+pub enum Remains {
     /// No replica.
     Nothing,
     /// Only replicas that may not have received the group's state yet.
@@ -108,7 +108,7 @@ pub(crate) enum Remains {
 }
 
 impl Remains {
-    pub(crate) fn of(group: &MapGroup, survivors: &BTreeSet<NodeId>) -> Self {
+    pub fn of(group: &MapGroup, survivors: &BTreeSet<NodeId>) -> Self {
         let seats = || surviving_seats(group, survivors);
         let voters = || seats().filter(|seat| !group.joining.contains(&seat.replica));
         let is_intact = |seat: &&MapSeat| group.quarantined(seat.replica).is_none_or(|it| !it.is_suspect);

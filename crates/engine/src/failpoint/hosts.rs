@@ -13,7 +13,7 @@ use std::time::Duration;
 const POLL: Duration = Duration::from_millis(20);
 
 /// Makes this process look names up in the file, if the environment names one.
-pub(crate) fn install() {
+pub fn install() {
     if let Some(path) = std::env::var_os(super::HOSTS) {
         set_resolver(Resolver::new(move |host| look_up(Path::new(&path), host)));
     }

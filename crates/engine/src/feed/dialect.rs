@@ -132,7 +132,7 @@ impl Dialect {
     }
 
     /// The number that a database of the cluster has in the target.
-    pub(crate) fn number_of(&self, database: u8) -> Option<u8> {
+    pub fn number_of(&self, database: u8) -> Option<u8> {
         self.numbers.get(usize::from(database)).copied().flatten()
     }
 
@@ -202,7 +202,7 @@ impl Dialect {
         Err(Lacking(format!(
             "{} would refuse the function library \"{head}\" ({}): replace the library",
             server.name(),
-            ringfort_loadgen::terminal::escape(&String::from_utf8_lossy(&error))
+            ringfort_client::terminal::escape(&String::from_utf8_lossy(&error))
         )))
     }
 

@@ -167,7 +167,7 @@ impl Drop for Remover {
 
 fn remove_now(path: &Path) {
     if let Err(error) = fs::remove_file(path) {
-        tracing::warn!(path = %path.display(), %error, "cannot remove an obsolete file");
+        ringfort_net::event!(WARN, path = %path.display(), %error, "cannot remove an obsolete file");
     }
 }
 

@@ -86,9 +86,10 @@ mod disk;
 mod error;
 mod index;
 mod mem_disk;
+#[doc(hidden)]
 pub(crate) mod names;
 mod pinned;
-mod read_only;
+pub(crate) mod read_only;
 mod record;
 mod recover;
 mod rewrite;
@@ -111,7 +112,6 @@ pub use mem_disk::{CrashImage, MemDisk, MemFile};
 #[doc(hidden)]
 pub use names::{parse_stored_id, stored_id};
 pub(crate) use pinned::{Pinned, PinnedDecoder, PinnedPart};
-pub(crate) use read_only::ReadOnlyDisk;
 pub use rewrite::{REWRITE_BYTES_MAX, REWRITE_SCAN_MAX, RewriteJob, RewriteRead};
 pub use snapshot::{
     CHUNK_BYTES_MAX, CONF_BYTES_MAX, IncomingSnapshot, SnapshotFiles, SnapshotHeader, SnapshotJob,

@@ -29,7 +29,7 @@ pub const fn parse_stored_id(id: u16) -> (u16, u8) {
 }
 
 /// Whether the log could have created a file with this name.
-pub(crate) fn is_log_file(name: &str) -> bool {
+pub fn is_log_file(name: &str) -> bool {
     is_in_use(name) || is_removed(name)
 }
 
@@ -48,7 +48,7 @@ pub(super) fn segment_sequence(name: &str) -> Option<u32> {
 }
 
 /// Whether this is the name of a segment.
-pub(crate) fn is_segment(name: &str) -> bool {
+pub fn is_segment(name: &str) -> bool {
     segment_sequence(name).is_some()
 }
 
@@ -57,7 +57,7 @@ pub(super) fn snapshot_name(group: u16, index: u64) -> String {
 }
 
 /// Parses the name of a complete snapshot into its group and index.
-pub(crate) fn parse_snapshot_name(name: &str) -> Option<(u16, u64)> {
+pub fn parse_snapshot_name(name: &str) -> Option<(u16, u64)> {
     parse_group_and_number(name.strip_suffix(".snap")?)
 }
 
@@ -73,7 +73,7 @@ pub(crate) fn recordings_name(worker: u16) -> String {
     format!("recordings-{worker}")
 }
 
-pub(crate) fn is_recordings(name: &str) -> bool {
+pub fn is_recordings(name: &str) -> bool {
     name.strip_prefix("recordings-").and_then(parse_number::<u16>).is_some()
 }
 

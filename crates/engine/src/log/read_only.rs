@@ -13,15 +13,15 @@ use std::sync::Arc;
 
 /// A [`Disk`] in the real folder at this path, which needs no permission to write.
 #[derive(Clone, Debug)]
-pub(crate) struct ReadOnlyDisk(pub(crate) PathBuf);
+pub struct ReadOnlyDisk(pub PathBuf);
 
 /// A file of a [`ReadOnlyDisk`].
 #[derive(Clone, Debug)]
-pub(crate) struct ReadOnlyFile(Arc<File>);
+pub struct ReadOnlyFile(Arc<File>);
 
 impl ReadOnlyDisk {
     /// The size of all segments, including a torn tail.
-    pub(crate) fn segments_bytes(&self) -> io::Result<u64> {
+    pub fn segments_bytes(&self) -> io::Result<u64> {
         files::list(&self.0, names::is_segment)?.iter().map(|name| self.open(name)?.bytes()).sum()
     }
 }

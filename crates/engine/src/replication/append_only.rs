@@ -13,7 +13,7 @@ const ANNOTATION_BYTES_MAX: usize = 1024;
 
 /// Why a file cannot be read any further.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum AppendOnlyError {
+pub enum AppendOnlyError {
     #[error("it is damaged at byte {0}; `redis-check-aof --fix` cuts it off there")]
     Damaged(u64),
     #[error("it has a transaction of over 1 GiB")]
@@ -23,7 +23,7 @@ pub(crate) enum AppendOnlyError {
 }
 
 /// The incremental reader of one file.
-pub(crate) struct AppendOnlyReader {
+pub struct AppendOnlyReader {
     decoder: CommandDecoder,
     stream: StreamReader,
     /// The start of an incomplete command or line.
@@ -36,7 +36,7 @@ pub(crate) struct AppendOnlyReader {
 
 impl AppendOnlyReader {
     /// Creates the reader of the commands that begin at byte `offset` of their file.
-    pub(crate) fn new(offset: u64) -> Self {
+    pub fn new(offset: u64) -> Self {
         Self {
             decoder: CommandDecoder::new(LIMITS),
             stream: StreamReader::new(Checkpoint::default()),
@@ -47,7 +47,7 @@ impl AppendOnlyReader {
     }
 
     /// Like [`StreamReader::read`].
-    pub(crate) fn read(&mut self, bytes: &[u8], now_ms: u64) -> Result<Vec<StreamCommand>, AppendOnlyError> {
+    pub fn read(&mut self, bytes: &[u8], now_ms: u64) -> Result<Vec<StreamCommand>, AppendOnlyError> {
         self.buffer.extend_from_slice(bytes);
         let mut rest = &self.buffer[..];
         let mut commands = Vec::new();
@@ -78,7 +78,7 @@ impl AppendOnlyReader {
     }
 
     /// The bytes of the command or transaction that is not complete yet.
-    pub(crate) fn incomplete_bytes(&self) -> u64 {
+    pub fn incomplete_bytes(&self) -> u64 {
         self.buffer.len() as u64 + self.stream_bytes - self.stream.checkpoint().offset
     }
 }

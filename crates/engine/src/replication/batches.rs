@@ -15,26 +15,26 @@ const BYTES_MAX: usize = 4 << 20;
 
 /// One action of a stream. The same stream always yields the same steps.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Step {
+pub struct Step {
     /// The stream's offset after the step's command.
-    pub(crate) offset: u64,
+    pub offset: u64,
     /// The step's number within its command, from 1. A copy is step 0 at its offset.
-    pub(crate) number: u64,
+    pub number: u64,
 }
 
 /// What a partition stores for an import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
-    pub(crate) stream: u64,
-    pub(crate) step: Step,
+pub struct Place {
+    pub stream: u64,
+    pub step: Step,
     /// `false` while a step that takes several commands is under way.
-    pub(crate) is_done: bool,
+    pub is_done: bool,
     /// The replication id to which the offset belongs. Release 0.4.0 cannot read a place that has one.
-    pub(crate) source: Option<[u8; 20]>,
+    pub source: Option<[u8; 20]>,
 }
 
 impl Place {
-    pub(crate) fn encode(self) -> Vec<u8> {
+    pub fn encode(self) -> Vec<u8> {
         let mut bytes = [self.stream, self.step.offset, self.step.number, self.is_done.into()]
             .map(u64::to_le_bytes)
             .concat();
@@ -42,7 +42,7 @@ impl Place {
         bytes
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (bytes, source) = bytes.split_at_checked(32)?;
         let words: [[u8; 8]; 4] = bytes.as_chunks::<8>().0.try_into().ok()?;
         let [stream, offset, number, is_done] = words.map(u64::from_le_bytes);
@@ -55,19 +55,19 @@ impl Place {
     }
 
     /// Packs a replication id, unless it has another form than 40 hexadecimal digits.
-    pub(crate) fn pack_id(id: &str) -> Option<[u8; 20]> {
+    pub fn pack_id(id: &str) -> Option<[u8; 20]> {
         let bytes = (0..id.len()).step_by(2).map(|at| u8::from_str_radix(id.get(at..at + 2)?, 16).ok());
         bytes.collect::<Option<Vec<u8>>>()?.try_into().ok()
     }
 
-    pub(crate) fn source_id(self) -> Option<String> {
+    pub fn source_id(self) -> Option<String> {
         self.source.map(|id| id.map(|byte| format!("{byte:02x}")).concat())
     }
 }
 
 /// The writes that wait for their transactions. Databases are those of the cluster.
 #[derive(Debug, Default)]
-pub(crate) struct Batches {
+pub struct Batches {
     /// The last step of each batch that an earlier process has applied.
     applied: BTreeMap<u64, Step>,
     waiting: BTreeMap<u64, Vec<(Step, Write)>>,
@@ -77,19 +77,19 @@ pub(crate) struct Batches {
 
 impl Batches {
     /// Takes the place that the cluster has stored in a database.
-    pub(crate) fn note_applied(&mut self, database: u64, step: Step) {
+    pub fn note_applied(&mut self, database: u64, step: Step) {
         let applied = self.applied.entry(batch_of(database)).or_default();
         *applied = step.max(*applied);
     }
 
     /// Begins the steps of the command that ends at `offset`.
-    pub(crate) fn begin_command(&mut self, offset: u64) {
+    pub fn begin_command(&mut self, offset: u64) {
         self.step = Step { offset, number: 0 };
     }
 
     /// Returns the next step, unless it is applied. A step without a `database` must run when no write waits, so any later
     /// place shows that it is applied.
-    pub(crate) fn next_step(&mut self, database: Option<u64>) -> Option<Step> {
+    pub fn next_step(&mut self, database: Option<u64>) -> Option<Step> {
         self.step.number += 1;
         let applied = match database {
             Some(database) => self.applied.get(&batch_of(database)),
@@ -99,14 +99,14 @@ impl Batches {
     }
 
     /// Adds a write, and returns whether the batches are full.
-    pub(crate) fn add(&mut self, step: Step, write: Write) -> bool {
+    pub fn add(&mut self, step: Step, write: Write) -> bool {
         self.bytes += write.args.iter().map(Vec::len).sum::<usize>();
         self.waiting.entry(batch_of(write.database)).or_default().push((step, write));
         self.bytes >= BYTES_MAX
     }
 
     /// Takes the batches, which may be executed in any order.
-    pub(crate) fn take(&mut self) -> Vec<Vec<(Step, Write)>> {
+    pub fn take(&mut self) -> Vec<Vec<(Step, Write)>> {
         self.bytes = 0;
         std::mem::take(&mut self.waiting).into_values().collect()
     }

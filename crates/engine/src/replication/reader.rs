@@ -21,27 +21,27 @@ pub(super) const LIMITS: Limits = Limits {
 
 /// One command of the source.
 #[derive(Debug)]
-pub(crate) struct StreamCommand {
+pub struct StreamCommand {
     /// The source's selected database.
-    pub(crate) database: u64,
-    pub(crate) actions: Vec<Action>,
+    pub database: u64,
+    pub actions: Vec<Action>,
     /// The replication offset after the command.
-    pub(crate) offset: u64,
+    pub offset: u64,
 }
 
 /// A position outside any transaction, from which a stream can be read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Checkpoint {
-    pub(crate) offset: u64,
+pub struct Checkpoint {
+    pub offset: u64,
     /// The source's selected database.
-    pub(crate) database: u64,
+    pub database: u64,
     /// The stream so far has all that the source wrote before this Unix time. Only a feed tells that; otherwise it is 0.
-    pub(crate) source_ms: u64,
+    pub source_ms: u64,
 }
 
 /// The incremental reader of one stream.
 #[derive(Debug)]
-pub(crate) struct StreamReader {
+pub struct StreamReader {
     rewriter: Rewriter,
     start_offset: u64,
     checkpoint: Checkpoint,
@@ -51,7 +51,7 @@ pub(crate) struct StreamReader {
 
 impl StreamReader {
     /// Creates the reader of a stream that begins at `start`.
-    pub(crate) fn new(start: Checkpoint) -> Self {
+    pub fn new(start: Checkpoint) -> Self {
         let mut rewriter = Rewriter::new(LIMITS);
         rewriter.database = start.database;
         rewriter.source_ms = start.source_ms;
@@ -59,7 +59,7 @@ impl StreamReader {
     }
 
     /// The position after the commands that have been returned.
-    pub(crate) fn checkpoint(&self) -> Checkpoint {
+    pub fn checkpoint(&self) -> Checkpoint {
         self.checkpoint
     }
 
@@ -67,7 +67,7 @@ impl StreamReader {
     ///
     /// # Errors
     /// The stream cannot be followed any further.
-    pub(crate) fn read(&mut self, bytes: &[u8], now_ms: u64) -> Result<Vec<StreamCommand>, StreamError> {
+    pub fn read(&mut self, bytes: &[u8], now_ms: u64) -> Result<Vec<StreamCommand>, StreamError> {
         let mut complete = Vec::new();
         self.rewriter.push(bytes);
         while let Some(actions) = self.rewriter.next_command(now_ms)? {
@@ -83,7 +83,7 @@ impl StreamReader {
     }
 
     /// Whether an open transaction has outgrown its limit, so that the reader must not be given more.
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         matches!(&self.queued[..], [first, .., last] if last.offset - first.offset > TRANSACTION_BYTES_MAX)
     }
 }

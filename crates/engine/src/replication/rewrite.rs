@@ -20,7 +20,7 @@ use super::MoveHalf;
 const QUOTED_BYTES_MAX: usize = 128;
 
 /// The latest expiry of a hash's field, in the year 4199. Only Valkey takes later ones, which an import moves to this time.
-pub(crate) const FIELD_EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
+pub const FIELD_EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
 
 /// Commands that change nothing that Ringfort keeps. PFCOUNT and PFDEBUG change only how a value is stored.
 const IGNORED: [&str; 9] =
@@ -70,9 +70,11 @@ pub struct Write {
     pub args: Args,
     /// The index of the argument that names a second database, in MOVE and COPY.
     pub target_at: Option<usize>,
-    pub(crate) spec: &'static CommandSpec,
+    #[doc(hidden)]
+    pub spec: &'static CommandSpec,
     /// Which half of a divided move the write is, if any.
-    pub(crate) half: Option<MoveHalf>,
+    #[doc(hidden)]
+    pub half: Option<MoveHalf>,
 }
 
 /// Why a stream cannot be followed any further.
@@ -112,7 +114,8 @@ impl Write {
     }
 
     /// The second database of MOVE or COPY.
-    pub(crate) fn target(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn target(&self) -> Option<u64> {
         database(&self.args[self.target_at?]).ok()
     }
 

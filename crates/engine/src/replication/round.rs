@@ -32,7 +32,8 @@ pub struct Round {
 
 impl Round {
     /// Creates an empty round for a cluster with this rule for the slots of keys.
-    pub(crate) fn new(tags: &ImpliedTags) -> Self {
+    #[doc(hidden)]
+    pub fn new(tags: &ImpliedTags) -> Self {
         Self { tags: tags.clone(), ..Self::default() }
     }
 

@@ -20,7 +20,7 @@ const MOVES_MAX: usize = 512;
 
 /// One half of a divided move, with the number of that move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum MoveHalf {
+pub enum MoveHalf {
     /// The reply is the element.
     Pop(usize),
     /// The element must be added as the last argument.
@@ -29,7 +29,7 @@ pub(crate) enum MoveHalf {
 
 /// Consecutive writes of a stream. They must use only the keys that they name.
 #[derive(Debug, Default)]
-pub(crate) struct Schedule {
+pub struct Schedule {
     tags: ImpliedTags,
     stages: Vec<Vec<Write>>,
     /// The earliest stage for the next write of a key, by a hash of its name. It is 0 if it is missing.
@@ -39,12 +39,12 @@ pub(crate) struct Schedule {
 
 impl Schedule {
     /// Creates an empty schedule for a cluster with this rule for the slots of keys.
-    pub(crate) fn new(tags: &ImpliedTags) -> Self {
+    pub fn new(tags: &ImpliedTags) -> Self {
         Self { tags: tags.clone(), ..Self::default() }
     }
 
     /// Adds a write, whose database must be one of the cluster.
-    pub(crate) fn add(&mut self, write: Write) {
+    pub fn add(&mut self, write: Write) {
         if !self.spans_slots(&write) {
             self.place(write, 0);
         } else if let Some([pop, push]) = halves(&write, self.moves) {
@@ -59,19 +59,19 @@ impl Schedule {
     }
 
     /// Whether the schedule must be executed before it takes another write.
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.moves >= MOVES_MAX
     }
 
     /// Empties the schedule. Each stage must be complete before the next one starts.
-    pub(crate) fn take(&mut self) -> Vec<Vec<Write>> {
+    pub fn take(&mut self) -> Vec<Vec<Write>> {
         self.earliest.clear();
         self.moves = 0;
         std::mem::take(&mut self.stages)
     }
 
     /// Whether the keys of a write lie in several slots of the cluster.
-    pub(crate) fn spans_slots(&self, write: &Write) -> bool {
+    pub fn spans_slots(&self, write: &Write) -> bool {
         let mut slots = write.keys().map(|key| self.tags.slot_in(write.database as u8, key));
         slots.next().is_some_and(|first| slots.any(|slot| slot != first))
     }

@@ -12,7 +12,8 @@ const ARG_BYTES: usize = 16;
 
 impl Write {
     /// Whether a proxy accepts the write as one request.
-    pub(crate) fn fits_a_request(&self) -> bool {
+    #[doc(hidden)]
+    pub fn fits_a_request(&self) -> bool {
         let limits = Limits::default();
         self.args.len() <= limits.args_max
             && self.args.iter().all(|arg| arg.len() <= limits.bulk_bytes_max)
@@ -20,7 +21,8 @@ impl Write {
     }
 
     /// Returns the writes to execute instead of this one; `None` if it is small or cannot be divided.
-    pub(crate) fn split(&self) -> Option<Vec<Self>> {
+    #[doc(hidden)]
+    pub fn split(&self) -> Option<Vec<Self>> {
         if let Some(removal) = self.without_reply() {
             return Some(vec![removal]);
         }
@@ -47,7 +49,8 @@ impl Write {
     }
 
     /// Returns another command in the same database.
-    pub(crate) fn replaced(&self, command: Command, args: &[&[u8]]) -> Self {
+    #[doc(hidden)]
+    pub fn replaced(&self, command: Command, args: &[&[u8]]) -> Self {
         let spec = command.spec();
         let args = [spec.name.as_bytes()].iter().chain(args).map(|arg| arg.to_vec()).collect();
         Self { database: self.database, args, target_at: None, spec, half: None }

@@ -7,6 +7,7 @@
 mod cut;
 mod pause;
 mod replay;
+#[doc(hidden)]
 mod stored;
 
 /// What the command line and the simulator need, and other programs are not offered.

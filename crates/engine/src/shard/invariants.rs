@@ -53,7 +53,7 @@ mod messages;
 mod order;
 mod reads;
 mod splits;
-mod succession;
+pub(crate) mod succession;
 
 pub use acceptance::{Assurance, kept_acceptance};
 pub use backups::{exact_backup, undivided_transactions};
@@ -68,7 +68,6 @@ pub use order::{
     Proposal, client_order, global_primary_order, leader_reads, local_primary_order, primary_integrity,
 };
 pub use reads::current_read;
-pub(crate) use succession::separate_successor;
 
 /// Invariants for the simulator that are not offered to other programs.
 #[doc(hidden)]
@@ -594,8 +593,8 @@ pub use crate::compat::invariants::*;
 mod tests {
     use super::*;
     use crate::log::HardState;
-    use crate::meta::form::tests::sample_map;
     use bytes::Bytes;
+    use ringfort_cluster::internal::samples::sample_map;
 
     pub(super) const SEEN: View = View {
         group: GroupId(1),

@@ -40,6 +40,7 @@ pub(crate) mod recording;
 mod replay;
 mod rounds;
 pub mod scripts;
+#[doc(hidden)]
 pub(crate) mod skip;
 mod snapshot_size;
 mod snapshots;
@@ -55,8 +56,6 @@ mod writes;
 
 use crate::clock::Now;
 use crate::log::LogEntry;
-use crate::meta::MetaMachine;
-use crate::meta::leaders::Tier;
 use lease::Lease;
 use limits::Limits;
 use machine::PartitionMachine;
@@ -64,6 +63,8 @@ use membership::{Step, Wanted};
 use memory::Memory;
 use raft::{EntryReader, FastMessage, Message, Raft, Start};
 use reads::Reads;
+use ringfort_cluster::internal::leaders::Tier;
+use ringfort_cluster::meta::MetaMachine;
 use ringfort_ring::{NodeId, Slot};
 use ringfort_session::Ticket;
 use ringfort_store::{LargeValue, Store};
@@ -539,9 +540,9 @@ impl Group {
             Step::Change(membership::Change::AddLearner(_)) if is_busy => return Step::Wait,
             Step::Change(change) => match self.raft.change(change, epoch) {
                 Ok(index) => {
-                    tracing::debug!(group = %self.id, index, ?change, "applying a membership change");
+                    ringfort_net::event!(DEBUG, group = %self.id, index, ?change, "applying a membership change");
                     if let membership::Change::Enter { add, remove } = change {
-                        tracing::info!(group = %self.id, ?add, ?remove, "replacing a replica");
+                        ringfort_net::event!(INFO, group = %self.id, ?add, ?remove, "replacing a replica");
                     }
                 }
                 Err(_) => return Step::Wait,

@@ -2,7 +2,7 @@
 //!
 //! A running replica never skips anything, since another replica may have executed it. A replica for which an operator
 //! has recorded a [`Skip`] is quarantined when it starts. If that leaves no majority, the group [is
-//! recovered](crate::meta::recover): one replica applies its log without the operation, and the others copy the result.
+//! recovered](ringfort_cluster::meta::recover): one replica applies its log without the operation, and the others copy the result.
 
 use super::machine::PartitionMachine;
 use core::cell::Cell;
@@ -16,17 +16,17 @@ use std::borrow::Cow;
 
 /// An entry of a log, or one of its operations: `INDEX` or `INDEX:POSITION`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct LogPosition {
-    pub(crate) index: u64,
+pub struct LogPosition {
+    pub index: u64,
     pub(crate) position: Option<usize>,
 }
 
 /// An entry or operation that one replica must skip. Replica ids are never reused, so the record lapses with the
 /// replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Skip {
-    pub(crate) replica: u64,
-    pub(crate) place: LogPosition,
+pub struct Skip {
+    pub replica: u64,
+    pub place: LogPosition,
 }
 
 thread_local! {
@@ -66,7 +66,7 @@ pub(super) fn reach_in(index: u64, position: usize) {
 /// Instructions for skipping the entry that this thread is applying, if any. `flags` are the options that locate the
 /// node's files.
 #[cold]
-pub(crate) fn advice(flags: &str) -> Option<String> {
+pub fn advice(flags: &str) -> Option<String> {
     let (group, index) = ENTRY.get();
     let (partition, place) = (
         group.partition()?.0,
@@ -93,7 +93,8 @@ pub(crate) fn without<'a>(skips: &[Skip], replica: u64, index: u64, bytes: &'a [
     let mut builder = EntryBuilder::default();
     for (position, op) in entry.ops().map_while(Result::ok).enumerate() {
         if is_skipped(None) || is_skipped(Some(position)) {
-            tracing::warn!(
+            ringfort_net::event!(
+                WARN,
                 replica,
                 index,
                 position,

@@ -11,7 +11,7 @@ use super::machine::{PartitionMachine, SealStep};
 use super::memory::Change;
 use super::writes::Batch;
 use super::{Access, Group, Machine, Origin, Ports, Submission};
-use crate::meta::recover::first_index;
+use ringfort_cluster::meta::recover::first_index;
 use ringfort_wire::entry::{Entry, Op, OpKind};
 use ringfort_wire::internal::split::FACTOR_MAX;
 use ringfort_wire::leads::LeaderTerm;

@@ -3,7 +3,7 @@
 use super::Group;
 use super::membership::Membership;
 use super::raft::Follower;
-use crate::meta::recover::first_index;
+use ringfort_cluster::meta::recover::first_index;
 use ringfort_ring::NodeId;
 use ringfort_store::{Lookups, MemoryLimit, Store};
 use ringfort_wire::GroupId;

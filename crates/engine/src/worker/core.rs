@@ -44,7 +44,7 @@ mod commit_records;
 mod compaction;
 mod digests;
 mod disk_health;
-mod disk_space;
+pub(crate) mod disk_space;
 mod durability;
 mod expiry;
 mod failure_detector;
@@ -68,7 +68,7 @@ mod members;
 mod meta;
 mod quarantine;
 mod reads;
-mod replay;
+pub(crate) mod replay;
 mod rounds;
 mod run_queue;
 mod scans;
@@ -84,14 +84,12 @@ mod timings;
 mod transactions;
 
 pub use backups::{BackupPiece, BackupRead};
-pub(crate) use disk_space::RESERVE_END_DIVISOR;
 use groups::Groups;
 pub use jobs::{Job, JobDone};
 use lifecycle::Lifecycle;
 use log_writer::LogWriter;
 use quarantine::Quarantine;
 use reads::ReadBatch;
-pub(crate) use replay::ReplayFailed;
 use ringfort_wire::internal::FrameKind;
 use run_queue::RunQueue;
 use snapshots::Snapshots;
@@ -595,7 +593,7 @@ impl<D: Disk> WorkerCore<D> {
     /// Returns the job that makes the log durable at a planned stop.
     pub fn last_sync(&mut self) -> SyncJob<D> {
         if let Err(error) = self.record_commits() {
-            tracing::warn!(%error, "the last commit indexes are not written to the log");
+            ringfort_net::event!(WARN, %error, "the last commit indexes are not written to the log");
         }
         self.log.borrow_mut().last_sync_job()
     }
@@ -879,7 +877,7 @@ fn read_age_us_max(map: &ClusterMap) -> u64 {
 fn ignore_disk_full(error: LogError) -> Result<(), LogError> {
     match error {
         LogError::Full { file } => {
-            tracing::warn!(file, "no room for a snapshot");
+            ringfort_net::event!(WARN, file, "no room for a snapshot");
             Ok(())
         }
         other => Err(other),

@@ -114,7 +114,8 @@ impl AttachedHubs {
     #[cold]
     fn forget(&mut self, hub_key: u64, ports: &mut PortTable) {
         let Some(state) = self.attached.get_mut(hub_key).filter(|state| state.is_listening) else { return };
-        tracing::warn!(
+        ringfort_net::event!(
+            WARN,
             "a proxy or node does not keep up with its messages: its subscribers will be disconnected"
         );
         state.is_listening = false;

@@ -10,21 +10,21 @@ const AWAY_MS: u64 = 15_000;
 
 /// One entry for each import of the map that has a folder and databases.
 #[derive(Debug, Default)]
-pub(crate) struct ImportReports(Vec<ImportStatus>);
+pub struct ImportReports(Vec<ImportStatus>);
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct ImportStatus {
+pub struct ImportStatus {
     /// The number of the import's folder, which outlasts its restarts.
-    pub(crate) state: u32,
+    pub state: u32,
     /// `None` until this node has had a report.
-    pub(crate) reported_lag_ms: Option<u64>,
+    pub reported_lag_ms: Option<u64>,
     /// The time since the report, or since this node has learned of the import.
-    pub(crate) age_ms: u64,
+    pub age_ms: u64,
 }
 
 impl ImportReports {
-    pub(crate) fn all(&self) -> Vec<ImportStatus> {
+    pub fn all(&self) -> Vec<ImportStatus> {
         self.0.clone()
     }
 
@@ -45,12 +45,12 @@ impl ImportReports {
 }
 
 impl ImportStatus {
-    pub(crate) fn is_away(&self) -> bool {
+    pub fn is_away(&self) -> bool {
         self.age_ms >= AWAY_MS
     }
 
     /// How far the cluster is behind the source. That grows while the import is away.
-    pub(crate) fn lag_ms(&self) -> u64 {
+    pub fn lag_ms(&self) -> u64 {
         self.reported_lag_ms.unwrap_or(0).saturating_add(if self.is_away() { self.age_ms } else { 0 })
     }
 }

@@ -20,7 +20,7 @@ const CHANGE_AGE_MAX: u8 = 20;
 
 /// The known leader of each partition, shared by a node's workers.
 #[derive(Debug)]
-pub(crate) struct Leaders {
+pub struct Leaders {
     own: NodeId,
     /// Indexed by partition.
     known: RwLock<Vec<Known>>,
@@ -77,7 +77,7 @@ impl Leaders {
     }
 
     /// The number of splits that led to the partitions of the table.
-    pub(crate) fn splits(&self) -> u8 {
+    pub fn splits(&self) -> u8 {
         self.splits.load(Ordering::Relaxed)
     }
 
@@ -101,7 +101,7 @@ impl Leaders {
     }
 
     /// The leader of a partition, or `None` if it is unknown.
-    pub(crate) fn of<'a>(&self, partition: PartitionId, map: &'a ClusterMap) -> Option<&'a NodeId> {
+    pub fn of<'a>(&self, partition: PartitionId, map: &'a ClusterMap) -> Option<&'a NodeId> {
         let all = self.known.read();
         if map.splits() != self.splits() {
             // The partition has just split, and its preferred leader is about to lead the children.
@@ -119,7 +119,7 @@ impl Leaders {
     }
 
     /// The node to which a client is redirected: the partition's leader, unless that is unknown or this node.
-    pub(crate) fn elsewhere<'a>(&self, partition: PartitionId, map: &'a ClusterMap) -> Option<&'a NodeId> {
+    pub fn elsewhere<'a>(&self, partition: PartitionId, map: &'a ClusterMap) -> Option<&'a NodeId> {
         self.of(partition, map).filter(|node| **node != self.own)
     }
 
@@ -145,7 +145,7 @@ impl Leaders {
     }
 
     /// Records the announcement of a worker of this or another node.
-    pub(crate) fn receive(&self, leads: &Leads, splits: u8) {
+    pub fn receive(&self, leads: &Leads, splits: u8) {
         let mut all = self.known.write();
         if splits != self.splits() {
             return;
@@ -185,7 +185,7 @@ impl Leaders {
     }
 
     /// The partitions whose replicas on this node replay their logs.
-    pub(crate) fn replaying(&self) -> Vec<PartitionId> {
+    pub fn replaying(&self) -> Vec<PartitionId> {
         let all = self.known.read();
         (0..).zip(all.iter()).filter(|(_, known)| known.is_replaying).map(|(p, _)| PartitionId(p)).collect()
     }
@@ -206,7 +206,7 @@ impl Leaders {
     }
 
     /// Expires the announcements of a node that is unreachable.
-    pub(crate) fn forget(&self, node: &NodeId) {
+    pub fn forget(&self, node: &NodeId) {
         self.known
             .write()
             .iter_mut()
@@ -226,7 +226,7 @@ impl Leaders {
     }
 
     /// The partitions that this node leads, as the announcement of a node with one worker.
-    pub(crate) fn own_leads(&self) -> Leads {
+    pub fn own_leads(&self) -> Leads {
         let all = self.known.read();
         let own =
             (0..).zip(all.iter()).filter(|(_, known)| known.life != 0 && known.is_announced_by(&self.own));
@@ -239,7 +239,7 @@ impl Leaders {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::form::tests::sample_map;
+    use ringfort_cluster::internal::samples::sample_map;
 
     const P: PartitionId = PartitionId(1);
 

@@ -6,11 +6,13 @@
 pub mod core;
 mod deferred;
 mod exchange;
+#[doc(hidden)]
 pub(crate) mod feed_reports;
 mod hubs;
+#[doc(hidden)]
 pub(crate) mod import_reports;
 mod largest_keys;
-mod leaders;
+pub(crate) mod leaders;
 mod out_of_memory;
 mod ports;
 pub(crate) mod recording;
@@ -19,6 +21,7 @@ pub mod shared;
 pub mod shell;
 mod splits;
 pub mod status;
+#[doc(hidden)]
 pub(crate) mod totals;
 
 pub use core::{Job, JobDone, SnapshotReceive, SnapshotSend, WorkerCore, WorkerOptions};

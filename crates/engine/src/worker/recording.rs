@@ -8,13 +8,13 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// The part of [`Shared`](super::Shared) about feeds.
 #[derive(Debug)]
-pub(crate) struct SharedFeeds {
+pub struct SharedFeeds {
     /// One for each worker.
     accounts: Vec<Arc<RecordingAccount>>,
     /// As worker 0 has last published them.
     pub(super) reports: Mutex<Vec<FeedReport>>,
     /// The imports that read the feed of another cluster, or another server.
-    pub(crate) imports: Mutex<ImportReports>,
+    pub imports: Mutex<ImportReports>,
 }
 
 /// What a feed has last said of itself.

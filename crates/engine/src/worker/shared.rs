@@ -7,14 +7,14 @@ use super::splits::NodeSplits;
 use super::status::{DatabaseSizes, WorkerStatus};
 use super::totals::Totals;
 use super::worker_of;
-use crate::meta::form::NOT_FORMED;
-use crate::meta::plan::split::SplitRoom;
 use crate::shard::GroupStatus;
 use crate::shard::StuckSlots;
 use crate::shard::memory::budget::NodeMemory;
 use crate::shard::scripts::ScriptStatus;
 use crate::shard::transactions::announced::ProxyScript;
 use parking_lot::{Mutex, RwLock};
+use ringfort_cluster::internal::split_plan::SplitRoom;
+use ringfort_cluster::meta::form::NOT_FORMED;
 use ringfort_net::directory::Directory;
 use ringfort_ring::{NodeId, PartitionId, Slot};
 use ringfort_session::clients::Clients;
@@ -98,13 +98,17 @@ pub struct Shared {
     pub clients_max: u64,
     worker_ports: Option<WorkerPorts>,
     /// Where to look for nodes, in addition to their addresses in the map.
-    pub(crate) directory: Directory,
+    #[doc(hidden)]
+    pub directory: Directory,
     /// The entries to skip that `ringfort recover --skip` had recorded when the node started.
-    pub(crate) skips: Vec<crate::shard::skip::Skip>,
+    #[doc(hidden)]
+    pub skips: Vec<crate::shard::skip::Skip>,
     /// Signals that a peer has refused a link or has another cluster id, as the nodes of a recovered cluster do.
-    pub(crate) turned_away: Notify,
+    #[doc(hidden)]
+    pub turned_away: Notify,
     /// The JSON by which `ringfort plan` compares a config file with the one that this node has read.
-    pub(crate) started_with: OnceLock<serde_json::Value>,
+    #[doc(hidden)]
+    pub started_with: OnceLock<serde_json::Value>,
     state: AtomicU8,
     map: RwLock<Option<Arc<ClusterMap>>>,
     epoch: AtomicU64,
@@ -119,8 +123,10 @@ pub struct Shared {
     /// For each worker, the disk space that compacting its log would take, in bytes.
     compaction_needs: Vec<AtomicU64>,
     /// Why the node has no map yet, once it has asked the other nodes.
-    pub(crate) join_obstacle: Mutex<Option<String>>,
-    pub(crate) leaders: Arc<Leaders>,
+    #[doc(hidden)]
+    pub join_obstacle: Mutex<Option<String>>,
+    #[doc(hidden)]
+    pub leaders: Arc<Leaders>,
     pub(super) memory: Arc<NodeMemory>,
     pub(super) splits: NodeSplits,
     totals: Vec<Mutex<Totals>>,
@@ -139,7 +145,8 @@ pub struct Shared {
     /// For each worker and replica: the group, its applied index, and the digest at that index.
     digests: Vec<Mutex<Vec<(GroupId, u64, u64)>>>,
     pub(super) largest_keys: Searches,
-    pub(crate) feeds: super::recording::SharedFeeds,
+    #[doc(hidden)]
+    pub feeds: super::recording::SharedFeeds,
     /// Commands executed in the last second.
     pub commands_per_s: AtomicU64,
     /// For each worker, the share of a CPU that it used in the last minute.
@@ -294,7 +301,8 @@ impl Shared {
     }
 
     /// Like [`Self::set_map`], but also takes the map of a recovered cluster. The node must have stored it.
-    pub(crate) fn set_successor(&self, map: &ClusterMap) {
+    #[doc(hidden)]
+    pub fn set_successor(&self, map: &ClusterMap) {
         self.set_map_if(map, |known| ringfort_wire::internal::replaces(map, known));
     }
 
@@ -326,7 +334,8 @@ impl Shared {
     }
 
     /// Reports why a link to a peer could not be opened.
-    pub(crate) fn link_failed(&self, error: &std::io::Error) {
+    #[doc(hidden)]
+    pub fn link_failed(&self, error: &std::io::Error) {
         if ringfort_net::peer::is_refusal(error) || error.kind() == std::io::ErrorKind::InvalidData {
             self.turned_away.notify_one();
         }
@@ -464,7 +473,8 @@ impl Shared {
     }
 
     /// The counters of one worker's replicas, or of all workers' if `worker` is `None`.
-    pub(crate) fn totals(&self, worker: Option<u16>) -> Totals {
+    #[doc(hidden)]
+    pub fn totals(&self, worker: Option<u16>) -> Totals {
         let mut sum = Totals::default();
         for (_, totals) in (0..).zip(&self.totals).filter(|(n, _)| worker.is_none_or(|worker| worker == *n)) {
             sum.add(&totals.lock());

@@ -7,7 +7,8 @@
 mod clients;
 mod hub;
 mod inbox;
-mod links;
+#[doc(hidden)]
+pub(crate) mod links;
 mod load;
 mod peers;
 mod proxy;
@@ -16,7 +17,6 @@ mod snapshots;
 mod threads;
 
 pub use inbox::{Inbox, Input};
-pub(crate) use links::AcceptedLink;
 
 use super::core::{Job, JobDone, WorkerCore, WorkerOptions};
 use super::shared::Shared;

@@ -7,19 +7,19 @@ use ringfort_wire::worker_stats::KeyEvents;
 
 /// Sums of the counters of [`Activity`](crate::shard::Activity) and of key events.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Totals {
-    pub(crate) events: KeyEvents,
-    pub(crate) elections_won: u64,
-    pub(crate) leader_changes: u64,
-    pub(crate) lease_reads: u64,
-    pub(crate) round_reads: u64,
-    pub(crate) read_rounds: u64,
-    pub(crate) follower_reads: u64,
+pub struct Totals {
+    pub events: KeyEvents,
+    pub elections_won: u64,
+    pub leader_changes: u64,
+    pub lease_reads: u64,
+    pub round_reads: u64,
+    pub read_rounds: u64,
+    pub follower_reads: u64,
     pub(crate) follower_age_us_max: u64,
     /// The most logical bytes that the worker has led at a time.
     pub(crate) led_bytes_max: u64,
     /// The transaction gauges cover the partitions that the worker leads now, so they can decrease.
-    pub(crate) transactions: PartitionStats,
+    pub transactions: PartitionStats,
 }
 
 impl Totals {

@@ -2,7 +2,7 @@
 
 use super::cases::Prepared;
 use super::data::{Setup, TAG};
-use ringfort::shard::machine::{PartitionMachine, Turns};
+use ringfort_engine::shard::machine::{PartitionMachine, Turns};
 use ringfort_resp::{Command, CommandSpec, Protocol, commands, reply};
 use ringfort_ring::slot_of;
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};

@@ -1,7 +1,7 @@
 use super::cases::Prepared;
 use super::replica::{CASE_MS, encode, rows};
 use super::*;
-use ringfort::shard::machine::ReadOutcome;
+use ringfort_engine::shard::machine::ReadOutcome;
 use ringfort_resp::{Command, CommandSpec, Scope};
 use ringfort_store::Task;
 use std::collections::BTreeSet;

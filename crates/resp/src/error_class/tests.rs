@@ -5,8 +5,18 @@ use super::*;
 
 /// The errors that nodes and proxies send. They are private to crates above this one, so they are read from the source.
 static SENT: LazyLock<Vec<String>> = LazyLock::new(|| {
-    let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let folders = ["crates/resp/src", "crates/wire/src", "crates/store/src", "crates/session/src", "crates/net/src", "proxy/src", "src"];
+    let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let folders = [
+        "crates/resp/src",
+        "crates/wire/src",
+        "crates/store/src",
+        "crates/session/src",
+        "crates/net/src",
+        "crates/cluster/src",
+        "crates/engine/src",
+        "proxy/src",
+        "src",
+    ];
     folders.iter().flat_map(|folder| errors_in(&top.join(folder))).collect()
 });
 

@@ -9,7 +9,7 @@ use std::fmt;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 use ringfort_ring::NodeId;
 use serde::Deserialize;
 use serde_json::Value as Json;

@@ -1,7 +1,7 @@
 //! Asks the processes of a config file, or the one at `--at`, which cluster they belong to.
 
 use anyhow::Context as _;
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 use ringfort_loadgen::tls;
 use ringfort_resp::internal::ErrorClass;
 use ringfort_wire::ClusterMap;

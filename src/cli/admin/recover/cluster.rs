@@ -1,4 +1,4 @@
-//! Recovers a cluster whose meta group has lost its majority. [`crate::meta::successor`] describes the protocol.
+//! Recovers a cluster whose meta group has lost its majority. [`ringfort_cluster::internal::successor`] describes the protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,8 +18,8 @@ use crate::cli::terminal::output::out;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::Config;
 use crate::meta::partitions_named;
-use crate::meta::successor::{self, Remains};
-use crate::shard::invariants::separate_successor;
+use ringfort_cluster::internal::successor::{self, Remains};
+use ringfort_engine::internal::separate_successor;
 
 /// Time between two looks at the recovery's progress.
 const POLL: Duration = Duration::from_millis(200);

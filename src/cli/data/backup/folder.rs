@@ -13,10 +13,11 @@ use crate::cli::admin::users;
 use crate::cli::terminal::output::grouped;
 use crate::cli::terminal::progress::{Progress, Total};
 use crate::cli::{process, settings};
-use crate::log::{Identity, LastStop, ReadOnlyDisk, Standing};
+use crate::log::{Identity, LastStop, Standing};
 use crate::meta::partitions_named;
 use crate::node::StoppedFolder;
 use crate::shard::backup::internal::{StoredCut, StoredLog, StoredPartitions, StoredReplica};
+use ringfort_engine::internal::ReadOnlyDisk;
 
 /// The difference between the clocks of two nodes that is allowed for; see [`StoredPartitions::cut`].
 const CLOCK_SKEW_MS: u64 = 1_000;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 use ringfort_loadgen::tls;
 use ringfort_resp::internal::{ErrorClass, Rejection, parse_redirect};
 use ringfort_resp::reply::Value;

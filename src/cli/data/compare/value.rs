@@ -2,7 +2,7 @@
 //!
 //! DUMP would take fewer round trips, but holds up a Redis and fills the tool's memory for as long as the value is large.
 
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
 use ringfort_store::internal::dense_registers;

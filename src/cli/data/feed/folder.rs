@@ -11,8 +11,8 @@ use ringfort_wire::ClusterMap;
 use rustix::fs::{FlockOperation, flock};
 
 use crate::cli::access::find::description;
-use crate::files::{self, PathContext as _};
 use crate::log::FsDisk;
+use ringfort_engine::internal::files::{self, PathContext as _};
 
 const LOCK: &str = "feed.lock";
 const SOCKET: &str = "feed.sock";

@@ -24,8 +24,8 @@ use crate::cli::data::load::{Input, Options};
 use crate::cli::terminal::output::grouped;
 use crate::cli::terminal::progress::{Progress, Total};
 use crate::clock::{Clock as _, SystemClock};
-use crate::files::PathContext as _;
-use crate::replication::AppendOnlyReader;
+use crate::replication::internal::AppendOnlyReader;
+use ringfort_engine::internal::files::PathContext as _;
 
 /// Bytes of commands that are applied at once.
 const READ_BYTES: usize = 256 << 10;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 use ringfort_resp::commands::is_option;
 use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
@@ -34,9 +34,8 @@ use crate::cli::access::find::in_parallel;
 use crate::cli::data::load::Filter;
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
-use crate::replication::{
-    Action, MoveHalf, Round, Schedule, StreamCommand, StreamError, StreamReader, Write,
-};
+use crate::replication::internal::{MoveHalf, Schedule, StreamCommand, StreamReader};
+use crate::replication::{Action, Round, StreamError, Write};
 pub(super) use once::{Once, read_places};
 
 /// Bytes of the stream that are read at once.
@@ -496,7 +495,7 @@ fn is_imported(filter: &Filter, selected: u64, action: &Action) -> bool {
         Action::Flush(database) => database.is_none_or(|database| filter.includes(database)),
         Action::Swap(one, other) => filter.includes(*one) || filter.includes(*other),
         Action::Function(_) => true,
-        Action::Unsupported(_) => filter.includes(selected),
+        _ => filter.includes(selected),
     }
 }
 

@@ -24,7 +24,7 @@ use crate::cli::access::find::check_map;
 use crate::cli::data::checks::Omissions;
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
-use crate::config::read_peer_secret;
+use ringfort_cluster::internal::read_peer_secret;
 
 /// How long a partition may be away. A partition forgets an idle session after ten minutes.
 pub(super) const DEADLINE: Duration = Duration::from_secs(300);

@@ -11,7 +11,8 @@ use ringfort_resp::{Command, write_command};
 
 use super::feed::Feed;
 use super::live::Live;
-use crate::replication::{Action, StreamCommand, Write};
+use crate::replication::internal::StreamCommand;
+use crate::replication::{Action, Write};
 
 /// Time to live up to which a key counts as due, because the clocks of source and cluster differ.
 const SKEW_MS: i64 = 1000;

@@ -15,7 +15,7 @@ use super::source_history::{Relation, SourceHistory};
 use super::spool::Spool;
 use super::state::KeptStream;
 use crate::clock::{Clock as _, SystemClock};
-use crate::replication::Checkpoint;
+use crate::replication::internal::Checkpoint;
 
 /// The resolution of the lag in time.
 const ARRIVAL_US: u64 = 100_000;

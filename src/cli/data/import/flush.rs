@@ -1,7 +1,7 @@
 //! Removes the keys of one primary from a database of the cluster, which may also have those of other primaries.
 
 use anyhow::Context as _;
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 use ringfort_resp::reply::Value;
 use ringfort_resp::write_command;
 use ringfort_ring::{SLOTS, UNSHARDED_DATABASES};

@@ -4,7 +4,7 @@
 //! temporary name into the slot of the destination, and executes the command there. One value at a time is in its memory.
 
 use anyhow::Context as _;
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 use ringfort_rdb::payload::restore_extended;
 use ringfort_rdb::{Hash, KeyRecord, SortedSet, Texts, Value};
 use ringfort_resp::reply::Value as Reply;

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 use ringfort_rdb::functions::dump;
 use ringfort_wire::functions::Text;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 use ringfort_resp::commands;
 use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply::Value;

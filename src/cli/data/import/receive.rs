@@ -23,7 +23,8 @@ use crate::cli::process::pause;
 use crate::cli::terminal::progress::{Progress, Total};
 use crate::clock::{Clock as _, SystemClock};
 use crate::feed::Stop;
-use crate::replication::{Checkpoint, Piece, Transfer, TransferError};
+use crate::replication::internal::Checkpoint;
+use crate::replication::{Piece, Transfer, TransferError};
 
 /// Time between two acknowledgements. The primary starts the stream only after one that follows the file by a moment.
 const ACK_INTERVAL: Duration = Duration::from_millis(200);

@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use ringfort_client::terminal::escape;
 use ringfort_loadgen::internal::Url;
-use ringfort_loadgen::terminal::escape;
 use ringfort_loadgen::tls::{self, Connector};
 use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply::Value;

@@ -32,7 +32,7 @@ use super::kept_spool::KeptSpool;
 use super::libraries::Libraries;
 use super::source_history::SourceHistory;
 use crate::cli::data::load::Options;
-use crate::replication::{Checkpoint, Step};
+use crate::replication::internal::{Checkpoint, Step};
 
 const STATE: &str = "state.json";
 const FUNCTIONS: &str = "functions.json";

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::inspect::Info;
 use super::live::Live;
 use crate::cli::access::find::{address_of, connect, in_parallel, query_json};
-use crate::worker::feed_reports::FeedStatus;
+use ringfort_engine::internal::feed_reports::FeedStatus;
 
 /// What the nodes know of the cluster's feeds.
 #[derive(Default, Deserialize)]

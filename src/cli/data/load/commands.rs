@@ -6,7 +6,7 @@
 //! After a failover nobody knows whether the last commands were executed, so they are sent again. Therefore each piece
 //! has the same effect however often it is executed, and whichever of its commands failed the time before.
 
-use crate::replication::FIELD_EXPIRY_MS_MAX;
+use crate::replication::internal::FIELD_EXPIRY_MS_MAX;
 use ringfort_rdb::{Dialect, KeyRecord, Stream, StreamGroup, StreamId, StreamPending, Texts, Value};
 use ringfort_resp::{Command, Protocol, ReplyWriter};
 use ringfort_ring::{PartitionCount, PartitionId};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 use ringfort_rdb::functions::{dump, restore};
 use ringfort_ring::PartitionId;
 use ringfort_session::functions::named;

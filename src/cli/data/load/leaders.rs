@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 use ringfort_resp::internal::{ErrorClass, Rejection, parse_redirect};
 use ringfort_resp::reply::Value;
 use ringfort_ring::internal::ImpliedTags;

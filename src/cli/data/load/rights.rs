@@ -8,7 +8,7 @@ use std::io::Seek as _;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 use ringfort_rdb::{KeyRecord, Value};
 use ringfort_resp::Command;
 use ringfort_resp::internal::ErrorClass;

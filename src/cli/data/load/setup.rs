@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 use ringfort_wire::FEATURE_LEVEL;
 use ringfort_wire::settings::{MAXMEMORY, PROTECTED_MODE};
 use serde_json::json;
@@ -22,7 +22,7 @@ use crate::cli::process::pause;
 use crate::cli::settings::{self, SettingChange, SettingValues, compare, connect_to_newest};
 use crate::cli::status::{Status, fetch_status};
 use crate::cli::terminal::progress::Progress;
-use crate::config::DEFAULT_MAXMEMORY_BYTES;
+use ringfort_cluster::internal::DEFAULT_MAXMEMORY_BYTES;
 
 /// Time for the partitions to follow their node's map, which they read every 100 ms.
 const PARTITIONS_DELAY: Duration = Duration::from_millis(300);

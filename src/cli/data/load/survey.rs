@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 use ringfort_rdb::{FileReader, KeyRecord, Value};
 use ringfort_session::functions::{examine, named};
 use ringfort_wire::functions::{FUNCTIONS_MAX, LIBRARIES_BYTES_MAX, Library};

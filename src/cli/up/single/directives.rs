@@ -12,7 +12,7 @@ use ringfort_resp::{CommandDecoder, Glob};
 use serde::{Deserialize, Serialize};
 
 use crate::config::FILE_BYTES_MAX;
-use crate::files::{self, PathContext as _};
+use ringfort_engine::internal::files::{self, PathContext as _};
 
 /// Most files that are read. This also ends a file that includes itself.
 const FILES_MAX: usize = 64;

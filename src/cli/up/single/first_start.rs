@@ -17,8 +17,8 @@ use crate::cli::access::find::Target;
 use crate::cli::data::import::append_only;
 use crate::cli::data::load::{self, Scope, Setup};
 use crate::cli::terminal::progress::{self, Progress, Stdout};
-use crate::files::{self, PathContext as _};
 use crate::node::{self, FirstLoad};
+use ringfort_engine::internal::files::{self, PathContext as _};
 
 const LOADING_FILE: &str = "loading.json";
 const LOADED_FILE: &str = "loaded.json";

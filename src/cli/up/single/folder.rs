@@ -14,7 +14,7 @@ use super::options::{Defaults, Options};
 use crate::cli::process;
 use crate::cli::terminal::output::err;
 use crate::cli::up::prepare;
-use crate::files::{self, PathContext as _};
+use ringfort_engine::internal::files::{self, PathContext as _};
 
 /// Ends the name of a folder that is kept.
 const SUFFIX: &str = ".ringfort";

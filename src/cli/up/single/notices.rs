@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Write as _;
 use std::sync::Arc;
 
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 
 use crate::cli::terminal::output::{err, out};
 

@@ -1,7 +1,7 @@
 //! A replica of the feed: one store for all slots, in which nothing expires by itself.
 
-use ringfort::feed::{BacklogReader, Extent};
-use ringfort::log::MemDisk;
+use ringfort_engine::feed::{BacklogReader, Extent};
+use ringfort_engine::log::MemDisk;
 use ringfort_rdb::write::file::{self, Format};
 use ringfort_rdb::{Dialect, FileLimits, FileReader, Record, Value};
 use ringfort_resp::{Command, Protocol, ReplyWriter, commands, reply};

@@ -1,8 +1,8 @@
 use super::*;
 use crate::meta::drain::drain;
-use crate::meta::form::tests::sample_map;
 use crate::meta::moves;
 use crate::meta::plan::{Wanted, placement_of};
+use crate::samples::sample_map;
 use ringfort_wire::meta::{Apply, Member};
 
 fn id(name: &str) -> NodeId {

@@ -1,6 +1,6 @@
 use super::*;
-use crate::meta::form::tests::sample_map;
 use crate::meta::{drain, replace};
+use crate::samples::sample_map;
 use ringfort_ring::{NodeSpec, Placement, place};
 use ringfort_testing::Rng;
 use ringfort_wire::map::{MapSeat, Moving};

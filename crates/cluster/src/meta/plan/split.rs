@@ -21,15 +21,15 @@ const PARTITION_BYTES_MAX: u64 = 2 << 30;
 
 /// What a node can give to a split.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SplitRoom {
+pub struct SplitRoom {
     /// The largest factor by which all its replicas can be divided in memory.
-    pub(crate) factor_max: u16,
+    pub factor_max: u16,
     /// The bytes that its disk can take before it refuses writes.
-    pub(crate) disk_bytes: u64,
+    pub disk_bytes: u64,
 }
 
 /// What decides how many partitions a cluster should have.
-pub(crate) struct Demand {
+pub struct Demand {
     /// The nodes that share the work.
     nodes: u64,
     /// Their workers.
@@ -39,15 +39,15 @@ pub(crate) struct Demand {
 }
 
 /// One reason for more partitions.
-pub(crate) struct Shortage {
+pub struct Shortage {
     /// The reason, such as `16 partitions are few for 5 nodes`.
-    pub(crate) sentence: String,
+    pub sentence: String,
     /// The count that the next split should make; `None` if there can be no more partitions.
-    pub(crate) advised: Option<u16>,
+    pub advised: Option<u16>,
 }
 
 impl Demand {
-    pub(crate) fn new(
+    pub fn new(
         members: &[NodeSpec],
         replicas: u16,
         succession: &Succession,
@@ -69,7 +69,7 @@ impl Demand {
     }
 
     /// The reasons why `count` partitions are too few.
-    pub(crate) fn shortages(&self, count: PartitionCount) -> Vec<Shortage> {
+    pub fn shortages(&self, count: PartitionCount) -> Vec<Shortage> {
         let count = count.get();
         let bytes = self.partition_bytes.saturating_mul(count.into());
         let needs = [
@@ -91,7 +91,7 @@ impl Demand {
 ///
 /// # Errors
 /// The reasons why the split or the rest is not allowed, or not safe right now.
-pub(crate) fn plan_split(
+pub fn plan_split(
     map: &ClusterMap,
     wanted: &Wanted,
     preference: &LeaderPreference,
@@ -195,7 +195,7 @@ fn check_rooms(
 }
 
 /// Lists nodes for a message; `None` if there are none.
-pub(crate) fn listed<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> Option<String> {
+pub fn listed<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> Option<String> {
     let names: Vec<&str> = nodes.map(|id| id.0.as_str()).collect();
     (!names.is_empty()).then(|| names.join(", "))
 }
@@ -203,8 +203,8 @@ pub(crate) fn listed<'a>(nodes: impl Iterator<Item = &'a NodeId>) -> Option<Stri
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::meta::form::tests::sample_map;
-    use crate::meta::plan::tests::{add, observe};
+    use crate::samples::sample_map;
+    use crate::samples::{add, observe};
 
     /// Plans a split of 64 partitions together with a fourth node. `edit` gets the room of n2.
     fn plan(

@@ -3,38 +3,11 @@
 mod time;
 
 use super::*;
-use crate::meta::form::tests::sample_map;
+use crate::samples::{add, observe, sample_map};
 use ringfort_wire::map::{MapGroup, MapNode, MapSeat};
 
 fn id(n: usize) -> NodeId {
     NodeId(format!("n{n}"))
-}
-
-/// Adds node `n` to the wanted membership.
-pub(crate) fn add(wanted: &mut Wanted, n: usize, zone: &str) {
-    let member = Member {
-        client: format!("127.0.0.1:{}", 7000 + n),
-        peer: format!("127.0.0.1:{}", 7100 + n),
-        weight: 1,
-        zone: zone.to_owned(),
-    };
-    wanted.nodes.insert(id(n), member);
-}
-
-/// Observations of a healthy cluster in which each partition has `keys` keys and `bytes` bytes.
-pub(crate) fn observe(map: &ClusterMap, keys: u64, bytes: u64) -> ObservedCluster {
-    let group = |group: &MapGroup| ObservedGroup {
-        leader: Some(group.leader.clone()),
-        live: group.seats.iter().map(|seat| seat.node.clone()).collect(),
-        keys,
-        bytes,
-    };
-    let up = ObservedNode { is_up: true, workers: Some(1), memory_bytes: None };
-    ObservedCluster {
-        partitions: map.groups.iter().map(group).collect(),
-        meta: group(&map.meta),
-        nodes: map.nodes.iter().map(|node| (node.id.clone(), up)).collect(),
-    }
 }
 
 fn seated(seats: &Seats, next_replica: &mut u64) -> MapGroup {

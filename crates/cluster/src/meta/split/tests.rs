@@ -1,8 +1,8 @@
 use super::*;
-use crate::meta::form::tests::sample_map;
-use crate::meta::plan::tests::{add, observe};
 use crate::meta::plan::{Wanted, placement_of, plan};
 use crate::meta::{MetaMachine, down, successor};
+use crate::samples::sample_map;
+use crate::samples::{add, observe};
 use ringfort_wire::entry::{EntryBuilder, Op, OpKind};
 use ringfort_wire::internal::{MetaChange, replaces, succeeds};
 use ringfort_wire::map::{DurabilityStep, MapQuarantine};

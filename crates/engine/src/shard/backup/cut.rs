@@ -34,9 +34,11 @@ pub struct Probe {
     /// The version of the following databases that the partition has applied; 0 from a node that does not tell.
     #[doc(hidden)]
     pub following_version: u64,
-    pub(crate) history: History,
+    #[doc(hidden)]
+    pub history: History,
     /// Each database with its number of keys other than locks, unless that is 0. `None` from a node that does not tell.
-    pub(crate) copied_keys: Option<Vec<(u8, u64)>>,
+    #[doc(hidden)]
+    pub copied_keys: Option<Vec<(u8, u64)>>,
 }
 
 /// Whether the indexes of `second` divide no transaction. Both rounds have a probe of each partition, in the same order.

@@ -55,17 +55,17 @@ impl<'a, D: Disk> StoredPartitions<'a, D> {
     }
 
     /// The log time of the newest entry, in ms since 1970.
-    pub(crate) fn end_ms(&self) -> u64 {
+    pub fn end_ms(&self) -> u64 {
         self.history.logs.values().map(|log| log.end_ms).max().unwrap_or(0)
     }
 
     /// The number of keys at the commit indexes.
-    pub(crate) fn keys(&self) -> u64 {
+    pub fn keys(&self) -> u64 {
         self.history.logs.values().map(|log| log.at_commit.keys).sum()
     }
 
     /// Whether any hash has a field that expires at `cut`.
-    pub(crate) fn has_expiring_fields(&self, cut: &StoredCut) -> Result<bool, String> {
+    pub fn has_expiring_fields(&self, cut: &StoredCut) -> Result<bool, String> {
         for (partition, log) in &self.history.logs {
             let is_known = cut.indexes[partition] == log.commit_index && !log.at_commit.has_holds;
             let has_expiring_fields = match is_known {

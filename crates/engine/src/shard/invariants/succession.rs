@@ -10,11 +10,7 @@ use std::collections::BTreeSet;
 ///
 /// # Errors
 /// A lost node that returns could take part in the new cluster, or a group could go on with its old voters.
-pub(crate) fn separate_successor(
-    old: &ClusterMap,
-    new: &ClusterMap,
-    survivors: &BTreeSet<NodeId>,
-) -> CheckResult {
+pub fn separate_successor(old: &ClusterMap, new: &ClusterMap, survivors: &BTreeSet<NodeId>) -> CheckResult {
     let holds = new.cluster_id != old.cluster_id
         && replaces(new, old)
         && new.nodes.iter().all(|node| node.store_id == 0 || survivors.contains(&node.id))
@@ -25,4 +21,23 @@ pub(crate) fn separate_successor(
     require("a recovered cluster shares nothing with its lost nodes", holds, || {
         format!("epoch {} -> {}, with the survivors {survivors:?}", old.epoch, new.epoch)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shard::invariants::minted_once;
+    use ringfort_cluster::internal::samples::{five_nodes, node};
+    use ringfort_cluster::internal::successor::first_map;
+
+    #[test]
+    fn the_successor_of_any_survivors_is_separate() {
+        let old = five_nodes();
+        for chosen in 1..32 {
+            let survivors = (1..=5).filter(|n| chosen >> (n - 1) & 1 == 1).map(node).collect();
+            let map = ClusterMap::from_json(&first_map(&old, &survivors, 2, 0).unwrap().to_json()).unwrap();
+            separate_successor(&old, &map, &survivors).unwrap();
+            minted_once(&old, &map).unwrap();
+        }
+    }
 }

@@ -10,9 +10,9 @@
 mod remains;
 
 use super::{Answers, PartitionMachine, Purpose, SESSION_IDLE_MS, parse};
-use crate::meta::recover::{INCARNATION_SHIFT, first_index};
 use crate::shard::split::{Division, Seal};
 use remains::Remains;
+use ringfort_cluster::meta::recover::{INCARNATION_SHIFT, first_index};
 use ringfort_resp::{Command, Protocol};
 use ringfort_wire::entry::{Entry, OpKind};
 use ringfort_wire::frame::{Reader, WireError};

@@ -7,7 +7,7 @@
 //! - The numbers of a sequence rise in the order in which their runs take effect.
 
 use super::{PartitionMachine, parse};
-use crate::meta::recover::INCARNATION_SHIFT;
+use ringfort_cluster::meta::recover::INCARNATION_SHIFT;
 use ringfort_resp::Command;
 use ringfort_wire::distributed::{WriteSource, Writes};
 use ringfort_wire::frame::{Reader, WireError};

@@ -84,7 +84,8 @@ impl PartitionMachine {
     pub(crate) fn abandon_recorded_entry(&mut self) {
         if let (Some(_), Some(recorder)) = (self.store.end_effects(), &mut self.recorder) {
             recorder.recording.restart_after(self.index);
-            tracing::warn!(
+            ringfort_net::event!(
+                WARN,
                 first_slot = self.slots.0,
                 index = self.index,
                 "the changes of one log entry do not fit in repl-backlog-size, so the readers of a feed may need a new copy"

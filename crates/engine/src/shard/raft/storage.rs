@@ -210,7 +210,7 @@ impl GroupStorage {
     fn stop_applying(&self, low: u64, error: &str, bytes_max: Option<u64>) -> Vec<eraftpb::Entry> {
         if self.applied < low && self.stuck.replace(low) == 0 {
             let group = ringfort_wire::GroupId(self.group);
-            tracing::error!(
+            ringfort_net::event!(ERROR,
                 %group, index = low, error,
                 "committed entries cannot be read back from the log: this replica applies nothing more, leads no more, and asks \
                  the leader for a snapshot"
@@ -257,7 +257,7 @@ impl Storage for GroupStorage {
                 // The entries are for a follower, so fall back to a snapshot.
                 Err(error) if context.can_async() => {
                     if self.unreadable.replace(low) != low {
-                        tracing::error!(
+                        ringfort_net::event!(ERROR,
                             group = self.group, index = low, %error,
                             "entries that a follower needs cannot be read back from the log: it gets a snapshot"
                         );

@@ -1,10 +1,10 @@
 //! Replication of function libraries from a leader's map to all replicas.
 
 use super::*;
-use crate::meta::form::tests::sample_map;
-use crate::meta::functions::tests::{library, make};
 use crate::shard::functions::Allowance;
 use crate::shard::machine::script::libraries::encode_after;
+use ringfort_cluster::internal::samples::sample_map;
+use ringfort_cluster::internal::samples::{library, make};
 use ringfort_wire::functions::{Action, Functions};
 
 /// A group and two versions of the libraries. The second replaces `a` and keeps `b`.

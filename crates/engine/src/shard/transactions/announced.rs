@@ -31,14 +31,13 @@ const SHOWN_MAX: usize = 8;
 
 /// A script that runs in a proxy, as `RINGFORT NODE` shows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(unnameable_types, reason = "tests build it from JSON, and it is not offered to other programs")]
 pub struct ProxyScript {
     /// The script's SHA1, or the function's name.
-    pub(crate) name: String,
-    pub(crate) is_function: bool,
-    pub(crate) client: String,
-    pub(crate) slots: u16,
-    pub(crate) ms: u64,
+    pub name: String,
+    pub is_function: bool,
+    pub client: String,
+    pub slots: u16,
+    pub ms: u64,
 }
 
 #[derive(Debug, Default)]

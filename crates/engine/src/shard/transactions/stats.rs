@@ -10,13 +10,17 @@ use std::collections::BTreeSet;
 /// The stuck slots of one partition, whose commands are refused because a transaction has held them for too long.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StuckSlots {
-    pub(crate) partition: PartitionId,
+    #[doc(hidden)]
+    pub partition: PartitionId,
     /// The number of stuck slots in the partition.
-    pub(crate) slots: u64,
+    #[doc(hidden)]
+    pub slots: u64,
     /// A slot of the oldest stuck hold.
-    pub(crate) slot: u16,
+    #[doc(hidden)]
+    pub slot: u16,
     /// The home of that hold's transaction.
-    pub(crate) home: PartitionId,
+    #[doc(hidden)]
+    pub home: PartitionId,
     /// The log time at which that hold was granted, ms since 1970.
     pub(crate) since_ms: u64,
 }

@@ -236,7 +236,8 @@ impl<D: Disk> WorkerCore<D> {
         };
         let over: Vec<_> = self.backups.pins.iter().filter(is_over).map(|(key, _)| *key).collect();
         if !over.is_empty() {
-            tracing::warn!(
+            ringfort_net::event!(
+                WARN,
                 replicas = over.len(),
                 "freeing the files of a backup: it has died, or the disk is full"
             );

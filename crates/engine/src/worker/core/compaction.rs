@@ -128,7 +128,12 @@ impl<D: Disk> WorkerCore<D> {
         let mut groups: Vec<_> = gains().collect();
         groups.sort_by_key(|(group, gain)| gain / group.next_snapshot().growth().max(1));
         let waiting: Vec<u16> = groups.iter().map(|(group, _)| group.id().0).collect();
-        tracing::debug!(gain, snapshots = waiting.len(), "disk space is short: compacting the whole log");
+        ringfort_net::event!(
+            DEBUG,
+            gain,
+            snapshots = waiting.len(),
+            "disk space is short: compacting the whole log"
+        );
         self.log.borrow_mut().seal(gain_min / 2);
         self.compaction.running = Some(FullCompaction { started_at: self.ticks, waiting, requested: None });
         self.mark_active();

@@ -27,7 +27,7 @@ pub(super) const GRACE_TICKS: u64 = 400 / TICK_MS;
 /// leaderships back and forth. This must end, because compaction may be unable to free that much.
 const HYSTERESIS_TICKS: u64 = 10_000 / TICK_MS;
 /// The reserve is used up at `disk_free_min` divided by this. The rest is for votes and for the node's own files.
-pub(crate) const RESERVE_END_DIVISOR: u64 = 64;
+pub const RESERVE_END_DIVISOR: u64 = 64;
 /// Size up to which a Raft message is small. It covers the first entry of a new leader, without which no read is answered.
 const SMALL_APPEND_BYTES: usize = 512;
 
@@ -75,11 +75,12 @@ impl DiskSpace {
         let refuses_writes =
             self.low_since.is_some_and(|since| is_overdue(since) || is_urgent || self.refuses_writes);
         match (self.refuses_writes, refuses_writes) {
-            (false, true) => tracing::error!(
+            (false, true) => ringfort_net::event!(
+                ERROR,
                 "the disk is almost full, under {} MiB are free: writes are refused until there is room",
                 self.limit() >> 20
             ),
-            (true, false) => tracing::info!("the disk has room again: writes are accepted"),
+            (true, false) => ringfort_net::event!(INFO, "the disk has room again: writes are accepted"),
             _ => {}
         }
         self.refuses_writes = refuses_writes;

@@ -1,11 +1,11 @@
 //! Detects nodes that are down. Every node sends heartbeats to the meta group, whose leader marks the silent ones in
-//! the map ([`crate::meta::down`]).
+//! the map ([`ringfort_cluster::meta::down`]).
 
 use super::{HOUSEKEEPING_TICKS, WorkerCore};
 use crate::log::Disk;
-use crate::meta::down::{down_change, is_monitored};
 use crate::shard::Machine;
 use crate::shard::raft::TICK_MS;
+use ringfort_cluster::meta::down::{down_change, is_monitored};
 use ringfort_ring::NodeId;
 use ringfort_wire::GroupId;
 use ringfort_wire::internal::MetaChange;
@@ -113,9 +113,9 @@ impl<D: Disk> WorkerCore<D> {
         for node in &map.nodes {
             match (node.is_down, state.1.contains(&node.id)) {
                 (false, true) => {
-                    tracing::warn!(node = %node.id, "the node has been silent for too long: it counts as down");
+                    ringfort_net::event!(WARN, node = %node.id, "the node has been silent for too long: it counts as down");
                 }
-                (true, false) => tracing::info!(node = %node.id, "the node is back"),
+                (true, false) => ringfort_net::event!(INFO, node = %node.id, "the node is back"),
                 _ => {}
             }
         }

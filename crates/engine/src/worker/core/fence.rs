@@ -42,7 +42,7 @@ impl<D: Disk> WorkerCore<D> {
         let fence = self.ports.map.as_ref().and_then(|map| map.following().fence());
         let Some(fence) = self.fence_timer.expired(fence, self.ticks) else { return };
         if self.groups.get(GroupId::META.0).is_some_and(|group| group.raft().is_leader()) {
-            tracing::warn!("a cut-over was not completed in time: clients can write again");
+            ringfort_net::event!(WARN, "a cut-over was not completed in time: clients can write again");
             let change = Change::Fence(fence.id, FenceStep::Expire(fence.renewals));
             self.propose_meta_write(&MetaChange::Import(change).to_json());
         }

@@ -17,7 +17,8 @@ impl FinisherLog {
     /// Logs by how much the worker's `totals` have grown, unless the last line is too recent.
     pub(super) fn follow(&mut self, totals: &PartitionStats, now_ms: u64) {
         if let Some([aborted, delivered]) = self.take_due(totals, now_ms) {
-            tracing::warn!(
+            ringfort_net::event!(
+                WARN,
                 aborted,
                 delivered,
                 "finishing transactions whose proxy has gone silent or given up"

@@ -325,7 +325,7 @@ mod tests {
     use super::super::tests::{Still, start};
     use crate::clock::Clock as _;
     use crate::log::MemDisk;
-    use crate::meta::form::tests::sample_map;
+    use ringfort_cluster::internal::samples::sample_map;
     use ringfort_ring::PartitionId;
     use ringfort_wire::distributed::{AttemptId, Step};
 

@@ -143,11 +143,12 @@ impl LogWriter {
     /// Updates [`Self::is_disk_slow`]; called at every tick. A slow sync counts only if acknowledgements wait for it (`is_fsync`).
     pub(super) fn check_sync_time(&mut self, ticks: u64, is_fsync: bool) {
         match self.health.update(ticks, is_fsync) {
-            Some(true) => tracing::warn!(
+            Some(true) => ringfort_net::event!(
+                WARN,
                 longest_ms = disk_health::SLOW_MS,
                 "the disk is slow, a sync takes too long: other nodes lead until it recovers"
             ),
-            Some(false) => tracing::info!("the disk is no longer slow"),
+            Some(false) => ringfort_net::event!(INFO, "the disk is no longer slow"),
             None => {}
         }
     }

@@ -7,10 +7,10 @@
 use super::start::seats_of;
 use super::{Job, REPORT_TICKS, WorkerCore, read_age_us_max};
 use crate::log::{Disk, Identity, Recovered, Standing};
-use crate::meta::leaders::Tiers;
 use crate::shard::membership::{Change, Step};
 use crate::shard::{Group, Machine, Origin, Submission};
 use crate::worker::WorkerMessage;
+use ringfort_cluster::internal::leaders::Tiers;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::frame::WireError;
 use ringfort_wire::internal::MetaChange;
@@ -58,7 +58,8 @@ impl<D: Disk> WorkerCore<D> {
         }
         for id in gone {
             if let Some(group) = self.forget_group(id) {
-                tracing::info!(
+                ringfort_net::event!(
+                    INFO,
                     group = id,
                     replica = group.raft().replica(),
                     "the replica has left its group"

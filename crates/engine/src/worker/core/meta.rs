@@ -3,8 +3,8 @@
 
 use super::WorkerCore;
 use crate::log::Disk;
-use crate::meta::Change;
 use crate::shard::{Machine, Origin, Submission};
+use ringfort_cluster::meta::Change;
 use ringfort_session::meta_requests;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::internal::MetaChange;
@@ -128,7 +128,7 @@ fn checked(body: &[u8]) -> Result<MetaChange, String> {
         | MetaChange::Users(_)
         | MetaChange::Durability(DurabilityStep::Request { .. })) => Ok(write),
         MetaChange::Set(pairs) if ringfort_wire::backup::is_report(&pairs) => Ok(MetaChange::Set(pairs)),
-        MetaChange::Set(pairs) if crate::meta::addresses::is_sentinel_report(&pairs) => {
+        MetaChange::Set(pairs) if ringfort_cluster::internal::addresses::is_sentinel_report(&pairs) => {
             Ok(MetaChange::Set(pairs))
         }
         // The two operations are not a client's to send, and are refused as unknown settings.

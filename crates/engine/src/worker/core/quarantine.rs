@@ -1,4 +1,4 @@
-//! Quarantined replicas, and restarting a group from one of them. [`crate::meta::recover`] describes the protocol.
+//! Quarantined replicas, and restarting a group from one of them. [`ringfort_cluster::meta::recover`] describes the protocol.
 //!
 //! A quarantined replica does not run: it has no [`Group`](crate::shard::Group), so it neither votes, acknowledges nor
 //! serves. Its log stays, and the identity record in it marks the quarantine, so that a restart does not forget it.
@@ -17,10 +17,10 @@ use super::members::{ReplicaState, classify_replica};
 use super::start::{machine_index, new_machine};
 use super::{HOUSEKEEPING_TICKS, WorkerCore, ignore_disk_full, snapshots::Restore};
 use crate::log::{Disk, HardState, Identity, LogError, Recovered, SnapshotHeader, SnapshotPoint, Standing};
-use crate::meta::{MetaMachine, recover};
 use crate::shard::membership::Membership;
 use crate::shard::raft::{ENTRY_NORMAL, TICK_MS};
 use crate::shard::{Machine, skip};
+use ringfort_cluster::meta::{MetaMachine, recover};
 use ringfort_wire::internal::MetaChange;
 use ringfort_wire::internal::is_stopped;
 use ringfort_wire::meta::QUARANTINE_REPORTS_MAX;
@@ -134,7 +134,7 @@ impl<D: Disk> WorkerCore<D> {
             if r.group != GroupId::META.0 && is_running {
                 r.identity.standing = Standing::Suspect;
                 self.log.borrow_mut().stage_identity(self.stored_id(r.group), &r.identity)?;
-                tracing::warn!(
+                ringfort_net::event!(WARN,
                     group = %GroupId(r.group), replica = r.identity.replica,
                     "the machine stopped unplanned: up to a second of acknowledged writes may be missing here, so this replica \
                      is quarantined until the other replicas or the meta group decide how its group continues"
@@ -154,7 +154,7 @@ impl<D: Disk> WorkerCore<D> {
             if self.shared.skips.iter().any(|skip| skip.replica == r.identity.replica) {
                 r.identity.standing = Standing::Suspect;
                 self.log.borrow_mut().stage_identity(self.stored_id(r.group), &r.identity)?;
-                tracing::warn!(group = %GroupId(r.group), "this replica is quarantined, as `ringfort recover --skip` requested");
+                ringfort_net::event!(WARN, group = %GroupId(r.group), "this replica is quarantined, as `ringfort recover --skip` requested");
             }
         }
         Ok(())
@@ -180,7 +180,7 @@ impl<D: Disk> WorkerCore<D> {
             incarnation: group.incarnation(),
             standing: Standing::Withdrawn,
         };
-        tracing::warn!(
+        ringfort_net::event!(WARN,
             group = %GroupId(id), replica = identity.replica,
             "this replica is quarantined: its group has no majority without the suspect or lost replicas, and must restart"
         );
@@ -203,7 +203,12 @@ impl<D: Disk> WorkerCore<D> {
             match classify_replica(map, GroupId(id), &identity) {
                 ReplicaState::Left => {
                     self.quarantine.replicas.remove(&id);
-                    tracing::info!(group = id, replica = identity.replica, "a new replica replaces this one");
+                    ringfort_net::event!(
+                        INFO,
+                        group = id,
+                        replica = identity.replica,
+                        "a new replica replaces this one"
+                    );
                     self.end_replica(id)?;
                 }
                 ReplicaState::RecoverySource if !self.quarantine.recovery_sources.contains(&id) => {
@@ -397,7 +402,7 @@ impl<D: Disk> WorkerCore<D> {
         log.stage_mark(stored, &SnapshotPoint { index, term, conf }, false)?;
         log.stage_hard_state(stored, &HardState { term, vote: 0, commit: index })?;
         let from = old.map_or(0, |old| old.identity.replica);
-        tracing::warn!(
+        ringfort_net::event!(WARN,
             group = %id, incarnation, from, replica,
             "the group restarts from this replica's data; acknowledged writes that it does not hold are lost"
         );

@@ -27,7 +27,7 @@ struct Replaying {
 /// Marks an error that ended a worker while it applied entries during a replay. Such an error says nothing against the disk.
 #[derive(Debug, thiserror::Error)]
 #[error("the log cannot be replayed")]
-pub(crate) struct ReplayFailed;
+pub struct ReplayFailed;
 
 /// A clock that always shows the same time.
 struct FixedClock(Now);
@@ -137,7 +137,7 @@ impl<D: Disk> WorkerCore<D> {
             self.schedule(id.0);
         }
         if !ended.is_empty() && self.shared.leaders.replaying().is_empty() {
-            tracing::info!(node = %self.options.node, "all partitions have replayed their logs");
+            ringfort_net::event!(INFO, node = %self.options.node, "all partitions have replayed their logs");
         }
     }
 }

@@ -206,7 +206,11 @@ impl<D: Disk> WorkerCore<D> {
             // Nothing is acknowledged. The records stay staged and are retried, and other nodes may lead meanwhile.
             Err(LogError::Full { file }) => {
                 if self.log_writer.write_failed(self.ticks) {
-                    tracing::error!(file, "the disk is full: writes are refused until there is room");
+                    ringfort_net::event!(
+                        ERROR,
+                        file,
+                        "the disk is full: writes are refused until there is room"
+                    );
                     self.hand_over();
                 }
                 return Ok(());

@@ -14,11 +14,11 @@ use crate::log::{
     Disk, IncomingSnapshot, LogError, SnapshotFiles, SnapshotHeader, SnapshotJob, SnapshotPoint,
     SnapshotReader, SnapshotWriter, parse_stored_id,
 };
-use crate::meta::MetaMachine;
 use crate::shard::machine::MachineRestorer;
 use crate::shard::membership::Membership;
 use crate::shard::raft::Message;
 use crate::shard::{Group, Machine};
+use ringfort_cluster::meta::MetaMachine;
 use ringfort_ring::NodeId;
 use ringfort_wire::GroupId;
 use std::collections::{BTreeMap, VecDeque};
@@ -235,7 +235,7 @@ impl<D: Disk> WorkerCore<D> {
             return; // a newer snapshot has replaced it already
         }
         let error = cause(error);
-        tracing::error!(%group, index, error, "a snapshot on disk is unusable: it will be rebuilt");
+        ringfort_net::event!(ERROR, %group, index, error, "a snapshot on disk is unusable: it will be rebuilt");
         state.snapshot_lost();
         self.snapshots.request(group.0);
     }
@@ -253,7 +253,7 @@ impl<D: Disk> WorkerCore<D> {
         // Log the error once per entry, not at every retry.
         if self.log_writer.pause_maintenance(group, index, self.ticks) {
             let error = cause(&source);
-            tracing::error!(
+            ringfort_net::event!(ERROR,
                 group = %GroupId(id), index, error,
                 "an entry cannot be read back from the log: its segment is kept until a snapshot has taken its place"
             );
@@ -453,7 +453,7 @@ impl<D: Disk> WorkerCore<D> {
         if let Err(error) = result {
             group.snapshot_abort();
             let error = format!("{:#}", anyhow::Error::from(error));
-            tracing::warn!(group = id, error, "a snapshot could not be made durable");
+            ringfort_net::event!(WARN, group = id, error, "a snapshot could not be made durable");
             return Ok(());
         }
         if !group.needs_snapshot(header.index) {
@@ -486,7 +486,12 @@ impl<D: Disk> WorkerCore<D> {
             Ok(machine) => machine,
             Err(error) => {
                 let error = format!("{error:#}");
-                tracing::warn!(group = id, error, "a received snapshot could not be read or made durable");
+                ringfort_net::event!(
+                    WARN,
+                    group = id,
+                    error,
+                    "a received snapshot could not be read or made durable"
+                );
                 return Ok(());
             }
         };
@@ -511,7 +516,11 @@ impl<D: Disk> WorkerCore<D> {
     /// have been removed. One that stays does no more harm than after a crash at this point.
     fn discard_snapshot(&mut self, header: &SnapshotHeader) {
         if let Err(error) = self.snapshots.files.discard(header.group, header.index) {
-            tracing::warn!(error = cause(&error), "a snapshot that is not needed was not removed");
+            ringfort_net::event!(
+                WARN,
+                error = cause(&error),
+                "a snapshot that is not needed was not removed"
+            );
         }
     }
 

@@ -107,7 +107,12 @@ impl<D: Disk> WorkerCore<D> {
         let Some(old) = self.view.cluster_map().cloned() else { return Ok(()) };
         SplitPoint::Stored.pass();
         if self.options.worker == 0 {
-            tracing::info!(from = old.partitions.get(), to = new.partitions.get(), "the partitions split");
+            ringfort_net::event!(
+                INFO,
+                from = old.partitions.get(),
+                to = new.partitions.get(),
+                "the partitions split"
+            );
         }
         self.split_ports(&old, new, now);
         self.split_links(&old, new, now);

@@ -5,8 +5,8 @@
 
 use super::WorkerCore;
 use crate::log::Disk;
-use crate::meta::partitions_named;
 use crate::shard::raft::TICK_MS;
+use ringfort_cluster::meta::partitions_named;
 use ringfort_ring::NodeId;
 use ringfort_wire::internal::MetaChange;
 use ringfort_wire::internal::split::SplitStep;
@@ -109,7 +109,7 @@ impl<D: Disk> WorkerCore<D> {
             return;
         }
         if let SplitStep::Cancel { number, reason } = &step {
-            tracing::warn!(attempt = number, reason, "the split is cancelled");
+            ringfort_net::event!(WARN, attempt = number, reason, "the split is cancelled");
         }
         self.split_decision.propose_at = self.ticks + REPEAT_TICKS;
         // Unlike a report, this goes behind other queued changes, which could otherwise keep the partitions sealed.
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn a_decision_needs_this_attempts_report_from_every_members_folder() {
-        let mut map = crate::meta::form::tests::sample_map();
+        let mut map = ringfort_cluster::internal::samples::sample_map();
         map.split_state_mut().number = 2;
         map.split_state_mut().announced = ringfort_ring::PartitionCount::new(128);
         let node = |at: usize| map.nodes[at].id.clone();

@@ -14,7 +14,6 @@ use super::{LogReader, WorkerCore, WorkerOptions, read_age_us_max, snapshots::Re
 use crate::log::{
     Disk, HardState, Identity, Log, Recovered, SnapshotFiles, SnapshotPoint, Standing, parse_stored_id,
 };
-use crate::meta::leaders::{Tier, Tiers};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::membership::Membership;
 use crate::shard::memory::budget::Budget;
@@ -25,6 +24,7 @@ use crate::shard::{Group, GroupStart, Machine, Seats};
 use crate::worker::ports::{PortTable, worker_of};
 use crate::worker::shared::{Shared, View};
 use crate::worker::status::WorkerStatus;
+use ringfort_cluster::internal::leaders::{Tier, Tiers};
 use ringfort_session::meta_requests::MetaRequests;
 use ringfort_session::random::Random;
 use ringfort_wire::map::MapGroup;
@@ -144,7 +144,12 @@ impl<D: Disk> WorkerCore<D> {
     fn clear_left(&mut self, map: &ClusterMap, recovered: Vec<Recovered>) -> anyhow::Result<Vec<Recovered>> {
         let (left, stays): (Vec<_>, Vec<_>) = recovered.into_iter().partition(|r| has_left(map, r));
         for r in &left {
-            tracing::info!(group = r.group, replica = r.identity.replica, "the replica has left its group");
+            ringfort_net::event!(
+                INFO,
+                group = r.group,
+                replica = r.identity.replica,
+                "the replica has left its group"
+            );
             self.log.borrow_mut().stage_remove_group(self.stored_id(r.group))?;
         }
         // The removals must be durable before the snapshots are deleted, or a crash would leave a log without its
@@ -210,7 +215,7 @@ impl<D: Disk> WorkerCore<D> {
         // seat away. The founder of a child has had its log since the split, and must never start empty.
         let has_had_log = self.options.has_run || map.splits() != 0 && id != GroupId::META;
         if spec.is_some_and(|spec| has_had_log && spec.founders().contains(&replica)) {
-            tracing::warn!(
+            ringfort_net::event!(WARN,
                 group = %id, replica,
                 "this replica has no log any more, and does not run: a newer cluster map has another in its place"
             );
@@ -224,7 +229,7 @@ impl<D: Disk> WorkerCore<D> {
                 incarnation: spec.map_or(0, |s| s.incarnation),
                 standing: Standing::Suspect,
             };
-            tracing::warn!(group = %id, replica, "this replica has no log: it is quarantined until a new one takes its seat");
+            ringfort_net::event!(WARN, group = %id, replica, "this replica has no log: it is quarantined until a new one takes its seat");
             self.quarantine.insert(id.0, identity, (0, 0), Some(0));
             return Ok(());
         }

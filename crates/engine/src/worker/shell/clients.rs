@@ -16,7 +16,7 @@ impl Shell {
             Ok(stream) => stream,
             // Returning drops the permit, which makes room for another client.
             Err(error) => {
-                return tracing::debug!(%error, "a client has disconnected already, or its socket cannot be polled");
+                return ringfort_net::event!(DEBUG, %error, "a client has disconnected already, or its socket cannot be polled");
             }
         };
         let client = self.core.borrow_mut().client_open(permit, &Address::of(stream.tcp()));

@@ -88,7 +88,7 @@ impl LinkHandler for HubHandler<'_> {
     }
 
     fn down(&self, id: LinkId, error: &io::Error) {
-        tracing::debug!(peer = %self.node, worker = self.worker, %error, "the link for channels and pops is lost");
+        ringfort_net::event!(DEBUG, peer = %self.node, worker = self.worker, %error, "the link for channels and pops is lost");
         self.shell.hub_links.borrow_mut().up.remove(&id);
         self.shell.core.borrow_mut().hub_link_down(id);
     }

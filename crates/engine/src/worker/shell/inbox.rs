@@ -4,7 +4,7 @@ use super::super::core::JobDone;
 use super::super::ports::WorkerMessage;
 use super::super::shared::LinkPermit;
 use super::proxy::ProxyInput;
-use super::{AcceptedLink, Shell};
+use super::{Shell, links::AcceptedLink};
 use crate::clock::Clock as _;
 use crate::log::FsDisk;
 use crossbeam::queue::SegQueue;
@@ -89,13 +89,15 @@ impl Inbox {
     }
 
     /// Hands the worker a link that the peer port has accepted.
-    pub(crate) fn push_link(&self, link: AcceptedLink) {
+    #[doc(hidden)]
+    pub fn push_link(&self, link: AcceptedLink) {
         self.queue.push(InboxMessage::Link(Box::new(link)));
         self.turns.request();
     }
 
     /// Asks the worker whether its replicas follow the settings of `epoch`.
-    pub(crate) fn ask_settings(&self, epoch: u64) -> oneshot::Receiver<SettingsReport> {
+    #[doc(hidden)]
+    pub fn ask_settings(&self, epoch: u64) -> oneshot::Receiver<SettingsReport> {
         let (sender, report) = oneshot::channel();
         self.queue.push(InboxMessage::Settings(epoch, sender));
         self.turns.request();
@@ -103,7 +105,8 @@ impl Inbox {
     }
 
     /// Hands the worker its part of the node's proxy.
-    pub(crate) fn start_proxy(&self, worker: NewWorker) {
+    #[doc(hidden)]
+    pub fn start_proxy(&self, worker: NewWorker) {
         self.push_for_proxy(ProxyInput::Start(worker));
     }
 
@@ -126,7 +129,8 @@ impl Inbox {
     }
 
     /// Whether the worker has seen [`Input::Leave`] or [`Input::Stop`], and has no blocking pop or put-back in flight.
-    pub(crate) fn are_pops_done(&self) -> bool {
+    #[doc(hidden)]
+    pub fn are_pops_done(&self) -> bool {
         self.are_pops_done.load(Ordering::Acquire)
     }
 }

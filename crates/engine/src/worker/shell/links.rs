@@ -34,12 +34,12 @@ pub(super) struct Connection {
 
 /// A link whose handshake is done, on its way to its worker.
 #[derive(Debug)]
-pub(crate) struct AcceptedLink {
-    pub(crate) link: DetachedLink,
-    pub(crate) channel: Channel,
+pub struct AcceptedLink {
+    pub link: DetachedLink,
+    pub channel: Channel,
     /// The newest feature level that the other side knows.
-    pub(crate) level: u16,
-    pub(crate) permit: LinkPermit,
+    pub level: u16,
+    pub permit: LinkPermit,
 }
 
 impl Shell {
@@ -48,7 +48,7 @@ impl Shell {
         let stream = match link.attach() {
             Ok(stream) => stream,
             // Failing to register one socket is no reason to stop serving the others.
-            Err(error) => return tracing::warn!(%error, "a link is dropped"),
+            Err(error) => return ringfort_net::event!(WARN, %error, "a link is dropped"),
         };
         let shell = Rc::clone(self);
         spawn_local(async move {
@@ -65,7 +65,7 @@ impl Shell {
     /// Serves the requests of a proxy that knows feature levels up to `level`.
     async fn serve_link(self: Rc<Self>, stream: Link, level: u16) {
         if let Err(error) = socket2::SockRef::from(stream.tcp()).set_send_buffer_size(REPLY_BUFFER_BYTES) {
-            tracing::warn!(%error, "a proxy's link is dropped");
+            ringfort_net::event!(WARN, %error, "a proxy's link is dropped");
             return;
         }
         let id = self.core.borrow_mut().link_open_at(level);
@@ -105,12 +105,12 @@ impl Shell {
                         // Check on every read: the cluster's feature level may have risen past this proxy's since it
                         // connected.
                         if let Err(error) = self.shared.admit("the proxy", level) {
-                            tracing::warn!(error, "a proxy's link is dropped");
+                            ringfort_net::event!(WARN, error, "a proxy's link is dropped");
                             break;
                         }
                         let now = self.clock.now();
                         if let Err(error) = self.core.borrow_mut().link_data(id, &buffer[..n], now) {
-                            tracing::warn!(%error, "a proxy's link is dropped");
+                            ringfort_net::event!(WARN, %error, "a proxy's link is dropped");
                             break;
                         }
                         self.inbox.turns.request();

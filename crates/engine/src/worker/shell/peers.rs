@@ -131,13 +131,13 @@ impl Shell {
                 }
                 Err(e) if !stream::is_fatal(&e) => continue,
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    return tracing::warn!(%error, "a peer's link is dropped");
+                    return ringfort_net::event!(WARN, %error, "a peer's link is dropped");
                 }
                 Err(_) => return,
             };
             failpoint::pass(Point::PeerReceive);
             if let Err(error) = self.shared.admit("the peer", level) {
-                tracing::warn!(error, "a peer's link is dropped");
+                ringfort_net::event!(WARN, error, "a peer's link is dropped");
                 return;
             }
             let now = self.clock.now();
@@ -147,14 +147,14 @@ impl Shell {
                     Ok(Some(f)) => {
                         let outcome = self.core.borrow_mut().handle_peer_frame(f.kind, f.body, now);
                         if let Err(error) = outcome {
-                            tracing::warn!(%error, "a peer's link is dropped");
+                            ringfort_net::event!(WARN, %error, "a peer's link is dropped");
                             return;
                         }
                         start += f.consumed;
                     }
                     Ok(None) => break,
                     Err(error) => {
-                        tracing::warn!(%error, "a peer's link is dropped");
+                        ringfort_net::event!(WARN, %error, "a peer's link is dropped");
                         return;
                     }
                 }
@@ -197,7 +197,7 @@ impl LinkHandler for PeerHandler<'_> {
                 if peer::is_refusal(error)
                     && self.refusals.record(error.to_string(), SystemClock.now().boot_us)
                 {
-                    tracing::warn!(peer = %self.node, %error, "a peer refuses the link");
+                    ringfort_net::event!(WARN, peer = %self.node, %error, "a peer refuses the link");
                 }
             }
         }
@@ -211,7 +211,7 @@ impl LinkHandler for PeerHandler<'_> {
         for worker in 1..ack.workers {
             self.shell.open_peer(self.node, worker);
         }
-        tracing::debug!(peer = %self.node, worker = self.worker, "linked to peer");
+        ringfort_net::event!(DEBUG, peer = %self.node, worker = self.worker, "linked to peer");
         Some(())
     }
 
@@ -225,7 +225,7 @@ impl LinkHandler for PeerHandler<'_> {
     }
 
     fn down(&self, (): (), error: &io::Error) {
-        tracing::debug!(peer = %self.node, worker = self.worker, %error, "link to peer is lost");
+        ringfort_net::event!(DEBUG, peer = %self.node, worker = self.worker, %error, "link to peer is lost");
         self.shell.core.borrow_mut().peer_worker_down(self.node, self.worker);
         self.shell.inbox.turns.request();
     }

@@ -139,7 +139,7 @@ impl Shell {
                     .or_insert_with(|| self.core.borrow_mut().link_open_at(FEATURE_LEVEL));
                 let taken = self.core.borrow_mut().link_data(link, &bytes, self.clock.now());
                 if let Err(error) = taken {
-                    tracing::error!(%error, "the link of the node's own proxy is dropped");
+                    ringfort_net::event!(ERROR, %error, "the link of the node's own proxy is dropped");
                     self.send_local(proxy, from, ProxyInput::Dropped);
                 }
             }
@@ -158,7 +158,7 @@ impl Shell {
                 match taken {
                     Ok(count) => *input = input[count..].to_vec(),
                     Err(error) => {
-                        tracing::error!(%error, "the node's own proxy drops a link");
+                        ringfort_net::event!(ERROR, %error, "the node's own proxy drops a link");
                         self.close_local_links(proxy);
                     }
                 }

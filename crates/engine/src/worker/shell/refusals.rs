@@ -1,7 +1,7 @@
 //! Decides when a peer's refusal of a link deserves a warning. Does no I/O.
 
 /// The reason with which a node refuses links until its workers run.
-pub(crate) const STARTING: &str = "this node is still starting";
+pub const STARTING: &str = "this node is still starting";
 
 /// How long a peer may refuse before a warning is logged, µs. It may only lack the newest map.
 const PATIENCE_US: u64 = 5_000_000;

@@ -78,9 +78,9 @@ impl Shell {
                 Some(error) => self.core.borrow_mut().snapshot_unreadable(group, index, error),
                 // A new node may still be starting. If it keeps refusing, the Raft link to it logs a warning.
                 None if error.downcast_ref().is_some_and(is_refusal) => {
-                    tracing::debug!(%group, %to, %error, "a snapshot is not taken yet");
+                    ringfort_net::event!(DEBUG, %group, %to, %error, "a snapshot is not taken yet");
                 }
-                None => tracing::warn!(%group, %to, %error, "a snapshot could not be sent"),
+                None => ringfort_net::event!(WARN, %group, %to, %error, "a snapshot could not be sent"),
             }
         }
         // Report failures too, so that Raft does not keep waiting for this snapshot.
@@ -120,7 +120,7 @@ impl Shell {
     /// Receives a snapshot from a node that knows feature levels up to `level`.
     pub(super) async fn serve_snapshot(self: Rc<Self>, stream: Link, level: u16) {
         if let Err(error) = self.take_snapshot(stream, level).await {
-            tracing::warn!(%error, "a snapshot could not be received");
+            ringfort_net::event!(WARN, %error, "a snapshot could not be received");
         }
     }
 

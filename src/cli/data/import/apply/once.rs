@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
-use ringfort_loadgen::terminal::escape;
+use ringfort_client::terminal::escape;
 use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply::Value;
 use ringfort_resp::{Command, write_command};
@@ -24,7 +24,8 @@ use crate::cli::data::import::live::Live;
 use crate::cli::data::import::state::KeptStream;
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
-use crate::replication::{Action, Batches, Place, Step, Write};
+use crate::replication::internal::{Batches, Place, Step};
+use crate::replication::{Action, Write};
 
 /// The command that reads a place, or with one more argument stores it.
 const PLACE: [&[u8]; 4] = [b"RINGFORT", b"IMPORT", b"PLACE", b"ringfort-import"];

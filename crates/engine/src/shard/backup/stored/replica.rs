@@ -1,13 +1,13 @@
 //! Reads the snapshot and the log entries of a replica that does not run.
 
 use crate::log::{Disk, Identity, LastStop, Log, LogError, LogOptions, SnapshotFiles, stored_id};
-use crate::meta::MetaMachine;
-use crate::meta::recover::first_index;
 use crate::shard::backup::replay::{RECLAIM_STEPS, check_level};
 use crate::shard::machine::{PartitionMachine, SealStep};
 use crate::shard::raft::ENTRY_NORMAL;
 use crate::shard::skip::{self, Skip};
 use crate::shard::split::Division;
+use ringfort_cluster::meta::MetaMachine;
+use ringfort_cluster::meta::recover::first_index;
 use ringfort_resp::Command;
 use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{NodeId, PartitionCount, PartitionId};
@@ -31,16 +31,16 @@ pub struct StoredLog<D: Disk> {
 pub struct StoredReplica<'a, D: Disk> {
     files: &'a StoredLog<D>,
     group: u16,
-    pub(crate) identity: Identity,
+    pub identity: Identity,
     /// The operations that `ringfort recover --skip` has excluded.
-    pub(crate) skips: &'a [Skip],
+    pub skips: &'a [Skip],
     /// `Some` for a child that has no snapshot yet.
     pub(super) parent: Option<Box<StoredParent<'a, D>>>,
     /// The index of the snapshot, or of the state that a child inherits; otherwise 0.
     pub snapshot_index: u64,
     /// The last entry that counts as committed, from `snapshot_index` to `last_index`.
-    pub(crate) commit_index: u64,
-    pub(crate) last_index: u64,
+    pub commit_index: u64,
+    pub last_index: u64,
 }
 
 /// The replica from which a child inherits its first state.
@@ -63,7 +63,7 @@ impl<D: Disk> StoredLog<D> {
     }
 
     /// The size of the segments without a torn tail.
-    pub(crate) fn intact_bytes(&self) -> u64 {
+    pub fn intact_bytes(&self) -> u64 {
         self.log.disk_bytes()
     }
 
@@ -149,7 +149,7 @@ impl<'a, D: Disk> StoredReplica<'a, D> {
     }
 
     /// Counts the logged writes above `index`. Seals and steps that only take or free slots are no writes.
-    pub(crate) fn writes_above(&self, index: u64) -> Result<u64, String> {
+    pub fn writes_above(&self, index: u64) -> Result<u64, String> {
         let is_write = |op: &Op<'_>| {
             op.kind == OpKind::Command
                 && !SealStep::is_step(op.body)
@@ -169,7 +169,7 @@ impl<'a, D: Disk> StoredReplica<'a, D> {
     }
 
     /// Replays a replica of the meta group up to its commit index.
-    pub(crate) fn map(&self) -> Result<Option<ClusterMap>, String> {
+    pub fn map(&self) -> Result<Option<ClusterMap>, String> {
         let mut state = Vec::new();
         self.for_each_chunk(|chunk| {
             state.extend_from_slice(chunk);

@@ -113,7 +113,10 @@ impl Progress {
             }
             if !write.has_replied(&self.reply) {
                 self.differing_writes.fetch_add(1, Relaxed);
-                tracing::error!("a write of a committed transaction has another reply than its client got");
+                ringfort_net::event!(
+                    ERROR,
+                    "a write of a committed transaction has another reply than its client got"
+                );
             }
             spent += COMMAND_STEPS + store.take_spent();
             self.done_bytes = writes.len() - left.as_bytes().len();

@@ -1,8 +1,8 @@
 use super::*;
 use crate::clock::Clock;
 use crate::log::MemDisk;
-use crate::meta::form::tests::sample_map;
 use crate::worker::core::tests::start;
+use ringfort_cluster::internal::samples::sample_map;
 use ringfort_resp::write_command;
 use ringfort_session::clients::Address;
 use ringfort_testing::slot_of;

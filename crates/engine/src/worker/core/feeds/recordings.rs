@@ -106,7 +106,7 @@ impl Recordings {
                     splits: map.splits(),
                     partition,
                     incarnation: parents.incarnation,
-                    index: crate::meta::recover::first_index(parents.incarnation),
+                    index: ringfort_cluster::meta::recover::first_index(parents.incarnation),
                 });
             }
         }

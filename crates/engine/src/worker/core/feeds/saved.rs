@@ -58,7 +58,7 @@ impl<D: Disk> WorkerCore<D> {
         };
         if let Err(error) = write() {
             let bytes = recordings.account.bytes.load(Relaxed);
-            tracing::warn!(%error, bytes, "the changes that a feed has not read are not saved");
+            ringfort_net::event!(WARN, %error, bytes, "the changes that a feed has not read are not saved");
             drop(disk.remove(&name));
         }
     }
@@ -69,7 +69,7 @@ impl<D: Disk> WorkerCore<D> {
             let loaded = self.load_recordings_from(disk, name);
             let removed = disk.remove(name).map_err(anyhow::Error::from);
             if let Err(error) = loaded.and(removed) {
-                tracing::warn!(file = %name, %error, "some changes that were saved for a feed may be missing");
+                ringfort_net::event!(WARN, file = %name, %error, "some changes that were saved for a feed may be missing");
             }
         }
         self.feeds.recordings.follow_split(map);

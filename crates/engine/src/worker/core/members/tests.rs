@@ -1,10 +1,10 @@
 use super::*;
 use crate::clock::Clock;
 use crate::log::{LogOptions, MemDisk};
-use crate::meta::form::tests::sample_map;
 use crate::worker::WorkerOptions;
 use crate::worker::core::tests::Still;
 use crate::worker::shared::Shared;
+use ringfort_cluster::internal::samples::sample_map;
 use ringfort_ring::NodeId;
 use ringfort_wire::map::{MapGroup, MapNode, MapRecovery, MapSeat};
 use std::sync::Arc;
@@ -218,10 +218,10 @@ fn next_incarnation(map: &ClusterMap) -> ClusterMap {
     let mut map = map.clone();
     for seat in map.groups[4].seats.clone() {
         let index = if seat.node == n1() { 2 } else { 1 };
-        let aside = crate::meta::recover::quarantine_report(seat.replica, true, (1, index));
+        let aside = ringfort_cluster::meta::recover::quarantine_report(seat.replica, true, (1, index));
         let report =
             ringfort_wire::QuarantineReport { group: GROUP.0, incarnation: map.groups[4].incarnation, aside };
-        crate::meta::recover::record_quarantined(&mut map, &[report], 1);
+        ringfort_cluster::meta::recover::record_quarantined(&mut map, &[report], 1);
     }
     assert_eq!(map.groups[4].incarnation, 2);
     map
@@ -259,12 +259,12 @@ fn a_suspect_replica_does_not_run_until_a_new_one_has_its_seat() {
     let mut core = again(core, &map, &disk, false);
     assert!(is_quarantined(&core), "no restart forgets it");
     let mut reseated = map.clone();
-    let aside = crate::meta::recover::quarantine_report(old, true, (0, 0));
+    let aside = ringfort_cluster::meta::recover::quarantine_report(old, true, (0, 0));
     let report = ringfort_wire::QuarantineReport { group: GROUP.0, incarnation: 1, aside };
-    crate::meta::recover::record_quarantined(&mut reseated, &[report], 1);
+    ringfort_cluster::meta::recover::record_quarantined(&mut reseated, &[report], 1);
     follow(&mut core, &reseated);
     assert!(is_quarantined(&core));
-    crate::meta::recover::reseat(&mut reseated, &[(GROUP.0, old)]);
+    ringfort_cluster::meta::recover::reseat(&mut reseated, &[(GROUP.0, old)]);
     follow(&mut core, &reseated);
     assert_eq!(replica(&core), Some(map.next_replica));
     assert_eq!(core.group(GROUP).unwrap().raft().last_index(), 0, "it begins with nothing");
@@ -364,7 +364,7 @@ fn a_group_restarts_with_all_that_the_recovery_source_holds_whenever_it_crashes(
         let founder = next.groups[4].replica_on(&n1()).unwrap();
         assert_eq!((group.raft().replica(), group.incarnation()), (founder, 2));
         assert!(group.raft().is_leader(), "nobody else could");
-        assert!(group.raft().applied_index() > crate::meta::recover::first_index(2));
+        assert!(group.raft().applied_index() > ringfort_cluster::meta::recover::first_index(2));
         let Machine::Partition(machine) = group.machine() else { panic!("a partition") };
         assert!([1, 2].iter().all(|index| !machine.is_applied(index << 16, 1)), "both sessions are there");
         assert!(machine.is_applied(3 << 16, 1), "an unknown session waits for nothing");
@@ -392,9 +392,9 @@ fn the_others_begin_with_nothing_and_frames_of_the_old_incarnation_are_void() {
     let mut next = map.clone();
     for seat in map.groups[4].seats.clone() {
         let index = if seat.node == n1() { 2 } else { 3 };
-        let aside = crate::meta::recover::quarantine_report(seat.replica, true, (1, index));
+        let aside = ringfort_cluster::meta::recover::quarantine_report(seat.replica, true, (1, index));
         let report = ringfort_wire::QuarantineReport { group: GROUP.0, incarnation: 1, aside };
-        crate::meta::recover::record_quarantined(&mut next, &[report], 1);
+        ringfort_cluster::meta::recover::record_quarantined(&mut next, &[report], 1);
     }
     follow(&mut core, &next);
     let group = core.group(GROUP).expect("it runs");

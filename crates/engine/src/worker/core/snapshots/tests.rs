@@ -1,9 +1,9 @@
 use super::*;
 use crate::clock::{Clock, Now};
 use crate::log::MemDisk;
-use crate::meta::form::tests::sample_map;
 use crate::shard::raft::TICK_MS;
 use crate::shard::{Origin, Submission};
+use ringfort_cluster::internal::samples::sample_map;
 use ringfort_resp::{Command, Protocol};
 use ringfort_wire::ClusterMap;
 use ringfort_wire::entry::OpKind;

@@ -9,7 +9,6 @@
 
 use crate::failpoint::internal::SplitPoint;
 use crate::log::{Disk, HardState, Identity, LogError, SnapshotPoint, Standing};
-use crate::meta::recover::first_index;
 use crate::shard::machine::PartitionMachine;
 use crate::shard::membership::Membership;
 use crate::shard::split::CHILD_TERM;
@@ -18,6 +17,7 @@ use crate::worker::core::Job;
 use crate::worker::core::log_writer::WRITE_RETRY_TICKS;
 use crate::worker::splits::ChildStep;
 use crate::worker::{WorkerCore, worker_of};
+use ringfort_cluster::meta::recover::first_index;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeMap;
 

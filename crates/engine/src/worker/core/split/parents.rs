@@ -12,7 +12,7 @@ use crate::log::{Disk, parse_stored_id, stored_id};
 use crate::shard::Group;
 use crate::shard::machine::PartitionMachine;
 use crate::shard::split::Division;
-use crate::worker::core::{Job, ReplayFailed};
+use crate::worker::core::{Job, replay::ReplayFailed};
 use crate::worker::splits::ChildStep;
 use crate::worker::{WorkerCore, worker_of};
 use anyhow::Context as _;

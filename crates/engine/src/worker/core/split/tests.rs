@@ -4,10 +4,10 @@ mod backups;
 
 use super::*;
 use crate::clock::Clock;
-use crate::config::Config;
 use crate::log::{LastStop, LogOptions, MemDisk};
 use crate::shard::limits::Limits;
 use crate::worker::{Job, Shared, WorkerOptions};
+use ringfort_cluster::config::Config;
 use ringfort_ring::{NodeId, PartitionCount};
 use ringfort_session::clients::Address;
 
@@ -44,7 +44,7 @@ impl Node {
              [[node]]\nid = 'n1'\nclient = '127.0.0.1:7001'\npeer = '127.0.0.1:7101'\n"
         );
         let config = Config::parse(&text, "test.toml").expect("the config is valid");
-        let map = crate::meta::form::first_map(&config, 1, &[(NodeId("n1".into()), STORE_ID)]);
+        let map = ringfort_cluster::meta::form::first_map(&config, 1, &[(NodeId("n1".into()), STORE_ID)]);
         let disks = (0..WORKERS).map(|_| MemDisk::new()).collect();
         let mut node = Self::start(Arc::new(map.expect("one node is enough")), disks, None);
         node.increment_to(1);

@@ -76,7 +76,7 @@ impl Node {
     }
 
     fn step(&mut self, step: &SplitStep) {
-        crate::meta::split::apply(&mut self.map, step).unwrap();
+        ringfort_cluster::internal::split::apply(&mut self.map, step).unwrap();
         assert!(self.workers[0].shared.set_map(&self.map));
         self.workers[0].shared.set_kept(self.map.epoch);
     }

@@ -1,0 +1,10 @@
+//! What a cluster should be and what it is: the [`config`] file, and the [`meta`] group's state machine over the cluster map.
+//!
+//! Other programs use these modules through the crate `ringfort`, which re-exports those that are offered.
+
+mod compat;
+pub mod config;
+#[doc(hidden)]
+pub mod internal;
+pub mod meta;
+mod samples;

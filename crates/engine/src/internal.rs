@@ -1,0 +1,36 @@
+//! Items for the other crates of Ringfort. They are not offered to other programs.
+
+pub use crate::log::read_only::{ReadOnlyDisk, ReadOnlyFile};
+pub use crate::platform::preallocate;
+pub use crate::shard::invariants::succession::separate_successor;
+pub use crate::shard::transactions::announced::ProxyScript;
+pub use crate::worker::core::disk_space::RESERVE_END_DIVISOR;
+pub use crate::worker::core::replay::ReplayFailed;
+pub use crate::worker::leaders::Leaders;
+pub use crate::worker::recording::SharedFeeds;
+pub use crate::worker::shell::links::AcceptedLink;
+
+pub mod hosts {
+    pub use crate::failpoint::hosts::*;
+}
+pub mod files {
+    pub use crate::files::*;
+}
+pub mod names {
+    pub use crate::log::names::*;
+}
+pub mod skip {
+    pub use crate::shard::skip::*;
+}
+pub mod feed_reports {
+    pub use crate::worker::feed_reports::*;
+}
+pub mod import_reports {
+    pub use crate::worker::import_reports::*;
+}
+pub mod refusals {
+    pub use crate::worker::shell::refusals::*;
+}
+pub mod totals {
+    pub use crate::worker::totals::*;
+}

@@ -1,0 +1,22 @@
+//! The engine of a node, and the cores of the tools that follow a stream of changes.
+//!
+//! - [`shard`] and [`log`]: the Raft groups, and their log on disk.
+//! - [`worker`]: one thread that drives many groups.
+//! - [`replication`] and `feed`: the cores of `ringfort import` and `ringfort feed`.
+//! - [`clock`] and [`failpoint`]: the source of time, and the steps at which a test can inject a fault.
+//!
+//! Other programs use these modules through the crate `ringfort`, which re-exports those that are offered.
+
+pub mod clock;
+mod compat;
+pub mod failpoint;
+#[doc(hidden)]
+pub mod feed;
+mod files;
+#[doc(hidden)]
+pub mod internal;
+pub mod log;
+mod platform;
+pub mod replication;
+pub mod shard;
+pub mod worker;
