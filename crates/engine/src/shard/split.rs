@@ -1,4 +1,4 @@
-//! A replica's part in a split (`docs/internals/details/seals.md`): the leader logs the seal, a sealed replica serves
+//! A replica's part in a split (`docs/internals/splits.md`): the leader logs the seal, a sealed replica serves
 //! nobody, and its state is divided among the children.
 //!
 //! # Invariants

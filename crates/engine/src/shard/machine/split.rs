@@ -1,4 +1,4 @@
-//! Seals a partition's state for a split, and divides it among the children (`docs/internals/details/seals.md`).
+//! Seals a partition's state for a split, and divides it among the children (`docs/internals/splits.md`).
 //!
 //! `Seal` and `Unseal` count only as the single operation of their entry, so a seal never falls within an entry.
 //!
