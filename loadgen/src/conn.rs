@@ -2,18 +2,19 @@
 
 mod stream;
 
+pub use ringfort_client::{PASSWORD, USER, login};
 pub(crate) use stream::Stream;
 
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use ringfort_client::Login;
 use ringfort_resolver::{LOOKUP_WAIT_MAX, resolver};
 use ringfort_resp::reply::{Value, frame_len, parse};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
-use crate::login::Login;
 use crate::reply::{self, Reply};
 use crate::tls::{self, Connector};
 
@@ -25,23 +26,8 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 const READ_BYTES: usize = 64 * 1024;
 /// Maximum size of a reply.
 const REPLY_BYTES_MAX: usize = 512 * 1024 * 1024;
-
-/// The environment variable with the password of the [`USER`]. A server without passwords accepts any.
-pub const PASSWORD: &str = "RINGFORT_PASSWORD";
-/// The environment variable with the name of the user; `default` if it is not set or empty.
-pub const USER: &str = "RINGFORT_USER";
 /// Maximum size of the reply to AUTH.
 const AUTH_REPLY_BYTES_MAX: usize = 512;
-
-/// The user and the password in the environment; `None` if it has neither.
-pub fn login() -> Option<(String, String)> {
-    match (std::env::var(USER).ok().filter(|user| !user.is_empty()), std::env::var(PASSWORD).ok()) {
-        (None, None) => None,
-        (user, password) => {
-            Some((user.unwrap_or_else(|| "default".to_owned()), password.unwrap_or_default()))
-        }
-    }
-}
 
 /// Connects to `address` (host:port) without TLS, and authenticates if there is a [`login`].
 ///

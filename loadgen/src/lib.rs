@@ -21,7 +21,6 @@ pub mod conn;
 pub mod encode;
 pub mod linear;
 pub mod load;
-mod login;
 pub mod nemesis;
 mod platform;
 pub mod reply;
@@ -30,22 +29,11 @@ pub mod rng;
 pub mod routes;
 pub mod serial;
 mod server;
-mod target;
-pub mod tls;
-mod url;
 
-pub use ringfort_client::terminal;
+pub use ringfort_client::{terminal, tls};
 
 /// Items for the other crates of Ringfort. They are not offered to other programs.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::cli::embedded::{ConfigTarget, Tool};
-    pub use crate::login::Login;
-    pub use crate::target::{TargetError, install_targets};
-    pub use crate::url::{Url, UrlError};
-
-    /// Makes the process connect without TLS, whatever its environment says. Call it before the first connection.
-    pub fn use_plain_connections() {
-        crate::tls::install_none();
-    }
 }

@@ -6,4 +6,3 @@ pub(super) mod find;
 pub(super) mod meta_group;
 pub(super) mod poller;
 pub(super) mod port_offset;
-pub(super) mod transport;

@@ -88,7 +88,7 @@ pub(super) struct AbortArgs {
     #[command(flatten)]
     consent: Consent,
     #[command(flatten)]
-    tls: ringfort_loadgen::tls::Flags,
+    tls: ringfort_client::tls::Flags,
 }
 
 pub(super) fn run(args: Args) -> anyhow::Result<()> {

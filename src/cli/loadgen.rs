@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
+use ringfort_client::tls;
 use ringfort_loadgen::internal::{ConfigTarget, Tool};
-use ringfort_loadgen::tls;
 use ringfort_wire::ClusterMap;
 
 use super::access::find::{Target, address_of, connect, in_parallel, map_of};

@@ -129,7 +129,7 @@ pub(super) fn fetch_status_of(map: &ClusterMap) -> anyhow::Result<Status> {
         // A host name may still resolve to an address that now belongs to another node.
         try_each_address(node.address(), |mut client| check_id(node, query_node(&mut client)?))
     });
-    let obstacle = unreachable::obstacle(map, &answers, ringfort_loadgen::tls::installed().is_some());
+    let obstacle = unreachable::obstacle(map, &answers, ringfort_client::tls::installed().is_some());
     let mut status = merge(map, answers)?;
     if let Some(error) = obstacle.filter(|_| status.health == Health::Down) {
         return Err(error);

@@ -182,7 +182,7 @@ fn start(config: Config, file: &Path, data_dir: &Path) -> anyhow::Result<decide:
     // Only a cluster that has yet to form needs the file. Later it merely lets `up` authenticate.
     let is_gone = map.is_some() && config.password_file().is_some_and(|path| !path.exists());
     if !is_gone && let Some(password) = config.load_password()? {
-        ringfort_loadgen::internal::Login::use_password_file(password);
+        ringfort_client::Login::use_password_file(password);
     }
     let Some(map) = map else {
         return Ok(decide::Start { running: config.clone(), file: config, ignored: Vec::new() });

@@ -1,3 +1,24 @@
 //! What the tools and the load generator need to talk to a server.
+//!
+//! - [`install_targets`] takes the addresses or [`Url`]s of a command line, and sets the process's [`Login`] and [`tls`].
+//! - [`Transport`] is a blocking connection, with or without TLS.
+//! - [`terminal`] escapes what a tool prints of a server.
+//!
+//! This crate serves Ringfort's own crates. Other programs use the paths under which `ringfort_loadgen` exports its items.
 
+mod login;
+mod target;
 pub mod terminal;
+pub mod tls;
+mod transport;
+mod url;
+
+pub use login::{Login, PASSWORD, USER, login};
+pub use target::{TargetError, install_targets, is_url};
+pub use transport::Transport;
+pub use url::{Url, UrlError};
+
+/// Makes the process connect without TLS, whatever its environment says. Call it before the first connection.
+pub fn use_plain_connections() {
+    tls::install_none();
+}

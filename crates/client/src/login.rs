@@ -2,12 +2,24 @@
 
 use std::sync::OnceLock;
 
-use crate::conn::{self, PASSWORD, USER};
-
+/// The environment variable with the password of the [`USER`]. A server without passwords accepts any.
+pub const PASSWORD: &str = "RINGFORT_PASSWORD";
+/// The environment variable with the name of the user; `default` if it is not set or empty.
+pub const USER: &str = "RINGFORT_USER";
 const DEFAULT_USER: &str = "default";
 
 static OF_URL: OnceLock<Login> = OnceLock::new();
 static OF_PASSWORD_FILE: OnceLock<Login> = OnceLock::new();
+
+/// The user and the password in the environment; `None` if it has neither.
+pub fn login() -> Option<(String, String)> {
+    match (std::env::var(USER).ok().filter(|user| !user.is_empty()), std::env::var(PASSWORD).ok()) {
+        (None, None) => None,
+        (user, password) => {
+            Some((user.unwrap_or_else(|| DEFAULT_USER.to_owned()), password.unwrap_or_default()))
+        }
+    }
+}
 
 /// The arguments of AUTH.
 #[derive(Clone)]
@@ -30,7 +42,7 @@ impl Login {
     /// The login of the cluster's URL, else that of the environment, else that of the config's `password_file`.
     pub fn current() -> Option<Self> {
         let of_environment =
-            || conn::login().map(|(user, password)| Self { user, password, origin: Origin::Environment });
+            || login().map(|(user, password)| Self { user, password, origin: Origin::Environment });
         OF_URL.get().cloned().or_else(of_environment).or_else(|| OF_PASSWORD_FILE.get().cloned())
     }
 

@@ -39,7 +39,7 @@ pub fn install_targets(targets: Vec<&mut String>, tls: &Flags) -> Result<(), Tar
 }
 
 /// Whether `text` is meant as a URL, even a mistyped one, and so must not appear in an error.
-pub(crate) fn is_url(text: &str) -> bool {
+pub fn is_url(text: &str) -> bool {
     text.contains(['/', '@'])
 }
 

@@ -4,11 +4,15 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-use ringfort_loadgen::tls::{Connector, explain};
 use rustls::{ClientConnection, StreamOwned};
 
-pub(in crate::cli) enum Transport {
+use crate::tls::{Connector, explain};
+
+/// A connection that reads and writes bytes.
+pub enum Transport {
+    /// Without TLS.
     Plain(TcpStream),
+    /// With TLS, after the handshake.
     Tls(Box<StreamOwned<ClientConnection, TcpStream>>),
 }
 
@@ -18,7 +22,7 @@ impl Transport {
     ///
     /// # Errors
     /// Nothing listens at `address`, the server is too slow, or either side refuses the other's certificate.
-    pub(in crate::cli) fn connect(
+    pub fn connect(
         at: &str,
         address: SocketAddr,
         tls: Option<&Connector>,
@@ -42,7 +46,7 @@ impl Transport {
     }
 
     /// Returns the socket, for setting its timeouts.
-    pub(in crate::cli) fn socket(&self) -> &TcpStream {
+    pub fn socket(&self) -> &TcpStream {
         match self {
             Self::Plain(socket) => socket,
             Self::Tls(stream) => &stream.sock,

@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use ringfort_client::Login;
 use ringfort_resp::internal::{ErrorClass, parse_redirect};
 use ringfort_resp::reply::Value;
 use tokio::time::{Instant, sleep};
@@ -13,7 +14,6 @@ use super::client::{BACK_OFF, exchange};
 use super::history::Kind;
 use super::{CheckError, FIRST_CONNECT_MAX, Options};
 use crate::conn::Conn;
-use crate::login::Login;
 use crate::reply::Reply;
 
 /// Timeout of one connection attempt.

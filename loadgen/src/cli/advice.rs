@@ -2,13 +2,13 @@
 
 use std::fmt::Write as _;
 
+use ringfort_client::Login;
 use ringfort_resp::internal::ErrorClass;
 
 use crate::load::Options;
 use crate::load::stats::Counts;
 use crate::load::workload::{Commands, ELEMENTS};
 use crate::load::ycsb::Form;
-use crate::login::Login;
 use crate::server;
 use crate::terminal::escape;
 

@@ -4,10 +4,11 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use ringfort_client::{TargetError, install_targets};
+
 use crate::compare::{self, Comparison, Figures, Options, Spread, Target};
 use crate::load::LoadError;
 use crate::load::timeline::Origin;
-use crate::target::{TargetError, install_targets};
 use crate::{load, report, server};
 
 use super::advice;

@@ -16,8 +16,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
+use ringfort_client::{TargetError, install_targets, is_url};
 
-use crate::target::{TargetError, install_targets, is_url};
 use crate::terminal::escape_json;
 
 /// Benchmark and check a server that speaks the Redis protocol.

@@ -9,15 +9,13 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
-use ringfort_loadgen::conn::{PASSWORD, USER};
-use ringfort_loadgen::internal::Login;
-use ringfort_loadgen::tls::Connector;
+use ringfort_client::tls::Connector;
+use ringfort_client::{Login, PASSWORD, Transport, USER};
 use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::{FrameScanner, Value, parse};
 use ringfort_resp::write_command;
 
 use super::find::resolve;
-use super::transport::Transport;
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
 use crate::config::reason;

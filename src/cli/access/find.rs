@@ -14,8 +14,7 @@ use std::sync::Once;
 
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
-use ringfort_loadgen::internal::{Login, install_targets};
-use ringfort_loadgen::tls;
+use ringfort_client::{Login, install_targets, tls};
 use ringfort_net::{LOOKUP_WAIT_MAX, SLOW_LOOKUP, resolver};
 use ringfort_wire::map::MapNode;
 use serde::de::DeserializeOwned;

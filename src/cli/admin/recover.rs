@@ -64,7 +64,7 @@ pub(in crate::cli) struct Args {
     #[arg(long, value_name = "DIR", requires = "skip")]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
-    tls: ringfort_loadgen::tls::Flags,
+    tls: ringfort_client::tls::Flags,
 }
 
 pub(in crate::cli) fn run(args: Args) -> anyhow::Result<()> {

@@ -9,8 +9,8 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use ringfort_client::Login;
 use ringfort_client::terminal::escape;
-use ringfort_loadgen::internal::Login;
 use ringfort_resp::{Value, commands};
 use ringfort_wire::acl::{DEFAULT_USER, OPEN_LINE, USERS_BYTES_MAX, USERS_MAX, User, check_name};
 

@@ -18,7 +18,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ringfort_loadgen::internal::Url;
+use ringfort_client::Url;
 
 use super::import::{Source, TlsFlags, is_ringfort};
 use super::load::Mapping;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use ringfort_loadgen::tls;
+use ringfort_client::tls;
 
 use crate::cli::access::client::Client;
 use crate::cli::access::find::{Target, connect, proxy_address, query_json, resolve};

@@ -113,7 +113,7 @@ impl MapNode {
     pub(super) fn address(&self) -> &str {
         self.tls_client
             .as_ref()
-            .filter(|_| ringfort_loadgen::tls::installed().is_some())
+            .filter(|_| ringfort_client::tls::installed().is_some())
             .unwrap_or(&self.client)
     }
 }

@@ -2,7 +2,7 @@
 
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
-use ringfort_loadgen::tls;
+use ringfort_client::tls;
 use ringfort_resp::internal::ErrorClass;
 use ringfort_wire::ClusterMap;
 use serde::de::DeserializeOwned;

@@ -1,7 +1,7 @@
 //! `ringfort users --reset-default` ends a lock-out. The peer secret authorizes it, so it needs no user's password.
 
 use anyhow::Context as _;
-use ringfort_loadgen::conn::{PASSWORD, login};
+use ringfort_client::{PASSWORD, login};
 use ringfort_wire::acl::{Change, DEFAULT_USER, Request};
 use ringfort_wire::internal::MetaChange;
 use ringfort_wire::level;

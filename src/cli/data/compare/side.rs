@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
-use ringfort_loadgen::tls;
+use ringfort_client::tls;
 use ringfort_resp::internal::{ErrorClass, Rejection, parse_redirect};
 use ringfort_resp::reply::Value;
 use ringfort_resp::write_command;

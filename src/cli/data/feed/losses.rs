@@ -10,8 +10,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ringfort_loadgen::internal::Url;
-use ringfort_loadgen::tls::{self, Connector};
+use ringfort_client::Url;
+use ringfort_client::tls::{self, Connector};
 use ringfort_resp::Value;
 use ringfort_store::DATABASES;
 use serde::{Deserialize, Serialize};

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use anyhow::Context as _;
 use clap::{Args as _, FromArgMatches as _};
-use ringfort_loadgen::internal::Url;
+use ringfort_client::Url;
 use ringfort_store::DATABASES;
 use ringfort_wire::PeerSecret;
 use serde_json::json;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
-use ringfort_loadgen::internal::Login;
+use ringfort_client::Login;
 use ringfort_proxy::server::{self, ProxyOptions, Running};
 use ringfort_resp::internal::ErrorClass;
 use ringfort_wire::following::databases_in;

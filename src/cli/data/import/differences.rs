@@ -1,8 +1,8 @@
 //! Reads the settings and users of the source: to take them over on request, or else to list how the cluster differs.
 
 use anyhow::Context as _;
+use ringfort_client::login;
 use ringfort_client::terminal::escape;
-use ringfort_loadgen::conn::login;
 use ringfort_wire::acl::DEFAULT_USER;
 use ringfort_wire::feed::BACKLOG_SIZE;
 use ringfort_wire::settings::{MAXMEMORY, PROTECTED_MODE, SENTINEL_NAMES};

@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use ringfort_client::Url;
 use ringfort_client::terminal::escape;
-use ringfort_loadgen::internal::Url;
-use ringfort_loadgen::tls::{self, Connector};
+use ringfort_client::tls::{self, Connector};
 use ringfort_resp::internal::ErrorClass;
 use ringfort_resp::reply::Value;
 use ringfort_ring::SLOTS;

@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::path::Path;
 
-use ringfort_loadgen::internal::{Url, UrlError};
+use ringfort_client::{Url, UrlError};
 
 /// Parses a source. Returns `None` if it is a file.
 ///

@@ -100,7 +100,7 @@ pub(super) fn prepare(
 impl FirstLoad for Load {
     fn write(&self, url: &str, peer_secret: Option<PeerSecret>) -> anyhow::Result<()> {
         // The environment may ask the tools for TLS, which the server's own port does not have.
-        ringfort_loadgen::internal::use_plain_connections();
+        ringfort_client::use_plain_connections();
         // Stdout has only the line that says that the server is ready.
         let progress = Progress::new(progress::Options::default(), Stdout::Data);
         let announce = |path: &PathBuf| self.notices.note(&format!("loading {}", path.display()));
