@@ -24,14 +24,14 @@ use crate::failpoint::{self, Point};
 use crate::log::{FsDisk, LastStop, Log, LogError, LogOptions, parse_stored_id};
 use anyhow::Context as _;
 use layout::{BOOT_FILE, LOCK_FILE, MAP_FILE, NODE_FILE};
-use ringfort_engine::internal::files::{self, PathContext as _};
+use ringfort_engine::internal::files::{self, PathContext as _, Readers, ReplaceOptions};
 use ringfort_engine::internal::names::{is_recordings, is_segment, parse_snapshot_name};
 use ringfort_ring::NodeId;
 use ringfort_wire::{ClusterMap, GroupId};
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 /// Suffix of the boot file after a planned stop.
@@ -97,16 +97,13 @@ fn read_identity(path: &Path) -> anyhow::Result<Option<Identity>> {
 /// Keeps other processes out of the data folder for as long as the returned file is open.
 fn lock(path: &Path) -> anyhow::Result<File> {
     let (shown, lock_path) = (path.display(), path.join(LOCK_FILE));
-    let lock =
-        File::options().create(true).truncate(false).write(true).open(&lock_path).at("open", &lock_path);
-    let lock = lock.with_context(|| format!("cannot write to the data folder {shown}"))?;
-    match rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
-        Err(rustix::io::Errno::WOULDBLOCK) => {
+    let opened = files::lock(&lock_path).at("open", &lock_path);
+    match opened.with_context(|| format!("cannot write to the data folder {shown}"))? {
+        Err(TryLockError::WouldBlock) => {
             anyhow::bail!("the data folder {shown} is in use by another process")
         }
-        locked => locked.map_err(io::Error::from).at("lock", &lock_path)?,
+        locked => Ok(locked.map_err(io::Error::from).at("lock", &lock_path)?),
     }
-    Ok(lock)
 }
 
 impl Folder {
@@ -419,35 +416,18 @@ pub(super) fn boot_id() -> Option<String> {
     id
 }
 
-/// Replaces a file atomically and durably: writes a temporary file, syncs it, renames it, and syncs the folder.
+/// Replaces a file atomically and durably.
 fn write_durably(folder: &Path, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
-    let (torn, rename, renamed) = match name {
-        NODE_FILE => (Point::NodeFileTorn, Point::NodeFileRename, Point::NodeFileRenamed),
-        MAP_FILE => (Point::MapFileTorn, Point::MapFileRename, Point::MapFileRenamed),
-        _ => (Point::BootFileTorn, Point::BootFileRename, Point::BootFileRenamed),
+    let failpoints = match name {
+        NODE_FILE => [Point::NodeFileTorn, Point::NodeFileRename, Point::NodeFileRenamed],
+        MAP_FILE => [Point::MapFileTorn, Point::MapFileRename, Point::MapFileRenamed],
+        _ => [Point::BootFileTorn, Point::BootFileRename, Point::BootFileRenamed],
     };
-    let replace = || -> io::Result<()> {
-        let (temporary, target) = (folder.join(format!("{name}.tmp")), folder.join(name));
-        // A leftover file may belong to another user or be a symbolic link, so remove it instead of writing to it.
-        files::remove_if_present(&temporary)?;
-        // Only the owner may read the file, because the map's settings contain the cluster's password.
-        let mut file = File::options()
-            .create_new(true)
-            .write(true)
-            .mode(0o600)
-            .open(&temporary)
-            .at("create", &temporary)?;
-        failpoint::note(|| format!("create {}", temporary.display()));
-        failpoint::torn(torn, bytes, |bytes| file.write_all(bytes).at("write", &temporary))?;
-        failpoint::note_write(&temporary, 0, bytes);
-        failpoint::note_sync("sync", &temporary, || file.sync_all().at("sync", &temporary))?;
-        failpoint::hit(rename)?;
-        fs::rename(&temporary, &target).at("rename", &temporary)?;
-        failpoint::note(|| format!("rename {} {}", temporary.display(), target.display()));
-        failpoint::hit(renamed)?;
-        failpoint::note_sync("sync-folder", folder, || files::sync(folder))
-    };
-    replace().with_context(|| format!("cannot write {}/{name}", folder.display()))
+    // The map's settings contain the cluster's password.
+    let options =
+        ReplaceOptions { readers: Readers::Owner, skips_syncs: false, failpoints: Some(failpoints) };
+    files::replace(&folder.join(name), &folder.join(format!("{name}.tmp")), bytes, options)
+        .with_context(|| format!("cannot write {}/{name}", folder.display()))
 }
 
 #[cfg(test)]

@@ -4,14 +4,12 @@
 use super::folder::layout::{NODE_FILE, SKIPS_FILE};
 use crate::meta::recover::INCARNATION_SHIFT;
 use anyhow::Context as _;
-use ringfort_engine::internal::files::{self, PathContext as _};
+use ringfort_engine::internal::files::{self, Readers, ReplaceOptions};
 use ringfort_engine::internal::skip::{LogPosition, Skip};
 use ringfort_ring::NodeId;
 use ringfort_wire::map::MapGroup;
-use std::fs::{self, File, Permissions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::{fs, io};
 
 /// Maximum number of skips in the file. The oldest are dropped first.
 const SKIPS_MAX: usize = 1024;
@@ -54,13 +52,7 @@ pub(crate) fn record(folder: &Path, group: &MapGroup, place: LogPosition) -> any
 
 fn write(folder: &Path, skips: &[Skip]) -> io::Result<()> {
     let temporary = folder.join(format!("{SKIPS_FILE}.{}.tmp", std::process::id()));
-    // In a container every run has the same process id, so an interrupted one may have left this name.
-    files::remove_if_present(&temporary)?;
-    let mut file = File::create_new(&temporary).at("create", &temporary)?;
-    // Make the file readable by all: the node may run as a different user than the operator.
-    file.set_permissions(Permissions::from_mode(0o644)).at("set the permissions of", &temporary)?;
-    file.write_all(&serde_json::to_vec_pretty(skips)?).at("write", &temporary)?;
-    file.sync_all().at("sync", &temporary)?;
-    fs::rename(&temporary, folder.join(SKIPS_FILE)).at("rename", &temporary)?;
-    files::sync(folder)
+    // The node may run as a different user than the operator.
+    let options = ReplaceOptions { readers: Readers::All, ..ReplaceOptions::default() };
+    files::replace(&folder.join(SKIPS_FILE), &temporary, &serde_json::to_vec_pretty(skips)?, options)
 }

@@ -1,8 +1,12 @@
-//! Errors of the file system that name their operation and their path.
+//! Operations on files, and errors that name their operation and their path.
 //!
 //! The standard library reports only "Permission denied". An operator needs to know what was tried, and on which file.
 
-use std::fs::{self, File};
+mod replace;
+
+pub use replace::{Readers, ReplaceOptions, rename_durably, replace};
+
+use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -29,6 +33,29 @@ impl<T> PathContext for io::Result<T> {
             io::Error::new(cause.kind(), PathError { operation, path: path.to_owned(), cause })
         })
     }
+}
+
+/// Undoes [`PathContext::at`], for a caller whose own message names the file.
+pub fn cause(error: io::Error) -> io::Error {
+    error.downcast::<PathError>().map_or_else(|error| error, |error| error.cause)
+}
+
+/// Takes an exclusive `flock` on `path` without waiting, and holds it until the returned file is closed. The file is
+/// created if it is missing, and keeps its content. The outer error is that of opening it, and names no path.
+pub fn lock(path: &Path) -> io::Result<Result<File, TryLockError>> {
+    let file = File::options().create(true).truncate(false).write(true).open(path)?;
+    Ok(file.try_lock().map(|()| file))
+}
+
+/// Like [`lock`], for a reader: the lock is shared, and the file is not created.
+pub fn lock_shared(path: &Path) -> io::Result<Result<File, TryLockError>> {
+    let file = File::open(path)?;
+    Ok(file.try_lock_shared().map(|()| file))
+}
+
+/// The folder that contains `path`.
+pub fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
 }
 
 /// The sorted names in `folder` that `is_wanted` accepts. Other entries are not even examined, so they may be unreadable.

@@ -9,7 +9,7 @@ use ringfort_engine::internal::files::{self, PathContext as _};
 use ringfort_engine::internal::skip::Skip;
 use ringfort_ring::NodeId;
 use ringfort_wire::ClusterMap;
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::io;
 use std::path::Path;
 
@@ -61,15 +61,11 @@ impl StoppedFolder {
 
 fn lock_shared(folder: &Path) -> anyhow::Result<Option<File>> {
     let path = folder.join(LOCK_FILE);
-    let file = match File::open(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        file => file.at("open", &path)?,
-    };
-    match rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockShared) {
-        Err(rustix::io::Errno::WOULDBLOCK) => {
+    match files::lock_shared(&path).at("open", &path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Ok(Err(TryLockError::WouldBlock)) => {
             anyhow::bail!("the data folder {} is in use: stop its node first", folder.display())
         }
-        locked => locked.map_err(io::Error::from).at("lock", &path)?,
+        opened => Ok(Some(opened?.map_err(io::Error::from).at("lock", &path)?)),
     }
-    Ok(Some(file))
 }

@@ -6,6 +6,7 @@ use std::os::fd::AsFd as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use ringfort_engine::internal::files::{self, folder_of};
 use ringfort_rdb::payload::Checksum;
 use ringfort_rdb::write::file::END;
 
@@ -88,9 +89,8 @@ impl RdbFile {
                 platform::link_unnamed(&self.file, &paths.temporary)?;
                 paths.is_named = true;
             }
-            fs::rename(&paths.temporary, &paths.target)?;
+            files::rename_durably(&paths.temporary, &paths.target).map_err(files::cause)?;
             paths.is_named = false;
-            File::open(folder_of(&paths.target))?.sync_all()?;
         }
         Ok(self.bytes)
     }
@@ -140,8 +140,4 @@ fn open(path: &Path) -> io::Result<(File, Option<Paths>)> {
         None => (options.create_new(true).open(&temporary)?, true),
     };
     Ok((file, Some(Paths { target, temporary, is_named })))
-}
-
-pub(super) fn folder_of(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."))
 }

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use ringfort_engine::internal::files::folder_of;
 use ringfort_resp::reply::Value;
 use ringfort_wire::{ClusterMap, GroupId, level};
 use serde_json::json;
 
-use super::file::{RdbFile, folder_of};
+use super::file::RdbFile;
 use super::writer::{Head, Server, Writer, Written};
 use crate::cli::admin::users;
 use crate::cli::terminal::output::grouped;

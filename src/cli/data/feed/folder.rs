@@ -8,11 +8,10 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use ringfort_wire::ClusterMap;
-use rustix::fs::{FlockOperation, flock};
 
 use crate::cli::access::find::description;
 use crate::log::FsDisk;
-use ringfort_engine::internal::files::{self, PathContext as _};
+use ringfort_engine::internal::files::{self, PathContext as _, ReplaceOptions};
 
 const LOCK: &str = "feed.lock";
 const SOCKET: &str = "feed.sock";
@@ -41,9 +40,8 @@ impl Folder {
         }
         let disk = FsDisk::open(path)?;
         fs::set_permissions(path, fs::Permissions::from_mode(0o700)).at("restrict", path)?;
-        let lock = File::create(path.join(LOCK)).at("create", &path.join(LOCK))?;
-        let is_locked = flock(&lock, FlockOperation::NonBlockingLockExclusive).is_ok();
-        anyhow::ensure!(is_locked, "another feed runs in {}", path.display());
+        let lock = files::lock(&path.join(LOCK)).at("create", &path.join(LOCK))?;
+        let Ok(lock) = lock else { anyhow::bail!("another feed runs in {}", path.display()) };
         let is_left =
             |name: &str| name == SOCKET || name.starts_with("backlog-") && name.ends_with(".removed");
         files::list(path, is_left)?.iter().try_for_each(|name| files::remove_if_present(&path.join(name)))?;
@@ -72,15 +70,13 @@ impl Folder {
             );
             return Ok(number);
         }
-        let (number, temporary) = (ringfort_net::system::random(), folder.join(TEMPORARY));
+        let number = ringfort_net::system::random();
         // A backlog without the identity may be that of any cluster.
         for name in files::list(folder, |name| name.starts_with("backlog-"))? {
             files::remove_if_present(&folder.join(name))?;
         }
-        fs::write(&temporary, format!("{cluster} {number:016x}\n")).at("write", &temporary)?;
-        files::sync(&temporary)?;
-        fs::rename(&temporary, &path).at("rename", &temporary)?;
-        files::sync(folder)?;
+        let ids = format!("{cluster} {number:016x}\n");
+        files::replace(&path, &folder.join(TEMPORARY), ids.as_bytes(), ReplaceOptions::default())?;
         Ok(number)
     }
 

@@ -125,9 +125,7 @@ impl FirstLoad for Load {
     }
 
     fn finish(&self) -> anyhow::Result<()> {
-        let loading = self.folder.join(LOADING_FILE);
-        fs::rename(&loading, self.folder.join(LOADED_FILE)).at("rename", &loading)?;
-        files::sync(&self.folder)?;
+        files::rename_durably(&self.folder.join(LOADING_FILE), &self.folder.join(LOADED_FILE))?;
         // Redis may still be running.
         warn_of_changes(&self.files, &self.folder, &self.notices);
         Ok(())

@@ -64,10 +64,9 @@ fn kept_path(options: &Options) -> Option<PathBuf> {
 /// Locks the file `name` in `folder`.
 fn lock(folder: &Path, name: &str, attempts: u32) -> anyhow::Result<File> {
     let path = folder.join(name);
-    let file = File::create(&path).at("create", &path)?;
     for _ in 0..attempts {
-        match file.try_lock() {
-            Ok(()) => return Ok(file),
+        match files::lock(&path).at("create", &path)? {
+            Ok(file) => return Ok(file),
             Err(TryLockError::WouldBlock) => process::pause(LOCK_PAUSE),
             Err(TryLockError::Error(error)) => bail!("cannot lock {}: {error}", folder.display()),
         }
