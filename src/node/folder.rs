@@ -21,9 +21,10 @@ pub(super) use rebuild::set_aside;
 pub(crate) use stopped::StoppedFolder;
 
 use crate::failpoint::{self, Point};
-use crate::log::{FsDisk, LastStop, Log, LogError, LogOptions, parse_stored_id};
+use crate::log::{FsDisk, LastStop, LogError, LogOptions, parse_stored_id};
 use anyhow::Context as _;
 use layout::{BOOT_FILE, LOCK_FILE, MAP_FILE, NODE_FILE};
+use ringfort_engine::internal::OfflineLog;
 use ringfort_engine::internal::files::{self, PathContext as _, Readers, ReplaceOptions};
 use ringfort_engine::internal::names::{is_recordings, is_segment, parse_snapshot_name};
 use ringfort_ring::NodeId;
@@ -36,8 +37,6 @@ use std::path::{Path, PathBuf};
 
 /// Suffix of the boot file after a planned stop.
 const CLEAN: &str = " clean";
-/// Bytes of log entries to copy at a time when the logs are redistributed among workers.
-const COPY_BYTES: usize = 8 << 20;
 
 /// The content of `node.json`: which node owns the folder, and how its logs are laid out.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -299,7 +298,7 @@ impl Folder {
         let mut targets = Vec::new();
         for worker in 0..workers {
             let path = layout::worker_path(&root, worker);
-            targets.push((Log::open(FsDisk::open(&path)?, options)?.0, path));
+            targets.push((OfflineLog::open(FsDisk::open(&path)?, options)?.0, path));
         }
         failpoint::hit(Point::RehomeBegin)?;
         for worker in 0..self.identity.workers {
@@ -312,22 +311,12 @@ impl Folder {
             if !has_log {
                 continue;
             }
-            let (log, groups) =
-                Log::open(FsDisk::open(&from)?, options).with_context(|| format!("in {}", from.display()))?;
+            let (log, groups) = OfflineLog::open(FsDisk::open(&from)?, options)
+                .with_context(|| format!("in {}", from.display()))?;
             for group in groups {
                 let (id, _) = parse_stored_id(group.group);
                 let (target, to) = &mut targets[usize::from(crate::worker::worker_of(GroupId(id), workers))];
-                target.stage_identity(group.group, &group.identity)?;
-                target.stage_mark(group.group, &group.mark, false)?;
-                let mut index = group.mark.index + 1;
-                while index <= group.last_index {
-                    let entries = log.read(group.group, index, group.last_index + 1, COPY_BYTES)?;
-                    index += entries.len() as u64;
-                    target.stage_entries(group.group, &entries)?;
-                    target.write()?;
-                }
-                target.stage_hard_state(group.group, &group.hard_state)?;
-                target.write()?;
+                target.copy_group(&log, &group)?;
                 copy_snapshots(&from, to, group.group)?;
                 failpoint::hit(Point::RehomeCopied)?;
             }
@@ -341,9 +330,7 @@ impl Folder {
         }
         // Sync all copies before `node.json` points to them. Writing that file is the atomic switch.
         for (mut log, path) in targets {
-            if let Some(job) = log.sync_job() {
-                job.run()?;
-            }
+            log.sync()?;
             files::sync(&path)?;
         }
         files::sync(&root)?;

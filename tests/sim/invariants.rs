@@ -6,7 +6,8 @@
 use crate::distributed::logs::Logs;
 use crate::options::Options;
 use crate::order::PrimaryOrder;
-use ringfort_engine::log::{LastStop, Log, LogOptions, MemDisk, Recovered, stored_id};
+use ringfort_engine::internal::OfflineLog;
+use ringfort_engine::log::{LastStop, LogOptions, MemDisk, Recovered, stored_id};
 use ringfort_engine::shard::invariants::{self as laws, Committed, View};
 use ringfort_engine::shard::membership::{Change, Membership};
 use ringfort_engine::shard::raft::{ENTRY_CHANGE, Message};
@@ -516,6 +517,6 @@ pub(crate) fn recover(disk: &MemDisk, needs_sync: bool) -> Result<BTreeMap<u16, 
         if needs_sync { (disk.synced(), LastStop::Machine) } else { (disk.written(), LastStop::Process) };
     let options = LogOptions { last_stop, ..LogOptions::default() };
     let (_, recovered) =
-        Log::open(image, options).map_err(|e| format!("a crash now would damage the log: {e}"))?;
+        OfflineLog::open(image, options).map_err(|e| format!("a crash now would damage the log: {e}"))?;
     Ok(recovered.into_iter().map(|r| (r.group, r)).collect())
 }

@@ -4,7 +4,7 @@
 //! re-exports them in its last line. Methods cannot be aliased, so they forward to their new names.
 
 use crate::clock::Now;
-use crate::log::Disk;
+use crate::log::{Disk, SyncJob};
 use crate::shard::fast_path::FastRead;
 use crate::shard::machine::PartitionMachine;
 use crate::shard::raft::{Message, Raft};
@@ -178,6 +178,11 @@ impl<D: Disk> WorkerCore<D> {
     /// Registers the link of a proxy of this version, and returns its id.
     pub fn link_open(&mut self) -> u64 {
         self.link_open_at(ringfort_wire::FEATURE_LEVEL)
+    }
+
+    /// [`Self::last_sync`] with the signature of version 0.1. Always returns `Some`.
+    pub fn take_last_sync(&mut self) -> Option<SyncJob<D>> {
+        Some(self.last_sync())
     }
 
     /// The former name of [`Self::has_quarantined_replicas`].

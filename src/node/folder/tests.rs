@@ -1,5 +1,5 @@
 use super::*;
-use crate::log::{HardState, Identity as ReplicaIdentity, LogEntry};
+use crate::log::{HardState, Identity as ReplicaIdentity, Log, LogEntry};
 use ringfort_testing::TempFolder;
 
 fn open(path: &Path, node: &NodeId, workers: u16, store_id: u128) -> anyhow::Result<Folder> {

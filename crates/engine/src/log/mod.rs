@@ -83,11 +83,13 @@
 #[cfg(test)]
 mod crash_tests;
 mod disk;
+mod dyn_disk;
 mod error;
 mod index;
 mod mem_disk;
 #[doc(hidden)]
 pub(crate) mod names;
+pub(crate) mod offline;
 mod pinned;
 pub(crate) mod read_only;
 mod record;
@@ -107,6 +109,7 @@ use crate::failpoint::{self, Point};
 use bytes::{Bytes, BytesMut};
 
 pub use disk::{Disk, DiskFile, FsDisk, FsFile};
+pub(crate) use dyn_disk::{Cast, DynDisk};
 pub use error::LogError;
 pub use mem_disk::{CrashImage, MemDisk, MemFile};
 #[doc(hidden)]
@@ -459,23 +462,18 @@ impl<D: Disk> Log<D> {
         let records_at = old_bytes + (WRITE_HEADER_BYTES + SEGMENT_HEADER_BYTES - start) as u64;
         let write = self.written + 1;
         self.fill_write_header(sequence, records_at, write, records_bytes);
-        let file = if is_new {
+        // Update the state in memory only after the write has succeeded, so that a failed write can be retried and the
+        // index never points at bytes that are not in the file.
+        let segment = if is_new {
             let header =
                 SegmentHeader { feature_level: self.options.feature_level, sequence, first_write: write };
             self.staging[..SEGMENT_HEADER_BYTES].copy_from_slice(&header.encode());
-            self.create_segment(sequence, start)?
+            let file = self.create_segment(sequence, start)?;
+            let segment = Segment { file, bytes: 0, first_write: write, last_write: write };
+            self.segments.entry(sequence).or_insert(segment)
         } else {
             self.append_segment(sequence, old_bytes, start)?
         };
-
-        // Update the state in memory only after the write has succeeded, so that a failed write can be retried and the
-        // index never points at bytes that are not in the file.
-        let segment = self.segments.entry(sequence).or_insert(Segment {
-            file,
-            bytes: 0,
-            first_write: write,
-            last_write: write,
-        });
         segment.bytes = records_at + records_bytes as u64;
         segment.last_write = write;
         self.written = write;
@@ -718,8 +716,13 @@ impl<D: Disk> Log<D> {
         Ok(file)
     }
 
-    fn append_segment(&mut self, sequence: u32, old_bytes: u64, start: usize) -> Result<D::File, LogError> {
-        let segment = self.segments.get(&sequence).ok_or(LogError::Failed)?;
+    fn append_segment(
+        &mut self,
+        sequence: u32,
+        old_bytes: u64,
+        start: usize,
+    ) -> Result<&mut Segment<D::File>, LogError> {
+        let segment = self.segments.get_mut(&sequence).ok_or(LogError::Failed)?;
         let bytes = &self.staging[start..];
         let write = |bytes: &[u8]| segment.file.write_at(old_bytes, bytes);
         let written = failpoint::hit(Point::LogAppend)
@@ -733,7 +736,7 @@ impl<D: Disk> Log<D> {
             }
             return Err(LogError::io("write", segment_name(sequence), error));
         }
-        Ok(segment.file.clone())
+        Ok(segment)
     }
 
     /// Adds the staged records, which were just written at `records_at`, to the index.

@@ -9,7 +9,7 @@ mod tests;
 
 use super::disk::Disk;
 use super::index::Location;
-use super::{Log, LogEntry, LogError, read_run, record};
+use super::{Cast, Log, LogEntry, LogError, read_run, record};
 use crate::failpoint::{self, Point};
 
 /// Maximum bytes of live entries that one [`Log::maintain`] copies out of an old segment. The last record may exceed
@@ -101,6 +101,10 @@ impl<D: Disk> RewriteJob<D> {
                 .map_err(|source| LogError::Unreadable { group, index, source: Box::new(source) })?;
         }
         Ok(RewriteRead { batch: self.batch, entries })
+    }
+
+    pub(crate) fn cast<E: Disk>(self, cast: &Cast<D, E>) -> RewriteJob<E> {
+        RewriteJob { file: (cast.file)(&self.file), batch: self.batch }
     }
 }
 

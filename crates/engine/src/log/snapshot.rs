@@ -44,6 +44,7 @@ use std::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 use ringfort_wire::level;
 
+use super::Cast;
 use super::LogError;
 use super::disk::{Disk, DiskFile};
 use super::names::{is_temporary, parse_snapshot_name, snapshot_name, temporary_name};
@@ -353,6 +354,13 @@ impl<D: Disk> Output<D> {
         self.bytes += bytes.len() as u64;
         Ok(())
     }
+
+    fn cast<E: Disk>(mut self, cast: &Cast<D, E>) -> Output<E> {
+        // The file passes to the new value, so dropping this one must not remove it.
+        let is_kept = std::mem::replace(&mut self.is_kept, true);
+        let (disk, file) = ((cast.disk)(&self.disk), (cast.file)(&self.file));
+        Output { disk, file, name: std::mem::take(&mut self.name), bytes: self.bytes, is_kept }
+    }
 }
 
 impl<D: Disk> Drop for Output<D> {
@@ -404,6 +412,10 @@ impl<D: Disk> SnapshotWriter<D> {
         self.output.append(&self.totals.encode())?;
         Ok(SnapshotJob { output: self.output, header: self.header })
     }
+
+    pub(crate) fn cast<E: Disk>(self, cast: &Cast<D, E>) -> SnapshotWriter<E> {
+        SnapshotWriter { output: self.output.cast(cast), header: self.header, totals: self.totals }
+    }
 }
 
 /// Receives a snapshot as raw bytes, in order, and verifies them as they arrive.
@@ -441,6 +453,10 @@ impl<D: Disk> IncomingSnapshot<D> {
     #[must_use]
     pub fn header(&self) -> Option<&SnapshotHeader> {
         self.verifier.header.as_ref()
+    }
+
+    pub(crate) fn cast<E: Disk>(self, cast: &Cast<D, E>) -> IncomingSnapshot<E> {
+        IncomingSnapshot { output: self.output.cast(cast), verifier: self.verifier }
     }
 }
 
@@ -493,6 +509,10 @@ impl<D: Disk> SnapshotJob<D> {
         synced.map_err(|error| LogError::io("sync the folder of", target, error))?;
         failpoint::pass(Point::SnapshotDurable);
         Ok(())
+    }
+
+    pub(crate) fn cast<E: Disk>(self, cast: &Cast<D, E>) -> SnapshotJob<E> {
+        SnapshotJob { output: self.output.cast(cast), header: self.header }
     }
 }
 
@@ -638,6 +658,12 @@ impl<D: Disk> SnapshotReader<D> {
 
     fn damaged(&self, what: &'static str) -> LogError {
         LogError::Damaged { file: self.name.clone(), offset: self.at, what }
+    }
+
+    pub(crate) fn cast<E: Disk>(self, cast: &Cast<D, E>) -> SnapshotReader<E> {
+        let Self { file, name, header, bytes, at, chunks_end, totals, expected, raw_at, verifier } = self;
+        let file = (cast.file)(&file);
+        SnapshotReader { file, name, header, bytes, at, chunks_end, totals, expected, raw_at, verifier }
     }
 }
 

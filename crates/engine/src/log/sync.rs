@@ -6,7 +6,7 @@ use std::io;
 use parking_lot::Mutex;
 
 use super::disk::{Disk, DiskFile};
-use super::{LogError, segment_name};
+use super::{Cast, LogError, segment_name};
 use crate::failpoint::{self, Point};
 use std::sync::Arc;
 
@@ -203,6 +203,16 @@ impl<D: Disk> SyncJob<D> {
 
     fn sync_folder(&self) -> Result<(), LogError> {
         self.disk.sync_folder().map_err(|error| LogError::io("sync the folder of", "the log", error))
+    }
+
+    pub(crate) fn cast<E: Disk>(mut self, cast: &Cast<D, E>) -> SyncJob<E> {
+        let Self { segment_bytes, has_new_names, through, delete_up_to, has_run, .. } = self;
+        // The request passes to the new job, so dropping this one must not withdraw it.
+        self.has_run = true;
+        let disk = (cast.disk)(&self.disk);
+        let shared = Arc::clone(&self.shared);
+        let files = self.files.iter().map(|(sequence, file)| (*sequence, (cast.file)(file))).collect();
+        SyncJob { disk, shared, files, segment_bytes, has_new_names, through, delete_up_to, has_run }
     }
 }
 

@@ -3,7 +3,7 @@
 //! A worker runs many groups on one thread. If each group wrote and sent for itself, the cost of I/O would grow with
 //! the number of partitions. So inputs are only queued as they arrive ([`WorkerCore::link_data`],
 //! [`WorkerCore::client_data`], [`WorkerCore::peer_frame`]), and a *turn* then does the work of all groups together.
-//! The core opens no socket and starts no thread. It reaches files only through [`Disk`], and hands syncs and other
+//! The core opens no socket and starts no thread. It reaches files only through [`Disk`](crate::log::Disk), and hands syncs and other
 //! slow work to the *shell* (`shell.rs`, which owns the sockets and threads) as [`Job`]s.
 //!
 //! A *peer* is another node, a *link* is a proxy's connection, and a *client* is connected to the node's own port. A
@@ -54,6 +54,7 @@ mod fence;
 mod finisher_log;
 mod groups;
 mod hubs;
+mod interface;
 mod jobs;
 mod kept_replies;
 mod largest_keys;
@@ -85,6 +86,7 @@ mod transactions;
 
 pub use backups::{BackupPiece, BackupRead};
 use groups::Groups;
+pub use interface::WorkerCore;
 pub use jobs::{Job, JobDone};
 use lifecycle::Lifecycle;
 use log_writer::LogWriter;
@@ -100,7 +102,7 @@ use super::ports::PortTable;
 use super::shared::{Shared, View};
 use super::status::{DatabaseSizes, WorkerStatus};
 use crate::clock::{Clock, Now};
-use crate::log::{Disk, Log, LogEntry, LogError, LogOptions, SyncJob};
+use crate::log::{DynDisk, Log, LogEntry, LogError, LogOptions, SyncJob};
 use crate::shard::limits::Limits;
 use crate::shard::raft::{EntryReader, FastMessage, Message, TICK_MS};
 use crate::shard::reads::ExecutedReads;
@@ -112,7 +114,7 @@ use ringfort_session::meta_requests::MetaRequests;
 use ringfort_session::random::Random;
 use ringfort_wire::frame::{Reader, WireError};
 use ringfort_wire::leads::Leads;
-use ringfort_wire::{ClusterMap, GroupId, settings};
+use ringfort_wire::{ClusterMap, settings};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -163,13 +165,16 @@ pub struct WorkerOptions {
     pub limits: Limits,
 }
 
+/// Sends bytes to one worker of a node.
+type SendToPeer<'a> = dyn FnMut(&NodeId, u16, &[u8]) + 'a;
+
 /// Reads the entries of one replica.
-struct LogReader<D: Disk> {
-    log: Rc<RefCell<Log<D>>>,
+struct LogReader {
+    log: Rc<RefCell<Log<DynDisk>>>,
     stored_id: u16,
 }
 
-impl<D: Disk> EntryReader for LogReader<D> {
+impl EntryReader for LogReader {
     fn read(&self, _: u16, lo: u64, hi: u64, bytes_max: usize) -> Result<Vec<LogEntry>, String> {
         let read = self.log.borrow().read(self.stored_id, lo, hi, bytes_max);
         read.map_err(|error| snapshots::cause(&error))
@@ -187,8 +192,8 @@ struct RateSample {
     commands: u64,
 }
 
-/// One worker: the replicas of its partitions, and everything that drives them.
-pub struct WorkerCore<D: Disk> {
+/// The state behind a [`WorkerCore`], which documents the methods that it passes on.
+struct Core {
     options: WorkerOptions,
     shared: Arc<Shared>,
     view: View,
@@ -215,16 +220,16 @@ pub struct WorkerCore<D: Disk> {
     awaits_commits_until: u64,
 
     // The disk.
-    log: Rc<RefCell<Log<D>>>,
+    log: Rc<RefCell<Log<DynDisk>>>,
     log_writer: LogWriter,
     disk_space: disk_space::DiskSpace,
     compaction: compaction::Compaction,
     durability: durability::Durability,
-    snapshots: Snapshots<D>,
-    backups: backups::Backups<D>,
+    snapshots: Snapshots,
+    backups: backups::Backups,
     feeds: feeds::Feeds,
     /// Blocking work that the shell has not taken yet.
-    jobs: Vec<Job<D>>,
+    jobs: Vec<Job<DynDisk>>,
 
     // Commands.
     clients: WorkerClients,
@@ -267,63 +272,28 @@ pub struct WorkerCore<D: Disk> {
     reports_timings: bool,
 }
 
-impl<D: Disk> std::fmt::Debug for WorkerCore<D> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("WorkerCore").field("worker", &self.options.worker).finish_non_exhaustive()
-    }
-}
-
-impl<D: Disk> WorkerCore<D> {
-    /// Sets the callback that wakes the worker for a turn. It may be called from any thread.
-    pub fn set_wake(&self, wake: impl Fn() + Send + Sync + 'static) {
-        self.clients.set_wake(wake);
-    }
-
-    /// The state that all workers of the node share.
-    pub fn shared(&self) -> &Arc<Shared> {
-        &self.shared
-    }
-
-    /// Whether any replica on this worker is quarantined.
-    pub fn has_quarantined_replicas(&self) -> bool {
-        !self.quarantine.is_empty()
-    }
-
-    /// This worker's running replica of a group, if it has one.
-    pub fn group(&self, id: GroupId) -> Option<&Group> {
-        self.groups.get(id.0)
-    }
-
-    /// All running replicas on this worker.
-    pub fn groups(&self) -> impl Iterator<Item = &Group> {
-        self.groups.iter()
-    }
-
+impl Core {
     /// Schedules a group for the next Raft round.
     fn schedule(&mut self, group: u16) {
         self.run_queue.push(group);
     }
 
-    /// Number of workers of a node, or 1 while that is unknown.
-    pub fn peer_workers(&self, node: &NodeId) -> u16 {
+    fn peer_workers(&self, node: &NodeId) -> u16 {
         self.ports.peer_workers(node).max(1)
     }
 
-    /// Records that a node is reachable, has `workers` workers, and knows feature levels up to `level`.
-    pub fn peer_up_at(&mut self, node: NodeId, workers: u16, level: u16) {
+    fn peer_up_at(&mut self, node: NodeId, workers: u16, level: u16) {
         self.mark_active();
         self.ports.peer_up(node, workers, level);
         // The node may have missed announcements while it was unreachable.
         self.announcements.is_due = true;
     }
 
-    /// Records that a node is no longer reachable.
-    pub fn peer_down(&mut self, node: &NodeId) {
+    fn peer_down(&mut self, node: &NodeId) {
         self.peer_worker_down(node, 0);
     }
 
-    /// Records that the link to one worker of a node broke. Messages in flight may be lost.
-    pub fn peer_worker_down(&mut self, node: &NodeId, worker: u16) {
+    fn peer_worker_down(&mut self, node: &NodeId, worker: u16) {
         self.mark_active();
         self.ports.forget_peer(node, worker);
         self.lose_read_index_requests(node);
@@ -336,12 +306,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Handles a frame from a worker of another node.
-    ///
-    /// # Errors
-    /// The frame is malformed. The caller drops the link.
-    #[doc(hidden)]
-    pub fn handle_peer_frame(&mut self, kind: FrameKind, body: &[u8], now: Now) -> Result<(), WireError> {
+    fn handle_peer_frame(&mut self, kind: FrameKind, body: &[u8], now: Now) -> Result<(), WireError> {
         // Count overdue ticks before the message. Counted after it, they would shorten the time for which this voter
         // supports its leader, on which the leader's lease relies.
         self.pass_time(now);
@@ -394,14 +359,12 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Passes the pending frames for each worker of each node to `send`.
-    pub fn send_raft_output(&mut self, send: impl FnMut(&NodeId, u16, &[u8])) {
+    fn send_raft_output(&mut self, send: &mut SendToPeer<'_>) {
         let holds_answers = self.holds_answers();
         self.ports.send_to_peers(holds_answers, send);
     }
 
-    /// Whether a turn would have work to do.
-    pub fn wants_turn(&self) -> bool {
+    fn wants_turn(&self) -> bool {
         !self.run_queue.is_empty()
             || !self.batch.is_empty()
             || !self.fast_path.clients.is_empty()
@@ -419,11 +382,7 @@ impl<D: Disk> WorkerCore<D> {
             || self.has_background_work()
     }
 
-    /// Runs one turn, which processes all input since the last one. The module's documentation lists the steps.
-    ///
-    /// # Errors
-    /// The worker cannot continue (damaged data, a failed sync). The process must stop.
-    pub fn turn(&mut self, clock: &dyn Clock) -> anyhow::Result<()> {
+    fn turn(&mut self, clock: &dyn Clock) -> anyhow::Result<()> {
         if self.view.map_after_split().is_some() {
             self.follow_split(clock.now());
         }
@@ -585,29 +544,14 @@ impl<D: Disk> WorkerCore<D> {
         self.ports.end_turn(started.boot_us + took_us, took_us);
     }
 
-    /// Takes the jobs for the shell's background threads.
-    pub fn take_jobs(&mut self) -> Vec<Job<D>> {
-        std::mem::take(&mut self.jobs)
-    }
-
-    /// Returns the job that makes the log durable at a planned stop.
-    pub fn last_sync(&mut self) -> SyncJob<D> {
+    fn last_sync(&mut self) -> SyncJob<DynDisk> {
         if let Err(error) = self.record_commits() {
             ringfort_net::event!(WARN, %error, "the last commit indexes are not written to the log");
         }
         self.log.borrow_mut().last_sync_job()
     }
 
-    /// [`WorkerCore::last_sync`] with the signature of version 0.1. Always returns `Some`.
-    pub fn take_last_sync(&mut self) -> Option<SyncJob<D>> {
-        Some(self.last_sync())
-    }
-
-    /// Handles the result of a finished [`Job`].
-    ///
-    /// # Errors
-    /// A sync failed, so the contents of the disk are unknown. The process must stop.
-    pub fn job_done(&mut self, done: JobDone<D>) -> anyhow::Result<()> {
+    fn job_done(&mut self, done: JobDone<DynDisk>) -> anyhow::Result<()> {
         match done {
             JobDone::Synced(result) => {
                 // Never retry a failed sync: the kernel may have dropped the dirty pages, and a second sync would
@@ -642,14 +586,7 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Advances the worker by `ticks` ticks, and does the periodic work that is due.
-    ///
-    /// [`WorkerCore::pass_time`] decides when to call this. Only the last of the ticks may be a multiple of the idle
-    /// interval, or periodic work would be skipped.
-    ///
-    /// # Errors
-    /// The log cannot be maintained. The process must stop.
-    pub fn tick(&mut self, ticks: u64, now: Now) -> anyhow::Result<()> {
+    fn tick(&mut self, ticks: u64, now: Now) -> anyhow::Result<()> {
         self.ticks += ticks;
         self.libraries_allowance = Default::default();
         let is_beat = self.is_beat();
@@ -788,8 +725,7 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Records the duration of a log sync, µs.
-    pub fn sync_took(&mut self, us: u64) {
+    fn sync_took(&mut self, us: u64) {
         self.status.syncs.record(us);
     }
 
@@ -831,8 +767,7 @@ impl<D: Disk> WorkerCore<D> {
         );
     }
 
-    /// Starts transferring every leadership, for a planned stop. Ticks retry until [`WorkerCore::has_left`].
-    pub fn leave(&mut self) {
+    fn leave(&mut self) {
         self.is_leaving = true;
         self.awaits_commits_until = self.ticks + commit_records::STOP_WAIT_TICKS;
         self.local_hub.hub.stop_claims();
@@ -858,9 +793,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Whether the worker may stop: it leads no group that another replica could lead, and no popped element is still
-    /// on its way to a client. It also waits briefly to learn whether its last entries are committed.
-    pub fn has_left(&self) -> bool {
+    fn has_left(&self) -> bool {
         !self.has_claims()
             && !self.awaits_commits()
             && !self.groups.iter().any(|g| g.raft().is_leader() && !g.raft().is_singleton())

@@ -71,6 +71,11 @@ pub struct ShellOptions {
 /// # Errors
 /// The worker's data cannot be read, or the worker cannot continue. The process must stop.
 pub fn run(options: ShellOptions, ready: impl FnOnce()) -> anyhow::Result<()> {
+    run_dyn(options, Box::new(ready))
+}
+
+/// Has no type parameter, so that the shell is compiled in this crate and not in the caller's.
+fn run_dyn(options: ShellOptions, ready: Box<dyn FnOnce() + '_>) -> anyhow::Result<()> {
     let disk = FsDisk::open(&options.folder)?;
     let mut core =
         WorkerCore::new(options.core.clone(), Arc::clone(&options.shared), &options.map, disk.clone())?;

@@ -18,7 +18,6 @@ use crate::log::{Identity, LastStop, Standing};
 use crate::meta::partitions_named;
 use crate::node::StoppedFolder;
 use crate::shard::backup::internal::{StoredCut, StoredLog, StoredPartitions, StoredReplica};
-use ringfort_engine::internal::ReadOnlyDisk;
 
 /// The difference between the clocks of two nodes that is allowed for; see [`StoredPartitions::cut`].
 const CLOCK_SKEW_MS: u64 = 1_000;
@@ -43,7 +42,7 @@ pub(super) struct FolderArgs {
 struct Reader<'a> {
     folder: &'a StoppedFolder,
     /// By worker.
-    logs: &'a [Result<StoredLog<ReadOnlyDisk>, String>],
+    logs: &'a [Result<StoredLog, String>],
     progress: &'a Progress,
     /// The newest known map with the partitions that the node ran.
     map: ClusterMap,
@@ -162,7 +161,7 @@ impl<'a> Reader<'a> {
         None
     }
 
-    fn read_partitions(&mut self) -> StoredPartitions<'a, ReadOnlyDisk> {
+    fn read_partitions(&mut self) -> StoredPartitions<'a> {
         let mut partitions = StoredPartitions::new(self.map.partitions, self.map.implied_tags().clone());
         let mut by_loss: BTreeMap<String, Vec<u16>> = BTreeMap::new();
         for partition in self.map.partitions.iter() {
@@ -184,7 +183,7 @@ impl<'a> Reader<'a> {
         partitions
     }
 
-    fn replica(&self, group: GroupId) -> Result<Option<StoredReplica<'a, ReadOnlyDisk>>, String> {
+    fn replica(&self, group: GroupId) -> Result<Option<StoredReplica<'a>>, String> {
         let found = StoredReplica::find(self.logs, &self.folder.map, &self.folder.node, group)?;
         let Some(mut replica) = found else { return Ok(None) };
         replica.skips = &self.folder.skips;

@@ -14,7 +14,6 @@ pub use cut::StoredCut;
 pub use replica::{StoredLog, StoredReplica};
 
 use super::replay::apply;
-use crate::log::Disk;
 use crate::shard::machine::{PartitionMachine, Turns};
 use history::{History, Source, steps_of, writes_in};
 use ringfort_ring::internal::ImpliedTags;
@@ -25,14 +24,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The partitions of a stopped node that can be read. Errors are texts for the operator.
 #[derive(Debug)]
-pub struct StoredPartitions<'a, D: Disk> {
+pub struct StoredPartitions<'a> {
     count: PartitionCount,
     tags: ImpliedTags,
-    replicas: BTreeMap<PartitionId, StoredReplica<'a, D>>,
+    replicas: BTreeMap<PartitionId, StoredReplica<'a>>,
     history: History,
 }
 
-impl<'a, D: Disk> StoredPartitions<'a, D> {
+impl<'a> StoredPartitions<'a> {
     /// Starts without any of a cluster's `count` partitions.
     pub fn new(count: PartitionCount, tags: ImpliedTags) -> Self {
         Self { count, tags, replicas: BTreeMap::new(), history: History::default() }
@@ -42,7 +41,7 @@ impl<'a, D: Disk> StoredPartitions<'a, D> {
     ///
     /// # Errors
     /// The replica is damaged, or of a later version. It is not added.
-    pub fn add(&mut self, partition: PartitionId, replica: StoredReplica<'a, D>) -> Result<(), String> {
+    pub fn add(&mut self, partition: PartitionId, replica: StoredReplica<'a>) -> Result<(), String> {
         self.history.replay(partition, replica.restore(&self.tags, self.count, partition)?, &replica)?;
         self.replicas.insert(partition, replica);
         Ok(())

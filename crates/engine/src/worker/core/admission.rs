@@ -1,7 +1,6 @@
 //! Passes the writes of proxies to their groups, once their link [has room](crate::worker::replies::admission) for the replies.
 
-use super::WorkerCore;
-use crate::log::Disk;
+use super::Core;
 use crate::shard::backpressure::may_return_data;
 use crate::shard::{Group, Origin, Ports as _, Submission};
 use crate::worker::replies::admission::DelayedWrite;
@@ -9,7 +8,7 @@ use ringfort_wire::GroupId;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::request::Status;
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Submits or delays a write or skip that has arrived on a link.
     #[inline]
     pub(super) fn admit_write(&mut self, group: GroupId, kind: OpKind, write: Submission<'_>) {

@@ -5,9 +5,8 @@
 //! they notice silence. An idle proxy gets nothing.
 
 use super::finisher_log::FinisherLog;
-use super::{PUBLISH_TICKS, WorkerCore};
+use super::{Core, PUBLISH_TICKS};
 use crate::clock::Now;
-use crate::log::Disk;
 use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
 use crate::worker::totals::Totals;
@@ -68,7 +67,7 @@ fn announced_term(group: &Group) -> Option<LeaderTerm> {
         .then(|| LeaderTerm { incarnation: group.incarnation(), term: raft.term() })
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Sends the announcements that are due.
     #[inline]
     pub(super) fn send_announcements(&mut self, now: Now) {

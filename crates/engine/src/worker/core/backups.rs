@@ -6,9 +6,9 @@
 //! - The worker's thread reads no pinned bytes, and does not close a pinned file: either may block.
 
 use super::start::machine_index;
-use super::{Job, WorkerCore};
+use super::{Core, Job};
 use crate::clock::Now;
-use crate::log::{Disk, Pinned, parse_stored_id, stored_id};
+use crate::log::{Disk, DynDisk, Pinned, parse_stored_id, stored_id};
 use crate::shard::raft::TICK_MS;
 use crate::shard::{Origin, Ports as _, Submission, machine};
 use ringfort_resp::{Protocol, ReplyWriter};
@@ -17,6 +17,7 @@ use ringfort_wire::GroupId;
 use ringfort_wire::backup::{PIECE_BYTES_MAX, Request};
 use ringfort_wire::internal::split::{splits_of, without_splits};
 use std::collections::BTreeMap;
+use std::marker::PhantomData;
 use std::sync::Arc;
 
 /// Time after which a pin that was not renewed is dropped.
@@ -37,28 +38,30 @@ const UNSAVED: &str = "ERR this replica is still writing its first snapshot afte
 const GONE: &str = "ERR this replica no longer has the partition as it was at the cut";
 
 /// The pins of a worker's replicas, and the reads of them.
-pub(super) struct Backups<D: Disk> {
+#[derive(Default)]
+pub(super) struct Backups {
     /// By the group's id on disk, which tells a parent from its children, and by backup.
-    pins: BTreeMap<(u16, u64), Pin<D>>,
+    pins: BTreeMap<(u16, u64), Pin>,
     /// The reads that the shell has not taken yet.
-    new_reads: Vec<BackupRead<D>>,
+    new_reads: Vec<BackupRead<DynDisk>>,
     reads_in_flight: usize,
 }
 
-struct Pin<D: Disk> {
-    files: Arc<Pinned<D>>,
+struct Pin {
+    files: Arc<Pinned<DynDisk>>,
     /// The worker's tick count when the pin was last made, renewed or read.
     used_ticks: u64,
 }
 
 /// A read of pinned bytes. The shell runs it on another thread, and passes the result to
-/// [`WorkerCore::backup_read_done`].
+/// [`WorkerCore::backup_read_done`](crate::worker::WorkerCore::backup_read_done).
 #[derive(Debug)]
 pub struct BackupRead<D: Disk> {
     origin: Origin,
-    files: Arc<Pinned<D>>,
+    files: Arc<Pinned<DynDisk>>,
     offset: u64,
     bytes: usize,
+    disk: PhantomData<fn() -> D>,
 }
 
 /// The outcome of a [`BackupRead`].
@@ -66,12 +69,6 @@ pub struct BackupRead<D: Disk> {
 pub struct BackupPiece {
     origin: Origin,
     reply: Vec<u8>,
-}
-
-impl<D: Disk> Default for Backups<D> {
-    fn default() -> Self {
-        Self { pins: BTreeMap::new(), new_reads: Vec::new(), reads_in_flight: 0 }
-    }
 }
 
 impl<D: Disk> BackupRead<D> {
@@ -85,17 +82,20 @@ impl<D: Disk> BackupRead<D> {
         }
         BackupPiece { origin: self.origin, reply }
     }
+
+    pub(super) fn cast<E: Disk>(self) -> BackupRead<E> {
+        let Self { origin, files, offset, bytes, .. } = self;
+        BackupRead { origin, files, offset, bytes, disk: PhantomData }
+    }
 }
 
-impl<D: Disk> WorkerCore<D> {
-    /// Takes the reads of pinned bytes that have been requested since the last call.
+impl Core {
     #[inline]
-    pub fn take_backup_reads(&mut self) -> Vec<BackupRead<D>> {
+    pub(super) fn take_backup_reads(&mut self) -> Vec<BackupRead<DynDisk>> {
         std::mem::take(&mut self.backups.new_reads)
     }
 
-    /// Answers a read of pinned bytes.
-    pub fn backup_read_done(&mut self, piece: BackupPiece) {
+    pub(super) fn backup_read_done(&mut self, piece: BackupPiece) {
         self.backups.reads_in_flight -= 1;
         self.ports.reply_owned(piece.origin, piece.reply);
     }
@@ -220,14 +220,20 @@ impl<D: Disk> WorkerCore<D> {
         }
         pin.used_ticks = self.ticks;
         let bytes = bytes.min(PIECE_BYTES_MAX as u64) as usize;
-        backups.new_reads.push(BackupRead { origin, files: Arc::clone(&pin.files), offset, bytes });
+        backups.new_reads.push(BackupRead {
+            origin,
+            files: Arc::clone(&pin.files),
+            offset,
+            bytes,
+            disk: PhantomData,
+        });
         backups.reads_in_flight += 1;
         Ok(())
     }
 
     /// Drops the pins of backups that have died, and on a full disk those that keep removed files.
     pub(super) fn expire_pins(&mut self) {
-        let is_over = |&(&(id, _), pin): &(&(u16, u64), &Pin<D>)| {
+        let is_over = |&(&(id, _), pin): &(&(u16, u64), &Pin)| {
             self.ticks > pin.used_ticks + PIN_MS / TICK_MS
                 || self.is_disk_full()
                     && pin
@@ -245,8 +251,7 @@ impl<D: Disk> WorkerCore<D> {
         over.into_iter().for_each(|(id, backup)| self.unpin(id, backup));
     }
 
-    /// The number of pins that backups have on this worker's replicas.
-    pub fn pins_len(&self) -> usize {
+    pub(super) fn pins_len(&self) -> usize {
         self.backups.pins.len()
     }
 }

@@ -1,9 +1,8 @@
 //! Serves the clients of the node's own port on the general path, and forwards their commands to the workers that own
 //! the keys.
 
-use super::{WorkerCore, scans};
+use super::{Core, scans};
 use crate::clock::Now;
-use crate::log::Disk;
 use crate::shard::backup::is_backup_request;
 use crate::shard::{Access, Group, Origin, Ports as _, Submission};
 use crate::worker::deferred::{DeferredCommand, Destination};
@@ -29,9 +28,12 @@ const SCHEDULED_BYTES_MAX: usize = 64 << 10;
 const PARTITION_MISSED: &[u8] =
     b"-ERR a partition has changed its leader and was left out; repeat the command on all primaries\r\n";
 
-impl<D: Disk> WorkerCore<D> {
-    /// Registers a new client, and returns its id.
-    pub fn client_open(&mut self, permit: clients::ConnectionPermit, address: &clients::Address) -> u64 {
+impl Core {
+    pub(super) fn client_open(
+        &mut self,
+        permit: clients::ConnectionPermit,
+        address: &clients::Address,
+    ) -> u64 {
         let session = Session::new(Mode::Node, permit, address, self.clients.clone());
         let port = address.local.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
         let worker = self.options.worker;
@@ -55,15 +57,13 @@ impl<D: Disk> WorkerCore<D> {
         client
     }
 
-    /// Records that a client uses TLS, so that it is given the nodes' TLS addresses.
-    pub fn client_set_tls(&mut self, client: u64) {
+    pub(super) fn client_set_tls(&mut self, client: u64) {
         if let Some(state) = self.ports.clients.get_mut(client) {
             state.session.set_tls();
         }
     }
 
-    /// Removes a client. Its commands are still executed, but their replies are dropped.
-    pub fn client_close(&mut self, client: u64) {
+    pub(super) fn client_close(&mut self, client: u64) {
         // Execute the input that was waiting for the turn: a client may send a write and close at once.
         if let Some(then) = self.ports.clients.get(client).and_then(|state| state.scheduled_at) {
             self.run_general_path(client, then);
@@ -92,8 +92,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Handles bytes received from a client.
-    pub fn client_data(&mut self, client: u64, bytes: &[u8], now: Now) {
+    pub(super) fn client_data(&mut self, client: u64, bytes: &[u8], now: Now) {
         self.mark_active();
         self.clients.set_now(now.boot_us);
         self.clients.set_wall(now.wall_ms.saturating_mul(1000));
@@ -103,8 +102,7 @@ impl<D: Disk> WorkerCore<D> {
         self.schedule_client(client, now);
     }
 
-    /// Records that a client has closed its sending side. The connection ends once all its replies are sent.
-    pub fn client_end_input(&mut self, client: u64) {
+    pub(super) fn client_end_input(&mut self, client: u64) {
         if let Some(state) = self.ports.clients.get_mut(client) {
             state.session.end_input();
         }
@@ -372,21 +370,17 @@ impl<D: Disk> WorkerCore<D> {
         self.ports.part_if_led(gather, Gather::empty(Join::everywhere(command, 0, true), protocol))
     }
 
-    /// The bytes to send to a client, and whether its connection ends after them. Report what was sent with
-    /// [`WorkerCore::client_sent`].
-    pub fn client_output(&mut self, client: u64) -> Option<(&[u8], bool)> {
+    pub(super) fn client_output(&mut self, client: u64) -> Option<(&[u8], bool)> {
         let state = self.ports.clients.get_mut(client)?;
         let is_over = state.session.is_over();
         Some((state.session.output(), is_over))
     }
 
-    /// Whether the client's output leaves at the [pace](ringfort_net::pace) of large replies.
-    pub fn client_is_bulk(&mut self, client: u64) -> bool {
+    pub(super) fn client_is_bulk(&mut self, client: u64) -> bool {
         self.ports.clients.get_mut(client).is_some_and(|state| state.session.is_bulk())
     }
 
-    /// Drops `count` sent bytes from the client's output, and resumes decoding if that made room.
-    pub fn client_sent(&mut self, client: u64, count: usize, now: Now) {
+    pub(super) fn client_sent(&mut self, client: u64, count: usize, now: Now) {
         let Some(state) = self.ports.clients.get_mut(client) else { return };
         state.session.sent(count);
         if state.wants_next() {
@@ -394,26 +388,22 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Whether the client's session [has ended while it may still be writing](Session::is_dismissed).
-    pub(in crate::worker) fn client_is_dismissed(&self, client: u64) -> bool {
+    pub(super) fn client_is_dismissed(&self, client: u64) -> bool {
         self.ports.clients.get(client).is_some_and(|state| state.session.is_dismissed())
     }
 
-    /// Whether the client is in a blocking command.
-    pub fn client_is_waiting(&self, client: u64) -> bool {
+    pub(super) fn client_is_waiting(&self, client: u64) -> bool {
         self.ports.clients.get(client).is_some_and(|state| state.session.is_blocked())
     }
 
-    /// Whether the client's socket should be read.
-    pub fn client_wants_input(&mut self, client: u64) -> bool {
+    pub(super) fn client_wants_input(&mut self, client: u64) -> bool {
         self.ports.clients.get_mut(client).is_some_and(|state| match state.scheduled_at {
             Some(_) => state.session.takes_more(SCHEDULED_BYTES_MAX),
             None => !state.is_held && state.session.wants_input(),
         })
     }
 
-    /// Takes the clients that may have output, and resumes those that can run their next command.
-    pub fn take_touched_clients(&mut self, now: Now) -> Vec<u64> {
+    pub(super) fn take_touched_clients(&mut self, now: Now) -> Vec<u64> {
         if !self.ports.departed_clients.is_empty() {
             self.process_departed_clients();
         }
@@ -436,8 +426,7 @@ impl<D: Disk> WorkerCore<D> {
         touched
     }
 
-    /// Handles a message from another worker of this node.
-    pub fn worker_message(&mut self, message: WorkerMessage, now: Now) {
+    pub(super) fn worker_message(&mut self, message: WorkerMessage, now: Now) {
         if !matches!(&message, WorkerMessage::Batch(batch) if batch.is_quiet()) {
             self.mark_active();
         }
@@ -507,8 +496,7 @@ impl<D: Disk> WorkerCore<D> {
         self.ports.workers.reuse(batch);
     }
 
-    /// Takes the messages for the node's other workers, at most one for each.
-    pub fn take_worker_output(&mut self) -> Vec<(u16, WorkerMessage)> {
+    pub(super) fn take_worker_output(&mut self) -> Vec<(u16, WorkerMessage)> {
         self.ports.workers.take()
     }
 }

@@ -3,14 +3,14 @@
 //! Raft writes a commit index only together with later entries. The last write of a quiet partition would therefore never
 //! show as committed in the data folder, which is all that `ringfort backup --data-dir` can see.
 
-use super::WorkerCore;
-use crate::log::{Disk, HardState, LogError};
+use super::Core;
+use crate::log::{HardState, LogError};
 use crate::shard::raft::HEARTBEAT_TICKS;
 
 /// Longest that a stopping worker waits for its leaders' commit indexes, which come with the next heartbeats.
 pub(super) const STOP_WAIT_TICKS: u64 = 2 * HEARTBEAT_TICKS as u64;
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Whether a stopping worker has entries whose commit it may still learn of.
     pub(super) fn awaits_commits(&self) -> bool {
         self.ticks < self.awaits_commits_until

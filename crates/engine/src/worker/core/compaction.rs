@@ -11,8 +11,7 @@
 //! None of this is recorded. After a crash the worker finds the space short again, and starts another compaction.
 
 use super::disk_space::GRACE_TICKS;
-use super::{HOUSEKEEPING_TICKS, WorkerCore};
-use crate::log::Disk;
+use super::{Core, HOUSEKEEPING_TICKS};
 use crate::shard::Group;
 
 /// A file system frees nothing less than a block.
@@ -53,7 +52,7 @@ impl Compaction {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Requests a snapshot of each group whose own log is large.
     pub(super) fn compact_large_logs(&mut self) {
         for group in self.groups.iter() {

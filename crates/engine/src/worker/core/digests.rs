@@ -4,8 +4,7 @@
 //! left out of the answer, like one that is in the middle of an entry. A worker that is still computing has its
 //! previous digests in the answer, or none. Whoever compares digests must ask again until every replica has reported.
 
-use super::WorkerCore;
-use crate::log::Disk;
+use super::Core;
 use crate::shard::Machine;
 use ringfort_store::PartialDigest;
 use ringfort_wire::GroupId;
@@ -35,7 +34,7 @@ impl Digests {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Starts on a new request for digests, unless the previous one is unfinished.
     pub(super) fn start_digests(&mut self) {
         let round = self.shared.digests_asked.load(Ordering::Relaxed);

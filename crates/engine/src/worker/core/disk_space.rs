@@ -13,8 +13,7 @@
 //! | 4 MiB | the reserve is used up: leaders admit nothing |
 //! | 2 MiB | followers take only small entries |
 
-use super::WorkerCore;
-use crate::log::Disk;
+use super::Core;
 use crate::shard::raft::TICK_MS;
 use ringfort_resp::Command;
 use ringfort_wire::distributed::step_of;
@@ -147,7 +146,7 @@ impl DiskSpace {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Whether clients' writes are refused for lack of disk space.
     #[inline]
     pub(super) fn is_disk_full(&self) -> bool {

@@ -5,8 +5,7 @@
 //! - While the map in the data folder says `fsync`, everything that the worker has acknowledged is synced. A start
 //!   after a power loss relies on that.
 
-use super::WorkerCore;
-use crate::log::Disk;
+use super::Core;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::internal::MetaChange;
 use ringfort_wire::map::DurabilityStep;
@@ -47,7 +46,7 @@ impl Durability {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Takes this worker's next step in a change of the durability; called every 100 ms. Worker 0 reports for the node,
     /// until the map shows the report.
     pub(super) fn advance_durability(&mut self) {

@@ -3,8 +3,7 @@
 //! A full batch of deletions takes some milliseconds. If all partitions of a worker proposed one in the same turn, heartbeats would
 //! be late. So each turn allows one full batch, and the partitions take turns.
 
-use super::WorkerCore;
-use crate::log::Disk;
+use super::Core;
 use crate::shard::Group;
 use std::collections::VecDeque;
 
@@ -26,7 +25,7 @@ impl ExpiryQueue {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Lets the group that has waited longest propose a full batch.
     pub(super) fn allow_expiry_batch(&mut self) {
         if let Some(id) = self.expiry.0.pop_front()

@@ -1,8 +1,7 @@
 //! Detects nodes that are down. Every node sends heartbeats to the meta group, whose leader marks the silent ones in
 //! the map ([`ringfort_cluster::meta::down`]).
 
-use super::{HOUSEKEEPING_TICKS, WorkerCore};
-use crate::log::Disk;
+use super::{Core, HOUSEKEEPING_TICKS};
 use crate::shard::Machine;
 use crate::shard::raft::TICK_MS;
 use ringfort_cluster::meta::down::{down_change, is_monitored};
@@ -51,7 +50,7 @@ impl FailureDetector {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Handles a heartbeat from a node. Ignores one from a node that is not a member.
     pub(super) fn receive_node_heartbeat(&mut self, node: NodeId) {
         let is_member = self.ports.map.as_ref().is_some_and(|map| map.node(&node).is_some());

@@ -7,10 +7,9 @@
 //! misses overlap even without pipelining, and so that it reads the clock [after they
 //! arrived](crate::shard::fast_path).
 
-use super::WorkerCore;
+use super::Core;
 use super::clients::{AcceptedCommand, Target};
 use crate::clock::Now;
-use crate::log::Disk;
 use crate::shard::fast_path::FastRead;
 use crate::shard::machine::fetch_records;
 use crate::shard::{Group, Origin};
@@ -42,7 +41,7 @@ struct DecodedCommand {
     location: Option<KeyLocation>,
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Queues a client for the next turn if its commands may use the fast path. Otherwise executes them now, on the
     /// general path.
     pub(super) fn schedule_client(&mut self, client: u64, now: Now) {

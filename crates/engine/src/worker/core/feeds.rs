@@ -9,8 +9,7 @@ mod reads;
 mod recordings;
 mod saved;
 
-use super::WorkerCore;
-use crate::log::Disk;
+use super::Core;
 use crate::shard::raft::TICK_MS;
 use crate::shard::{Group, Origin, Ports as _, machine};
 use crate::worker::exchange::Item;
@@ -100,7 +99,7 @@ impl Feeds {
         self.known.is_empty() || self.known.values().any(is_before)
     }
 
-    /// Whether a turn must call [`WorkerCore::serve_feeds`].
+    /// Whether a turn must call [`Core::serve_feeds`].
     #[inline]
     pub(super) fn is_recording(&self) -> bool {
         self.recordings.is_on
@@ -120,7 +119,7 @@ impl Feed {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Executes a `RINGFORT FEED` command, or passes it to the worker that it names.
     #[cold]
     pub(super) fn serve_feed(&mut self, origin: Origin, command: &[u8]) {

@@ -1,8 +1,7 @@
 //! Begins the fence of a cut-over in the partitions, and lifts it if its owner falls silent, so that a tool which dies does
 //! not stop writes for good.
 
-use super::WorkerCore;
-use crate::log::Disk;
+use super::Core;
 use crate::shard::raft::TICK_MS;
 use ringfort_wire::following::Change;
 use ringfort_wire::following::internal::{Fence, FenceStep};
@@ -22,7 +21,7 @@ impl FenceTimer {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Has the leaders log the fence of a new map at once. Ticks would do so too, but writes are refused from the first
     /// partition on, and the cut-over waits for the last.
     pub(super) fn propose_fence(&mut self, map: &ClusterMap) {

@@ -1,9 +1,8 @@
 //! Calls the [hub service](crate::worker::hubs) from a worker's turn. Until the first hub attaches, this costs one
 //! branch.
 
-use super::WorkerCore;
+use super::Core;
 use crate::clock::Now;
-use crate::log::Disk;
 use crate::shard::Group;
 use crate::worker::hubs::{HubRoute, HubService};
 use ringfort_ring::PartitionId;
@@ -15,9 +14,8 @@ fn group_of(partition: u16) -> u16 {
     GroupId::of(PartitionId(partition)).0
 }
 
-impl<D: Disk> WorkerCore<D> {
-    /// Whether any client is in a wait queue of a partition that is led here.
-    pub fn has_blocked_clients(&self) -> bool {
+impl Core {
+    pub(super) fn has_blocked_clients(&self) -> bool {
         self.hub_service.as_deref().is_some_and(HubService::has_blocked_clients)
     }
 
@@ -39,11 +37,7 @@ impl<D: Disk> WorkerCore<D> {
             .map_or(Ok(()), |hub_service| hub_service.take(route, &request, &mut self.ports))
     }
 
-    /// Whether links must be flushed before peers. Clears the flag.
-    ///
-    /// No follower may learn of a commit before its keyspace events are sent. A kill between the two would lose the
-    /// events and disconnect their subscribers.
-    pub(in crate::worker) fn take_unsent_events(&mut self) -> bool {
+    pub(super) fn take_unsent_events(&mut self) -> bool {
         self.hub_service.as_deref_mut().is_some_and(HubService::take_unsent_events)
     }
 

@@ -2,8 +2,8 @@
 
 use super::snapshots::{Restore, RestorePermit};
 use crate::log::{
-    CHUNK_BYTES_MAX, Disk, LogError, RewriteJob, RewriteRead, SnapshotHeader, SnapshotJob, SnapshotWriter,
-    SyncJob,
+    CHUNK_BYTES_MAX, Cast, Disk, DynDisk, LogError, RewriteJob, RewriteRead, SnapshotHeader, SnapshotJob,
+    SnapshotWriter, SyncJob,
 };
 use crate::shard::Machine;
 use crate::shard::raft::Message;
@@ -69,6 +69,40 @@ pub enum JobDone<D: Disk> {
 impl<D: Disk> Job<D> {
     /// Runs the job, blocking for as long as the disk takes.
     pub fn run(self) -> JobDone<D> {
+        self.cast(&Cast::TO_DYN).run_dyn().cast(&Cast::FROM_DYN)
+    }
+
+    pub(super) fn cast<E: Disk>(self, cast: &Cast<D, E>) -> Job<E> {
+        match self {
+            Self::Sync(job) => Job::Sync(job.cast(cast)),
+            Self::Rewrite(job) => Job::Rewrite(job.cast(cast)),
+            Self::Write { writer, bytes, is_pressing } => {
+                Job::Write { writer: writer.cast(cast), bytes, is_pressing }
+            }
+            Self::Snapshot { job, group } => Job::Snapshot { job: job.cast(cast), group },
+            Self::Received { job, message, group, restore, place } => {
+                Job::Received { job: job.cast(cast), message, group, restore, place }
+            }
+            Self::Free(garbage) => Job::Free(garbage),
+        }
+    }
+}
+
+impl<D: Disk> JobDone<D> {
+    pub(super) fn cast<E: Disk>(self, cast: &Cast<D, E>) -> JobDone<E> {
+        match self {
+            Self::Synced(result) => JobDone::Synced(result),
+            Self::Rewrite(result) => JobDone::Rewrite(result),
+            Self::Written(result) => JobDone::Written(result.map(|(file, bytes)| (file.cast(cast), bytes))),
+            Self::Snapshot(group, header, result) => JobDone::Snapshot(group, header, result),
+            Self::Received(id, header, message, result) => JobDone::Received(id, header, message, result),
+            Self::Freed => JobDone::Freed,
+        }
+    }
+}
+
+impl Job<DynDisk> {
+    fn run_dyn(self) -> JobDone<DynDisk> {
         match self {
             Self::Sync(job) => {
                 let through = job.through();

@@ -1,7 +1,6 @@
 //! Searches the partitions that a worker leads for their largest keys, when RINGFORT BIGKEYS or the page has asked.
 
-use super::WorkerCore;
-use crate::log::Disk;
+use super::Core;
 use ringfort_store::{LargestKeys, SizeCursor};
 
 /// Keys and empty slots that are visited every 100 ms. That is few enough for no command to notice.
@@ -18,7 +17,7 @@ pub(super) struct Search {
     found: LargestKeys,
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Does one slice of the search, if one runs or is wanted, and publishes the result at its end.
     pub(super) fn search_largest_keys(&mut self) {
         let (search, request) = (&mut self.key_search, self.shared.largest_keys.request());

@@ -4,15 +4,14 @@
 //! commands are [deferred](crate::worker::deferred) until they can be executed or redirected. A partition that has long
 //! had no leader refuses them at once, because each would hold up the later replies of its connection.
 
-use super::WorkerCore;
-use crate::log::Disk;
+use super::Core;
 use crate::shard::backup::is_backup_request;
 use crate::shard::{Access, Group, Origin, Submission};
 use crate::worker::deferred::{DeferredCommand, Destination};
 use ringfort_wire::GroupId;
 use ringfort_wire::leads::LeaderTerm;
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Whether a command for one of this worker's groups should wait for the next leader.
     #[inline]
     pub(super) fn awaits_leader(&self, id: GroupId, access: Access) -> bool {

@@ -3,10 +3,9 @@
 mod split;
 mod unwanted;
 
-use super::WorkerCore;
+use super::Core;
 use super::disk_space::may_use_reserve;
 use crate::clock::Now;
-use crate::log::Disk;
 use crate::shard::functions::may_call;
 use crate::shard::reads::Arrival;
 use crate::shard::{Group, Origin, Ports as _, Submission};
@@ -34,27 +33,21 @@ pub(super) const DISK_FULL: &[u8] =
 pub(super) const LEVEL_TOO_LOW: &[u8] =
     b"-ERR this command is not supported by the feature level of the cluster\r\n";
 
-impl<D: Disk> WorkerCore<D> {
-    /// Registers the link of a proxy that knows feature levels up to `level`, and returns its id.
-    pub fn link_open_at(&mut self, level: u16) -> u64 {
+impl Core {
+    pub(super) fn link_open_at(&mut self, level: u16) -> u64 {
         let link = self.ports.links.insert(Link { level, ..Link::default() });
         self.announcements.stale_links.push(link);
         link
     }
 
-    /// Removes a proxy's link. Its requests are still executed, but their replies are dropped.
-    pub fn link_close(&mut self, link: u64) {
+    pub(super) fn link_close(&mut self, link: u64) {
         self.ports.links.remove(link);
         if let Some(hub_service) = &mut self.hub_service {
             hub_service.detach(HubRoute::Link(link), self.ports.now_us);
         }
     }
 
-    /// Handles bytes received on a proxy's link.
-    ///
-    /// # Errors
-    /// The bytes are malformed, or exceed the link's credit. The caller drops the link.
-    pub fn link_data(&mut self, link: u64, bytes: &[u8], now: Now) -> Result<(), WireError> {
+    pub(super) fn link_data(&mut self, link: u64, bytes: &[u8], now: Now) -> Result<(), WireError> {
         self.mark_active();
         self.ports.now_us = now.boot_us;
         let Some(state) = self.ports.links.get_mut(link) else { return Ok(()) };
@@ -229,28 +222,22 @@ impl<D: Disk> WorkerCore<D> {
         provided.map_err(|status| self.ports.reply(origin, status)).ok()
     }
 
-    /// The next bytes to send on a link, and whether they belong to a large reply. Report what was sent with
-    /// [`WorkerCore::link_sent`], after which there may be more. A bulk reply yields one part per
-    /// [`WorkerCore::link_let_bulk`].
-    pub fn link_output(&mut self, link: u64) -> (&[u8], bool) {
+    pub(super) fn link_output(&mut self, link: u64) -> (&[u8], bool) {
         let Some(state) = self.ports.links.get_mut(link) else { return (&[], false) };
         state.replies.output(&self.options.limits)
     }
 
-    /// Allows one part of a bulk reply to be sent.
-    pub fn link_let_bulk(&mut self, link: u64) {
+    pub(super) fn link_let_bulk(&mut self, link: u64) {
         if let Some(state) = self.ports.links.get_mut(link) {
             state.replies.let_bulk();
         }
     }
 
-    /// Whether a part of a bulk reply waits for [`WorkerCore::link_let_bulk`].
-    pub fn link_has_bulk(&self, link: u64) -> bool {
+    pub(super) fn link_has_bulk(&self, link: u64) -> bool {
         self.ports.links.get(link).is_some_and(|state| state.replies.has_bulk(&self.options.limits))
     }
 
-    /// Drops `count` sent bytes from a link's output, and executes the parked reads for which that made room.
-    pub fn link_sent(&mut self, link: u64, count: usize, now: Now) {
+    pub(super) fn link_sent(&mut self, link: u64, count: usize, now: Now) {
         if let Some(state) = self.ports.links.get_mut(link) {
             state.replies.sent(count);
         }
@@ -297,14 +284,12 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Whether a link should be read. False while too many of its replies are unsent.
-    pub fn link_wants_input(&self, link: u64) -> bool {
+    pub(super) fn link_wants_input(&self, link: u64) -> bool {
         let limit = self.options.limits.reply_room_bytes;
         self.ports.links.get(link).is_some_and(|state| state.replies.small_bytes() < limit)
     }
 
-    /// Takes the links that have gained output since the last call.
-    pub fn take_touched_links(&mut self, now: Now) -> Vec<u64> {
+    pub(super) fn take_touched_links(&mut self, now: Now) -> Vec<u64> {
         let mut touched = std::mem::take(&mut self.ports.touched_links);
         touched.sort_unstable();
         touched.dedup();

@@ -4,9 +4,8 @@
 //! it also links to the workers of all other nodes, which treat it as a proxy. Its [`Forwarder`] shares these links,
 //! and requests any others that it needs.
 
-use super::{WorkerCore, WorkerOptions};
+use super::{Core, WorkerOptions};
 use crate::clock::Now;
-use crate::log::Disk;
 use crate::shard::{Access, Origin};
 use crate::worker::exchange::Item;
 use crate::worker::hubs::HubRoute;
@@ -149,10 +148,8 @@ impl HubClients for PortTable {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
-    /// The workers to which the hub needs a link on the request channel. An open link stays open even when it is no
-    /// longer needed.
-    pub fn wanted_hub_links(&self) -> BTreeSet<(NodeId, u16)> {
+impl Core {
+    pub(super) fn wanted_hub_links(&self) -> BTreeSet<(NodeId, u16)> {
         let (mut wanted, home) = (BTreeSet::new(), &self.options.node);
         let Some(map) = &self.ports.map else { return wanted };
         if self.local_hub.hub.has_channels() {
@@ -172,8 +169,7 @@ impl<D: Disk> WorkerCore<D> {
         wanted
     }
 
-    /// Registers a hub link to one worker of a node that has `workers` workers.
-    pub fn hub_link_up(&mut self, node: &NodeId, worker: u16, workers: u16) -> LinkId {
+    pub(super) fn hub_link_up(&mut self, node: &NodeId, worker: u16, workers: u16) -> LinkId {
         let LocalHub { hub, nodes, up, .. } = &mut self.local_hub;
         let link = LinkId { node: number_of(node, nodes), worker };
         // Links that were made with another worker count lead to a process that is gone.
@@ -186,8 +182,7 @@ impl<D: Disk> WorkerCore<D> {
         link
     }
 
-    /// Removes a hub link that broke, and drops its unsent frames.
-    pub fn hub_link_down(&mut self, link: LinkId) {
+    pub(super) fn hub_link_down(&mut self, link: LinkId) {
         let LocalHub { hub, up, output, .. } = &mut self.local_hub;
         up.remove(&link);
         hub.link_down(link);
@@ -195,20 +190,15 @@ impl<D: Disk> WorkerCore<D> {
         self.local_hub.reconcile_forwarder();
     }
 
-    /// Whether the pop of a blocking command is in flight, or a popped element is being put back.
-    pub fn has_claims(&self) -> bool {
+    pub(super) fn has_claims(&self) -> bool {
         self.local_hub.hub.has_claims()
     }
 
-    pub(crate) fn has_pops(&self) -> bool {
+    pub(super) fn has_pops(&self) -> bool {
         self.local_hub.hub.has_pops()
     }
 
-    /// Handles the complete frames at the start of `bytes`, received on a hub link. Returns their total length.
-    ///
-    /// # Errors
-    /// A frame is malformed. The caller drops the link.
-    pub fn hub_link_data(&mut self, link: LinkId, bytes: &[u8], now: Now) -> Result<usize, WireError> {
+    pub(super) fn hub_link_data(&mut self, link: LinkId, bytes: &[u8], now: Now) -> Result<usize, WireError> {
         self.clients.set_now(now.boot_us);
         let (LocalHub { hub, nodes, forwarder, .. }, mut start) = (&mut self.local_hub, 0);
         while let Some(frame) = next_frame(&bytes[start..], Channel::Requests)? {
@@ -227,8 +217,7 @@ impl<D: Disk> WorkerCore<D> {
         Ok(start)
     }
 
-    /// Takes the frames to send on the hub links.
-    pub fn take_hub_output(&mut self) -> Vec<(LinkId, Vec<u8>)> {
+    pub(super) fn take_hub_output(&mut self) -> Vec<(LinkId, Vec<u8>)> {
         std::mem::take(&mut self.local_hub.output)
     }
 
@@ -336,11 +325,11 @@ mod tests {
         new.epoch += 1;
         let mut core = start(1, &new, &MemDisk::new(), false);
         let link = core.hub_link_up(&joining, 0, 1);
-        core.local_hub.forwarder(1, &old);
-        core.local_hub.follow_map(&new);
+        core.inner.local_hub.forwarder(1, &old);
+        core.inner.local_hub.follow_map(&new);
         let step = Step::Resolve { id: AttemptId::new(1, 1) }.encode();
-        core.local_hub.forwarder(1, &new).submit_step(PartitionId(0), step, 0, Still.now().boot_us);
-        core.local_hub.turn_forwarder(Still.now());
+        core.inner.local_hub.forwarder(1, &new).submit_step(PartitionId(0), step, 0, Still.now().boot_us);
+        core.inner.local_hub.turn_forwarder(Still.now());
         assert_eq!(core.take_hub_output().first().map(|(to, _)| *to), Some(link));
     }
 
@@ -350,11 +339,11 @@ mod tests {
         let mut core = start(1, &map, &MemDisk::new(), false);
         let mut now = Still.now();
         let step = Step::Resolve { id: AttemptId::new(1, 1) }.encode();
-        core.local_hub.forwarder(1, &map).submit_step(PartitionId(0), step, 0, now.boot_us);
-        let mut used_links = |core: &mut super::WorkerCore<MemDisk>| {
+        core.inner.local_hub.forwarder(1, &map).submit_step(PartitionId(0), step, 0, now.boot_us);
+        let mut used_links = |core: &mut crate::worker::WorkerCore<MemDisk>| {
             // Longer than a lane's backoff, and too short for a timeout.
             now.boot_us += 50_000;
-            core.local_hub.turn_forwarder(now);
+            core.inner.local_hub.turn_forwarder(now);
             core.take_hub_output().into_iter().map(|(to, _)| to).collect::<Vec<_>>()
         };
         let first = core.hub_link_up(&map.nodes[0].id, 0, 1);

@@ -13,9 +13,8 @@ mod crossing;
 mod read_index;
 mod several_keys;
 
-use super::WorkerCore;
+use super::Core;
 use crate::clock::Now;
-use crate::log::Disk;
 use crate::shard::Group;
 use crate::shard::fast_path::FastRead;
 use crate::shard::machine::fetch_records;
@@ -175,7 +174,7 @@ impl Batch {
     }
 }
 
-impl<D: Disk> LocalReplicas for WorkerCore<D> {
+impl LocalReplicas for Core {
     fn add_read(&mut self, read: &ClientCommand<'_>) -> bool {
         let Slots::One(slot) = read.slots else { return false };
         let name = Name { key: read.args.get(1), database: read.database() };
@@ -228,7 +227,7 @@ impl<D: Disk> LocalReplicas for WorkerCore<D> {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// The worker that owns the partition of `slot`, unless that is this one.
     #[inline]
     fn other_owner(&self, slot: Slot) -> Option<u16> {

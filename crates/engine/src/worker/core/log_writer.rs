@@ -9,7 +9,7 @@
 
 use super::HOUSEKEEPING_TICKS;
 use super::disk_health::{self, DiskHealth};
-use crate::log::{Disk, Log, SyncJob};
+use crate::log::{DynDisk, Log, SyncJob};
 use crate::shard::raft::TICK_MS;
 use ringfort_wire::GroupId;
 use std::collections::VecDeque;
@@ -110,7 +110,7 @@ impl LogWriter {
     }
 
     /// Starts a sync. Returns `None` if one is in flight or nothing needs syncing.
-    pub(super) fn start_sync<D: Disk>(&mut self, log: &mut Log<D>, ticks: u64) -> Option<SyncJob<D>> {
+    pub(super) fn start_sync(&mut self, log: &mut Log<DynDisk>, ticks: u64) -> Option<SyncJob<DynDisk>> {
         if self.health.is_syncing() {
             return None;
         }

@@ -6,12 +6,11 @@
 //! Short commands in many groups can add up to a long turn too. So a turn has a budget for applying, beyond which groups are
 //! *postponed*. They have the first claim on the next turn's budget, in their order.
 
-use super::WorkerCore;
+use super::Core;
 use super::groups::Groups;
 use super::kept_replies::KeptReplies;
 use super::script_memory::ScriptMemory;
 use crate::clock::{Clock, Now};
-use crate::log::Disk;
 use crate::shard::Group;
 use crate::shard::limits::Limits;
 use crate::worker::ports::PortTable;
@@ -116,9 +115,8 @@ impl LongWork {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
-    /// Whether a long command is in progress.
-    pub fn has_long_work(&self) -> bool {
+impl Core {
+    pub(super) fn has_long_work(&self) -> bool {
         !self.long.groups.is_empty()
     }
 

@@ -5,8 +5,8 @@
 //! lost, so they are repeated until the map reflects them.
 
 use super::start::seats_of;
-use super::{Job, REPORT_TICKS, WorkerCore, read_age_us_max};
-use crate::log::{Disk, Identity, Recovered, Standing};
+use super::{Core, Job, REPORT_TICKS, read_age_us_max};
+use crate::log::{Identity, Recovered, Standing};
 use crate::shard::membership::{Change, Step};
 use crate::shard::{Group, Machine, Origin, Submission};
 use crate::worker::WorkerMessage;
@@ -21,7 +21,7 @@ use ringfort_wire::{ClusterMap, GroupId};
 /// Most new replicas that the leaders of one worker seed with state at a time.
 const SEEDING_MAX: usize = 2;
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Adopts a newer cluster map: updates each replica's peers, removes the replicas without a seat, and starts new
     /// ones.
     pub(super) fn follow_map(&mut self) -> anyhow::Result<()> {
@@ -221,12 +221,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Handles another node's report to the meta group. A worker that does not lead the meta group ignores it, since
-    /// the sender repeats it.
-    ///
-    /// # Errors
-    /// The report is malformed. The caller drops the link.
-    pub fn meta_report(&mut self, body: &[u8]) -> Result<(), WireError> {
+    pub(super) fn meta_report(&mut self, body: &[u8]) -> Result<(), WireError> {
         match MetaChange::from_json(body) {
             Ok(
                 MetaChange::Arrived(_)
@@ -244,8 +239,7 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Proposes a change, given as JSON, if this worker leads the meta group, and otherwise drops it. Nobody gets a reply.
-    pub fn propose_meta_write(&mut self, body: &[u8]) {
+    pub(super) fn propose_meta_write(&mut self, body: &[u8]) {
         // Drop it also while another write is queued. Reports are repeated, and must not pile up.
         let is_busy = self.groups.get(GroupId::META.0).is_some_and(|group| group.has_proposable());
         if !self.collect_split_report(body) && !is_busy {

@@ -1,8 +1,7 @@
 //! Connects a worker to the meta group: publishes its cluster map, and submits the changes that clients and proxies
 //! request.
 
-use super::WorkerCore;
-use crate::log::Disk;
+use super::Core;
 use crate::shard::{Machine, Origin, Submission};
 use ringfort_cluster::meta::Change;
 use ringfort_session::meta_requests;
@@ -13,9 +12,8 @@ use ringfort_wire::map::DurabilityStep;
 use ringfort_wire::settings;
 use ringfort_wire::{GroupId, MetaAnswer, MetaWrite, level};
 
-impl<D: Disk> WorkerCore<D> {
-    /// Submits a cluster map change. [`Self::take_meta_answers`] returns its answer under `number`.
-    pub fn meta_write(&mut self, number: u64, body: &[u8]) {
+impl Core {
+    pub(super) fn meta_write(&mut self, number: u64, body: &[u8]) {
         match checked(body).and_then(|write| self.check_level(write)) {
             Ok(write) => {
                 // Function libraries may be megabytes and the checks do not alter them, so skip encoding them again.
@@ -74,8 +72,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Takes the answers to cluster map changes. When one reports success, this node's map already contains the change.
-    pub fn take_meta_answers(&mut self) -> Vec<(u64, MetaAnswer)> {
+    pub(super) fn take_meta_answers(&mut self) -> Vec<(u64, MetaAnswer)> {
         let mut answers = std::mem::take(&mut self.ports.meta_answers);
         if !answers.is_empty() {
             self.follow_meta();
@@ -89,14 +86,11 @@ impl<D: Disk> WorkerCore<D> {
         answers
     }
 
-    /// Takes the meta requests of this worker's clients, with their numbers.
-    pub fn take_meta_requests(&mut self) -> Vec<(u64, MetaWrite)> {
+    pub(super) fn take_meta_requests(&mut self) -> Vec<(u64, MetaWrite)> {
         self.meta_requests.take()
     }
 
-    /// Answers a meta request with success or the text of an error reply. On success this node's map already contains
-    /// the change.
-    pub fn meta_request_done(&mut self, number: u64, outcome: &Result<(), String>) {
+    pub(super) fn meta_request_done(&mut self, number: u64, outcome: &Result<(), String>) {
         if let Some((client, ticket)) = self.meta_requests.end(number) {
             self.ports.client_reply(client, ticket, &meta_requests::reply(outcome));
         }

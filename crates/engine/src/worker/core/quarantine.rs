@@ -15,8 +15,8 @@
 use super::log_writer::WRITE_RETRY_TICKS;
 use super::members::{ReplicaState, classify_replica};
 use super::start::{machine_index, new_machine};
-use super::{HOUSEKEEPING_TICKS, WorkerCore, ignore_disk_full, snapshots::Restore};
-use crate::log::{Disk, HardState, Identity, LogError, Recovered, SnapshotHeader, SnapshotPoint, Standing};
+use super::{Core, HOUSEKEEPING_TICKS, ignore_disk_full, snapshots::Restore};
+use crate::log::{HardState, Identity, LogError, Recovered, SnapshotHeader, SnapshotPoint, Standing};
 use crate::shard::membership::Membership;
 use crate::shard::raft::{ENTRY_NORMAL, TICK_MS};
 use crate::shard::{Machine, skip};
@@ -124,7 +124,7 @@ impl Quarantine {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Marks the partition replicas found in the log as suspect, since they may have lost unsynced records. Durable
     /// with the next write and sync.
     pub(super) fn mark_suspect(&mut self, recovered: &mut [Recovered]) -> Result<(), LogError> {

@@ -8,10 +8,9 @@
 
 mod many;
 
-use super::WorkerCore;
+use super::Core;
 use super::links::{LEVEL_TOO_LOW, level_of};
 use crate::clock::Now;
-use crate::log::Disk;
 use crate::shard::fast_path::FastRead;
 use crate::shard::machine::{fetch_records, has_further_keys, locate_key, parse, prefetch_further_keys};
 use crate::shard::reads::Arrival;
@@ -68,7 +67,7 @@ impl BatchedRead {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Queues a read of one of this worker's partitions, to be executed by the next turn at the latest. If
     /// `allows_follower`, a follower may answer it.
     pub(super) fn queue_read(

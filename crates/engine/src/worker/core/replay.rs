@@ -3,9 +3,8 @@
 //! The shortest log goes first, so that as many partitions as possible serve early. A partition whose batch takes long lets the next
 //! one begin, so one slow entry delays only its own partition. The meta group does not wait here: the first turn applies its log.
 
-use super::WorkerCore;
+use super::Core;
 use crate::clock::{Clock, Now};
-use crate::log::Disk;
 use anyhow::Context as _;
 use ringfort_wire::GroupId;
 
@@ -44,13 +43,8 @@ impl Clock for FixedClock {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
-    /// Applies all that the logs of the partitions hold as committed, and writes nothing. Without this call the turns do the same
-    /// in slices, and serve each partition as soon as it is done.
-    ///
-    /// # Errors
-    /// An entry cannot be applied: the process must stop.
-    pub fn replay(&mut self, now: Now) -> anyhow::Result<()> {
+impl Core {
+    pub(super) fn replay(&mut self, now: Now) -> anyhow::Result<()> {
         while !self.replays.is_empty() {
             self.continue_replay(&FixedClock(now), now)?;
         }

@@ -4,10 +4,10 @@
 //! records of all groups together.
 
 use super::kept_replies::KeptReplies;
-use super::{Job, WorkerCore};
+use super::{Core, Job};
 use crate::clock::{Clock, Now};
 use crate::failpoint::{self, Point};
-use crate::log::{Disk, LogError};
+use crate::log::LogError;
 use crate::shard::Group;
 use crate::shard::machine::fetch_records;
 use crate::shard::raft::FastMessage;
@@ -23,7 +23,7 @@ const FETCH_OPS: usize = 256;
 /// Most rounds in one turn. A turn needs several, because applying entries may allow more to be proposed.
 const ROUNDS_MAX: usize = 16;
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Passes an ordinary entry or acknowledgement to its group. Returns `false` if the message needs the general path.
     #[inline]
     pub(super) fn step_fast(&mut self, id: u16, incarnation: u32, message: &FastMessage<'_>) -> bool {

@@ -1,8 +1,7 @@
 //! Runs a client's [`Scan`] over the partitions that this node leads, and keeps the partitions' cursors short.
 
-use super::WorkerCore;
+use super::Core;
 use crate::clock::Now;
-use crate::log::Disk;
 use crate::shard::{Access, Group, Origin, Submission};
 use crate::worker::deferred::Destination;
 use crate::worker::ports::{LOADING, PortTable, count_part, is_not_led};
@@ -53,7 +52,7 @@ pub(super) fn follow_level(group: &mut Group, map_level: u16, ports: &mut PortTa
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Starts the reads of a client's SCAN. Nothing more of the client is decoded until the call is answered.
     #[cold]
     pub(super) fn start_scan(

@@ -1,14 +1,12 @@
 //! Tells a CONFIG SET that waits for its reply whether this worker's replicas follow the settings.
 
-use super::WorkerCore;
-use crate::log::Disk;
+use super::Core;
 use crate::shard::memory;
 use crate::shard::scripts::ScriptSettings;
 use ringfort_wire::internal::SettingsReport;
 
-impl<D: Disk> WorkerCore<D> {
-    /// Reports on the settings of `epoch` or a later one. Leaders log them now instead of at a later tick.
-    pub(in crate::worker) fn report_settings(&mut self, epoch: u64) -> SettingsReport {
+impl Core {
+    pub(super) fn report_settings(&mut self, epoch: u64) -> SettingsReport {
         let mut report = SettingsReport::default();
         let Some(map) = self.ports.map.clone() else { return report };
         self.mark_active();

@@ -8,11 +8,11 @@
 //! - A worker builds one snapshot at a time, and each group has at most one received snapshot that waits for Raft.
 
 use super::start::machine_index;
-use super::{Job, WorkerCore, ignore_disk_full};
+use super::{Core, Job, ignore_disk_full};
 use crate::failpoint::{self, Point};
 use crate::log::{
-    Disk, IncomingSnapshot, LogError, SnapshotFiles, SnapshotHeader, SnapshotJob, SnapshotPoint,
-    SnapshotReader, SnapshotWriter, parse_stored_id,
+    Cast, Disk, DynDisk, IncomingSnapshot, LogError, SnapshotFiles, SnapshotHeader, SnapshotJob,
+    SnapshotPoint, SnapshotReader, SnapshotWriter, parse_stored_id,
 };
 use crate::shard::machine::MachineRestorer;
 use crate::shard::membership::Membership;
@@ -80,6 +80,11 @@ impl<D: Disk> SnapshotReceive<D> {
         })?;
         Ok(())
     }
+
+    pub(super) fn cast<E: Disk>(self, cast: &Cast<D, E>) -> SnapshotReceive<E> {
+        let Self { group, incarnation, message, file, restore, invalid } = self;
+        SnapshotReceive { group, incarnation, message, file: file.cast(cast), restore, invalid }
+    }
 }
 
 /// A received snapshot's header, and the state restored from it.
@@ -92,10 +97,10 @@ pub(super) struct Received {
 /// A snapshot of a local replica that is being built. Turns encode the state in small pieces, and the snapshot thread
 /// writes them, because a file write may block on memory or the disk.
 #[derive(Debug)]
-struct Building<D: Disk> {
+struct Building {
     group: u16,
     /// `None` while the snapshot thread is writing a piece.
-    writer: Option<SnapshotWriter<D>>,
+    writer: Option<SnapshotWriter<DynDisk>>,
     /// The buffer for the next piece. Empty between steps.
     piece: Vec<u8>,
     /// When the turn started that encoded the last piece, in µs since boot.
@@ -107,11 +112,11 @@ struct Building<D: Disk> {
 }
 
 /// The snapshots of one worker: the files on disk, the one that is being built, and those that have been received.
-pub(super) struct Snapshots<D: Disk> {
-    files: SnapshotFiles<D>,
+pub(super) struct Snapshots {
+    files: SnapshotFiles<DynDisk>,
     /// Groups that wait for a snapshot, oldest request first. Snapshots are built one at a time.
     wanted: VecDeque<u16>,
-    building: Option<Building<D>>,
+    building: Option<Building>,
     /// The buffer for the next snapshot. Touching fresh memory would cost a turn more than reading the state into it.
     spare_piece: Vec<u8>,
     /// The source of restore permits: each incoming snapshot that is restored as its bytes arrive holds a clone.
@@ -120,8 +125,8 @@ pub(super) struct Snapshots<D: Disk> {
     received: BTreeMap<u16, Option<Received>>,
 }
 
-impl<D: Disk> Snapshots<D> {
-    pub(super) fn new(files: SnapshotFiles<D>) -> Self {
+impl Snapshots {
+    pub(super) fn new(files: SnapshotFiles<DynDisk>) -> Self {
         Self {
             files,
             wanted: VecDeque::new(),
@@ -133,12 +138,12 @@ impl<D: Disk> Snapshots<D> {
     }
 
     /// The snapshots on disk.
-    pub(super) fn files(&self) -> &SnapshotFiles<D> {
+    pub(super) fn files(&self) -> &SnapshotFiles<DynDisk> {
         &self.files
     }
 
     /// The snapshots on disk, for creating and deleting them.
-    pub(super) fn files_mut(&mut self) -> &mut SnapshotFiles<D> {
+    pub(super) fn files_mut(&mut self) -> &mut SnapshotFiles<DynDisk> {
         &mut self.files
     }
 
@@ -195,9 +200,8 @@ impl<D: Disk> Snapshots<D> {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
-    /// Takes the snapshots to send. The caller reports the outcome of each with [`WorkerCore::snapshot_sent`].
-    pub fn take_snapshot_sends(&mut self) -> Vec<SnapshotSend<D>> {
+impl Core {
+    pub(super) fn take_snapshot_sends(&mut self) -> Vec<SnapshotSend<DynDisk>> {
         let mut out = Vec::new();
         for (to, group, message) in std::mem::take(&mut self.ports.snapshots) {
             let incarnation = self.groups.get(group.0).map_or(0, Group::incarnation);
@@ -219,8 +223,7 @@ impl<D: Disk> WorkerCore<D> {
         out
     }
 
-    /// Reports to Raft whether a snapshot was delivered to `replica`.
-    pub fn snapshot_sent(&mut self, group: GroupId, replica: u64, is_delivered: bool) {
+    pub(super) fn snapshot_sent(&mut self, group: GroupId, replica: u64, is_delivered: bool) {
         self.status.snapshots_sent += u64::from(is_delivered);
         if let Some(state) = self.groups.get_mut(group.0) {
             state.snapshot_sent(replica, is_delivered);
@@ -228,8 +231,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Handles a snapshot file at `index` that is unreadable or damaged, by building a new snapshot of the group.
-    pub fn snapshot_unreadable(&mut self, group: GroupId, index: u64, error: &LogError) {
+    pub(super) fn snapshot_unreadable(&mut self, group: GroupId, index: u64, error: &LogError) {
         let Some(state) = self.groups.get_mut(group.0) else { return };
         if machine_index(&self.snapshots.files, self.split.stored_id(group.0)) != index {
             return; // a newer snapshot has replaced it already
@@ -261,17 +263,12 @@ impl<D: Disk> WorkerCore<D> {
         Ok(())
     }
 
-    /// Starts receiving a snapshot. `None` if it is not for a replica on this worker, or another snapshot of the group
-    /// still waits for Raft.
-    ///
-    /// # Errors
-    /// The message is malformed, or the file cannot be created.
-    pub fn receive_snapshot(
+    pub(super) fn receive_snapshot(
         &mut self,
         group: u16,
         incarnation: u32,
         message: &[u8],
-    ) -> anyhow::Result<Option<SnapshotReceive<D>>> {
+    ) -> anyhow::Result<Option<SnapshotReceive<DynDisk>>> {
         let message = Message::decode(message)?;
         let Some(state) = self.receiver_of(group, incarnation, &message) else { return Ok(None) };
         if message.snapshot_index().is_none() {
@@ -293,14 +290,10 @@ impl<D: Disk> WorkerCore<D> {
         self.groups.get(group).filter(is_ours).filter(|_| !self.snapshots.received.contains_key(&group))
     }
 
-    /// Finishes receiving a snapshot, and queues the job that restores and syncs it. Returns its group and index.
-    ///
-    /// Returns `None` if the replica is gone, or if another snapshot of the group arrived just before and Raft has not
-    /// decided on it yet. The two may share a file name, so discarding that one could delete this one's file.
-    ///
-    /// # Errors
-    /// The snapshot is incomplete, damaged or no valid state.
-    pub fn snapshot_received(&mut self, receive: SnapshotReceive<D>) -> anyhow::Result<Option<(u16, u64)>> {
+    pub(super) fn snapshot_received(
+        &mut self,
+        receive: SnapshotReceive<DynDisk>,
+    ) -> anyhow::Result<Option<(u16, u64)>> {
         let SnapshotReceive { group, incarnation, message, file, restore, invalid } = receive;
         let whole = invalid.map_or_else(|| self.whole_snapshot(group, &message, file), Err);
         // Check again: during the transfer the replica may have been removed, or another snapshot may have arrived.
@@ -325,8 +318,8 @@ impl<D: Disk> WorkerCore<D> {
         &mut self,
         group: u16,
         message: &Message,
-        file: IncomingSnapshot<D>,
-    ) -> anyhow::Result<SnapshotJob<D>> {
+        file: IncomingSnapshot<DynDisk>,
+    ) -> anyhow::Result<SnapshotJob<DynDisk>> {
         failpoint::hit(Point::SnapshotReceived)?;
         let job = self.snapshots.files.finish_incoming(file)?;
         let header = job.header();
@@ -406,7 +399,7 @@ impl<D: Disk> WorkerCore<D> {
     /// Handles the result of writing one piece of the snapshot being built.
     pub(super) fn piece_written(
         &mut self,
-        result: Result<(SnapshotWriter<D>, Vec<u8>), LogError>,
+        result: Result<(SnapshotWriter<DynDisk>, Vec<u8>), LogError>,
     ) -> Result<(), LogError> {
         let Some(mut building) = self.snapshots.building.take() else { return Ok(()) };
         if building.is_given_up {
@@ -524,8 +517,7 @@ impl<D: Disk> WorkerCore<D> {
         }
     }
 
-    /// Whether a snapshot, a recovery or a digest needs further turns, even without input.
-    pub fn has_background_work(&self) -> bool {
+    pub(super) fn has_background_work(&self) -> bool {
         let is_paused = |id| self.groups.get(id).is_some_and(|group| group.waits_for_link(&self.ports));
         self.snapshots.has_work(is_paused) || self.can_recover() || self.digests.has_work()
     }
@@ -589,7 +581,7 @@ impl Restore {
     ///
     /// # Errors
     /// The file is damaged or holds no valid state.
-    pub(super) fn run<D: Disk>(mut self, mut reader: SnapshotReader<D>) -> anyhow::Result<Machine> {
+    pub(super) fn run(mut self, mut reader: SnapshotReader<DynDisk>) -> anyhow::Result<Machine> {
         while let Some(chunk) = reader.next_chunk()? {
             self.push(&chunk)?;
         }

@@ -13,10 +13,10 @@ mod inherit;
 mod parents;
 mod seal;
 
-use super::WorkerCore;
+use super::Core;
 use crate::clock::Now;
 use crate::failpoint::internal::SplitPoint;
-use crate::log::{Disk, stored_id};
+use crate::log::stored_id;
 use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
 use crate::worker::exchange::Item;
@@ -45,7 +45,7 @@ pub(super) struct Split {
     is_settled: bool,
     /// The tick at which [`START_TICKS`] end.
     starts_until: u64,
-    /// See [`WorkerCore::are_children_starting`].
+    /// See [`Core::are_children_starting`].
     is_starting: bool,
     /// Whether a state has arrived, or has been asked for, since the last turn.
     has_news: bool,
@@ -73,11 +73,9 @@ impl Split {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
-    /// The number of splits that led to the count of this worker's partitions.
-    #[doc(hidden)]
+impl Core {
     #[inline]
-    pub fn splits(&self) -> u8 {
+    pub(super) fn splits(&self) -> u8 {
         self.split.splits
     }
 

@@ -3,8 +3,7 @@
 //! The reports are not logged, because each would send a new map to every process while clients wait. A report stays true
 //! until its attempt is cancelled, and the log ignores a decision that comes after that.
 
-use super::WorkerCore;
-use crate::log::Disk;
+use super::Core;
 use crate::shard::raft::TICK_MS;
 use ringfort_cluster::meta::partitions_named;
 use ringfort_ring::NodeId;
@@ -86,7 +85,7 @@ impl SplitDecision {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Takes a report to the meta group if it is one of those that are not logged, and returns whether it is.
     pub(super) fn collect_split_report(&mut self, body: &[u8]) -> bool {
         let Ok(MetaChange::Split(step @ (SplitStep::Sealed { .. } | SplitStep::Waiting { .. }))) =

@@ -8,9 +8,8 @@
 //! - A command for a parent reaches the child through the parent's worker, behind those that wait there. Its client starts
 //!   nothing under the new count until it is answered. So the commands of one client and slot keep their order.
 
-use super::{WorkerCore, scans};
+use super::{Core, scans};
 use crate::clock::Now;
-use crate::log::Disk;
 use crate::shard::backup::is_backup_request;
 use crate::shard::machine::parse;
 use crate::shard::{Access, Origin, Ports as _};
@@ -39,7 +38,7 @@ pub(super) struct SplitPause {
     until_us: u64,
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Whether a seal would disturb no client of this worker's port.
     pub(super) fn are_ports_quiet(&self, attempt: u64) -> bool {
         self.split_pause.attempt == attempt && self.local_hub.is_quiet()
@@ -56,7 +55,7 @@ impl<D: Disk> WorkerCore<D> {
         old.partitions.iter().for_each(|parent| self.end_leader_term(parent));
     }
 
-    /// Whether [`WorkerCore::serve_ports_in_split`] has something to do.
+    /// Whether [`Core::serve_ports_in_split`] has something to do.
     #[inline]
     pub(super) fn has_split_work_on_ports(&self) -> bool {
         self.clients.is_paused_for_split() && !self.needs_pause()
@@ -91,7 +90,7 @@ impl<D: Disk> WorkerCore<D> {
             || self.ports.now_us < self.split_pause.until_us && self.open_attempt_number().is_some()
     }
 
-    /// Like [`WorkerCore::execute`], for a group of this worker's count or of an older one.
+    /// Like [`Core::execute`], for a group of this worker's count or of an older one.
     #[inline]
     pub(super) fn execute_at(
         &mut self,

@@ -10,9 +10,10 @@ use super::reads::ReadBatch;
 use super::run_queue::RunQueue;
 use super::snapshots::Snapshots;
 use super::time::Time;
-use super::{LogReader, WorkerCore, WorkerOptions, read_age_us_max, snapshots::Restore};
+use super::{Core, LogReader, WorkerOptions, read_age_us_max, snapshots::Restore};
 use crate::log::{
-    Disk, HardState, Identity, Log, Recovered, SnapshotFiles, SnapshotPoint, Standing, parse_stored_id,
+    Disk, DynDisk, HardState, Identity, Log, Recovered, SnapshotFiles, SnapshotPoint, Standing,
+    parse_stored_id,
 };
 use crate::shard::machine::PartitionMachine;
 use crate::shard::membership::Membership;
@@ -34,16 +35,12 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
-impl<D: Disk> WorkerCore<D> {
-    /// Opens the worker's log and snapshots, and starts its replica of every group that `map` assigns to it.
-    ///
-    /// # Errors
-    /// The data folder is unreadable or damaged. The message tells the operator what to do.
-    pub fn new(
+impl Core {
+    pub(super) fn new(
         options: WorkerOptions,
         shared: Arc<Shared>,
         map: &ClusterMap,
-        disk: D,
+        disk: DynDisk,
     ) -> anyhow::Result<Self> {
         // A data folder on which replicas have run must have log segments. If it has none, their votes are lost.
         let is_log_lost = options.has_run && !has_log(&disk)?;
@@ -395,11 +392,11 @@ pub(super) fn new_machine(map: &ClusterMap, id: GroupId) -> Machine {
 }
 
 /// The log index of a group's current snapshot, or 0 if it has none.
-pub(super) fn machine_index<D: Disk>(snapshots: &SnapshotFiles<D>, group: u16) -> u64 {
+pub(super) fn machine_index(snapshots: &SnapshotFiles<DynDisk>, group: u16) -> u64 {
     snapshots.index_of(group)
 }
 
-fn has_log<D: Disk>(disk: &D) -> anyhow::Result<bool> {
+fn has_log(disk: &DynDisk) -> anyhow::Result<bool> {
     Ok(disk.list()?.iter().any(|name| crate::log::names::is_segment(name)))
 }
 

@@ -17,10 +17,11 @@ mod split_ports;
 
 use super::*;
 use crate::clock::Clock;
-use crate::log::{LastStop, LogOptions, MemDisk};
+use crate::log::{Disk, LastStop, LogOptions, MemDisk};
 use crate::shard::limits::Limits;
 use crate::shard::{Origin, Submission};
 use ringfort_cluster::internal::samples::sample_map;
+use ringfort_wire::GroupId;
 use ringfort_wire::entry::OpKind;
 use ringfort_wire::{FEATURE_LEVEL, Kind, MetaAnswer, MetaWrite};
 use std::collections::BTreeSet;
@@ -76,7 +77,8 @@ fn options_of(n: u64, has_run: bool) -> WorkerOptions {
 fn deliver(from: &mut WorkerCore<MemDisk>, to: &mut WorkerCore<MemDisk>) {
     from.send_raft_output(|node, _, bytes| {
         let mut rest = bytes;
-        while let Some(frame) = ringfort_wire::frame::next(rest).unwrap().filter(|_| *node == to.options.node)
+        while let Some(frame) =
+            ringfort_wire::frame::next(rest).unwrap().filter(|_| *node == to.inner.options.node)
         {
             to.peer_frame(frame.kind, frame.body, Still.now()).unwrap();
             rest = &rest[frame.consumed..];
@@ -107,15 +109,15 @@ fn an_answer_that_waits_for_a_sync_is_sent_though_nothing_is_written_after_it() 
         n2.turn(&Still).unwrap();
         deliver(&mut n2, &mut n1);
         held.extend(n2.take_jobs());
-        let pending = n2.log_writer.pending_groups();
+        let pending = n2.inner.log_writer.pending_groups();
         has_more = BTreeSet::from_iter(&pending).len() < pending.len();
-        assert!(n1.ticks < 1000, "n1 asks for votes until it has them");
+        assert!(n1.inner.ticks < 1000, "n1 asks for votes until it has them");
     }
     while !held.is_empty() {
         finish(&mut n2, std::mem::take(&mut held));
         held = n2.take_jobs();
     }
-    assert!(n2.log_writer.pending_groups().is_empty(), "{:?}", n2.log_writer);
+    assert!(n2.inner.log_writer.pending_groups().is_empty(), "{:?}", n2.inner.log_writer);
 }
 
 /// A clock that always shows the given time.
@@ -135,9 +137,9 @@ fn at(boot_us: u64) -> Now {
 fn ticks_are_those_that_have_passed_and_never_burst() {
     let mut n1 = start(1, &sample_map(), &MemDisk::new(), false);
     let mut ticks_after = |us: u64| {
-        let before = n1.ticks;
+        let before = n1.inner.ticks;
         n1.pass_time(at(us));
-        n1.ticks - before
+        n1.inner.ticks - before
     };
     assert_eq!([1_000_000, 1_009_999, 1_010_000, 1_025_000].map(&mut ticks_after), [1, 0, 1, 1]);
     assert_eq!(ticks_after(1_030_000), 1, "a wake that is late does not put off the next tick");
@@ -151,13 +153,13 @@ fn leaving_idle_mode_loses_no_ticks() {
     cluster.run(5_000_000, |_| false);
     let (n1, at_us) = (&mut cluster.nodes[0], cluster.now_us);
     n1.pass_time(at(at_us));
-    let before = n1.ticks;
+    let before = n1.inner.ticks;
     assert!(at_us + 20_000 < n1.next_tick_us(), "it rests");
-    n1.mark_active();
+    n1.inner.mark_active();
     let woken_us = n1.next_tick_us() + 10_000;
     assert!(woken_us < at_us + 25_000, "it wakes for the next tick");
     n1.pass_time(at(woken_us));
-    assert_eq!(n1.ticks - before, 2, "those that have passed are counted");
+    assert_eq!(n1.inner.ticks - before, 2, "those that have passed are counted");
     assert!(n1.next_tick_us() <= woken_us + 10_000, "and now each by itself");
 }
 
@@ -286,7 +288,7 @@ fn a_leader_with_long_turns_sends_its_heartbeats_in_time() {
     cluster.run(500_000, |_| false);
     let terms = cluster.led_terms(&[0, 1, 2]);
     for _ in 0..15 {
-        cluster.nodes.iter_mut().for_each(WorkerCore::mark_active);
+        cluster.nodes.iter_mut().for_each(|node| node.inner.mark_active());
         cluster.run(198_000, |n| n == 0);
         cluster.run(2_000, |_| false);
     }
@@ -355,7 +357,11 @@ fn with_an_endless_sync() -> Cluster {
 fn write_to_first_node(cluster: &mut Cluster) {
     let led = cluster.nodes[0].groups().find(|group| group.raft().is_leader()).unwrap().id();
     let body = [&[0; 8][..], b"k"].concat();
-    cluster.nodes[0].submit_write(led, OpKind::Expire, Submission::without_session(Origin::None, &body));
+    cluster.nodes[0].inner.submit_write(
+        led,
+        OpKind::Expire,
+        Submission::without_session(Origin::None, &body),
+    );
     let now = at(cluster.now_us);
     cluster.settle(0, now);
 }
@@ -393,7 +399,7 @@ fn pauses_of_the_process_during_a_sync_are_not_blamed_on_the_disk() {
     for pause in 1..=3 {
         cluster.nodes[0].pass_time(at(cluster.now_us + pause * 5_000_000));
     }
-    assert!(!cluster.nodes[0].log_writer.is_disk_slow());
+    assert!(!cluster.nodes[0].inner.log_writer.is_disk_slow());
 }
 
 #[test]

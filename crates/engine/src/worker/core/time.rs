@@ -7,16 +7,15 @@
 //!
 //! # Invariants
 //! - Between any two moments, at most one tick more is counted than has elapsed. Due ticks are counted **before** a
-//!   message is handled (see [`WorkerCore::peer_frame`]), so a voter that has just heard from its leader supports it
+//!   message is handled (see [`Core::peer_frame`]), so a voter that has just heard from its leader supports it
 //!   for as long as the lease assumes ([`crate::shard::lease`]).
 //! - Ticks never burst: after a stall, no more are counted than the worker meant to sleep through.
 //! - Heartbeats and work reports keep to the clock even then, because their recipients' timeouts do.
 //! - A worker is idle only while all its replicas are [quiescent](Group::is_quiescent). A follower that misses its
 //!   leader counts every tick, so idling does not delay elections.
 
-use super::WorkerCore;
+use super::Core;
 use crate::clock::Now;
-use crate::log::Disk;
 use crate::shard::Group;
 use crate::shard::raft::{ELECTION_TICKS_MIN, HEARTBEAT_TICKS, TICK_MS};
 
@@ -55,10 +54,8 @@ pub(super) struct Time {
     failure: Option<anyhow::Error>,
 }
 
-impl<D: Disk> WorkerCore<D> {
-    /// Counts the ticks that have elapsed, and returns whether there were any. Call it at [`WorkerCore::next_tick_us`],
-    /// and before handling messages from peers. An error in a tick is returned by the next turn.
-    pub fn pass_time(&mut self, now: Now) -> bool {
+impl Core {
+    pub(super) fn pass_time(&mut self, now: Now) -> bool {
         if self.time.ticked_us == 0 {
             self.time.ticked_us = now.boot_us.saturating_sub(TICK_US);
         }
@@ -110,8 +107,7 @@ impl<D: Disk> WorkerCore<D> {
         self.ticks += IDLE_TICKS - ticks;
     }
 
-    /// When the next ticks are due, µs since boot.
-    pub fn next_tick_us(&self) -> u64 {
+    pub(super) fn next_tick_us(&self) -> u64 {
         self.time.ticked_us + self.stride() * TICK_US
     }
 
@@ -154,7 +150,7 @@ impl<D: Disk> WorkerCore<D> {
             || self.log_writer.is_disk_slow()
             || self.lifecycle.is_starting()
             || self.has_background_work()
-            || self.has_quarantined_replicas()
+            || !self.quarantine.is_empty()
             || self.log.borrow().is_rewriting()
             || self.lifecycle.has_removals()
             || !self.paused_clients.is_empty()

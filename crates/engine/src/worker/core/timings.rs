@@ -1,15 +1,13 @@
 //! Reports where slow requests spent their time, to the slow logs of the proxies and of this node.
 
-use super::WorkerCore;
+use super::Core;
 use crate::clock::Now;
-use crate::log::Disk;
 use crate::worker::ports::PortTable;
 use ringfort_session::clients::WorkerClients;
 use ringfort_wire::working::{Subject, Timing, Working};
 
-impl<D: Disk> WorkerCore<D> {
-    /// Lets the worker report timings. They are off at first, because a simulated clock makes every request look slow.
-    pub fn enable_timings(&mut self) {
+impl Core {
+    pub(super) fn enable_timings(&mut self) {
         self.reports_timings = true;
     }
 

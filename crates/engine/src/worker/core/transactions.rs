@@ -1,10 +1,9 @@
 //! Passes the unlogged steps of distributed transactions to their groups, and connects the groups'
 //! [finishers](crate::shard::transactions::finisher) to other partitions through the worker's forwarder.
 
-use super::WorkerCore;
+use super::Core;
 use super::links::LEVEL_TOO_LOW;
 use crate::clock::Now;
-use crate::log::Disk;
 use crate::shard::transactions::finisher::FinisherRequest;
 use crate::shard::{Origin, Ports as _, Submission};
 use ringfort_resp::Command;
@@ -31,7 +30,7 @@ impl FinisherRequests {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Handles a step that a proxy has sent as a read.
     ///
     /// # Errors

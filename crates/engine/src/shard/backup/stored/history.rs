@@ -4,7 +4,6 @@
 //! a decided transaction's writes. The notes take about as much memory as the shortest steps take in the logs.
 
 use super::StoredReplica;
-use crate::log::Disk;
 use crate::shard::backup::replay::{RECLAIM_STEPS, apply};
 use crate::shard::machine::{PartitionMachine, Turns};
 use ringfort_ring::PartitionId;
@@ -90,11 +89,11 @@ pub(super) enum Source {
 
 impl History {
     /// Applies the log of `replica` to `machine`, which is the state of its snapshot.
-    pub(super) fn replay<D: Disk>(
+    pub(super) fn replay(
         &mut self,
         partition: PartitionId,
         mut machine: PartitionMachine,
-        replica: &StoredReplica<'_, D>,
+        replica: &StoredReplica<'_>,
     ) -> Result<(), String> {
         let StoredReplica { snapshot_index, commit_index, last_index, .. } = *replica;
         let snapshot_ms = machine.log_time_ms();

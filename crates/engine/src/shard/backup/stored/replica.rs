@@ -1,6 +1,6 @@
 //! Reads the snapshot and the log entries of a replica that does not run.
 
-use crate::log::{Disk, Identity, LastStop, Log, LogError, LogOptions, SnapshotFiles, stored_id};
+use crate::log::{Disk, DynDisk, Identity, LastStop, Log, LogError, LogOptions, SnapshotFiles, stored_id};
 use crate::shard::backup::replay::{RECLAIM_STEPS, check_level};
 use crate::shard::machine::{PartitionMachine, SealStep};
 use crate::shard::raft::ENTRY_NORMAL;
@@ -21,21 +21,21 @@ const READ_BYTES: usize = 1 << 20;
 
 /// The log and the snapshots of one worker.
 #[derive(Debug)]
-pub struct StoredLog<D: Disk> {
-    log: Log<D>,
-    snapshots: SnapshotFiles<D>,
+pub struct StoredLog {
+    log: Log<DynDisk>,
+    snapshots: SnapshotFiles<DynDisk>,
 }
 
 /// One group's part of a [`StoredLog`].
 #[derive(Debug)]
-pub struct StoredReplica<'a, D: Disk> {
-    files: &'a StoredLog<D>,
+pub struct StoredReplica<'a> {
+    files: &'a StoredLog,
     group: u16,
     pub identity: Identity,
     /// The operations that `ringfort recover --skip` has excluded.
     pub skips: &'a [Skip],
     /// `Some` for a child that has no snapshot yet.
-    pub(super) parent: Option<Box<StoredParent<'a, D>>>,
+    pub(super) parent: Option<Box<StoredParent<'a>>>,
     /// The index of the snapshot, or of the state that a child inherits; otherwise 0.
     pub snapshot_index: u64,
     /// The last entry that counts as committed, from `snapshot_index` to `last_index`.
@@ -45,18 +45,22 @@ pub struct StoredReplica<'a, D: Disk> {
 
 /// The replica from which a child inherits its first state.
 #[derive(Debug)]
-pub(super) struct StoredParent<'a, D: Disk> {
-    replica: StoredReplica<'a, D>,
+pub(super) struct StoredParent<'a> {
+    replica: StoredReplica<'a>,
     count: PartitionCount,
     division: Division,
 }
 
-impl<D: Disk> StoredLog<D> {
+impl StoredLog {
     /// Opens a worker's files as a starting node does, so `disk` must be a copy or ignore the repairs.
     ///
     /// # Errors
     /// The log is damaged, unreadable or of a later version.
-    pub fn open(disk: D, last_stop: LastStop) -> Result<Self, String> {
+    pub fn open(disk: impl Disk, last_stop: LastStop) -> Result<Self, String> {
+        Self::open_dyn(DynDisk::new(disk), last_stop)
+    }
+
+    fn open_dyn(disk: DynDisk, last_stop: LastStop) -> Result<Self, String> {
         let (log, _) =
             Log::open(disk.clone(), LogOptions { last_stop, ..LogOptions::default() }).map_err(describe)?;
         Ok(Self { log, snapshots: SnapshotFiles::load(disk).map_err(describe)? })
@@ -71,7 +75,7 @@ impl<D: Disk> StoredLog<D> {
     ///
     /// # Errors
     /// The replica's snapshot is missing or damaged.
-    pub fn replica(&self, GroupId(group): GroupId) -> Result<Option<StoredReplica<'_, D>>, String> {
+    pub fn replica(&self, GroupId(group): GroupId) -> Result<Option<StoredReplica<'_>>, String> {
         let Some(found) = self.log.group(group) else { return Ok(None) };
         let snapshot = self.snapshots.open(group).map_err(describe)?;
         let (index, term) = snapshot.map_or((0, 0), |reader| (reader.header().index, reader.header().term));
@@ -95,14 +99,14 @@ impl<D: Disk> StoredLog<D> {
     }
 }
 
-impl<'a, D: Disk> StoredReplica<'a, D> {
+impl<'a> StoredReplica<'a> {
     /// Like [`StoredLog::replica`], among the logs of all workers of `node`, which has saved `map`. A child without a
     /// snapshot starts from its parent's files.
     ///
     /// # Errors
     /// A log or snapshot that the replica needs is missing or damaged.
     pub fn find(
-        logs: &'a [Result<StoredLog<D>, String>],
+        logs: &'a [Result<StoredLog, String>],
         map: &ClusterMap,
         node: &NodeId,
         id: GroupId,
@@ -236,7 +240,7 @@ impl<'a, D: Disk> StoredReplica<'a, D> {
     }
 }
 
-impl<D: Disk> StoredParent<'_, D> {
+impl StoredParent<'_> {
     /// Replays the log up to the seal, which the node may not have recorded as committed, and returns a child's part.
     fn inherit(
         &self,

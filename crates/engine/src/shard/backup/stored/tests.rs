@@ -30,7 +30,7 @@ fn back_up(logs: [&str; 2]) -> ([usize; 2], StoredCut) {
     ([0, 1].map(|p| partitions.rebuild(PartitionId(p), &cut).unwrap().store().len()), cut)
 }
 
-fn store(count: PartitionCount, p: PartitionId, words: &str) -> StoredLog<MemDisk> {
+fn store(count: PartitionCount, p: PartitionId, words: &str) -> StoredLog {
     let (disk, group, (first, last)) = (MemDisk::new(), GroupId::of(p).0, count.slots(p));
     let (mut log, _) = Log::open(disk.clone(), LogOptions::default()).unwrap();
     let mut machine = PartitionMachine::new(first.0, last.0);

@@ -1,11 +1,10 @@
 //! `RINGFORT FEED READ`, a long poll: it is answered once any of its partitions has news, or when its time is over.
 
 use super::recordings::Ended;
-use crate::log::Disk;
 use crate::shard::raft::TICK_MS;
 use crate::shard::recording::Recording;
 use crate::shard::{Group, Origin, Ports as _};
-use crate::worker::core::WorkerCore;
+use crate::worker::core::Core;
 use ringfort_wire::feed::{Answer, Cursor, Position, Progress, READ_BYTES_MAX, WAIT_MS_MAX};
 
 /// Most reads that wait in one worker. A further one is answered at once.
@@ -30,7 +29,7 @@ enum Owner<'a> {
     Ended(&'a Ended),
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     pub(super) fn begin_poll(
         &mut self,
         origin: Origin,

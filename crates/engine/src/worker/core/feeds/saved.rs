@@ -15,9 +15,9 @@
 
 use super::recordings::Ended;
 use crate::log::names::{is_recordings, recordings_name};
-use crate::log::{Disk, DiskFile};
+use crate::log::{Disk, DiskFile, DynDisk};
 use crate::shard::recording::{Recording, RecordingAccount};
-use crate::worker::core::WorkerCore;
+use crate::worker::core::Core;
 use crate::worker::worker_of;
 use anyhow::Context as _;
 use ringfort_wire::feed::{History, Position, RecordedEntry};
@@ -37,10 +37,8 @@ struct RecordFile<F> {
     offset: u64,
 }
 
-impl<D: Disk> WorkerCore<D> {
-    /// Ends all recordings, and writes them for the next process. No turn may follow.
-    #[doc(hidden)]
-    pub fn save_recordings(&mut self, disk: &D) {
+impl Core {
+    pub(in crate::worker::core) fn save_recordings(&mut self, disk: &DynDisk) {
         self.end_recordings();
         let (recordings, name) = (&self.feeds.recordings, recordings_name(self.options.worker));
         if recordings.ended.is_empty() {
@@ -64,7 +62,7 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Takes over what the last process has saved, and removes its files.
-    pub(in crate::worker::core) fn load_recordings(&mut self, disk: &D, map: &ClusterMap) {
+    pub(in crate::worker::core) fn load_recordings(&mut self, disk: &DynDisk, map: &ClusterMap) {
         for name in disk.list().unwrap_or_default().iter().filter(|name| is_recordings(name)) {
             let loaded = self.load_recordings_from(disk, name);
             let removed = disk.remove(name).map_err(anyhow::Error::from);
@@ -76,7 +74,7 @@ impl<D: Disk> WorkerCore<D> {
         self.groups.iter_mut().for_each(|group| self.feeds.recordings.skip_recorded(group));
     }
 
-    fn load_recordings_from(&mut self, disk: &D, name: &str) -> anyhow::Result<()> {
+    fn load_recordings_from(&mut self, disk: &DynDisk, name: &str) -> anyhow::Result<()> {
         let mut input = RecordFile { file: disk.open(name)?, offset: 0 };
         let recordings = &mut self.feeds.recordings;
         while recordings.is_on && input.offset < input.file.bytes()? {

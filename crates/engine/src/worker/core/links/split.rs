@@ -4,10 +4,9 @@
 //! - A request is executed only by a group of the count that it names.
 
 use crate::clock::Now;
-use crate::log::Disk;
 use crate::shard::split::LateRequest;
 use crate::shard::{Origin, Ports as _, Submission};
-use crate::worker::core::WorkerCore;
+use crate::worker::core::Core;
 use ringfort_ring::PartitionId;
 use ringfort_session::Host as _;
 use ringfort_wire::entry::OpKind;
@@ -15,7 +14,7 @@ use ringfort_wire::internal::split::{children_of, splits_of, without_splits};
 use ringfort_wire::request::{Request, RequestKind, Status};
 use ringfort_wire::{ClusterMap, GroupId, WireError};
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Whether the other end of every link has nothing open, and starts nothing until this attempt has ended.
     pub(in crate::worker::core) fn are_links_quiet(&self, attempt: u64) -> bool {
         self.ports.links.values().all(|link| link.quiet_attempt >= attempt)

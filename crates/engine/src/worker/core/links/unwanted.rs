@@ -4,14 +4,13 @@
 //! would still be executed one large reply at a time, and hold credit that other clients wait for. So the node refuses them.
 //! If the client is still there, the proxy sends them again, one command at a time.
 
-use crate::log::Disk;
 use crate::shard::{Origin, Ports as _};
-use crate::worker::core::WorkerCore;
+use crate::worker::core::Core;
 use ringfort_session::internal::TOO_MANY_LARGE;
 use ringfort_wire::level;
 use ringfort_wire::request::{Status, connection_of};
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Drops the rest of large reply `id`, and refuses the reads of its connection that are parked with a large reply, or
     /// wait in a group behind a delayed read.
     #[cold]

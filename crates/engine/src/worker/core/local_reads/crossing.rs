@@ -3,8 +3,7 @@
 //! Reads and replies both travel as a list of parts: the read's index in its batch (2 bytes), and the encoded command or
 //! the reply (4 + n). A read that is declined has no part among the replies.
 
-use super::{Batch, Read, WorkerCore, fetch_ahead};
-use crate::log::Disk;
+use super::{Batch, Core, Read, fetch_ahead};
 use crate::shard::machine::parse;
 use crate::worker::exchange::Item;
 use ringfort_resp::ReplyWriter;
@@ -65,7 +64,7 @@ fn parts(bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || Some((r.u16().ok()?, r.bytes().ok()?)))
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Sends the other workers their reads of the batch that was submitted last.
     pub(super) fn send_crossing_reads(&mut self) {
         let Some(batch) = self.local_reads.waiting.last_mut() else { return };

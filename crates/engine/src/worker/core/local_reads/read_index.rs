@@ -5,9 +5,8 @@
 //! reply to any request from that number on. A request also carries a sample of the keys that the followers have read,
 //! because the leader chooses what to evict.
 
-use super::{OwnRead, WorkerCore};
+use super::{Core, OwnRead};
 use crate::clock::Now;
-use crate::log::Disk;
 use crate::shard::Group;
 use crate::shard::lease::LEASE_US;
 use crate::shard::machine::fetch_records;
@@ -254,7 +253,7 @@ impl Requests {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Answers a follower's request, which arrived before `now`.
     pub(in crate::worker::core) fn read_index_request(
         &mut self,

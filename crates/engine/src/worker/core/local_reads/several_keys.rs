@@ -3,8 +3,7 @@
 //! Each key thus passes the same checks as a read of its own. A worker executes its reads of a batch one after the other,
 //! without applying an entry and at one time. So the keys of one partition are read from one state, as in a bundle.
 
-use super::{Read, WorkerCore};
-use crate::log::Disk;
+use super::{Core, Read};
 use crate::shard::Group;
 use ringfort_resp::{Command, ReplyWriter};
 use ringfort_ring::Slot;
@@ -17,7 +16,7 @@ use std::iter::once;
 /// The hits and misses that a group had before each of a command's reads.
 type EarlierLookups = SmallVec<[(u16, Lookups); 64]>;
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Adds a read for each key to the open batch, or none.
     pub(super) fn add_several_keys(&mut self, read: &ClientCommand<'_>, slots: &[Slot]) -> bool {
         // GET declines a key of another type, for which MGET returns nil. The leader then answers the command.

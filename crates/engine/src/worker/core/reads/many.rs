@@ -4,9 +4,8 @@
 //! the turn has applied what is committed. So neither kind overtakes the other. Every request is answered by the next
 //! turn; a part that cannot be served by then is declined, and the proxy resends it alone.
 
-use super::{WorkerCore, level_of};
+use super::{Core, level_of};
 use crate::clock::Now;
-use crate::log::Disk;
 use crate::shard::machine::{fetch_records, prefetch_keys};
 use crate::shard::reads::PartRead;
 use crate::shard::{Group, Origin, Ports as _};
@@ -73,7 +72,7 @@ impl ManyReads {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Queues a bundle. The caller has already charged it to the link's credit.
     pub(in crate::worker::core) fn queue_many(&mut self, link: u64, request: &ReadMany<'_>) {
         let own_count = with_splits(0, self.splits());

@@ -8,15 +8,16 @@
 //! - A child releases its parent only when its own files are durable, or their removal is.
 
 use crate::failpoint::internal::SplitPoint;
-use crate::log::{Disk, HardState, Identity, LogError, SnapshotPoint, Standing};
+use crate::log::{HardState, Identity, LogError, SnapshotPoint, Standing};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::membership::Membership;
 use crate::shard::split::CHILD_TERM;
 use crate::shard::{Group, Machine};
+use crate::worker::core::Core;
 use crate::worker::core::Job;
 use crate::worker::core::log_writer::WRITE_RETRY_TICKS;
 use crate::worker::splits::ChildStep;
-use crate::worker::{WorkerCore, worker_of};
+use crate::worker::worker_of;
 use ringfort_cluster::meta::recover::first_index;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::BTreeMap;
@@ -52,7 +53,7 @@ impl Children {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Whether the replica of a child is about to start on this worker.
     pub(in crate::worker::core) fn awaits_child(&self, id: GroupId) -> bool {
         self.split.children.unsaved.contains_key(&id.0)

@@ -4,7 +4,7 @@
 //! and if a child without a snapshot becomes a recovery source. It changes no file, so a crash does it no harm.
 
 use crate::failpoint::internal::SplitPoint;
-use crate::log::{Disk, Pinned, PinnedDecoder, PinnedPart, stored_id};
+use crate::log::{DynDisk, Pinned, PinnedDecoder, PinnedPart, stored_id};
 use crate::shard::machine::PartitionMachine;
 use crate::shard::raft::ENTRY_NORMAL;
 use crate::shard::split::Division;
@@ -21,10 +21,10 @@ const RECLAIM_STEPS: usize = 64;
 
 /// Reads a parent's files, and divides its state. It can run on any thread, and blocks on the disk.
 #[derive(Debug)]
-pub(super) struct InheritJob<D: Disk> {
+pub(super) struct InheritJob {
     pub(super) parent: GroupId,
     pub(super) division: Division,
-    pub(super) files: Pinned<D>,
+    pub(super) files: Pinned<DynDisk>,
     /// The parent's state before its first entry.
     pub(super) empty: PartitionMachine,
 }
@@ -42,12 +42,12 @@ pub(super) type Outcome = Mutex<Option<Inherited>>;
 
 /// Runs an [`InheritJob`] as a [`Job::Free`], because the released enum cannot get another variant.
 #[derive(Debug)]
-struct RunOnDrop<D: Disk> {
-    job: Option<InheritJob<D>>,
+struct RunOnDrop {
+    job: Option<InheritJob>,
     outcome: Weak<Outcome>,
 }
 
-impl<D: Disk> Drop for RunOnDrop<D> {
+impl Drop for RunOnDrop {
     fn drop(&mut self) {
         // After a stop or another split, nobody waits for the outcome.
         if let Some((job, outcome)) = self.job.take().zip(self.outcome.upgrade()) {
@@ -57,8 +57,8 @@ impl<D: Disk> Drop for RunOnDrop<D> {
     }
 }
 
-impl<D: Disk> InheritJob<D> {
-    pub(super) fn into_job(self, outcome: &Arc<Outcome>) -> Job<D> {
+impl InheritJob {
+    pub(super) fn into_job(self, outcome: &Arc<Outcome>) -> Job<DynDisk> {
         Job::Free(Box::new(RunOnDrop { job: Some(self), outcome: Arc::downgrade(outcome) }))
     }
 

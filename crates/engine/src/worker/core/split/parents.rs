@@ -8,13 +8,14 @@
 
 use super::inherit::{InheritJob, Outcome};
 use crate::failpoint::internal::SplitPoint;
-use crate::log::{Disk, parse_stored_id, stored_id};
+use crate::log::{parse_stored_id, stored_id};
 use crate::shard::Group;
 use crate::shard::machine::PartitionMachine;
 use crate::shard::split::Division;
+use crate::worker::core::Core;
 use crate::worker::core::{Job, replay::ReplayFailed};
 use crate::worker::splits::ChildStep;
-use crate::worker::{WorkerCore, worker_of};
+use crate::worker::worker_of;
 use anyhow::Context as _;
 use ringfort_wire::{ClusterMap, GroupId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,10 +52,8 @@ impl Parents {
     }
 }
 
-impl<D: Disk> WorkerCore<D> {
-    /// Whether the log or a snapshot of a partition of an earlier count is on this worker's disk.
-    #[doc(hidden)]
-    pub fn has_parent_files(&self) -> bool {
+impl Core {
+    pub(in crate::worker::core) fn has_parent_files(&self) -> bool {
         !self.parent_files().is_empty()
     }
 
@@ -98,7 +97,7 @@ impl<D: Disk> WorkerCore<D> {
     }
 
     /// Returns `None` if the map lists no parents, which happens only when the children have left this node.
-    fn inherit_job(&self, parent: GroupId) -> anyhow::Result<Option<InheritJob<D>>> {
+    fn inherit_job(&self, parent: GroupId) -> anyhow::Result<Option<InheritJob>> {
         let Some(map) = self.view.cluster_map() else { return Ok(None) };
         let (Some(division), Some(parents), Some(partition)) =
             (Division::of(map), map.parents(), parent.partition())

@@ -6,11 +6,11 @@
 //! - Only a map that shows the cancellation lifts a seal, never a timer.
 
 use crate::failpoint::internal::SplitPoint;
-use crate::log::Disk;
 use crate::shard::Group;
 use crate::shard::raft::TICK_MS;
+use crate::worker::core::Core;
 use crate::worker::core::PUBLISH_TICKS;
-use crate::worker::{WorkerCore, worker_of};
+use crate::worker::worker_of;
 use ringfort_wire::ClusterMap;
 use ringfort_wire::internal::MetaChange;
 use ringfort_wire::internal::split::SplitStep;
@@ -42,7 +42,7 @@ enum Phase {
     Synced,
 }
 
-impl<D: Disk> WorkerCore<D> {
+impl Core {
     /// Starts or ends the work for the attempt that `map` has open.
     pub(in crate::worker::core) fn follow_split_attempt(&mut self, map: &ClusterMap) {
         let number = map.split_attempt().map(|attempt| attempt.number);

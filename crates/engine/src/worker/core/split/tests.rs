@@ -4,8 +4,9 @@ mod backups;
 
 use super::*;
 use crate::clock::Clock;
-use crate::log::{LastStop, LogOptions, MemDisk};
+use crate::log::{Disk as _, LastStop, LogOptions, MemDisk};
 use crate::shard::limits::Limits;
+use crate::worker::WorkerCore;
 use crate::worker::{Job, Shared, WorkerOptions};
 use ringfort_cluster::config::Config;
 use ringfort_ring::{NodeId, PartitionCount};
@@ -49,7 +50,7 @@ impl Node {
         let mut node = Self::start(Arc::new(map.expect("one node is enough")), disks, None);
         node.increment_to(1);
         for worker in &mut node.workers {
-            (1..=8).for_each(|id| worker.snapshots.request(id));
+            (1..=8).for_each(|id| worker.inner.snapshots.request(id));
         }
         node.run(1);
         node.increment_to(2);
@@ -181,7 +182,7 @@ impl Node {
         node.holds = |_, job| matches!(job, Job::Snapshot { .. });
         node.announce(32);
         node.increment_to(3);
-        node.workers.iter_mut().for_each(WorkerCore::sync);
+        node.workers.iter_mut().for_each(|worker| worker.inner.sync());
         node.run(5);
         node
     }

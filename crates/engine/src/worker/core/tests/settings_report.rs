@@ -12,7 +12,7 @@ fn a_leader_confirms_settings_only_once_it_has_applied_them() {
         map.epoch += 100;
         for node in &mut cluster.nodes {
             let without_map = node.report_settings(map.epoch);
-            node.shared.set_map(&map);
+            node.inner.shared.set_map(&map);
             node.turn(&At(at(cluster.now_us))).unwrap();
             let without_entry = node.report_settings(map.epoch);
             for report in [without_map, without_entry] {
