@@ -1,20 +1,17 @@
-"""What scripts/checks/backups and scripts/checks/backup-figures share: clusters and real servers that end with their `with` block."""
+"""For the checks of backups: clusters and real servers that end with their `with` block."""
 
 import contextlib
 import os
 import shutil
-import signal
 import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from lib.processes import Cluster, find_free_ports
+from lib.processes import HOST, Cluster
 from lib.resp import Client
-from lib.servers import BIN, free_ports
+from lib.servers import free_ports
 
-HOST = "127.0.0.1"
-RINGFORT = Path(BIN).resolve() / "ringfort"
 LOAD_SECONDS_MAX = 300
 
 
@@ -29,18 +26,9 @@ def server_binary(variable: str, name: str) -> str:
 @contextlib.contextmanager
 def running_cluster(folder: Path, partitions: int) -> Iterator[Cluster]:
     """Three nodes and a proxy, without a memory limit. Their data is deleted at the end, and their logs stay."""
-    folder.mkdir(exist_ok=True)
-    cluster = Cluster(RINGFORT, folder, HOST, find_free_ports())
-    cluster.write_config(f'name = "backup"\npartitions = {partitions}\nmaxmemory = "0"')
-    try:
-        for name in [*cluster.nodes, "proxy"]:
-            cluster.start(name)
-        cluster.wait_until_formed()
+    with Cluster({"name": "backup", "partitions": partitions, "maxmemory": "0"}, folder=folder, is_large=True) as cluster:
+        cluster.start_all()
         yield cluster
-    finally:
-        cluster.stop(signal.SIGKILL)
-        for node in cluster.nodes:
-            shutil.rmtree(folder / node, ignore_errors=True)
 
 
 @contextlib.contextmanager
@@ -60,8 +48,3 @@ def server_on(binary: str, file: Path) -> Iterator[Client]:
     finally:
         process.kill()
         process.wait()
-
-
-def tool(cluster: Cluster, *words: str | Path) -> list[str]:
-    """The command line of a subcommand of `ringfort` for `cluster`."""
-    return [str(RINGFORT), *map(str, words), "--config", str(cluster.config)]

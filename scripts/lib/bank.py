@@ -6,8 +6,8 @@ import threading
 import time
 from collections.abc import Callable
 
+from lib.processes import demand, wait_until
 from lib.resp import Client
-from lib.sources import demand, wait_until
 
 ACCOUNTS = [f"account:{number}" for number in range(40)]
 BALANCE = 1000

@@ -36,3 +36,9 @@ binaries() { # REVISION_OR_FOLDER
   fi
   [ -x "$revisions/$commit/ringfort" ] && echo "$revisions/$commit"
 }
+
+last_release_binaries() {
+  local newest
+  read -r newest _ < <(releases)
+  binaries "$newest"
+}

@@ -1,11 +1,11 @@
-"""Where cargo builds, and which binaries to run. The rules are in paths.sh."""
+"""Where cargo builds, and which binaries to run. The rules are in paths.sh and build.sh."""
 
 import subprocess
 from pathlib import Path
 
 
-def _ask(function: str) -> Path:
-    command = ["bash", "-c", '. "$1" && "$2"', "-", str(Path(__file__).with_suffix(".sh")), function]
+def _ask(function: str, *arguments: str) -> Path:
+    command = ["bash", "-c", '. "$0" && "$@"', str(Path(__file__).with_name("build.sh")), function, *arguments]
     return Path(subprocess.check_output(command, text=True).removesuffix("\n"))
 
 
@@ -17,6 +17,11 @@ def target_folder() -> Path:
 def bin_folder() -> Path:
     """The folder of the binaries to run: RINGFORT_BIN, or else that of the release build."""
     return _ask("bin_folder")
+
+
+def version_folder(version: str = "") -> Path:
+    """The folder of the binaries of a git revision, by default of the last release. A folder that has them is taken as it is."""
+    return _ask("binaries", version) if version else _ask("last_release_binaries")
 
 
 def cache_folder() -> Path:

@@ -1,19 +1,14 @@
 """Redis servers as the source of a live import: alone, with a replica, under Sentinel or as a cluster."""
 
 import contextlib
-import signal
-import subprocess
 import tempfile
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
-from lib.paths import bin_folder
-from lib.processes import NODES, Cluster, find_free_ports
+from lib.processes import Cluster, Process, find_free_ports, wait_until
 from lib.resp import Client, Word
 
 KINDS = ("alone", "replica", "sentinel", "cluster")
-WAIT_SECONDS = 120
 # The least that the manual asks for, with the rights for the cut-over's sample.
 RIGHTS = "+psync +replconf +info +client|pause +client|unpause +cluster|slots +cluster|nodes ~* +@read +select"
 # A hash tag in the slots of each primary of a cluster.
@@ -21,43 +16,9 @@ TAGS = ("{b}", "{c}", "{a}")
 SLOTS = ((0, 5460), (5461, 10922), (10923, 16383))
 
 
-def demand(condition: object, failure: str) -> None:
-    if not condition:
-        raise SystemExit(failure)
-
-
-def wait_until(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while time.monotonic() < deadline:
-        with contextlib.suppress(OSError):
-            if condition():
-                return
-        time.sleep(0.05)
-    raise SystemExit(f"waited in vain until {what}")
-
-
-class Process:
-    def __init__(self, log: Path, *command: object) -> None:
-        self.log = log
-        with log.open("w") as output:
-            self.child = subprocess.Popen(list(map(str, command)), stdin=subprocess.DEVNULL, stdout=output, stderr=output)
-
-    def output(self) -> str:
-        return self.log.read_text(errors="replace")
-
-    def expect(self, text: str, count: int = 1) -> None:
-        wait_until(f"{self.log.stem} says '{text}'", lambda: self.child.poll() is not None or self.output().count(text) >= count)
-        if self.output().count(text) < count:
-            raise SystemExit(f"{self.log.stem} has ended without '{text}':\n{self.output()}")
-
-    def kill(self) -> None:
-        self.child.kill()
-        self.child.wait()
-
-
 class Server:
     def __init__(self, program: str, parent: Path, config: str, *flags: str) -> None:
-        self.program, self.port, self.folder = program, find_free_ports(()), Path(tempfile.mkdtemp(dir=parent))
+        self.program, self.port, self.folder = program, find_free_ports(), Path(tempfile.mkdtemp(dir=parent))
         head = f"bind 127.0.0.1\nport {self.port}\ncluster-port {self.port + 1}\ndir {self.folder}\n"
         (self.folder / "conf").write_text(head + config)
         self.start(*flags)
@@ -79,25 +40,20 @@ class Server:
 class Bench:
     """A cluster of Ringfort, a source, and the tools that run between them."""
 
-    def __init__(self, folder: Path, kind: str) -> None:
-        self.folder, self.kind = folder, kind
-        self.cluster = Cluster(bin_folder() / "ringfort", folder, "127.0.0.1", find_free_ports())
+    def __init__(self, cluster: Cluster, kind: str) -> None:
+        self.cluster, self.kind = cluster, kind
         # For each range of slots, its primary and its replica in any order.
         self.sets: list[list[Server]] = []
         self.sentinels: list[Server] = []
-        self.tools: list[Process] = []
 
     def start(self, program: str) -> None:
-        self.cluster.write_config('name = "import"\npartitions = 16')
-        for name in *NODES, "proxy":
-            self.cluster.start(name)
-        self.cluster.wait_until_formed()
+        self.cluster.start_all()
         config = f'save ""\nrepl-diskless-sync-delay 0\nbusy-reply-threshold 50\nuser copy on >secret {RIGHTS}\n'
         if self.kind == "cluster":
             config += "cluster-enabled yes\ncluster-node-timeout 3000\ncluster-allow-replica-migration no\n"
         for _ in range(3 if self.kind == "cluster" else 1):
             self.sets.append([])
-            self.sets[-1].extend(Server(program, self.folder, config) for _ in range(1 if self.kind == "alone" else 2))
+            self.sets[-1].extend(Server(program, self.cluster.folder, config) for _ in range(1 if self.kind == "alone" else 2))
         first = self.sets[0][0]
         if self.kind == "cluster":
             self.form_cluster()
@@ -106,7 +62,7 @@ class Bench:
         self.wait_until_healthy()
         if self.kind == "sentinel":
             lines = [f"monitor old 127.0.0.1 {first.port} 1", "down-after-milliseconds old 3000", "failover-timeout old 5000"]
-            self.sentinels.append(Server(program, self.folder, "".join(f"sentinel {line}\n" for line in lines), "--sentinel"))
+            self.sentinels.append(Server(program, self.cluster.folder, "".join(f"sentinel {line}\n" for line in lines), "--sentinel"))
             self.sentinels[0].process.expect("+slave")
 
     def form_cluster(self) -> None:
@@ -145,16 +101,11 @@ class Bench:
     def target(self) -> Client:
         return self.cluster.connect("proxy")
 
-    def tool(self, *words: Word) -> Process:
-        log = self.folder / f"{words[0]!s}-{len(self.tools)}.log"
-        self.tools.append(Process(log, self.cluster.binary, *words, "--config", self.cluster.config))
-        return self.tools[-1]
-
     def url(self) -> str:
         return f"redis://copy:secret@127.0.0.1:{self.primary().port}"
 
     def follow(self, *flags: Word) -> Process:
-        tool = self.tool("import", self.url(), *flags)
+        tool = self.cluster.begin("import", self.url(), *flags)
         tool.expect("following the source")
         return tool
 
@@ -162,15 +113,14 @@ class Bench:
 @contextlib.contextmanager
 def running(kind: str, program: str = "redis-server") -> Iterator[Bench]:
     """Starts the servers, and stops them afterwards. After a failure it prints what the tools have said."""
-    with tempfile.TemporaryDirectory() as folder:
-        bench = Bench(Path(folder), kind)
+    with Cluster({"name": "import", "partitions": 16}, is_large=True) as cluster:
+        bench = Bench(cluster, kind)
         try:
             bench.start(program)
             yield bench
         except BaseException:
-            print("".join(f"-- {tool.log.stem}\n{tool.output()[-4000:]}" for tool in bench.tools))
+            print("".join(f"-- {tool.log.stem}\n{tool.output()[-4000:]}" for tool in cluster.tools))
             raise
         finally:
-            for process in bench.tools + [server.process for server in bench.sentinels + bench.servers()]:
-                process.kill()
-            bench.cluster.stop(signal.SIGKILL)
+            for server in bench.sentinels + bench.servers():
+                server.process.kill()
