@@ -1,4 +1,4 @@
-"""What the release check builds or installs for its steps. Each need gives the variables by which a step finds the result."""
+"""What the release check builds, installs or looks for. Each need gives the variables by which a row finds the result."""
 
 import os
 import shutil
@@ -10,7 +10,21 @@ from lib.paths import build_release, cache_folder
 
 
 class UnmetNeedError(Exception):
-    pass
+    """What was given or built is wrong, so the row fails."""
+
+
+class MissingInputError(Exception):
+    """Something from outside the repository is missing, so the row is not run. The message names it."""
+
+
+def require(is_there: object, what: str) -> dict[str, str]:
+    if not is_there:
+        raise MissingInputError(what)
+    return {}
+
+
+def succeeds(*command: str) -> bool:
+    return subprocess.call(command, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL) == 0
 
 
 def installed(variable: str, name: str, program: str, packages: list[str]) -> Path:
@@ -19,10 +33,9 @@ def installed(variable: str, name: str, program: str, packages: list[str]) -> Pa
         return Path(folder).resolve()
     prefix = cache_folder() / name
     if not (prefix / "bin" / program).exists():
-        if not shutil.which("micromamba"):
-            raise UnmetNeedError(f"this step needs {name}: set {variable} to the folder of its {program}, or install micromamba")
+        require(shutil.which("micromamba"), f"{name}: set {variable} to the folder of its {program}, or install micromamba")
         command = ["micromamba", "create", "--yes", "--quiet", "--prefix", str(prefix), "--override-channels", "--channel", "conda-forge"]
-        subprocess.run(command + packages, check=True)
+        require(succeeds(*command, *packages), f"{name}, which micromamba could not install")
     return prefix / "bin"
 
 
@@ -48,6 +61,26 @@ def actionlint() -> dict[str, str]:
     return {"ACTIONLINT_BIN": str(installed("ACTIONLINT_BIN", "actionlint-1.7", "actionlint", ["actionlint=1.7"]))}
 
 
+def cargo_deny() -> dict[str, str]:
+    is_installed = shutil.which("cargo-deny") or succeeds("cargo", "install", "--locked", "cargo-deny@0.19.0")
+    return require(is_installed, "cargo-deny, which cargo could not install")
+
+
+def aarch64_rust() -> dict[str, str]:
+    target = "aarch64-unknown-linux-gnu"
+    folder = subprocess.check_output(["rustc", "--print", "target-libdir", "--target", target], text=True).strip()
+    return require(Path(folder).is_dir(), f"`rustup target add {target}`")
+
+
+def releases() -> dict[str, str]:
+    is_shallow = subprocess.check_output(["git", "rev-parse", "--is-shallow-repository"]) == b"true\n"
+    return require(os.environ.get("RELEASED") or not is_shallow, "the commits of the releases: `git fetch --unshallow`")
+
+
+def rdb_samples() -> dict[str, str]:
+    return require(os.environ.get("RINGFORT_SHARED") or Path("../shared/rdb").is_dir(), "a collection of RDB files in RINGFORT_SHARED")
+
+
 NEEDS: dict[str, Callable[[], dict[str, str]]] = {
     "binaries": lambda: {"RINGFORT_BIN": str(build_release())},
     "redis-8": lambda: server("REDIS_8_BIN", "redis", "8.8"),
@@ -55,4 +88,12 @@ NEEDS: dict[str, Callable[[], dict[str, str]]] = {
     "kubernetes": kubernetes,
     "macos-rust": macos_rust,
     "actionlint": actionlint,
+    "cargo-deny": cargo_deny,
+    "advisories": lambda: require(succeeds("cargo", "deny", "fetch", "db"), "the advisories, whose download has failed"),
+    "aarch64-rust": aarch64_rust,
+    "lua-suite": lambda: require(os.environ.get("LUA_TESTS"), "the Lua 5.1 test suite in LUA_TESTS"),
+    "rdb-samples": rdb_samples,
+    "releases": releases,
+    "chromium": lambda: require(os.environ.get("CHROMIUM") or shutil.which("chromium"), "the program chromium"),
+    "root": lambda: require(os.geteuid() == 0, "the rights of root"),
 }

@@ -1,11 +1,15 @@
 """The driver of the release check, in a repository of its own with steps that take no time."""
 
+import json
 import os
+import re
 import shutil
 import subprocess
 import tempfile
 import unittest
 from pathlib import Path
+
+from lib.steps import read_rows
 
 SCRIPTS = Path(__file__).resolve().parents[2] / "scripts"
 
@@ -19,17 +23,20 @@ class ReleaseCheck(unittest.TestCase):
         for command in "init -q", "add .", "-c user.name=test -c user.email=test -c commit.gpgsign=false commit -qm test":
             subprocess.run(["git", *command.split()], cwd=self.top, check=True)
 
-    def add_step(self, name: str, body: str = "", words: str = "") -> None:
-        file = self.top / "scripts/checks" / name
-        file.write_text(f"#!/bin/sh\n# A step.\n# release-check: {words}\necho {name} >>../ran\n{body}\n")
-        file.chmod(0o755)
+    def add_step(self, name: str, body: str = "", keys: str = "") -> None:
+        """Adds a step, or with the name STEP/ROW a row."""
+        with (self.top / "scripts/checks/steps.toml").open("a") as file:
+            run = json.dumps(f"echo {name} >>../ran\n{body}")
+            print(f"[{name.replace('/', '.rows.')}]", 'about = "A step."', f"run = {run}", keys, sep="\n", file=file)
 
     def check(self, *arguments: str, **variables: str) -> tuple[int, list[str]]:
         """The exit code, and the steps that ran."""
         (self.folder / "ran").write_text("")
-        variables = os.environ | variables | {"XDG_CACHE_HOME": str(self.folder / "cache")}
+        inherited = {name: value for name, value in os.environ.items() if name not in ("SEED", "BUDGET_PERCENT", "LUA_TESTS")}
+        variables = inherited | variables | {"XDG_CACHE_HOME": str(self.folder / "cache")}
         done = subprocess.run([self.top / "scripts/release-check", *arguments], env=variables, capture_output=True, check=False)
         self.assertNotIn(b"Traceback", done.stderr)
+        self.output = done.stdout.decode()
         return done.returncode, sorted((self.folder / "ran").read_text().split())
 
     def test_resumes_after_a_failure_and_an_interruption(self) -> None:
@@ -59,19 +66,47 @@ class ReleaseCheck(unittest.TestCase):
         (self.top / "new").unlink()
         self.assertEqual(self.check("--status"), (1, []))
 
-    def test_only_a_step_with_speed_goals_can_miss_one(self) -> None:
-        self.add_step("slow", "exit 3", "speed-goals")
-        self.add_step("broken", "exit 1", "speed-goals")
-        self.add_step("other", "exit 3")
-        self.assertEqual([self.check(*names)[0] for names in (["slow"], ["slow", "broken"], ["other"])], [3, 1, 1])
+    def test_rows_resume_and_are_selected_singly(self) -> None:
+        self.add_step("step/one")
+        self.add_step("step/one-more", "false; true")
+        self.add_step("step/two")
+        self.assertEqual(self.check("one"), (1, ["step/one", "step/one-more"]))
+        self.assertEqual(self.check("step"), (1, ["step/one-more", "step/two"]))
+        self.assertEqual(self.check("--again", "step/one"), (0, ["step/one"]))
+        self.assertEqual(self.check("on"), (2, []))
 
-    def test_a_missing_tool_fails_only_its_step(self) -> None:
-        self.add_step("first", words="redis-8")
+    def test_only_figures_fail_with_code_3(self) -> None:
+        self.add_step("figures/slow", "exit 1")
+        self.add_step("other", "exit 3")
+        self.assertEqual([self.check(*names)[0] for names in (["slow"], ["other"], [])], [3, 1, 1])
+
+    def test_a_row_without_its_input_is_listed_and_runs_once_it_has_it(self) -> None:
+        self.add_step("first", keys='needs = ["lua-suite"]')
+        self.add_step("second", keys='programs = ["no-such-program"]')
+        self.add_step("third")
+        self.assertEqual(self.check(), (0, ["third"]))
+        self.assertRegex(self.output, "correctness +1 of 3 passed\n.*\nnot run +first, second\n")
+        self.assertEqual(self.check(LUA_TESTS="somewhere"), (0, ["first"]))
+
+    def test_a_random_row_repeats_until_it_fails_or_its_time_is_over(self) -> None:
+        self.add_step("step", "sh -c 'test $SEED != 7'; true", "minutes = 5")
+        self.assertEqual(self.check(SEED="5"), (1, ["step"] * 3))
+        self.check("--status", SEED="5")
+        self.assertIn("seeds 5 to 7", self.output)
+        self.assertEqual(self.check(BUDGET_PERCENT="0"), (0, ["step"]))
+
+    def test_the_real_steps_name_scripts_that_exist(self) -> None:
+        for row in read_rows(SCRIPTS / "checks/steps.toml"):
+            for path in re.findall(r"\b(?:scripts|tests)/[\w/-]+", row.run):
+                self.assertTrue(os.access(SCRIPTS.parent / path, os.X_OK), path)
+
+    def test_a_wrong_folder_of_a_tool_fails_only_its_step(self) -> None:
+        self.add_step("first", keys='needs = ["redis-8"]')
         self.add_step("second")
         self.assertEqual(self.check(REDIS_8_BIN=str(self.folder)), (1, ["second"]))
 
     def test_concurrent_steps_meet(self) -> None:
         os.mkfifo(self.folder / "pipe")
-        self.add_step("reader", "timeout 60 cat ../pipe", "concurrent")
-        self.add_step("writer", "timeout 60 tee ../pipe", "concurrent")
+        self.add_step("reader", "timeout 60 cat ../pipe", "concurrent = true")
+        self.add_step("writer", "timeout 60 tee ../pipe", "concurrent = true")
         self.assertEqual(self.check(), (0, ["reader", "writer"]))

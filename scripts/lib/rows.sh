@@ -1,0 +1,34 @@
+# shellcheck shell=bash
+# Sourced before each command of scripts/checks/steps.toml.
+# shellcheck source=scripts/lib/build.sh
+. "$(dirname "${BASH_SOURCE[0]}")/build.sh"
+
+# With --workspace, cargo reuses the build of the gate; a single package may have other features.
+tests() { cargo test --locked --workspace "$@"; }
+
+# Runs the system tests of FILTER with the redis-server in the path, with Redis 8.8 and with Valkey 9.1.
+# The last two also get hash fields that expire.
+with_each_server() { # FILTER
+  local folder
+  tests --test system "$1" -- --nocapture
+  for folder in "${REDIS_8_BIN:?}" "${VALKEY_9_BIN:?}"; do
+    "$folder/redis-server" --version
+    PATH=$folder:$PATH tests --test system "$1" -- --nocapture
+    PATH=$folder:$PATH ONLY=fields tests --test system "$1" -- --nocapture
+  done
+}
+
+# Runs a command with SEED, SEED + 1 and so on, and starts no new round after MINUTES.
+# The clock starts after the first round, which may have to compile. The caller's `set -e` ends the loop at a failure.
+with_seeds() { # MINUTES COMMAND
+  local end=
+  first_seed=$SEED
+  trap 'echo ">> seeds $first_seed to $SEED"' EXIT
+  while :; do
+    echo "-- SEED=$SEED"
+    eval "$2"
+    end=${end:-$((SECONDS + $1 * 60 * ${BUDGET_PERCENT:-100} / 100))}
+    [ "$SECONDS" -lt "$end" ] || break
+    SEED=$((SEED + 1))
+  done
+}

@@ -1,0 +1,50 @@
+"""The scripts that must tell a real slowdown from noise, with stand-ins that print prepared measurements."""
+
+import os
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+SCRIPTS = Path(__file__).resolve().parents[2] / "scripts"
+
+
+class Figures(unittest.TestCase):
+    def stand_in(self, name: str, outputs: list[str]) -> Path:
+        """Returns the folder of a program that prints the next of `outputs` in each run, and fails after the last."""
+        program = Path(self.enterContext(tempfile.TemporaryDirectory()), name)
+        for number, output in enumerate(outputs):
+            program.with_suffix(f".{number}").write_text(output)
+        program.write_text('#!/bin/sh\nset -- "$0".*\ncat "$1" && rm "$1"\n')
+        program.chmod(0o755)
+        return program.parent
+
+    def exit_code(self, command: list[str | Path], **variables: str) -> int:
+        done = subprocess.run(command, env=os.environ | variables, capture_output=True, text=True, check=False)
+        self.assertNotIn("Traceback", done.stderr)
+        self.output = done.stdout
+        return done.returncode
+
+    def report(self, old: list[int], new: list[int], is_rate: str = "false") -> tuple[int, bool]:
+        folders = [self.stand_in("ringfort", [f'["figure", {value}, {is_rate}]' for value in runs]) for runs in (old, new)]
+        command = [SCRIPTS / "figures/report", "--old", folders[0], "sh", "-c", '"$RINGFORT_BIN/ringfort" >"$RINGFORT_FIGURES"']
+        return self.exit_code(command, RINGFORT_BIN=str(folders[1])), "REGRESSION" in self.output
+
+    def test_a_regression_fails_the_report(self) -> None:
+        self.assertEqual(self.report([100] * 6, [111] * 6), (1, True))
+        self.assertEqual(self.report([111] * 6, [100] * 6, is_rate="true"), (1, True))
+
+    def test_noise_and_gains_pass(self) -> None:
+        self.assertEqual(self.report([100] * 3, [109] * 3), (0, False))
+        self.assertEqual(self.report([100] * 4, [150, 150, 150, 99]), (0, False))
+        self.assertEqual(self.report([100] * 3, [200] * 3, is_rate="true"), (0, False))
+
+    def test_a_failed_run_fails_the_report(self) -> None:
+        self.assertEqual(self.report([100] * 3, [100]), (1, False))
+
+    def test_work_fails_for_a_case_that_always_misses_and_for_an_early_end(self) -> None:
+        head = "MISS    5.9 s  while true do  end\n"
+        ok, miss = (f"{head}{label:5}        100         20    4.10        20  Many: get @string\n2 misses\n" for label in ("ok", "MISS"))
+        for outputs, code in ([ok], 0), ([miss, miss, ok], 0), ([miss, miss, miss, ok], 1), ([ok.removesuffix("2 misses\n")], 1):
+            path = f"{self.stand_in('cargo', outputs)}:{os.environ['PATH']}"
+            self.assertEqual(self.exit_code([SCRIPTS / "checks/work"], PATH=path), code)
