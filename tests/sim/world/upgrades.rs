@@ -2,7 +2,7 @@
 //! requesting the newer feature level.
 //!
 //! The older version is the current code, limited to a lower feature level: it refuses maps, entries and links above
-//! that. The real older releases are tested by `scripts/upgrade`.
+//! that. The real older releases are tested by `scripts/checks/upgrade`.
 
 use super::{Event, World};
 use crate::net::Host;

@@ -2,7 +2,7 @@
 //! and unauthenticated connections on the peer port. No acknowledged write is lost, and memory stays within the
 //! documented bound.
 //!
-//! `scripts/overload` runs the first test at full size and prints its measurements.
+//! `scripts/checks/overload` runs the first test at full size and prints its measurements.
 
 use crate::support::client::{Client, encode, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
@@ -156,7 +156,7 @@ fn pipeline(address: SocketAddr, key: &str) -> (usize, usize) {
     (last, errors)
 }
 
-#[expect(clippy::print_stdout, reason = "the figures that scripts/overload reads")]
+#[expect(clippy::print_stdout, reason = "the figures that scripts/checks/overload reads")]
 pub(crate) fn everything_too_much_at_once_loses_nothing_and_stays_in_bounds() {
     let size = Size::from_environment();
     raise_open_files();

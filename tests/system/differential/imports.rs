@@ -1,7 +1,7 @@
 //! Imports a `redis-server`, and then a Redis Cluster, while it executes random commands and one of our nodes is killed. After
 //! the cut-over both must hold the same data.
 //!
-//! `SEED=n` and `COMMANDS=n` work as in the other tests. `scripts/checks/live-import` runs this with the release build and with
+//! `SEED=n` and `COMMANDS=n` work as in the other tests. `scripts/release-check live-import` runs this with the release build and with
 //! several servers.
 
 use super::generator::{Generator, UNSHARDED, Words};

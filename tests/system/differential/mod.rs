@@ -5,7 +5,7 @@
 //! Several RESP2 and RESP3 connections send pipelines concurrently, each on its own keys. Transactions and
 //! keyspace-wide commands run between the pipelines.
 //!
-//! `SEED=n` replays a run, apart from its timing, and `COMMANDS=n` sets its length. `scripts/differential` runs the
+//! `SEED=n` replays a run, apart from its timing, and `COMMANDS=n` sets its length. `scripts/checks/differential` runs the
 //! release build. If `redis-server` is not in the path, the tests are skipped with a message.
 
 mod caches;
