@@ -19,6 +19,7 @@ use anyhow::Context as _;
 use ringfort_wire::level;
 
 use crate::cli::access::client::AccessDenied;
+use crate::cli::access::cluster::Cluster;
 use crate::cli::access::find::Target;
 use crate::cli::admin::users;
 use crate::cli::settings::{self, SettingValues};
@@ -27,7 +28,7 @@ use crate::clock::{Clock as _, SystemClock};
 use crate::shard::machine::PartitionMachine;
 use cut::Cut;
 use file::RdbFile;
-use nodes::{Cluster, Patience};
+use nodes::RETRY;
 use pins::Pins;
 use writer::{Head, Server, Writer, Written};
 
@@ -128,13 +129,15 @@ fn check_complete(machine: &PartitionMachine) -> anyhow::Result<()> {
 
 /// Takes cuts until one is pinned in every partition.
 fn pinned_cut(cluster: &mut Cluster) -> anyhow::Result<(Cut, Pins)> {
-    let mut patience = Patience::new();
+    const FAILED: &str = "the backup cannot start";
+    let mut retry = RETRY;
     loop {
         let pinned = Cut::take(cluster).and_then(|cut| Ok((Pins::start(cluster, &cut)?, cut)));
         match pinned {
             Ok((pins, cut)) => return Ok((cut, pins)),
             Err(error) if error.is::<pins::TooManyBackups>() => return Err(error),
-            Err(error) => patience.wait_after(error).context("the backup cannot start")?,
+            Err(error) if error.is::<nodes::TooOld>() => return Err(error.context(FAILED)),
+            Err(error) => retry.wait_after(error).context(FAILED)?,
         }
         cluster.refresh();
     }

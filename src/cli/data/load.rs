@@ -51,7 +51,6 @@ use commands::Batch;
 pub(in crate::cli) use filter::{Expired, Filter, Mapping, Slots, excess};
 pub(in crate::cli) use functions::{Codes, codes_in};
 pub(in crate::cli) use input::{no_room, spool_file};
-pub(in crate::cli) use leaders::bracketed;
 use leaders::{Connections, Leaders};
 use records::Item;
 pub(in crate::cli) use records::VALUE_BYTES_MAX as UNPACKED_BYTES_MAX;

@@ -4,9 +4,9 @@ use ringfort_wire::ClusterMap;
 use ringfort_wire::feed::{History, Position};
 
 use super::cut::{self, Cut};
-use super::nodes::Cluster;
 use super::pins::Pins;
 use super::read::Reader;
+use crate::cli::access::cluster::Cluster;
 use crate::cli::terminal::progress::Progress;
 use crate::shard::backup::Probe;
 use crate::shard::machine::PartitionMachine;

@@ -17,7 +17,8 @@ use ringfort_wire::backup::Request;
 use ringfort_wire::map::MapNode;
 
 use super::cut::Cut;
-use super::nodes::{Cluster, Node, name_of, unexpected};
+use super::nodes::{Node, unexpected};
+use crate::cli::access::cluster::{Cluster, name_of};
 use crate::cli::access::find::in_parallel;
 use crate::cli::process::pause;
 

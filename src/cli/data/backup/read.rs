@@ -10,7 +10,8 @@ use ringfort_wire::internal::split::with_splits;
 use ringfort_wire::map::MapNode;
 
 use super::cut::Cut;
-use super::nodes::{Cluster, Node, Patience, name_of, unexpected};
+use super::nodes::{Node, RETRY, unexpected};
+use crate::cli::access::cluster::{Cluster, name_of};
 use crate::cli::terminal::progress::Progress;
 use crate::shard::backup::Replay;
 use crate::shard::machine::PartitionMachine;
@@ -39,7 +40,7 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// No replica has delivered it for a minute.
     pub(super) fn read(&mut self, partition: PartitionId) -> anyhow::Result<PartitionMachine> {
-        let (cluster, mut patience) = (self.cluster, Patience::new());
+        let (cluster, mut retry) = (self.cluster, RETRY);
         let leader = cluster.leader_of(partition).map(|node| &node.id);
         loop {
             // A node that hangs costs a timeout, so it comes last once it has failed. The leader is sure to have the cut.
@@ -53,9 +54,7 @@ impl<'a> Reader<'a> {
                 }
             }
             let error = anyhow::anyhow!("{}", errors.join("\n"));
-            patience
-                .wait_after(error)
-                .with_context(|| format!("partition {} cannot be read", partition.0))?;
+            retry.wait_after(error).with_context(|| format!("partition {} cannot be read", partition.0))?;
         }
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ringfort_client::terminal::escape;
 use ringfort_client::tls;
-use ringfort_resp::internal::{ErrorClass, Rejection, parse_redirect};
+use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
 use ringfort_resp::write_command;
 use ringfort_ring::internal::ImpliedTags;
@@ -18,16 +18,15 @@ use ringfort_store::DATABASES;
 use ringfort_wire::ClusterMap;
 
 use crate::cli::access::client::{AccessDenied, Client, Limits};
+use crate::cli::access::cluster::{Retry, Routes, is_retryable, redirection};
 use crate::cli::access::find::{self, Target};
 use crate::cli::data::import::{Info, databases, refusal, text_of, uptime};
-use crate::cli::data::load::{Slots, bracketed};
-use crate::cli::process::pause;
+use crate::cli::data::load::Slots;
 
 /// A node that is silent for this long has lost its partitions to others.
 const LIMITS: Limits = Limits::for_data(Duration::from_secs(10));
 /// How long a read may keep failing. That outlasts an election, and the restart of a node.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Bytes of requests that are sent before their replies are read. They fit into a socket's buffers.
 const REQUEST_BYTES: usize = 32 << 10;
 /// Bytes of replies that a server should have to buffer at once.
@@ -45,16 +44,16 @@ pub(in crate::cli) struct Side<'a> {
     /// The uptime after which every read fails.
     pub(in crate::cli) deadline: Option<Duration>,
     connect: Connect<'a>,
+    /// For each slot, the server to ask.
+    routes: Routes,
+    /// In the order of the addresses in the routes.
     servers: Vec<Server>,
-    /// For each slot, the index of the server to ask.
-    owners: Vec<usize>,
     /// The map, if the servers are cluster ports of Ringfort.
     map: Option<ClusterMap>,
 }
 
 #[derive(Default)]
 struct Server {
-    address: String,
     /// The connection, with the database that it has selected.
     connection: Option<(Client, Option<u64>)>,
     /// `INFO server` at the first connection. It is empty if the user may not read it.
@@ -98,8 +97,9 @@ impl<'a> Side<'a> {
     ) -> Self {
         let owner = |slot| servers.iter().position(|(_, slots)| slots.contains(slot)).unwrap_or(0);
         let owners = (0..SLOTS).map(owner).collect();
-        let servers = servers.into_iter().map(|(address, _)| Server { address, ..Server::default() });
-        Self { name: name.to_owned(), deadline: None, connect, servers: servers.collect(), owners, map: None }
+        let routes = Routes { addresses: servers.into_iter().map(|(address, _)| address).collect(), owners };
+        let servers = routes.addresses.iter().map(|_| Server::default()).collect();
+        Self { name: name.to_owned(), deadline: None, connect, routes, servers, map: None }
     }
 
     /// The cluster ports of the nodes in `map`.
@@ -151,7 +151,7 @@ impl<'a> Side<'a> {
                 all.extend((self.count(database)? != 0).then_some(database));
             }
         } else {
-            for Server { address, .. } in &self.servers {
+            for address in &self.routes.addresses {
                 all.extend((self.connect)(address).and_then(databases).with_context(|| address.clone())?);
             }
         }
@@ -210,7 +210,7 @@ impl<'a> Side<'a> {
         if self.is_nodes() {
             return vec![u8::try_from(database).ok().and_then(unsharded_slot).unwrap_or(Slot(0))];
         }
-        let first_slot = |server| self.owners.iter().position(|owner| *owner == server);
+        let first_slot = |server| self.routes.owners.iter().position(|owner| *owner == server);
         (0..self.servers.len()).filter_map(first_slot).map(|slot| Slot(slot as u16)).collect()
     }
 
@@ -248,11 +248,11 @@ impl<'a> Side<'a> {
         take: &mut dyn FnMut(usize, Value),
     ) -> anyhow::Result<()> {
         let mut is_answered = vec![false; requests.len()];
-        let mut failing_since = None;
+        let mut retry: Option<Retry> = None;
         loop {
             let mut by_server = BTreeMap::<usize, Vec<usize>>::new();
             for (at, request) in requests.iter().enumerate().filter(|(at, _)| !is_answered[*at]) {
-                by_server.entry(self.owners[usize::from(request.slot.0)]).or_default().push(at);
+                by_server.entry(self.routes.owners[usize::from(request.slot.0)]).or_default().push(at);
             }
             let mut failure = None;
             for (server, indices) in by_server {
@@ -266,19 +266,18 @@ impl<'a> Side<'a> {
                         }
                     });
                 let Err(error) = self.reroute(server, sent, &retried) else { continue };
-                let error = error.context(self.servers[server].address.clone());
+                let error = error.context(self.routes.addresses[server].clone());
                 match error.downcast_ref() {
                     Some(Refused::NoDatabase) => indices.iter().for_each(|at| is_answered[*at] = true),
                     None if !error.is::<AccessDenied>() => failure = Some(error),
                     _ => return Err(error),
                 }
             }
-            match (failure, failing_since) {
+            match (failure, &mut retry) {
                 (None, _) => return Ok(()),
                 // The first repetition follows at once, because it usually follows a redirection.
-                (Some(_), None) => failing_since = Some(uptime()),
-                (Some(error), Some(since)) if uptime() > since + RETRY_TIMEOUT => return Err(error),
-                (Some(_), Some(_)) => pause(RETRY_PAUSE),
+                (Some(_), None) => retry = Some(Retry::new(RETRY_TIMEOUT).start()),
+                (Some(error), Some(retry)) => retry.wait_after(error)?,
             }
         }
     }
@@ -293,25 +292,19 @@ impl<'a> Side<'a> {
         // Any node of Ringfort knows the leaders, unless it is the one that is cut off.
         let next = if self.is_nodes() { (server + 1) % self.servers.len() } else { server };
         if sent.is_err() {
-            self.owners.iter_mut().filter(|owner| **owner == server).for_each(|owner| *owner = next);
+            self.routes.avoid(0..SLOTS.into(), server, next);
         }
         for (slot, text) in retried {
-            self.owners[usize::from(slot.0)] = match parse_redirect(text) {
-                None => next,
-                Some((_, address)) if self.is_nodes() => self.index_of(bracketed(&escape(address))),
+            match redirection(text) {
+                None => self.routes.owners[usize::from(slot.0)] = next,
+                Some(address) if self.is_nodes() => self.routes.redirect(slot.0.into(), address),
                 Some(_) => {
                     anyhow::bail!(Refused::Other("its slots are moving, or it has failed over".to_owned()))
                 }
-            };
+            }
         }
+        self.servers.resize_with(self.routes.addresses.len(), Server::default);
         retried.first().map_or(sent, |(_, text)| anyhow::bail!("it answers: {}", escape(text)))
-    }
-
-    fn index_of(&mut self, address: String) -> usize {
-        self.servers.iter().position(|server| server.address == address).unwrap_or_else(|| {
-            self.servers.push(Server { address, ..Server::default() });
-            self.servers.len() - 1
-        })
     }
 
     /// Sends the requests with these indices to one server, once. After an error its connection is closed.
@@ -380,7 +373,7 @@ impl<'a> Side<'a> {
     }
 
     fn open(&mut self, server: usize) -> anyhow::Result<Client> {
-        let mut client = (self.connect)(&self.servers[server].address)?;
+        let mut client = (self.connect)(&self.routes.addresses[server])?;
         self.time_left()?.into_iter().for_each(|left| client.set_timeout(left));
         // Reading every key must not change which ones are evicted. Older servers lack the command.
         drop(client.try_call(&["CLIENT", "NO-TOUCH", "ON"])?);
@@ -414,10 +407,4 @@ pub(super) fn text_bytes(reply: &Value) -> usize {
         Some(elements) => elements.iter().map(text_bytes).sum(),
         None => reply.as_bytes().map_or(0, <[u8]>::len),
     }
-}
-
-fn is_retryable(error: &str) -> bool {
-    use ErrorClass::{Busy, ClusterDown, Loading, OutcomeUnknown, TryAgain};
-    parse_redirect(error).is_some()
-        || matches!(ErrorClass::of_text(error), Busy | ClusterDown | Loading | OutcomeUnknown | TryAgain)
 }

@@ -16,7 +16,8 @@ use ringfort_wire::functions::{FUNCTIONS_MAX, LIBRARIES_BYTES_MAX};
 
 use super::report::Report;
 use super::shared::{Job, Shared};
-use crate::cli::access::client::{AccessDenied, Client};
+use crate::cli::access::client::Client;
+use crate::cli::access::cluster::{ask_in_turn, connect_to, with_connection};
 use crate::cli::access::find::{address_of, check_map, connect, in_parallel};
 use crate::cli::process::pause;
 use crate::clock::{Clock as _, SystemClock};
@@ -30,7 +31,6 @@ const READ_PAUSE: Duration = Duration::from_millis(4);
 const IDLE_PAUSE: Duration = Duration::from_millis(20);
 /// Pause after a failed read.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
-const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Most workers that a node can have.
 const WORKERS_MAX: u16 = 256;
 /// Rounds of KEEP for which all nodes may show an older map than the feed's, as they do until the meta group has a leader.
@@ -77,14 +77,7 @@ pub(super) fn ask_any<T>(shared: &Shared, query: impl Fn(Client) -> anyhow::Resu
     let (map, states) = (shared.map(), shared.nodes.lock().clone());
     let mut nodes: Vec<_> = map.nodes.iter().collect();
     nodes.sort_by_key(|node| states.get(&node.id).is_none_or(|state| state.failure.is_some()));
-    let mut last = anyhow::anyhow!("the cluster has no node");
-    for node in nodes {
-        match connect(address_of(node)).and_then(&query) {
-            Err(error) if !error.is::<AccessDenied>() => last = error.context(format!("node {}", node.id)),
-            outcome => return outcome,
-        }
-    }
-    Err(last)
+    ask_in_turn(nodes, |node| format!("node {}", node.id), |node| query(connect(address_of(node))?))
 }
 
 /// Gives the core a node's map and libraries, if they are new. Returns the map's epoch.
@@ -176,14 +169,8 @@ fn workers_of(shared: &Shared, node: &NodeId) -> u16 {
     shared.nodes.lock().get(node).map_or(0, |state| state.workers)
 }
 
-/// Takes the connection to a node out of `client`, or opens one. It is put back only after a success.
-fn take_client(shared: &Shared, node: &NodeId, client: &mut Option<Client>) -> anyhow::Result<Client> {
-    if let Some(client) = client.take() {
-        return Ok(client);
-    }
-    let mut client = connect(address_of(shared.map().node(node).context("it has left the cluster")?))?;
-    client.set_timeout(REPLY_TIMEOUT);
-    Ok(client)
+fn open(shared: &Shared, node: &NodeId) -> anyhow::Result<Client> {
+    connect_to(shared.map().node(node).context("it has left the cluster")?)
 }
 
 fn read(shared: &Shared, node: &NodeId, worker: u16) {
@@ -200,8 +187,8 @@ fn read(shared: &Shared, node: &NodeId, worker: u16) {
             cursors: cursors.clone(),
             with_histories: true,
         };
-        let reply = take_client(shared, node, &mut connection)
-            .and_then(|mut client| client.call(&request.words(worker)).inspect(|_| connection = Some(client)))
+        let call = |client: &mut Client| client.call(&request.words(worker));
+        let reply = with_connection(&mut connection, || open(shared, node), call)
             .inspect_err(|error| tracing::debug!(%node, worker, "a read has failed: {error:#}"));
         let bytes = reply.as_ref().ok().and_then(Value::as_bytes);
         shared.change(|feed| feed.handle_reply(node, &cursors, bytes, SystemClock.now()));
@@ -248,7 +235,8 @@ impl Keeper {
     fn keep(&mut self, shared: &Shared) -> anyhow::Result<NodeState> {
         let before = shared.nodes.lock().get(&self.node).cloned();
         let seen = before.as_ref().and_then(|before| before.epoch).filter(|_| self.client.is_some());
-        let mut client = take_client(shared, &self.node, &mut self.client)?;
+        // The connection is put back only after a success.
+        let mut client = self.client.take().map_or_else(|| open(shared, &self.node), Ok)?;
         let epoch = fetch_other_map(shared, &mut client, seen)?;
         if self.has_failed {
             shared.checks.note_return();

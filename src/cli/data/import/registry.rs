@@ -10,6 +10,7 @@ use ringfort_wire::following::Import;
 use ringfort_wire::{ClusterMap, level};
 
 use crate::cli::access::client::{AccessDenied, Client};
+use crate::cli::access::cluster::with_connection;
 use crate::cli::access::find::{Target, address_of, connect, query_json};
 use crate::cli::access::poller::Poller;
 
@@ -112,15 +113,12 @@ impl Registry {
     }
 
     fn attempt<T>(&mut self, query: impl Fn(&mut Client) -> anyhow::Result<T>) -> anyhow::Result<T> {
-        let mut client = self.client.take().map_or_else(|| self.connect_to_next(), Ok)?;
-        let answer = query(&mut client)?;
-        self.client = Some(client);
-        Ok(answer)
+        with_connection(&mut self.client, || Self::connect_to_next(&mut self.addresses), query)
     }
 
-    fn connect_to_next(&mut self) -> anyhow::Result<Client> {
-        let address = self.addresses.first().context("the cluster has no node")?.clone();
-        self.addresses.rotate_left(1);
+    fn connect_to_next(addresses: &mut [String]) -> anyhow::Result<Client> {
+        let address = addresses.first().context("the cluster has no node")?.clone();
+        addresses.rotate_left(1);
         let mut client = connect(&address)?;
         client.set_timeout(REPLY_TIMEOUT);
         // This node may be behind the previous one, and an import that it does not list yet would seem to have ended.

@@ -14,26 +14,24 @@ use std::time::Duration;
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use ringfort_client::terminal::escape;
-use ringfort_resp::internal::{ErrorClass, Rejection, parse_redirect};
+use ringfort_resp::internal::{ErrorClass, Rejection};
 use ringfort_resp::reply::Value;
 use ringfort_ring::internal::ImpliedTags;
 use ringfort_ring::{NodeId, PartitionCount, PartitionId};
 
 use super::commands::Batch;
 use crate::cli::access::client::{AccessDenied, Client};
+use crate::cli::access::cluster::{Retry, Routes, is_retryable, redirection};
 use crate::cli::access::find;
 use crate::cli::process;
 use crate::cli::status::{NodeState, Status};
-use crate::clock::{Clock as _, SystemClock};
 
 /// How long one batch may keep failing. That outlasts an election, and the restart of a majority.
-const PATIENCE_S: u64 = 120;
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a batch may be refused for lack of memory or disk. Leaders learn of freed memory within a second.
-const FULL_PATIENCE_S: u64 = 5;
+const FULL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node may be silent after a small batch, at first. Each MiB adds a second, and each failure doubles it.
 const SILENCE_S: u64 = 5;
-/// The pause after a failure.
-const PAUSE: Duration = Duration::from_millis(50);
 /// Most connections that one thread keeps open.
 const CONNECTIONS_MAX: usize = 32;
 
@@ -42,10 +40,10 @@ pub(super) struct Leaders {
     /// The highest count that a node has reported.
     partitions: Mutex<PartitionCount>,
     pub(super) tags: ImpliedTags,
-    /// The client addresses of all nodes.
-    nodes: Vec<String>,
-    /// For each partition, the address to try first.
-    addresses: Mutex<Vec<String>>,
+    /// The number of nodes at the start, which are the first servers of the routes.
+    nodes: usize,
+    /// For each partition, the node to try first.
+    routes: Mutex<Routes>,
     /// The commands that start each connection.
     greeting: Vec<Vec<String>>,
     /// Whether the work that all connections share has failed, so that no batch is sent any more.
@@ -92,7 +90,7 @@ enum Failure {
     /// Another address leads the partition.
     Moved(String),
     /// The node cannot execute the batch now, but it or another one may soon.
-    Passing(anyhow::Error),
+    Retryable(anyhow::Error),
     Full(anyhow::Error),
     Final(anyhow::Error),
 }
@@ -105,24 +103,28 @@ impl Leaders {
     pub(super) fn new(status: &Status, greeting: &[&[&str]]) -> anyhow::Result<Self> {
         let count = u16::try_from(status.partitions.len()).ok().and_then(PartitionCount::new);
         let partitions = count.context("the cluster map has a wrong number of partitions")?;
-        let running = status.nodes.iter().find(|node| node.state != NodeState::Down).with_context(|| {
-            let first = status
-                .nodes
-                .iter()
-                .find_map(|node| Some(format!(" ({}: {})", node.client, node.problem.as_ref()?)));
-            format!(
-                "no node answers{}; the keys go straight to the nodes' client ports",
-                first.unwrap_or_default()
-            )
-        })?;
-        let node = |id: &NodeId| status.nodes.iter().find(|node| node.id == *id);
+        let running =
+            status.nodes.iter().position(|node| node.state != NodeState::Down).with_context(|| {
+                let first = status
+                    .nodes
+                    .iter()
+                    .find_map(|node| Some(format!(" ({}: {})", node.client, node.problem.as_ref()?)));
+                format!(
+                    "no node answers{}; the keys go straight to the nodes' client ports",
+                    first.unwrap_or_default()
+                )
+            })?;
+        let node = |id: &NodeId| status.nodes.iter().position(|node| node.id == *id);
         let leaders = status.partitions.iter().map(|partition| partition.leader.as_ref().and_then(node));
         let words = |command: &&[&str]| command.iter().map(|word| (*word).to_owned()).collect();
         Ok(Self {
             partitions: Mutex::new(partitions),
             tags: ImpliedTags::new(status.implied_tags.iter().map(|tag| &tag.prefix))?,
-            nodes: status.nodes.iter().map(|node| node.client.clone()).collect(),
-            addresses: Mutex::new(leaders.map(|leader| leader.unwrap_or(running).client.clone()).collect()),
+            nodes: status.nodes.len(),
+            routes: Mutex::new(Routes {
+                addresses: status.nodes.iter().map(|node| node.client.clone()).collect(),
+                owners: leaders.map(|leader| leader.unwrap_or(running)).collect(),
+            }),
             greeting: greeting.iter().map(words).collect(),
             is_abandoned: AtomicBool::new(false),
         })
@@ -136,9 +138,7 @@ impl Leaders {
     pub(super) fn learn(&self, count: PartitionCount) {
         let mut known = self.partitions.lock();
         if count.get() > known.get() {
-            let mut addresses = self.addresses.lock();
-            let factor = usize::from(count.get() / known.get());
-            *addresses = addresses.iter().flat_map(|address| vec![address.clone(); factor]).collect();
+            self.routes.lock().split(usize::from(count.get() / known.get()));
             *known = count;
         }
     }
@@ -224,7 +224,7 @@ impl Connections {
                 Ok(()) if answered.partitions == count.get() => return Ok(()),
                 Ok(()) => return Err(HasSplit.into()),
                 // A new connection asks before its first batch, so a lasting failure ends the next round.
-                Err(_) => process::pause(PAUSE),
+                Err(_) => process::pause(Retry::PAUSE),
             }
         }
     }
@@ -234,50 +234,41 @@ impl Connections {
     /// # Errors
     /// The cluster refuses a command, or the batch keeps failing for too long.
     pub(super) fn run(&mut self, partition: PartitionId, batch: &Batch) -> anyhow::Result<Vec<Value>> {
-        let now_s = || SystemClock.now().boot_us / 1_000_000;
-        let (started_s, mut full_since_s) = (now_s(), None);
+        let mut retry = Retry::new(RETRY_TIMEOUT).start();
+        let mut while_full = Retry::new(FULL_TIMEOUT);
         let (at, mut has_moved) = (usize::from(partition.0), false);
         loop {
             let is_abandoned = self.is_abandoned.load(Relaxed) || self.leaders.is_abandoned.load(Relaxed);
             anyhow::ensure!(!is_abandoned, "the load has failed");
             anyhow::ensure!(batch.count.is_none_or(|count| count == self.leaders.partitions()), HasSplit);
-            let address = self.leaders.addresses.lock()[at].clone();
+            let node = self.leaders.routes.lock().owners[at];
+            let address = self.leaders.routes.lock().addresses[node].clone();
             let error = match self.attempt(&address, batch) {
                 Ok(replies) => return Ok(replies),
                 Err(Failure::Final(error)) => return Err(error),
-                Err(Failure::Full(error))
-                    if now_s() > *full_since_s.get_or_insert_with(now_s) + FULL_PATIENCE_S =>
-                {
-                    return Err(error);
-                }
+                Err(Failure::Full(error)) if while_full.is_over() => return Err(error),
                 Err(Failure::Full(error)) => error,
                 Err(Failure::Moved(to)) => {
                     let error = anyhow::anyhow!("{address} redirects to {to}");
-                    self.leaders.addresses.lock()[at] = to;
+                    self.leaders.routes.lock().redirect(at, to);
                     // Only the first redirection is followed at once, because nodes may point at each other.
                     if !std::mem::replace(&mut has_moved, true) {
                         continue;
                     }
                     error
                 }
-                Err(Failure::Passing(error)) => {
-                    self.next_node = (self.next_node + 1) % self.leaders.nodes.len();
-                    let known = &mut self.leaders.addresses.lock()[at];
-                    // Another thread may have found the new leader meanwhile.
-                    if *known == address {
-                        known.clone_from(&self.leaders.nodes[self.next_node]);
-                    }
+                Err(Failure::Retryable(error)) => {
+                    self.next_node = (self.next_node + 1) % self.leaders.nodes;
+                    self.leaders.routes.lock().avoid(at..at + 1, node, self.next_node);
                     error
                 }
             };
-            if now_s() > started_s + PATIENCE_S {
-                let failed = format!(
-                    "partition {} has not answered for {PATIENCE_S} s (see `ringfort status`)",
-                    partition.0
-                );
-                return Err(error.context(failed));
-            }
-            process::pause(PAUSE);
+            retry.wait_after(error).with_context(|| {
+                format!(
+                    "partition {at} has not answered for {} s (see `ringfort status`)",
+                    RETRY_TIMEOUT.as_secs()
+                )
+            })?;
         }
     }
 
@@ -285,7 +276,7 @@ impl Connections {
     fn attempt(&mut self, address: &str, batch: &Batch) -> Result<Vec<Value>, Failure> {
         let failed = |error: anyhow::Error| match error.is::<AccessDenied>() {
             true => Failure::Final(error),
-            false => Failure::Passing(error.context(address.to_owned())),
+            false => Failure::Retryable(error.context(address.to_owned())),
         };
         let mut connection = match self.open.iter().position(|connection| connection.address == address) {
             Some(at) => self.open.remove(at),
@@ -335,27 +326,13 @@ impl Connections {
 impl Failure {
     fn of(address: &str, reply: &str) -> Self {
         let error = anyhow::anyhow!("{address} answers: {}", escape(reply));
-        if let Some((_slot, to)) = parse_redirect(reply) {
-            return Self::Moved(bracketed(&escape(to)));
+        if let Some(to) = redirection(reply) {
+            return Self::Moved(to);
         }
         match ErrorClass::of_text(reply) {
-            // The command was not executed or may not have been, and can succeed later.
-            ErrorClass::Moved
-            | ErrorClass::ClusterDown
-            | ErrorClass::TryAgain
-            | ErrorClass::Loading
-            | ErrorClass::Busy
-            | ErrorClass::OutcomeUnknown => Self::Passing(error),
+            class if class == ErrorClass::Moved || is_retryable(reply) => Self::Retryable(error),
             ErrorClass::OutOfMemory { .. } | ErrorClass::Misconf => Self::Full(error),
             _ => Self::Final(error),
         }
-    }
-}
-
-/// Puts the IPv6 address of a `HOST:PORT` in brackets, which MOVED may leave out.
-pub(in crate::cli) fn bracketed(address: &str) -> String {
-    match address.rsplit_once(':') {
-        Some((host, port)) if host.contains(':') && !host.starts_with('[') => format!("[{host}]:{port}"),
-        _ => address.to_owned(),
     }
 }
