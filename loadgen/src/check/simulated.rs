@@ -373,12 +373,7 @@ fn a_foreign_final_value_of_a_mixed_key_is_detected() {
 #[test]
 fn an_increment_of_a_mixed_key_done_twice_is_seen() {
     for seed in 0..ringfort_testing::repetitions(SEEDS) {
-        let mut simulation = Simulation::new(Kind::Mixed, seed);
-        simulation.refuses = false;
-        simulation.run();
-        while !simulation.orphaned.is_empty() {
-            simulation.execute_orphan();
-        }
+        let mut simulation = fully_executed(Kind::Mixed, seed);
         simulation.now += 1;
         let by = Sender { client: 0, batch: u64::MAX - 2 };
         let read = simulation.history.begin_read(simulation.object, by, simulation.now, &mut Vec::new());
@@ -405,28 +400,29 @@ fn a_write_done_twice_is_duplicated() {
         assert_eq!((violations.lost, violations.duplicated), (0, 1), "seed {seed}: {violations:?}");
     }
     for seed in 0..ringfort_testing::repetitions(SEEDS) {
-        let mut simulation = Simulation::new(Kind::Counter, seed);
-        // A rejection lost in a disconnect is an unknown outcome, which would excuse the surplus.
-        simulation.refuses = false;
-        simulation.run();
-        // Execute every unknown increment, and then one too many.
-        while !simulation.orphaned.is_empty() {
-            simulation.execute_orphan();
-        }
+        let mut simulation = fully_executed(Kind::Counter, seed);
+        // Execute one increment too many.
         apply(&mut simulation.value, &["INCR".to_owned()]);
         let (violations, _) = simulation.check();
         assert_eq!((violations.lost, violations.duplicated), (0, 1), "seed {seed}: {violations:?}");
     }
 }
 
-/// Simulates a collection until every command sent has been executed, and then reads it once.
-fn quiet(kind: Kind, seed: u64) -> Simulation {
+/// Simulates a key until every command sent has been executed.
+fn fully_executed(kind: Kind, seed: u64) -> Simulation {
     let mut simulation = Simulation::new(kind, seed);
+    // A rejection lost in a disconnect is an unknown outcome, which would excuse a surplus.
     simulation.refuses = false;
     simulation.run();
     while !simulation.orphaned.is_empty() {
         simulation.execute_orphan();
     }
+    simulation
+}
+
+/// Simulates a collection until every command sent has been executed, and then reads it once.
+fn quiet(kind: Kind, seed: u64) -> Simulation {
+    let mut simulation = fully_executed(kind, seed);
     simulation.now += 1;
     simulation.read_all(Sender { client: 0, batch: u64::MAX - 2 }, Phase::Run);
     simulation.now += 2;

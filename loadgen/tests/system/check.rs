@@ -90,78 +90,46 @@ fn lost_sets_are_flagged() {
 }
 
 #[test]
-fn lost_appends_are_flagged() {
-    let report = flagged(Fault::LosesAppend, |report| report.lost);
-    assert_eq!(report.duplicated, 0, "{report:?}");
+fn lost_appends_increments_and_jobs_are_flagged() {
+    for fault in [Fault::LosesAppend, Fault::LosesIncr, Fault::LosesPush, Fault::PopsTwice] {
+        let report = flagged(fault, |report| report.lost);
+        assert_eq!(report.duplicated, 0, "{fault:?}: {report:?}");
+    }
 }
 
 #[test]
-fn lost_increments_are_flagged() {
-    let report = flagged(Fault::LosesIncr, |report| report.lost);
-    assert_eq!(report.duplicated, 0, "{report:?}");
+fn appends_and_increments_done_twice_are_flagged() {
+    for fault in [
+        Fault::AppendsTwice,
+        Fault::IncrementsTwice,
+        Fault::IncrementsFieldTwice,
+        Fault::IncrementsScoreTwice,
+    ] {
+        let report = flagged(fault, |report| report.duplicated);
+        assert_eq!(report.lost, 0, "{fault:?}: {report:?}");
+    }
 }
 
 #[test]
-fn appends_done_twice_are_flagged() {
-    let report = flagged(Fault::AppendsTwice, |report| report.duplicated);
-    assert_eq!(report.lost, 0, "{report:?}");
+fn lost_members_and_scores_are_flagged() {
+    for fault in [Fault::LosesSadd, Fault::LosesZadd] {
+        flagged(fault, |report| report.lost);
+    }
 }
 
 #[test]
-fn increments_done_twice_are_flagged() {
-    let report = flagged(Fault::IncrementsTwice, |report| report.duplicated);
-    assert_eq!(report.lost, 0, "{report:?}");
+fn jobs_pushed_twice_and_refused_writes_that_were_done_are_flagged() {
+    for fault in [Fault::PushesTwice, Fault::ExecutesRefusedWrites] {
+        flagged(fault, |report| report.duplicated);
+    }
 }
 
 #[test]
-fn lost_members_of_sets_are_flagged() {
-    flagged(Fault::LosesSadd, |report| report.lost);
-}
-
-#[test]
-fn increments_of_fields_done_twice_are_flagged() {
-    let report = flagged(Fault::IncrementsFieldTwice, |report| report.duplicated);
-    assert_eq!(report.lost, 0, "{report:?}");
-}
-
-#[test]
-fn lost_jobs_are_flagged() {
-    let report = flagged(Fault::LosesPush, |report| report.lost);
-    assert_eq!(report.duplicated, 0, "{report:?}");
-}
-
-#[test]
-fn jobs_pushed_twice_are_flagged() {
-    flagged(Fault::PushesTwice, |report| report.duplicated);
-}
-
-#[test]
-fn jobs_that_overtake_others_are_flagged() {
-    let report = flagged(Fault::PushesAhead, |report| report.stale);
-    assert_eq!(report.lost + report.duplicated, 0, "{report:?}");
-}
-
-#[test]
-fn pops_done_twice_are_flagged() {
-    let report = flagged(Fault::PopsTwice, |report| report.lost);
-    assert_eq!(report.duplicated, 0, "{report:?}");
-}
-
-#[test]
-fn lost_scores_are_flagged() {
-    flagged(Fault::LosesZadd, |report| report.lost);
-}
-
-#[test]
-fn increments_of_scores_done_twice_are_flagged() {
-    let report = flagged(Fault::IncrementsScoreTwice, |report| report.duplicated);
-    assert_eq!(report.lost, 0, "{report:?}");
-}
-
-#[test]
-fn wrong_ranks_are_flagged() {
-    let report = flagged(Fault::RanksByName, |report| report.stale);
-    assert_eq!(report.lost + report.duplicated, 0, "{report:?}");
+fn jobs_and_ranks_in_a_wrong_order_are_flagged() {
+    for fault in [Fault::PushesAhead, Fault::RanksByName] {
+        let report = flagged(fault, |report| report.stale);
+        assert_eq!(report.lost + report.duplicated, 0, "{fault:?}: {report:?}");
+    }
 }
 
 #[test]
@@ -206,11 +174,6 @@ fn a_compare_and_set_that_compares_nothing_is_flagged() {
 fn stale_reads_are_flagged() {
     let report = flagged(Fault::StaleReads, |report| report.stale);
     assert_eq!((report.lost, report.duplicated), (0, 0), "{report:?}");
-}
-
-#[test]
-fn writes_that_were_refused_and_done_are_flagged() {
-    flagged(Fault::ExecutesRefusedWrites, |report| report.duplicated);
 }
 
 #[test]

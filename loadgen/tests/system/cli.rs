@@ -1,15 +1,13 @@
 //! Tests the `ringfort-loadgen` binary: its output files and exit codes.
 
-use std::process::{Command, Output};
+use std::process::Output;
 
 use ringfort_testing::TempFolder;
 
 use crate::server::{Fault, serve};
 
 fn loadgen(args: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringfort-loadgen"));
-    command.args(args).args(["--quiet", "--clients", "3", "--keys", "100"]);
-    command.output().expect("the binary runs")
+    crate::run(args.iter().chain(&["--quiet", "--clients", "3", "--keys", "100"]))
 }
 
 fn text(bytes: Vec<u8>) -> String {
@@ -105,8 +103,7 @@ fn a_run_of_misses_names_the_fill_that_makes_them_hits() {
     let fills: Vec<_> = said.lines().filter_map(|line| line.strip_prefix("  ringfort-loadgen ")).collect();
     assert_eq!(fills.len(), 3, "{said}");
     for fill in fills {
-        let filled = Command::new(env!("CARGO_BIN_EXE_ringfort-loadgen")).args(fill.split(' ')).output();
-        assert!(filled.expect("the binary runs").status.success(), "{fill}");
+        assert!(crate::run(fill.split(' ')).status.success(), "{fill}");
     }
     let said = run();
     assert!(said.contains("hit rate 100.0 %") && !said.contains("fill"), "{said}");

@@ -1,13 +1,12 @@
 //! Runs `check --transactions` against a mock server whose transactions take any keys, and are correct or have one bug.
 
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ringfort_loadgen::check::{self, Options, Report, Transactions};
 
-use crate::server::{Answer, Data, Fault, array, bulk, serve_connection};
+use crate::server::{Answer, Data, Fault, array, bulk, serve_with};
 
 /// The flaw affects one EXEC in this many. It spares the banks in one slot.
 const ONE_OF: u64 = 5;
@@ -150,19 +149,10 @@ fn execute(keys: &mut Keys, database: &mut u8, args: &[Vec<u8>]) -> Vec<u8> {
 
 fn check(flaw: Flaw) -> (Report, Transactions) {
     let server = Arc::new(Mutex::new(Server::default()));
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let options = Options { keys: 64, ..Options::new(listener.local_addr().expect("bound").to_string()) };
     let served = Arc::clone(&server);
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            let (server, mut session) = (Arc::clone(&served), Session::default());
-            std::thread::spawn(move || {
-                serve_connection(stream, |args| {
-                    server.lock().expect("no thread panicked").answer(&mut session, args, flaw)
-                });
-            });
-        }
-    });
+    let target =
+        serve_with(move |session, args| served.lock().expect("no panic").answer(session, args, flaw));
+    let options = Options { keys: 64, ..Options::new(target) };
     let enough = async {
         while server.lock().is_ok_and(|server| server.execs < ENOUGH_EXECS) {
             tokio::time::sleep(Duration::from_millis(5)).await;

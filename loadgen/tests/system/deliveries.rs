@@ -1,25 +1,15 @@
 //! Runs `check --deliveries` against a mock server that accepts messages but never delivers them.
 
-use std::net::TcpListener;
-use std::process::Command;
 use std::sync::{Arc, Mutex};
 
-use crate::server::{Answer, Data, Fault, array, bulk, serve_connection};
+use crate::server::{Answer, Data, Fault, array, bulk, serve_with};
 
 /// Runs a check, and returns its exit code and output. The server does not support streams.
 fn check(flags: &str) -> (Option<i32>, String) {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let target = listener.local_addr().expect("its address");
-    std::thread::spawn(move || {
-        let data = Arc::new(Mutex::new(Data::default()));
-        for stream in listener.incoming().flatten() {
-            let data = Arc::clone(&data);
-            std::thread::spawn(move || serve_connection(stream, |args| answer(&data, args)));
-        }
-    });
+    let data = Arc::new(Mutex::new(Data::default()));
+    let target = serve_with(move |(), args| answer(&data, args));
     let line = format!("check --target {target} --clients 1 --keys 8 --rate 100 --quiet {flags}");
-    let output = Command::new(env!("CARGO_BIN_EXE_ringfort-loadgen")).args(line.split(' ')).output();
-    let output = output.expect("the binary runs");
+    let output = crate::run(line.split(' '));
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 

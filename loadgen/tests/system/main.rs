@@ -9,3 +9,8 @@ mod load;
 mod manual;
 mod server;
 mod transactions;
+
+/// Runs the binary to its end.
+fn run(args: impl IntoIterator<Item = impl AsRef<std::ffi::OsStr>>) -> std::process::Output {
+    std::process::Command::new(env!("CARGO_BIN_EXE_ringfort-loadgen")).args(args).output().expect("it runs")
+}

@@ -92,15 +92,7 @@ pub(crate) fn serve(fault: Fault) -> String {
 
 /// Starts a server like [`serve`], on data that the test can inspect.
 pub(crate) fn serve_data(data: Arc<Mutex<Data>>, fault: Fault) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = listener.local_addr().expect("bound").to_string();
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            let data = Arc::clone(&data);
-            std::thread::spawn(move || serve_connection(stream, |args| execute(&data, args, fault)));
-        }
-    });
-    address
+    serve_with(move |(), args| execute(&data, args, fault))
 }
 
 /// Starts a cluster of two nodes that share `data`: the first serves the lower half of the slots, the second the upper one.
@@ -109,15 +101,8 @@ pub(crate) fn serve_cluster(data: &Arc<Mutex<Data>>) -> [String; 2] {
     let addresses = listeners.each_ref().map(|listener| listener.local_addr().expect("bound").to_string());
     for (own, listener) in listeners.into_iter().enumerate() {
         let (data, addresses) = (Arc::clone(data), addresses.clone());
-        std::thread::spawn(move || {
-            for stream in listener.incoming().flatten() {
-                let (data, addresses) = (Arc::clone(&data), addresses.clone());
-                std::thread::spawn(move || {
-                    serve_connection(stream, |args| {
-                        route(args, own, &addresses).unwrap_or_else(|| execute(&data, args, Fault::None))
-                    });
-                });
-            }
+        accept(listener, move |(), args| {
+            route(args, own, &addresses).unwrap_or_else(|| execute(&data, args, Fault::None))
         });
     }
     addresses
@@ -125,17 +110,8 @@ pub(crate) fn serve_cluster(data: &Arc<Mutex<Data>>) -> [String; 2] {
 
 /// Starts a node of a cluster in which `leader` serves all slots.
 pub(crate) fn serve_follower(leader: &str) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = listener.local_addr().expect("bound").to_string();
     let leaders = [leader; 2].map(str::to_owned);
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            serve_connection(stream, |args| {
-                route(args, leaders.len(), &leaders).expect("no slot is its own")
-            });
-        }
-    });
-    address
+    serve_with(move |(), args| route(args, leaders.len(), &leaders).expect("no slot is its own"))
 }
 
 /// Returns the reply of node `own` to `CLUSTER SLOTS`, or a `MOVED` for another node's key. `None` for its own keys.
@@ -157,12 +133,35 @@ fn execute(data: &Mutex<Data>, args: &[Vec<u8>], fault: Fault) -> Answer {
     data.lock().expect("no thread panicked").execute(args, fault)
 }
 
-pub(crate) fn serve_connection(stream: TcpStream, mut answer: impl FnMut(&[Vec<u8>]) -> Answer) {
+/// Starts a server that replies by `answer`, and returns its address. Each connection has a session `S` of its own.
+pub(crate) fn serve_with<S: Default>(
+    answer: impl Fn(&mut S, &[Vec<u8>]) -> Answer + Clone + Send + 'static,
+) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("bound").to_string();
+    accept(listener, answer);
+    address
+}
+
+fn accept<S: Default>(
+    listener: TcpListener,
+    answer: impl Fn(&mut S, &[Vec<u8>]) -> Answer + Clone + Send + 'static,
+) {
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let answer = answer.clone();
+            std::thread::spawn(move || serve_connection(stream, answer));
+        }
+    });
+}
+
+fn serve_connection<S: Default>(stream: TcpStream, answer: impl Fn(&mut S, &[Vec<u8>]) -> Answer) {
+    let mut session = S::default();
     stream.set_nodelay(true).expect("a socket takes options");
     let mut writer = stream.try_clone().expect("a socket can be cloned");
     let mut reader = BufReader::new(stream);
     while let Some(args) = read_command(&mut reader) {
-        match answer(&args) {
+        match answer(&mut session, &args) {
             Answer::Reply(bytes) if writer.write_all(&bytes).is_ok() => {}
             _ => return,
         }

@@ -2,14 +2,12 @@
 //! one bug.
 
 use std::collections::BTreeMap;
-use std::net::TcpListener;
-use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ringfort_loadgen::check::{self, Options, Report, Transactions};
 
-use crate::server::{Answer, Data, Fault, array, bulk, serve_connection};
+use crate::server::{Answer, Data, Fault, array, bulk, serve_with};
 
 /// The flaw affects one EXEC in this many.
 const ONE_OF: u64 = 3;
@@ -125,19 +123,7 @@ fn execute(numbers: &mut Numbers, args: &[Vec<u8>]) -> Vec<u8> {
 }
 
 fn serve(server: Arc<Mutex<Server>>, flaw: Flaw) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = listener.local_addr().expect("bound").to_string();
-    std::thread::spawn(move || {
-        for stream in listener.incoming().flatten() {
-            let (server, mut session) = (Arc::clone(&server), Session::default());
-            std::thread::spawn(move || {
-                serve_connection(stream, |args| {
-                    server.lock().expect("no thread panicked").answer(&mut session, args, flaw)
-                });
-            });
-        }
-    });
-    address
+    serve_with(move |session, args| server.lock().expect("no thread panicked").answer(session, args, flaw))
 }
 
 fn check(flaw: Flaw) -> (Report, Transactions) {
@@ -199,11 +185,8 @@ fn surplus_transfers_are_flagged() {
 #[test]
 fn a_run_without_commits_is_no_pass() {
     for flaw in [Flaw::LacksMulti, Flaw::AlwaysConflicts] {
-        let output = Command::new(env!("CARGO_BIN_EXE_ringfort-loadgen"))
-            .args(["check", "--transactions", "--duration", "200ms", "--keys", "64", "--quiet"])
-            .args(["--target", &serve(Arc::default(), flaw)])
-            .output()
-            .expect("the binary runs");
+        let check = "check --transactions --duration 200ms --keys 64 --quiet --target".split(' ');
+        let output = crate::run(check.chain([&*serve(Arc::default(), flaw)]));
         let text = String::from_utf8_lossy(&output.stdout);
         assert!(
             text.contains("PROBLEM not every kind of transaction") && !text.contains("VIOLATION"),
