@@ -1,8 +1,7 @@
 //! Single commands whose keys lie in several partitions. Their replies are compared with Redis's in `tests/system/differential`.
 
 use super::distributed::{heard, keys, sorted};
-use super::scripts::wait_for;
-use crate::support::client::{Client, encode, encode_line};
+use crate::support::client::{Client, encode, encode_line, wait_for_part};
 use crate::support::cluster::{Cluster, Options};
 use ringfort_resp::{CommandSpec, Scope, commands};
 
@@ -45,8 +44,7 @@ fn pipeline(client: &mut Client, lines: &str) -> Vec<String> {
 /// Database 16 has all its keys in one slot, so its replies are the right ones.
 #[test]
 fn every_command_takes_keys_of_any_slots_alone_in_multi_and_in_a_script() {
-    let cluster =
-        Cluster::start(Options { nodes: 1, replicas: 1, has_slow_requests: true, ..Options::default() });
+    let cluster = Cluster::start(Options { has_slow_requests: true, ..Options::one_node() });
     let [mut sharded, mut unsharded] = [(); 2].map(|()| cluster.client());
     assert_eq!(unsharded.call("SELECT 16"), OK);
     // From now on a pipeline waits behind this script.
@@ -109,7 +107,7 @@ fn blocked<const N: usize>(cluster: &Cluster, lines: [String; N]) -> [Client; N]
         waiter.send(&encode_line(&line)).expect("it is open");
         waiter
     });
-    wait_for(&mut cluster.client(), "INFO clients", &format!("blocked_clients:{N}\r\n"));
+    wait_for_part(&mut cluster.client(), "INFO clients", &format!("blocked_clients:{N}\r\n"));
     waiters
 }
 
@@ -207,12 +205,11 @@ fn atomic_multikey_makes_transactions(cluster: &Cluster) {
 /// On a busy machine any command of this size can cause an election. So the cluster has one node, and `scripts/checks/transactions`
 /// counts the elections.
 pub(crate) fn a_large_value_is_renamed_and_a_larger_one_is_refused() {
-    let cluster =
-        Cluster::start(Options { nodes: 1, replicas: 1, has_slow_requests: true, ..Options::default() });
+    let cluster = Cluster::start(Options { has_slow_requests: true, ..Options::one_node() });
     let ([a, b, c], mut client) = (keys(&cluster, "large"), cluster.client());
     assert_eq!(client.call(&format!("SETRANGE {a} {} v", (16 << 20) - 1)), ":16777216\r\n");
     // A busy machine may miss the deadline, so the command is repeated until its source is gone.
-    wait_for(&mut client, &format!("RENAME {a} {b}"), "-ERR no such key");
+    wait_for_part(&mut client, &format!("RENAME {a} {b}"), "-ERR no such key");
     assert_eq!(client.call(&format!("GETRANGE {b} 16777215 -1")), "$1\r\nv\r\n");
 
     let push = encode(&[b"RPUSH", a.as_bytes(), &vec![b'v'; 17 << 20]]);
@@ -220,6 +217,6 @@ pub(crate) fn a_large_value_is_renamed_and_a_larger_one_is_refused() {
         client.send(&push).expect("it is open");
         assert_eq!(client.reply(), length);
     }
-    wait_for(&mut client, &format!("RENAME {a} {c}"), "-CROSSSLOT ");
+    wait_for_part(&mut client, &format!("RENAME {a} {c}"), "-CROSSSLOT ");
     assert_eq!(client.exec(&format!("LLEN {a}; EXISTS {c}")), "*2\r\n:2\r\n:0\r\n");
 }

@@ -1,6 +1,6 @@
 //! Blocking commands during a leadership transfer, the death of a leader, and a planned stop.
 
-use crate::support::client::{Client, encode_line, moved_to};
+use crate::support::client::{Client, encode_line, moved_to, wait_for_part};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::eventually;
 use rustix::process::Signal;
@@ -10,10 +10,7 @@ use std::net::Shutdown;
 /// clients.
 fn block(mut client: Client, line: &str, witness: &mut Client, count: usize) -> Client {
     client.send(&encode_line(line)).expect("it is open");
-    eventually(line, START, || {
-        let info = witness.call("INFO clients");
-        info.contains(&format!("blocked_clients:{count}\r\n")).then_some(()).ok_or(info)
-    });
+    wait_for_part(witness, "INFO clients", &format!("blocked_clients:{count}\r\n"));
     client
 }
 

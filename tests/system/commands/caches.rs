@@ -140,7 +140,7 @@ fn is_invalidated_at_once(reader: &mut Client, lines: &str) -> bool {
 
 #[test]
 fn a_cache_is_told_of_the_undeclared_keys_that_its_script_has_read() {
-    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster = Cluster::one_node();
     for (client, database, lines) in [
         (cluster.client(), 0, "EVAL $ 0"),
         (cluster.client(), 0, "EVAL_RO $ 1 {k}declared"),

@@ -3,15 +3,15 @@
 
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options};
-use crate::support::wait::eventually;
-use std::process::Command;
+use crate::support::tool::outcome;
+use crate::support::wait::{equals, eventually, starts_with};
 use std::time::Duration;
 
 /// Deadline for a changed setting to reach a process.
 const HEARD: Duration = Duration::from_secs(5);
 
 fn start() -> Cluster {
-    Cluster::start(Options { nodes: 1, replicas: 1, workers: 2, ..Options::default() })
+    Cluster::start(Options { workers: 2, ..Options::one_node() })
 }
 
 fn id(client: &mut Client) -> String {
@@ -25,16 +25,10 @@ fn clients_of_all_workers_are_listed_paused_watched_and_killed() {
     let mut admin = Client::connect(cluster.addresses[0].proxy);
     // The embedded proxy may receive the map a moment after the standalone one.
     eventually("the proxy takes a setting", HEARD, || {
-        match admin.call("CONFIG SET maxmemory-policy allkeys-lfu") {
-            reply if reply == "+OK\r\n" => Ok(()),
-            reply => Err(reply),
-        }
+        equals(admin.call("CONFIG SET maxmemory-policy allkeys-lfu"), "+OK\r\n")
     });
     admin.call("SET used v");
-    eventually("the policy holds", HEARD, || {
-        let reply = admin.call("OBJECT FREQ used");
-        if reply.starts_with(':') { Ok(()) } else { Err(reply) }
-    });
+    eventually("the policy holds", HEARD, || starts_with(admin.call("OBJECT FREQ used"), ":"));
     admin.call("DEL used");
     for address in [cluster.addresses[0].proxy, cluster.addresses[0].client] {
         let [mut admin, mut one, mut two] = [0; 3].map(|_| Client::connect(address));
@@ -119,8 +113,7 @@ fn a_password_holds_for_every_process_and_the_tools_know_it() {
     assert_eq!(admin.call("CONFIG SET requirepass secret slowlog-log-slower-than 0"), "+OK\r\n");
     for address in [cluster.proxy_address, cluster.addresses[0].proxy, cluster.addresses[0].client] {
         eventually(&format!("{address} asks for the password"), HEARD, || {
-            let reply = Client::connect(address).call("GET k");
-            if reply.starts_with("-NOAUTH ") { Ok(()) } else { Err(reply) }
+            starts_with(Client::connect(address).call("GET k"), "-NOAUTH ")
         });
         let mut client = Client::connect(address);
         assert!(client.call("AUTH default wrong").starts_with("-WRONGPASS "));
@@ -130,12 +123,8 @@ fn a_password_holds_for_every_process_and_the_tools_know_it() {
         assert!(log.contains("$3\r\nSET\r\n$1\r\nk\r\n$1\r\nv\r\n") && !log.contains("secret"), "{log}");
     }
     assert_eq!(admin.call("GET k"), "$1\r\nv\r\n", "who was there stays");
-    let config = cluster.config_path();
-    let status = |password| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_ringfort"));
-        command.args(["status", "--json", "--config"]).arg(&config).env("RINGFORT_PASSWORD", password);
-        command.output().expect("the binary runs").status.success()
-    };
+    let status =
+        |password| outcome(cluster.tool("status --json").env("RINGFORT_PASSWORD", password)).0 == Some(0);
     assert_eq!(["wrong", "secret"].map(status), [false, true]);
 
     // MONITOR shows nothing of a poll, not even its login.

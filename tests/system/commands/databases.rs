@@ -1,16 +1,10 @@
 //! The unsharded databases on real processes. Their replies are compared with Redis's in `tests/system/differential`.
 
-use crate::support::client::{Client, encode, encode_line};
+use crate::support::client::{encode, encode_line, pipeline};
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::wait::eventually;
+use crate::support::wait::{equals, eventually};
 
 const OK: &str = "+OK\r\n";
-
-/// Sends commands, separated by `;`, as one pipeline, and returns their replies.
-fn pipeline(client: &mut Client, lines: &str) -> Vec<String> {
-    client.send(&lines.split(';').flat_map(encode_line).collect::<Vec<_>>()).expect("sent");
-    lines.split(';').map(|_| client.reply()).collect()
-}
 
 #[test]
 fn database_16_takes_any_keys_together_and_outlives_its_leader() {
@@ -38,10 +32,7 @@ fn database_16_takes_any_keys_together_and_outlives_its_leader() {
     // The key `06S` is in slot 0, like all of database 16.
     assert_eq!(sharded.call("CLUSTER KEYSLOT 06S"), ":0\r\n");
     cluster.kill(cluster.leader_of("06S"));
-    eventually("a new leader", START, || match client.call("GET d") {
-        reply if reply == "$1\r\n2\r\n" => Ok(()),
-        reply => Err(reply),
-    });
+    eventually("a new leader", START, || equals(client.call("GET d"), "$1\r\n2\r\n"));
     assert_eq!(client.call("RPUSH jobs job"), ":1\r\n");
     assert_eq!(waiter.reply(), "$3\r\njob\r\n");
 

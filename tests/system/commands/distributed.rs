@@ -1,8 +1,7 @@
 //! What other clients see of a transaction over several partitions, and its limits. Its replies are compared with Redis's
 //! in `tests/system/differential`.
 
-use super::scripts::wait_for;
-use crate::support::client::{Client, encode_line};
+use crate::support::client::{Client, encode_line, wait_for_part};
 use crate::support::cluster::{Cluster, Options};
 use std::collections::BTreeSet;
 
@@ -75,7 +74,7 @@ fn blocked_clients_see_its_result(cluster: &Cluster) {
         waiter.send(&encode_line(&line)).expect("it is open");
         waiter
     });
-    wait_for(&mut client, "INFO clients", "blocked_clients:3\r\n");
+    wait_for_part(&mut client, "INFO clients", "blocked_clients:3\r\n");
     let lines = format!(
         "RPUSH {list} early; ZADD {set} 2 early; XADD {stream} 1 f early; \
          LPUSH {list} late; ZADD {set} 1 late; XADD {stream} MAXLEN 1 2 f late"
@@ -155,8 +154,7 @@ fn a_deleted_copy_has_its_events(cluster: &Cluster) {
 }
 
 pub(crate) fn a_transaction_may_read_and_copy_more_than_it_can_commit() {
-    let cluster =
-        Cluster::start(Options { nodes: 1, replicas: 1, has_slow_requests: true, ..Options::default() });
+    let cluster = Cluster::start(Options { has_slow_requests: true, ..Options::one_node() });
     let ([a, b, _], mut client) = (keys(&cluster, "large"), cluster.client());
     assert_eq!(client.call("CONFIG SET script-time-limit 300000"), OK);
     client.call(&format!("SETRANGE {a} {} v", 10 << 20));
@@ -185,19 +183,18 @@ fn a_nodes_port_refuses_it(cluster: &Cluster) {
 
 #[test]
 fn a_full_node_refuses_a_distributed_transaction_everywhere() {
-    let cluster =
-        Cluster::start(Options { nodes: 1, replicas: 1, maxmemory: 256 << 10, ..Options::default() });
+    let cluster = Cluster::start(Options { maxmemory: 256 << 10, ..Options::one_node() });
     let ([a, b, c], mut client) = (keys(&cluster, "key"), cluster.client());
     assert_eq!(client.call("CONFIG SET maxmemory-policy noeviction"), OK);
     assert_eq!(client.call(&format!("SET {a} 1")), OK);
     assert_eq!(client.call(&format!("SETRANGE {b} 99999 v")), ":100000\r\n");
-    wait_for(&mut client, &format!("APPEND {b} {}", "v".repeat(4096)), "-OOM ");
+    wait_for_part(&mut client, &format!("APPEND {b} {}", "v".repeat(4096)), "-OOM ");
     let refused = client.exec(&format!("DEL {a}; APPEND {b} v; SET {c} 1"));
     assert!(refused.contains("OOM ") && refused.starts_with('-'), "{refused}");
     assert_eq!(client.call(&format!("RENAME {b} {c}")), OK);
     assert_eq!(client.exec(&format!("RENAMENX {c} {b}")), "*1\r\n:1\r\n");
     // What needs no memory is executed, and makes room.
     assert_eq!(client.exec(&format!("GET {a}; GET {c}; DEL {b}")), "*3\r\n$1\r\n1\r\n$-1\r\n:1\r\n");
-    wait_for(&mut client, &format!("SET {b} 1"), OK);
+    wait_for_part(&mut client, &format!("SET {b} 1"), OK);
     assert_eq!(client.exec(&format!("INCR {b}; INCR {c}")), "*2\r\n:2\r\n:1\r\n");
 }

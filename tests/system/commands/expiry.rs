@@ -1,8 +1,8 @@
 //! Keys expire on every replica, and expired keys do not fill the memory.
 
-use crate::support::client::encode;
+use crate::support::client::{encode, wait_for_part};
 use crate::support::cluster::{Cluster, Options};
-use crate::support::wait::eventually;
+use crate::support::wait::{equals, eventually};
 use std::time::Duration;
 
 #[test]
@@ -13,10 +13,7 @@ fn an_expired_key_is_gone_everywhere() {
     assert_eq!(client.call("SET {a}k v PX 300"), "+OK\r\n");
     let left = client.value("PTTL {a}k").as_integer().expect("milliseconds");
     assert!(left <= 300, "{left}");
-    eventually("nil", Duration::from_secs(10), || match client.call("GET {a}k").as_str() {
-        "$-1\r\n" => Ok(()),
-        other => Err(other.to_owned()),
-    });
+    eventually("nil", Duration::from_secs(10), || equals(client.call("GET {a}k"), "$-1\r\n"));
     // A key that was once seen as expired stays expired, whichever node leads and whatever its clock says.
     assert_eq!(client.call("EXISTS {a}k"), ":0\r\n");
     assert_eq!(client.call("TTL {a}k"), ":-2\r\n");
@@ -48,8 +45,8 @@ fn a_fast_writer_of_short_lived_keys_is_never_refused() {
         let set = |n| encode(&[b"SET", key(n).as_bytes(), &value, b"PX", b"1"]);
         client.send(&(0..1000).flat_map(set).collect::<Vec<_>>()).expect("sent");
         (0..1000).for_each(|n| assert_eq!(client.reply(), "+OK\r\n", "{}", key(n)));
-        crate::commands::scripts::wait_for(&mut client, &format!("EXISTS {}", key(999)), ":0");
+        wait_for_part(&mut client, &format!("EXISTS {}", key(999)), ":0");
     }
-    crate::commands::scripts::wait_for(&mut client, "DBSIZE", ":0\r\n");
+    wait_for_part(&mut client, "DBSIZE", ":0\r\n");
     cluster.wait_until_digests_are_equal();
 }

@@ -1,8 +1,7 @@
 //! What other clients see of a flush or a swap in a transaction. These steps share the cluster of `distributed`.
 
 use super::distributed::keys;
-use super::scripts::wait_for;
-use crate::support::client::encode_line;
+use crate::support::client::{encode_line, wait_for_part};
 use crate::support::cluster::Cluster;
 
 pub(super) fn others_learn_of_a_flush(cluster: &Cluster) {
@@ -25,7 +24,7 @@ pub(super) fn others_learn_of_a_flush(cluster: &Cluster) {
         reader.call(line);
     }
     waiter.send(&encode_line(&format!("BLPOP {list} 0"))).expect("it is open");
-    wait_for(&mut client, "INFO clients", "blocked_clients:1\r\n");
+    wait_for_part(&mut client, "INFO clients", "blocked_clients:1\r\n");
     let reply =
         client.exec(&format!("RPUSH {list} gone; FLUSHDB; SELECT 9; RPUSH {list} new; SWAPDB 0 9; DBSIZE"));
     assert!(reply.ends_with("+OK\r\n:0\r\n"), "{reply}");

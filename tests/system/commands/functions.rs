@@ -1,7 +1,7 @@
 //! Functions on real processes. Their replies are compared with Redis's in `tests/system/differential`.
 
-use crate::commands::scripts::{pipeline, wait_for};
-use crate::support::client::{Client, encode, encode_line};
+use crate::commands::scripts::pipeline;
+use crate::support::client::{Client, encode, encode_line, wait_for_part};
 use crate::support::cluster::{Cluster, Options};
 
 const LOADED: &str = "$3\r\nlib\r\n";
@@ -60,11 +60,11 @@ fn a_library_runs_everywhere_at_once_and_lasts_like_data() {
         "it has older code"
     );
     assert_eq!(pipeline(&mut nodes[0], "FCALL step 1 a; FCALL add 1 a"), ":100 :121");
-    wait_for(&mut nodes[1], "FCALL step 1 a", ":100\r\n");
-    wait_for(&mut client, "FCALL step 1 b", ":100\r\n");
+    wait_for_part(&mut nodes[1], "FCALL step 1 a", ":100\r\n");
+    wait_for_part(&mut client, "FCALL step 1 b", ":100\r\n");
 
     nodes[0].send(&encode_line("FCALL spin 1 a")).expect("sent");
-    wait_for(&mut client, "FUNCTION STATS", "*4\r\n$5\r\nfcall\r\n$4\r\nspin\r\n$1\r\n1\r\n$1\r\na\r\n");
+    wait_for_part(&mut client, "FUNCTION STATS", "*4\r\n$5\r\nfcall\r\n$4\r\nspin\r\n$1\r\n1\r\n$1\r\na\r\n");
     assert_eq!(client.call("FUNCTION KILL"), "+OK\r\n");
     assert!(nodes[0].reply().starts_with("-ERR Script killed by user"));
     cluster.wait_until_digests_are_equal();

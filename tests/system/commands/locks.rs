@@ -1,7 +1,6 @@
 //! Locks with fencing tokens, through a proxy and on a node's port.
 
-use super::scripts::wait_for;
-use crate::support::client::{Client, encode_line};
+use crate::support::client::{Client, encode_line, wait_for_part};
 use crate::support::cluster::{Cluster, Options, assert_clean};
 use ringfort_loadgen::check::{self, Extras, Locking};
 use std::time::Duration;
@@ -55,7 +54,7 @@ fn acquire(client: &mut Client, lock: &str, owner: &str) -> u64 {
 fn waiter(cluster: &Cluster, lock: &str, owner: &str, count: usize) -> Client {
     let mut client = cluster.client();
     client.send(&encode_line(&format!("LOCK.ACQUIRE {lock} {owner} {LONG} WAIT 0"))).expect("it is open");
-    wait_for(&mut cluster.client(), "INFO clients", &format!("blocked_clients:{count}\r\n"));
+    wait_for_part(&mut cluster.client(), "INFO clients", &format!("blocked_clients:{count}\r\n"));
     client
 }
 
@@ -139,7 +138,7 @@ fn a_nodes_port_serves_locks(cluster: &Cluster) {
     assert_eq!(client.call(&format!("LOCK.ACQUIRE direct bob {LONG} WAIT 20")), NIL);
     assert_eq!(client.exec(&format!("INCR {{direct}}n; {fence}")), "*2\r\n:1\r\n+OK\r\n");
     assert_eq!(follower.call("READONLY"), OK);
-    wait_for(&mut follower, "LOCK.INFO direct", "ann");
+    wait_for_part(&mut follower, "LOCK.INFO direct", "ann");
     for reply in [follower.call(&fence), follower.exec(&fence)] {
         assert!(reply.starts_with("-MOVED"), "a follower has checked a fence: {reply}");
     }
@@ -150,9 +149,9 @@ fn waiters_keep_their_order_through_a_kill(cluster: &mut Cluster) {
     let mut last = acquire(&mut client, "queue", "first");
     let [gone, waiters @ ..] = [1, 2, 3, 4].map(|n| waiter(cluster, "queue", &format!("owner{n}"), n));
     drop(gone);
-    wait_for(&mut client, "INFO clients", "blocked_clients:3\r\n");
+    wait_for_part(&mut client, "INFO clients", "blocked_clients:3\r\n");
     cluster.kill(cluster.leader_of("{queue}"));
-    wait_for(&mut client, &format!("LOCK.FENCE queue {last}"), OK);
+    wait_for_part(&mut client, &format!("LOCK.FENCE queue {last}"), OK);
     for mut waiter in waiters {
         assert_eq!(client.call(&format!("LOCK.RELEASE queue {last}")), ":1\r\n");
         let granted = token(&waiter.reply());

@@ -1,9 +1,9 @@
 //! More data than `maxmemory` allows, on real processes.
 
-use crate::operations::operator::ringfort;
 use crate::support::client::{Client, encode};
 use crate::support::cluster::{Cluster, Options};
-use crate::support::wait::eventually;
+use crate::support::tool::ringfort;
+use crate::support::wait::{equals, eventually, starts_with};
 use ringfort_store::Policy;
 use serde_json::Value as Json;
 use std::time::Duration;
@@ -45,8 +45,7 @@ fn fill(client: &mut Client, count: u64, is_expiring: bool) -> u64 {
 
 /// Returns the field `key` of each partition's replica in node `n`'s reply to `RINGFORT NODE`.
 fn of_groups(cluster: &Cluster, n: usize, key: &str) -> Result<Vec<Json>, String> {
-    let node = cluster.node_json(n)?;
-    let groups = node["groups"].as_array().ok_or("no groups")?;
+    let groups = cluster.groups_on(n)?;
     Ok(groups.iter().filter(|group| !group["partition"].is_null()).map(|group| group[key].clone()).collect())
 }
 
@@ -105,10 +104,7 @@ fn ten_times_more_data_than_allowed() {
     // The last policy was noeviction. Reads and deletions still work, and deletions make room for writes.
     assert_eq!(client.call("GET persistent:1"), "$1\r\nv\r\n");
     assert!(client.call("OBJECT IDLETIME persistent:1").starts_with(':'));
-    eventually("a full partition", SETTLE, || {
-        let reply = client.call("APPEND {00000001}x vvvv");
-        if reply.starts_with("-OOM") { Ok(()) } else { Err(reply) }
-    });
+    eventually("a full partition", SETTLE, || starts_with(client.call("APPEND {00000001}x vvvv"), "-OOM"));
     assert_eq!(client.call("FLUSHALL"), "+OK\r\n");
     assert_eq!(client.call("APPEND {00000001}x vvvv"), ":4\r\n");
 }
@@ -182,10 +178,7 @@ fn transactions_over_several_slots_stay_within_maxmemory() {
         exec(&mut client, &["STRLEN a0".to_owned(), "DEL a1 b1 a2 b2".to_owned()]),
         "*2\r\n:10000\r\n:4\r\n"
     );
-    eventually("the room", SETTLE, || {
-        let reply = exec(&mut client, &pad(1));
-        if reply == PADDED { Ok(()) } else { Err(reply) }
-    });
+    eventually("the room", SETTLE, || equals(exec(&mut client, &pad(1)), PADDED));
 
     set_policy(&cluster, Policy::AllKeysLru);
     (16..36).for_each(|n| assert_eq!(exec(&mut client, &pad(n)), PADDED));

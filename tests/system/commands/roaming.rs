@@ -1,9 +1,9 @@
 //! Scripts that need more than one slot, on real processes. Their replies are compared with Redis's in `tests/system/differential`.
 
-use super::scripts::{pipeline, wait_for};
-use crate::support::client::{Client, encode};
+use super::scripts::pipeline;
+use crate::support::client::{Client, encode, wait_for_part};
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::wait::eventually;
+use crate::support::wait::{contains, eventually};
 use ringfort_script::Sha;
 
 const OK: &str = "+OK\r\n";
@@ -65,8 +65,7 @@ fn a_long_script_delays_only_its_slots_until_it_is_killed(cluster: &Cluster) {
     let endless = "redis.call('INCR', KEYS[1]) while true do redis.call('GET', KEYS[2]) end";
     slow.send(&encode_script("EVAL", endless, &format!("2 {held} {high}"))).expect("sent");
     eventually("the script among the problems", START, || {
-        let problems = cluster.status()["problems"].to_string();
-        if problems.contains("name=endless) has held 2 slots") { Ok(()) } else { Err(problems) }
+        contains(cluster.status()["problems"].to_string(), "name=endless) has held 2 slots")
     });
     writer.send(format!("INCR {held}\r\nGET {held}\r\n").as_bytes()).expect("sent");
     multi.send(format!("MULTI\r\nINCR {low}\r\nINCR {high}\r\nEXEC\r\n").as_bytes()).expect("sent");
@@ -286,7 +285,7 @@ fn a_nodes_port_keeps_a_script_in_its_slot(cluster: &Cluster) {
 
 #[test]
 fn a_limit_undoes_a_script_over_several_slots() {
-    let options = Options { nodes: 1, replicas: 1, maxmemory: 1 << 20, ..Options::default() };
+    let options = Options { maxmemory: 1 << 20, ..Options::one_node() };
     let cluster = Cluster::start(options);
     let [client, subscriber] = &mut [(); 2].map(|()| cluster.client());
     subscriber.call("SUBSCRIBE news");
@@ -320,8 +319,8 @@ fn a_limit_undoes_a_script_over_several_slots() {
 
     // When memory is full, a script may still delete, and one that has written is not stopped halfway.
     assert_eq!(pipeline(client, "MSET a 1 b 1"), "+OK");
-    wait_for(client, &format!("APPEND filler {}", "x".repeat(100_000)), "-OOM ");
-    wait_for(client, "APPEND filler x", "-OOM ");
+    wait_for_part(client, &format!("APPEND filler {}", "x".repeat(100_000)), "-OOM ");
+    wait_for_part(client, "APPEND filler x", "-OOM ");
     let reply = eval(client, "redis.call('GET', 'b') return redis.pcall('APPEND', 'filler', 'x').err", "1 a");
     assert!(reply.starts_with('$') && reply.contains(" OOM "), "{reply}");
     let script =

@@ -2,7 +2,8 @@
 
 use crate::support::client::{Client, encode};
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::wait::eventually;
+use crate::support::tool::stdout_of;
+use crate::support::wait::{contains, eventually};
 use ringfort_resp::reply::Value;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -51,13 +52,8 @@ fn scan_all(client: &mut Client, options: &str, mut between: impl FnMut(usize)) 
 }
 
 fn redis_cli(address: SocketAddr, args: &[&str]) -> String {
-    let output = Command::new("redis-cli")
-        .args(["-h", &address.ip().to_string(), "-p", &address.port().to_string()])
-        .args(args)
-        .output()
-        .expect("redis-cli runs");
-    assert!(output.status.success(), "{args:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("text")
+    let (host, port) = (address.ip().to_string(), address.port().to_string());
+    stdout_of(Command::new("redis-cli").args(["-h", &host, "-p", &port]).args(args))
 }
 
 #[test]
@@ -188,8 +184,7 @@ fn a_scan_of_a_node_is_never_redirected() {
                 assert!(!batch.as_ref().is_err_and(|error| error.contains("MOVED")), "{batch:?}");
                 assert!(batch?.1.iter().all(|key| keys.contains(key)));
             }
-            let map = nodes[0].call("RINGFORT MAP");
-            if map.contains(&format!(r#""leaders":["{target}""#)) { Ok(()) } else { Err(map) }
+            contains(nodes[0].call("RINGFORT MAP"), &format!(r#""leaders":["{target}""#))
         });
     }
 }

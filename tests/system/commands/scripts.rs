@@ -1,8 +1,8 @@
 //! Scripts on real processes. Their replies are compared with Redis's in `tests/system/differential`.
 
-use crate::support::client::{Client, encode, encode_line, moved_to};
+use crate::support::client::{Client, encode, moved_to, wait_for_part};
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::wait::eventually;
+use crate::support::wait::{contains, eventually};
 use ringfort_script::Sha;
 
 const OK: &str = "+OK\r\n";
@@ -19,17 +19,7 @@ fn sha(script: &str) -> Sha {
 
 /// Sends commands, separated by `;`, as one pipeline, and returns their replies with each line end replaced by a space.
 pub(crate) fn pipeline(client: &mut Client, lines: &str) -> String {
-    client.send(&lines.split(';').flat_map(encode_line).collect::<Vec<_>>()).expect("sent");
-    lines.split(';').map(|_| client.reply()).collect::<String>().trim_end().replace("\r\n", " ")
-}
-
-/// Repeats the command `line` until its reply contains `part`.
-#[track_caller]
-pub(crate) fn wait_for(client: &mut Client, line: &str, part: &str) {
-    eventually(&format!("{part} in {line}"), START, || {
-        let reply = client.call(line);
-        if reply.contains(part) { Ok(()) } else { Err(reply) }
-    });
+    crate::support::client::pipeline(client, lines).concat().trim_end().replace("\r\n", " ")
 }
 
 #[test]
@@ -69,7 +59,7 @@ fn a_script_runs_everywhere_after_a_failover_and_a_restart() {
         Some(cluster.addresses[leader].client)
     );
     assert_eq!(follower.call("READONLY"), OK);
-    wait_for(&mut follower, &format!("EVALSHA_RO {get} 1 c"), ":3\r\n");
+    wait_for_part(&mut follower, &format!("EVALSHA_RO {get} 1 c"), ":3\r\n");
     let mut listener = cluster.client();
     listener.call("SUBSCRIBE news");
     for client in [&mut client, &mut node] {
@@ -79,7 +69,7 @@ fn a_script_runs_everywhere_after_a_failover_and_a_restart() {
             ":1 +OK +QUEUED *1 :1"
         );
         assert!(listener.reply().ends_with("one\r\n") && listener.reply().ends_with("two\r\n"));
-        wait_for(client, "INFO memory", "number_of_cached_scripts:5\r\n");
+        wait_for_part(client, "INFO memory", "number_of_cached_scripts:5\r\n");
     }
 
     assert_eq!(
@@ -92,8 +82,7 @@ fn a_script_runs_everywhere_after_a_failover_and_a_restart() {
 
 #[test]
 fn an_operator_sees_a_long_script_and_kills_it() {
-    let cluster =
-        Cluster::start(Options { nodes: 1, replicas: 1, has_slow_requests: true, ..Options::default() });
+    let cluster = Cluster::start(Options { has_slow_requests: true, ..Options::one_node() });
     // The script shares the proxy's lane with the writes that get BUSY, and they must not disturb it.
     let (mut admin, mut runner) = (cluster.client(), cluster.client());
     assert!(admin.call("SCRIPT KILL").starts_with("-NOTBUSY "));
@@ -104,13 +93,12 @@ fn an_operator_sees_a_long_script_and_kills_it() {
                 .call(&format!("CONFIG SET script-units 10000000000 script-bytes {bytes} lua-time-limit 10")),
             OK
         );
-        wait_for(&mut admin, &format!("EVAL {large} 1 a"), reply);
+        wait_for_part(&mut admin, &format!("EVAL {large} 1 a"), reply);
     }
     let endless = "#!lua flags=no-writes\nwhile true do end";
     runner.send(&encode(&[b"EVAL", endless.as_bytes(), b"1", b"a"])).expect("sent");
     eventually("the script in the status", START, || {
-        let problems = cluster.status()["problems"].to_string();
-        if problems.contains(&format!("script {} has held", sha(endless))) { Ok(()) } else { Err(problems) }
+        contains(cluster.status()["problems"].to_string(), &format!("script {} has held", sha(endless)))
     });
     for client in [&mut admin, &mut cluster.node_client(0)] {
         assert!(client.call("INCR a").starts_with("-BUSY "));

@@ -2,7 +2,7 @@
 
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options};
-use crate::support::wait::eventually;
+use crate::support::wait::{equals, eventually};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -18,9 +18,8 @@ fn get(client: &mut Client, name: &str) -> String {
 fn all_see(addresses: &[SocketAddr], name: &str, value: &str) {
     for address in addresses {
         let mut client = Client::connect(*address);
-        eventually(&format!("{address} shows {name} {value}"), HEARD, || match get(&mut client, name) {
-            seen if seen == value => Ok(()),
-            seen => Err(seen),
+        eventually(&format!("{address} shows {name} {value}"), HEARD, || {
+            equals(get(&mut client, name), value)
         });
     }
 }

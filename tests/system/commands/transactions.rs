@@ -1,6 +1,6 @@
 //! MULTI, EXEC, WATCH and databases on real processes. Their replies are compared with Redis's in `tests/system/differential`.
 
-use crate::support::client::{Client, encode_line, moved_to};
+use crate::support::client::{Client, moved_to, pipeline};
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
 use crate::support::wait::eventually;
 use ringfort_loadgen::check;
@@ -9,12 +9,6 @@ use std::time::Duration;
 const OK: &str = "+OK\r\n";
 const QUEUED: &str = "+QUEUED\r\n";
 const NIL: &str = "*-1\r\n";
-
-/// Sends commands, separated by `;`, as one pipeline, and returns their replies.
-fn pipeline(client: &mut Client, lines: &str) -> Vec<String> {
-    client.send(&lines.split(';').flat_map(encode_line).collect::<Vec<_>>()).expect("sent");
-    lines.split(';').map(|_| client.reply()).collect()
-}
 
 /// Runs commands, separated by `;`, in a transaction and returns the reply to EXEC.
 fn exec(client: &mut Client, lines: &str) -> String {
@@ -116,8 +110,7 @@ fn a_node_redirects_transactions_and_has_one_database() {
 
 #[test]
 fn a_full_partition_refuses_a_whole_transaction() {
-    let cluster =
-        Cluster::start(Options { nodes: 1, replicas: 1, maxmemory: 256 << 10, ..Options::default() });
+    let cluster = Cluster::start(Options { maxmemory: 256 << 10, ..Options::one_node() });
     let mut client = cluster.client();
     assert_eq!(pipeline(&mut client, "CONFIG SET maxmemory-policy noeviction; SET k 1; SELECT 1"), [OK; 3]);
     wait_for_reply(&mut client, &format!("APPEND k {}", "v".repeat(4096)), &["-OOM "]);
@@ -147,7 +140,7 @@ fn a_full_partition_refuses_a_whole_transaction() {
 
 #[test]
 fn operators_see_transactions_and_databases() {
-    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster = Cluster::one_node();
     let [mut admin, mut client, mut monitor] = [(); 3].map(|()| cluster.client());
     assert_eq!(admin.call("CONFIG SET slowlog-log-slower-than 0"), OK);
     assert_eq!(pipeline(&mut client, "SELECT 3; MULTI; DECR k; DECR k"), [OK, OK, QUEUED, QUEUED]);

@@ -2,10 +2,10 @@
 //! written by `scripts/data-fixture`.
 
 use crate::membership::split::split;
-use crate::operations::operator::ringfort;
-use crate::support::client::Client;
+use crate::support::client::{Client, json_at};
 use crate::support::cluster::{Cluster, START};
-use crate::support::wait::eventually;
+use crate::support::tool::{ringfort, stdout_of};
+use crate::support::wait::{equals, eventually};
 use ringfort_wire::{FEATURE_LEVEL, level};
 use serde_json::Value as Json;
 use std::collections::BTreeSet;
@@ -155,12 +155,9 @@ fn open(folder: &Path) {
 
 /// Raises the cluster to the newest feature level, after which it writes the newest formats.
 fn finish_upgrade(cluster: &Cluster) {
-    let config = cluster.config_path();
-    let done = ringfort(&["upgrade", "--finish", "--config", config.to_str().expect("a UTF-8 path")]);
-    assert!(done.status.success(), "{done:?}");
-    eventually("the newest level", START, || match &cluster.map_json()["feature_level"] {
-        level if *level == FEATURE_LEVEL => Ok(()),
-        level => Err(level.to_string()),
+    stdout_of(&mut cluster.tool("upgrade --finish"));
+    eventually("the newest level", START, || {
+        equals(cluster.map_json()["feature_level"].take(), FEATURE_LEVEL)
     });
     cluster.wait_until_the_map_has_spread();
 }
@@ -198,10 +195,7 @@ fn replayed_releases() -> impl Iterator<Item = &'static str> {
 
 /// Returns `PARTITION:APPLIED:DIGEST` for each partition on node `n`, as `scripts/replay-fixture` records it.
 fn digests(cluster: &Cluster, n: usize) -> Result<String, String> {
-    let mut client = Client::try_connect(cluster.addresses[n].client).map_err(|error| error.to_string())?;
-    let reply = client.try_call("RINGFORT DIGEST").map_err(|error| error.to_string())?;
-    let json = reply.split_once("\r\n").map_or("", |(_, json)| json);
-    let json: Json = serde_json::from_str(json).map_err(|error| format!("{reply}: {error}"))?;
+    let json = json_at(cluster.addresses[n].client, "RINGFORT DIGEST")?;
     let groups =
         json["groups"].as_array().into_iter().flatten().filter(|group| !group["partition"].is_null());
     let describe = |group: &Json| {
@@ -272,9 +266,8 @@ fn up_raises_an_existing_cluster_only_to_the_newest_final_level() {
         up.wait_until_it_says("leaders = \"auto\" needs feature level");
         finish_upgrade(&cluster);
     }
-    eventually("the key in the map", START, || match &cluster.status()["leadership"]["configured"] {
-        name if name == "auto" => Ok(()),
-        name => Err(name.to_string()),
+    eventually("the key in the map", START, || {
+        equals(cluster.status()["leadership"]["configured"].take(), "auto")
     });
     up.stop();
 }

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::data::copy;
-use crate::operations::operator::ringfort;
 use crate::support::client::{Client, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::feed::Feed;
 use crate::support::process::Process;
+use crate::support::tool::ringfort;
 use crate::support::wait::eventually;
 
 fn stored(name: &str) -> PathBuf {
@@ -45,10 +45,8 @@ pub(super) fn a_second_site_continues_without_a_new_copy() {
     first.wait_until_serving();
     wait_for_stages(&second, "copied applied", first.node(0));
     let feed = Feed::start(&first, "--for ringfort");
-    let mut command = Command::new(Process::binary());
-    command.args(["import", &format!("redis://{}", feed.address), "--state", "import", "--config"]);
-    command.arg(second.config_path()).current_dir(&second.folder.0);
-    let import = Process::spawn(&mut command, &second.folder.0.join("import.log"));
+    let mut command = second.tool(&format!("import redis://{} --state import", feed.address));
+    let import = Process::spawn(command.current_dir(&second.folder.0), &second.folder.0.join("import.log"));
     wait_for_stages(&second, "copied applied in-backlog recorded", &import);
     feed.wait_for("sync_full:0\r");
     let done = ringfort(&["promote", "--at", &second.proxy_address.to_string()]);

@@ -1,8 +1,8 @@
 //! Feature levels, as processes and operators see them.
 
-use crate::operations::operator::ringfort;
 use crate::support::client::proxy_hello;
-use crate::support::cluster::{Cluster, Options};
+use crate::support::cluster::Cluster;
+use crate::support::tool::ringfort;
 use ringfort_net::peer;
 use ringfort_wire::FEATURE_LEVEL;
 use ringfort_wire::hello::{Channel, Hello};
@@ -11,7 +11,7 @@ use std::fs;
 
 #[test]
 fn who_does_not_know_the_level_of_the_cluster_is_told_what_to_install() {
-    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster = Cluster::one_node();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let address = cluster.addresses[0].peer.to_string();
     for channel in [Channel::Raft, Channel::Requests, Channel::Snapshot, Channel::Control] {
@@ -39,7 +39,7 @@ fn who_does_not_know_the_level_of_the_cluster_is_told_what_to_install() {
 
 #[test]
 fn a_peer_and_a_folder_of_another_draft_are_refused_by_name() {
-    let mut cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let mut cluster = Cluster::one_node();
     assert_eq!(
         cluster.map_json()["feature_level"],
         FEATURE_LEVEL,

@@ -2,28 +2,25 @@
 //! it.
 
 use crate::failures::faults::{cut_between, prepared, require_cuts};
-use crate::support::client::Client;
+use crate::support::client::{Client, call_at};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
-use crate::support::wait::eventually;
+use crate::support::wait::{equals, eventually};
 use std::net::SocketAddr;
 
 const NOAUTH: &str = "-NOAUTH Authentication required.\r\n";
 
 fn set_password(admin: &mut Client, password: &str) {
-    eventually("a new password", START, || match admin.call(&format!("CONFIG SET requirepass {password}")) {
-        reply if reply == "+OK\r\n" => Ok(()),
-        reply => Err(reply),
+    eventually("a new password", START, || {
+        equals(admin.call(&format!("CONFIG SET requirepass {password}")), "+OK\r\n")
     });
 }
 
 /// Sends `command` on new connections until the reply is not LOADING, and returns that reply.
 fn first_verdict(address: SocketAddr, command: &str) -> String {
-    eventually("a process that has started", START, || {
-        match Client::try_connect(address).and_then(|mut client| client.try_call(command)) {
-            Ok(reply) if !reply.starts_with("-LOADING") => Ok(reply),
-            other => Err(format!("{other:?}")),
-        }
+    eventually("a process that has started", START, || match call_at(address, command) {
+        Ok(reply) if !reply.starts_with("-LOADING") => Ok(reply),
+        other => Err(format!("{other:?}")),
     })
 }
 
@@ -73,10 +70,7 @@ fn a_node_that_was_cut_off_revokes_whom_it_admitted_after_the_change() {
     assert_eq!(first_verdict(cluster.proxy_address, "GET k"), NOAUTH);
 
     operator.iter_mut().for_each(|client| assert!(client.call("RINGFORT FAULT HEAL").starts_with('$')));
-    eventually("the password", START, || match cluster.node_client(0).call("PING") {
-        reply if reply == NOAUTH => Ok(()),
-        reply => Err(reply),
-    });
+    eventually("the password", START, || equals(cluster.node_client(0).call("PING"), NOAUTH));
     assert_eq!([before.call("PING"), after.call("SET k v")], ["+PONG\r\n", NOAUTH]);
     assert_eq!([after.call("AUTH secret"), after.call("PING")], ["+OK\r\n", "+PONG\r\n"]);
     assert!(queuing.call("EXEC").contains("NOAUTH"));
@@ -106,15 +100,9 @@ fn a_proxy_that_was_cut_off_revokes_whom_it_admitted_after_the_change() {
     blocked.send(b"BLPOP list 0\r\nQUIT\r\n").expect("sent");
 
     assert!(before.call("RINGFORT FAULT HEAL").starts_with('$'));
-    eventually("a revoked connection", START, || match after.call("PING") {
-        reply if reply == NOAUTH => Ok(()),
-        reply => Err(reply),
-    });
+    eventually("a revoked connection", START, || equals(after.call("PING"), NOAUTH));
     assert_eq!(after.call("SET k v"), NOAUTH);
     // This reads until the connection closes, which would never happen if the client were still blocked.
     assert!(!blocked.rest().starts_with('*'));
-    eventually("a connection that still writes", START, || match before.call("SET k v") {
-        reply if reply == "+OK\r\n" => Ok(()),
-        reply => Err(reply),
-    });
+    eventually("a connection that still writes", START, || equals(before.call("SET k v"), "+OK\r\n"));
 }

@@ -103,6 +103,12 @@ fn web_pages_are_cut_off(address: SocketAddr) {
     assert_eq!(client.rest(), "");
 }
 
+fn framed(kind: Kind, body: &[u8]) -> Vec<u8> {
+    let mut out = Vec::new();
+    frame::put(&mut out, kind, |out| out.extend_from_slice(body));
+    out
+}
+
 /// Returns inputs for the peer port that no real peer would send. Each is meant for a connection of its own.
 fn garbage(cluster_id: u128) -> Vec<Vec<u8>> {
     let hello = |channel, to_worker| {
@@ -116,11 +122,6 @@ fn garbage(cluster_id: u128) -> Vec<Vec<u8>> {
         let partition = ringfort_ring::PartitionId(partition);
         let kind = RequestKind::Write;
         Request { id: 1, partition, kind, session: 7, seq: 3, acked: 9, command }.encode(&mut out);
-        out
-    };
-    let framed = |kind: Kind, body: &[u8]| {
-        let mut out = Vec::new();
-        frame::put(&mut out, kind, |out| out.extend_from_slice(body));
         out
     };
     // xorshift: the same noise in every run.
@@ -176,11 +177,6 @@ fn damaged_raft_frames(cluster: &Cluster, cluster_id: u128) -> Vec<Vec<u8>> {
     let hello = |channel| {
         let mut out = Vec::new();
         Hello { cluster_id, node: "n2".to_owned(), store_id, ..proxy_hello(channel) }.encode(&mut out);
-        out
-    };
-    let framed = |kind: Kind, body: &[u8]| {
-        let mut out = Vec::new();
-        frame::put(&mut out, kind, |out| out.extend_from_slice(body));
         out
     };
     // A group, an incarnation, and garbage in place of the Raft message.

@@ -20,8 +20,7 @@ const MIB: usize = 1 << 20;
 const NOTICED: Duration = Duration::from_secs(10);
 
 fn start() -> Cluster {
-    let cluster =
-        Cluster::start(Options { nodes: 1, replicas: 1, has_slow_requests: true, ..Options::default() });
+    let cluster = Cluster::start(Options { has_slow_requests: true, ..Options::one_node() });
     let value = vec![b'v'; 16 * MIB];
     let mut client = cluster.client();
     client.send(&encode(&[b"SET", b"{t}v", &value])).expect("sent");

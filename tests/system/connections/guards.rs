@@ -4,17 +4,13 @@
 use crate::support::client::{Client, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
-use crate::support::wait::eventually;
+use crate::support::wait::{equals, eventually};
 use rustix::process::Signal;
 use std::process::Command;
 
-fn one_node() -> Options {
-    Options { nodes: 1, replicas: 1, ..Options::default() }
-}
-
 #[test]
 fn sighup_is_ignored_without_tls() {
-    let mut cluster = Cluster::start(one_node());
+    let mut cluster = Cluster::one_node();
     cluster.node(0).signal(Signal::HUP);
     cluster.proxy().signal(Signal::HUP);
     assert_eq!(cluster.client().call("SET k v"), "+OK\r\n");
@@ -24,7 +20,7 @@ fn sighup_is_ignored_without_tls() {
 #[test]
 fn idle_connections_leave_a_node_the_files_that_it_needs() {
     const FILES: usize = 256;
-    let mut cluster = Cluster::prepare(one_node());
+    let mut cluster = Cluster::prepare(Options::one_node());
     let script = format!(
         r#"ulimit -n {FILES} && exec "$0" node --parent-pipe --workers 1 --id n1 --config "$1" --data-dir "$2""#
     );
@@ -54,9 +50,8 @@ fn idle_connections_leave_a_node_the_files_that_it_needs() {
     assert_eq!(first.call("CONFIG SET maxclients 6000"), "+OK\r\n");
 
     drop(idle);
-    eventually("room for a client", START, || match Client::connect(addresses.client).call("PING") {
-        reply if reply == "+PONG\r\n" => Ok(()),
-        reply => Err(reply),
+    eventually("room for a client", START, || {
+        equals(Client::connect(addresses.client).call("PING"), "+PONG\r\n")
     });
     node.stop();
     assert!(!node.output().contains("Too many open files"), "{}", node.output());
@@ -65,7 +60,7 @@ fn idle_connections_leave_a_node_the_files_that_it_needs() {
 #[test]
 fn a_pipeline_larger_than_the_sockets_may_be_written_before_it_is_read() {
     const COMMANDS: usize = 5000;
-    let cluster = Cluster::start(one_node());
+    let cluster = Cluster::one_node();
     // A long key fills the socket buffers with few commands. Its short hash tag keeps hashing cheap.
     let text = format!("{{t}}{}", "x".repeat(10_000));
     assert_eq!(cluster.client().call(&format!("SET {text} {text}")), "+OK\r\n");

@@ -1,13 +1,13 @@
 //! Large values, slow clients and many clients: every limit holds, and other clients are not affected.
 
-use crate::support::client::{Client, encode};
+use crate::support::client::{Client, call_at, encode};
 use crate::support::cluster::{Cluster, Options};
 use crate::support::process::Process;
+use crate::support::tool::subcommand;
 use crate::support::wait::eventually;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::io::Write as _;
 use std::net::SocketAddr;
-use std::process::Command;
 use std::time::Duration;
 
 const MIB: usize = 1 << 20;
@@ -41,8 +41,7 @@ pub(crate) fn no_link_keeps_the_memory_of_a_large_value() {
     let mut cluster = Cluster::prepare(Options { has_slow_requests: true, ..Options::default() });
     let nodes = [0, 1, 2].map(|n| {
         let id = format!("n{}", n + 1);
-        let mut command = Command::new(Process::binary());
-        command.args(["node", "--parent-pipe", "--workers", "1", "--id", &id]);
+        let mut command = subcommand(["node", "--parent-pipe", "--workers", "1", "--id", &id]);
         command.arg("--config").arg(cluster.config_path()).arg("--data-dir").arg(cluster.node_folder(n));
         // Otherwise the allocator returns free memory only in the course of later allocations.
         Process::spawn(command.env("MIMALLOC_PURGE_DELAY", "0"), &cluster.folder.0.join(id + ".log"))
@@ -145,7 +144,7 @@ fn one_client_too_many_is_told_so() {
         // Once these clients have disconnected, a new one is accepted.
         drop(clients);
         eventually("room", Duration::from_secs(20), || {
-            let reply = Client::try_connect(address).and_then(|mut client| client.try_call("PING"));
+            let reply = call_at(address, "PING");
             if reply.as_ref().is_ok_and(|r| r == "+PONG\r\n") { Ok(()) } else { Err(format!("{reply:?}")) }
         });
     }
@@ -176,15 +175,5 @@ fn fill(address: SocketAddr) -> Vec<Client> {
         }
         assert_eq!(reply, "+PONG\r\n", "client {}", clients.len());
         clients.push(client);
-    }
-}
-
-impl Process {
-    /// Returns the resident memory of the process, in bytes.
-    fn rss(&self) -> usize {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.id())).expect("it runs");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("its memory");
-        let kib: usize = line.trim().trim_end_matches(" kB").parse().expect("a number");
-        kib << 10
     }
 }

@@ -6,8 +6,7 @@
 
 use crate::support::client::{Client, encode, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::process::Process;
-use crate::support::wait::{eventually, now};
+use crate::support::wait::{equals, eventually, now};
 use ringfort_loadgen::check;
 use ringfort_session::clients::CLIENTS_BYTES_MAX;
 use ringfort_store::VALUE_BYTES_MAX;
@@ -165,8 +164,7 @@ pub(crate) fn everything_too_much_at_once_loses_nothing_and_stays_in_bounds() {
     eventually("a value at the size limit", START, || {
         let mut client = cluster.client();
         client.send(&encode(&[b"SET", b"{t}v", &value])).map_err(|e| e.to_string())?;
-        let reply = client.reply();
-        if reply == "+OK\r\n" { Ok(()) } else { Err(reply) }
+        equals(client.reply(), "+OK\r\n")
     });
     let leader = cluster.leader_of("{t}v");
     let ports = [cluster.proxy_address, cluster.addresses[leader].client];
@@ -303,24 +301,8 @@ fn raise_open_files() {
 impl Cluster {
     /// Returns the name and the resident memory, in bytes, of each process.
     fn rss(&mut self) -> Vec<(String, usize)> {
-        let mut rss: Vec<_> =
-            (0..3).map(|n| (format!("n{}", n + 1), self.node(n).memory("VmRSS:"))).collect();
-        rss.push(("proxy".to_owned(), self.proxy().memory("VmRSS:")));
+        let mut rss: Vec<_> = (0..3).map(|n| (format!("n{}", n + 1), self.node(n).rss())).collect();
+        rss.push(("proxy".to_owned(), self.proxy().rss()));
         rss
-    }
-}
-
-impl Process {
-    /// Returns the peak resident memory of the process, in bytes.
-    pub(crate) fn peak_rss(&self) -> usize {
-        self.memory("VmHWM:")
-    }
-
-    /// Reads the field `name` of `/proc/PID/status`, in bytes.
-    fn memory(&self, name: &str) -> usize {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.id())).expect("it runs");
-        let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("its memory");
-        let kib: usize = line.trim().trim_end_matches(" kB").parse().expect("a number");
-        kib << 10
     }
 }

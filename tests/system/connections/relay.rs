@@ -1,9 +1,9 @@
 //! Encrypted links, as seen by a relay through which all traffic between the processes of a cluster passes.
 
 use crate::membership::names::Named;
-use crate::support::client::{Client, encode, proxy_hello};
+use crate::support::client::{call_at, encode, proxy_hello};
 use crate::support::cluster::{START, free_ports};
-use crate::support::wait::eventually;
+use crate::support::wait::{contains, equals, eventually};
 use parking_lot::Mutex;
 use ringfort_net::directory::Directory;
 use ringfort_net::peer;
@@ -101,11 +101,9 @@ async fn pass_records(
 
 #[track_caller]
 fn wait_for_reply(address: SocketAddr, command: &str, expected: &str) {
-    eventually(command, START, || {
-        match Client::try_connect(address).and_then(|mut client| client.try_call(command)) {
-            Ok(reply) if reply == expected => Ok(()),
-            other => Err(format!("{:.200}", format!("{other:?}"))),
-        }
+    eventually(command, START, || match call_at(address, command) {
+        Ok(reply) if reply == expected => Ok(()),
+        other => Err(format!("{:.200}", format!("{other:?}"))),
     });
 }
 
@@ -152,10 +150,7 @@ fn a_relay_between_the_nodes_sees_no_data_and_what_it_changes_ends_the_link() {
 
     // Snapshots: n3 comes back with an empty folder, so it knows no feature level either.
     let wait_for_key = |n| {
-        eventually("the key on a node", SNAPSHOT, || match cluster.keys_on(n)? {
-            1 => Ok(()),
-            keys => Err(format!("{keys} keys")),
-        });
+        eventually("the key on a node", SNAPSHOT, || equals(cluster.keys_on(n)?, 1));
     };
     // The SET needed only a majority, but all its copies are counted below.
     (0..3).for_each(wait_for_key);
@@ -187,7 +182,7 @@ fn a_relay_between_the_nodes_sees_no_data_and_what_it_changes_ends_the_link() {
         eventually("the end of each changed link", START, || {
             // KEYS goes to every leader, so each node answers each proxy.
             for node in &cluster.addresses {
-                let _ = Client::try_connect(node.proxy).and_then(|mut client| client.try_call("KEYS *"));
+                let _ = call_at(node.proxy, "KEYS *");
             }
             let all = all.lock();
             let open = all.iter().filter(|seen| seen.was_changed && !seen.has_ended).count();
@@ -206,8 +201,7 @@ fn a_relay_between_the_nodes_sees_no_data_and_what_it_changes_ends_the_link() {
         eventually(why, START, || {
             let hello = Hello { feature_level, ..proxy_hello(Channel::Control) };
             let opened = runtime.block_on(open_plain_link(address, hello, &secret));
-            let said = opened.expect_err("a plain link was accepted").to_string();
-            if said.contains(why) { Ok(()) } else { Err(said) }
+            contains(opened.expect_err("a plain link was accepted").to_string(), why)
         });
     }
 }

@@ -1,9 +1,8 @@
 //! The peer secret: a cluster with one works as usual, and a process without it is refused with a helpful message.
 
 use crate::support::client::{Client, proxy_hello};
-use crate::support::cluster::{Cluster, Options, START};
+use crate::support::cluster::{Cluster, Options};
 use crate::support::process::Process;
-use crate::support::wait::eventually;
 use ringfort_wire::hello::{Channel, Hello};
 use ringfort_wire::{Kind, frame};
 use std::fs;
@@ -33,14 +32,6 @@ fn config(cluster: &Cluster, file: &str, secret: Option<&str>) -> PathBuf {
     path
 }
 
-#[track_caller]
-fn says(process: &Process, what: &str) {
-    eventually(what, START, || {
-        let said = process.output();
-        if said.contains(what) { Ok(()) } else { Err(said) }
-    });
-}
-
 /// Sends bytes to a peer port and returns all that it answers until it closes or is silent for 10 s.
 fn answer(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).expect("the peer port is open");
@@ -64,12 +55,12 @@ fn a_cluster_with_a_secret_lets_in_only_who_proves_it() {
     cluster.start_node(0);
     cluster.start_node(1);
     let mut third = cluster.node_with(2, &wrong, &cluster.node_folder(2));
-    says(&third, "the process that connects has another peer secret than the node");
-    says(cluster.node(0), "another peer secret");
+    third.wait_until_it_says("the process that connects has another peer secret than the node");
+    cluster.node(0).wait_until_it_says("another peer secret");
     third.kill();
     let mut third = cluster.node_with(2, &without, &cluster.node_folder(2));
-    says(&third, "the node asks for the peer secret, and the process that connects has none");
-    says(cluster.node(0), "the process that connects has a peer secret, and the node has none");
+    third.wait_until_it_says("the node asks for the peer secret, and the process that connects has none");
+    cluster.node(0).wait_until_it_says("the process that connects has a peer secret, and the node has none");
     third.kill();
     assert!(!cluster.node_folder(0).join("cluster.json").exists(), "a cluster has formed");
 
@@ -80,7 +71,7 @@ fn a_cluster_with_a_secret_lets_in_only_who_proves_it() {
     ] {
         let (config, log) = (file.to_str().expect("text"), cluster.folder.0.join(name));
         let proxy = Process::start(&["proxy", "--parent-pipe", "--workers", "1", "--config", config], &log);
-        says(&proxy, why);
+        proxy.wait_until_it_says(why);
     }
 
     // With the same secret everywhere, the cluster forms and all links work: requests, Raft, settings and embedded
@@ -100,7 +91,7 @@ fn a_cluster_with_a_secret_lets_in_only_who_proves_it() {
         &log,
     );
     cluster.wait_until_serving();
-    says(cluster.node(0), "a second peer secret is accepted");
+    cluster.node(0).wait_until_it_says("a second peer secret is accepted");
 
     // Without proof of the secret every channel is refused, and frames that follow the hello get no answer.
     let secret_free = |channel, nonce| {

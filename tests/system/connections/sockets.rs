@@ -5,9 +5,9 @@ use crate::support::cluster::{Cluster, Options};
 use rustix::process::Signal;
 
 fn serves_a_crowd(io: &str) -> Cluster {
-    let mut cluster = Cluster::prepare(Options { nodes: 1, replicas: 1, workers: 2, ..Options::default() });
+    let mut cluster = Cluster::prepare(Options { workers: 2, ..Options::one_node() });
     let text = cluster.config_text().replace("[cluster]\n", &format!("[cluster]\nio = \"{io}\"\n"));
-    std::fs::write(cluster.config_path(), text).expect("the config file is written");
+    cluster.write_config(text);
     cluster.start_all();
     let addresses = [cluster.addresses[0].client, cluster.proxy_address];
     let mut clients: Vec<_> = (0..100).map(|n| Client::connect(addresses[n % 2])).collect();

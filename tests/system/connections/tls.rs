@@ -4,8 +4,8 @@ use crate::connections::departures::others;
 use crate::connections::worker_ports::FIRST_PORT;
 use crate::support::client::{Client, encode, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::process::Process;
-use crate::support::wait::{allowed, eventually};
+use crate::support::tool::{outcome, subcommand};
+use crate::support::wait::{allowed, equals, eventually};
 use ringfort_resp::reply::{Value, frame_len, parse};
 use rustix::process::Signal;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName};
@@ -109,7 +109,7 @@ impl TlsCluster {
                 text = text.replace(&line, &format!("{line}tls_{key} = \"{tls}\"\n"));
             }
         }
-        fs::write(cluster.config_path(), text).expect("written");
+        cluster.write_config(text);
         cluster.start_all();
         Self {
             cluster,
@@ -213,8 +213,7 @@ fn plain_and_tls_clients_share_the_data() {
 
 #[test]
 fn tls_clients_are_sent_to_the_tls_ports_of_workers() {
-    let mut tls =
-        TlsCluster::start_with(Options { nodes: 1, replicas: 1, workers: 2, ..Options::default() }, "");
+    let mut tls = TlsCluster::start_with(Options { workers: 2, ..Options::one_node() }, "");
     let text = fs::read_to_string(tls.cluster.config_path()).unwrap();
     let text = format!("{text}worker_port = {FIRST_PORT}\ntls_worker_port = {}\n", FIRST_PORT + 2);
     fs::write(tls.cluster.config_path(), text).unwrap();
@@ -222,9 +221,8 @@ fn tls_clients_are_sent_to_the_tls_ports_of_workers() {
     tls.cluster.start_all();
     let [first, second] = [2, 3].map(|n| SocketAddr::new(tls.proxy.ip(), FIRST_PORT + n));
     let mut client = tls.connect(first);
-    eventually("announced ports", TIMEOUT, || match client.call("GET a") {
-        reply if reply == format!("-MOVED 15495 {second}\r\n") => Ok(()),
-        reply => Err(reply),
+    eventually("announced ports", TIMEOUT, || {
+        equals(client.call("GET a"), format!("-MOVED 15495 {second}\r\n"))
     });
     assert_eq!(tls.connect(second).call("SET a v"), "+OK\r\n");
     let nodes = client.call("CLUSTER NODES");
@@ -283,7 +281,7 @@ fn a_stopped_proxy_answers_what_it_read_by_tls() {
 
 #[test]
 fn a_tls_client_may_end_its_side_or_die() {
-    let options = Options { nodes: 1, replicas: 1, has_slow_requests: true, ..Options::default() };
+    let options = Options { has_slow_requests: true, ..Options::one_node() };
     let tls = TlsCluster::start_with(options, "");
     let value = vec![b'v'; 16 * MIB];
     let mut plain = tls.cluster.client();
@@ -373,7 +371,7 @@ fn tls_may_come_to_a_cluster_that_is_there() {
         .collect();
     let nodes = tls.nodes.clone();
     for (text, is_told) in [(without, false), (with_tls, true)] {
-        fs::write(tls.cluster.config_path(), text).expect("written");
+        tls.cluster.write_config(text);
         for n in 0..3 {
             tls.cluster.node(n).stop();
             tls.cluster.start_node(n);
@@ -425,12 +423,8 @@ fn a_renewed_certificate_serves_without_a_restart() {
     // A broken certificate is logged, and the old one stays in use.
     fs::write(folder.join("server.crt"), "broken").expect("written");
     let told = "cannot use the new TLS certificate";
-    eventually("the error of the proxy", START, || {
-        if tls.cluster.proxy().output().contains(told) { Ok(()) } else { Err("not told".to_owned()) }
-    });
-    eventually("the error of the node", START, || {
-        if tls.cluster.node(0).output().contains(told) { Ok(()) } else { Err("not told".to_owned()) }
-    });
+    tls.cluster.proxy().wait_until_it_says(told);
+    tls.cluster.node(0).wait_until_it_says(told);
     for address in addresses {
         assert_eq!(serves(address, "renewed"), Ok(()));
     }
@@ -473,12 +467,8 @@ fn the_tools_connect_by_tls() {
     fs::write(folder.join("client.pem"), cert.pem() + &key.serialize_pem()).expect("written");
     fs::write(folder.join("other.crt"), Authority::new().pem).expect("written");
     let run = |line: String| {
-        let mut command = std::process::Command::new(Process::binary());
-        let output = command.args(line.split(' ')).current_dir(folder).output().expect("it runs");
-        (
-            output.status.success(),
-            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
-        )
+        let (code, said) = outcome(subcommand(line.split(' ')).current_dir(folder));
+        (code == Some(0), said)
     };
     let (proxy, node, config) = (tls.proxy, tls.nodes[0], tls.cluster.config_path());
     let config = config.display();

@@ -1,12 +1,12 @@
 //! Users through real processes: rights on every kind of port and wherever a script runs, their revocation, and the tools.
 
-use crate::support::client::{Client, encode_line};
+use crate::support::client::{Client, call_at, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::wait::eventually;
+use crate::support::tool::{exits_with, subcommand};
+use crate::support::wait::{contains, equals, eventually};
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::process::Command;
 
 const OK: &str = "+OK\r\n";
 const NO_KEY: &str = "-NOPERM No permissions to access a key\r\n";
@@ -140,16 +140,10 @@ fn check_revocation(admin: &mut Client, ports: &[(SocketAddr, String)]) {
         let waiter = started(*address, &format!("BLPOP {{{key}}}list 0"));
         clients.push((log_in(*address, "app pw"), key, subscribers, waiter));
     }
-    eventually("a blocked client", START, || match admin.call("INFO clients") {
-        info if info.contains("blocked_clients:1") => Ok(()),
-        info => Err(info),
-    });
+    eventually("a blocked client", START, || contains(admin.call("INFO clients"), "blocked_clients:1"));
     change(admin, "ACL SETUSER app resetkeys resetchannels &news:a");
     for (client, key, [_, of_pattern], waiter) in &mut clients {
-        eventually("the loss of the keys", START, || match client.call(&format!("GET {key}")) {
-            reply if reply == NO_KEY => Ok(()),
-            reply => Err(reply),
-        });
+        eventually("the loss of the keys", START, || equals(client.call(&format!("GET {key}")), NO_KEY));
         assert_eq!((waiter.reply().as_str(), of_pattern.rest().as_str()), (NO_KEY, ""));
     }
     admin.call("PUBLISH news:a still");
@@ -164,14 +158,8 @@ fn check_revocation(admin: &mut Client, ports: &[(SocketAddr, String)]) {
 
 /// Runs a subcommand against the cluster as a user. Returns whether it succeeded, and its warnings and output.
 fn tool(cluster: &Cluster, (user, password): (&str, &str), args: &str) -> (bool, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ringfort"));
-    command.args(args.split(' ')).arg("--config").arg(cluster.config_path());
-    command.current_dir(cluster.config_path().parent().expect("a folder"));
-    let output = command
-        .env("RINGFORT_USER", user)
-        .env("RINGFORT_PASSWORD", password)
-        .output()
-        .expect("the binary runs");
+    let login = [("RINGFORT_USER", user), ("RINGFORT_PASSWORD", password)];
+    let output = cluster.tool(args).current_dir(&cluster.folder.0).envs(login).output().expect("it runs");
     (output.status.success(), String::from_utf8([output.stderr, output.stdout].concat()).expect("text"))
 }
 
@@ -187,7 +175,7 @@ fn is_stored(path: &std::path::Path, secret: &[u8]) -> bool {
 
 #[test]
 fn users_come_from_a_file_or_a_backup_and_no_password_is_stored() {
-    let mut cluster = Cluster::prepare(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let mut cluster = Cluster::prepare(Options::one_node());
     let folder = cluster.config_path().parent().unwrap().to_owned();
     let (root, ops) = (("default", "sesame-1"), ("ops", "sesame-2"));
     let mut secret =
@@ -200,8 +188,7 @@ fn users_come_from_a_file_or_a_backup_and_no_password_is_stored() {
     // No command is served at any moment of the first start.
     for address in [cluster.addresses[0].client, cluster.proxy_address] {
         eventually("a process that asks for the password", START, || {
-            let reply = Client::try_connect(address).and_then(|mut client| client.try_call("SET k v"));
-            let reply = reply.map_err(|error| error.to_string())?;
+            let reply = call_at(address, "SET k v")?;
             assert!(reply.starts_with("-NOAUTH") || reply.starts_with("-LOADING"), "{reply}");
             if reply.starts_with("-NOAUTH") { Ok(()) } else { Err(reply) }
         });
@@ -262,13 +249,8 @@ fn check_ways_to_log_in(cluster: &Cluster) {
     let says = |line: &str, code, text: &str| {
         let line = line.replace("HOST", &cluster.addresses[0].proxy.to_string());
         let args = line.split(' ').map(|word| word.replace("FILE", &cluster.config_path().to_string_lossy()));
-        let output =
-            Command::new(env!("CARGO_BIN_EXE_ringfort")).args(args).output().expect("the binary runs");
-        let said = String::from_utf8([output.stderr, output.stdout].concat()).expect("text");
-        assert!(
-            output.status.code() == Some(code) && said.contains(text) && !said.contains("sesame"),
-            "{line}: {said}"
-        );
+        let said = exits_with(&mut subcommand(args), code, text).unwrap();
+        assert!(!said.contains("sesame"), "{line}: {said}");
     };
     says("status --config FILE", 0, "n1");
     says("check-config --config FILE", 0, "ok");
@@ -315,7 +297,7 @@ fn check_lock_out(cluster: &Cluster) {
         change(&mut log_in(cluster.addresses[0].proxy, &format!("default {password}")), "ACL SETUSER app");
     }
     let config = std::fs::read_to_string(cluster.config_path()).expect("read");
-    std::fs::write(cluster.config_path(), cluster.config_text()).expect("written");
+    cluster.write_config(cluster.config_text());
     says(("default", ""), "users --reset-default", false, "default needs a password");
-    std::fs::write(cluster.config_path(), config).expect("written");
+    cluster.write_config(config);
 }

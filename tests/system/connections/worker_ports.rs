@@ -15,7 +15,7 @@ const KEYS: usize = 100;
 
 #[test]
 fn a_pipeline_keeps_its_order_across_workers() {
-    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, workers: 3, ..Options::default() });
+    let cluster = Cluster::start(Options { workers: 3, ..Options::one_node() });
     let mut client = cluster.node_client(0);
     let mut steps = Vec::new();
     for i in 0..KEYS {
@@ -43,8 +43,7 @@ fn workers_with_ports_are_the_nodes_of_a_redis_cluster() {
     fs::write(cluster.config_path(), text).unwrap();
     cluster.options.workers = 4;
     cluster.start_node(0);
-    assert!(!cluster.node(0).exit_status(START).success());
-    assert!(cluster.node(0).output().contains("or start with --workers 3"), "{}", cluster.node(0).output());
+    cluster.node(0).fails_with("or start with --workers 3");
     cluster.options.workers = 3;
     cluster.start_node(0);
     cluster.options.workers = 2;

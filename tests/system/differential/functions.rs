@@ -1,7 +1,7 @@
 //! Compares FUNCTION and FCALL through a proxy. Libraries are cluster-wide state, so this test starts its own cluster.
 
 use crate::support::client::{Client, encode};
-use crate::support::cluster::{Cluster, Options};
+use crate::support::cluster::Cluster;
 use crate::support::redis::Redis;
 
 /// Placeholders for library code. Redis lists libraries and functions in no fixed order, so the test lists only one at
@@ -52,7 +52,7 @@ fn encoded(command: &str, dump: &[u8]) -> Vec<u8> {
 #[test]
 fn functions_answer_as_in_redis_and_dumps_move_both_ways() {
     let Some(redis) = Redis::start(&[]) else { return };
-    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster = Cluster::one_node();
     let (mut clients, mut dumps) =
         ([cluster.client(), Client::connect(redis.address)], [Vec::new(), Vec::new()]);
     let mut differences = String::new();

@@ -12,7 +12,7 @@ use crate::support::cluster::{Cluster, Options, START};
 use crate::support::contents::contents;
 use crate::support::process::Process;
 use crate::support::redis::Redis;
-use crate::support::wait::eventually;
+use crate::support::wait::{contains, equals, eventually};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::process::Command;
@@ -46,9 +46,7 @@ fn a_live_import_ends_equal() {
         import(kind, source, cluster, node);
         cluster.start_node(node);
         cluster.wait_until_all_serve();
-        eventually("an empty cluster", START, || {
-            Some(cluster.client().call("FLUSHALL")).filter(|reply| reply != "+OK\r\n").map_or(Ok(()), Err)
-        });
+        eventually("an empty cluster", START, || equals(cluster.client().call("FLUSHALL"), "+OK\r\n"));
     }
 }
 
@@ -68,9 +66,7 @@ fn start_source(kind: Kind) -> Option<Vec<Redis>> {
         }
         for client in &mut clients {
             eventually("a Redis Cluster", START, || {
-                Some(client.call("CLUSTER INFO"))
-                    .filter(|info| !info.contains("cluster_state:ok"))
-                    .map_or(Ok(()), Err)
+                contains(client.call("CLUSTER INFO"), "cluster_state:ok")
             });
             // Every primary gets these keys, and only their owner executes the APPEND. The other copies must not count.
             assert_eq!(client.call("DEBUG POPULATE 9 misplaced"), "+OK\r\n");

@@ -27,7 +27,7 @@ mod waits;
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::redis::Redis;
-use crate::support::wait::eventually;
+use crate::support::wait::{contains, eventually};
 use link::{Counted, Disturbed, Link};
 use ringfort_resp::{Scope, commands};
 use ringfort_testing::generator;
@@ -212,8 +212,7 @@ impl Run {
             let mut client = Client::connect(redis.address);
             assert_eq!(client.call("CLUSTER ADDSLOTSRANGE 0 16383"), "+OK\r\n");
             eventually("a Redis Cluster", START, || {
-                let info = client.call("CLUSTER INFO");
-                if info.contains("cluster_state:ok") { Ok(()) } else { Err(info) }
+                contains(client.call("CLUSTER INFO"), "cluster_state:ok")
             });
         }
         let links = (0..LINKS).map(|n| Link::new(target, seed, n, &cluster, redis.address)).collect();

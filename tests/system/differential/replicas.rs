@@ -34,7 +34,7 @@ fn a_replica_of_the_feed_has_equal_keys() {
     let flags = "--propagation-error-behavior panic --proto-max-bulk-len 1mb --client-query-buffer-limit 1mb";
     let Some(replica) = Redis::start(&flags.split(' ').collect::<Vec<_>>()) else { return };
     let (seed, len) = (number("SEED").unwrap_or(20_261_228), number("COMMANDS").unwrap_or(ROUND_LEN / 5));
-    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, workers: 2, ..Options::default() });
+    let cluster = Cluster::start(Options { workers: 2, ..Options::one_node() });
     let target = match *VERSION {
         (9, minor) => format!("valkey-9.{}", minor.min(1)),
         version if version >= (8, 8) => "redis-8.8".to_owned(),

@@ -4,7 +4,7 @@
 use super::generator::{Generator, VERSION, Words, shown};
 use super::number;
 use crate::support::client::{Client, encode};
-use crate::support::cluster::{Cluster, Options};
+use crate::support::cluster::Cluster;
 use crate::support::redis::Redis;
 use ringfort_resp::commands::{self, CommandSpec, acl_categories};
 
@@ -170,7 +170,7 @@ fn users_are_denied_what_redis_denies() {
         return;
     }
     let redis = Redis::start(&[]).expect("its version is known");
-    let mut cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let mut cluster = Cluster::one_node();
     let connect = || Both([cluster.client(), Client::connect(redis.address)]);
     let (seed, commands_len) = (number("SEED").unwrap_or(20_261_005), number("COMMANDS").unwrap_or(10_000));
     println!("SEED={seed} COMMANDS={commands_len}");

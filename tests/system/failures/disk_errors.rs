@@ -7,7 +7,7 @@ use crate::failures::failpoints::{
 use crate::support::checker::paced_rate;
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
 use crate::support::process::Process;
-use crate::support::wait::eventually;
+use crate::support::wait::{contains, eventually};
 use ringfort::failpoint::Point;
 use ringfort_loadgen::check;
 use std::fs;
@@ -140,7 +140,7 @@ fn a_node_that_cannot_read_what_it_must_apply_gets_a_snapshot() {
     cluster.start_node(2);
     eventually("a read that fails", EFFECT, || {
         let said = "committed entries cannot be read back from the log: this replica applies nothing more";
-        if cluster.node(2).output().contains(said) { Ok(()) } else { Err("nothing was said".to_owned()) }
+        contains(cluster.node(2).output(), said)
     });
     cluster.wait_until_whole();
     cluster.wait_until_equal();
@@ -287,7 +287,7 @@ fn an_error_at_a_file_of_the_folder_is_one_clear_line_and_the_next_start_works()
 
 #[test]
 fn up_fails_if_the_stop_of_a_node_does() {
-    let cluster = Cluster::prepare(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster = Cluster::prepare(Options::one_node());
     let (config, control) = (cluster.config_path(), cluster.control_path(0));
     arm(&cluster, 0, Point::StopNote, "eio");
     let args = ["up", "--config", config.to_str().unwrap(), "--data-dir", cluster.data.to_str().unwrap()];
@@ -310,8 +310,7 @@ fn a_map_that_cannot_be_kept_is_kept_as_soon_as_it_can() {
     disarm(&cluster, 1);
     eventually("the map on disk", START, || {
         let path = cluster.node_folder(1).join("cluster.json");
-        let map = fs::read_to_string(path).map_err(|error| error.to_string())?;
-        if map.contains("7654321") { Ok(()) } else { Err(map) }
+        contains(fs::read_to_string(path).map_err(|error| error.to_string())?, "7654321")
     });
     cluster.kill(1);
     restart(&mut cluster, 1);

@@ -3,7 +3,7 @@
 
 use crate::support::client::{Client, encode};
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::wait::eventually;
+use crate::support::wait::{equals, eventually, starts_with};
 use rustix::process::Signal;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -50,10 +50,7 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
         let has_noticed = |n: usize| cluster.node(n).output().contains("the disk is almost full");
         if (0..3).all(has_noticed) { Ok(()) } else { Err("not all".to_owned()) }
     });
-    eventually("MISCONF", Duration::from_secs(10), || match client.call("SET k after") {
-        reply if reply.starts_with("-MISCONF") => Ok(()),
-        reply => Err(reply),
-    });
+    eventually("MISCONF", Duration::from_secs(10), || starts_with(client.call("SET k after"), "-MISCONF"));
     // Refused writes have no effect: the last acknowledged value stays.
     let value = client.call("GET k");
     assert!(value == "$6\r\nbefore\r\n" || value == "$5\r\nafter\r\n", "{value}");
@@ -74,10 +71,7 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
     cluster.node(leader).signal(Signal::CONT);
     fs::remove_file(data.join("more")).expect("removed");
     fs::remove_file(data.join("filler")).expect("removed");
-    eventually("writes", Duration::from_secs(20), || match client.call("SET k again") {
-        reply if reply == "+OK\r\n" => Ok(()),
-        reply => Err(reply),
-    });
+    eventually("writes", Duration::from_secs(20), || equals(client.call("SET k again"), "+OK\r\n"));
     assert_eq!(client.call("GET k"), "$5\r\nagain\r\n");
     cluster.wait_until_equal();
     // What the nodes wrote on the full disk must be readable after a restart.
@@ -127,10 +121,7 @@ fn start_on_tmpfs() -> Option<(Cluster, Tmpfs)> {
 
 #[track_caller]
 fn wait_for_reply(client: &mut Client, command: &str, expected: &str) {
-    eventually(expected, START, || match client.call(command) {
-        reply if reply == expected => Ok(()),
-        reply => Err(reply),
-    });
+    eventually(expected, START, || equals(client.call(command), expected));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use crate::support::checker::{Checker, paced_rate};
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
-use crate::support::wait::{allowed, eventually, now};
+use crate::support::wait::{allowed, equals, eventually, now, starts_with};
 use ringfort_loadgen::check;
 use rustix::process::Signal;
 use std::time::Duration;
@@ -32,10 +32,7 @@ fn kill_9_of_a_node_behind_the_proxy_loses_nothing() {
     let report = check_while(&mut cluster, options, |cluster| {
         let leader = cluster.leader_of("k");
         cluster.kill(leader);
-        eventually("another leader", START, || {
-            let reply = cluster.client().call("SET k v");
-            if reply == "+OK\r\n" { Ok(()) } else { Err(reply) }
-        });
+        eventually("another leader", START, || equals(cluster.client().call("SET k v"), "+OK\r\n"));
         cluster.start_node(leader);
     });
     assert_clean(&report);
@@ -53,8 +50,7 @@ fn kill_9_of_a_node_under_cluster_clients_loses_nothing() {
     let report = check_while(&mut cluster, options, |cluster| {
         cluster.kill(1);
         eventually("all partitions led by others", START, || {
-            let reply = cluster.client().call("DBSIZE");
-            if reply.starts_with(':') { Ok(()) } else { Err(reply) }
+            starts_with(cluster.client().call("DBSIZE"), ":")
         });
         cluster.start_node(1);
     });
@@ -78,10 +74,7 @@ fn a_paused_leader_serves_nothing_stale() {
         // leads.
         let mut client = cluster.client();
         for i in 0..20 {
-            eventually("another leader", START, || match client.call(&format!("SET k {i}")).as_str() {
-                "+OK\r\n" => Ok(()),
-                other => Err(other.to_owned()),
-            });
+            eventually("another leader", START, || equals(client.call(&format!("SET k {i}")), "+OK\r\n"));
         }
         let mut old = cluster.node_client(leader);
         old.send(b"GET k\r\n").expect("the socket takes it");

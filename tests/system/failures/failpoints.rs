@@ -6,7 +6,7 @@
 //! or duplicated, and all replicas must be equal.
 
 use crate::support::checker::paced_rate;
-use crate::support::client::Client;
+use crate::support::client::call_at;
 use crate::support::cluster::{ACKNOWLEDGED_MIN, Cluster, Options, START, assert_clean};
 use crate::support::wait::eventually;
 use ringfort::failpoint::Point;
@@ -195,8 +195,7 @@ pub(crate) fn arm_running(cluster: &Cluster, n: usize, point: Point, action: &st
 /// Waits until the running node `n` has read its control file, which must not be empty.
 pub(crate) fn wait_until_control_is_read(cluster: &Cluster, n: usize) {
     let wish = fs::read_to_string(cluster.control_path(n)).expect("it was just written");
-    let mut heard = cluster.control_path(n).into_os_string();
-    heard.push(".heard");
+    let heard = cluster.control_path(n).with_added_extension("heard");
     eventually("the node hears of its fault", HIT, || match fs::read_to_string(&heard) {
         Ok(heard) if heard == wish => Ok(()),
         heard => Err(format!("{heard:?}")),
@@ -217,15 +216,14 @@ pub(crate) fn control(cluster: &Cluster, n: usize, lines: &str) {
 
 /// Returns how often node `n` has failed at `point`.
 fn failures(cluster: &Cluster, n: usize, point: Point) -> usize {
-    let mut path = cluster.control_path(n).into_os_string();
-    path.push(".hits");
+    let path = cluster.control_path(n).with_added_extension("hits");
     let line = format!("{}!", point.name());
     fs::read_to_string(path).unwrap_or_default().lines().filter(|hit| *hit == line).count()
 }
 
 /// Sends a command to node `n`'s client port, so that it reaches the failpoints for clients.
 fn poke(cluster: &Cluster, n: usize) {
-    let _ = Client::try_connect(cluster.addresses[n].client).and_then(|mut c| c.try_call("DBSIZE"));
+    let _ = call_at(cluster.addresses[n].client, "DBSIZE");
 }
 
 /// Waits until node `n` has crashed at `point`, then disarms it. `before` is the number of its earlier failures there.

@@ -2,7 +2,7 @@
 
 use crate::support::checker::paced_rate;
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
-use crate::support::wait::eventually;
+use crate::support::wait::{contains, equals, eventually};
 use ringfort_loadgen::check;
 use std::time::Duration;
 
@@ -45,7 +45,7 @@ fn faults_must_be_enabled() {
 fn a_cut_succeeds_only_if_the_kernel_allows_it() {
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
     let drop_all = socket2::SockFilter::new(0x06, 0, 0, 0);
-    let cluster = prepared(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster = prepared(Options::one_node());
     let reply = cluster.node_client(0).call("RINGFORT FAULT CUT proxy 1000");
     assert_eq!(reply.starts_with('$'), socket.attach_filter(&[drop_all]).is_ok(), "{reply}");
 }
@@ -82,10 +82,7 @@ fn a_node_that_is_cut_off_leads_no_more_and_comes_back() {
     let others: Vec<usize> = (0..3).filter(|n| *n != leader).collect();
     others.iter().for_each(|&other| cut_between(&cluster, leader, other));
     // The proxy can still reach the old leader, but must find the new one that the others elect.
-    eventually("another leader", START, || match client.call("SET k after").as_str() {
-        "+OK\r\n" => Ok(()),
-        other => Err(other.to_owned()),
-    });
+    eventually("another leader", START, || equals(client.call("SET k after"), "+OK\r\n"));
     let new = eventually("a leader among the others", START, || {
         let reply = cluster.node_client(others[0]).call("GET k");
         if reply == "$5\r\nafter\r\n" {
@@ -117,21 +114,16 @@ fn one_direction_is_cut_until_its_time_is_over() {
     assert!(reply.contains(&format!("{{\"cuts\":{{\"n{}\":", leader + 1)), "{reply}");
     // The other node receives nothing from the leader and falls behind, while the remaining two still commit.
     let applied = |n: usize| -> Result<u64, String> {
-        let node = cluster.node_json(n)?;
-        let groups = node["groups"].as_array().ok_or("no groups")?;
+        let groups = cluster.groups_on(n)?;
         Ok(groups.iter().map(|group| group["applied"].as_u64().unwrap_or(0)).sum())
     };
     let before = applied(other).expect("it answers");
     for i in 0..100 {
-        eventually("a write", START, || match client.call(&format!("SET k {i}")).as_str() {
-            "+OK\r\n" => Ok(()),
-            error => Err(error.to_owned()),
-        });
+        eventually("a write", START, || equals(client.call(&format!("SET k {i}")), "+OK\r\n"));
     }
     assert!(applied(other).expect("it answers") < before + 100, "something arrived all the same");
-    eventually("the end of the cut", START, || match cluster.node_client(other).call("RINGFORT FAULT") {
-        reply if reply.contains("{\"cuts\":{}") => Ok(()),
-        reply => Err(reply),
+    eventually("the end of the cut", START, || {
+        contains(cluster.node_client(other).call("RINGFORT FAULT"), "{\"cuts\":{}")
     });
     cluster.wait_until_equal();
 }
@@ -143,10 +135,7 @@ fn a_node_whose_disk_is_full_on_purpose_hands_over_and_follows_when_there_is_roo
     assert_eq!(client.call("SET k before"), "+OK\r\n");
     let leader = cluster.leader_of("k");
     assert!(cluster.node_client(leader).call("RINGFORT FAULT DISK-FULL 60000").starts_with('$'));
-    eventually("a write", START, || match client.call("SET k after").as_str() {
-        "+OK\r\n" => Ok(()),
-        other => Err(other.to_owned()),
-    });
+    eventually("a write", START, || equals(client.call("SET k after"), "+OK\r\n"));
     assert_ne!(cluster.leader_of("k"), leader, "a leader wrote on a full disk");
     assert!(!cluster.node_client(leader).call("RINGFORT FAULT").contains("\"disk_full\":null"));
     assert!(cluster.node_client(leader).call("RINGFORT FAULT DISK-FULL 1").starts_with('$'));
@@ -174,8 +163,7 @@ fn a_follower_on_a_full_disk_holds_up_nobody_and_catches_up() {
         "{status}"
     );
     let applied = |n: usize| -> Result<u64, String> {
-        let node = cluster.node_json(n)?;
-        let groups = node["groups"].as_array().ok_or("no groups")?;
+        let groups = cluster.groups_on(n)?;
         Ok(groups.iter().map(|group| group["applied"].as_u64().unwrap_or(0)).sum())
     };
     let before = applied(follower).expect("it answers");

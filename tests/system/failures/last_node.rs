@@ -3,7 +3,7 @@
 use super::recovery::{assert_filled, boot_again, fill, lose_folder};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
-use crate::support::wait::eventually;
+use crate::support::wait::{equals, eventually};
 use rustix::process::Signal;
 use std::collections::BTreeMap;
 use std::fs;
@@ -46,7 +46,7 @@ fn remove_from_file(cluster: &Cluster, lost: &[usize]) {
     let text = cluster.config_text();
     let is_lost = |block: &&str| lost.iter().any(|n| block.contains(&format!("\"n{}\"", n + 1)));
     let blocks: Vec<&str> = text.split("[[node]]").filter(|block| !is_lost(block)).collect();
-    fs::write(cluster.config_path(), blocks.join("[[node]]")).expect("written");
+    cluster.write_config(blocks.join("[[node]]"));
 }
 
 fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -91,10 +91,7 @@ fn the_last_node_goes_on_and_two_that_return_together_stop() {
 
     fs::remove_dir_all(&folders[0]).expect("the folder is removed");
     cluster.start_node(0);
-    eventually("a second copy without the third node", START, || match cluster.keys_on(0)? {
-        200 => Ok(()),
-        keys => Err(format!("{keys} keys")),
-    });
+    eventually("a second copy without the third node", START, || equals(cluster.keys_on(0)?, 200));
     assert!(cluster.status()["problems"].to_string().contains("too few replicas since a recovery"));
     cluster.start_node_with(1, &["--rebuild"]);
     expect(start_tool(&cluster, "apply"), 0, "");
@@ -120,8 +117,7 @@ fn two_survivors_of_five_keep_all_that_they_have_and_take_new_nodes() {
     let keys: Vec<String> = (0..16).map(|partition| cluster.key_in(partition, "k")).collect();
     keys.iter().for_each(|key| assert_eq!(cluster.client().call(&format!("SET {key} v")), "+OK\r\n"));
     eventually("all replicas have their key", START, || {
-        let copies = (0..5).map(|n| cluster.keys_on(n)).sum::<Result<u64, String>>()?;
-        if copies == 3 * 16 { Ok(()) } else { Err(format!("{copies} copies")) }
+        equals((0..5).map(|n| cluster.keys_on(n)).sum::<Result<u64, String>>()?, 3 * 16)
     });
     let map = cluster.map_json();
     let nodes_of = |partition: usize| -> Vec<usize> {
@@ -149,8 +145,7 @@ fn partitions_that_lost_two_nodes_of_five_get_their_replicas_back_on_the_others(
     fill(&cluster, "before");
     let wait_for_all_copies = |cluster: &Cluster, nodes| {
         eventually("three copies of each key", 2 * START, || {
-            let copies = (0..nodes).map(|n| cluster.keys_on(n)).sum::<Result<u64, String>>()?;
-            if copies == 3 * 200 { Ok(()) } else { Err(format!("{copies} copies")) }
+            equals((0..nodes).map(|n| cluster.keys_on(n)).sum::<Result<u64, String>>()?, 3 * 200)
         });
     };
     wait_for_all_copies(&cluster, 5);

@@ -175,8 +175,7 @@ fn in_folder(names: &BTreeMap<PathBuf, usize>, folder: &Path) -> BTreeMap<PathBu
 
 /// The complete lines of the journal of the stopped node `n`.
 fn journal(cluster: &Cluster, n: usize) -> String {
-    let mut path = cluster.control_path(n).into_os_string();
-    path.push(".journal");
+    let path = cluster.control_path(n).with_added_extension("journal");
     let journal = fs::read_to_string(path).expect("the node kept a journal");
     journal[..=journal.rfind('\n').expect("a line")].to_owned()
 }

@@ -3,7 +3,7 @@
 
 use crate::support::client::{Client, moved_to};
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::wait::{eventually, now};
+use crate::support::wait::{equals, eventually, now};
 use rustix::process::Signal;
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -247,10 +247,7 @@ fn a_connection_says_readonly_and_readwrite_as_in_redis_cluster() {
     let leader = cluster.leader_of("k");
     let mut client = cluster.node_client(follower_of(&cluster, "k"));
     assert_eq!(client.call("READONLY"), "+OK\r\n");
-    eventually("the value", START, || match client.call("GET k") {
-        value if value == "$1\r\nv\r\n" => Ok(()),
-        other => Err(other),
-    });
+    eventually("the value", START, || equals(client.call("GET k"), "$1\r\nv\r\n"));
     assert_eq!(client.call("READWRITE"), "+OK\r\n");
     let moved = format!("-MOVED 7629 {}\r\n", cluster.addresses[leader].client);
     let value = "$1\r\nv\r\n";

@@ -2,7 +2,8 @@
 
 use crate::support::checker::Checker;
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
-use crate::support::wait::eventually;
+use crate::support::tool::stdout_of;
+use crate::support::wait::{equals, eventually};
 use std::fs;
 
 #[track_caller]
@@ -26,10 +27,7 @@ fn a_lost_data_folder_is_seeded_from_the_others_under_load() {
     // Lose a second folder. Every majority now depends on the replicas that were just seeded.
     assert_eq!(cluster.client().call("SET k v"), "+OK\r\n");
     lose_folder(&mut cluster, 0);
-    eventually("the others serve", START, || match cluster.client().call("GET k").as_str() {
-        "$1\r\nv\r\n" => Ok(()),
-        other => Err(other.to_owned()),
-    });
+    eventually("the others serve", START, || equals(cluster.client().call("GET k"), "$1\r\nv\r\n"));
     cluster.start_node(0);
     cluster.wait_until_whole();
     cluster.wait_until_equal();
@@ -113,10 +111,7 @@ fn a_node_whose_machine_stopped_is_seeded_from_the_others_under_load() {
 
     // The node's new replicas are trusted, so they can form a majority with one other node.
     cluster.kill(0);
-    eventually("the others serve", START, || match cluster.client().call("GET key-0").as_str() {
-        "$6\r\nbefore\r\n" => Ok(()),
-        other => Err(other.to_owned()),
-    });
+    eventually("the others serve", START, || equals(cluster.client().call("GET key-0"), "$6\r\nbefore\r\n"));
     cluster.start_node(0);
     cluster.wait_until_whole();
 }
@@ -194,14 +189,7 @@ fn a_damaged_folder_is_set_aside_and_seeded_from_the_others() {
 /// Runs `ringfort recover` with the arguments `more`, and returns its output.
 #[track_caller]
 fn recover(cluster: &Cluster, more: &[&str]) -> String {
-    let output = std::process::Command::new(env!("CARGO_BIN_EXE_ringfort"))
-        .args(["recover", "--config"])
-        .arg(cluster.config_path())
-        .args(more)
-        .output()
-        .expect("the binary runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("text")
+    stdout_of(cluster.tool("recover").args(more))
 }
 
 #[test]
@@ -240,10 +228,7 @@ fn the_last_copy_is_not_set_aside() {
     fill(&cluster, "before");
     cluster.kill(2);
     cluster.start_node_with(2, &["--rebuild"]);
-    let status = cluster.node(2).exit_status(START);
-    assert!(!status.success());
-    let said = cluster.node(2).output();
-    assert!(said.contains("without which their groups have no majority, so it is not set aside"), "{said}");
+    cluster.node(2).fails_with("without which their groups have no majority, so it is not set aside");
     cluster.kill(2);
     cluster.start_node(2);
     cluster.wait_until_serving();
@@ -262,10 +247,7 @@ fn the_old_folder_of_a_node_that_was_seeded_anew_is_refused() {
     cluster.wait_until_whole();
     cluster.kill(2);
     let mut old = cluster.node_with(2, &cluster.config_path(), &aside);
-    let status = old.exit_status(START);
-    assert!(!status.success());
-    let said = old.output();
-    assert!(said.contains("the cluster knows node n3 by another data folder now"), "{said}");
+    old.fails_with("the cluster knows node n3 by another data folder now");
     cluster.start_node(2);
     cluster.wait_until_whole();
 }

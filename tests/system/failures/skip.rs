@@ -7,13 +7,8 @@ use ringfort_resp::Command;
 use std::process::Output;
 
 fn recover(cluster: &Cluster, n: usize, more: &str) -> Output {
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ringfort"));
-    command
-        .args(["recover", "--config"])
-        .arg(cluster.config_path())
-        .arg("--data-dir")
-        .arg(cluster.node_folder(n));
-    command.args(more.split(' ')).output().expect("the binary runs")
+    let mut command = cluster.tool("recover");
+    command.arg("--data-dir").arg(cluster.node_folder(n)).args(more.split(' ')).output().expect("it runs")
 }
 
 /// Waits until a node exits. Returns its index and the flags for `ringfort recover` that its error message suggests,

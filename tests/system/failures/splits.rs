@@ -62,7 +62,7 @@ fn split_with(fault: Fault, n: usize, point: SplitPoint) {
     let load = is_long_run().then(|| Load::start(&cluster));
 
     cluster.options.partitions = 32;
-    fs::write(cluster.config_path(), cluster.config_text()).expect("the config file is written");
+    cluster.write_config(cluster.config_text());
     apply_until_crash(&mut cluster, n);
     if point != first_point {
         arm(&cluster, point);

@@ -3,9 +3,9 @@
 //! A failpoint makes the nodes refuse `Commit` or `Run`, as a full disk would. The proxy keeps sending the step, so the
 //! transaction stands just before or just after its decision until the test goes on.
 
-use crate::commands::scripts::wait_for;
+use super::failpoints::{control, wait_until_control_is_read};
 use crate::operations::backup::folder::{back_up_folder, wait_until_the_folder_has};
-use crate::support::client::{Client, encode_line};
+use crate::support::client::{Client, encode_line, wait_for_part};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::eventually;
 use rustix::process::Signal;
@@ -86,15 +86,9 @@ fn refuse(cluster: &Cluster, nodes: &[usize], steps: &[&str]) {
     // A node does not acknowledge an empty file at its start.
     let text: String =
         steps.iter().chain(&["Nothing"]).map(|step| format!("limit.refuse.{step}=1\n")).collect();
-    for control in nodes.iter().map(|n| cluster.control_path(*n)) {
-        let new = control.with_added_extension("new");
-        fs::write(&new, &text)
-            .and_then(|()| fs::rename(&new, &control))
-            .expect("the control file is written");
-        eventually("a loaded control file", START, || {
-            let heard = fs::read_to_string(control.with_added_extension("heard")).unwrap_or_default();
-            if heard == text { Ok(()) } else { Err(heard) }
-        });
+    for &n in nodes {
+        control(cluster, n, &text);
+        wait_until_control_is_read(cluster, n);
     }
 }
 
@@ -221,7 +215,7 @@ fn a_moved_element_is_in_one_place_whoever_dies() {
         let moves = begin(&cluster, step, [low, high], step);
         // A refusal may be a repeated one of an earlier move. Once the home has run, all three are decided.
         for (_, pair) in moves.iter().filter(|_| step == "Run") {
-            wait_for(&mut cluster.client(), &format!("LLEN {}", pair.home), ":0\r\n");
+            wait_for_part(&mut cluster.client(), &format!("LLEN {}", pair.home), ":0\r\n");
         }
         cluster.proxy().kill();
         if step == "Run" {

@@ -58,7 +58,7 @@ fn foreign_entries_stay_through_a_rebuild_and_a_change_of_the_workers() {
 
 #[test]
 fn a_file_that_cannot_be_opened_is_named_with_its_path() {
-    let mut cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let mut cluster = Cluster::one_node();
     cluster.stop_all();
     let folder = cluster.node_folder(0);
     let kept = cluster.folder.0.join("kept");
@@ -85,7 +85,7 @@ fn a_file_that_cannot_be_opened_is_named_with_its_path() {
 
 #[test]
 fn up_ignores_a_copy_of_another_clusters_folder() {
-    let cluster = Cluster::prepare(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster = Cluster::prepare(Options::one_node());
     let data = cluster.folder.0.join("up");
     let other = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/d3c7652/planned/n1");
     crate::compatibility::data::copy(&other, &data.join("n1.backup"));

@@ -2,9 +2,9 @@
 //! restarts.
 
 use crate::operations::metrics::ask;
-use crate::support::client::Client;
+use crate::support::client::call_at;
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::wait::eventually;
+use crate::support::wait::{contains, eventually};
 use ringfort_loadgen::routes::Routes;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
@@ -16,17 +16,9 @@ fn free(ip: impl Into<IpAddr>, from: u16) -> Option<SocketAddr> {
     (from..from + 50).find_map(|port| TcpListener::bind((ip, port)).ok()?.local_addr().ok())
 }
 
-fn write_config(cluster: &Cluster, text: &str) {
-    fs::write(cluster.config_path(), text).expect("the config file is written");
-}
-
 #[track_caller]
 fn wait_for_reply(address: SocketAddr, command: &str, part: &str) {
-    eventually(part, START, || {
-        let reply = Client::try_connect(address).and_then(|mut client| client.try_call(command));
-        let reply = reply.map_err(|error| error.to_string())?;
-        if reply.contains(part) { Ok(()) } else { Err(reply) }
-    });
+    eventually(part, START, || contains(call_at(address, command)?, part));
 }
 
 #[track_caller]
@@ -45,7 +37,7 @@ fn nodes_come_back_at_other_addresses_without_a_command() {
     // Restart each node with the addresses of another one.
     cluster.kill_all();
     cluster.addresses.rotate_left(1);
-    write_config(&cluster, &cluster.config_text());
+    cluster.write_config(cluster.config_text());
     cluster.start_all();
     wait_for_reply(cluster.proxy_address, "GET k", "before");
     cluster.wait_until_whole();
@@ -57,7 +49,7 @@ fn nodes_come_back_at_other_addresses_without_a_command() {
     node.client = free(node.client.ip(), 25_000).expect("a port");
     node.peer = free(node.peer.ip(), 25_050).expect("a port");
     let told = format!(" {}@{} ", node.client, node.peer.port());
-    write_config(&cluster, &cluster.config_text());
+    cluster.write_config(cluster.config_text());
     cluster.start_node(1);
     wait_for_reply(cluster.addresses[0].client, "CLUSTER NODES", &told);
     wait_for_reply(cluster.proxy_address, "SET k after", "+OK");
@@ -70,7 +62,7 @@ fn clients_are_told_names_and_ipv6_without_brackets() {
     (cluster.addresses[1].client, cluster.addresses[1].peer) = (client, peer);
     let third = free(Ipv6Addr::LOCALHOST, 25_200).unwrap_or(cluster.addresses[2].client);
     cluster.addresses[2].client = third;
-    write_config(&cluster, &cluster.config_text().replace("\"127.0.0.1:", "\"localhost:"));
+    cluster.write_config(cluster.config_text().replace("\"127.0.0.1:", "\"localhost:"));
     cluster.start_all();
     let first = cluster.addresses[0].client;
     for (host, port) in [("localhost".to_owned(), client.port()), (third.ip().to_string(), third.port())] {
@@ -89,12 +81,12 @@ fn clients_are_told_names_and_ipv6_without_brackets() {
 
 #[test]
 fn a_proxy_shows_itself_alone_at_each_of_its_addresses() {
-    let mut cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let mut cluster = Cluster::one_node();
     let first = cluster.proxy_address;
     let second = free(Ipv6Addr::LOCALHOST, 25_250).or_else(|| free(first.ip(), 25_250)).expect("a port");
     let restart_with = |cluster: &mut Cluster, line: &str| {
         let both = format!("['{first}', '{second}']\n{line}");
-        write_config(cluster, &cluster.config_text().replace(&format!("\"{first}\""), &both));
+        cluster.write_config(cluster.config_text().replace(&format!("\"{first}\""), &both));
         cluster.restart_proxy();
         // The load generator's --cluster mode must still find the nodes through the proxy.
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -143,7 +135,7 @@ fn settled_lets_a_first_start_go_in_order_and_a_restart_wait() {
 
 #[test]
 fn a_copy_of_a_running_node_does_not_start() {
-    let mut cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let mut cluster = Cluster::one_node();
     let (folder, config) = (cluster.folder.0.join("copy"), cluster.folder.0.join("copy.toml"));
     cluster.stop_node(0);
     crate::compatibility::data::copy(&cluster.node_folder(0), &folder);
@@ -169,7 +161,7 @@ fn no_proxy_serves_a_cluster_that_has_taken_the_address_of_a_node() {
     // A copy of the first node's section, in a cluster of another name.
     let mut other = Cluster::prepare(Options { name: "other", nodes: 1, replicas: 1, ..Options::default() });
     other.addresses[0] = own.addresses[0];
-    write_config(&other, &other.config_text());
+    other.write_config(other.config_text());
     other.start_all();
 
     own.start_proxy();

@@ -1,6 +1,6 @@
 //! How a cluster forms, and which starts are refused with a single error line and exit code 1.
 
-use crate::support::client::Client;
+use crate::support::client::call_at;
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::wait::eventually;
 use std::fs;
@@ -25,10 +25,7 @@ fn nothing_forms_until_all_nodes_agree() {
         });
     }
     cluster.start_node(1);
-    eventually("n1 waits for n3", START, || {
-        let said = cluster.node(0).output();
-        if said.contains("node n3 does not answer yet") { Ok(()) } else { Err(said) }
-    });
+    cluster.node(0).wait_until_it_says("node n3 does not answer yet");
     // While the node waits for the others, it answers LOADING to its clients.
     let mut client = cluster.node_client(0);
     assert_eq!(client.call("PING"), "+PONG\r\n");
@@ -39,10 +36,7 @@ fn nothing_forms_until_all_nodes_agree() {
     let other = cluster.folder.0.join("other.toml");
     fs::write(&other, cluster.config_text().replace("partitions = 16", "partitions = 32")).expect("written");
     let mut third = cluster.node_with(2, &other, &cluster.node_folder(2));
-    eventually("n1 sees the difference", START, || {
-        let said = cluster.node(0).output();
-        if said.contains("node n3 was started with another config") { Ok(()) } else { Err(said) }
-    });
+    cluster.node(0).wait_until_it_says("node n3 was started with another config");
     assert!(!cluster.node_folder(0).join("cluster.json").exists(), "n1 has formed a cluster");
     third.kill();
 
@@ -117,7 +111,7 @@ fn up_runs_the_whole_cluster_and_its_end_ends_all() {
     let mut up = crate::support::process::Process::start(&args, &cluster.folder.0.join("up.log"));
     let serve = || {
         eventually("a reply", START, || {
-            let reply = Client::try_connect(cluster.proxy_address).and_then(|mut c| c.try_call("SET k v"));
+            let reply = call_at(cluster.proxy_address, "SET k v");
             match reply {
                 Ok(reply) if reply == "+OK\r\n" => Ok(()),
                 Ok(reply) => Err(reply),

@@ -4,9 +4,8 @@ use crate::membership::moves::{apply, command, healthy_cluster, shares};
 use crate::support::checker::Checker;
 use crate::support::cluster::{Addresses, Cluster, HAND_OVER, START, assert_clean};
 use crate::support::process::Process;
-use crate::support::wait::eventually;
+use crate::support::wait::{equals, eventually};
 use ringfort_loadgen::check::Report;
-use std::fs;
 use std::net::TcpListener;
 
 #[track_caller]
@@ -23,10 +22,7 @@ fn leads(cluster: &Cluster) -> Vec<u64> {
 
 #[track_caller]
 pub(super) fn wait_for_leads(cluster: &Cluster, wanted: &[u64]) {
-    eventually("leaders", HAND_OVER, || match leads(cluster) {
-        leads if leads == wanted => Ok(()),
-        leads => Err(format!("{leads:?}")),
-    });
+    eventually("leaders", HAND_OVER, || equals(leads(cluster), wanted));
 }
 
 #[track_caller]
@@ -144,7 +140,7 @@ fn a_node_moves_to_other_addresses() {
     };
     cluster.node(1).stop();
     cluster.addresses[1] = Addresses { client: free(old.client), peer: free(old.peer), ..old };
-    fs::write(cluster.config_path(), cluster.config_text()).expect("the config file is written");
+    cluster.write_config(cluster.config_text());
     let said = apply(&cluster, &[]);
     assert!(said.contains(&format!("~ n2  peer {} -> {}", old.peer, cluster.addresses[1].peer)), "{said}");
     assert!(said.contains("done in "), "{said}");

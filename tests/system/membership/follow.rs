@@ -1,12 +1,12 @@
 //! `ringfort up` follows its config file: editing the file adds, removes and moves nodes.
 
 use crate::membership::move_faults;
-use crate::operations::operator::ringfort;
 use crate::support::checker::Checker;
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
 use crate::support::process::Process;
-use crate::support::wait::eventually;
+use crate::support::tool::{ringfort, stdout_of, subcommand};
+use crate::support::wait::{equals, eventually};
 use serde_json::Value as Json;
 use std::fs;
 use std::net::TcpListener;
@@ -123,9 +123,7 @@ impl Up {
 
     fn status(&self) -> Json {
         let at = self.cluster.proxy_address.to_string();
-        let output = ringfort(&["status", "--json", "--at", &at]);
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        serde_json::from_slice(&output.stdout).expect("JSON")
+        serde_json::from_str(&stdout_of(&mut subcommand(["status", "--json", "--at", &at]))).expect("JSON")
     }
 
     /// Returns the ids of the cluster's nodes.
@@ -225,8 +223,7 @@ fn a_change_that_was_given_up_is_not_asked_for_again_by_itself() {
         status => Err(status["moves"].to_string()),
     });
     let file = up.cluster.config_path();
-    let output = ringfort(&["abort", "--config", file.to_str().expect("a UTF-8 path")]);
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    stdout_of(&mut subcommand(["abort", "--config", file.to_str().expect("a UTF-8 path")]));
     up.says(
         "somebody else has changed the cluster since (`ringfort apply`, `abort`): it is not as FILE says",
     );
@@ -283,7 +280,7 @@ fn files_that_are_wrong_change_nothing() {
     let (right, epoch) = (up.text(), up.status()["epoch"].clone());
     // Save a truncated file, then one with a misspelt key. Saving the same file twice reports the error only once.
     let half = right.len() - 20;
-    fs::write(up.cluster.config_path(), &right[..half]).expect("the file is written");
+    up.cluster.write_config(&right[..half]);
     up.says("FILE cannot be used as it is: nothing is changed");
     up.save(&format!("{right}wieght = 2\n"));
     up.says("unknown key 'wieght' in [[node]]; did you mean 'weight'?");
@@ -296,7 +293,7 @@ fn files_that_are_wrong_change_nothing() {
     assert_eq!(up.status()["epoch"], epoch);
 
     // A new node whose port is in use is not started.
-    fs::write(up.cluster.config_path(), &right).expect("the file is written");
+    up.cluster.write_config(&right);
     let n4 = up.cluster.add_node();
     let four = up.text();
     up.save(&right);
@@ -322,7 +319,7 @@ fn files_that_are_wrong_change_nothing() {
 
 #[test]
 fn only_a_save_that_changes_the_number_splits() {
-    let mut up = Up::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let mut up = Up::start(Options::one_node());
     let count = |up: &Up| up.status()["partitions"].as_array().map(Vec::len);
     assert_eq!(up.cluster.client().call("SET key kept"), "+OK\r\n");
     up.end();
@@ -357,10 +354,7 @@ fn several_nodes_leave_only_by_apply() {
     up.says("[up] n3 stopped");
     up.says("[up] n4 stopped");
     // Each node learns of the change at its own pace.
-    eventually("two members", CHANGE, || match up.members() {
-        members if members == ["n1", "n2"] => Ok(()),
-        members => Err(format!("{members:?}")),
-    });
+    eventually("two members", CHANGE, || equals(up.members(), ["n1", "n2"]));
     assert_eq!(up.cluster.client().call("SET k v"), "+OK\r\n");
     up.process.stop();
 }
@@ -387,17 +381,14 @@ fn a_change_outlives_up_and_an_edit_while_it_is_down_is_found() {
     up.says("- n4  ");
     up.says("[up] n4 stopped");
     // Each node learns of the change at its own pace.
-    eventually("three members", CHANGE, || match up.members() {
-        members if members == ["n1", "n2", "n3"] => Ok(()),
-        members => Err(format!("{members:?}")),
-    });
+    eventually("three members", CHANGE, || equals(up.members(), ["n1", "n2", "n3"]));
     assert_eq!(up.cluster.client().call("GET k"), "$1\r\nv\r\n");
     up.process.stop();
 }
 
 #[test]
 fn the_folder_of_another_cluster_is_not_deleted() {
-    let mut other = Up::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let mut other = Up::start(Options::one_node());
     other.process.stop();
     let mut up = Up::start(Options::default());
     let folder = up.cluster.folder.0.join("up/n4");
@@ -430,7 +421,7 @@ fn what_had_to_be_recovered_is_said() {
 #[test]
 fn the_password_file_is_needed_only_until_the_cluster_has_formed() {
     use std::os::unix::fs::PermissionsExt as _;
-    let cluster = Cluster::prepare(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster = Cluster::prepare(Options::one_node());
     let file = cluster.config_path().with_file_name("first");
     let config = cluster.config_text().replace("[proxy]", "password_file = \"first\"\n[proxy]");
     fs::write(cluster.config_path(), config).unwrap();

@@ -4,7 +4,6 @@ use super::drain::{assert_no_failure, done, wait_for_leads, wait_until_healthy};
 use super::moves::{apply, command, healthy_cluster_of};
 use crate::support::checker::Checker;
 use crate::support::cluster::{Cluster, Options, assert_clean};
-use std::fs;
 
 fn gathered(options: Options) -> Cluster {
     let cluster = healthy_cluster_of(Options { leaders: Some("auto".to_owned()), ..options });
@@ -14,7 +13,7 @@ fn gathered(options: Options) -> Cluster {
 
 fn write_leaders(cluster: &mut Cluster, name: &str) {
     cluster.options.leaders = Some(name.to_owned());
-    fs::write(cluster.config_path(), cluster.config_text()).expect("the config file is written");
+    cluster.write_config(cluster.config_text());
 }
 
 #[track_caller]

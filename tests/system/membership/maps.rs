@@ -25,10 +25,7 @@ fn an_empty_node_joins_while_the_first_of_its_file_has_an_old_map() {
     (1..LAST).for_each(|other| cut_between(&cluster, 0, other));
     std::fs::remove_dir_all(cluster.node_folder(LAST)).expect("removed");
     cluster.start_node(LAST);
-    eventually("a node that has joined", START, || match cluster.node(LAST).output() {
-        said if said.contains("this node has joined the cluster") => Ok(()),
-        said => Err(said),
-    });
+    cluster.node(LAST).wait_until_it_says("this node has joined the cluster");
 }
 
 #[test]

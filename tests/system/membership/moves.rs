@@ -1,20 +1,18 @@
 //! Adding and removing nodes with `ringfort apply` and `ringfort abort`, under load.
 
-use crate::operations::operator::ringfort;
 use crate::support::checker::Checker;
 use crate::support::cluster::{Cluster, Options, START, assert_clean};
-use crate::support::wait::eventually;
+use crate::support::tool::{outcome, subcommand};
+use crate::support::wait::{contains, equals, eventually, starts_with};
 use std::fs;
 
 /// Runs `ringfort`, and returns its exit code and its stdout and stderr. In the arguments and in the output, `FILE`
 /// stands for the path of the cluster's config file.
 pub(crate) fn command(cluster: &Cluster, args: &[&str]) -> (Option<i32>, String) {
-    let file = cluster.config_path();
-    let file = file.to_str().expect("a UTF-8 path");
-    let args: Vec<&str> = args.iter().map(|&arg| if arg == "FILE" { file } else { arg }).collect();
-    let output = ringfort(&args);
-    let text = [&output.stdout[..], &output.stderr[..]].concat();
-    (output.status.code(), String::from_utf8(text).expect("text").replace(file, "FILE"))
+    let file = cluster.config_path().display().to_string();
+    let (code, said) =
+        outcome(&mut subcommand(args.iter().map(|&arg| if arg == "FILE" { &*file } else { arg })));
+    (code, said.replace(&file, "FILE"))
 }
 
 #[track_caller]
@@ -52,7 +50,7 @@ pub(crate) fn healthy_cluster_of(options: Options) -> Cluster {
 pub(crate) fn without_last(cluster: &Cluster) {
     let text = cluster.config_text();
     let (kept, _) = text.rsplit_once("[[node]]").expect("a node");
-    fs::write(cluster.config_path(), kept).expect("the config file is written");
+    cluster.write_config(kept);
 }
 
 #[test]
@@ -65,7 +63,7 @@ fn the_id_of_a_node_that_left_is_reused_only_on_request() {
     cluster.kill(1);
     fs::remove_dir_all(cluster.node_folder(1)).expect("the folder is deleted");
 
-    fs::write(cluster.config_path(), cluster.config_text()).expect("the config file is written");
+    cluster.write_config(cluster.config_text());
     let (code, said) = command(&cluster, &["apply", "FILE"]);
     assert!(code == Some(1) && said.contains("add --reuse-ids"), "{said}");
     let (code, said) = command(&cluster, &["plan", "FILE", "--without-new-nodes"]);
@@ -81,18 +79,12 @@ fn a_node_comes_and_goes_under_load() {
     let mut cluster = healthy_cluster();
     let n4 = cluster.add_node();
     cluster.start_node(n4);
-    eventually("a node that waits", START, || match cluster.node(n4).output() {
-        said if said.contains("it waits until `ringfort apply` adds it") => Ok(()),
-        said => Err(said),
-    });
+    cluster.node(n4).wait_until_it_says("it waits until `ringfort apply` adds it");
     let checker = Checker::paced(&cluster, 10);
     cluster.wait_for_load(0);
     let said = apply(&cluster, &[]);
     assert!(said.contains("12 of 48 move, the minimum") && said.contains("done in "), "{said}");
-    eventually("a fair share of the leaders", START, || match shares(&cluster) {
-        shares if shares == [(12, 4); 4] => Ok(()),
-        shares => Err(format!("{shares:?}")),
-    });
+    eventually("a fair share of the leaders", START, || equals(shares(&cluster), [(12, 4); 4]));
     assert_eq!(command(&cluster, &["plan", "FILE"]).0, Some(0));
 
     without_last(&cluster);
@@ -105,11 +97,8 @@ fn a_node_comes_and_goes_under_load() {
     cluster.wait_until_equal();
 
     // The node that left redirects clients until it is stopped, and cannot rejoin with its old data folder.
-    eventually("a node that left", START, || match cluster.node_client(n4).call("GET k") {
-        reply if reply.starts_with("-MOVED ") => Ok(()),
-        reply => Err(reply),
-    });
-    fs::write(cluster.config_path(), cluster.config_text()).expect("the config file is written");
+    eventually("a node that left", START, || starts_with(cluster.node_client(n4).call("GET k"), "-MOVED "));
+    cluster.write_config(cluster.config_text());
     let (code, said) = command(&cluster, &["apply", "FILE"]);
     assert!(code == Some(1) && said.contains("n4"), "{said}");
     cluster.kill(n4);
@@ -146,7 +135,7 @@ fn a_change_is_given_up_or_replaced() {
     // Removing two nodes at once requires --yes.
     let text = cluster.config_text();
     let kept = text.split("[[node]]\nid = \"n4\"").next().expect("a part");
-    fs::write(cluster.config_path(), kept).expect("the config file is written");
+    cluster.write_config(kept);
     let (code, said) = command(&cluster, &["apply", "FILE"]);
     assert!(code == Some(1) && said.contains("the file lacks 2 nodes of the cluster (n4, n5)"), "{said}");
     apply(&cluster, &["--yes"]);
@@ -156,7 +145,7 @@ fn a_change_is_given_up_or_replaced() {
 
 /// Starts adding a fourth node, then kills it and deletes its folder while it receives replicas.
 fn lose_receiver(cluster: &mut Cluster, n4: usize) {
-    fs::write(cluster.config_path(), cluster.config_text()).expect("the config file is written");
+    cluster.write_config(cluster.config_text());
     cluster.start_node(n4);
     apply(cluster, &["--no-wait"]);
     eventually("a node that takes replicas", START, || match cluster.status()["moves"].clone() {
@@ -212,12 +201,9 @@ fn in_sync(cluster: &Cluster) -> Vec<u64> {
 fn a_node_that_stays_away_is_replaced_until_it_is_back() {
     let mut cluster = Cluster::prepare(Options { nodes: 4, ..Options::default() });
     let text = cluster.config_text().replace("[cluster]\n", "[cluster]\ndown_after = \"10s\"\n");
-    fs::write(cluster.config_path(), text).expect("the config file is written");
+    cluster.write_config(text);
     cluster.start_all();
-    eventually("fair shares", START, || match shares(&cluster) {
-        shares if shares == [(12, 4); 4] => Ok(()),
-        shares => Err(format!("{shares:?}")),
-    });
+    eventually("fair shares", START, || equals(shares(&cluster), [(12, 4); 4]));
     let checker = Checker::paced(&cluster, 20);
     cluster.wait_for_load(3);
     cluster.kill(3);
@@ -247,11 +233,11 @@ fn without_room_a_node_that_is_away_keeps_its_replicas() {
     let mut cluster = healthy_cluster();
     let before = cluster.map_json();
     cluster.kill(2);
-    eventually("a word about room", START, || match cluster.status()["problems"].to_string() {
-        said if said.contains("the replicas of n3 stay where they are: no other node can take them") => {
-            Ok(())
-        }
-        said => Err(said),
+    eventually("a word about room", START, || {
+        contains(
+            cluster.status()["problems"].to_string(),
+            "the replicas of n3 stay where they are: no other node can take them",
+        )
     });
     assert_eq!(cluster.map_json()["groups"], before["groups"]);
 }

@@ -1,9 +1,10 @@
 //! Nodes with host names, while the name server is silent, fails or returns dead addresses.
 
-use crate::support::client::Client;
+use crate::support::client::call_at;
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
-use crate::support::wait::eventually;
+use crate::support::tool::outcome;
+use crate::support::wait::{contains, eventually, starts_with};
 use ringfort::failpoint::HOSTS;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -33,7 +34,7 @@ impl Named {
                 &format!("\"n{n}.test:{peer}\"\nbind = \"{}\"", proxy.ip()),
             );
         }
-        fs::write(cluster.config_path(), text).expect("written");
+        cluster.write_config(text);
         Self { ip: *proxy.ip(), cluster }
     }
 
@@ -66,28 +67,14 @@ impl Named {
     #[track_caller]
     fn wait_for_status(&self, args: &str, part: &str) {
         eventually(part, START, || {
-            let output = self.command(&format!("status --json {args}")).output().expect("the binary runs");
-            let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-            if text.contains(part) { Ok(()) } else { Err(text) }
+            contains(outcome(&mut self.command(&format!("status --json {args}"))).1, part)
         });
     }
 
     #[track_caller]
     pub(crate) fn wait_until_it_serves(&self, proxy: SocketAddr) {
-        eventually("a proxy that serves", START, || {
-            match Client::try_connect(proxy).and_then(|mut client| client.try_call("DBSIZE")) {
-                Ok(reply) if reply.starts_with(':') => Ok(()),
-                other => Err(format!("{other:?}")),
-            }
-        });
+        eventually("a proxy that serves", START, || starts_with(call_at(proxy, "DBSIZE")?, ":"));
     }
-}
-
-#[track_caller]
-fn wait_for_log(process: &Process, part: &str) {
-    eventually(part, START, || {
-        Some(process.output()).filter(|log| log.contains(part)).ok_or_else(|| process.output())
-    });
 }
 
 #[test]
@@ -103,14 +90,14 @@ fn a_silent_or_failing_name_server_is_named_and_outlasted() {
     for (process, name) in [(&mut n3, "n3"), (&mut proxy, "proxy")] {
         process.kill();
         *process = named.start(name);
-        wait_for_log(process, "the lookup of n1.test is slow");
+        process.wait_until_it_says("the lookup of n1.test is slow");
     }
     for (process, name) in [(&mut n3, "n3"), (&mut proxy, "proxy")] {
         process.stop();
         *process = named.start(name);
-        wait_for_log(process, "the lookup of n1.test is slow");
+        process.wait_until_it_says("the lookup of n1.test is slow");
     }
-    wait_for_log(&n1, "its last address is used");
+    n1.wait_until_it_says("its last address is used");
 
     // One successful lookup is enough, however late it comes. Later failures fall back to its address.
     named.answer(Some(&ip));
@@ -141,7 +128,7 @@ fn a_changed_address_is_followed_past_one_that_never_answers() {
         ports.map(|port| TcpListener::bind((mute, port)).expect("a free port")).collect();
     named.answer(Some(&mute.to_string()));
     let processes = ["n1", "n2", "n3", "proxy"].map(|name| named.start(name));
-    wait_for_log(&processes[3], "no cluster map yet");
+    processes[3].wait_until_it_says("no cluster map yet");
 
     named.answer(Some(&format!("{mute} {}", named.ip)));
     named.wait_until_it_serves(named.cluster.proxy_address);

@@ -1,7 +1,7 @@
 //! `ringfort plan` against a running cluster.
 
-use crate::operations::operator::ringfort;
 use crate::support::cluster::{Cluster, Options, START};
+use crate::support::tool::ringfort;
 use crate::support::wait::eventually;
 use serde_json::Value as Json;
 use std::process::Output;

@@ -3,21 +3,17 @@
 
 use super::moves::{apply, command, healthy_cluster_of};
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::wait::eventually;
-use std::fs;
+use crate::support::wait::{equals, eventually};
 
 fn save(cluster: &mut Cluster, replicas: u8, durability: &'static str) {
     (cluster.options.replicas, cluster.options.durability) = (replicas, durability);
-    fs::write(cluster.config_path(), cluster.config_text()).expect("the config file is written");
+    cluster.write_config(cluster.config_text());
 }
 
 /// Waits until the proxy answers a command with `expected`.
 #[track_caller]
 fn answers(cluster: &Cluster, line: &str, expected: &str) {
-    eventually(line, START, || match cluster.client().call(line) {
-        reply if reply == expected => Ok(()),
-        reply => Err(reply),
-    });
+    eventually(line, START, || equals(cluster.client().call(line), expected));
 }
 
 #[test]

@@ -1,10 +1,9 @@
 //! Restarts: after planned stops and kills, with a different number of workers, and with slow or damaged logs.
 
-use crate::commands::scripts::wait_for;
 use crate::operations::metrics::ask;
-use crate::support::client::{Client, encode};
+use crate::support::client::{Client, call_at, encode, wait_for_part};
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::wait::{allowed, eventually, now};
+use crate::support::wait::{allowed, equals, eventually, now};
 use std::fs;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -56,10 +55,7 @@ fn a_stop_and_another_number_of_workers_keep_everything() {
     // The node whose data moved between workers must also accept writes. With n1 dead, every quorum needs it.
     cluster.kill(0);
     eventually("writes without n1", Duration::from_secs(20), || {
-        match cluster.client().call("SET key:0 value:0").as_str() {
-            "+OK\r\n" => Ok(()),
-            other => Err(other.to_owned()),
-        }
+        equals(cluster.client().call("SET key:0 value:0"), "+OK\r\n")
     });
     fill(&cluster);
     assert_filled(&cluster);
@@ -98,7 +94,7 @@ fn a_planned_stop_of_one_node_fails_no_request() {
 
 #[test]
 fn one_node_with_fsync_keeps_what_it_acknowledged() {
-    let options = Options { nodes: 1, replicas: 1, durability: "fsync", ..Options::default() };
+    let options = Options { durability: "fsync", ..Options::one_node() };
     let mut cluster = Cluster::start(options);
     fill(&cluster);
     cluster.kill_all();
@@ -126,7 +122,7 @@ fn commit_a_slow_entry(cluster: &Cluster) {
     let mut client = cluster.client();
     let settings = "CONFIG SET script-units 10000000000 script-bytes 64kb busy-reply-threshold 0";
     assert_eq!(client.call(settings), "+OK\r\n");
-    wait_for(&mut client, "EVAL return(#('x'):rep(1e6)) 1 a", "exceeded its memory");
+    wait_for_part(&mut client, "EVAL return(#('x'):rep(1e6)) 1 a", "exceeded its memory");
     let leader = cluster.leader_of("a");
     let [mut first, mut second] = [(); 2].map(|()| cluster.node_client(leader));
     let wait_until_unapplied = |entries: u64| {
@@ -157,8 +153,7 @@ fn a_slow_entry_in_one_log_keeps_no_other_partition_from_serving_after_a_restart
         cluster.kill_all();
         (0..replicas.into()).for_each(|n| cluster.start_node(n));
         eventually("the other partition", START, || {
-            let reply = Client::try_connect(cluster.addresses[0].proxy).and_then(|mut c| c.try_call("GET b"));
-            reply.map_err(|e| e.to_string()).and_then(|r| if r == "$1\r\n1\r\n" { Ok(()) } else { Err(r) })
+            equals(call_at(cluster.addresses[0].proxy, "GET b")?, "$1\r\n1\r\n")
         });
         let mut client = cluster.node_client(0);
         assert_eq!(client.call("GET a"), "-LOADING Ringfort is starting: a partition replays its log\r\n");
@@ -222,7 +217,7 @@ fn a_damaged_log_is_noticed_and_a_torn_tail_is_cut() {
 
 #[test]
 fn a_planned_stop_keeps_the_newest_map() {
-    let mut cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let mut cluster = Cluster::one_node();
     let mut client = cluster.node_client(0);
     // The node stores the map at a limited rate, so the last change is still unsaved when the stop arrives.
     for timeout in 1001..=1004 {

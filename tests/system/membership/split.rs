@@ -1,8 +1,8 @@
 //! Partitions that split by `ringfort apply`. `scripts/checks/split` and `scripts/checks/growth` do that under more load.
 
-use crate::operations::operator::ringfort;
 use crate::support::checker::Checker;
 use crate::support::cluster::{Cluster, HAND_OVER, Options, START, assert_clean};
+use crate::support::tool::{exits_with, subcommand};
 use crate::support::wait::eventually;
 use std::fs;
 
@@ -10,19 +10,14 @@ use std::fs;
 fn ask_for(cluster: &Cluster, count: u16) {
     let text = fs::read_to_string(cluster.config_path()).expect("the config file");
     let line = text.lines().find(|line| line.starts_with("partitions")).expect("the key");
-    fs::write(cluster.config_path(), text.replace(line, &format!("partitions = {count}")))
-        .expect("it is written");
+    cluster.write_config(text.replace(line, &format!("partitions = {count}")));
 }
 
 /// Repeats a subcommand on the cluster's file until it exits with `code` and says `part`. On a busy machine, a replica may
 /// lag or an attempt be cancelled.
 #[track_caller]
-fn run_until(cluster: &Cluster, subcommand: &str, code: i32, part: &str) {
-    eventually(part, HAND_OVER, || {
-        let output = ringfort(&[subcommand, cluster.config_path().to_str().expect("a UTF-8 path")]);
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        if output.status.code() == Some(code) && said.contains(part) { Ok(()) } else { Err(said) }
-    });
+fn run_until(cluster: &Cluster, name: &str, code: i32, part: &str) {
+    eventually(part, HAND_OVER, || exits_with(subcommand([name]).arg(cluster.config_path()), code, part));
 }
 
 /// Splits the partitions into `count`, and waits until the split has finished.
@@ -53,9 +48,9 @@ fn only_apply_splits_and_clients_go_on() {
     ask_for(&cluster, 16);
     run_until(&cluster, "apply", 0, "only a new cluster gets");
     let text = fs::read_to_string(cluster.config_path()).expect("the config file");
-    fs::write(cluster.config_path(), text.replace("partitions = 16", "")).expect("it is written");
+    cluster.write_config(text.replace("partitions = 16", ""));
     run_until(&cluster, "apply", 0, "does not set partitions: the cluster keeps its 32");
-    fs::write(cluster.config_path(), text).expect("it is written");
+    cluster.write_config(text);
     ask_for(&cluster, 128);
     run_until(&cluster, "apply", 1, "first restart n1, n2, n3");
     eventually("the end of the split", START, || match &cluster.status()["split"] {

@@ -3,17 +3,16 @@
 pub(crate) mod folder;
 
 use crate::operations::metrics;
-use crate::operations::operator::ringfort;
 use crate::support::client::{Client, encode};
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::process::Process;
-use crate::support::wait::eventually;
+use crate::support::tool::{ringfort, stdout_of, subcommand};
+use crate::support::wait::{equals, eventually};
 use ringfort_rdb::{FileLimits, FileReader, Record, Value};
 use ringfort_testing::redis::Redis;
 use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
 const ACCOUNTS: u32 = 24;
@@ -54,10 +53,7 @@ impl Content {
 
 /// Runs a backup with `flags`, and returns what it has printed.
 fn back_up(cluster: &Cluster, file: &Path, flags: &[&str]) -> String {
-    let paths = [file.display().to_string(), cluster.config_path().display().to_string()];
-    let output = ringfort(&[&["backup", &paths[0], "--config", &paths[1]], flags].concat());
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("text")
+    stdout_of(cluster.tool("backup").arg(file).args(flags))
 }
 
 /// Moves money between accounts in different partitions until `is_over`, and counts the acknowledged transfers.
@@ -104,15 +100,13 @@ fn a_bank_keeps_its_sum_under_transactions_and_a_kill() {
         let before = eventually("transfers", START, || {
             Some(transfers.load(Relaxed)).filter(|count| *count >= 50).ok_or_else(|| "too few".to_owned())
         });
-        let mut command = Command::new(Process::binary());
-        command.args(["backup", "-", "--at", &cluster.addresses[victim].client.to_string()]);
+        let mut command = subcommand(["backup", "-", "--at", &cluster.addresses[victim].client.to_string()]);
         let mut backup = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
         let mut file = vec![0; 1000];
         backup.stdout.as_mut().expect("a pipe").read_exact(&mut file).expect("the start of the file");
         rustix::process::kill_process(victim_id, rustix::process::Signal::KILL).expect("the node runs");
         eventually("a write after the kill", START, || {
-            let reply = client.call(&format!("SET {} 1", cluster.key_in(15, "late")));
-            if reply == "+OK\r\n" { Ok(()) } else { Err(reply) }
+            equals(client.call(&format!("SET {} 1", cluster.key_in(15, "late"))), "+OK\r\n")
         });
         is_over.store(true, Relaxed);
         let output = backup.wait_with_output().expect("it ends");
@@ -154,7 +148,7 @@ const KEYS: &[(&str, &str)] = &[
 
 #[test]
 fn redis_opens_a_backup_with_every_type() {
-    let mut cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let mut cluster = Cluster::one_node();
     let mut client = cluster.client();
     let library = "#!lua name=lib\nredis.register_function('one', function() return 1 end)";
     client.send(&encode(&[b"FUNCTION", b"LOAD", library.as_bytes()])).expect("sent");
@@ -212,7 +206,7 @@ fn redis_opens_a_backup_with_every_type() {
 
 #[test]
 fn streams_get_the_backlens_of_their_server_and_are_named() {
-    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster = Cluster::one_node();
     let (mut client, path) = (cluster.client(), cluster.folder.0.join("dump.rdb"));
     let text = "x".repeat(16_378);
     for line in
@@ -233,15 +227,13 @@ fn streams_get_the_backlens_of_their_server_and_are_named() {
         assert_eq!(file.windows(5).filter(|bytes| bytes == end).count(), 2, "{server}");
     }
     assert_eq!(client.call("FLUSHALL"), "+OK\r\n");
-    let restored =
-        ringfort(&["restore", &path.to_string_lossy(), "--config", &cluster.config_path().to_string_lossy()]);
-    assert!(restored.status.success(), "{restored:?}");
+    stdout_of(cluster.tool("restore").arg(&path));
     assert_eq!(client.call("XRANGE in-value - +"), expected);
 }
 
 #[test]
 fn a_backup_names_each_library_that_its_target_would_refuse() {
-    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster = Cluster::one_node();
     let mut client = cluster.client();
     let file = cluster.folder.0.join("libraries.rdb");
     for (name, line, endings) in [

@@ -1,12 +1,8 @@
 //! Tests of the binary's command line: exit codes, and errors as one line each on stderr.
 
+use crate::support::tool::ringfort;
 use ringfort_testing::TempFolder;
 use std::path::PathBuf;
-use std::process::{Command, Output};
-
-fn ringfort(args: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_ringfort")).args(args).output().expect("the binary runs")
-}
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).expect("output is UTF-8")

@@ -2,10 +2,10 @@
 
 use std::net::SocketAddr;
 
-use super::operator::ringfort;
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options, free_ports};
 use crate::support::redis::Redis;
+use crate::support::tool::{exits_with, subcommand};
 
 const EQUAL: i32 = 0;
 const NOT_CHECKED: i32 = 1;
@@ -52,10 +52,7 @@ fn fill(address: SocketAddr) {
 /// Runs the subcommand with the words of `line`, checks its exit code and a part of its output, and returns the output.
 #[track_caller]
 fn compare(line: &str, code: i32, text: &str) -> String {
-    let done = ringfort(&format!("compare --wait 0 {line}").split(' ').collect::<Vec<_>>());
-    let output = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
-    assert!(done.status.code() == Some(code) && output.contains(text), "{line}: {}: {output}", done.status);
-    output
+    exits_with(subcommand(["compare", "--wait", "0"]).args(line.split(' ')), code, text).expect("its result")
 }
 
 #[test]
@@ -64,7 +61,7 @@ fn a_redis_is_compared_whatever_its_encodings() {
     else {
         return;
     };
-    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster = Cluster::one_node();
     let (theirs, ours) = (redis.address, cluster.proxy_address);
     let line = format!("redis://{theirs} --at {}", cluster.addresses[0].client);
     [theirs, ours].into_iter().for_each(fill);
@@ -94,8 +91,7 @@ fn a_redis_is_compared_whatever_its_encodings() {
 #[test]
 fn clusters_of_other_shapes_are_compared_while_a_node_is_down() {
     let mut three = Cluster::start(Options::default());
-    let one =
-        Cluster::start(Options { nodes: 1, replicas: 1, implied_tags: &["bull:"], ..Options::default() });
+    let one = Cluster::start(Options { implied_tags: &["bull:"], ..Options::one_node() });
     for address in [three.proxy_address, one.proxy_address] {
         fill(address);
         write(address, "SELECT 17; SET unsharded 1");

@@ -8,7 +8,7 @@ use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
 use crate::support::redis::Redis;
-use crate::support::wait::eventually;
+use crate::support::wait::{equals, eventually};
 
 const QUESTION: &str = "Continue? [y/N] ";
 
@@ -53,7 +53,7 @@ fn unasked(cluster: &Cluster, line: &str) -> Process {
 }
 
 fn one_node() -> Cluster {
-    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster = Cluster::one_node();
     fs::write(cluster.folder.0.join("one.rdb"), ONE_KEY).expect("the file is written");
     cluster
 }
@@ -117,7 +117,7 @@ fn an_answer_counts_only_for_the_cluster_that_was_named() {
     replace_by_new(&mut cluster);
     assert_eq!(cluster.client().call("SET new 1"), "+OK\r\n");
     restore.send("y\n");
-    assert!(!restore.exit_status(START).success() && restore.output().contains("another cluster"));
+    restore.fails_with("another cluster");
     assert_eq!(cluster.client().call("KEYS *"), "*1\r\n$3\r\nnew\r\n");
 }
 
@@ -125,11 +125,11 @@ fn an_answer_counts_only_for_the_cluster_that_was_named() {
 fn apply_asks_before_a_split() {
     let mut cluster = one_node();
     cluster.options.partitions = 32;
-    fs::write(cluster.config_path(), cluster.config_text()).expect("the file is written");
+    cluster.write_config(cluster.config_text());
     let mut apply = on_terminal(&cluster, "$RF apply cluster.toml");
     apply.wait_until_it_says(QUESTION);
     apply.send("n\n");
-    assert!(!apply.exit_status(START).success() && apply.output().contains("will split into 32 partitions"));
+    apply.fails_with("will split into 32 partitions");
     assert_eq!(cluster.map_json()["partitions"], 16);
 }
 
@@ -139,8 +139,7 @@ fn apply_and_abort_ask_before_copies_go() {
     cluster.wait_for_preferred_leaders();
     let (apply, abort) = ("$RF apply cluster.toml --no-wait", "$RF abort --config cluster.toml");
     let three = cluster.config_text();
-    let save =
-        |cluster: &Cluster, text: &str| fs::write(cluster.config_path(), text).expect("the file is written");
+    let save = |cluster: &Cluster, text: &str| cluster.write_config(text);
     cluster.add_node();
     assert!(!unasked(&cluster, apply).output().contains("will lose"));
     save(&cluster, &three);
@@ -152,8 +151,5 @@ fn apply_and_abort_ask_before_copies_go() {
     let loss = "2 of the 3 copies of every key";
     assert!(!answer(&cluster, apply, loss, "n\n"));
     assert_announced(&cluster, &unasked(&cluster, &format!("{apply} < /dev/null")), loss);
-    eventually("one replica", START, || match cluster.map_json()["replicas"].as_u64() {
-        Some(1) => Ok(()),
-        replicas => Err(format!("{replicas:?}")),
-    });
+    eventually("one replica", START, || equals(cluster.map_json()["replicas"].as_u64(), Some(1)));
 }

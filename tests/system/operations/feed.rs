@@ -9,7 +9,7 @@ use crate::support::cluster::{Cluster, Options, START};
 use crate::support::contents::contents;
 use crate::support::feed::Feed;
 use crate::support::redis::Redis;
-use crate::support::wait::eventually;
+use crate::support::wait::{equals, eventually};
 
 const OK: &str = "+OK\r\n";
 const FLAGS: &str = "--for redis-7.0 --database 16:9";
@@ -24,7 +24,7 @@ struct Site {
 #[test]
 fn a_replica_follows_from_its_copy_to_the_cut_over() {
     let Some(redis) = Redis::start(&["--propagation-error-behavior", "panic"]) else { return };
-    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, workers: 2, ..Options::default() });
+    let cluster = Cluster::start(Options { workers: 2, ..Options::one_node() });
     let mut site = Site { feed: Feed::start(&cluster, FLAGS), redis, cluster };
     site.write("SET a 1 EX 9000; XADD s 1-1 f v; XGROUP CREATE s g 0; XREADGROUP GROUP g c STREAMS s >");
     site.refuses("--cut-over", "no replica follows");
@@ -79,10 +79,7 @@ impl Site {
         self.feed.process.wait_until_it_says("the key \"h\" in database 16 has a hash field that expires");
         let mut replica = self.replica();
         replica.call("SELECT 9");
-        eventually("the writes before the stop", START, || match replica.call("DBSIZE") {
-            reply if reply == ":2\r\n" => Ok(()),
-            reply => Err(reply),
-        });
+        eventually("the writes before the stop", START, || equals(replica.call("DBSIZE"), ":2\r\n"));
         self.feed.restart(&self.cluster, "--for redis-7.0");
         self.feed.wait_for("feed_state:stopped");
         assert!(Client::connect(self.feed.address).call("SYNC").contains("in database 16"));

@@ -3,7 +3,8 @@
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, HAND_OVER, Options, START};
 use crate::support::process::Process;
-use crate::support::wait::eventually;
+use crate::support::tool::exits_with;
+use crate::support::wait::{equals, eventually, starts_with};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::net::{IpAddr, TcpListener};
@@ -65,10 +66,7 @@ impl Home {
 /// Runs a command, asserts that it exits with `code`, and returns its stdout and stderr.
 #[track_caller]
 fn ends(command: &mut Command, code: i32) -> String {
-    let output = command.output().expect("it runs");
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert_eq!(output.status.code(), Some(code), "{said}");
-    said
+    exits_with(command, code, "").expect("the exit code")
 }
 
 /// Waits until the output contains `what`, and returns the text after it.
@@ -171,10 +169,7 @@ fn a_cluster_takes_its_data_to_other_ports() {
     let mut up = home.start(&mut home.ringfort("up --port 26380"));
     says(&up, &format!("cluster demo is as {FILE} says"));
     assert_eq!(home.call(27004, "PING"), "+PONG\r\n");
-    eventually("the value", START, || match home.call(26380, "GET k") {
-        reply if reply == "$1\r\nv\r\n" => Ok(()),
-        reply => Err(reply),
-    });
+    eventually("the value", START, || equals(home.call(26380, "GET k"), "$1\r\nv\r\n"));
     up.stop();
 }
 
@@ -184,10 +179,7 @@ fn a_missing_password_is_named() {
     let mut up = home.start(&mut home.ringfort("up"));
     assert_eq!(home.call(26379, "CONFIG SET requirepass sesame"), "+OK\r\n");
     for port in [26379, 27001, 27002, 27003] {
-        eventually("a password", START, || match home.call(port, "PING") {
-            reply if reply.starts_with("-NOAUTH") => Ok(()),
-            reply => Err(reply),
-        });
+        eventually("a password", START, || starts_with(home.call(port, "PING"), "-NOAUTH"));
     }
     let (at, plan) = (format!("status --at {}:27001", home.host), format!("plan {FILE}"));
     for args in ["status", &at, &plan, "log-level", "drain n1", "upgrade", "abort"] {

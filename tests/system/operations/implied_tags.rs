@@ -1,10 +1,10 @@
 //! Keys with an implied tag on every port, and on their way between clusters with different lists.
 
 use crate::operations::backup::folder::back_up_folder;
-use crate::operations::operator::ringfort;
 use crate::support::client::{Client, encode_line};
 use crate::support::cluster::{ACKNOWLEDGED_MIN, Cluster, Options, START, assert_clean};
-use crate::support::wait::eventually;
+use crate::support::tool::{ringfort, stdout_of, subcommand};
+use crate::support::wait::{contains, eventually};
 use ringfort_loadgen::check;
 use ringfort_testing::slot_of;
 use std::time::Duration;
@@ -12,12 +12,11 @@ use std::time::Duration;
 /// Runs a subcommand on a cluster.
 #[track_caller]
 fn run(cluster: &Cluster, words: &[&str]) {
-    let output = ringfort(&[words, &["--config", &cluster.config_path().to_string_lossy()]].concat());
-    assert!(output.status.success(), "{words:?}: {output:?}");
+    stdout_of(subcommand(words).arg("--config").arg(cluster.config_path()));
 }
 
 fn single(implied_tags: &'static [&'static str]) -> Cluster {
-    Cluster::start(Options { nodes: 1, replicas: 1, implied_tags, ..Options::default() })
+    Cluster::start(Options { implied_tags, ..Options::one_node() })
 }
 
 /// Twenty keys with the prefix `job:`, and twenty with `other:`.
@@ -95,11 +94,7 @@ fn a_proxy_serves_them(cluster: &Cluster) {
 
     client.send(&encode_line("BLMOVE job:wait far LEFT LEFT 0")).expect("sent");
     let mut observer = cluster.client();
-    eventually("a blocked client", START, || {
-        Some(observer.call("INFO clients"))
-            .filter(|info| !info.contains("blocked_clients:1"))
-            .map_or(Ok(()), Err)
-    });
+    eventually("a blocked client", START, || contains(observer.call("INFO clients"), "blocked_clients:1"));
     second.call("RPUSH job:wait a");
     assert_eq!(client.reply(), "$1\r\na\r\n");
 

@@ -9,8 +9,6 @@ mod several;
 mod sources;
 mod state;
 
-use std::process::Command;
-
 use rustix::process::Signal;
 
 use crate::support::client::{Client, encode};
@@ -18,7 +16,7 @@ use crate::support::cluster::{Cluster, Options, START};
 use crate::support::contents::contents;
 use crate::support::process::Process;
 use crate::support::redis::Redis;
-use crate::support::wait::eventually;
+use crate::support::wait::{equals, eventually};
 
 const PASSWORD: &str = "pass@word";
 const LIBRARY: &[u8] = b"#!lua name=imported\nredis.register_function('seven', function() return 7 end)";
@@ -40,15 +38,14 @@ impl Pair {
         let redis = Redis::start(&["--requirepass", PASSWORD, "--repl-diskless-sync-delay", "0"])?;
         let mut source = Client::connect(redis.address);
         assert_eq!(source.call(&format!("AUTH {PASSWORD}")), "+OK\r\n");
-        let cluster = Cluster::start(Options { nodes: 1, replicas: 1, implied_tags, ..Options::default() });
+        let cluster = Cluster::start(Options { implied_tags, ..Options::one_node() });
         Some(Self { cluster, redis, source, runs: 0 })
     }
 
     /// Starts a subcommand, in whose words `URL` stands for the source.
     fn spawn(&mut self, words: &str) -> Process {
         let url = format!("redis://:pass%40word@{}", self.redis.address);
-        let mut command = Command::new(Process::binary());
-        command.args(words.replace("URL", &url).split(' ')).arg("--config").arg(self.cluster.config_path());
+        let mut command = self.cluster.tool(&words.replace("URL", &url));
         self.runs += 1;
         let log = self.cluster.folder.0.join(format!("tool-{}.log", self.runs));
         Process::spawn(command.env("TMPDIR", &self.cluster.folder.0), &log)
@@ -95,7 +92,7 @@ fn ends(mut process: Process, is_success: bool, text: &str) {
 
 #[track_caller]
 fn wait_for(client: &mut Client, line: &str, expected: &str) {
-    eventually(line, START, || Some(client.call(line)).filter(|reply| reply != expected).map_or(Ok(()), Err));
+    eventually(line, START, || equals(client.call(line), expected));
 }
 
 #[test]

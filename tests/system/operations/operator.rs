@@ -2,15 +2,11 @@
 
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
+use crate::support::tool::ringfort;
 use crate::support::wait::eventually;
 use ringfort_resp::reply::Value;
 use serde_json::Value as Json;
-use std::process::{Command, Output};
-
-/// Runs `ringfort` and waits for it to exit.
-pub(crate) fn ringfort(args: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_ringfort")).args(args).output().expect("the binary runs")
-}
+use std::process::Output;
 
 fn stdout(output: &Output) -> String {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -93,9 +89,7 @@ fn the_log_of_a_whole_cluster_is_json() {
     let path = |path: &std::path::Path| path.to_str().expect("a UTF-8 path").to_owned();
     let args = ["up", "--log-format", "json", "--config", &path(&config), "--data-dir", &path(&folder)];
     let mut up = Process::start(&args, &log);
-    eventually("the banner", START, || {
-        up.output().contains("is ready on").then_some(()).ok_or_else(|| up.output())
-    });
+    up.wait_until_it_says("is ready on");
     up.stop();
     let output = up.output();
     let lines = output.lines().filter(|line| line.starts_with('{'));

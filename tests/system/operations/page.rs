@@ -123,7 +123,7 @@ fn admin_at(port: SocketAddr) -> Client {
 
 #[test]
 fn a_viewer_without_a_login_is_default_and_failed_logins_are_logged() {
-    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster = Cluster::one_node();
     let node = &cluster.addresses[0];
     let status = |page, path: &str, headers: &str| get(page, path, headers)[9..12].to_owned();
     set_user(&cluster, &mut cluster.client(), "admin on >secret ~* &* +@all");
@@ -159,7 +159,7 @@ fn a_viewer_without_a_login_is_default_and_failed_logins_are_logged() {
 
 #[test]
 fn a_viewer_sees_only_what_its_commands_and_key_patterns_allow() {
-    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster = Cluster::one_node();
     let mut admin = cluster.client();
     set_user(&cluster, &mut admin, "admin on >secret ~* &* +@all");
     assert_eq!(admin.call("MSET own:key 1 foreign:key 2"), "+OK\r\n");
@@ -201,7 +201,7 @@ fn a_viewer_sees_only_what_its_commands_and_key_patterns_allow() {
 
 #[test]
 fn up_goes_on_without_a_page_whose_port_is_taken() {
-    let cluster = Cluster::prepare(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster = Cluster::prepare(Options::one_node());
     let (address, data) = (cluster.proxy_metrics, cluster.data.join("up"));
     let other = TcpListener::bind(address).unwrap();
     let mut up = cluster.start_up(&data);
@@ -223,7 +223,7 @@ fn up_goes_on_without_a_page_whose_port_is_taken() {
 
 #[test]
 fn hot_keys_large_keys_and_waits_are_found_on_both_kinds_of_port() {
-    let cluster = Cluster::start(Options { nodes: 1, replicas: 1, workers: 2, ..Options::default() });
+    let cluster = Cluster::start(Options { workers: 2, ..Options::one_node() });
     for mut client in [cluster.client(), cluster.node_client(0)] {
         assert_eq!(client.call("HOTKEYS GET"), "$-1\r\n");
         assert_eq!(

@@ -67,10 +67,6 @@ impl File {
     }
 }
 
-fn one_node() -> Cluster {
-    Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() })
-}
-
 fn saved(cluster: &Cluster, file: &[u8]) -> PathBuf {
     let path = cluster.folder.0.join("restored.rdb");
     std::fs::write(&path, file).expect("the file is written");
@@ -103,7 +99,7 @@ fn last_json(stdout: &str) -> Json {
 
 #[test]
 fn a_refused_file_changes_nothing() {
-    let cluster = one_node();
+    let cluster = Cluster::one_node();
     let mut client = cluster.client();
     assert_eq!(client.call("SET old kept") + &client.call("CONFIG SET maxmemory 1mb"), "+OK\r\n+OK\r\n");
     let start = || File::new().library(LIBRARY).string("new", "value");
@@ -158,7 +154,7 @@ fn a_refused_file_changes_nothing() {
 
 #[test]
 fn newer_versions_and_released_entries_are_loaded() {
-    let cluster = one_node();
+    let cluster = Cluster::one_node();
     let mut client = cluster.client();
     for (header, version) in [("REDIS0015", 15), ("REDIS0017", 17), ("VALKEY081", 81)] {
         let file = saved(&cluster, &File(header.into()).string("k", header).end());
@@ -174,15 +170,14 @@ fn newer_versions_and_released_entries_are_loaded() {
     assert_eq!(client.call("XNACK s g FATAL IDS 1 1"), ":1\r\n");
     let mut state = || ["XPENDING s g - + 9", "XINFO GROUPS s"].map(|line| client.call(line));
     let before = state();
-    let mut backup = Command::new(Process::binary());
-    let file = backup.args(["backup", "-", "--config"]).arg(cluster.config_path()).output().expect("it runs");
+    let file = cluster.tool("backup -").output().expect("it runs");
     restore(&cluster, &file.stdout, "--replace").unwrap();
     assert_eq!(state(), before);
 }
 
 #[test]
 fn replace_and_merge_touch_what_they_promise() {
-    let cluster = one_node();
+    let cluster = Cluster::one_node();
     let mut client = cluster.client();
     let mut state = || {
         let keyspace = client.call("INFO keyspace");
@@ -209,7 +204,7 @@ fn replace_and_merge_touch_what_they_promise() {
 
 #[test]
 fn a_user_who_may_not_delete_the_keys_replaces_no_function() {
-    let cluster = one_node();
+    let cluster = Cluster::one_node();
     let mut client = cluster.client();
     restore(&cluster, &File::new().library(LIBRARY).string("a", "1").end(), "").unwrap();
     assert_eq!(client.call("ACL SETUSER default -flushdb"), "+OK\r\n");
@@ -222,7 +217,7 @@ fn a_user_who_may_not_delete_the_keys_replaces_no_function() {
 
 #[test]
 fn a_user_who_may_not_change_the_users_replaces_no_key() {
-    let cluster = one_node();
+    let cluster = Cluster::one_node();
     let mut client = cluster.client();
     assert_eq!(client.call("SET a 1"), "+OK\r\n");
     assert_eq!(client.call("ACL SETUSER admin on >sesame +@all"), "+OK\r\n");
@@ -236,7 +231,7 @@ fn a_user_who_may_not_change_the_users_replaces_no_key() {
 
 #[test]
 fn a_file_that_just_fits_is_loaded() {
-    let cluster = one_node();
+    let cluster = Cluster::one_node();
     let mut hash = Hash::default();
     (0..9).for_each(|n| hash.push(&[n], b"value", (n == 0).then_some(YEAR_2100_MS)));
     let values = [
@@ -321,7 +316,7 @@ fn a_failover_doubles_and_loses_nothing() {
 
 #[test]
 fn a_restore_goes_on_across_splits() {
-    let mut cluster = one_node();
+    let mut cluster = Cluster::one_node();
     let mut client = cluster.client();
     let old: String = (0..500).flat_map(|n| [" old:".to_owned(), format!("{n} v")]).collect();
     assert_eq!(client.call(&format!("MSET{old}")), "+OK\r\n");

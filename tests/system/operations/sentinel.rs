@@ -3,23 +3,15 @@
 use super::metrics::ask;
 use super::status::wait_for_status;
 use crate::failures::faults::{cut_between, require_cuts};
-use crate::support::client::Client;
+use crate::support::client::{Client, call_at};
 use crate::support::cluster::{Cluster, HAND_OVER, Options, free_ports};
-use crate::support::wait::eventually;
+use crate::support::wait::{contains, eventually, starts_with};
 use std::fs;
 use std::net::SocketAddr;
 
-fn call(address: SocketAddr, line: &str) -> Result<String, String> {
-    Client::try_connect(address)
-        .and_then(|mut client| client.try_call(line))
-        .map_err(|error| error.to_string())
-}
-
 #[track_caller]
 fn wait_for_reply(address: SocketAddr, line: &str, part: &str) {
-    eventually(part, HAND_OVER, || {
-        call(address, line).and_then(|reply| if reply.contains(part) { Ok(()) } else { Err(reply) })
-    });
+    eventually(part, HAND_OVER, || contains(call_at(address, line)?, part));
 }
 
 #[track_caller]
@@ -42,7 +34,7 @@ fn a_process_that_is_cut_off_is_unready_and_sends_sentinels_clients_away() {
         let id = format!("id = \"n{n}\"\n");
         text = text.replace(&id, &format!("{id}sentinel = \"{sentinel}\"\n"));
     }
-    fs::write(cluster.config_path(), text).expect("the config file is written");
+    cluster.write_config(text);
     (0..3).for_each(|n| cluster.start_node_with(n, &["--faults"]));
     cluster.start_all();
     cluster.wait_for_preferred_leaders();
@@ -99,7 +91,7 @@ fn all_nodes_name_the_same_living_proxy() {
         let proxy = cluster.addresses[master].proxy;
         for &n in asked {
             eventually("the leader's proxy", HAND_OVER, || {
-                let reply = call(sentinels[n], "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster")?;
+                let reply = call_at(sentinels[n], "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster")?;
                 let words: Vec<&str> = reply.lines().skip(2).step_by(2).collect();
                 if words.join(":") == proxy.to_string() { Ok(()) } else { Err(reply) }
             });
@@ -110,9 +102,8 @@ fn all_nodes_name_the_same_living_proxy() {
 
     let others = [(first + 1) % 3, (first + 2) % 3];
     let mut subscriber = Client::connect(sentinels[others[0]]);
-    eventually("the other Sentinels", HAND_OVER, || match subscriber.call("SENTINEL SENTINELS test") {
-        reply if reply.starts_with("*2\r\n") => Ok(()),
-        reply => Err(reply),
+    eventually("the other Sentinels", HAND_OVER, || {
+        starts_with(subscriber.call("SENTINEL SENTINELS test"), "*2\r\n")
     });
     subscriber.call("SUBSCRIBE +switch-master");
     cluster.kill(first);

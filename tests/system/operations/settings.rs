@@ -3,21 +3,21 @@
 use std::fs;
 use std::path::Path;
 
-use super::operator::ringfort;
 use crate::support::cluster::{Cluster, Options};
+use crate::support::tool::{outcome, subcommand};
 
 const OK: &str = "+OK\r\n";
 
 /// Prepares a cluster of one node, whose file has these lines in `[settings]`.
 fn prepare(settings: &str) -> Cluster {
-    let cluster = Cluster::prepare(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster = Cluster::prepare(Options::one_node());
     save(&cluster, settings);
     cluster
 }
 
 fn save(cluster: &Cluster, settings: &str) {
     let text = format!("{}[settings]\n{settings}\n", cluster.config_text());
-    fs::write(cluster.config_path(), text).expect("the file is written");
+    cluster.write_config(text);
 }
 
 /// Runs a subcommand, checks its exit code and some parts of its output, and returns the output on one line.
@@ -30,10 +30,9 @@ fn run(cluster: &Cluster, words: &str, code: i32, parts: &[&str]) -> String {
         "BACKUP" => backup.as_str(),
         word => word,
     });
-    let output = ringfort(&args.collect::<Vec<_>>());
-    let said = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
+    let (seen, said) = outcome(&mut subcommand(args));
     let said = said.split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(output.status.code() == Some(code) && parts.iter().all(|part| said.contains(part)), "{said}");
+    assert!(seen == Some(code) && parts.iter().all(|part| said.contains(part)), "{said}");
     said
 }
 
@@ -105,7 +104,7 @@ fn apply_names_the_processes_and_keys_that_need_a_restart() {
     let mut cluster = prepare("");
     cluster.start_all();
     let text = cluster.config_text().replace(&format!("metrics = \"{}\"", cluster.addresses[0].metrics), "");
-    let write = |text: &str| fs::write(cluster.config_path(), text).expect("the file is written");
+    let write = |text: &str| cluster.write_config(text);
     write(&text.replace("[cluster]", "[cluster]\npassword_file = 'password'"));
     run(&cluster, "plan FILE --json", 0, &["the cluster has no password", "n1 needs a restart"]);
     write(&format!("{text}[log]\nformat = 'json'"));

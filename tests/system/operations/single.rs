@@ -5,6 +5,7 @@ mod data;
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
+use crate::support::tool::subcommand;
 use crate::support::wait::eventually;
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -125,9 +126,8 @@ fn the_files_of_redis_are_not_passed_over() {
 fn wrong_options_exit_with_2_except_under_the_name_of_redis() {
     let place = Place::new();
     for flags in ["--port abc", "--port 70000", "--port", "--port 0 --no-such", "-x --port 0"] {
-        let mut command = Command::new(Process::binary());
-        command.args(["up", "--single"]).args(flags.split(' '));
-        let mut up = Process::spawn(&mut command, &place.path("usage"));
+        let mut up =
+            Process::spawn(subcommand(["up", "--single"]).args(flags.split(' ')), &place.path("usage"));
         assert_eq!(up.exit_status(START).code(), Some(2), "{flags}: {}", up.output());
     }
     assert!(place.start("", "--port abc").refusal()[0].contains("write a number"));

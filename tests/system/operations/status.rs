@@ -2,26 +2,20 @@
 
 use super::metrics::ask;
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::process::Process;
+use crate::support::tool::{exits_with, subcommand};
 use crate::support::wait::eventually;
 use std::net::SocketAddr;
-use std::process::Command;
 
 /// Waits until `status --exit-code` ends with `code` and prints `part`.
 #[track_caller]
 pub(super) fn wait_for_status(at: SocketAddr, login: &[(&str, &str)], code: i32, part: &str) {
-    eventually(part, START, || {
-        let mut command = Command::new(Process::binary());
-        command.args(["status", "--exit-code", "--at", &at.to_string()]).envs(login.iter().copied());
-        let output = command.output().expect("the binary runs");
-        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        if output.status.code() == Some(code) && text.contains(part) { Ok(()) } else { Err(text) }
-    });
+    let mut status = subcommand(["status", "--exit-code", "--at", &at.to_string()]);
+    eventually(part, START, || exits_with(status.envs(login.iter().copied()), code, part));
 }
 
 #[test]
 fn the_exit_code_says_what_clients_experience() {
-    let mut cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let mut cluster = Cluster::one_node();
     let (proxy, node) = (cluster.proxy_address, cluster.addresses[0]);
     let mut client = cluster.client();
     wait_for_status(proxy, &[], 0, "all 16 partitions have a leader");

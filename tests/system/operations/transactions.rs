@@ -2,7 +2,7 @@
 
 use crate::support::client::{Client, encode_line, proxy_hello};
 use crate::support::cluster::{Cluster, Options, START};
-use crate::support::wait::eventually;
+use crate::support::wait::{contains, eventually};
 use ringfort_net::peer;
 use ringfort_ring::{PartitionCount, PartitionId};
 use ringfort_testing::slot_of;
@@ -57,8 +57,7 @@ fn a_slot_whose_home_is_down_is_shown_as_stuck_until_a_finisher_frees_it() {
     let (slot, partition) = (slot_of(b"k").0, partition_of(&cluster, "k").0);
     let problem = format!("stuck slot {slot} (partition {partition}): waits for home partition {};", home.0);
     eventually("the stuck slot among the problems", START, || {
-        let problems = cluster.status()["problems"].to_string();
-        if problems.contains(&problem) { Ok(()) } else { Err(problems) }
+        contains(cluster.status()["problems"].to_string(), &problem)
     });
     assert!(proxy.call("SET k v").starts_with("-TRYAGAIN"));
 
@@ -71,7 +70,7 @@ fn a_slot_whose_home_is_down_is_shown_as_stuck_until_a_finisher_frees_it() {
 
 #[test]
 fn a_proxy_names_a_key_that_transactions_keep_waiting_for() {
-    let mut cluster = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let mut cluster = Cluster::one_node();
     let mut clients: Vec<_> = (0..32).map(|_| cluster.client()).collect();
     let transaction = ["MULTI", "INCR hot:a", "INCR hot:b", "EXEC"].map(encode_line).concat();
     assert_ne!(partition_of(&cluster, "hot:a"), partition_of(&cluster, "hot:b"));

@@ -6,8 +6,9 @@ use std::process::Command;
 use clap::CommandFactory as _;
 use rustix::process::Signal;
 
-use crate::support::cluster::{Cluster, Options, START};
+use crate::support::cluster::{Cluster, Options};
 use crate::support::process::Process;
+use crate::support::tool::outcome;
 
 /// A command line for each subcommand that looks for a cluster. `FILE` is the config file.
 const LINES: [&str; 20] = [
@@ -48,13 +49,9 @@ const FILE: &str = "configs/local.toml";
 /// An RDB file without a checksum, with the key `loaded` in database 0.
 pub(super) const ONE_KEY: &[u8] = b"REDIS0009\xfe\x00\x00\x06loaded\x011\xff\0\0\0\0\0\0\0\0";
 
-fn one_node() -> Options {
-    Options { nodes: 1, replicas: 1, ..Options::default() }
-}
-
 /// Starts the cluster that no subcommand may touch. Its epoch is above that of a new cluster.
 fn other_cluster() -> Cluster {
-    let other = Cluster::start(one_node());
+    let other = Cluster::one_node();
     let mut client = other.client();
     for n in 0..12 {
         assert_eq!(client.call(&format!("ACL SETUSER user{n} on >secret +acl")), "+OK\r\n");
@@ -88,8 +85,8 @@ fn command(own: &Cluster, config: &str, line: &str) -> Command {
 
 /// Returns whether a command succeeds, and all that it prints.
 fn run(mut command: Command) -> (bool, String) {
-    let output = command.output().expect("it runs");
-    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    let (code, said) = outcome(&mut command);
+    (code == Some(0), said)
 }
 
 /// Returns the file of `own`, with the proxy of `other`.
@@ -116,7 +113,7 @@ fn every_subcommand_is_tried() {
 
 #[test]
 fn no_subcommand_touches_another_cluster() {
-    let (other, mut own) = (other_cluster(), Cluster::prepare(one_node()));
+    let (other, mut own) = (other_cluster(), Cluster::prepare(Options::one_node()));
     let (before, foreign) = (state_of(&other), other.addresses[0]);
     let all_fail = |own: &Cluster, config: &str, parts: &[&str]| {
         for line in LINES.into_iter().chain([FEED, COMPARE]) {
@@ -175,7 +172,7 @@ fn no_subcommand_touches_another_cluster() {
 
 #[test]
 fn a_user_who_may_not_read_the_map_changes_only_the_users_of_the_file() {
-    let (other, own) = (other_cluster(), Cluster::prepare(one_node()));
+    let (other, own) = (other_cluster(), Cluster::prepare(Options::one_node()));
     let before = state_of(&other);
     let users = |config: &str, flags: &str| {
         let mut command = command(&own, config, &format!("users empty.acl --prune {flags}"));
@@ -194,7 +191,7 @@ fn a_user_who_may_not_read_the_map_changes_only_the_users_of_the_file() {
 
 #[test]
 fn a_running_subcommand_ignores_a_new_cluster_at_the_same_addresses() {
-    let mut cluster = Cluster::start(one_node());
+    let mut cluster = Cluster::one_node();
     let config = cluster.config_text();
     // The change waits for a node that never starts, so `apply` keeps polling.
     let host = cluster.proxy_address.ip();
@@ -207,19 +204,15 @@ fn a_running_subcommand_ignores_a_new_cluster_at_the_same_addresses() {
     apply.signal(Signal::STOP);
     replace_by_new(&mut cluster);
     apply.signal(Signal::CONT);
-    assert!(
-        !apply.exit_status(START).success() && apply.output().contains("another cluster"),
-        "{}",
-        apply.output()
-    );
+    apply.fails_with("another cluster");
 }
 
 #[test]
 fn another_cluster_at_the_address_of_a_dead_node_is_not_taken_for_that_node() {
     let mut own = Cluster::start(Options::default());
-    let mut other = Cluster::prepare(one_node());
+    let mut other = Cluster::prepare(Options::one_node());
     other.addresses[0] = own.addresses[0];
-    fs::write(other.config_path(), other.config_text()).expect("the file is written");
+    other.write_config(other.config_text());
     own.kill(0);
     other.start_all();
     assert_eq!(other.client().call("SET foreign 1"), "+OK\r\n");

@@ -1,8 +1,35 @@
 //! How a test talks to a node or a proxy: as a client, or as a proxy.
 
+use super::cluster::START;
+use super::wait::{contains, eventually};
 pub(crate) use ringfort_testing::client::{Client, encode, encode_line, moved_to};
 use ringfort_wire::FEATURE_LEVEL;
 use ringfort_wire::hello::{Channel, Hello};
+use std::net::SocketAddr;
+
+/// Sends one command on a new connection, to a process that may not be running.
+pub(crate) fn call_at(address: SocketAddr, line: &str) -> Result<String, String> {
+    Client::try_connect(address).and_then(|mut client| client.try_call(line)).map_err(|e| e.to_string())
+}
+
+/// Like [`call_at`], for a reply in JSON.
+pub(crate) fn json_at(address: SocketAddr, line: &str) -> Result<serde_json::Value, String> {
+    let reply = call_at(address, line)?;
+    let json = reply.split_once("\r\n").map_or("", |(_, json)| json);
+    serde_json::from_str(json).map_err(|error| format!("{reply}: {error}"))
+}
+
+/// Sends commands, which are separated by `;`, at once, and returns their replies.
+pub(crate) fn pipeline(client: &mut Client, lines: &str) -> Vec<String> {
+    client.send(&lines.split(';').flat_map(encode_line).collect::<Vec<_>>()).expect("sent");
+    lines.split(';').map(|_| client.reply()).collect()
+}
+
+/// Repeats a command until its reply contains `part`.
+#[track_caller]
+pub(crate) fn wait_for_part(client: &mut Client, line: &str, part: &str) {
+    eventually(&format!("{part} in {line}"), START, || contains(client.call(line), part));
+}
 
 /// Returns the handshake of a proxy that does not know the cluster yet, for worker 0 of a node without a peer secret.
 pub(crate) fn proxy_hello(channel: Channel) -> Hello {

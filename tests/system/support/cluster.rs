@@ -2,11 +2,12 @@
 //!
 //! Nodes are numbered from 0: node `n` has the id `n{n + 1}` in the config file.
 
-use super::client::{Client, moved_to};
+use super::client::{Client, call_at, json_at, moved_to};
 use super::machine;
 use super::process::Process;
 use super::timers::Timers;
-use super::wait::eventually;
+use super::tool::{stdout_of, subcommand};
+use super::wait::{eventually, starts_with};
 use ringfort::config::{Config, NodeConfig};
 use ringfort_loadgen::check::{self, Report};
 use ringfort_testing::TempFolder;
@@ -51,6 +52,13 @@ pub(crate) struct Options {
     pub(crate) failpoints: bool,
     /// Whether the standalone proxy allows a request 30 s instead of 5 s, which a busy machine may need for a large one.
     pub(crate) has_slow_requests: bool,
+}
+
+impl Options {
+    /// One node, with the only replica of each partition.
+    pub(crate) fn one_node() -> Self {
+        Self { nodes: 1, replicas: 1, ..Self::default() }
+    }
 }
 
 impl Default for Options {
@@ -150,7 +158,7 @@ impl Cluster {
             folder,
             data,
         };
-        fs::write(cluster.config_path(), cluster.config_text()).expect("the config file is written");
+        cluster.write_config(cluster.config_text());
         cluster
     }
 
@@ -191,7 +199,7 @@ impl Cluster {
         let (client, peer, proxy, metrics) = (ports[0], ports[1], ports[2], ports[3]);
         self.addresses.push(Addresses { client, peer, proxy, metrics });
         self.nodes.push(None);
-        fs::write(self.config_path(), self.config_text()).expect("the config file is written");
+        self.write_config(self.config_text());
         self.nodes.len() - 1
     }
 
@@ -202,6 +210,11 @@ impl Cluster {
         // If a node was slow to start, its leaderships would return to it in the middle of the test.
         cluster.wait_for_preferred_leaders();
         cluster
+    }
+
+    /// Starts a cluster of [one node](Options::one_node).
+    pub(crate) fn one_node() -> Self {
+        Self::start(Options::one_node())
     }
 
     /// Starts the processes that are not running, and waits until all partitions can be read through every proxy.
@@ -279,17 +292,25 @@ impl Cluster {
             for node in self.nodes.iter_mut().flatten() {
                 assert!(node.is_running(), "a node ended:\n{}", node.output());
             }
-            match Client::try_connect(proxy).and_then(|mut client| client.try_call("DBSIZE")) {
-                Ok(reply) if reply.starts_with(':') => Ok(()),
-                Ok(reply) => Err(reply),
-                Err(error) => Err(error.to_string()),
-            }
+            starts_with(call_at(proxy, "DBSIZE")?, ":")
         });
     }
 
     /// Returns the path of the config file.
     pub(crate) fn config_path(&self) -> PathBuf {
         self.folder.0.join("cluster.toml")
+    }
+
+    /// Replaces the config file.
+    pub(crate) fn write_config(&self, text: impl AsRef<[u8]>) {
+        fs::write(self.config_path(), text).expect("the config file is written");
+    }
+
+    /// Prepares a subcommand, given as words separated by spaces, with this cluster's `--config`.
+    pub(crate) fn tool(&self, line: &str) -> std::process::Command {
+        let mut command = subcommand(line.split(' '));
+        command.arg("--config").arg(self.config_path());
+        command
     }
 
     /// Generates the text of the config file from the options and addresses.
@@ -464,14 +485,13 @@ impl Cluster {
     pub(crate) fn leader_of(&self, key: &str) -> usize {
         eventually("a leader", START, || {
             for (n, Addresses { client, .. }) in self.addresses.iter().enumerate() {
-                let reply = Client::try_connect(*client).and_then(|mut c| c.try_call(&format!("GET {key}")));
+                let reply = call_at(*client, &format!("GET {key}"));
                 match reply {
                     Ok(reply) if reply.starts_with('$') => return Ok(n),
                     Ok(reply) => {
                         if let Some(to) = moved_to(&reply)
                             && let Some(n) = self.addresses.iter().position(|a| a.client == to)
-                            && let Ok(reply) =
-                                Client::try_connect(to).and_then(|mut c| c.try_call(&format!("GET {key}")))
+                            && let Ok(reply) = call_at(to, &format!("GET {key}"))
                             && reply.starts_with('$')
                         {
                             return Ok(n);
@@ -495,10 +515,12 @@ impl Cluster {
 
     /// Returns the parsed reply of node `n` to `RINGFORT NODE`.
     pub(crate) fn node_json(&self, n: usize) -> Result<Json, String> {
-        let mut client = Client::try_connect(self.addresses[n].client).map_err(|e| e.to_string())?;
-        let reply = client.try_call("RINGFORT NODE").map_err(|e| e.to_string())?;
-        let json = reply.split_once("\r\n").map_or("", |(_, json)| json);
-        serde_json::from_str(json).map_err(|e| format!("{reply}: {e}"))
+        json_at(self.addresses[n].client, "RINGFORT NODE")
+    }
+
+    /// Returns what node `n` reports of each of its replicas.
+    pub(crate) fn groups_on(&self, n: usize) -> Result<Vec<Json>, String> {
+        Ok(self.node_json(n)?["groups"].as_array().ok_or("no groups")?.clone())
     }
 
     /// Returns the number of groups that node `n` leads.
@@ -538,9 +560,7 @@ impl Cluster {
 
     /// Returns the proxy's parsed reply to `RINGFORT MAP`.
     pub(crate) fn map_json(&self) -> Json {
-        let reply = self.client().call("RINGFORT MAP");
-        let json = reply.split_once("\r\n").map_or("", |(_, json)| json);
-        serde_json::from_str(json).expect("a map")
+        json_at(self.proxy_address, "RINGFORT MAP").expect("a map")
     }
 
     /// Returns the number of keys in all replicas on node `n`. Fails while one of them has unapplied entries.
@@ -553,8 +573,7 @@ impl Cluster {
     #[track_caller]
     pub(crate) fn wait_for_load(&self, n: usize) {
         eventually("load", START, || {
-            let node = self.node_json(n)?;
-            let groups = node["groups"].as_array().ok_or("no groups")?;
+            let groups = self.groups_on(n)?;
             match groups.iter().filter_map(|group| group["keys"].as_u64()).sum() {
                 0..50 => Err("too few keys".to_owned()),
                 _ => Ok(()),
@@ -597,14 +616,11 @@ impl Cluster {
     pub(crate) fn wait_until_digests_are_equal(&self) {
         eventually("equal digests", SETTLE, || {
             let digests = |n: usize| {
-                let mut client = Client::try_connect(self.addresses[n].client).map_err(|e| e.to_string())?;
-                let reply = client.try_call("RINGFORT DIGEST").map_err(|e| e.to_string())?;
-                let json = reply.split_once("\r\n").map_or("", |(_, json)| json);
-                let json: Json = serde_json::from_str(json).map_err(|e| format!("{reply}: {e}"))?;
+                let json = json_at(self.addresses[n].client, "RINGFORT DIGEST")?;
                 let groups = json["groups"].as_array().cloned().unwrap_or_default();
                 match groups.len() == usize::from(self.options.partitions) + 1 {
                     true => Ok(groups),
-                    false => Err(format!("{reply} on n{}", n + 1)),
+                    false => Err(format!("{json} on n{}", n + 1)),
                 }
             };
             let first = digests(0)?;
@@ -623,8 +639,7 @@ impl Cluster {
     pub(crate) fn wait_until_whole(&self) {
         eventually("a whole cluster", SETTLE, || {
             for n in 0..self.options.nodes {
-                let node = self.node_json(n)?;
-                let groups = node["groups"].as_array().ok_or("no groups")?;
+                let groups = self.groups_on(n)?;
                 let count = usize::from(self.options.partitions) + 1;
                 if groups.len() != count {
                     return Err(format!("{} groups on n{}", groups.len(), n + 1));
@@ -660,12 +675,7 @@ impl Cluster {
     /// Returns the parsed output of `ringfort status --json`.
     #[track_caller]
     pub(crate) fn status(&self) -> Json {
-        let output = std::process::Command::new(Process::binary())
-            .args(["status", "--json", "--config", text(&self.config_path())])
-            .output()
-            .expect("the binary runs");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        serde_json::from_slice(&output.stdout).expect("JSON")
+        serde_json::from_str(&stdout_of(&mut self.tool("status --json"))).expect("JSON")
     }
 
     /// Returns options for the consistency checker that target the proxy, with a load small enough for two cores.

@@ -1,7 +1,6 @@
 //! Runs `ringfort feed` beside a test cluster.
 
 use std::net::SocketAddr;
-use std::process::Command;
 
 use super::client::Client;
 use super::cluster::{Cluster, START, free_ports};
@@ -37,8 +36,7 @@ impl Feed {
 
     /// Runs the subcommand in the cluster's folder, with a log of its own.
     pub(crate) fn spawn(cluster: &Cluster, flags: &str) -> Process {
-        let mut command = Command::new(Process::binary());
-        command.args(["feed", "--dir", "feed", "--config"]).arg(cluster.config_path()).args(flags.split(' '));
+        let mut command = cluster.tool(&format!("feed --dir feed {flags}"));
         let log = (0..1000).map(|n| cluster.folder.0.join(format!("feed-{n}.log"))).find(|log| !log.exists());
         Process::spawn(command.current_dir(&cluster.folder.0), &log.expect("a free name"))
     }

@@ -8,5 +8,7 @@ pub(crate) mod feed;
 pub(crate) mod machine;
 pub(crate) mod process;
 mod timers;
+pub(crate) mod tool;
+pub(crate) mod wait;
 
-pub(crate) use ringfort_testing::{redis, wait};
+pub(crate) use ringfort_testing::redis;

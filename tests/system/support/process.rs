@@ -1,7 +1,7 @@
 //! One child process, which never outlives its test.
 
 use super::timers::Timers;
-use super::wait::eventually;
+use super::wait::{contains, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
 use std::io::Write as _;
@@ -58,6 +58,24 @@ impl Process {
         self.child.id()
     }
 
+    /// Returns the resident memory of the process, in bytes.
+    pub(crate) fn rss(&self) -> usize {
+        self.memory("VmRSS:")
+    }
+
+    /// Returns the peak resident memory of the process, in bytes.
+    pub(crate) fn peak_rss(&self) -> usize {
+        self.memory("VmHWM:")
+    }
+
+    /// Reads the field `name` of `/proc/PID/status`, in bytes.
+    fn memory(&self, name: &str) -> usize {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.id())).expect("it runs");
+        let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("its memory");
+        let kib: usize = line.trim().trim_end_matches(" kB").parse().expect("a number");
+        kib << 10
+    }
+
     /// Describes each thread for a failure report: name, state, user and system time in ticks, and where it waits in
     /// the kernel.
     pub(crate) fn threads(&self) -> String {
@@ -81,10 +99,7 @@ impl Process {
     /// Waits until the process's output contains `text`.
     #[track_caller]
     pub(crate) fn wait_until_it_says(&self, text: &str) {
-        eventually(text, super::cluster::START, || match self.output() {
-            output if output.contains(text) => Ok(()),
-            output => Err(output),
-        });
+        eventually(text, super::cluster::START, || contains(self.output(), text));
     }
 
     /// Sends SIGKILL and waits until the process has exited.
@@ -125,6 +140,13 @@ impl Process {
         eventually("the end of the process", limit, || {
             self.child.try_wait().expect("a child").ok_or_else(|| "it runs".to_owned())
         })
+    }
+
+    /// Waits until the process exits with an error, and checks that its output contains `text`.
+    #[track_caller]
+    pub(crate) fn fails_with(&mut self, text: &str) {
+        let status = self.exit_status(super::cluster::START);
+        assert!(!status.success() && self.output().contains(text), "{status}: {}", self.output());
     }
 
     /// Waits until the process exits by itself with code 1, and returns the lines of its output that start with

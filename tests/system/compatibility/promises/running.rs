@@ -4,10 +4,10 @@
 use super::json::Fields;
 use super::list::List;
 use crate::operations::metrics::{PAGE, ask, parse};
-use crate::operations::operator::ringfort;
-use crate::support::client::Client;
+use crate::support::client::{Client, call_at};
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::process::Process;
+use crate::support::tool::ringfort;
 use crate::support::wait::eventually;
 use ringfort_resp::reply::Value;
 use serde_json::Value as Json;
@@ -21,7 +21,7 @@ const OPEN_FIELDS: [&str; 4] = ["ringfort_memory_", "cmdstat_", "errorstat_", "l
 /// Starts one node and a proxy, and returns the lists for INFO, HTTP and exit codes. Their JSON fields are added to
 /// `json`.
 pub(super) fn lists(json: &mut List) -> [List; 3] {
-    let cluster = Cluster::prepare(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let cluster = Cluster::prepare(Options::one_node());
     let path = |name: &str| cluster.folder.0.join(name).to_str().expect("a UTF-8 path").to_owned();
     let (config, data) = (path("cluster.toml"), path("data"));
     let args = ["up", "--faults", "--log-format", "json", "--config", &config, "--data-dir", &data];
@@ -29,7 +29,7 @@ pub(super) fn lists(json: &mut List) -> [List; 3] {
     let node = cluster.addresses[0];
     eventually("a cluster that serves", START, || {
         for address in [cluster.proxy_address, node.proxy] {
-            let reply = Client::try_connect(address).and_then(|mut client| client.try_call("SET key value"));
+            let reply = call_at(address, "SET key value");
             if reply.as_ref().ok().is_none_or(|reply| reply != "+OK\r\n") {
                 return Err(format!("{reply:?}"));
             }

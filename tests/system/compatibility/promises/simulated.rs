@@ -3,8 +3,8 @@
 
 use super::json::Fields;
 use super::list::List;
-use crate::operations::operator::ringfort;
 use crate::support::process::Process;
+use crate::support::tool::ringfort;
 use crate::support::wait::eventually;
 use ringfort::config::Config;
 use ringfort::meta::form::first_map;

@@ -2,9 +2,9 @@
 
 use super::{Content, KEYS, back_up};
 use crate::compatibility::data::{copy, entries, stored_clusters};
-use crate::operations::operator::ringfort;
 use crate::support::client::{encode, encode_line};
 use crate::support::cluster::{Cluster, Options, START};
+use crate::support::tool::ringfort;
 use crate::support::wait::eventually;
 use ringfort::clock::{Clock as _, SystemClock};
 use ringfort_rdb::Value;
@@ -52,7 +52,7 @@ pub(crate) fn wait_until_the_folder_has(cluster: &Cluster, n: usize, key: &str) 
 
 #[test]
 fn a_folder_gives_what_its_running_node_gave_and_losses_must_be_accepted() {
-    let mut cluster = Cluster::start(Options { nodes: 1, replicas: 1, workers: 3, ..Options::default() });
+    let mut cluster = Cluster::start(Options { workers: 3, ..Options::one_node() });
     let (mut client, folder) = (cluster.client(), cluster.node_folder(0));
     let library = "#!lua name=lib\nredis.register_function('one', function() return 1 end)";
     client.send(&encode(&[b"FUNCTION", b"LOAD", library.as_bytes()])).expect("sent");

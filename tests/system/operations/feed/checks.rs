@@ -3,12 +3,8 @@
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{Shutdown, TcpStream};
 
-use super::{Client, Cluster, FLAGS, Feed, OK, Options, Redis, START, Site, eventually};
-use crate::support::client::encode_line;
-
-fn one_node() -> Cluster {
-    Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() })
-}
+use super::{Cluster, FLAGS, Feed, OK, Redis, START, Site};
+use crate::support::client::{encode_line, wait_for_part};
 
 #[track_caller]
 fn succeeds(cluster: &Cluster, flags: &str) -> String {
@@ -17,17 +13,10 @@ fn succeeds(cluster: &Cluster, flags: &str) -> String {
     tool.output()
 }
 
-#[track_caller]
-fn wait_for(client: &mut Client, line: &str, part: &str) {
-    eventually(line, START, || {
-        Some(client.call(line)).filter(|reply| !reply.contains(part)).map_or(Ok(()), Err)
-    });
-}
-
 #[test]
 fn a_replica_that_differs_or_would_lose_keys_is_refused() {
     let Some(redis) = Redis::start(&["--replica-read-only", "no"]) else { return };
-    let cluster = one_node();
+    let cluster = Cluster::one_node();
     let site = Site { feed: Feed::start(&cluster, FLAGS), redis, cluster };
     site.write("SET a 1 EXAT 9000000000; SADD s x y");
     site.follow();
@@ -62,7 +51,7 @@ fn a_replica_that_differs_or_would_lose_keys_is_refused() {
 
 #[test]
 fn a_cut_over_to_a_copying_tool_ends_the_waits_of_blocked_clients() {
-    let cluster = one_node();
+    let cluster = Cluster::one_node();
     let feed = Feed::start(&cluster, FLAGS);
     let mut client = cluster.client();
     assert_eq!(client.call("XGROUP CREATE s g $ MKSTREAM"), OK);
@@ -80,8 +69,8 @@ fn a_cut_over_to_a_copying_tool_ends_the_waits_of_blocked_clients() {
             blocked.push((waiter, error));
         }
     }
-    wait_for(&mut client, "INFO clients", "blocked_clients:5");
-    wait_for(&mut cluster.node_client(0), "INFO clients", "blocked_clients:5");
+    wait_for_part(&mut client, "INFO clients", "blocked_clients:5");
+    wait_for_part(&mut cluster.node_client(0), "INFO clients", "blocked_clients:5");
 
     let link = TcpStream::connect(feed.address).unwrap();
     let own = link.try_clone().unwrap();

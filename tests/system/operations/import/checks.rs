@@ -2,8 +2,9 @@
 
 use ringfort_wire::ClusterMap;
 
-use super::several::{follow, wait_for_part};
-use super::{Client, Cluster, Options, Pair, Redis, ends, wait_for};
+use super::several::follow;
+use super::{Client, Cluster, Pair, Redis, ends, wait_for};
+use crate::support::client::wait_for_part;
 use crate::support::feed::Feed;
 
 const OK: &str = "+OK\r\n";
@@ -98,7 +99,7 @@ fn merged_and_skipped_keys_raise_no_alarm_and_hide_no_loss() {
 #[test]
 fn a_second_site_compares_the_counts_of_its_feed() {
     let Some(mut second) = Pair::start() else { return };
-    let first = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let first = Cluster::one_node();
     let feed = Feed::start(&first, "--for ringfort");
     let mut client = first.client();
     client.call("SET a 1 EX 9000");

@@ -4,11 +4,11 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use super::several::{follow, wait_for_part};
+use super::several::follow;
 use super::{Pair, ends, two_primaries, wait_for};
 use crate::compatibility::data::copy;
-use crate::support::client::Client;
-use crate::support::cluster::{Cluster, Options};
+use crate::support::client::{Client, wait_for_part};
+use crate::support::cluster::Cluster;
 use crate::support::feed::Feed;
 use crate::support::process::Process;
 use crate::support::redis::Redis;
@@ -25,7 +25,7 @@ struct Sites {
 impl Sites {
     fn start() -> Option<Self> {
         let second = Pair::start()?;
-        let first = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+        let first = Cluster::one_node();
         Some(Self { feed: Feed::start(&first, FLAGS), first, second })
     }
 

@@ -3,11 +3,9 @@
 use rustix::process::Signal;
 
 use super::{Pair, ends, wait_for};
-use crate::support::client::{Client, encode};
-use crate::support::cluster::START;
+use crate::support::client::{Client, encode, wait_for_part};
 use crate::support::process::Process;
 use crate::support::redis::Redis;
-use crate::support::wait::eventually;
 
 /// Starts a second source with one key. Returns it with a client and its URL.
 fn second_source() -> (Redis, Client, String) {
@@ -30,13 +28,6 @@ fn load_library(client: &mut Client, name: &str, result: u8) {
         format!("#!lua name={name}\nredis.register_function('{name}', function() return {result} end)");
     client.send(&encode(&[b"FUNCTION", b"LOAD", b"REPLACE", code.as_bytes()])).expect("sent");
     assert!(client.reply().starts_with('$'));
-}
-
-#[track_caller]
-pub(super) fn wait_for_part(client: &mut Client, line: &str, part: &str) {
-    eventually(part, START, || {
-        Some(client.call(line)).filter(|reply| !reply.contains(part)).map_or(Ok(()), Err)
-    });
 }
 
 #[test]

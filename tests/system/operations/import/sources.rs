@@ -2,9 +2,9 @@
 
 use rustix::process::Signal;
 
-use super::several::{follow, wait_for_part};
+use super::several::follow;
 use super::{PASSWORD, Pair, ends, wait_for};
-use crate::support::client::Client;
+use crate::support::client::{Client, wait_for_part};
 use crate::support::cluster::START;
 use crate::support::contents::contents;
 use crate::support::redis::Redis;

@@ -4,13 +4,14 @@ use ringfort_wire::feed::Request;
 
 use super::{LIBRARY, Pair, START, Signal, ends, eventually, wait_for};
 use crate::support::client::Client;
-use crate::support::cluster::{Cluster, Options};
+use crate::support::cluster::Cluster;
 use crate::support::feed::Feed;
+use crate::support::wait::starts_with;
 
 #[test]
 fn a_second_site_shows_its_lag_and_never_takes_writes_beside_another() {
     let Some(mut second) = Pair::start() else { return };
-    let first = Cluster::start(Options { nodes: 1, replicas: 1, ..Options::default() });
+    let first = Cluster::one_node();
     let mut feed = Feed::start(&first, "--for ringfort");
     first.client().call("ACL SETUSER site on >secret +psync %R~*");
     let mut client = second.cluster.client();
@@ -126,9 +127,7 @@ fn with_a_feed_a_flush_is_one_transaction_even_when_memory_is_full() {
     assert_eq!(client.call("FLUSHDB NOW"), "-ERR syntax error\r\n");
     client.call("SETRANGE a 4000000 x");
     assert_eq!(client.call("CONFIG SET maxmemory-policy noeviction maxmemory 1mb"), "+OK\r\n");
-    eventually("full memory", START, || {
-        Some(client.call("SET {a}b 1")).filter(|reply| !reply.starts_with("-OOM")).map_or(Ok(()), Err)
-    });
+    eventually("full memory", START, || starts_with(client.call("SET {a}b 1"), "-OOM"));
     let lines = ["SWAPDB 0 1", "FLUSHDB", "SELECT 1", "EXISTS a", "FLUSHALL ASYNC", "DBSIZE"];
     assert_eq!(lines.map(|line| client.call(line)).concat().replace("\r\n", " "), "+OK +OK +OK :1 +OK :0 ");
 }

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{one_node, restore};
+use super::restore;
 use crate::support::client::Client;
 use crate::support::cluster::{Cluster, Options, START};
 use crate::support::contents::contents;
@@ -45,7 +45,7 @@ fn each_sample_file_gives_the_keys_of_a_real_server() {
         |folder: PathBuf| std::fs::read_dir(folder).into_iter().flatten().map(|entry| entry.unwrap().path());
     let files =
         entries(folder).flat_map(entries).filter(|path| path.extension().is_some_and(|it| it == "rdb"));
-    let (cluster, unused, mut compared) = (one_node(), Cluster::prepare(Options::default()), 0);
+    let (cluster, unused, mut compared) = (Cluster::one_node(), Cluster::prepare(Options::default()), 0);
     for path in files {
         let (file, name) = (std::fs::read(&path).unwrap(), path.file_stem().unwrap().to_str().unwrap());
         restore(&cluster, &file, "--replace --skip-unsupported")

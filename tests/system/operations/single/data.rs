@@ -1,12 +1,12 @@
 //! What a single server keeps, and how it takes over the files of Redis.
 
 use super::{OK, Place};
-use crate::operations::operator::ringfort;
 use crate::support::client::{Client, encode};
 use crate::support::cluster::START;
 use crate::support::contents::contents;
 use crate::support::process::Process;
-use crate::support::wait::eventually;
+use crate::support::tool::ringfort;
+use crate::support::wait::{contains, eventually};
 use ringfort_testing::redis::Redis;
 use std::fs;
 use std::net::SocketAddr;
@@ -163,9 +163,8 @@ fn the_append_only_files_of_a_real_server_give_its_keys() {
                 source.call("BGREWRITEAOF");
             }
         }
-        eventually("the rewrite", START, || match source.call("INFO persistence") {
-            info if info.contains("aof_rewrite_in_progress:0") => Ok(()),
-            info => Err(info),
+        eventually("the rewrite", START, || {
+            contains(source.call("INFO persistence"), "aof_rewrite_in_progress:0")
         });
         let expected = contents(&mut source, STREAM_FIELDS);
         drop(redis);

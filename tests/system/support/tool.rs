@@ -1,0 +1,39 @@
+//! Runs a subcommand to its end.
+
+use super::process::Process;
+use std::ffi::OsStr;
+use std::process::{Command, Output};
+
+/// Prepares a run of `ringfort`.
+pub(crate) fn subcommand(args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Command {
+    let mut command = Command::new(Process::binary());
+    command.args(args);
+    command
+}
+
+/// Runs `ringfort`, for a test that tells standard output from standard error.
+pub(crate) fn ringfort(args: &[&str]) -> Output {
+    subcommand(args).output().expect("the binary runs")
+}
+
+/// Runs a command. Returns its exit code, and its standard output followed by its standard error.
+pub(crate) fn outcome(command: &mut Command) -> (Option<i32>, String) {
+    let Output { status, stdout, stderr } = command.output().expect("the binary runs");
+    (status.code(), String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned())
+}
+
+/// Runs a command, and returns all its output: as an error unless it has `part` and the command exits with `code`.
+pub(crate) fn exits_with(command: &mut Command, code: i32, part: &str) -> Result<String, String> {
+    match outcome(command) {
+        (seen, said) if seen == Some(code) && said.contains(part) => Ok(said),
+        (seen, said) => Err(format!("{command:?} has exited with {seen:?}: {said}")),
+    }
+}
+
+/// Runs a command that must succeed, and returns its standard output.
+#[track_caller]
+pub(crate) fn stdout_of(command: &mut Command) -> String {
+    let output = command.output().expect("the binary runs");
+    assert!(output.status.success(), "{command:?}: {output:?}");
+    String::from_utf8(output.stdout).expect("text")
+}
