@@ -233,12 +233,14 @@ impl<'a> Name<'a> {
     }
 
     /// A hash of key and database, so that equal keys in different databases differ.
+    #[inline]
     pub(crate) fn hash(self) -> u64 {
         hash_key(self.key).wrapping_add(u64::from(self.database).wrapping_mul(DATABASE_HASH))
     }
 }
 
 /// The hash by which a key is found in its slot's table.
+#[inline]
 pub(crate) fn hash_key(key: &[u8]) -> u64 {
     XxHash3_64::oneshot_with_seed(KEY_SEED, key)
 }

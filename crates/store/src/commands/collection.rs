@@ -31,6 +31,7 @@ pub(super) fn write_element(element: Element<'_>, reply: &mut ReplyWriter<'_>) {
 }
 
 /// Writes an element, or nil if there is none.
+#[inline]
 pub(super) fn write_optional(element: Option<Element<'_>>, reply: &mut ReplyWriter<'_>) {
     match element {
         Some(element) => write_element(element, reply),

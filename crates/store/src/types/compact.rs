@@ -125,6 +125,7 @@ impl<'a> Run<'a> {
     }
 
     /// The element at offset `at`.
+    #[inline]
     pub(crate) fn element(self, at: usize) -> Element<'a> {
         Element::read(&self.0[at..]).0
     }

@@ -55,6 +55,7 @@ pub(crate) struct Digits([u8; DIGITS_LEN]);
 
 impl Digits {
     /// Formats an integer in decimal.
+    #[inline]
     fn write(&mut self, integer: i64) -> &[u8] {
         let mut start = DIGITS_LEN;
         let mut rest = integer.unsigned_abs();
@@ -110,6 +111,7 @@ impl<'a> Element<'a> {
     }
 
     /// The element as text. An integer is formatted into `digits`.
+    #[inline]
     pub(crate) fn text<'t>(&self, digits: &'t mut Digits) -> &'t [u8]
     where
         'a: 't,

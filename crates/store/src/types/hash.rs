@@ -92,6 +92,7 @@ impl<'a> Hash<'a> {
     }
 
     /// The value of a field.
+    #[inline]
     pub(crate) fn get(self, field: Element<'_>) -> Option<Element<'a>> {
         match self.0 {
             View::Compact(run) => run.find(field, WIDTH).map(|at| run.element(run.skip_elements(at, 1))),

@@ -86,6 +86,7 @@ impl<'a> Set<'a> {
     }
 
     /// Whether the set contains `member`.
+    #[inline]
     pub(crate) fn contains(self, member: Element<'_>) -> bool {
         match self.0 {
             View::Compact(run) => run.find(member, WIDTH).is_some(),
