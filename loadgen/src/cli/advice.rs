@@ -62,7 +62,7 @@ pub(super) fn set_password() -> String {
 /// Returns the commands that write what the workload reads: one for each type.
 fn fill_commands(program: &str, options: &Options) -> Vec<String> {
     let workload = &options.workload;
-    let mut common = format!("{program} fill --target {} --keys {}", options.target, workload.keys);
+    let mut common = format!("{program} fill --at {} --keys {}", options.target, workload.keys);
     // The members of collections depend on these two, so a run finds them only after a fill with the same values.
     if workload.value_bytes != VALUE_BYTES {
         let _ = write!(common, " --value-bytes {}", workload.value_bytes);

@@ -33,12 +33,12 @@ const INTERRUPTED: i32 = 130;
     verbatim_doc_comment,
     after_help = "\
 Examples:
-  ringfort-loadgen check --target 127.0.0.1:6379 --clients 16 --duration 30s
-  ringfort-loadgen check --target 127.0.0.1:6379 --duration 10m --rate 5000 --nemesis kill,pause,partition,disk-full"
+  ringfort-loadgen check --at 127.0.0.1:6379 --clients 16 --duration 30s
+  ringfort-loadgen check --at 127.0.0.1:6379 --duration 10m --rate 5000 --nemesis kill,pause,partition,disk-full"
 )]
 pub(super) struct Args {
     /// HOST:PORT or URL of the server, or several separated by commas; clients fail over to the next one
-    #[arg(long, visible_alias = "at", value_name = "ADDR", required = true, value_delimiter = ',', value_parser = super::address)]
+    #[arg(long = "at", visible_alias = "target", value_name = "ADDR", required = true, value_delimiter = ',', value_parser = super::address)]
     pub(super) target: Vec<String>,
     /// Number of clients, each with its own connection
     #[arg(long, default_value_t = 16)]

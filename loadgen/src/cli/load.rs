@@ -111,12 +111,12 @@ pub(super) struct Load {
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ringfort-loadgen fill --target 127.0.0.1:6379 --keys 1000000 --value-bytes 100
-  ringfort-loadgen fill --target 127.0.0.1:6379 --type hash --keys 100000 --elements 20
-  ringfort-loadgen fill --target 127.0.0.1:6379 --workload ycsb-a --records hash")]
+  ringfort-loadgen fill --at 127.0.0.1:6379 --keys 1000000 --value-bytes 100
+  ringfort-loadgen fill --at 127.0.0.1:6379 --type hash --keys 100000 --elements 20
+  ringfort-loadgen fill --at 127.0.0.1:6379 --workload ycsb-a --records hash")]
 pub(super) struct FillArgs {
     /// Address of the server, as HOST:PORT or a Redis URL
-    #[arg(long, visible_alias = "at", value_name = "ADDR", required = true, value_parser = super::address)]
+    #[arg(long = "at", visible_alias = "target", value_name = "ADDR", required = true, value_parser = super::address)]
     pub(super) target: Option<String>,
     #[command(flatten)]
     pub(super) clients: Clients,
@@ -152,14 +152,14 @@ enum Kind {
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ringfort-loadgen run --target 127.0.0.1:6379 --mix get=90,set=10 --duration 10s
-  ringfort-loadgen run --target 127.0.0.1:6379 --rate 20000 --distribution zipf:0.99 --timeline run.csv --interval 100ms
-  ringfort-loadgen run --target 127.0.0.1:6379 --workload ycsb-b --pipeline 1 --html report.html
-  ringfort-loadgen run --target 127.0.0.1:6379 --mix hget=90,hset=10 --keys 100000 --elements 20
-  ringfort-loadgen run --target 127.0.0.1:7001 --cluster --pipeline 16")]
+  ringfort-loadgen run --at 127.0.0.1:6379 --mix get=90,set=10 --duration 10s
+  ringfort-loadgen run --at 127.0.0.1:6379 --rate 20000 --distribution zipf:0.99 --timeline run.csv --interval 100ms
+  ringfort-loadgen run --at 127.0.0.1:6379 --workload ycsb-b --pipeline 1 --html report.html
+  ringfort-loadgen run --at 127.0.0.1:6379 --mix hget=90,hset=10 --keys 100000 --elements 20
+  ringfort-loadgen run --at 127.0.0.1:7001 --cluster --pipeline 16")]
 pub(super) struct RunArgs {
     /// Address of the server, as HOST:PORT or a Redis URL
-    #[arg(long, visible_alias = "at", value_name = "ADDR", required = true, value_parser = super::address)]
+    #[arg(long = "at", visible_alias = "target", value_name = "ADDR", required = true, value_parser = super::address)]
     pub(super) target: Option<String>,
     #[command(flatten)]
     pub(super) load: Load,

@@ -143,8 +143,8 @@ impl Banner<'_> {
             line("in a browser", format!("http://{}/", reached_at(page)));
         }
         line("look inside", format!("{program} status --watch{at}"));
-        line("benchmark", format!("{program} bench --target {target}"));
-        line("check for losses", format!("{program} check --target {target}"));
+        line("benchmark", format!("{program} bench --at {target}"));
+        line("check for losses", format!("{program} check --at {target}"));
         // Only the death of a node that leads something causes a failover.
         let leading = leader.and_then(|node| pids.iter().find(|(id, _)| *id == node.id.0));
         if let Some((id, Some(pid))) = leading.or_else(|| pids.get(1)).or_else(|| pids.first()) {
@@ -228,8 +228,8 @@ cluster "demo" is ready on 127.0.0.1:6379
   cluster client    redis-cli -c -p 7001
   in a browser      http://127.0.0.1:7300/
   look inside       target/release/ringfort status --watch
-  benchmark         target/release/ringfort bench --target 127.0.0.1:6379
-  check for losses  target/release/ringfort check --target 127.0.0.1:6379
+  benchmark         target/release/ringfort bench --at 127.0.0.1:6379
+  check for losses  target/release/ringfort check --at 127.0.0.1:6379
   see a failover    kill -9 11    (node n1; it comes back by itself)
   more nodes        add a [[node]] block to configs/local.toml and save it
   logs              tail -f data/demo/*.log
