@@ -69,6 +69,8 @@ jobs:
 
   release:
     needs: [linux, image, macos]
+    # A failed macOS job holds back no other download.
+    if: ${{ !cancelled() && needs.image.result == 'success' }}
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
