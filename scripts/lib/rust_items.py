@@ -17,6 +17,8 @@ from lib.rust_signatures import Json, Signatures, enclosed
 UNSTABLE_TRAITS = {"Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin"}
 # Several modules of the standard library have an item of these names.
 AMBIGUOUS_NAMES = {"Drain", "Error", "IntoIter", "Iter", "Ordering", "Result", "SocketAddr", "Write"}
+# Users reach the items of these crates only through the re-exports of other crates.
+INNER_CRATES = {"ringfort_client", "ringfort_cluster", "ringfort_engine"}
 UNOFFERED = "unoffered::"
 REEXPORT = " is a re-export of "
 
@@ -46,7 +48,8 @@ class Workspace:
         }
         self.paths: dict[ItemId, list[str]] = {}
         for name, crate in self.crates.items():
-            self.visit(ItemId(name, crate["root"]), name)
+            if name not in INNER_CRATES:
+                self.visit(ItemId(name, crate["root"]), name)
         described = {line.split()[0] for line in listed if REEXPORT not in line}
         for (home, _), paths in self.paths.items():
             paths[:] = sorted(set(paths), key=lambda path: (path not in described, not path.startswith(f"{home}::"), len(path), path))

@@ -11,6 +11,7 @@ pub use crate::worker::leaders::Leaders;
 pub use crate::worker::recording::SharedFeeds;
 pub use crate::worker::shell::links::AcceptedLink;
 
+#[cfg(debug_assertions)]
 pub mod hosts {
     pub use crate::failpoint::hosts::*;
 }

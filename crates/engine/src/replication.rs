@@ -7,6 +7,7 @@
 //! - With `--state`, `Batches` collects them into transactions instead.
 //! - `AppendOnlyReader` takes the same commands from an append-only file.
 
+#[doc(hidden)]
 mod append_only;
 #[doc(hidden)]
 mod batches;

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 /// The number of workers for which a node has free ports.
 #[derive(Debug, PartialEq, Eq)]
 pub struct PortRoom {
+    /// How many workers have a port.
     pub workers: u16,
     /// What limits the number, as text for a message.
     pub why: String,
